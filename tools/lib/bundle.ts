@@ -45,8 +45,8 @@ export const makePublishOptions = (input: Record<string, string>, dir: string) =
 
 /** Reports an unsupported Node.js version, which would otherwise fail with a stack trace. */
 const NODE_VERSION_CHECK = `{ const [major, minor] = process.versions.node.split(".").map(Number)
-if (major < 22 || (major === 22 && minor < 19)) {
-  console.error("This is Node.js " + process.versions.node + ": use 22.19 or newer")
+if (major < 22 || (major === 22 && minor < 22)) {
+  console.error("This is Node.js " + process.versions.node + ": use 22.22.2 or newer")
   process.exit(1)
 } }`
 

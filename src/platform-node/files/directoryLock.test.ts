@@ -12,5 +12,5 @@ it("lockDirectory suggests upgrading Node.js when node:sqlite is unavailable", (
     modules.mockRestore()
     rmSync(folder, { recursive: true })
   })
-  expect(lockDirectory(folder)).toMatchObject({ hint: "use Node.js 22.19 or later" })
+  expect(lockDirectory(folder)).toMatchObject({ hint: "use Node.js 22.22.2 or later" })
 })

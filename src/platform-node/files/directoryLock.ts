@@ -41,7 +41,7 @@ export const lockDirectory = (folder: string): (() => void) | StorageProblem => 
   if (module === undefined) {
     const reason =
       "failed to lock the data directory: this Node.js build does not include node:sqlite"
-    return { location: folder, reason, hint: "use Node.js 22.19 or later" }
+    return { location: folder, reason, hint: "use Node.js 22.22.2 or later" }
   }
   let database: DatabaseSync | undefined
   try {
