@@ -38,6 +38,14 @@ it.each([
   expect(report).toMatch(new RegExp(`^[1-9]\\d* operations, .*\\n${fault}: .*\\nok: safety\\n$`))
 })
 
+it.each(["stranger-memory", "client-signatures", "member-decode"])(
+  "PBFT keeps serving in bounded memory under the attack %s",
+  async (attack) => {
+    const report = await pass(`exhaustion --attack ${attack} --seconds 3`)
+    expect(report).toMatch(/^writes per second: \d+ before, \d+ during/m)
+  }
+)
+
 it("no write fails while members are added, replaced, restarted and moved", async () => {
   const report = await pass("operations --rate 50 --pause 0 --tasks 5")
   expect(report).toMatch(/^change-address: injected 1, .*; [1-9]\d* writes, slowest \d+ ms/m)
@@ -125,7 +133,10 @@ it("findWatchAnomaly reports missing, incorrect and duplicate changes", () => {
 it.each([
   ["kv --nodes 2", 'invalid --nodes "2": expected an integer from 3 to 9'],
   ["soak --security none", 'invalid --security "none": expected one of plaintext, encrypted'],
-  ["raft", 'unknown scenario "raft": expected one of kv, service, pbft, hetpaxos, soak, operations']
+  [
+    "raft",
+    'unknown scenario "raft": expected one of kv, service, pbft, hetpaxos, exhaustion, soak, operations'
+  ]
 ])("nemesis rejects the command line '%s'", async (line, error) => {
   const { code, stderr } = await nemesis(line)
   const expected = `nemesis: ${error}; run with --help for usage\n`

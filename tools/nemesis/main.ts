@@ -16,6 +16,7 @@ const SCENARIOS: { readonly [name: string]: () => Promise<Scenario<any>> } = {
   service: async () => (await import("./service/scenario.ts")).service,
   pbft: async () => (await import("./byzantine/scenario.ts")).pbft,
   hetpaxos: async () => (await import("./byzantine/scenario.ts")).hetpaxos,
+  exhaustion: async () => (await import("./exhaustion/scenario.ts")).exhaustion,
   soak: async () => (await import("./soak/scenario.ts")).soak,
   operations: async () => (await import("./operations/scenario.ts")).operations
 }
