@@ -242,6 +242,9 @@ const copyPrefix = (bytes: Uint8Array, length: number): Uint8Array => {
 const varintLength = (value: number): number =>
   value < 0x80 ? 1 : value < 0x4000 ? 2 : value < 0x20_0000 ? 3 : 4
 
+/** Counts the varints that this thread has decoded, which is a measure of its decoding work. */
+export const DECODED = { varints: 0 }
+
 /**
  * Decodes values from a range of bytes. It never throws: the first malformed value sets `ok` to
  * false and moves to the end of the range, so that loops over `hasMore` terminate. Later reads
@@ -279,6 +282,7 @@ export class Reader {
 
   /** Reads a varint. Fails if it exceeds 2^53 - 1 or is longer than 8 bytes. */
   uint(): number {
+    DECODED.varints++
     const at = this.at
     if (at < this.end) {
       const first = this.bytes[at]!

@@ -70,8 +70,6 @@ const evaluateConstraints = (l: Limits): { readonly [constraint: string]: boolea
     "fetchRangeBytes must be at least fetchChunkBytes": l.fetchRangeBytes >= l.fetchChunkBytes,
     "fetchStallMs must exceed fetchTimeoutMs, so that a fetch tolerates an unresponsive node":
       l.fetchStallMs > l.fetchTimeoutMs,
-    "the burst allowed by memberBytesPerSecond must cover sentLogBytesMax":
-      l.memberBytesPerSecond * burst >= l.sentLogBytesMax,
     "the client rate limits must allow a burst that retries every pending call twice":
       l.clientMessagesPerSecond * burst >= 2 * l.callsOpenMax &&
       l.clientBytesPerSecond * burst >= 2 * l.clientBytesMax

@@ -99,7 +99,8 @@ export const LIMITS = {
   /**
    * The maximum number of streams that a node serves concurrently, each of which buffers up to
    * `streamBytesMax` plus one item. A client may open a stream only while it holds fewer streams
-   * than remain free. Further streaming calls receive `resource_exhausted`.
+   * than remain free. A stream counts once more for each `bodyBytesMax` of its decoded request.
+   * Further streaming calls receive `resource_exhausted`.
    */
   streamsMax: 512,
   /** The maximum size of a stream's unacknowledged items. At the limit, the handler is paused. */
@@ -321,7 +322,8 @@ export const LIMITS = {
   requestsArrivingBytesMax: 268_435_456,
   /**
    * The maximum total size of the replies that standard clients have not read. At the limit, the
-   * oldest reply is reset.
+   * oldest reply is reset. The replies that wait on clients' links have a second limit of this size,
+   * at which the node closes the channels that hold the most.
    */
   repliesUnreadBytesMax: 268_435_456,
   /**
@@ -461,8 +463,14 @@ export const LIMITS = {
    * process. Above this rate, the node withholds flow-control credit, so no message is lost.
    */
   memberMessagesPerSecond: 262_144,
-  /** The sustained byte rate allowed for one member, enforced like `memberMessagesPerSecond`. */
-  memberBytesPerSecond: 268_435_456,
+  /**
+   * The work that each member or client of a Byzantine group may cause per tick, beyond its share
+   * of the load (see src/server/workBudget.ts). One unit takes about a microsecond, so the default
+   * is a tenth of a core. Further inputs wait, and the sender is granted no credit.
+   */
+  workPerTick: 5_000,
+  /** The work by which a sender may exceed its budget, for example during a view change. */
+  workBurst: 1_000_000,
   /**
    * The sustained message rate allowed for one client link, including retries. The default is about
    * what one core can process. Above this rate, calls receive `resource_exhausted` and one-way

@@ -413,6 +413,12 @@ interface ReplicaLimits {
    * @defaultValue 1 GiB
    */
   readonly logBytesMax?: number
+  /**
+   * In a Byzantine group, the work that each member or client may cause per 50 ms beyond its share
+   * of the load. One unit takes about a microsecond. Further messages from that sender wait.
+   * @defaultValue 5,000
+   */
+  readonly workPerTick?: number
 }
 
 /** The options of a shared host, which apply to all of its nodes; see {@link layerHost}. */

@@ -113,6 +113,22 @@ it("ReplicaEndpoint withholds credit, and drops nothing, while verification lags
   expect(released).toEqual([3, 2])
 })
 
+it("P8: ReplicaEndpoint closes the channels with the most unread replies at the limit", () => {
+  const node = start({ ...LIMITS, repliesUnreadBytesMax: 1_000 })
+  const port = node.makePort()
+  const closed: Array<number> = []
+  const channels = [300, 900, 400].map((queuedBytes) => {
+    const channel = { queuedBytes, send() {}, release() {}, close: () => closed.push(queuedBytes) }
+    port.onOpen(channel as never, makeHello(0))
+    return channel as never
+  })
+  for (let index = 1; closed.length === 0 && index < 20; index++) {
+    port.receive(channels[0]!, makeRequest("p", "unknown", {}, { index }))
+    node.drain()
+  }
+  expect(closed).toEqual([900])
+})
+
 it("ReplicaEndpoint raises its expiry watermark if it started alone with a slow clock", () => {
   let nowMs = NOW_MS
   const node = makeEndpoint(() => nowMs, { system: makeQuorumSystem([1, 2, 3], "crash") })

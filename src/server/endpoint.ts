@@ -49,7 +49,7 @@ import type { Engine } from "./engine/engine.ts"
 import { digestProtocols } from "./engine/protocolsDigest.ts"
 import type { Route } from "./engine/types/input.ts"
 import { inheritsState } from "./engine/types/protocol.ts"
-import type { Penalty } from "./penalties.ts"
+import { getMeteredBytes, type Penalty } from "./penalties.ts"
 import type { ReplicaPorts } from "./ports.ts"
 import { ReplicaCore, type ReplicaCoreOptions } from "./replicaCore.ts"
 import { SessionOwnerCache } from "./signing/verifiedCache.ts"
@@ -67,7 +67,7 @@ const STARTING: Goodbye = {
 export type EndpointChannel = Pick<
   Channel,
   "id" | "client" | "localHello" | "peerHello" | "remote" | "session" | "send" | "release" | "close"
->
+> & { readonly queuedBytes?: number }
 
 export interface EndpointPorts
   extends Omit<ReplicaPorts, "sendToPeer" | "sendToClient" | "penalize"> {
@@ -119,6 +119,11 @@ const FOREIGN_SESSION = {
   detail: "session belongs to a different client"
 } as const
 
+const TOO_MANY_UNREAD: Goodbye = {
+  code: "link_overrun",
+  detail: "the node holds too many unread replies; the client must reopen the channel"
+}
+
 const NOT_MOUNTED =
   "rejected a relayed call that did not come from a mounted route; " +
   'set "allowAnonymous": "mounted" in every group file'
@@ -149,6 +154,8 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   private staleWal: ReturnType<typeof checkRollback>
   private readonly routes = new Map<Route, ReplySink>()
   private routeCount = 0
+  /** An upper bound on the replies that are waiting in the send queues of all clients. */
+  private unreadBytes = 0
   /** Caches reply digests, because a client may request the same reply many times. */
   private readonly digests = new WeakMap<Uint8Array, Uint8Array>()
   private stopping = false
@@ -176,7 +183,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
       ports: {
         ...ports,
         sendToPeer: (peer, message) => this.peers.get(peer)?.send(message),
-        sendToClient: (route, reply) => this.routes.get(route)?.send(this.toDigestReply(reply)),
+        sendToClient: (route, reply) => this.sendReply(route, this.toDigestReply(reply)),
         penalize: (penalty) => this.penalize(penalty)
       }
     })
@@ -273,7 +280,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     if (!this.core.isCaughtUp) return
     for (const channel of this.awaitingCredit) {
       if (this.isThrottled(channel)) continue
-      if (channel.client === "" && this.core.isBacklogged(channel.id)) continue
+      if (this.core.isBacklogged(channel.client || channel.id)) continue
       this.awaitingCredit.delete(channel)
       channel.release()
     }
@@ -304,6 +311,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   closeRoute(route: Route): void {
     this.routes.delete(route)
     this.core.penalties.forgetClient(route)
+    this.core.budget?.forgetRoute(route)
   }
 
   /** The members whose store IDs this node has recorded. */
@@ -377,6 +385,9 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     if (this.stopping) return STOPPING
     const banReason = this.core.penalties.getBanReason(node, this.options.ports.clock.nowMs())
     if (banReason !== undefined) return { code: "resource_exhausted", detail: banReason }
+    // A new channel would give the member new credit.
+    if (this.core.budget?.isInDebt(node) === true)
+      return { code: "resource_exhausted", detail: `node ${node} is exceeding its work budget` }
     if (dialed !== undefined) {
       const mismatch = checkNodeId(dialed.node, dialed.address, peerHello)
       return mismatch ?? this.checkStores(peerHello)
@@ -534,6 +545,22 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     }
     // The link pool reports a closed link once, on behalf of all its channels.
     if (end.scope === "channel") this.options.ports.onChannelClosed?.(channel.remote, end, wasOpen)
+  }
+
+  /** Closes the channels with the most unread replies, if those exceed the node's limit. */
+  private sendReply(route: Route, reply: Reply): void {
+    const { repliesUnreadBytesMax: max } = this.options.limits
+    this.routes.get(route)?.send(reply)
+    this.unreadBytes += getMeteredBytes(reply)
+    if (this.unreadBytes <= max) return
+    const getQueued = ({ client, queuedBytes = 0 }: C) => (client === "" ? 0 : queuedBytes)
+    this.unreadBytes = 0
+    for (const channel of [...this.channels].sort((a, b) => getQueued(a) - getQueued(b))) {
+      // Keep some room, so that the next replies do not repeat this scan.
+      if (this.unreadBytes + getQueued(channel) <= 0.75 * max)
+        this.unreadBytes += getQueued(channel)
+      else channel.close(TOO_MANY_UNREAD, false)
+    }
   }
 
   /** Replaces the body with its digest if another node is designated to send the full reply. */

@@ -11,7 +11,6 @@ import { getMeteredBytes, Penalties, type Penalty, type PenaltyOptions } from ".
 const limits = {
   ...LIMITS,
   memberMessagesPerSecond: 100,
-  memberBytesPerSecond: 10_000,
   rateBurstMs: 1_000,
   clientMessagesPerSecond: 100,
   clientBytesPerSecond: 10_000,
@@ -58,30 +57,30 @@ it("getMeteredBytes counts metadata bytes like body bytes", () => {
 describe("Penalties: member rate limiting", () => {
   it("throttles a member until it is back within its limit, and logs a single warning", () => {
     const { penalties, penalised, reports } = node()
-    for (let i = 0; i < 150; i++) penalties.recordMessage(2, 0, 5_000)
+    for (let i = 0; i < 150; i++) penalties.recordMessage(2, 5_000)
     expect(penalised).toEqual([{ kind: "throttle", member: 2, untilMs: 5_050 }])
     expect(reports).toEqual([
       "node 2 is exceeding its rate limit; " +
         "check its software version, and whether its host is compromised"
     ])
     expect(penalties.getBanned(5_000)).toEqual([])
-    for (let i = 0; i < 150; i++) penalties.recordMessage(3, 0, 5_000 + 20 * i)
+    for (let i = 0; i < 150; i++) penalties.recordMessage(3, 5_000 + 20 * i)
     expect(penalised.length).toBe(1)
   })
 
   it("disconnects a throttled member that keeps sending without flow-control credit", () => {
     const { penalties, penalised } = node()
     const creditMessages = limits.creditBytes / 16
-    for (let i = 0; i < 200 + creditMessages; i++) penalties.recordMessage(2, 0, 5_000)
+    for (let i = 0; i < 200 + creditMessages; i++) penalties.recordMessage(2, 5_000)
     expect(penalised).toMatchObject([{ kind: "throttle" }])
-    for (let i = 0; i < 10; i++) penalties.recordMessage(2, 0, 5_000)
+    for (let i = 0; i < 10; i++) penalties.recordMessage(2, 5_000)
     expect(penalised.at(-1)).toMatchObject({ kind: "disconnect", member: 2 })
   })
 
   it("never disconnects for rate alone, and only logs when onSpam is report", () => {
     for (const onSpam of ["report", "throttle", "disconnect"] as const) {
       const { penalties, penalised, reports } = node({ onSpam })
-      for (let i = 0; i < 10_000; i++) penalties.recordMessage(2, 100, 5_000 + i)
+      for (let i = 0; i < 10_000; i++) penalties.recordMessage(2, 5_000 + i)
       expect(penalised.length > 0).toBe(onSpam !== "report")
       expect(penalised.every(({ kind }) => kind === "throttle")).toBe(true)
       expect(reports.length).toBeGreaterThan(0)

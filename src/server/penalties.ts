@@ -19,7 +19,7 @@ import { RankSet } from "../base/rankSet.ts"
 import { RateLimiter } from "../base/rateLimiter.ts"
 import type { FaultModel } from "../quorum/FaultModel.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
-import { type ClientMessage, getPayloadBytes, type PeerMessage } from "../wire/messages/message.ts"
+import { getPayloadBytes, type Message } from "../wire/messages/message.ts"
 import type { Evidence } from "../wire/messages/signedMessage.ts"
 import { getClientIdentity } from "./engine/calls/sessions.ts"
 import type { Route } from "./engine/types/input.ts"
@@ -67,10 +67,9 @@ export const getDefaultPolicy = (model: FaultModel): PenaltyPolicy =>
 /** The size of the smallest possible message in a frame. */
 const MESSAGE_BYTES_MIN = 16
 /** The overhead that is charged for each message, in addition to its body and metadata. */
-export const HEADER_BYTES = 64
+const HEADER_BYTES = 64
 /** Returns the number of bytes that a message is charged against a rate limit. */
-export const getMeteredBytes = (message: PeerMessage | ClientMessage): number =>
-  HEADER_BYTES + getPayloadBytes(message)
+export const getMeteredBytes = (message: Message): number => HEADER_BYTES + getPayloadBytes(message)
 
 export type Penalty =
   /** Withholds flow-control credit from the member until `untilMs`. No message is lost. */
@@ -156,7 +155,7 @@ export class Penalties {
       limits.rateBurstMs + (1_000 * messagesPerCredit) / limits.memberMessagesPerSecond
     const rate = {
       messagesPerSecond: limits.memberMessagesPerSecond,
-      bytesPerSecond: limits.memberBytesPerSecond,
+      bytesPerSecond: 1,
       burstMs: limits.rateBurstMs
     }
     const faults = { messagesPerSecond: 1, bytesPerSecond: 1, burstMs: 1_000 * limits.faultsMax }
@@ -184,14 +183,21 @@ export class Penalties {
   }
 
   /** Charges a message to a member's rate limit. The message itself is never rejected. */
-  recordMessage(node: NodeId, bytes: number, atMs: number): void {
+  recordMessage(node: NodeId, atMs: number): void {
     const member = this.members.get(node)
     if (member === undefined) return
-    const aheadMs = member.messages.take(bytes, atMs)
+    const aheadMs = member.messages.take(0, atMs)
     if (aheadMs === 0) return
     this.throttle(member, aheadMs, atMs, "is exceeding its rate limit")
     // A throttled member that respects flow control cannot send more than this.
     if (aheadMs > this.creditMs) this.recordFault(node, "spam", atMs)
+  }
+
+  /** Reports that the `WorkBudget` is delaying a member's messages. */
+  recordDelay(node: NodeId, atMs: number): void {
+    this.counters.throttled++
+    const line = `node ${node} is exceeding its work budget; ${FAULT_HINT}`
+    this.report(this.members.get(node)!, atMs, "peer throttled", line)
   }
 
   /**

@@ -10,7 +10,8 @@
  *
  * A message passes through the modules of this directory in this order:
  * 1. endpoint.ts receives it on a channel, and manages flow-control credit.
- * 2. penalties.ts and duplicateFilter.ts detect floods and protocol violations.
+ * 2. penalties.ts and duplicateFilter.ts detect floods and protocol violations, and workBudget.ts
+ *    delays a sender that causes too much work.
  * 3. signing/batchVerifier.ts verifies its signatures.
  * 4. This file passes it to the engine, and observers.ts reports the step to telemetry.
  * 5. wal/ persists the resulting records with group commit.
@@ -33,6 +34,7 @@
  *
  * See docs/decisions/0004-log-before-send.md for the rationale.
  */
+import { DECODED } from "../base/binary.ts"
 import { NO_BYTES } from "../base/bytes.ts"
 import { mark } from "../base/coverageMark.ts"
 import { formatThrown } from "../base/errorMessage.ts"
@@ -40,6 +42,7 @@ import { Fifo } from "../base/fifo.ts"
 import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import { runToEnd } from "../base/runToEnd.ts"
+import { isControl } from "../link/sendQueue.ts"
 import type { EpochStatus } from "../wire/messages/epochStatus.ts"
 import { formatLane, isSession, type LaneKey } from "../wire/messages/laneKey.ts"
 import {
@@ -55,12 +58,12 @@ import { getClientIdentity } from "./engine/calls/sessions.ts"
 import { Engine } from "./engine/engine.ts"
 import type { EngineOptions } from "./engine/engineState.ts"
 import { CallView } from "./engine/types/batch.ts"
-import type { Input, Route } from "./engine/types/input.ts"
+import type { IncomingInput, Input, Route } from "./engine/types/input.ts"
 import type { Output, ThresholdVote } from "./engine/types/output.ts"
 import { type EffectOutcome, type ProtocolSpec, sendsBeforeSync } from "./engine/types/protocol.ts"
 import type { DeliveredEntry, WalEntry, WalRecord } from "./engine/types/walRecord.ts"
 import type { ReplicaObservers } from "./observers.ts"
-import { getMeteredBytes, HEADER_BYTES, Penalties, type PenaltyOptions } from "./penalties.ts"
+import { getMeteredBytes, Penalties, type PenaltyOptions } from "./penalties.ts"
 import type { ReplicaPorts } from "./ports.ts"
 import {
   BatchSigner,
@@ -68,13 +71,14 @@ import {
   type OutgoingMessage,
   requireKeys
 } from "./signing/batchSigner.ts"
-import { BatchVerifier, type IncomingInput, toIncomingInput } from "./signing/batchVerifier.ts"
+import { BatchVerifier, toIncomingInput } from "./signing/batchVerifier.ts"
 import { ThresholdSigner } from "./signing/thresholdSigner.ts"
 import { StateTransfer } from "./transfer/stateTransfer.ts"
 import { Dedup } from "./wal/dedup.ts"
 import { decodeRecord, encodeParts, encodeRecord } from "./wal/recordCodec.ts"
 import { describeBadRecord } from "./wal/scan.ts"
 import type { StorageProblem, Wal } from "./wal/wal.ts"
+import { type Sender, WORK, WorkBudget } from "./workBudget.ts"
 
 /** The part of an {@link Engine} that a {@link ReplicaCore} uses. */
 export type ReplicaEngine = Omit<Engine, "state">
@@ -121,9 +125,21 @@ interface HeldOutput {
   readonly output: Output
 }
 
+/** Returns the name of a message's client, or of the standard client that it is relayed for. */
+const getCaller = (message: ClientMessage, client = ""): string =>
+  (message.kind === "request" && message.caller) || client
+
+const getSender = (input: Input): Sender | undefined => {
+  if (input.kind === "message") return input.from
+  if (input.kind === "request") return getCaller(input.request, input.client)
+  return input.kind === "oneWay" ? getCaller(input.message, input.client) : undefined
+}
+
 export class ReplicaCore {
   readonly engine: ReplicaEngine
   readonly penalties: Penalties
+  /** Absent in a crash-tolerant group, and if the operator has turned throttling off. */
+  readonly budget: WorkBudget | undefined
   readonly transfer: StateTransfer
   private readonly limits: Limits
   private readonly wal: Wal | undefined
@@ -218,6 +234,13 @@ export class ReplicaCore {
       report: (detail, about) =>
         ports.report(about === undefined ? "penalty" : "event", detail, about)
     })
+    if (system.model === "byzantine" && options.penalties?.onSpam !== "report")
+      this.budget = new WorkBudget({
+        system,
+        limits,
+        admit: (sender, input) => this.admit(sender, input),
+        onDelay: (member) => this.penalties.recordDelay(member, clock.nowMs())
+      })
     if (keyring !== undefined) {
       const send = (message: OutgoingMessage): void => this.send(message)
       const { scope, threshold } = keyring
@@ -302,6 +325,7 @@ export class ReplicaCore {
     startMs?: number
   ): void {
     if (this.stopped) return
+    this.budget?.dropMember(peer)
     this.verifier?.dropSender(peer)
     this.transfer.forget(peer)
     this.links.set(peer, ++this.linkCount)
@@ -316,6 +340,7 @@ export class ReplicaCore {
   peerDown(peer: NodeId): void {
     this.links.delete(peer)
     this.filters.delete(peer)
+    this.budget?.dropMember(peer)
     this.verifier?.dropSender(peer)
     this.push({ kind: "peerDown", atMs: this.ports.clock.nowMs(), peer })
   }
@@ -323,17 +348,20 @@ export class ReplicaCore {
   /** Accepts every message except excess duplicates. Flow control bounds the peer's backlog. */
   receive(from: NodeId, message: PeerMessage): void {
     const atMs = this.ports.clock.nowMs()
-    const bytes = HEADER_BYTES + ("body" in message ? message.body.length : 0)
-    this.penalties.recordMessage(from, bytes, atMs)
+    this.penalties.recordMessage(from, atMs)
     const isDuplicate = this.filters.get(from)?.isDuplicate(message) === true
     if (isDuplicate && !this.penalties.admitDuplicate(from, atMs)) return
-    this.verify(from, { kind: "message", atMs, from, message })
+    const input = { kind: "message", atMs, from, message } as const
+    // Control messages need no credit, so any number of them could wait.
+    if (this.budget !== undefined && !isControl(message)) return this.budget.fromMember(from, input)
+    this.budget?.charge(from, WORK.message)
+    this.admit(from, input)
   }
 
   handleClientMessage(route: Route, message: ClientMessage, client = ""): void {
     const atMs = this.ports.clock.nowMs()
     // Anonymous callers all share the gateway's route, so they are rate limited by address.
-    const name = (message.kind === "request" && message.caller) || client
+    const name = getCaller(message, client)
     const sender = getClientIdentity(name) === "" ? name : route
     if (!this.penalties.admitClient(sender, name, getMeteredBytes(message), atMs))
       return this.rejectOverloaded(route, message)
@@ -342,18 +370,39 @@ export class ReplicaCore {
     const unverified = this.verifier?.clientsWaiting ?? 0
     const waiting = Math.max(this.inbox.length, this.held.length, unverified)
     if (waiting >= this.limits.inboxMax) return this.rejectOverloaded(route, message)
-    if (!this.verify(-route, toIncomingInput(atMs, route, message, client)))
-      this.rejectOverloaded(route, message)
+    const input = toIncomingInput(atMs, route, message, client)
+    if (this.budget === undefined) this.admit(name, input)
+    else if (!this.budget.fromClient(name, input)) this.rejectOverloaded(route, message)
   }
 
-  /** Queues an input, after verifying any signatures. Returns false if a client is over quota. */
-  private verify(from: number, input: IncomingInput): boolean {
-    if (this.verifier === undefined || this.stopped) {
-      this.push(input)
-      return true
-    }
+  /** Queues an input, after verifying any signatures. */
+  private admit(sender: Sender, input: IncomingInput): void {
+    if (this.verifier === undefined || this.stopped) return this.push(input)
     this.wake()
-    return this.verifier.enqueue(from, input)
+    const before = this.workDone
+    const isQueued = this.verifier.enqueue(
+      input.kind === "message" ? input.from : -input.route,
+      input
+    )
+    this.budget?.charge(sender, this.workDone - before)
+    if (!isQueued && input.kind === "request") this.rejectOverloaded(input.route, input.request)
+  }
+
+  /** The work of all decoding and verification so far. Only differences are meaningful. */
+  private get workDone(): number {
+    return WORK.varint * DECODED.varints + (this.verifier?.work ?? 0)
+  }
+
+  /** Passes an input to the engine, and charges its sender for the work. */
+  private process(input: Input): void {
+    const { budget } = this
+    const sender = budget && getSender(input)
+    if (sender === undefined) return this.step(input)
+    if (input.kind === "request" && budget!.isOverrun(sender))
+      return this.rejectOverloaded(input.route, input.request)
+    const before = this.workDone
+    this.step(input)
+    budget!.charge(sender, this.workDone - before)
   }
 
   /** Handles the outcome of an Effect that {@link ReplicaPorts.run} started. */
@@ -382,9 +431,10 @@ export class ReplicaCore {
     return this.inbox.length === 0 && this.held.length < this.limits.drainInputsMax
   }
 
-  /** Whether so many of the peer's messages await verification that it must get no more credit. */
-  isBacklogged(peer: NodeId): boolean {
-    return this.verifier?.isBacklogged(peer) === true
+  /** Whether so many of the sender's messages are waiting that it must get no more credit. */
+  isBacklogged(sender: Sender): boolean {
+    if (this.budget?.isHolding(sender) === true) return true
+    return typeof sender === "number" && this.verifier?.isBacklogged(sender) === true
   }
 
   /**
@@ -392,6 +442,7 @@ export class ReplicaCore {
    * because an idle leader's heartbeats would otherwise keep every node busy.
    */
   get isIdle(): boolean {
+    if ((this.budget?.held ?? 0) > 0) return false
     return this.ports.clock.nowMs() >= this.lastActiveMs + IDLE_AFTER_MS && this.engine.isIdle
   }
 
@@ -399,6 +450,7 @@ export class ReplicaCore {
   tick(): void {
     this.ticked = true
     if (!this.stopped) this.transfer.tick()
+    this.budget?.tick()
     this.wake()
   }
 
@@ -434,7 +486,7 @@ export class ReplicaCore {
       bytesSinceClockRead += INPUT_BYTES + ("message" in input ? getMeteredBytes(input.message) : 0)
       // This link may already have closed, so its number cannot be looked up in `links`.
       if (input.kind === "peerUp") this.engineLinks.set(input.peer, this.linksUp.shift()!)
-      this.step(input)
+      this.process(input)
       this.passBarriers()
     }
     const atMs = this.ports.clock.nowMs()
@@ -493,7 +545,7 @@ export class ReplicaCore {
     return {
       inbox: inbox.length,
       durability_barrier: held.length,
-      verifying: verifier?.waiting ?? 0
+      verifying: (verifier?.waiting ?? 0) + (this.budget?.held ?? 0)
     }
   }
 
@@ -543,6 +595,7 @@ export class ReplicaCore {
       } else {
         const link = output.kind === "send" ? (this.engineLinks.get(output.to) ?? 0) : 0
         const requiredRecord = this.getRequiredRecord(output)
+        if (output.kind === "reply") this.budget?.chargeReply(output.route, output.reply)
         this.wal?.requestSync(requiredRecord)
         this.hold({ requiredRecord, link, output })
       }

@@ -31,7 +31,6 @@ const NO_FAULT: Partial<Limits> = { faultsMax: 0, penaltyMsMin: 200, penaltyMsMa
 /** Rate limits that a backlog or a few concurrent calls exceed. */
 const SLOWLY: Partial<Limits> = {
   memberMessagesPerSecond: 300,
-  memberBytesPerSecond: 2 ** 30,
   rateBurstMs: 100,
   clientMessagesPerSecond: 640,
   clientBytesPerSecond: 2 ** 30,

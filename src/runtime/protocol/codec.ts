@@ -21,7 +21,7 @@ import {
   ScalarType,
   toBinary
 } from "@bufbuild/protobuf"
-import { Reader, Writer } from "../../base/binary.ts"
+import { DECODED, Reader, Writer } from "../../base/binary.ts"
 import { NO_BYTES } from "../../base/bytes.ts"
 import { DECODING_LIMITS } from "../../base/limits.ts"
 import { WrappingWriter } from "../../base/wrappingWriter.ts"
@@ -85,6 +85,8 @@ const makeLibraryCodec = (schema: DescMessage): Codec => {
   const checkCounters = makeCounterCheck(schema)
   return {
     decode: (bytes) => {
+      // The library does not count, so assume the worst that the limit on elements allows.
+      DECODED.varints += Math.min(bytes.length, 4 * DECODING_LIMITS.elementsMax)
       const message = fromBinary(schema, bytes, READ)
       checkCounters?.(message)
       return message

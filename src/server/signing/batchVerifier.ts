@@ -21,7 +21,7 @@ import type { VerifyJob } from "../../base/ports.ts"
 import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import { toRootJob } from "../../wire/merkleBatch.ts"
 import { makeStopSignSession } from "../../wire/messages/laneKey.ts"
-import { type ClientMessage, getPayloadBytes, type MethodId } from "../../wire/messages/message.ts"
+import type { ClientMessage, MethodId } from "../../wire/messages/message.ts"
 import type { ProofVerifier } from "../../wire/messages/signedMessage.ts"
 import {
   type GroupKeys,
@@ -33,13 +33,11 @@ import {
   makeStopSignJob,
   makeThresholdJob
 } from "../../wire/signedBytes.ts"
-import type { Input, Route } from "../engine/types/input.ts"
+import { getInputBytes, type IncomingInput, type Route } from "../engine/types/input.ts"
 import { collectProofs } from "../engine/types/nestedProofs.ts"
 import { fitsMethod, type MethodSpec } from "../engine/types/protocol.ts"
+import { WORK } from "../workBudget.ts"
 import { isSameJob, SessionOwnerCache, VerifiedCache } from "./verifiedCache.ts"
-
-/** The inputs that can carry signatures, or that must stay in order with those that do. */
-export type IncomingInput = Extract<Input, { kind: "message" | "request" | "oneWay" | "cancel" }>
 
 interface PendingMessage {
   readonly input: IncomingInput
@@ -82,6 +80,8 @@ export class BatchVerifier {
   waiting = 0
   /** The number of queued messages that come from clients. */
   clientsWaiting = 0
+  /** The work of all signatures so far, in the units of workBudget.ts. */
+  work = 0
   private readonly options: BatchVerifierOptions
   private readonly senders = new Map<number, Sender>()
   private readonly verified: VerifiedCache
@@ -108,7 +108,7 @@ export class BatchVerifier {
     const signed = this.collectJobs(input)
     const forged = signed === undefined
     let sender = this.senders.get(from)
-    const bytes = estimateBytes(input)
+    const bytes = EXTRA_BYTES + getInputBytes(input)
     // Check the capacity first, so that a rejected message costs no hashing.
     const mayWait = sender !== undefined || (!forged && signed.length > 0)
     if (mayWait && from < 0 && !this.hasClientCapacity(sender?.bytes ?? 0, bytes)) return false
@@ -125,6 +125,8 @@ export class BatchVerifier {
     sender.queue.push(waiting)
     this.charge(from, sender, 1, bytes)
     for (const job of jobs) {
+      const previous = sender.due.at(-1)
+      if (previous === undefined || !isSameJob(previous.job, job)) this.work += WORK.signature
       if (isThresholdSignature(job.signature)) {
         sender.thresholdJobs ??= new Fifo()
         sender.thresholdJobs.push({ waiting, job })
@@ -141,7 +143,9 @@ export class BatchVerifier {
     if (jobs === undefined) return false
     return jobs.every((job) => {
       const root = toRootJob(job)
+      this.work += WORK.hash
       if (this.verified.has(root)) return true
+      this.work += WORK.signature
       const scheme = isThresholdSignature(root.signature) ? threshold!.scheme : verifier
       const isValid = scheme.verifySync(root)
       if (isValid) this.verified.add(root)
@@ -152,6 +156,7 @@ export class BatchVerifier {
   /** Replaces each job with its signed Merkle root, and omits the roots that are known valid. */
   private findUnverified(jobs: ReadonlyArray<VerifyJob>): ReadonlyArray<VerifyJob> {
     const roots: Array<VerifyJob> = []
+    this.work += WORK.hash * jobs.length
     for (const job of jobs) {
       const root = toRootJob(job)
       if (!this.verified.has(root)) roots.push(root)
@@ -344,7 +349,7 @@ export const toIncomingInput = (
   route: Route,
   message: ClientMessage,
   client: string
-): IncomingInput => {
+): Exclude<IncomingInput, { kind: "message" }> => {
   switch (message.kind) {
     case "request":
       return { kind: "request", atMs, route, request: message, client }
@@ -362,10 +367,4 @@ const markForged = (input: IncomingInput): IncomingInput => {
   return input.kind === "request"
     ? { ...input, request: { ...input.request, forged: true } }
     : ({ ...input, message: { ...input.message, forged: true } } as IncomingInput)
-}
-
-const estimateBytes = (input: IncomingInput): number => {
-  if (input.kind === "cancel") return EXTRA_BYTES
-  const message = input.kind === "request" ? input.request : input.message
-  return EXTRA_BYTES + getPayloadBytes(message)
 }

@@ -46,6 +46,9 @@ const TRACKED_BYTES = 60
  */
 const VERIFY_OVERHEAD = 1 + ENTRY_BYTES / 64
 
+/** The memory per byte that awaits a work budget, if the input consists of 16-byte messages. */
+const HELD_OVERHEAD = 1 + ENTRY_BYTES / 16
+
 /** The description, the entry count, the bytes per entry, and the table's name in `size()`. */
 type Row = readonly [string, number, number, string?]
 
@@ -121,9 +124,12 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
     // The factor is 2 because a new fetch keeps the previous fetch's blob to reuse its chunks.
     ["blobs being fetched", 2 * group.applications, l.fetchBytesMax],
     ["running handler Effects", l.handlerRunsMax, 4 * ENTRY_BYTES, "effects"],
-    ["buffered stream items", l.streamsMax, l.streamBytesMax + l.bodyBytesMax],
+    ["streams, with their requests and items", l.streamsMax, l.streamBytesMax + 2 * l.bodyBytesMax],
     ["bytes in flight to and from members", peers, l.linkQueueBytesMax + l.creditBytes],
-    ["bytes in flight to and from clients", l.clientLinksMax, 3 * l.creditBytes + l.bodyBytesMax],
+    ["bytes in flight from clients", l.clientLinksMax, l.creditBytes + l.bodyBytesMax],
+    ["bytes of replies that wait on clients' links", l.repliesUnreadBytesMax, 1],
+    ["bytes of peer messages awaiting their work budget", peers, HELD_OVERHEAD * l.creditBytes],
+    ["bytes of client messages awaiting their work budget", l.unverifiedBytesMax, 1],
     ["bytes of out-of-order peer requests (unary transport)", peers, l.linkQueueBytesMax],
     [
       "bytes of peer messages awaiting verification",

@@ -2,12 +2,13 @@
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { EpochStatus } from "../../../wire/messages/epochStatus.ts"
 import type { LaneKey } from "../../../wire/messages/laneKey.ts"
-import type {
-  MethodId,
-  OneWay,
-  PeerMessage,
-  PhaseMessage,
-  Request
+import {
+  getPayloadBytes,
+  type MethodId,
+  type OneWay,
+  type PeerMessage,
+  type PhaseMessage,
+  type Request
 } from "../../../wire/messages/message.ts"
 import type { EffectOutcome } from "./protocol.ts"
 import type { WalRecord } from "./walRecord.ts"
@@ -116,3 +117,12 @@ export type Input =
    * `idleTickMs` while the node is idle.
    */
   | { readonly kind: "tick"; readonly atMs: number }
+
+/** The inputs that come from a member or a client. */
+export type IncomingInput = Extract<Input, { kind: "message" | "request" | "oneWay" | "cancel" }>
+
+/** Returns the size of an input's payload. */
+export const getInputBytes = (input: IncomingInput): number => {
+  if (input.kind === "cancel") return 0
+  return getPayloadBytes(input.kind === "request" ? input.request : input.message)
+}

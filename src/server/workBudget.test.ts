@@ -1,0 +1,155 @@
+import { describe, expect, it } from "vitest"
+import { BatchSchema } from "../../gen/pbft/v1/pbft_pb.ts"
+import { makeKeyring, signAs } from "../../test/support/harnesses/signingNode.ts"
+import { echo } from "../../test/support/stepped/engineHelpers.ts"
+import { bracha, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
+import { NO_BYTES } from "../base/bytes.ts"
+import { LIMITS } from "../base/limits.ts"
+import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
+import { getCodec } from "../runtime/protocol/codec.ts"
+import type { ProtocolSpec } from "./engine/types/protocol.ts"
+import { ReplicaCore, type ReplicaCoreOptions } from "./replicaCore.ts"
+import { type Sender, WORK, WorkBudget } from "./workBudget.ts"
+
+const system = makeQuorumSystem([1, 2, 3, 4], "byzantine")
+/** Each tick earns one message, and a sender can be ten messages ahead. */
+const limits = { ...LIMITS, workPerTick: WORK.message, workBurst: 10 * WORK.message }
+
+const makeBudget = (overrides = {}) => {
+  const admitted: Array<[Sender, number]> = []
+  const delayed: Array<number> = []
+  const budget = new WorkBudget({
+    system,
+    limits: { ...limits, ...overrides },
+    admit: (sender, input) => admitted.push([sender, "atMs" in input ? input.atMs : 0]),
+    onDelay: (member) => delayed.push(member)
+  })
+  let count = 0
+  const request = (index: number) => makeRequest("p", "ask", {}, { index, body: NO_BYTES })
+  /** Returns the number of messages that were not rejected. */
+  const send = (from: Sender, messages: number): number =>
+    Array.from({ length: messages }, () => {
+      const atMs = ++count
+      if (typeof from === "string") {
+        const route = from.charCodeAt(0)
+        return budget.fromClient(from, { kind: "request", atMs, route, request: request(atMs) })
+      }
+      const message = echo(1, { body: NO_BYTES })
+      budget.fromMember(from, { kind: "message", atMs, from, message })
+      return true
+    }).filter(Boolean).length
+  const answer = (client: string) => {
+    const { session, index } = request(count)
+    budget.chargeReply(client.charCodeAt(0), { kind: "reply", session, index, body: NO_BYTES })
+  }
+  const run = (ticks: number, each: () => void = () => {}) => {
+    for (let i = 0; i < ticks; i++) {
+      each()
+      budget.tick()
+    }
+  }
+  const countFrom = (sender: Sender) => admitted.filter(([from]) => from === sender).length
+  return { budget, admitted, delayed, send, answer, run, countFrom }
+}
+
+describe("WorkBudget", () => {
+  it("spreads a member's burst over ticks, then admits workPerTick, and loses nothing", () => {
+    const { budget, admitted, delayed, send, run } = makeBudget()
+    send(2, 200)
+    expect([admitted.length, budget.isHolding(2), budget.isHolding(3)]).toEqual([5, true, false])
+    run(100)
+    expect(admitted).toHaveLength(111)
+    run(100)
+    expect(admitted.map(([, order]) => order)).toEqual(Array.from({ length: 200 }, (_, i) => i + 1))
+    expect(budget.held).toBe(0)
+    expect(new Set(delayed)).toEqual(new Set([2]))
+  })
+
+  it.each<[string, Sender]>([
+    ["the clients", "a"],
+    ["another member", 3]
+  ])("lets a member cause as much work as %s", (_, other) => {
+    const { send, run, countFrom } = makeBudget()
+    run(100, () => [send(other, 10), send(2, 10)])
+    expect(countFrom(2)).toBe(1_000)
+  })
+
+  it("does not let f members raise each other's budgets", () => {
+    const large = makeQuorumSystem([1, 2, 3, 4, 5, 6, 7], "byzantine")
+    let admitted = 0
+    const budget = new WorkBudget({ system: large, limits, admit: () => admitted++, onDelay() {} })
+    const message = echo(1, { body: NO_BYTES })
+    for (let i = 0; i < 1_000; i++)
+      for (const from of [6, 7])
+        budget.fromMember(from, { kind: "message", atMs: 0, from, message })
+    for (let i = 0; i < 100; i++) budget.tick()
+    expect(admitted).toBe(222)
+  })
+
+  it("limits a client only while another client is waiting", () => {
+    const { send, answer, run, countFrom } = makeBudget()
+    run(10, () => send("a", 100))
+    expect(countFrom("a")).toBe(1_000)
+    send("b", 1)
+    answer("b")
+    run(5, () => send("a", 100))
+    expect(countFrom("a")).toBeLessThan(1_150)
+    run(10)
+    expect(countFrom("a")).toBe(1_500)
+  })
+
+  it("keeps limiting a client while another client's call is unanswered", () => {
+    const { send, run, countFrom } = makeBudget()
+    send("b", 1)
+    run(1)
+    send("a", 1_000)
+    run(100)
+    expect(countFrom("a")).toBeLessThan(120)
+  })
+
+  it("P8: rejects a client's inputs beyond its fair share of unverifiedBytesMax", () => {
+    const { send, run } = makeBudget({ unverifiedBytesMax: 100 * 256 })
+    send("c", 1)
+    run(1)
+    expect([send("a", 1_000), send("b", 1_000)]).toEqual([56, 31])
+  })
+
+  it("drops a reconnecting member's inputs, and charges it for their bytes", () => {
+    const { budget, send } = makeBudget()
+    send(2, 1_000)
+    expect(budget.isInDebt(2)).toBe(false)
+    budget.dropMember(2)
+    expect([budget.held, budget.isInDebt(2)]).toEqual([0, true])
+  })
+})
+
+describe("ReplicaCore charges a member", () => {
+  /** Returns whether one message makes the next one wait. */
+  const delays = (change: object, message: ReturnType<typeof echo>, keyring?: object) => {
+    const methods = bracha.methods.map((it) => (it.call === "phase" ? { ...it, ...change } : it))
+    const protocols: Array<ProtocolSpec> = [{ ...bracha, methods }]
+    const ports = { clock: { nowMs: () => 0 }, report() {}, wake() {}, wakeAt() {} }
+    const options = { self: 1, system, protocols, ports, keyring, isEffect: () => false }
+    const small = { ...LIMITS, workPerTick: 50 }
+    const core = new ReplicaCore({ ...options, limits: small } as unknown as ReplicaCoreOptions)
+    core.boot()
+    core.receive(2, message)
+    core.drain()
+    core.receive(2, { ...message, sequence: 2 })
+    return core.isBacklogged(2)
+  }
+
+  it("for what a message decodes to, and not only for its size", () => {
+    const input = getCodec(BatchSchema)
+    const inLane = { input, proofs: () => [] }
+    const send = (body: Uint8Array) => delays(inLane, echo(1, { body }), makeKeyring(1))
+    expect(send(input.encode({ requests: [{ body: new Uint8Array(8_000) }] }))).toBe(false)
+    expect(send(input.encode({ requests: new Array(4_000).fill({}) }))).toBe(true)
+  })
+
+  it("for its signatures", () => {
+    const message = signAs(2, echo(1))
+    expect(delays({ signed: false }, message, makeKeyring(1))).toBe(false)
+    expect(delays({ signed: true }, message, makeKeyring(1))).toBe(true)
+  })
+})

@@ -1,0 +1,248 @@
+/**
+ * Bounds the share of a node's CPU time that one member or client of a Byzantine group can take.
+ *
+ * The size of a message says little about its cost, so the node counts the work that the message
+ * causes: its bytes, the numbers that are decoded from it, and its signatures. The count needs no
+ * clock, so the simulator reproduces it.
+ *
+ * Each tick adds `workPerTick` to every sender's budget, plus an amount that grows with the load:
+ * - A member may cause as much work as all clients and one correct member together. A leader that
+ *   forwards the clients' requests therefore stays within its budget, however high the load is.
+ * - A client may cause as much work as all other clients together. It has no limit while no other
+ *   client is waiting.
+ *
+ * Invariant: a sender that is over its budget is only delayed. Its inputs wait in order, and it is
+ * granted no flow-control credit until they have been admitted.
+ */
+import { withinFairShare } from "../base/fairShare.ts"
+import { Fifo } from "../base/fifo.ts"
+import type { Limits } from "../base/limits.ts"
+import type { NodeId } from "../base/NodeId.ts"
+import { getQuorumValue, type QuorumSystem } from "../quorum/QuorumSystem.ts"
+import { getPayloadBytes, type Reply } from "../wire/messages/message.ts"
+import { getInputBytes, type IncomingInput, type Route } from "./engine/types/input.ts"
+import type { CallRef } from "./engine/types/reply.ts"
+
+/** The cost of each kind of work. One unit takes about a microsecond. */
+export const WORK = { message: 20, byte: 1 / 150, varint: 1 / 10, hash: 5, signature: 200 } as const
+
+/**
+ * For how many ticks a client limits the other clients after its latest request, and after the
+ * reply to that request. The second period is too short for an occasional call to have any effect.
+ */
+const ACTIVE_TICKS = { request: 200, reply: 10 } as const
+/**
+ * A burst is spread over ticks, each of which admits this multiple of `workPerTick`. A long pause
+ * would make the other members suspect this node.
+ */
+const PEAK_FACTOR = 4
+/** The memory of a waiting input, in addition to its payload. */
+const HELD_BYTES = 256
+
+/** A member's ID, or a client's name. */
+export type Sender = NodeId | string
+
+interface Account {
+  /** The work that has been charged and not yet earned. */
+  debt: number
+  /** The work that has been charged since the last tick. */
+  recent: number
+  /** The part of the budget that grows with the load, as of the last tick. */
+  share: number
+  /** See {@link ACTIVE_TICKS}. */
+  activeTicks: number
+  latestCall: CallRef | undefined
+  readonly held: Fifo<IncomingInput>
+  heldBytes: number
+}
+
+export interface WorkBudgetOptions {
+  readonly system: QuorumSystem
+  readonly limits: Limits
+  /** Starts processing an input. It must {@link WorkBudget.charge} any further work. */
+  readonly admit: (sender: Sender, input: IncomingInput) => void
+  /** Called on each tick in which a member's inputs wait although it has spent its burst. */
+  readonly onDelay: (member: NodeId) => void
+}
+
+export class WorkBudget {
+  /** The number of waiting inputs. */
+  held = 0
+  private readonly options: WorkBudgetOptions
+  /** The senders that have debt or are waiting. Each has recently cost the node some work. */
+  private readonly accounts = new Map<Sender, Account>()
+  private readonly clientsByRoute = new Map<Route, string>()
+  private clientsHeldBytes = 0
+  private load = { clientsWork: 0, activeClients: 0, memberWork: 0 }
+
+  constructor(options: WorkBudgetOptions) {
+    this.options = options
+  }
+
+  /** Admits a member's input, now or later. Flow control bounds the inputs that wait. */
+  fromMember(member: NodeId, input: IncomingInput): void {
+    const account = this.getAccount(member)
+    if (!this.tryAdmit(member, account, input)) this.hold(member, account, input)
+  }
+
+  /** Returns false if the input must be rejected, because too many of the client's inputs wait. */
+  fromClient(client: string, input: Exclude<IncomingInput, { kind: "message" }>): boolean {
+    const account = this.getAccount(client)
+    if (input.kind === "request") {
+      account.activeTicks = ACTIVE_TICKS.request
+      account.latestCall = { session: input.request.session, index: input.request.index }
+    }
+    this.clientsByRoute.set(input.route, client)
+    if (this.tryAdmit(client, account, input)) return true
+    const { unverifiedBytesMax } = this.options.limits
+    const fits = withinFairShare(this.clientsHeldBytes, unverifiedBytesMax, () => account.heldBytes)
+    if (fits) this.hold(client, account, input)
+    return fits
+  }
+
+  charge(sender: Sender, work: number): void {
+    const account = this.getAccount(sender)
+    account.debt += work
+    account.recent += work
+  }
+
+  /** Charges a reply to the client that last used the route. */
+  chargeReply(route: Route, reply: Reply): void {
+    const client = this.clientsByRoute.get(route)
+    if (client === undefined) return
+    this.charge(client, WORK.message + WORK.byte * getPayloadBytes(reply))
+    const account = this.getAccount(client)
+    const { session, index } = account.latestCall ?? {}
+    if (reply.session === session && reply.index === index) account.activeTicks = ACTIVE_TICKS.reply
+  }
+
+  /** Whether the member has used up its burst. */
+  isInDebt(member: NodeId): boolean {
+    const account = this.accounts.get(member)
+    return account !== undefined && this.hasSpentBurst(account)
+  }
+
+  /**
+   * Whether the client's admitted requests cost so much that the node must reject the remainder.
+   * Small requests can have large replies, whose size was unknown when they were admitted.
+   */
+  isOverrun(client: Sender): boolean {
+    const account = this.accounts.get(client)
+    return account !== undefined && account.recent > PEAK_FACTOR * this.getPeak(account)
+  }
+
+  /** Whether any of the sender's inputs are waiting. */
+  isHolding(sender: Sender): boolean {
+    return this.held > 0 && (this.accounts.get(sender)?.held.length ?? 0) > 0
+  }
+
+  /** Drops the waiting inputs from a member's old link, which the member will retransmit. */
+  dropMember(member: NodeId): void {
+    const account = this.accounts.get(member)
+    if (account === undefined) return
+    this.charge(member, WORK.byte * account.heldBytes)
+    this.held -= account.held.length
+    account.held.clear()
+    account.heldBytes = 0
+  }
+
+  forgetRoute(route: Route): void {
+    this.clientsByRoute.delete(route)
+  }
+
+  /** Refills the budgets, and admits the waiting inputs that they cover. */
+  tick(): void {
+    const { system, limits } = this.options
+    const byRank: Array<[number, number]> = []
+    let [clientsWork, activeClients] = [0, 0]
+    for (const [sender, account] of this.accounts) {
+      if (typeof sender === "number") byRank.push([system.rank(sender), account.recent])
+      else if (isActive(account)) {
+        clientsWork += account.recent
+        activeClients++
+      }
+    }
+    const memberWork = getQuorumValue(system.oneCorrect, system.size, byRank) ?? 0
+    this.load = { clientsWork, activeClients, memberWork }
+    for (const [sender, account] of this.accounts) {
+      account.share = this.computeShare(sender, account)
+      account.debt = Math.max(0, account.debt - limits.workPerTick - account.share)
+      account.recent = 0
+      account.activeTicks = Math.max(0, account.activeTicks - 1)
+      this.admitHeld(sender, account)
+      if (typeof sender === "number" && account.held.length > 0 && this.hasSpentBurst(account))
+        this.options.onDelay(sender)
+      if (account.debt === 0 && !isActive(account)) this.accounts.delete(sender)
+    }
+  }
+
+  private computeShare(sender: Sender, account: Account): number {
+    const { clientsWork, activeClients, memberWork } = this.load
+    if (typeof sender === "number") return clientsWork + memberWork
+    const isAlone = activeClients === (isActive(account) ? 1 : 0)
+    return isAlone ? Number.POSITIVE_INFINITY : clientsWork - account.recent
+  }
+
+  private getPeak({ share }: Account): number {
+    return PEAK_FACTOR * this.options.limits.workPerTick + share
+  }
+
+  private hasSpentBurst({ debt, share }: Account): boolean {
+    return debt > this.options.limits.workBurst + share
+  }
+
+  private hasBudget(account: Account): boolean {
+    return !this.hasSpentBurst(account) && account.recent <= this.getPeak(account)
+  }
+
+  private tryAdmit(sender: Sender, account: Account, input: IncomingInput): boolean {
+    if (account.held.length > 0 || !this.hasBudget(account)) return false
+    this.admit(sender, input)
+    return true
+  }
+
+  private admit(sender: Sender, input: IncomingInput): void {
+    this.charge(sender, WORK.message + WORK.byte * getInputBytes(input))
+    this.options.admit(sender, input)
+  }
+
+  private admitHeld(sender: Sender, account: Account): void {
+    while (account.held.length > 0 && this.hasBudget(account)) {
+      const input = account.held.shift()!
+      this.countHeld(sender, account, -1, input)
+      this.admit(sender, input)
+    }
+  }
+
+  private hold(sender: Sender, account: Account, input: IncomingInput): void {
+    account.held.push(input)
+    this.countHeld(sender, account, 1, input)
+  }
+
+  private countHeld(sender: Sender, account: Account, sign: 1 | -1, input: IncomingInput): void {
+    this.held += sign
+    const bytes = sign * (HELD_BYTES + getInputBytes(input))
+    account.heldBytes += bytes
+    if (typeof sender === "string") this.clientsHeldBytes += bytes
+  }
+
+  private getAccount(sender: Sender): Account {
+    let account = this.accounts.get(sender)
+    if (account === undefined) {
+      account = {
+        debt: 0,
+        recent: 0,
+        share: 0,
+        activeTicks: 0,
+        latestCall: undefined,
+        held: new Fifo(),
+        heldBytes: 0
+      }
+      account.share = this.computeShare(sender, account)
+      this.accounts.set(sender, account)
+    }
+    return account
+  }
+}
+
+const isActive = ({ recent, activeTicks }: Account): boolean => recent > 0 || activeTicks > 0
