@@ -53,7 +53,7 @@ export const suite: Suite = defineSuite(
         ]
       },
       violation: DIVERGENCE,
-      seed: 20000006
+      seed: 20000020
     },
     "mysticeti-commit-on-support": {
       summary: "A node commits a leader that a quorum supports, without waiting for certificates",
@@ -62,7 +62,7 @@ export const suite: Suite = defineSuite(
         [DAG]: [['getBlocks(dag, round + 2), "certifies"', 'getBlocks(dag, round + 1), "supports"']]
       },
       violation: DIVERGENCE,
-      seed: 20000017
+      seed: 20000026
     },
     "mysticeti-early-anchor": {
       summary:
@@ -85,7 +85,7 @@ export const suite: Suite = defineSuite(
         ]
       },
       violation: DIVERGENCE,
-      seed: 20000020
+      seed: 20000006
     },
     "mysticeti-local-garbage-collection": {
       summary: "A leader orders every ancestor that the node has not yet discarded",
