@@ -92,7 +92,7 @@ export const suite: Suite = defineSuite(
       source: "Danezis et al., 2022 (Narwhal): nodes must agree on the garbage collection round",
       edits: { [DAG]: [["round > leader.round - depth && ", ""]] },
       violation: DIVERGENCE,
-      seed: 20000144
+      seed: 20000220
     },
     "mysticeti-no-leader-timeout": {
       summary: "A node waits for a leader's block for as long as the leader is connected",
