@@ -23,6 +23,8 @@ interface AddressState {
   readonly limiter: RateLimiter
   /** Limits the rate of requests that are canceled or rejected. */
   readonly resets: RateLimiter
+  /** Limits the rate of the requests that need no access, such as health checks. */
+  readonly smallRequests: RateLimiter
 }
 
 interface OpenConnection {
@@ -160,9 +162,17 @@ export class Admission {
    * @returns the milliseconds until the address is back within its rate limit
    */
   recordReset(address: string, atMs: number): number {
-    const { resets } = this.getAddress(address, atMs)
-    const waitMs = resets.waitMs(atMs)
-    return waitMs < this.limits.resetPenaltyMsMax ? resets.take(0, atMs) : waitMs
+    return this.take(this.getAddress(address, atMs).resets, atMs)
+  }
+
+  /** Like {@link recordReset}, but for a request that any host may send. It never penalizes. */
+  recordSmallRequest(address: string, atMs: number): number {
+    return this.take(this.getAddress(address, atMs).smallRequests, atMs)
+  }
+
+  private take(limiter: RateLimiter, atMs: number): number {
+    const waitMs = limiter.waitMs(atMs)
+    return waitMs < this.limits.resetPenaltyMsMax ? limiter.take(0, atMs) : waitMs
   }
 
   /** Returns true while the address is over the rate limit of {@link recordReset}. */
@@ -280,7 +290,8 @@ export class Admission {
       connections: 0,
       handshakes: 0,
       limiter: limiterOf(handshakesPerSecond, (1_000 * handshakesBurst) / handshakesPerSecond),
-      resets: limiterOf(resetsPerSecond, rateBurstMs)
+      resets: limiterOf(resetsPerSecond, rateBurstMs),
+      smallRequests: limiterOf(resetsPerSecond, rateBurstMs)
     }
     this.addresses.set(key, address)
     return address

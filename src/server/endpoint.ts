@@ -67,7 +67,8 @@ const STARTING: Goodbye = {
 export type EndpointChannel = Pick<
   Channel,
   "id" | "client" | "localHello" | "peerHello" | "remote" | "session" | "send" | "release" | "close"
-> & { readonly queuedBytes?: number }
+> &
+  Pick<ReplySink, "queuedBytes">
 
 export interface EndpointPorts
   extends Omit<ReplicaPorts, "sendToPeer" | "sendToClient" | "penalize"> {
@@ -103,6 +104,7 @@ export interface EndpointOptions<C extends EndpointChannel>
 export interface ReplySink {
   readonly send: (reply: Reply) => void
   readonly close?: (goodbye: Goodbye) => void
+  readonly queuedBytes?: number
 }
 
 const COIN_SECRET_BYTES = 16
@@ -549,8 +551,10 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
 
   /** Closes the channels with the most unread replies, if those exceed the node's limit. */
   private sendReply(route: Route, reply: Reply): void {
-    const { repliesUnreadBytesMax: max } = this.options.limits
-    this.routes.get(route)?.send(reply)
+    const { repliesUnreadBytesMax: max, creditBytes } = this.options.limits
+    const sink = this.routes.get(route)
+    if ((sink?.queuedBytes ?? 0) > 2 * creditBytes) this.core.budget?.chargeUnread(route, reply)
+    sink?.send(reply)
     this.unreadBytes += getMeteredBytes(reply)
     if (this.unreadBytes <= max) return
     const getQueued = ({ client, queuedBytes = 0 }: C) => (client === "" ? 0 : queuedBytes)

@@ -125,14 +125,10 @@ interface HeldOutput {
   readonly output: Output
 }
 
-/** Returns the name of a message's client, or of the standard client that it is relayed for. */
-const getCaller = (message: ClientMessage, client = ""): string =>
-  (message.kind === "request" && message.caller) || client
-
+/** The standard clients of a node share one route, and therefore one budget. */
 const getSender = (input: Input): Sender | undefined => {
   if (input.kind === "message") return input.from
-  if (input.kind === "request") return getCaller(input.request, input.client)
-  return input.kind === "oneWay" ? getCaller(input.message, input.client) : undefined
+  return input.kind === "request" || input.kind === "oneWay" ? (input.client ?? "") : undefined
 }
 
 export class ReplicaCore {
@@ -361,7 +357,7 @@ export class ReplicaCore {
   handleClientMessage(route: Route, message: ClientMessage, client = ""): void {
     const atMs = this.ports.clock.nowMs()
     // Anonymous callers all share the gateway's route, so they are rate limited by address.
-    const name = getCaller(message, client)
+    const name = (message.kind === "request" && message.caller) || client
     const sender = getClientIdentity(name) === "" ? name : route
     if (!this.penalties.admitClient(sender, name, getMeteredBytes(message), atMs))
       return this.rejectOverloaded(route, message)
@@ -371,8 +367,8 @@ export class ReplicaCore {
     const waiting = Math.max(this.inbox.length, this.held.length, unverified)
     if (waiting >= this.limits.inboxMax) return this.rejectOverloaded(route, message)
     const input = toIncomingInput(atMs, route, message, client)
-    if (this.budget === undefined) this.admit(name, input)
-    else if (!this.budget.fromClient(name, input)) this.rejectOverloaded(route, message)
+    if (this.budget === undefined) this.admit(client, input)
+    else if (!this.budget.fromClient(client, input)) this.rejectOverloaded(route, message)
   }
 
   /** Queues an input, after verifying any signatures. */
@@ -397,12 +393,18 @@ export class ReplicaCore {
   private process(input: Input): void {
     const { budget } = this
     const sender = budget && getSender(input)
-    if (sender === undefined) return this.step(input)
-    if (input.kind === "request" && budget!.isOverrun(sender))
+    if (sender === undefined) return void this.step(input)
+    if (input.kind === "request" && budget!.isOverrun(sender)) {
+      budget!.chargeRejected(sender, input, 0)
       return this.rejectOverloaded(input.route, input.request)
+    }
     const before = this.workDone
-    this.step(input)
-    budget!.charge(sender, this.workDone - before)
+    const outputs = this.step(input)
+    const work = this.workDone - before
+    budget!.charge(sender, work)
+    if (input.kind !== "request") return
+    if (outputs.some((it) => it.kind === "reply" && it.reply.code !== undefined))
+      budget!.chargeRejected(sender, input, work + (input.request.proof ? WORK.signature : 0))
   }
 
   /** Handles the outcome of an Effect that {@link ReplicaPorts.run} started. */
@@ -450,7 +452,7 @@ export class ReplicaCore {
   tick(): void {
     this.ticked = true
     if (!this.stopped) this.transfer.tick()
-    this.budget?.tick()
+    this.budget?.tick(this.engine.executed)
     this.wake()
   }
 
@@ -571,12 +573,13 @@ export class ReplicaCore {
     this.ports.wake()
   }
 
-  private step(input: Input): void {
+  private step(input: Input): ReadonlyArray<Output> {
     this.observers?.beforeStep(input)
     const { replacements } = this.engine
     const outputs = this.engine.step(input)
     this.observers?.afterStep(outputs, this.engine.counters)
     this.handleOutputs(outputs, this.engine.replacements > replacements)
+    return outputs
   }
 
   /**

@@ -15,6 +15,8 @@ const system = makeQuorumSystem([1, 2, 3, 4], "byzantine")
 /** Each tick earns one message, and a sender can be ten messages ahead. */
 const limits = { ...LIMITS, workPerTick: WORK.message, workBurst: 10 * WORK.message }
 
+const NOTHING = { commands: 0, bytes: 0, varints: 0 }
+
 const makeBudget = (overrides = {}) => {
   const admitted: Array<[Sender, number]> = []
   const delayed: Array<number> = []
@@ -38,18 +40,14 @@ const makeBudget = (overrides = {}) => {
       budget.fromMember(from, { kind: "message", atMs, from, message })
       return true
     }).filter(Boolean).length
-  const answer = (client: string) => {
-    const { session, index } = request(count)
-    budget.chargeReply(client.charCodeAt(0), { kind: "reply", session, index, body: NO_BYTES })
-  }
   const run = (ticks: number, each: () => void = () => {}) => {
     for (let i = 0; i < ticks; i++) {
       each()
-      budget.tick()
+      budget.tick(NOTHING)
     }
   }
   const countFrom = (sender: Sender) => admitted.filter(([from]) => from === sender).length
-  return { budget, admitted, delayed, send, answer, run, countFrom }
+  return { budget, admitted, delayed, send, run, countFrom }
 }
 
 describe("WorkBudget", () => {
@@ -82,36 +80,42 @@ describe("WorkBudget", () => {
     for (let i = 0; i < 1_000; i++)
       for (const from of [6, 7])
         budget.fromMember(from, { kind: "message", atMs: 0, from, message })
-    for (let i = 0; i < 100; i++) budget.tick()
+    for (let i = 0; i < 100; i++) budget.tick(NOTHING)
     expect(admitted).toBe(222)
   })
 
-  it("limits a client only while another client is waiting", () => {
-    const { send, answer, run, countFrom } = makeBudget()
+  it("lets a member forward the commands that the node executes", () => {
+    const { budget, send, countFrom } = makeBudget()
+    for (let commands = 1; commands <= 100; commands++) {
+      send(2, 10)
+      budget.tick({ ...NOTHING, commands })
+    }
+    expect(countFrom(2)).toBe(1_000)
+  })
+
+  it("limits a client only while another client is active", () => {
+    const { send, run, countFrom } = makeBudget()
     run(10, () => send("a", 100))
     expect(countFrom("a")).toBe(1_000)
     send("b", 1)
-    answer("b")
-    run(5, () => send("a", 100))
-    expect(countFrom("a")).toBeLessThan(1_150)
-    run(10)
-    expect(countFrom("a")).toBe(1_500)
+    run(100, () => send("a", 100))
+    expect(countFrom("a")).toBeGreaterThan(1_600)
+    expect(countFrom("a")).toBeLessThan(1_750)
+    run(102)
+    expect(countFrom("a")).toBe(11_000)
   })
 
-  it("keeps limiting a client while another client's call is unanswered", () => {
+  it("makes busy clients share one amount", () => {
     const { send, run, countFrom } = makeBudget()
-    send("b", 1)
-    run(1)
-    send("a", 1_000)
-    run(100)
-    expect(countFrom("a")).toBeLessThan(120)
+    run(100, () => ["a", "b", "c", "d", "e"].map((client) => send(client, 10)))
+    expect(countFrom("a")).toBeLessThan(230)
   })
 
   it("P8: rejects a client's inputs beyond its fair share of unverifiedBytesMax", () => {
     const { send, run } = makeBudget({ unverifiedBytesMax: 100 * 256 })
     send("c", 1)
     run(1)
-    expect([send("a", 1_000), send("b", 1_000)]).toEqual([56, 31])
+    expect([send("a", 1_000), send("b", 1_000)]).toEqual([60, 35])
   })
 
   it("drops a reconnecting member's inputs, and charges it for their bytes", () => {

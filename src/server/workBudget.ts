@@ -6,10 +6,11 @@
  * clock, so the simulator reproduces it.
  *
  * Each tick adds `workPerTick` to every sender's budget, plus an amount that grows with the load:
- * - A member may cause as much work as all clients and one correct member together. A leader that
- *   forwards the clients' requests therefore stays within its budget, however high the load is.
- * - A client may cause as much work as all other clients together. It has no limit while no other
- *   client is waiting.
+ * - A member may cause as much work as the clients' requests and one correct member together. That
+ *   includes the executed requests that this node never received from their clients, so a leader
+ *   that forwards requests stays within its budget, whatever the clients do.
+ * - The clients that exceed `workPerTick` share a fixed amount. A client has no limit while it is
+ *   the only one.
  *
  * Invariant: a sender that is over its budget is only delayed. Its inputs wait in order, and it is
  * granted no flow-control credit until they have been admitted.
@@ -20,17 +21,20 @@ import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import { getQuorumValue, type QuorumSystem } from "../quorum/QuorumSystem.ts"
 import { getPayloadBytes, type Reply } from "../wire/messages/message.ts"
+import type { ExecutedTotals } from "./engine/replication/stateMachine.ts"
 import { getInputBytes, type IncomingInput, type Route } from "./engine/types/input.ts"
-import type { CallRef } from "./engine/types/reply.ts"
 
 /** The cost of each kind of work. One unit takes about a microsecond. */
 export const WORK = { message: 20, byte: 1 / 150, varint: 1 / 10, hash: 5, signature: 200 } as const
 
-/**
- * For how many ticks a client limits the other clients after its latest request, and after the
- * reply to that request. The second period is too short for an occasional call to have any effect.
- */
-const ACTIVE_TICKS = { request: 200, reply: 10 } as const
+/** For how many ticks after its latest request a client makes the limit apply to other clients. */
+const ACTIVE_TICKS = 200
+/** The multiple of `workPerTick` that the busy clients share. */
+const CLIENTS_FACTOR = 5
+/** A rejected request or an unread reply counts this many times. A correct client causes few. */
+const REJECTED_FACTOR = 8
+/** How often a node decodes a command: to validate the request and the proposal, and to execute. */
+const DECODINGS = 4
 /**
  * A burst is spread over ticks, each of which admits this multiple of `workPerTick`. A long pause
  * would make the other members suspect this node.
@@ -51,7 +55,6 @@ interface Account {
   share: number
   /** See {@link ACTIVE_TICKS}. */
   activeTicks: number
-  latestCall: CallRef | undefined
   readonly held: Fifo<IncomingInput>
   heldBytes: number
 }
@@ -69,11 +72,13 @@ export class WorkBudget {
   /** The number of waiting inputs. */
   held = 0
   private readonly options: WorkBudgetOptions
-  /** The senders that have debt or are waiting. Each has recently cost the node some work. */
+  /** The senders that have debt or are active. Each has recently cost the node some work. */
   private readonly accounts = new Map<Sender, Account>()
   private readonly clientsByRoute = new Map<Route, string>()
   private clientsHeldBytes = 0
-  private load = { clientsWork: 0, activeClients: 0, memberWork: 0 }
+  private executedWork = 0
+  /** The load in the last tick. */
+  private load = { memberShare: 0, activeClients: 0, busyClients: 0 }
 
   constructor(options: WorkBudgetOptions) {
     this.options = options
@@ -88,10 +93,7 @@ export class WorkBudget {
   /** Returns false if the input must be rejected, because too many of the client's inputs wait. */
   fromClient(client: string, input: Exclude<IncomingInput, { kind: "message" }>): boolean {
     const account = this.getAccount(client)
-    if (input.kind === "request") {
-      account.activeTicks = ACTIVE_TICKS.request
-      account.latestCall = { session: input.request.session, index: input.request.index }
-    }
+    account.activeTicks = ACTIVE_TICKS
     this.clientsByRoute.set(input.route, client)
     if (this.tryAdmit(client, account, input)) return true
     const { unverifiedBytesMax } = this.options.limits
@@ -106,14 +108,20 @@ export class WorkBudget {
     account.recent += work
   }
 
-  /** Charges a reply to the client that last used the route. */
-  chargeReply(route: Route, reply: Reply): void {
+  /** @param work what the request has cost so far, apart from its size */
+  chargeRejected(client: Sender, input: IncomingInput, work: number): void {
+    this.charge(client, (REJECTED_FACTOR - 1) * (getArrivalWork(input) + work))
+  }
+
+  chargeReply(route: Route, reply: Reply, times = 1): void {
     const client = this.clientsByRoute.get(route)
-    if (client === undefined) return
-    this.charge(client, WORK.message + WORK.byte * getPayloadBytes(reply))
-    const account = this.getAccount(client)
-    const { session, index } = account.latestCall ?? {}
-    if (reply.session === session && reply.index === index) account.activeTicks = ACTIVE_TICKS.reply
+    if (client !== undefined)
+      this.charge(client, times * (WORK.message + WORK.byte * getPayloadBytes(reply)))
+  }
+
+  /** Charges a reply again, if it is discarded because the client is not reading. */
+  chargeUnread(route: Route, reply: Reply): void {
+    this.chargeReply(route, reply, REJECTED_FACTOR - 1)
   }
 
   /** Whether the member has used up its burst. */
@@ -151,19 +159,26 @@ export class WorkBudget {
   }
 
   /** Refills the budgets, and admits the waiting inputs that they cover. */
-  tick(): void {
+  tick({ commands, bytes, varints }: ExecutedTotals): void {
     const { system, limits } = this.options
     const byRank: Array<[number, number]> = []
-    let [clientsWork, activeClients] = [0, 0]
+    let [clientsWork, activeClients, busyClients] = [0, 0, 0]
     for (const [sender, account] of this.accounts) {
       if (typeof sender === "number") byRank.push([system.rank(sender), account.recent])
       else if (isActive(account)) {
         clientsWork += account.recent
         activeClients++
+        if (account.recent > limits.workPerTick || account.held.length > 0) busyClients++
       }
     }
     const memberWork = getQuorumValue(system.oneCorrect, system.size, byRank) ?? 0
-    this.load = { clientsWork, activeClients, memberWork }
+    const executedWork =
+      (WORK.message + WORK.signature) * commands +
+      WORK.byte * bytes +
+      DECODINGS * WORK.varint * varints
+    const memberShare = Math.max(clientsWork, executedWork - this.executedWork) + memberWork
+    this.executedWork = executedWork
+    this.load = { memberShare, activeClients, busyClients }
     for (const [sender, account] of this.accounts) {
       account.share = this.computeShare(sender, account)
       account.debt = Math.max(0, account.debt - limits.workPerTick - account.share)
@@ -177,10 +192,10 @@ export class WorkBudget {
   }
 
   private computeShare(sender: Sender, account: Account): number {
-    const { clientsWork, activeClients, memberWork } = this.load
-    if (typeof sender === "number") return clientsWork + memberWork
-    const isAlone = activeClients === (isActive(account) ? 1 : 0)
-    return isAlone ? Number.POSITIVE_INFINITY : clientsWork - account.recent
+    const { memberShare, activeClients, busyClients } = this.load
+    if (typeof sender === "number") return memberShare
+    if (activeClients === (isActive(account) ? 1 : 0)) return Number.POSITIVE_INFINITY
+    return (CLIENTS_FACTOR * this.options.limits.workPerTick) / Math.max(1, busyClients)
   }
 
   private getPeak({ share }: Account): number {
@@ -202,7 +217,7 @@ export class WorkBudget {
   }
 
   private admit(sender: Sender, input: IncomingInput): void {
-    this.charge(sender, WORK.message + WORK.byte * getInputBytes(input))
+    this.charge(sender, getArrivalWork(input))
     this.options.admit(sender, input)
   }
 
@@ -234,7 +249,6 @@ export class WorkBudget {
         recent: 0,
         share: 0,
         activeTicks: 0,
-        latestCall: undefined,
         held: new Fifo(),
         heldBytes: 0
       }
@@ -244,5 +258,8 @@ export class WorkBudget {
     return account
   }
 }
+
+const getArrivalWork = (input: IncomingInput): number =>
+  WORK.message + WORK.byte * getInputBytes(input)
 
 const isActive = ({ recent, activeTicks }: Account): boolean => recent > 0 || activeTicks > 0

@@ -180,8 +180,15 @@ it("admission closes a connection that keeps sending a rejected body", async () 
   assert.strictEqual(await code, constants.NGHTTP2_ENHANCE_YOUR_CALM)
 })
 
+it("admission keeps a connection that sends one oversized request", async () => {
+  const session = (await listening({})).open()
+  await until(begin(session, new Uint8Array(12_000_000), WAITS).end().resume(), "close")
+  assert.strictEqual(await status(session), 200)
+})
+
 it("admission delays the health checks of a client that sends too many", async () => {
-  const session = (await listening({ resetsPerSecond: 0.001, rateBurstMs: 1_000_000 })).open()
+  const { open } = await listening({ resetsPerSecond: 0.001, rateBurstMs: 1_000_000 })
+  const session = open()
   const answered: Array<string> = []
   const call = async (method: string) => {
     await until(begin(session, BODY, method).end(), "response")
@@ -192,6 +199,7 @@ it("admission delays the health checks of a client that sends too many", async (
   void call(check)
   await call(REPLIES)
   assert.deepStrictEqual(answered, [check, REPLIES])
+  assert.strictEqual(await status(open()), 200)
 })
 
 it("a host fails to start if a trusted proxy is not an address or a range", async () => {

@@ -137,13 +137,16 @@ describe("a standard client's request", () => {
   const requests: Record<string, (count: number) => [string, object, Buffer?]> = {
     binary: (count) => post("proto", binary(count)),
     JSON: (count) => post("json", json(count)),
+    "JSON with numbers": (count) => post("json", json(2 * count, "0")),
     "JSON with sparse keys": (count) => post("json", json(Math.ceil(count / 90), '{"1000":1}')),
     gzip: (count) => post("proto", gzipSync(binary(count)), GZIP),
     "gRPC-Web": (count) => post("grpc-web", envelope(binary(count))),
     "gRPC-Web with gzip": (count) =>
       post("grpc-web", envelope(gzipSync(binary(count))).fill(1, 0, 1), GZIP),
     GET: (count) => {
-      const message = gzipSync(binary(count)).toString("base64url")
+      // The first of these two gzip members is empty, and ends with base64 padding.
+      const members = [0, count].map((it) => gzipSync(binary(it)).toString("base64"))
+      const message = encodeURIComponent(members.join(""))
       const query = `encoding=proto&base64=1&compression=gzip&message=${message}`
       return [`${SERVED}?${query}`, { ":method": "GET" }]
     }
@@ -157,7 +160,9 @@ describe("a standard client's request", () => {
       return decodeURIComponent(await readText(body ? stream.end(body) : stream))
     }
     expect(await send(10)).not.toMatch(/invalid|grpc-status: [^0]/)
-    expect(await send(DECODING_LIMITS.elementsMax + 1)).toContain("more than 65536 nested")
+    expect(await send(DECODING_LIMITS.elementsMax + 1)).toMatch(
+      /more than (65536 nested|131072 JSON)/
+    )
   })
 })
 

@@ -400,7 +400,7 @@ class NodeServer implements Listener {
     const isCall = rejection === undefined && host.reflectedServices?.some(isNamed) === true
     partialRequests[isCall ? "add" : "addSmall"](body, () => this.recordWaste(source, session))
     // No quota of a group applies to these requests, which any host may send.
-    const waitMs = isCall ? 0 : this.admission.recordReset(client, performance.now())
+    const waitMs = isCall ? 0 : this.admission.recordSmallRequest(client, performance.now())
     if (waitMs > 0) await sleep(waitMs, undefined, { ref: false })
     // Some clients send thousands of requests and cancel them in the same packets. Deferring lets
     // the cancellations arrive first, so that those requests are never handled.

@@ -12,7 +12,7 @@ type Request = ServerHttp2Stream | IncomingMessage
 
 /** Called for every `DISCARD_BYTES` of a body that are discarded. Returns false to reset it. */
 type DiscardListener = () => boolean
-const DISCARD_BYTES = 16_384
+const DISCARD_BYTES = 32_768
 /** The memory that a chunk occupies, however few bytes it contains. */
 const CHUNK_BYTES_MIN = 256
 /** The memory that the objects of a call occupy while its reply is unread. */
@@ -109,11 +109,11 @@ export class PartialRequests {
       // Copy, because a chunk is a view that would keep the socket's whole read buffer alive.
       const kept = new Uint8Array(chunk.subarray(0, Math.max(0, bytesMax - bytes)))
       bytes += kept.length
+      const units = Math.floor(discarded / DISCARD_BYTES)
       discarded += chunk.length - kept.length
-      if (discarded >= DISCARD_BYTES) {
-        discarded %= DISCARD_BYTES
-        if (!onDiscard()) this.requests.reset(request)
-      }
+      // One oversized request must not use up its client's whole limit.
+      if (discarded >= (units + 1) * DISCARD_BYTES && this.requests.has(request))
+        if (discarded > this.limits.batchBytesMax || !onDiscard()) this.requests.reset(request)
       // A request that has been reset can still receive the chunks that were already read.
       if (kept.length > 0 && this.requests.has(request)) {
         const chunkCost = Math.max(kept.length, CHUNK_BYTES_MIN)

@@ -2,6 +2,7 @@
  * Applies `DECODING_LIMITS` to a standard client's request before Connect decodes it. Connect limits
  * only the size of a message, and has no hook between reading and decoding it.
  */
+import { base64Decode } from "@bufbuild/protobuf/wire"
 import { Code, ConnectError, createContextKey, type HandlerContext } from "@connectrpc/connect"
 import type { Compression, UniversalHandler } from "@connectrpc/connect/protocol"
 import { getErrorMessage } from "../../base/errorMessage.ts"
@@ -59,7 +60,7 @@ export const checkElements = async (
   if (bytes.length > readMaxBytes) return
   const message = isCompressed ? await gzip.decompress(bytes, readMaxBytes) : bytes
   try {
-    if (isJson) checkJsonElements(JSON.parse(new TextDecoder().decode(message)))
+    if (isJson) checkJsonElements(message)
     else measureElements(context.method.input, message)
   } catch (error) {
     throw new ConnectError(`invalid request: ${getErrorMessage(error)}`, Code.InvalidArgument)
@@ -68,8 +69,10 @@ export const checkElements = async (
 
 const parseQuery = ({ url }: HandlerContext) => {
   const query = new URL(url).searchParams
+  const message = query.get("message") ?? ""
   return {
-    bytes: Buffer.from(query.get("message") ?? "", query.get("base64") === "1" ? "base64" : "utf8"),
+    // Connect's decoder continues after padding, whereas that of `Buffer` stops there.
+    bytes: query.get("base64") === "1" ? base64Decode(message) : Buffer.from(message),
     isJson: query.get("encoding") === "json",
     isCompressed: query.get("compression") === "gzip"
   }

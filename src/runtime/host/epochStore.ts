@@ -53,8 +53,8 @@ interface EpochManifest {
   readonly canceled: ReadonlyArray<GroupPlan>
   /** By epoch number. See {@link EpochStore.getRequesters}. */
   readonly requesters: Readonly<Record<number, Requesters>>
-  /** See {@link EpochStore.recordAccess}. */
-  readonly fileAccess?: string | undefined
+  /** By epoch number, a digest of its clients and operators. Covers the latest epochs. */
+  readonly access: Readonly<Record<number, string>>
   readonly recovered?: RecoveryPoint | undefined
 }
 
@@ -67,7 +67,8 @@ const NO_EPOCHS: EpochManifest = {
   formerKeys: [],
   live: [],
   canceled: [],
-  requesters: {}
+  requesters: {},
+  access: {}
 }
 
 /** {@link EpochManifest} as it is stored, with digests in hex and each epoch as its group file. */
@@ -78,7 +79,7 @@ interface EpochsFile {
   readonly live: ReadonlyArray<unknown>
   readonly canceled: ReadonlyArray<unknown>
   readonly requesters: EpochManifest["requesters"]
-  readonly fileAccess?: string | undefined
+  readonly access: EpochManifest["access"]
   readonly recovered?: { readonly index: number; readonly digests: ReadonlyArray<string> }
 }
 
@@ -159,19 +160,10 @@ export class EpochStore {
     return earlier === "any" || current === "any" ? "any" : [...new Set([...earlier, ...current])]
   }
 
-  /**
-   * Records whom the group file admits. Returns false instead if that list has changed in a file
-   * that the node no longer follows, where removing a client would have no effect.
-   *
-   * @throws Error if the disk fails
-   */
-  recordAccess({ clients, operators }: GroupPlan["group"], isFollowed: boolean): boolean {
-    const lists = [clients === "any" ? clients : [...clients].sort(), [...(operators ?? [])].sort()]
-    const fileAccess = toHex(sha256(new TextEncoder().encode(JSON.stringify(lists))))
-    const previous = this.manifest.fileAccess
-    if (!isFollowed) return (previous ?? fileAccess) === fileAccess
-    if (previous !== fileAccess) this.write({ ...this.manifest, fileAccess })
-    return true
+  /** Returns true if the node last ran this epoch with other clients or operators. */
+  hasOtherAccess(plan: GroupPlan): boolean {
+    const recorded = this.manifest.access[plan.number]
+    return recorded !== undefined && recorded !== digestAccess(plan)
   }
 
   /**
@@ -212,9 +204,11 @@ export class EpochStore {
    */
   add(plan: GroupPlan): void {
     const { live, canceled } = this.without(plan)
+    const access = Object.entries({ ...this.manifest.access, [plan.number]: digestAccess(plan) })
     this.write({
       ...this.manifest,
       canceled,
+      access: Object.fromEntries(access.slice(-ENDED_EPOCHS_MAX)),
       requesters: { ...this.manifest.requesters, [plan.number]: this.getRequesters(plan) },
       live: [...live, plan].sort((a, b) => a.number - b.number)
     })
@@ -292,7 +286,7 @@ export class EpochStore {
       live: live.map(toGroupJson),
       canceled: canceled.map(toGroupJson),
       requesters,
-      fileAccess: manifest.fileAccess,
+      access: manifest.access,
       ...(recovered && {
         recovered: { index: recovered.index, digests: recovered.digests.map(toHex) }
       })
@@ -353,6 +347,11 @@ const toGroupJson = ({ group }: GroupPlan): unknown =>
 const getEpochDir = (number: number): string => `epoch-${number}`
 
 /** Returns `undefined` if the file lists an epoch that is not valid for `group`. */
+const digestAccess = ({ group: { clients, operators } }: GroupPlan): string => {
+  const lists = [clients === "any" ? clients : [...clients].sort(), [...(operators ?? [])].sort()]
+  return toHex(sha256(new TextEncoder().encode(JSON.stringify(lists))))
+}
+
 const parseManifest = (file: EpochsFile, group: string, view?: View): EpochManifest | undefined => {
   const plan = (config: unknown) =>
     decodePlan(new TextEncoder().encode(JSON.stringify(config)), group, view)

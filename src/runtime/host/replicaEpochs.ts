@@ -101,27 +101,12 @@ export class ReplicaEpochs implements Reconfigurator {
    * @throws ReplicaError if an epoch cannot start
    */
   *openAll(): Generator<number, void> {
-    const plans = this.plans()
-    const isFollowed = plans.at(-1)!.group === this.group
-    if (!isFollowed) this.recordAccess(false)
-    for (const plan of plans) {
+    for (const plan of this.plans()) {
       if (this.store?.live.some(({ number }) => number === plan.number)) this.core.add(plan)
       else this.core.announce(plan)
       for (const next of this.unopened.splice(0)) yield* this.startRuntime(next)
     }
-    if (isFollowed) this.recordAccess(true)
     this.starting = false
-  }
-
-  private recordAccess(isFollowed: boolean): void {
-    const { store, group } = this
-    if (store?.supportsEpochs !== true) return
-    if (this.withDisk(() => store.recordAccess(group, isFollowed))) return
-    throw this.makeError(
-      group.epoch,
-      '"clients" or "operators" changed in a group file that describes an earlier epoch',
-      "make the change in the group file of the current epoch"
-    )
   }
 
   /** Connects all epochs to their members and clients. */
@@ -318,6 +303,15 @@ export class ReplicaEpochs implements Reconfigurator {
         1,
         "the group file has other members or quorums than the data directory",
         'restore the group file; a membership change needs a higher "epoch"'
+      )
+    }
+    // Removing a client from this file would have no effect on the later epochs.
+    const newest = live.at(-1)?.number ?? 0
+    if (file.number < newest && store!.hasOtherAccess(file)) {
+      throw this.makeError(
+        file.number,
+        '"clients" or "operators" changed in a group file that describes an earlier epoch',
+        `make the change in the group file of epoch ${newest}`
       )
     }
     // If the file describes a stored epoch, prefer the file, whose addresses may be newer.

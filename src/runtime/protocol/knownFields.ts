@@ -73,28 +73,32 @@ export const measureElements = (schema: DescMessage, bytes: Uint8Array): number 
 }
 
 /**
- * Like {@link measureElements}, but for the result of `JSON.parse`. It ignores scalars, whose cost
- * is proportional to their size.
- * @throws RangeError if the value has too many elements
+ * Like {@link measureElements}, but for JSON. It counts every value, because any of them may decode
+ * to a message. Ordinary fields therefore count too, so the limit is twice as high.
+ * @throws Error if the text has too many values, or is malformed
  */
-export const checkJsonElements = (json: unknown): void => {
-  const pending = [json]
-  for (let elements = 0; pending.length > 0; ) {
+export const checkJsonElements = (json: Uint8Array): void => {
+  let values = 0
+  const count = (more: number): void => {
+    values += more
+    if (values > 2 * ELEMENTS_MAX) throw new RangeError(`more than ${2 * ELEMENTS_MAX} JSON values`)
+  }
+  for (let [at, isInString] = [0, false]; at < json.length; at++) {
+    const char = String.fromCharCode(json[at]!)
+    if (char === "\\") at++
+    else if (char === '"') isInString = !isInString
+    else if (!isInString && (char === "," || char === "[" || char === "{")) count(1)
+  }
+  for (const pending = [JSON.parse(new TextDecoder().decode(json))]; pending.length > 0; ) {
     const value = pending.pop()
     if (typeof value !== "object" || value === null) continue
-    const isList = Array.isArray(value)
     let highest = 0
-    for (const key of isList ? [] : Object.keys(value)) {
+    for (const [key, child] of Object.entries(value)) {
       const bytes = getGapBytes(highest, Number(key))
       if (bytes > 0) highest = Number(key)
-      elements += Math.floor(bytes / OBJECT_BYTES)
-    }
-    for (const child of isList ? value : Object.values(value)) {
-      if (typeof child !== "object") continue
-      if (!Array.isArray(child) || isList) elements++
+      count(2 * Math.floor(bytes / OBJECT_BYTES))
       pending.push(child)
     }
-    if (elements > ELEMENTS_MAX) throw new RangeError(TOO_MANY_ELEMENTS)
   }
 }
 
@@ -128,8 +132,6 @@ const getGapBytes = (highest: number, index: number): number =>
     ? SLOT_BYTES * (index - highest)
     : 0
 
-const TOO_MANY_ELEMENTS = `more than ${ELEMENTS_MAX} nested messages, list items and map entries`
-
 class UnknownFieldError extends Error {}
 
 /** The same limit as in `@bufbuild/protobuf`. */
@@ -152,7 +154,8 @@ class Scanner {
   private countElement(bytes: number, elements = 1): void {
     this.elementBytes += bytes
     this.elements += elements
-    if (this.elements > ELEMENTS_MAX) throw new RangeError(TOO_MANY_ELEMENTS)
+    if (this.elements <= ELEMENTS_MAX) return
+    throw new RangeError(`more than ${ELEMENTS_MAX} nested messages, list items and map entries`)
   }
 
   /** Scans up to `end`, or up to the end-group tag of a message with delimited encoding. */

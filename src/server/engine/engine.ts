@@ -122,7 +122,7 @@ import { retryEarlyVotes } from "./peers/voteRouting.ts"
 import { applyDurable, handleApplyResult, startStateMachines } from "./replication/execution.ts"
 import { retryReads } from "./replication/reads.ts"
 import { prepareSnapshots, warnIfNearlyFull } from "./replication/snapshots.ts"
-import type { StateMachineRunner } from "./replication/stateMachine.ts"
+import type { ExecutedTotals, StateMachineRunner } from "./replication/stateMachine.ts"
 import { decodeFetched, handleFetched } from "./replication/stateTransfer.ts"
 import {
   advanceEpoch,
@@ -297,6 +297,16 @@ export class Engine {
   get applied(): { readonly [lane: string]: number } {
     const applications = [...this.state.machines.values()]
     return Object.fromEntries(applications.map(({ lane }) => [lane.key, lane.applied]))
+  }
+
+  get executed(): ExecutedTotals {
+    const totals = { commands: 0, bytes: 0, varints: 0 }
+    for (const machine of this.state.machines.values()) {
+      totals.commands += machine.executedCommands
+      totals.bytes += machine.executedBytes
+      totals.varints += machine.executedVarints
+    }
+    return totals
   }
 
   /** The state machines' application-specific gauges and state sizes. */

@@ -87,7 +87,12 @@ const sendLoads =
     }
   }
 
-const runAttack = (attack: (attacker: Attacker) => void, isMirrored: boolean, lastsMs = 0) => {
+const runAttack = (
+  attack: (attacker: Attacker) => void,
+  isMirrored: boolean,
+  lastsMs = 0,
+  more = {}
+) => {
   let nowMs = 0
   const script = ({ world: { time, network }, checkers }: ScriptContext): void => {
     const client = new ColludingClient()
@@ -123,7 +128,10 @@ const runAttack = (attack: (attacker: Attacker) => void, isMirrored: boolean, la
     return correct()
   }
   const timing = { scriptMs: 8_000 + lastsMs, ...(lastsMs > 0 && { roundTripMs: 4 }) }
-  return runScenario({ ...scenario, ...timing, limits: { ...LIMITS, ...limits } }, { tick })
+  return runScenario(
+    { ...scenario, ...timing, limits: { ...LIMITS, ...limits, ...more } },
+    { tick }
+  )
 }
 
 it.each(Object.entries(ATTACKS))(
@@ -140,6 +148,12 @@ it.each(Object.entries(LOADS))(
   "the throughput monitor does not blame the primary for %s",
   (_, loads) => expect(runAttack(sendLoads(loads), false, 6_000).reason).toBeUndefined()
 )
+
+it("the backups do not throttle the primary for calls that only the primary receives", () => {
+  const load = sendLoads([[0, 4_000, PRIMARY, 25, 1]])
+  const budget = { workPerTick: 500, workBurst: 20_000 }
+  expect(runAttack(load, false, 2_000, budget).reason).toBeUndefined()
+})
 
 it("the throughput monitor replaces a primary that slows down but avoids timeouts", () => {
   // With 1 s ticks, the primary can delay each batch by 900 ms without causing a timeout.

@@ -291,6 +291,11 @@ describe("reconfiguration", () => {
       yield* Effect.scoped(node(at, 1, 1))
       writeFileSync(getEpochFile(at.folder, 1), JSON.stringify({ ...at.files[0], clients: [] }))
       assert.include(String(yield* Effect.flip(node(at, 1, 1))), "describes an earlier epoch")
+      yield* Effect.scoped(
+        Effect.flatMap(node(at, 1, 2), ({ reconfigurator }) =>
+          reconfigurator.announce(at.files[2]!)
+        )
+      )
       yield* node(at, 1, 2)
     }).pipe(Effect.scoped)
   )

@@ -160,6 +160,10 @@ const handlers = {
     attackAsMember?.()
   },
   countSent: () => sent,
-  measure: () => ({ ...measureMemory(), peakBytes: 1_024 * process.resourceUsage().maxRSS })
+  measure: () => {
+    // Buffers are freed only after the collection that finds them unreachable.
+    measureMemory()
+    return { ...measureMemory(), peakBytes: 1_024 * process.resourceUsage().maxRSS }
+  }
 }
 serve(handlers)

@@ -65,9 +65,11 @@ export class ReadQueue {
     else reads.push(read)
   }
 
-  /** Adds a read that is due to the retries, ahead of its client's long polls, which may not be. */
-  postpone(read: PendingRead): void {
-    this.retries.set(read.client, [read, ...(this.retries.get(read.client) ?? [])])
+  /** Adds a read that is due to the retries, ahead of its client's long polls that are not due. */
+  postpone(read: PendingRead, applied: number): void {
+    const reads = this.retries.get(read.client) ?? []
+    reads.splice(reads.findLastIndex(({ index }) => index <= applied) + 1, 0, read)
+    this.retries.set(read.client, reads)
     this.idleTo = 0
   }
 

@@ -78,7 +78,7 @@ export const serveReads = (state: ReadDeps, machine: StateMachineRunner): void =
   let bytes = 0
   for (let next = reads.take(lane.applied); next !== undefined; next = reads.take(lane.applied)) {
     if (bytes < SERVED_BYTES_MAX) bytes += serveOrRequeue(state, machine, next)
-    else reads.postpone(next)
+    else reads.postpone(next, lane.applied)
   }
 }
 

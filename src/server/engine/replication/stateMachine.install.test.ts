@@ -120,15 +120,18 @@ describe("a state machine read", () => {
   })
 
   it("P8: is postponed once the reads of its index have produced 4 MiB", () => {
-    let count = 0
-    const read = () => ({ all: `${++count}`.repeat(500_000) })
+    const served: Array<string> = []
+    const read = (_: Ledger, { prefix }: { readonly prefix: string }) => {
+      served.push(prefix)
+      return { all: prefix.repeat(900_000) }
+    }
     const nodes = new SteppedGroup(makeLedger(script, { ...readable, read }), 1, "crash")
-    for (let index = 1; index <= 10; index++)
-      nodes.input(1, { kind: "request", route: 1, request: ask(index, { prefix: "", at: 1 }) })
+    for (let index = 1; index <= 8; index++)
+      nodes.call(1, ask(index, { prefix: `${index}`, at: 1 }))
     nodes.call(1, put(1, { slot: 1, value: "a" }))
-    expect(count).toBe(9)
+    expect(served.join("")).toBe("12345")
     nodes.settle()
-    expect(count).toBe(10)
+    expect(served.join("")).toBe("12345678")
   })
 
   it("is reevaluated in round-robin order across clients", () => {

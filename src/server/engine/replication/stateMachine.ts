@@ -18,6 +18,7 @@
  */
 
 import { assert } from "../../../base/assert.ts"
+import { DECODED } from "../../../base/binary.ts"
 import { NO_BYTES } from "../../../base/bytes.ts"
 import { formatThrown } from "../../../base/errorMessage.ts"
 import type { Limits } from "../../../base/limits.ts"
@@ -69,6 +70,13 @@ export interface RunnerDeps {
   readonly digests: Array<{ readonly protocol: Protocol; readonly digest: StateDigest }>
 }
 
+/** The commands that a node has executed since it started, their size, and their varints. */
+export interface ExecutedTotals {
+  readonly commands: number
+  readonly bytes: number
+  readonly varints: number
+}
+
 export interface StateMachines {
   /** The node's state machines, by protocol ID. */
   readonly machines: ReadonlyMap<MethodId, StateMachineRunner>
@@ -100,6 +108,10 @@ export class StateMachineRunner {
   /** The indexes after which a snapshot is due. They are logged, so they survive a restart. */
   readonly snapshotsAt = new Set<number>()
   readonly reads = new ReadQueue()
+  /** See {@link ExecutedTotals}. */
+  executedCommands = 0
+  executedBytes = 0
+  executedVarints = 0
   readonly decoder = new SnapshotDecoder()
   private readonly node: RunnerDeps
   private readonly manifestBuilder: ManifestBuilder
@@ -351,6 +363,17 @@ export class StateMachineRunner {
     const { call } = item
     if (this.isDuplicate(call)) return { call, result: DUPLICATE }
     if (call !== undefined && isStopSignSession(call.session)) return { call, result: undefined }
+    const { varints } = DECODED
+    const run = this.apply(item, index, tentative)
+    if (!this.node.booted) return run
+    this.executedCommands++
+    this.executedBytes += item.command.length
+    this.executedVarints += DECODED.varints - varints
+    return run
+  }
+
+  private apply(item: EncodedCommand, index: number, tentative: boolean): Execution {
+    const { call } = item
     const command = tryDecode(this.spec.command, item.command)
     if (command === undefined) return { call, result: MALFORMED }
     const view = call && new CallView(call.session, call.index, call.method)
