@@ -1,5 +1,5 @@
 /**
- * Bounds the number of conflicting blocks that a node stores, which the Mysticeti paper leaves open.
+ * Bounds the number of conflicting blocks that a node stores. The Mysticeti paper has no bound.
  *
  * A node needs every block that a correct node references, including the other versions of a block
  * whose author has forked. If it accepted any referenced version, Byzantine authors could make it

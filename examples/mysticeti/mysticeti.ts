@@ -3,8 +3,8 @@
  *
  * Every node broadcasts one block per round, which carries requests and references earlier blocks.
  * There are no votes: each node derives the same total order from its own copy of the DAG (dag.ts).
- * The engine fetches missing parents. Two additions to the paper bound a node's memory: claims limit
- * conflicting blocks (forks.ts), and checkpoints let nodes discard old rounds. A lagging node
+ * The engine fetches missing parents. Two additions to the paper bound a node's memory: claims
+ * limit conflicting blocks (forks.ts), and checkpoints let nodes discard old rounds. A lagging node
  * catches up by state transfer.
  *
  * @source Babel et al., Mysticeti: Reaching the Latency Limits with Uncertified DAGs, NDSS 2025

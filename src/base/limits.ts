@@ -322,8 +322,8 @@ export const LIMITS = {
   requestsArrivingBytesMax: 268_435_456,
   /**
    * The maximum total size of the replies that standard clients have not read. At the limit, the
-   * oldest reply is reset. The replies that wait on clients' links have a second limit of this size,
-   * at which the node closes the channels that hold the most.
+   * oldest reply is reset. The replies on clients' links have a second limit of this size, at
+   * which the node closes the channels that hold the most.
    */
   repliesUnreadBytesMax: 268_435_456,
   /**

@@ -135,7 +135,8 @@ it.each([
   ["soak --security none", 'invalid --security "none": expected one of plaintext, encrypted'],
   [
     "raft",
-    'unknown scenario "raft": expected one of kv, service, pbft, hetpaxos, exhaustion, soak, operations'
+    'unknown scenario "raft": expected one of ' +
+      "kv, service, pbft, hetpaxos, exhaustion, soak, operations"
   ]
 ])("nemesis rejects the command line '%s'", async (line, error) => {
   const { code, stderr } = await nemesis(line)

@@ -1,6 +1,6 @@
 /**
- * Applies `DECODING_LIMITS` to a standard client's request before Connect decodes it. Connect limits
- * only the size of a message, and has no hook between reading and decoding it.
+ * Applies `DECODING_LIMITS` to a standard client's request before Connect decodes it. Connect
+ * limits only the size of a message, and has no hook between reading and decoding it.
  */
 import { base64Decode } from "@bufbuild/protobuf/wire"
 import { Code, ConnectError, createContextKey, type HandlerContext } from "@connectrpc/connect"
