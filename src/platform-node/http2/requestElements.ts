@@ -55,9 +55,14 @@ export const checkElements = async (
 ): Promise<void> => {
   const read = context.values.get(READ_BODY)
   if (read === undefined) return
-  const { bytes, isJson, isCompressed } =
-    context.requestMethod === "GET" ? parseQuery(context) : parseBody(context, await read())
-  if (bytes.length > readMaxBytes) return
+  const {
+    bytes,
+    isJson,
+    encoding,
+    isCompressed = encoding === "gzip"
+  } = context.requestMethod === "GET" ? parseQuery(context) : parseBody(context, await read())
+  // Connect rejects these requests without decoding them.
+  if (bytes.length > readMaxBytes || ![null, "identity", "gzip"].includes(encoding)) return
   const message = isCompressed ? await gzip.decompress(bytes, readMaxBytes) : bytes
   try {
     if (isJson) checkJsonElements(message)
@@ -67,25 +72,34 @@ export const checkElements = async (
   }
 }
 
-const parseQuery = ({ url }: HandlerContext) => {
+interface EncodedRequest {
+  readonly bytes: Uint8Array
+  readonly isJson: boolean
+  readonly encoding: string | null
+  /** Set if the message has a flag of its own. */
+  readonly isCompressed?: boolean
+}
+
+const parseQuery = ({ url }: HandlerContext): EncodedRequest => {
   const query = new URL(url).searchParams
   const message = query.get("message") ?? ""
   return {
     // Connect's decoder continues after padding, whereas that of `Buffer` stops there.
     bytes: query.get("base64") === "1" ? base64Decode(message) : Buffer.from(message),
     isJson: query.get("encoding") === "json",
-    isCompressed: query.get("compression") === "gzip"
+    encoding: query.get("compression")
   }
 }
 
-const parseBody = ({ requestHeader }: HandlerContext, body: Buffer) => {
+const parseBody = ({ requestHeader }: HandlerContext, body: Buffer): EncodedRequest => {
   const type = requestHeader.get("content-type")!.toLowerCase()
   const isJson = type.includes("json")
   if (!/^application\/(grpc|connect)/.test(type))
-    return { bytes: body, isJson, isCompressed: requestHeader.get("content-encoding") === "gzip" }
+    return { bytes: body, isJson, encoding: requestHeader.get("content-encoding") }
   const bytes = body.subarray(PREFIX_BYTES)
   // Connect would decode a second message before it rejects it.
   if (bytes.length > 0 && bytes.length > body.readUInt32BE(1))
     throw new ConnectError("protocol error: received extra input message", Code.Unimplemented)
-  return { bytes, isJson, isCompressed: (body[0]! & 1) === 1 }
+  const header = type.startsWith("application/grpc") ? "grpc-encoding" : "connect-content-encoding"
+  return { bytes, isJson, encoding: requestHeader.get(header), isCompressed: (body[0]! & 1) === 1 }
 }
