@@ -192,10 +192,9 @@ export class Channel {
       return
     }
     mark("channel: overrun")
-    const reason =
+    const detail =
       `send queue overflow: ${bytes} bytes are waiting for ` +
       `flow-control credit (limit: ${linkQueueBytesMax})`
-    const detail = `${reason}; the receiver is too slow and must reopen the channel`
     this.close({ code: "link_overrun", detail }, false)
   }
 

@@ -141,7 +141,7 @@ const IMPLICIT = 2
 const LIKELY_BYTES = 64
 const READER = new Reader()
 /** Thrown by generated code to fall back to the library. */
-const NEEDS_FALLBACK = new Error("value requires the fallback codec")
+const NEEDS_FALLBACK = new Error("fallback")
 
 const compiled = new WeakMap<DescMessage, Compiled | undefined>()
 /**

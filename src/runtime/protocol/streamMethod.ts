@@ -75,23 +75,22 @@ export const makeStreamMethod = (
   }
 })
 
-const makeReadCodec = (request: Codec): Codec => ({
-  decode: (bytes) => {
-    const read = fromBinary(ReadStreamRequestSchema, bytes)
-    if (read.stream.length !== STREAM_ID_BYTES)
-      throw new Error(
-        `invalid stream ID: ${read.stream.length} bytes (expected ${STREAM_ID_BYTES})`
-      )
-    const body = read.request
-    const requestBytes = body === undefined ? 0 : body.length + (request.measure?.(body) ?? 0)
-    return { ...read, request: body && request.decode(body), requestBytes }
-  },
-  encode: (read) => toBinary(ReadStreamRequestSchema, create(ReadStreamRequestSchema, read)),
-  measure: (bytes) => {
-    const read = fromBinary(ReadStreamRequestSchema, bytes)
-    return (read.request && request.measure?.(read.request)) ?? 0
+const makeReadCodec = (request: Codec): Codec => {
+  const measure = (body: Uint8Array | undefined) => (body && request.measure?.(body)) ?? 0
+  return {
+    decode: (bytes) => {
+      const read = fromBinary(ReadStreamRequestSchema, bytes)
+      if (read.stream.length !== STREAM_ID_BYTES)
+        throw new Error(
+          `invalid stream ID: ${read.stream.length} bytes (expected ${STREAM_ID_BYTES})`
+        )
+      const requestBytes = bytes.length + measure(read.request)
+      return { ...read, request: read.request && request.decode(read.request), requestBytes }
+    },
+    encode: (read) => toBinary(ReadStreamRequestSchema, create(ReadStreamRequestSchema, read)),
+    measure: (bytes) => measure(fromBinary(ReadStreamRequestSchema, bytes).request)
   }
-})
+}
 
 export const STREAM_ID_BYTES = 16
 
