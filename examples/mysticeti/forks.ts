@@ -31,7 +31,7 @@ export const openDispute = (disputes: Disputes, round: number): Dispute => {
   return disputes.get(round)!
 }
 
-/** Returns true if the node may store a block that no claim lists. */
+/** Returns true if this is the author's first block, and the node has yet to make its claim. */
 export const isFirst = (dag: Dag, disputes: ReadOnly<Disputes>, round: number, author: NodeId) =>
   disputes.get(round)?.isClaimed !== true &&
   !getBlocks(dag, round).some((block) => block.author === author)

@@ -353,7 +353,8 @@ export const LIMITS = {
   handshakesOpenMax: 1024,
   /**
    * The maximum number of remote addresses that a node tracks. It evicts addresses without
-   * connections first.
+   * connections first. A node of a Byzantine group also keeps at most this many work budgets, and
+   * further clients receive `resource_exhausted`.
    */
   addressesMax: 8192,
   /**

@@ -348,7 +348,7 @@ export class ReplicaCore {
     const isDuplicate = this.filters.get(from)?.isDuplicate(message) === true
     if (isDuplicate && !this.penalties.admitDuplicate(from, atMs)) return
     const input = { kind: "message", atMs, from, message } as const
-    // Control messages need no credit, so any number of them could wait.
+    // Flow control does not limit control messages, so queuing them could exhaust memory.
     if (this.budget !== undefined && !isControl(message)) return this.budget.fromMember(from, input)
     this.budget?.charge(from, WORK.message)
     this.admit(from, input)

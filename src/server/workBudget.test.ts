@@ -118,6 +118,13 @@ describe("WorkBudget", () => {
     expect([send("a", 1_000), send("b", 1_000)]).toEqual([60, 35])
   })
 
+  it("P8: rejects a new client while addressesMax senders are active", () => {
+    const { send, run } = makeBudget({ addressesMax: 2 })
+    expect(["a", "b", "c", "a"].map((client) => send(client, 1))).toEqual([1, 1, 0, 1])
+    run(200)
+    expect(send("c", 1)).toBe(1)
+  })
+
   it("drops a reconnecting member's inputs, and charges it for their bytes", () => {
     const { budget, send } = makeBudget()
     send(2, 1_000)

@@ -12,8 +12,9 @@
  * - The clients that exceed `workPerTick` share a fixed amount. A client has no limit while it is
  *   the only one.
  *
- * Invariant: a sender that is over its budget is only delayed. Its inputs wait in order, and it is
- * granted no flow-control credit until they have been admitted.
+ * Invariant: a member that is over its budget is only delayed. Its inputs wait in order, and it is
+ * granted no flow-control credit until they have been admitted. The same holds for a client, but a
+ * client's request can also be rejected; see `fromClient` and `isOverrun`.
  */
 import { withinFairShare } from "../base/fairShare.ts"
 import { Fifo } from "../base/fifo.ts"
@@ -84,14 +85,19 @@ export class WorkBudget {
     this.options = options
   }
 
-  /** Admits a member's input, now or later. Flow control bounds the inputs that wait. */
+  /** Processes a member's input now, or queues it. Flow control bounds the length of the queue. */
   fromMember(member: NodeId, input: IncomingInput): void {
     const account = this.getAccount(member)
     if (!this.tryAdmit(member, account, input)) this.hold(member, account, input)
   }
 
-  /** Returns false if the input must be rejected, because too many of the client's inputs wait. */
+  /**
+   * Processes a client's input now, or queues it until the client has earned more budget.
+   * @returns false if the client's queue or the table of senders is full
+   */
   fromClient(client: string, input: Exclude<IncomingInput, { kind: "message" }>): boolean {
+    const isFull = this.accounts.size >= this.options.limits.addressesMax
+    if (isFull && !this.accounts.has(client)) return false
     const account = this.getAccount(client)
     account.activeTicks = ACTIVE_TICKS
     this.clientsByRoute.set(input.route, client)

@@ -67,7 +67,7 @@ const isAwaited = ({ sessions }: ReadDeps, { call: { session, index } }: Pending
   return call !== undefined && call.route !== 0
 }
 
-/** The size of the results after which the remaining reads of an index wait for spare time. */
+/** The most result bytes to produce per applied index. Further reads move to the retry queue. */
 const SERVED_BYTES_MAX = 4_194_304
 
 /** Answers the queued reads whose index has been applied. */
