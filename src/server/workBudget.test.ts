@@ -63,6 +63,17 @@ describe("WorkBudget", () => {
     expect(new Set(delayed)).toEqual(new Set([2]))
   })
 
+  it("pauses after an input that costs more than a tick's peak, even during a burst", () => {
+    const { budget, send, run, countFrom } = makeBudget({ workBurst: 1_000 * WORK.message })
+    send(2, 1)
+    budget.charge(2, 39 * WORK.message)
+    send(2, 1)
+    run(8)
+    expect(countFrom(2)).toBe(1)
+    run(1)
+    expect(countFrom(2)).toBe(2)
+  })
+
   it.each<[string, Sender]>([
     ["the clients", "a"],
     ["another member", 3]

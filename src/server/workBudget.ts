@@ -37,8 +37,8 @@ const REJECTED_FACTOR = 8
 /** How often a node decodes a command: to validate the request and the proposal, and to execute. */
 const DECODINGS = 4
 /**
- * A burst is spread over ticks, each of which admits this multiple of `workPerTick`. A long pause
- * would make the other members suspect this node.
+ * A burst is admitted at this multiple of `workPerTick`, because a long pause would make the other
+ * members suspect this node.
  */
 const PEAK_FACTOR = 4
 /** The memory of a waiting input, in addition to its payload. */
@@ -50,6 +50,8 @@ export type Sender = NodeId | string
 interface Account {
   /** The work that has been charged and not yet earned. */
   debt: number
+  /** Like `debt`, but earned at the peak rate. One input can cost the peak of several ticks. */
+  peakDebt: number
   /** The work that has been charged since the last tick. */
   recent: number
   /** The part of the budget that grows with the load, as of the last tick. */
@@ -111,6 +113,7 @@ export class WorkBudget {
   charge(sender: Sender, work: number): void {
     const account = this.getAccount(sender)
     account.debt += work
+    account.peakDebt += work
     account.recent += work
   }
 
@@ -188,6 +191,7 @@ export class WorkBudget {
     for (const [sender, account] of this.accounts) {
       account.share = this.computeShare(sender, account)
       account.debt = Math.max(0, account.debt - limits.workPerTick - account.share)
+      account.peakDebt = Math.max(0, account.peakDebt - this.getPeak(account))
       account.recent = 0
       account.activeTicks = Math.max(0, account.activeTicks - 1)
       this.admitHeld(sender, account)
@@ -213,7 +217,7 @@ export class WorkBudget {
   }
 
   private hasBudget(account: Account): boolean {
-    return !this.hasSpentBurst(account) && account.recent <= this.getPeak(account)
+    return !this.hasSpentBurst(account) && account.peakDebt <= this.getPeak(account)
   }
 
   private tryAdmit(sender: Sender, account: Account, input: IncomingInput): boolean {
@@ -252,6 +256,7 @@ export class WorkBudget {
     if (account === undefined) {
       account = {
         debt: 0,
+        peakDebt: 0,
         recent: 0,
         share: 0,
         activeTicks: 0,
