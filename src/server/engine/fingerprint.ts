@@ -13,7 +13,8 @@ export const computeFingerprint = (state: EngineState): ReadonlyArray<unknown> =
     waits.fingerprint,
     [...calls.after(0)].map(({ session, index, number }) => [session.key, index, number]),
     calls.endedCount,
-    calls.endedBytes
+    calls.endedBytes,
+    calls.waitedMs
   ]),
   [...state.lanes.values(), ...state.sessions.all()].map((lane) => lane.fingerprint),
   [...state.machines.values()].map((machine) => machine.fingerprint),
