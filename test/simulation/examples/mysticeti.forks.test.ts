@@ -1,3 +1,5 @@
+import { StateMachine } from "quorate"
+import { OperationSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import { expect, it } from "vitest"
 import { counter } from "../../../examples/mysticeti/counter.ts"
 import type { Dag } from "../../../examples/mysticeti/dag.ts"
@@ -7,6 +9,7 @@ import { getCodec } from "../../../src/runtime/protocol/codec.ts"
 import { getMethodId } from "../../../src/wire/messages/message.ts"
 import { digestMessage } from "../../../src/wire/messages/signedMessage.ts"
 import { receive } from "../../support/stepped/engineHelpers.ts"
+import { makeRequest } from "../../support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
 let sequence = 0
@@ -26,6 +29,18 @@ const makeBlock = (
   }
 }
 const refer = (block: Block): [number, Uint8Array] => [block.index, digestMessage(block)]
+const PROOF = {
+  clientKey: new Uint8Array(32),
+  nonce: new Uint8Array(16),
+  signature: new Uint8Array(64)
+}
+
+/** Returns how many versions of node 4's first block a node has stored. */
+const countVersions = (nodes: SteppedGroup, id: number): number => {
+  const [protocol] = nodes.engines.get(id)!.state.handlers.protocols.values()
+  const blocks = [...(protocol!.state as { dag: Dag }).dag.get(1)!.values()]
+  return blocks.filter(({ author }) => author === 4).length
+}
 
 it.each([
   ["the author itself", 4],
@@ -38,9 +53,21 @@ it.each([
     receive(nodes, 1, 4, { ...fork, sequence: ++sequence })
   }
   nodes.settle()
-  const engine = nodes.engines.get(1)!
-  const [protocol] = engine.state.handlers.protocols.values()
-  const blocks = [...(protocol!.state as { dag: Dag }).dag.get(1)!.values()]
-  expect(blocks.filter(({ author }) => author === 4)).toHaveLength(1)
-  expect(engine.size()["waits"]).toBeLessThan(10)
+  expect(countVersions(nodes, 1)).toBe(1)
+  expect(nodes.sizes(1)["waits"]).toBeLessThan(10)
+})
+
+it("correct nodes accept the versions that they have claimed, and commit", () => {
+  const nodes = new SteppedGroup(mysticeti(counter).spec, 4, "byzantine")
+  const correct = [1, 2, 3]
+  nodes.isolate(4)
+  for (const id of correct) receive(nodes, id, 4, makeBlock(4, 1, id))
+  const operation = StateMachine.encodeOperation(counter, { amount: 1 })
+  const body = getCodec(OperationSchema).encode(operation)
+  const call = makeRequest("mysticeti.v1.Mysticeti", "Submit", {}, { body, proof: PROOF })
+  for (const id of correct) nodes.call(id, call)
+  nodes.later(5_000)
+  expect(correct.map((id) => countVersions(nodes, id))).toEqual([3, 3, 3])
+  const answered = nodes.replies.filter(({ reply }) => reply.code === undefined)
+  expect(answered.map(({ from }) => from).sort()).toEqual(correct)
 })
