@@ -23,6 +23,7 @@ import { makeRequest, makeSession } from "../../test/support/stepped/jsonProtoco
 import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 import { ENTRY_LENGTH_MAX, log } from "./log.ts"
 import { hetpaxos } from "./protocol.ts"
+import type { State } from "./state.ts"
 
 /** The Byzantine node, which leads the first ballot of slot 1. */
 const FAULTY = 2
@@ -138,7 +139,7 @@ it("a leader can append a signed request even if the client's acknowledgments ar
   expect(appendAfter(signed(LIMITS.windowCalls + 1))).toEqual([2, 2, 2])
 })
 
-it("a leader cannot crowd out other proposals by equivocating 64 times in one ballot", () => {
+it("P8: a leader that equivocates 64 times in one ballot has only one proposal stored", () => {
   const group = new Group()
   const bodies = Array.from({ length: 64 }, (_, i) => makeProposal([signed(1 + i)]))
   const proposals = bodies
@@ -148,13 +149,15 @@ it("a leader cannot crowd out other proposals by equivocating 64 times in one ba
     }))
     .sort((a, b) => (decodeLane(a.name) < decodeLane(b.name) ? -1 : 1))
   for (const [position, { body, name }] of proposals.entries()) {
-    // A node accepts a second proposal for a ballot if another message references it.
+    // A node would accept a second proposal if another acceptor referenced it.
     const message = create(AcceptorMessageSchema, { slot: 1, position, proposal: name })
     group.forge("PromiseOrVote", position, toBinary(AcceptorMessageSchema, message))
     group.forge("Propose", 0, body)
     // The attack finishes before any message from a correct node is delivered.
     group.settle(() => false)
   }
+  const [protocol] = group.engines.get(1)!.state.handlers.protocols.values()
+  expect((protocol!.state as State).open.get(1)!.proposals.size).toBe(1)
   expect(group.append(1)).toEqual([1, 3, 4])
 })
 

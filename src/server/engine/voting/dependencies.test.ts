@@ -404,6 +404,19 @@ describe("an equivocation among parents", () => {
     expect(nodes.engines.get(1)!.state.equivocations.all).toHaveLength(1)
   })
 
+  it("P8: has no second value handled that only its own author references", () => {
+    const nodes = makeGroup({}, 4)
+    const inner = signedBy(4, 1, "inner", second)
+    const outer = signedBy(4, 2, "outer", inner)
+    receiveAll(nodes, 2, second, inner, outer)
+    receiveAll(nodes, 1, first, inner, outer, second)
+    advanceTicks(nodes, 4)
+    expect(texts(nodes, 1)).toEqual(["first"])
+    receiveAll(nodes, 1, signedBy(2, 0, "a", outer))
+    advanceTicks(nodes, 32)
+    expect(texts(nodes, 1)).toEqual(["first", "second", "inner", "outer", "a"])
+  })
+
   it("P8: buffers second values within a quota and refetches those that it drops", () => {
     const nodes = makeGroup({ unresolvedMessagesMax: 2 }, 4)
     const rounds = [0, 1, 2, 3, 4, 5, 6, 7]

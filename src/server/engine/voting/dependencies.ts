@@ -11,7 +11,8 @@
  * A parent may be a message that does not count as a vote on this node. Its handler then runs only
  * if an orphan references it, because that orphan would otherwise wait forever:
  * - A Byzantine author can send two values for one position. This node counts the *first value*,
- *   but a correct member may have referenced a *second value*.
+ *   but a correct member may have referenced a *second value*. The author's own references do not
+ *   suffice, or it could make the protocol store any number of values.
  * - In a lane with `rounds: "latest"`, the author may have voted in a higher round since. Such a
  *   parent is *detached*: it is the only vote in a tally of its own.
  * - In a phase with a `digest` function, a peer supplies an unsigned copy of the parent. The copy
@@ -113,7 +114,7 @@ const isObsolete = ({ received: { instance, voteSet, rank } }: Orphan): boolean 
 
 /**
  * Decides whether to run the handler for an author's second value at one position. The value never
- * counts as a vote, but its handler must run if an orphan references it.
+ * counts as a vote, but its handler must run if another member's message depends on it.
  * @returns the votes for the author's first value, or `undefined` if the handler must not run
  */
 export const admitSecondValue = (
@@ -123,8 +124,8 @@ export const admitSecondValue = (
   const { method, voteSet, rank, envelope } = received
   if (method.phaseSpec.digest !== undefined) return undefined
   const first = voteSet.tally.getVote(rank)
-  if (first === undefined || bytesEqual(first.body, envelope.body) || !isAwaited(state, received))
-    return undefined
+  if (first === undefined || bytesEqual(first.body, envelope.body)) return undefined
+  if (!isAwaitedByOther(state, received)) return undefined
   mark("dependencies: conflicting value")
   // Report each occurrence, so that an author that keeps equivocating is disconnected.
   state.outbox.reportFault(state.system.member(rank), "equivocation")
@@ -146,15 +147,29 @@ export const admitDetached = (
     return undefined
   const voteSet = makeVoteSet(method.number, envelope.round, state.system.size)
   const vote = parseVote(state, method, instance, rank, envelope, voteSet)
-  if (typeof vote === "string" || !isAwaited(state, vote)) return undefined
+  if (typeof vote === "string" || getWaiting(state, vote).length === 0) return undefined
   return countVote(state, vote) && { ...vote, isDetached: true }
 }
 
-const isAwaited = (state: OrphanDeps, received: ReceivedVote): boolean => {
-  const { orphans } = state
-  if (orphans.isEmpty) return false
+/** Returns the orphans whose first missing parent is this message. */
+const getWaiting = (state: OrphanDeps, received: ReceivedVote) => {
+  if (state.orphans.isEmpty) return []
   const { name, index } = toSlot(received.instance.lane, toReference(state, received))
-  return orphans.at(name, index).length > 0
+  return state.orphans.at(name, index)
+}
+
+/**
+ * Returns true if a chain of orphans leads from a message of another author to this message. A
+ * second value in the chain has passed this check before, and the pool may have evicted the rest.
+ */
+const isAwaitedByOther = (state: OrphanDeps, parent: ReceivedVote): boolean => {
+  const pending = [...getWaiting(state, parent)]
+  for (const { message } of pending) {
+    const { received, key } = message
+    if (received.rank !== parent.rank || received.isSecondValue === true) return true
+    if (key !== undefined) pending.push(...state.orphans.at(key, received.instance.index))
+  }
+  return false
 }
 
 /** After a message's handler has run, queues the orphans for which it was the last parent. */
@@ -371,13 +386,13 @@ const toReference = (state: OrphanDeps, received: ReceivedVote): ParentRef => {
 }
 
 /**
- * Returns the place in the pool at which orphans wait for a parent. It includes the lane and the
- * index, so that a false reference from a Byzantine author cannot pass for a true one.
+ * Returns the name under which orphans wait for a parent. It includes the lane and the index, so
+ * that a false reference from a Byzantine author cannot pass for a true one.
  */
-const toSlot = (lane: Lane, { index, digest }: ParentRef) => ({
-  name: `${lane.key}/${decodeLane(digest)}`,
-  index
-})
+const toKey = (lane: Lane, { index, digest }: ParentRef): string =>
+  `${lane.key}/${index}/${decodeLane(digest)}`
 
-const toKey = (lane: Lane, parent: ParentRef): string =>
-  `${parent.index}/${toSlot(lane, parent).name}`
+const toSlot = (lane: Lane, parent: ParentRef) => ({
+  name: toKey(lane, parent),
+  index: parent.index
+})
