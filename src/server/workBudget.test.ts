@@ -122,6 +122,23 @@ describe("WorkBudget", () => {
     expect(countFrom("a")).toBeLessThan(230)
   })
 
+  it("charges a signed request for its execution, and never rejects it for that", () => {
+    const { budget, send, run } = makeBudget({ workBurst: 1e9 })
+    const countTicks = (client: string, more: object) => {
+      const request = makeRequest("p", "ask", {}, { body: new Uint8Array(300_000), ...more })
+      budget.fromClient(client, { kind: "request", atMs: 0, route: 1, request })
+      expect(budget.isOverrun(client)).toBe(false)
+      send(client, 1)
+      let ticks = 0
+      for (; budget.isHolding(client); ticks++) run(1)
+      return ticks
+    }
+    send("other", 1)
+    run(1)
+    const proof = { clientKey: NO_BYTES, nonce: NO_BYTES, signature: NO_BYTES }
+    expect(countTicks("a", { proof })).toBeGreaterThan(4 * countTicks("b", {}))
+  })
+
   it("P8: rejects a client's inputs beyond its fair share of unverifiedBytesMax", () => {
     const { send, run } = makeBudget({ unverifiedBytesMax: 100 * 256 })
     send("c", 1)

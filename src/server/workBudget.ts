@@ -34,6 +34,8 @@ const ACTIVE_TICKS = 200
 const CLIENTS_FACTOR = 5
 /** A rejected request or an unread reply counts this many times. A correct client causes few. */
 const REJECTED_FACTOR = 8
+/** A signed request's bytes count this many times: a node verifies, logs and executes them. */
+const SIGNED_FACTOR = 5
 /** How often a node decodes a command: to validate the request and the proposal, and to execute. */
 const DECODINGS = 4
 /**
@@ -54,6 +56,8 @@ interface Account {
   peakDebt: number
   /** The work that has been charged since the last tick. */
   recent: number
+  /** The part of `recent` that was known when the inputs were admitted. */
+  foreseen: number
   /** The part of the budget that grows with the load, as of the last tick. */
   share: number
   /** See {@link ACTIVE_TICKS}. */
@@ -145,7 +149,8 @@ export class WorkBudget {
    */
   isOverrun(client: Sender): boolean {
     const account = this.accounts.get(client)
-    return account !== undefined && account.recent > PEAK_FACTOR * this.getPeak(account)
+    if (account === undefined) return false
+    return account.recent - account.foreseen > PEAK_FACTOR * this.getPeak(account)
   }
 
   /** Whether any of the sender's inputs are waiting. */
@@ -193,6 +198,7 @@ export class WorkBudget {
       account.debt = Math.max(0, account.debt - limits.workPerTick - account.share)
       account.peakDebt = Math.max(0, account.peakDebt - this.getPeak(account))
       account.recent = 0
+      account.foreseen = 0
       account.activeTicks = Math.max(0, account.activeTicks - 1)
       this.admitHeld(sender, account)
       if (typeof sender === "number" && account.held.length > 0 && this.hasSpentBurst(account))
@@ -222,20 +228,23 @@ export class WorkBudget {
 
   private tryAdmit(sender: Sender, account: Account, input: IncomingInput): boolean {
     if (account.held.length > 0 || !this.hasBudget(account)) return false
-    this.admit(sender, input)
+    this.admit(sender, account, input)
     return true
   }
 
-  private admit(sender: Sender, input: IncomingInput): void {
-    this.charge(sender, getArrivalWork(input))
+  private admit(sender: Sender, account: Account, input: IncomingInput): void {
+    const { recent } = account
+    const isSigned = input.kind === "request" && input.request.proof !== undefined
+    this.charge(sender, getArrivalWork(input, isSigned ? SIGNED_FACTOR : 1))
     this.options.admit(sender, input)
+    account.foreseen += account.recent - recent
   }
 
   private admitHeld(sender: Sender, account: Account): void {
     while (account.held.length > 0 && this.hasBudget(account)) {
       const input = account.held.shift()!
       this.countHeld(sender, account, -1, input)
-      this.admit(sender, input)
+      this.admit(sender, account, input)
     }
   }
 
@@ -258,6 +267,7 @@ export class WorkBudget {
         debt: 0,
         peakDebt: 0,
         recent: 0,
+        foreseen: 0,
         share: 0,
         activeTicks: 0,
         held: new Fifo(),
@@ -270,7 +280,7 @@ export class WorkBudget {
   }
 }
 
-const getArrivalWork = (input: IncomingInput): number =>
-  WORK.message + WORK.byte * getInputBytes(input)
+const getArrivalWork = (input: IncomingInput, bytesFactor = 1): number =>
+  WORK.message + bytesFactor * WORK.byte * getInputBytes(input)
 
 const isActive = ({ recent, activeTicks }: Account): boolean => recent > 0 || activeTicks > 0
