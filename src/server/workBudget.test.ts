@@ -17,12 +17,13 @@ const limits = { ...LIMITS, workPerTick: WORK.message, workBurst: 10 * WORK.mess
 
 const NOTHING = { commands: 0, bytes: 0, varints: 0 }
 
-const makeBudget = (overrides = {}) => {
+const makeBudget = (overrides = {}, group = system) => {
   const admitted: Array<[Sender, number]> = []
   const delayed: Array<number> = []
   const budget = new WorkBudget({
-    system,
+    system: group,
     limits: { ...limits, ...overrides },
+    getPendingBytes: (client) => (client === "large" ? LIMITS.bodyBytesMax : 0),
     admit: (sender, input) => admitted.push([sender, "atMs" in input ? input.atMs : 0]),
     onDelay: (member) => delayed.push(member)
   })
@@ -85,14 +86,10 @@ describe("WorkBudget", () => {
 
   it("does not let f members raise each other's budgets", () => {
     const large = makeQuorumSystem([1, 2, 3, 4, 5, 6, 7], "byzantine")
-    let admitted = 0
-    const budget = new WorkBudget({ system: large, limits, admit: () => admitted++, onDelay() {} })
-    const message = echo(1, { body: NO_BYTES })
-    for (let i = 0; i < 1_000; i++)
-      for (const from of [6, 7])
-        budget.fromMember(from, { kind: "message", atMs: 0, from, message })
-    for (let i = 0; i < 100; i++) budget.tick(NOTHING)
-    expect(admitted).toBe(222)
+    const { admitted, send, run } = makeBudget({}, large)
+    for (const from of [6, 7]) send(from, 1_000)
+    run(100)
+    expect(admitted).toHaveLength(222)
   })
 
   it("lets a member forward the commands that the node executes", () => {
@@ -120,6 +117,14 @@ describe("WorkBudget", () => {
     const { send, run, countFrom } = makeBudget()
     run(100, () => ["a", "b", "c", "d", "e"].map((client) => send(client, 10)))
     expect(countFrom("a")).toBeLessThan(230)
+  })
+
+  it("admits only workPerTick from a client whose large requests are pending", () => {
+    const { send, run, countFrom } = makeBudget({ workBurst: 1e9 })
+    send("other", 1)
+    run(1)
+    run(100, () => send("large", 10))
+    expect(countFrom("large")).toBe(101)
   })
 
   it("charges a signed request for its execution, and never rejects it for that", () => {

@@ -299,6 +299,11 @@ export class Engine {
     return Object.fromEntries(applications.map(({ lane }) => [lane.key, lane.applied]))
   }
 
+  /** Returns the size of the client's requests that have not been answered. */
+  getPendingBytes(client: string): number {
+    return this.state.sessions.getPendingBytes(client)
+  }
+
   get executed(): ExecutedTotals {
     const totals = { commands: 0, bytes: 0, varints: 0 }
     for (const machine of this.state.machines.values()) {
