@@ -7,6 +7,7 @@ import type { ScriptContext } from "#internal/testing"
 import { pbft } from "../../../apps/pbft/protocol.ts"
 import { store } from "../../../apps/pbft/store.ts"
 import { OperationSchema } from "../../../gen/quorate/v1/application_pb.ts"
+import { concatBytes } from "../../../src/base/bytes.ts"
 import { LIMITS, REPLY_CACHE_LIMITS } from "../../../src/base/limits.ts"
 import { getCodec } from "../../../src/runtime/protocol/codec.ts"
 import { makeClientChannels } from "../../../src/testing/simulator/network/endpoints.ts"
@@ -153,6 +154,15 @@ it("the backups do not throttle the primary for calls that only the primary rece
   const load = sendLoads([[0, 4_000, PRIMARY, 25, 1]])
   const budget = { workPerTick: 500, workBurst: 20_000 }
   expect(runAttack(load, false, 2_000, budget).reason).toBeUndefined()
+})
+
+it("the backups do not throttle the primary for padding that is never executed", () => {
+  const body = concatBytes(VALID, Buffer.alloc(100_000, Uint8Array.of(0x78, 0)))
+  const attack = ({ send, after }: Attacker) => {
+    for (let i = 0; i < 40; i++) after(100 * i, () => send(PRIMARY, { index: 2 + i, body }))
+  }
+  const budget = { workPerTick: 500, workBurst: 20_000 }
+  expect(runAttack(attack, false, 2_000, budget).reason).toBeUndefined()
 })
 
 it("the throughput monitor replaces a primary that slows down but avoids timeouts", () => {

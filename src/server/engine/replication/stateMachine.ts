@@ -361,15 +361,23 @@ export class StateMachineRunner {
    */
   execute(item: EncodedCommand, index = this.lane.applied + 1, tentative = false): Execution {
     const { call } = item
-    if (this.isDuplicate(call)) return { call, result: DUPLICATE }
+    if (this.isDuplicate(call)) {
+      // The node has validated it all the same. Assume the most varints that it could contain.
+      this.countExecuted(item, item.command.length / 2)
+      return { call, result: DUPLICATE }
+    }
     if (call !== undefined && isStopSignSession(call.session)) return { call, result: undefined }
     const { varints } = DECODED
     const run = this.apply(item, index, tentative)
-    if (!this.node.booted) return run
-    this.executedCommands++
-    this.executedBytes += item.command.length
-    this.executedVarints += DECODED.varints - varints
+    this.countExecuted(item, DECODED.varints - varints)
     return run
+  }
+
+  private countExecuted({ command }: EncodedCommand, varints: number): void {
+    if (!this.node.booted) return
+    this.executedCommands++
+    this.executedBytes += command.length
+    this.executedVarints += varints
   }
 
   private apply(item: EncodedCommand, index: number, tentative: boolean): Execution {
