@@ -120,18 +120,36 @@ describe("a message with parents", () => {
     expect(nodes.engines.get(1)!.state.orphans.expected.size).toBe(0)
   })
 
-  it("triggers requests for missing parents to its author, then to other members", () => {
+  it("P14: triggers requests to its author only, so that it costs other members nothing", () => {
     const nodes = makeGroup({}, 4)
     const [a, b] = [signedBy(4, 0, "a"), signedBy(4, 1, "b")]
     receiveAll(nodes, 2, a, b)
     receiveAll(nodes, 1, signedBy(3, 0, "c", a, b))
     nodes.settle()
     expect(listDigestRequests(nodes, 1)).toEqual([])
+    advanceTicks(nodes, 3)
+    expect(texts(nodes, 1)).toEqual([])
+    expect(listDigestRequests(nodes, 1)).toEqual(new Array(3).fill({ to: 3, names: 2 }))
+  })
+
+  it("triggers requests to each member in turn if it is this node's own", () => {
+    const nodes = makeGroup()
+    const a = signedBy(4, 0, "a")
+    receiveAll(nodes, 3, a)
+    const message = { slot: 1, round: 0, text: "b", refs: [digestMessage(a)] }
+    nodes.call(1, makeRequest("graph", "say", message))
+    advanceTicks(nodes, 3)
+    expect(texts(nodes, 1)).toEqual(["a", "b"])
+  })
+
+  it("P14: gets the parents of a Byzantine ancestor, whose author does not respond", () => {
+    const nodes = makeGroup({}, 4)
+    const chain = [signedBy(3, 0, "0")]
+    for (const round of [1, 2, 3]) chain.push(signedBy(4, round, `${round}`, chain.at(-1)!))
+    receiveAll(nodes, 2, ...chain)
+    receiveAll(nodes, 1, ...chain.slice(1), signedBy(2, 0, "last", chain.at(-1)!))
     advanceTicks(nodes)
-    expect([texts(nodes, 1), listDigestRequests(nodes, 1)]).toEqual([[], [{ to: 3, names: 2 }]])
-    advanceTicks(nodes, 2)
-    expect(texts(nodes, 1)).toEqual(["a", "b", "c"])
-    expect(listDigestRequests(nodes, 1)).toHaveLength(2)
+    expect(texts(nodes, 1)).toEqual(["0", "1", "2", "3", "last"])
   })
 
   it("resolves a long chain in one tick by reusing the member that responded", () => {
@@ -183,7 +201,8 @@ describe("a message with parents", () => {
     receiveAll(nodes, 1, lie, signedBy(2, 0, "a"), signedBy(3, 0, "b", lie))
     advanceTicks(nodes, 64)
     expect([texts(nodes, 1), waiting(nodes, 1)]).toEqual([["a"], 2])
-    expect(listDigestRequests(nodes, 1).length).toBeLessThan(12)
+    for (const author of [3, 4])
+      expect(listDigestRequests(nodes, 1).filter(({ to }) => to === author).length).toBeLessThan(12)
   })
 })
 
@@ -246,11 +265,11 @@ describe("a message with parents at earlier indexes", () => {
   })
 
   it("fetches a silent author's blocks for 100 rounds in 2 ticks", () => {
-    const nodes = makeGroup({}, 3, 4)
+    const nodes = makeGroup({}, 4)
     let refs: ReadonlyArray<object> = []
     for (let slot = 1; slot <= 100; slot++) {
-      const blocks = [block(3, slot, refs), block(4, slot, refs.slice(0, 1))] as const
-      receiveAll(nodes, 2, ...blocks)
+      const blocks = [block(3, slot, refs), block(4, slot, refs.slice(1))] as const
+      receiveAll(nodes, 3, blocks[1])
       receiveAll(nodes, 1, blocks[0])
       refs = blocks.map(refer)
     }

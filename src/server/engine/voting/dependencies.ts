@@ -5,8 +5,9 @@
  * earlier index. A message with a missing parent is an *orphan*. Its vote counts, but its handler
  * is deferred until every parent is *present*: either the protocol's `lookup` finds the parent, or
  * the parent's instance has finished, so that the parent can no longer be received. Meanwhile the
- * node requests the missing parents, first from the orphan's author and then from each other member
- * in turn.
+ * node requests the missing ancestors from the orphan's author, which has them if it is correct.
+ * Asking other members would let a Byzantine author use up their work budgets, so the node does so
+ * only for its own orphans and in a lane with a `digest` phase.
  *
  * A parent may be a message that does not count as a vote on this node. Its handler then runs only
  * if an orphan references it, because that orphan would otherwise wait forever:
@@ -56,7 +57,7 @@ export interface OrphanDeps extends Peers, TallyDeps {
 const ORPHANS_PER_TICK = 64
 /** The maximum number of parents that a tick requests for one author's orphans. */
 const DIGESTS_MAX = 128
-/** A node asks one peer per tick. Once it has tried them all, it waits this many ticks per try. */
+/** A node tries once per tick. After as many tries as it has peers, it waits this many ticks. */
 const BACKOFF_TICKS = 8
 
 /** A message with missing parents. The pool files it under its first missing parent. */
@@ -66,6 +67,8 @@ interface Orphan {
   readonly parents: ReadonlyArray<ParentRef>
   /** The result of `toKey` for the message itself, or `undefined` if it cannot be referenced. */
   readonly key: string | undefined
+  /** The missing ancestor for which `attempts` requests have been sent. */
+  readonly blocker?: string
   readonly attempts: number
   readonly retryAtMs: number
 }
@@ -219,15 +222,30 @@ export const requestParents = (state: OrphanDeps): void => {
     orphans.purge(quota, isObsolete)
     return orphans.byMember(quota)
   })
-  for (const { message } of orphansByQuota.flat())
-    if (message.key !== undefined) orphans.expected.add(message.key)
-  for (const entries of orphansByQuota) requestForAuthor(state, entries)
+  const byKey: OrphansByKey = new Map()
+  for (const entry of orphansByQuota.flat())
+    if (entry.message.key !== undefined) byKey.set(entry.message.key, entry)
+  for (const key of byKey.keys()) orphans.expected.add(key)
+  for (const entries of orphansByQuota) requestForAuthor(state, entries, byKey)
 }
 
-/** Requests the parents that one author's orphans are missing, for many indexes at once. */
+type OrphansByKey = Map<string, BufferedMessage<Orphan>>
+
+/** Follows the first missing parents down to an orphan whose own one has not been received. */
+const findOldest = (byKey: OrphansByKey, entry: BufferedMessage<Orphan>) => {
+  const path: Array<string> = []
+  let oldest = entry
+  for (; byKey.has(oldest.name); oldest = byKey.get(oldest.name)!) path.push(oldest.name)
+  // Without these shortcuts, a long chain would take quadratic time.
+  for (const key of path) byKey.set(key, oldest)
+  return oldest
+}
+
+/** Requests the ancestors that one author's orphans are missing, for many indexes at once. */
 const requestForAuthor = (
   state: OrphanDeps,
-  entries: ReadonlyArray<BufferedMessage<Orphan>>
+  entries: ReadonlyArray<BufferedMessage<Orphan>>,
+  byKey: OrphansByKey
 ): void => {
   const { orphans, atMs, limits, peers } = state
   const due = entries.filter(({ message }) => message.retryAtMs <= atMs)
@@ -235,28 +253,37 @@ const requestForAuthor = (
   for (const entry of due.slice(0, ORPHANS_PER_TICK)) {
     if (left === 0) return
     const { message } = entry
-    const peer = pickPeer(state, message.received.rank, message.attempts)
-    const requested = requestMissing(state, peer, message, left)
+    const { name: blocker, message: oldest } = findOldest(byKey, entry)
+    const before = blocker === message.blocker ? message.attempts : 0
+    const peer = pickPeer(state, message.received, before)
+    let requested = requestMissing(state, peer, oldest, left)
+    if (oldest !== message) requested += requestMissing(state, peer, message, left - requested)
     left -= requested
-    const attempts = message.attempts + Math.min(requested, 1)
+    const attempts = before + Math.min(requested, 1)
     const isBackingOff = requested > 0 && attempts >= peers.length
     const retryAtMs = atMs + limits.tickMs * (isBackingOff ? BACKOFF_TICKS : 1)
     // Move the orphan to the back of the queue, behind those that were skipped this time.
     orphans.remove(entry)
-    orphans.add({ ...entry, message: { ...message, attempts, retryAtMs } })
+    orphans.add({ ...entry, message: { ...message, blocker, attempts, retryAtMs } })
   }
 }
 
-/** Picks the author for the first attempt, then cycles through the other connected peers. */
+/** Picks the author, or cycles through the connected peers if the author may lack the parents. */
 const pickPeer = (
   { peers }: OrphanDeps,
-  rank: number,
+  { method, instance, rank }: ReceivedVote,
   attempt: number
 ): PeerProgress | undefined => {
+  const author = peers.find((peer) => peer.rank === rank)
+  if (author !== undefined && findDigestPhase(method.protocol, instance.lane.key) === undefined)
+    return author
   const up = peers.filter((peer) => peer.up)
-  const author = up.findIndex((peer) => peer.rank >= rank)
-  return up[(Math.max(author, 0) + attempt) % up.length]
+  const first = up.findIndex((peer) => peer.rank >= rank)
+  return up[(Math.max(first, 0) + attempt) % up.length]
 }
+
+const findDigestPhase = ({ methods }: Protocol, lane: string): Method | undefined =>
+  [...methods.values()].find(({ phaseSpec }) => phaseSpec.lane === lane && phaseSpec.digest)
 
 /** Requests an orphan's missing parents that are not already expected, and returns their number. */
 const requestMissing = (
@@ -304,13 +331,11 @@ export const findRequestedMessage = (
 /** Encodes the result of `lookup` as a message of the lane's phase that has a `digest` function. */
 const packContent = (
   state: OrphanDeps,
-  { spec, methods }: Protocol,
+  protocol: Protocol,
   { lane, index }: MessageRef,
   content: object
 ): Omit<SignedFields, "signature"> | undefined => {
-  const method = [...methods.values()].find(
-    ({ phaseSpec }) => phaseSpec.lane === lane && phaseSpec.digest !== undefined
-  )
+  const method = findDigestPhase(protocol, lane)
   if (method === undefined) return undefined
   try {
     const { input } = method.spec
@@ -319,7 +344,7 @@ const packContent = (
     const body = isEncoded ? content : input.encode(content)
     return { lane, index, method: method.id, round, author: state.self, body }
   } catch (thrown) {
-    state.outbox.reportThrow(`"lookup" of ${spec.name}`, thrown)
+    state.outbox.reportThrow(`"lookup" of ${protocol.spec.name}`, thrown)
     return undefined
   }
 }
