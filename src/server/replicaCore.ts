@@ -596,7 +596,7 @@ export class ReplicaCore {
         if (isReplacing) this.lastReplacing = this.wal?.appended ?? 0
       } else if (output.kind === "barrier") {
         this.barriers.push({ needs: this.lastMustSync, token: output.token })
-      } else {
+      } else if (!this.isUnaffordable(output)) {
         const link = output.kind === "send" ? (this.engineLinks.get(output.to) ?? 0) : 0
         const requiredRecord = this.getRequiredRecord(output)
         if (output.kind === "reply") this.budget?.chargeReply(output.route, output.reply)
@@ -604,6 +604,12 @@ export class ReplicaCore {
         this.hold({ requiredRecord, link, output })
       }
     }
+  }
+
+  /** Whether to skip a request for missing parents, which the engine will repeat. */
+  private isUnaffordable(output: Output): boolean {
+    const isFetch = output.kind === "send" && output.message.kind === "retransmitByDigest"
+    return isFetch && this.budget?.canFetchFrom(output.to) === false
   }
 
   /** Holds an output. A message that needs no record skips the queue if its peer has none held. */

@@ -120,11 +120,11 @@ describe("WorkBudget", () => {
   })
 
   it("admits only workPerTick from a client whose large requests are pending", () => {
-    const { send, run, countFrom } = makeBudget({ workBurst: 1e9 })
+    const { send, run, countFrom } = makeBudget({ workBurst: 1e9, workPerTick: 3 * WORK.message })
     send("other", 1)
     run(1)
     run(100, () => send("large", 10))
-    expect(countFrom("large")).toBe(101)
+    expect(countFrom("large")).toBe(303)
   })
 
   it("charges a signed request for its execution, and never rejects it for that", () => {
@@ -156,6 +156,14 @@ describe("WorkBudget", () => {
     expect(["a", "b", "c", "a"].map((client) => send(client, 1))).toEqual([1, 1, 0, 1])
     run(200)
     expect(send("c", 1)).toBe(1)
+  })
+
+  it("stops fetching from a member that has used half of its burst", () => {
+    const { budget, run } = makeBudget()
+    budget.charge(2, 6 * WORK.message)
+    expect([budget.canFetchFrom(2), budget.canFetchFrom(3)]).toEqual([false, true])
+    run(1)
+    expect(budget.canFetchFrom(2)).toBe(true)
   })
 
   it("drops a reconnecting member's inputs, and charges it for their bytes", () => {

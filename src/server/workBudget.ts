@@ -72,7 +72,7 @@ export interface WorkBudgetOptions {
   readonly limits: Limits
   /** Starts processing an input. It must {@link WorkBudget.charge} any further work. */
   readonly admit: (sender: Sender, input: IncomingInput) => void
-  /** Returns the size of the client's requests that have not been answered. */
+  /** Returns the size of the client's open multiparty requests. */
   readonly getPendingBytes: (client: string) => number
   /** Called on each tick in which a member's inputs wait although it has spent its burst. */
   readonly onDelay: (member: NodeId) => void
@@ -144,6 +144,14 @@ export class WorkBudget {
   isInDebt(member: NodeId): boolean {
     const account = this.accounts.get(member)
     return account !== undefined && this.hasSpentBurst(account)
+  }
+
+  /**
+   * Whether the node may request messages from the member. The answers count against the member's
+   * budget, so half of its burst is reserved for its own votes.
+   */
+  canFetchFrom(member: NodeId): boolean {
+    return (this.accounts.get(member)?.debt ?? 0) <= this.options.limits.workBurst / 2
   }
 
   /**
@@ -228,7 +236,8 @@ export class WorkBudget {
   }
 
   private hasBudget(sender: Sender, account: Account): boolean {
-    if (typeof sender === "string" && account.share === 0) return account.debt === 0
+    const isBacklogged = typeof sender === "string" && account.share === 0
+    if (isBacklogged) return account.debt < this.options.limits.workPerTick
     return !this.hasSpentBurst(account) && account.peakDebt <= this.getPeak(account)
   }
 

@@ -299,7 +299,7 @@ export class Engine {
     return Object.fromEntries(applications.map(({ lane }) => [lane.key, lane.applied]))
   }
 
-  /** Returns the size of the client's requests that have not been answered. */
+  /** Returns the size of the client's open multiparty requests. */
   getPendingBytes(client: string): number {
     return this.state.sessions.getPendingBytes(client)
   }

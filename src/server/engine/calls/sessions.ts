@@ -481,7 +481,7 @@ export class ClientUsage {
   sessions = 0
   bytes = 0
   calls = 0
-  /** The part of `bytes` that the open calls' requests use. */
+  /** The part of `bytes` that the requests of open multiparty calls use. */
   pendingBytes = 0
 
   constructor(name: string, caller: Caller) {
@@ -491,7 +491,7 @@ export class ClientUsage {
 
   countCall(call: SessionCall, sign: 1 | -1): void {
     this.calls += sign
-    this.pendingBytes += sign * call.bytes
+    if (call.method.call === "multiparty") this.pendingBytes += sign * call.bytes
   }
 }
 
