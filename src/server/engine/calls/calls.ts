@@ -40,6 +40,7 @@ import {
   MAYBE_PER_CLIENT,
   PER_CLIENT,
   tryDecode,
+  tryDecodeRequest,
   tryMeasure
 } from "../types/protocol.ts"
 import type { CallCompleter, CallRef, FinalReply } from "../types/reply.ts"
@@ -351,7 +352,7 @@ const openCall = (
   }
   const { index, proof, designated, metadata, caller: client = session.client.name } = request
   const { body } = state.sessions.toRetained(request)
-  const message = tryDecode(method.spec.input, body)
+  const message = tryDecodeRequest(method.spec, body)
   if (message === undefined) return rejectRequest(state, route, request, { code: "malformed" })
   const call: CallState = {
     session,

@@ -14,7 +14,7 @@ import type { Limits } from "../../../base/limits.ts"
 import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import type { Request } from "../../../wire/messages/message.ts"
 import type { CallState, Method } from "../handlers/method.ts"
-import { tryDecode, tryMeasure } from "../types/protocol.ts"
+import { tryDecodeRequest, tryMeasure } from "../types/protocol.ts"
 import type { CallRef } from "../types/reply.ts"
 import { MessageBuffer } from "../voting/earlyVotes.ts"
 import { Session, type Sessions } from "./sessions.ts"
@@ -95,7 +95,7 @@ export const makeDetachedCall = (
 ): CallState | undefined => {
   const bytes = tryMeasure(method.spec.input, body)
   if (bytes === undefined) return undefined
-  const message = tryDecode(method.spec.input, body)
+  const message = tryDecodeRequest(method.spec, body)
   return (
     message && {
       session: new Session(session, false, system.size, sessions),

@@ -362,7 +362,7 @@ export class StateMachineRunner {
   execute(item: EncodedCommand, index = this.lane.applied + 1, tentative = false): Execution {
     const { call } = item
     if (this.isDuplicate(call)) {
-      // The node has validated it all the same. Assume the most varints that it could contain.
+      // The node has validated it all the same. Assume that it was all two-byte fields.
       this.countExecuted(item, item.command.length / 2)
       return { call, result: DUPLICATE }
     }

@@ -259,6 +259,19 @@ export const tryDecode = (codec: Codec, body: Uint8Array): object | undefined =>
   }
 }
 
+/** The bytes of unknown or repeated fields that a signed request may contain. */
+const PADDING_BYTES_MAX = 256
+
+/**
+ * Like {@link tryDecode}, but also rejects a signed request that is padded. Nodes allow a leader
+ * only as much work as the executed commands justify, so a client could have it throttled.
+ */
+export const tryDecodeRequest = ({ input, signed }: MethodSpec, body: Uint8Array) => {
+  const message = tryDecode(input, body)
+  if (message === undefined || signed !== true || body.length <= PADDING_BYTES_MAX) return message
+  return body.length <= input.encode(message).length + PADDING_BYTES_MAX ? message : undefined
+}
+
 /** Configures a lane: a numbered sequence of protocol instances. */
 export interface LaneSpec {
   /**
