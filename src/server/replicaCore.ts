@@ -400,9 +400,11 @@ export class ReplicaCore {
       return this.rejectOverloaded(input.route, input.request)
     }
     const before = this.workDone
+    const { supplied } = this.engine
     const outputs = this.step(input)
     const work = this.workDone - before
     budget!.charge(sender, work)
+    if (this.engine.supplied > supplied) budget!.refundRelayed(sender, input, work)
     if (input.kind !== "request") return
     if (outputs.some((it) => it.kind === "reply" && it.reply.code !== undefined))
       budget!.chargeRejected(sender, input, work + (input.request.proof ? WORK.signature : 0))

@@ -199,6 +199,29 @@ describe("ReplicaCore charges a member", () => {
     expect(send(input.encode({ requests: new Array(4_000).fill({}) }))).toBe(true)
   })
 
+  it("for a relayed message only if the node did not need it", () => {
+    const methods = bracha.methods.map((it) => ({ ...it, signed: it.call === "phase" }))
+    const ports = { clock: { nowMs: () => 0 }, report() {}, wake() {}, wakeAt() {} }
+    const options = { self: 1, system, protocols: [{ ...bracha, methods }], ports }
+    const small = { ...LIMITS, workBurst: 1 }
+    const core = new ReplicaCore({
+      ...options,
+      limits: small,
+      keyring: makeKeyring(1),
+      isEffect: () => false
+    } as unknown as ReplicaCoreOptions)
+    core.boot(false)
+    core.begin(0, -LIMITS.sessionAheadMsMax)
+    core.handleClientMessage(1, makeRequest("rb", "broadcast", { text: "a" }))
+    core.drain()
+    const relay = () => {
+      core.receive(4, { ...signAs(2, echo(1)), author: 2, sequence: 0 })
+      core.drain()
+      return core.budget!.isInDebt(4)
+    }
+    expect([relay(), relay()]).toEqual([false, true])
+  })
+
   it("for its signatures", () => {
     const message = signAs(2, echo(1))
     expect(delays({ signed: false }, message, makeKeyring(1))).toBe(false)

@@ -85,6 +85,8 @@ export class WorkBudget {
   /** The senders that have debt or are active. Each has recently cost the node some work. */
   private readonly accounts = new Map<Sender, Account>()
   private readonly clientsByRoute = new Map<Route, string>()
+  /** What the admission of each relayed message has cost. */
+  private readonly relayedWork = new WeakMap<object, number>()
   private clientsHeldBytes = 0
   private executedWork = 0
   /** The load in the last tick. */
@@ -129,6 +131,17 @@ export class WorkBudget {
     this.charge(client, (REJECTED_FACTOR - 1) * (getArrivalWork(input) + work))
   }
 
+  /**
+   * Cancels the debt for another author's message that this node needed, so that only the peak rate
+   * limits such messages. A Byzantine author could otherwise send costly messages to one correct
+   * member over a long time, and that member would be throttled when it passes them on.
+   * @param work what the message has cost since its admission
+   */
+  refundRelayed(member: Sender, input: object, work: number): void {
+    const account = this.getAccount(member)
+    account.debt = Math.max(0, account.debt - work - (this.relayedWork.get(input) ?? 0))
+  }
+
   chargeReply(route: Route, reply: Reply, times = 1): void {
     const client = this.clientsByRoute.get(route)
     if (client !== undefined)
@@ -147,11 +160,12 @@ export class WorkBudget {
   }
 
   /**
-   * Whether the node may request messages from the member. The answers count against the member's
-   * budget, so half of its burst is reserved for its own votes.
+   * Whether the node may request messages from the member. The member's votes wait behind the
+   * answers, and those that this node does not need count against its budget.
    */
   canFetchFrom(member: NodeId): boolean {
-    return (this.accounts.get(member)?.debt ?? 0) <= this.options.limits.workBurst / 2
+    const debt = this.accounts.get(member)?.debt ?? 0
+    return !this.isHolding(member) && debt <= this.options.limits.workBurst / 2
   }
 
   /**
@@ -214,7 +228,7 @@ export class WorkBudget {
       this.admitHeld(sender, account)
       if (typeof sender === "number" && account.held.length > 0 && this.hasSpentBurst(account))
         this.options.onDelay(sender)
-      if (account.debt === 0 && !isActive(account)) this.accounts.delete(sender)
+      if (account.debt + account.peakDebt === 0 && !isActive(account)) this.accounts.delete(sender)
     }
   }
 
@@ -253,6 +267,8 @@ export class WorkBudget {
     this.charge(sender, getArrivalWork(input, isSigned ? SIGNED_FACTOR : 1))
     this.options.admit(sender, input)
     account.foreseen += account.recent - recent
+    if (input.kind === "message" && input.message.kind === "phase" && input.message.sequence === 0)
+      this.relayedWork.set(input, account.recent - recent)
   }
 
   private admitHeld(sender: Sender, account: Account): void {

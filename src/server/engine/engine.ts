@@ -304,6 +304,11 @@ export class Engine {
     return this.state.sessions.getPendingBytes(client)
   }
 
+  /** See `OrphanPool.supplied`. */
+  get supplied(): number {
+    return this.state.orphans.supplied
+  }
+
   get executed(): ExecutedTotals {
     const totals = { commands: 0, bytes: 0, varints: 0 }
     for (const machine of this.state.machines.values()) {

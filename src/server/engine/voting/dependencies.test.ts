@@ -393,6 +393,13 @@ describe("a parent in an unsigned phase with a digest function", () => {
     expect([handled(nodes), nodes.engines.get(1)!.counters["relayed_dropped"]]).toEqual([[], 2])
   })
 
+  it("does not hang the node if the digest function lets a message be its own parent", () => {
+    const nodes = new SteppedGroup(chain({ ...handler, digest: () => digest(a) }), 4, "byzantine")
+    receive(nodes, 1, 4, toMessage({ ...b, slot: 1 }))
+    advanceTicks(nodes, 2)
+    expect(waiting(nodes, 1)).toBe(1)
+  })
+
   it("requires a `fetched` handler and an unsigned phase", () => {
     const { fetched: _, ...incomplete } = handler
     expect(() => new SteppedGroup(chain(incomplete), 1, "crash")).toThrow(

@@ -79,6 +79,8 @@ export class OrphanPool extends MessageBuffer<Orphan> {
   readonly expected = new Set<string>()
   /** The quota whose orphans had the first choice of peers in the last tick. */
   firstQuota = 0
+  /** The number of relayed messages that were new to this node, and that it has accepted. */
+  supplied = 0
 }
 
 /** Buffers the message and returns true if any of its parents is missing. */
@@ -166,11 +168,12 @@ const getWaiting = (state: OrphanDeps, received: ReceivedVote) => {
  * second value in the chain has passed this check before, and the pool may have evicted the rest.
  */
 const isAwaitedByOther = (state: OrphanDeps, parent: ReceivedVote): boolean => {
-  const pending = [...getWaiting(state, parent)]
+  const pending = new Set(getWaiting(state, parent))
   for (const { message } of pending) {
     const { received, key } = message
     if (received.rank !== parent.rank || received.isSecondValue === true) return true
-    if (key !== undefined) pending.push(...state.orphans.at(key, received.instance.index))
+    if (key !== undefined)
+      for (const child of state.orphans.at(key, received.instance.index)) pending.add(child)
   }
   return false
 }
@@ -235,7 +238,11 @@ type OrphansByKey = Map<string, BufferedMessage<Orphan>>
 const findOldest = (byKey: OrphansByKey, entry: BufferedMessage<Orphan>) => {
   const path: Array<string> = []
   let oldest = entry
-  for (; byKey.has(oldest.name); oldest = byKey.get(oldest.name)!) path.push(oldest.name)
+  // A `digest` function that does not cover the parents allows a cycle.
+  while (byKey.has(oldest.name) && path.length < byKey.size) {
+    path.push(oldest.name)
+    oldest = byKey.get(oldest.name)!
+  }
   // Without these shortcuts, a long chain would take quadratic time.
   for (const key of path) byKey.set(key, oldest)
   return oldest

@@ -83,12 +83,11 @@ export interface PlannedStep {
 export const handleVote = (state: StepDeps, received: ReceivedVote): void => {
   const { method, instance } = received
   const counted = countVote(state, received)
-  if (counted !== undefined) {
-    instance.votesCounted++
-    return runUnlessOrphan(state, received, counted)
-  }
-  const group = method.isReferable ? admitSecondValue(state, received) : undefined
-  if (group !== undefined) runUnlessOrphan(state, { ...received, isSecondValue: true }, group)
+  const group = counted ?? (method.isReferable ? admitSecondValue(state, received) : undefined)
+  if (group === undefined) return
+  if (counted !== undefined) instance.votesCounted++
+  if (received.envelope.relayedBy !== undefined) state.orphans.supplied++
+  runUnlessOrphan(state, counted ? received : { ...received, isSecondValue: true }, group)
 }
 
 /** Runs the rules for a message that cannot count. Returns false if no orphan references it. */
