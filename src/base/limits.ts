@@ -562,7 +562,8 @@ export const DECODING_LIMITS = {
   /**
    * The maximum number of nested messages, list items and map entries in a message, other than
    * fixed-width numbers. Two bytes can decode to an object a hundred times as large. A message with
-   * more elements is malformed. A gap between small integer keys of a map counts as elements too.
+   * more elements is malformed. A gap between small integer keys of a map counts as elements too,
+   * as do any unknown or repeated fields beyond the number of fields that the type declares.
    */
   elementsMax: 65_536,
   /** The maximum size of a map's key. V8 hashes a longer string by its length alone. */

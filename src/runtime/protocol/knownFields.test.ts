@@ -1,4 +1,5 @@
 import { create, type DescMessage, fromBinary, toBinary } from "@bufbuild/protobuf"
+import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire"
 import {
   FieldMaskSchema,
   ListValueSchema,
@@ -99,6 +100,17 @@ it.each<[string, DescMessage, (count: number) => object]>([
   expect(() => getCodec(schema).decode(withUnknownField(excessive))).toThrow("more than 65536")
   expect(makeLocalCodec(schema).decode(excessive)).toBeDefined()
 })
+
+it.each([
+  ["unknown fields", (count: number) => Buffer.alloc(2 * count, Uint8Array.of(0x78, 0))],
+  ["repeats of a field", (count: number) => inList(Buffer.alloc(2 * count, Uint8Array.of(0x20, 0)))]
+])("a codec counts %s as elements", (_, make) => {
+  const { decode } = getCodec(ListValueSchema)
+  expect(decode(make(DECODING_LIMITS.elementsMax - 1))).toBeDefined()
+  expect(() => decode(make(DECODING_LIMITS.elementsMax + 10))).toThrow("more than 65536")
+})
+const inList = (value: Uint8Array) =>
+  new BinaryWriter().tag(1, WireType.LengthDelimited).bytes(value).finish()
 
 describe("a codec's limits on map keys", () => {
   const decode = (keys: ReadonlyArray<string>, maps: number) => {

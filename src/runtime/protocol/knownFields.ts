@@ -155,17 +155,21 @@ class Scanner {
     this.elementBytes += bytes
     this.elements += elements
     if (this.elements <= ELEMENTS_MAX) return
-    throw new RangeError(`more than ${ELEMENTS_MAX} nested messages, list items and map entries`)
+    throw new RangeError(`more than ${ELEMENTS_MAX} elements`)
   }
 
   /** Scans up to `end`, or up to the end-group tag of a message with delimited encoding. */
   message(schema: DescMessage, end: number | "group", depth: number): void {
     if (depth > DEPTH_MAX) throw new RangeError(`more than ${DEPTH_MAX} levels of nesting`)
     let highestIndexes: Map<DescField, number> | undefined
+    let singularsLeft = schema.fields.length
     while (end === "group" || this.isBefore(end)) {
       const [number, wireType] = this.tag()
       if (end === "group" && wireType === WireType.EndGroup) return
       const field = schema.fields.find((candidate) => candidate.number === number)
+      // Unknown and repeated singular fields need no memory, but take as long as elements.
+      const isSingular = field?.fieldKind !== "list" && field?.fieldKind !== "map"
+      if (isSingular && --singularsLeft < 0) this.countElement(0)
       if (field === undefined && this.skipsUnknown) this.reader.skip(wireType)
       else if (field === undefined || this.excluded?.has(computeFieldId(schema, number)))
         throw new UnknownFieldError(`unknown field ${number} in ${schema.typeName}`)
