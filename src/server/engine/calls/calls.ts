@@ -336,6 +336,9 @@ const evictSessions = (state: CallDeps, newcomer: LaneKey): void => {
 
 // ---------------------------------------------------------------- calls
 
+const MALFORMED_SIGNED =
+  "invalid request, or unknown fields; upgrade every replica before using a new field"
+
 const openCall = (
   state: CallDeps,
   route: Route,
@@ -353,7 +356,10 @@ const openCall = (
   const { index, proof, designated, metadata, caller: client = session.client.name } = request
   const { body } = state.sessions.toRetained(request)
   const message = tryDecodeRequest(method.spec, body)
-  if (message === undefined) return rejectRequest(state, route, request, { code: "malformed" })
+  if (message === undefined) {
+    const refusal = { code: "malformed", ...(proof && { detail: MALFORMED_SIGNED }) } as const
+    return rejectRequest(state, route, request, refusal)
+  }
   const call: CallState = {
     session,
     index,

@@ -5,6 +5,7 @@
  */
 
 import type { NodeId } from "../../../base/NodeId.ts"
+import { tryOrUndefined } from "../../../base/tryOrUndefined.ts"
 import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import type { VoteValue } from "../../../quorum/tally.ts"
 import type { CallKind } from "../../../wire/messages/message.ts"
@@ -269,7 +270,9 @@ const PADDING_BYTES_MAX = 256
 export const tryDecodeRequest = ({ input, signed }: MethodSpec, body: Uint8Array) => {
   const message = tryDecode(input, body)
   if (message === undefined || signed !== true || body.length <= PADDING_BYTES_MAX) return message
-  return body.length <= input.encode(message).length + PADDING_BYTES_MAX ? message : undefined
+  // The decoder accepts a message that lacks a required field, but the encoder throws.
+  const canonical = tryOrUndefined(() => input.encode(message))
+  return canonical && body.length <= canonical.length + PADDING_BYTES_MAX ? message : undefined
 }
 
 /** Configures a lane: a numbered sequence of protocol instances. */
