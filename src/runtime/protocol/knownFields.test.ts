@@ -101,16 +101,20 @@ it.each<[string, DescMessage, (count: number) => object]>([
   expect(makeLocalCodec(schema).decode(excessive)).toBeDefined()
 })
 
-it.each([
-  ["unknown fields", (count: number) => Buffer.alloc(2 * count, Uint8Array.of(0x78, 0))],
-  ["repeats of a field", (count: number) => inList(Buffer.alloc(2 * count, Uint8Array.of(0x20, 0)))]
-])("a codec counts %s as elements", (_, make) => {
-  const { decode } = getCodec(ListValueSchema)
+const repeat = (tag: number, count: number) => Buffer.alloc(2 * count, Uint8Array.of(tag, 0))
+const nest = (value: Uint8Array) =>
+  new BinaryWriter().tag(1, WireType.LengthDelimited).bytes(value).finish()
+
+it.each<[string, DescMessage, (count: number) => Uint8Array]>([
+  ["unknown fields", ListValueSchema, (count) => repeat(0x78, count)],
+  ["repeats of a field", ListValueSchema, (count) => nest(repeat(0x20, count))],
+  ["repeats of a map entry's key", StructSchema, (count) => nest(repeat(0x0a, count))],
+  ["empty packed lists", SourceCodeInfo_LocationSchema, (count) => repeat(0x0a, count)]
+])("a codec counts %s as elements", (_, schema, make) => {
+  const { decode } = getCodec(schema)
   expect(decode(make(DECODING_LIMITS.elementsMax - 1))).toBeDefined()
   expect(() => decode(make(DECODING_LIMITS.elementsMax + 10))).toThrow("more than 65536")
 })
-const inList = (value: Uint8Array) =>
-  new BinaryWriter().tag(1, WireType.LengthDelimited).bytes(value).finish()
 
 describe("a codec's limits on map keys", () => {
   const decode = (keys: ReadonlyArray<string>, maps: number) => {

@@ -190,12 +190,13 @@ class Scanner {
     expectWireType(field, wireType, WireType.LengthDelimited)
     this.countElement(OBJECT_BYTES)
     let index = -1
-    for (const end = this.blockEnd(); this.isBefore(end); ) {
+    for (let end = this.blockEnd(), fields = 0; this.isBefore(end); ) {
+      if (++fields > 2) this.countElement(0)
       const [number, inner] = this.tag()
       if (number === 1)
         index = this.mapKey(expectWireType(field, inner, getScalarWireType(field.mapKey)))
       else if (number === 2) this.value(field, inner, depth)
-      else throw new RangeError(`unexpected field ${number} in a map entry`)
+      else throw new RangeError(`unknown field ${number} in a map`)
     }
     const isZigzag = field.mapKey === ScalarType.SINT32 || field.mapKey === ScalarType.SINT64
     return isZigzag ? index >> 1 : index
@@ -218,6 +219,7 @@ class Scanner {
 
   private packed(field: DescField, depth: number): void {
     const end = this.blockEnd()
+    if (!this.isBefore(end)) this.countElement(0)
     while (this.isBefore(end)) this.value(field, getWireType(field), depth)
   }
 
@@ -264,8 +266,8 @@ class Scanner {
   }
 
   private isBefore(end: number): boolean {
+    if (this.reader.at > end) this.reader.fail()
     this.checkReader()
-    if (this.reader.at > end) throw new RangeError("value extends past the end of its message")
     return this.reader.at < end
   }
 
