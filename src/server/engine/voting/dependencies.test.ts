@@ -162,6 +162,20 @@ describe("a message with parents", () => {
     expect(texts(nodes, 1)).toEqual(["0", "1", "2", "3", "4", "5", "last"])
   })
 
+  it("P14: is not delayed by a silent author's messages that name the same ancestors", () => {
+    const nodes = makeGroup({}, 2)
+    const chain = [signedBy(4, 0, "0")]
+    for (const round of [1, 2, 3, 4, 5]) chain.push(signedBy(4, round, `${round}`, chain.at(-1)!))
+    nodes.link(1, 2)
+    receiveAll(nodes, 3, ...chain)
+    receiveAll(nodes, 1, signedBy(3, 0, "last", chain.at(-1)!))
+    for (const round of [0, 1]) {
+      receiveAll(nodes, 1, signedBy(2, round, "decoy", ...chain))
+      advanceTicks(nodes)
+    }
+    expect(texts(nodes, 1)).toContain("last")
+  })
+
   it("is received again after a restart discards the waiting messages", () => {
     const nodes = makeGroup({}, 4)
     const a = signedBy(4, 0, "a")

@@ -75,8 +75,8 @@ interface Orphan {
 
 /** The buffered orphans. Each member has one quota for its counted votes and one for the rest. */
 export class OrphanPool extends MessageBuffer<Orphan> {
-  /** Keys not to request: those of orphans, and those already requested since the last tick. */
-  readonly expected = new Set<string>()
+  /** The keys of the orphans, and the keys requested since the last tick with the peer asked. */
+  readonly expected = new Map<string, PeerProgress | "orphan">()
   /** The quota whose orphans had the first choice of peers in the last tick. */
   firstQuota = 0
   /** The number of relayed messages that were new to this node, and that it has accepted. */
@@ -97,7 +97,7 @@ export const deferIfOrphan = (state: OrphanDeps, received: ReceivedVote): boolea
   const isCounted = received.isDetached !== true && (key === undefined || first === envelope)
   if (!isCounted && orphans.at(slot.name, slot.index).some(({ message }) => message.key === key))
     return true
-  if (key !== undefined) orphans.expected.add(key)
+  if (key !== undefined) orphans.expected.set(key, "orphan")
   // The lane's window and rounds already bound the counted votes, provided that superseded votes
   // are removed. Only the quota for the other messages is therefore enforced.
   const quota = isCounted ? rank : rank + system.size
@@ -107,9 +107,16 @@ export const deferIfOrphan = (state: OrphanDeps, received: ReceivedVote): boolea
   if (!isCounted) state.outbox.count("second_value_dropped", orphans.evictOverflow(quota).length)
   // The parents of a directly sent message are probably in flight, so they are requested only after
   // a tick. A message with sequence number 0 was relayed, so its parents were sent some time ago
-  // and may have been lost. Request those immediately.
+  // and may have been lost. Request those immediately, even if a peer that may never respond has
+  // been asked.
   if (envelope.sequence === 0)
-    requestMissing(state, state.peer(envelope.relayedBy ?? system.member(rank)), message)
+    requestMissing(
+      state,
+      state.peer(envelope.relayedBy ?? system.member(rank)),
+      message,
+      DIGESTS_MAX,
+      true
+    )
   return true
 }
 
@@ -225,10 +232,12 @@ export const requestParents = (state: OrphanDeps): void => {
     orphans.purge(quota, isObsolete)
     return orphans.byMember(quota)
   })
+  // Otherwise an author would precede its successor in all but one of these turns.
+  if (orphans.firstQuota % 2 === 1) orphansByQuota.reverse()
   const byKey: OrphansByKey = new Map()
   for (const entry of orphansByQuota.flat())
     if (entry.message.key !== undefined) byKey.set(entry.message.key, entry)
-  for (const key of byKey.keys()) orphans.expected.add(key)
+  for (const key of byKey.keys()) orphans.expected.set(key, "orphan")
   for (const entries of orphansByQuota) requestForAuthor(state, entries, byKey)
 }
 
@@ -297,7 +306,8 @@ const requestMissing = (
   state: OrphanDeps,
   peer: PeerProgress | undefined,
   { received, parents }: Orphan,
-  countMax = DIGESTS_MAX
+  countMax: number,
+  overridesOtherPeers = false
 ): number => {
   if (peer?.up !== true) return 0
   const { expected } = state.orphans
@@ -306,10 +316,14 @@ const requestMissing = (
   for (const parent of parents) {
     if (missing.length === countMax) break
     const key = toKey(lane, parent)
-    if (expected.has(key) || isPresent(state, received, parent)) continue
+    const asked = expected.get(key)
+    const isExpected = overridesOtherPeers
+      ? asked === peer || asked === "orphan"
+      : asked !== undefined
+    if (isExpected || isPresent(state, received, parent)) continue
     if (!shouldFetch(state, received, parent)) continue
     missing.push(parent)
-    expected.add(key)
+    expected.set(key, peer)
   }
   for (const index of new Set(missing.map(({ index }) => index))) {
     const body = concatAll(missing.flatMap((it) => (it.index === index ? [it.digest] : [])))
