@@ -40,7 +40,7 @@ export const suite: Suite = defineSuite(
       source: "Sheff et al., 2020, as published; see docs/protocols/hetpaxos.md",
       edits: { [STATE]: [["declared.isMerged ? merge(declared) : declared", "declared"]] },
       violation: /liveness/,
-      seed: 21000040,
+      seed: 35000064,
       counterexamples: { "a script": () => scripts.decideForCustomerOnly(suite) }
     },
     "hetpaxos-never-buried": {
@@ -48,7 +48,7 @@ export const suite: Suite = defineSuite(
       source: "Sheff et al., 2020, the definition of Buried",
       edits: { [DAG]: [[" && !isBuried(graph, nodes, past, { author, vote, l })", ""]] },
       violation: /liveness/,
-      seed: 20000004,
+      seed: 35000204,
       counterexamples: { "a script": () => scripts.splitVotesAndFallSilent(suite) }
     },
     "hetpaxos-unjustified-ballot": {
@@ -68,7 +68,7 @@ export const suite: Suite = defineSuite(
       source: "Sheff et al., 2020: acceptors forward every message that they receive",
       edits: { [PROTOCOL]: [["getDecidingVotes(open.slot).map(fromHex)", "[]"]] },
       violation: /liveness/,
-      seed: 21000124,
+      seed: 35000246,
       counterexamples: { "a script": () => scripts.showVoteToOneNode(suite) }
     },
     "hetpaxos-caught-disconnects": {

@@ -62,7 +62,7 @@ export const suite: Suite = defineSuite(
         [DAG]: [['getBlocks(dag, round + 2), "certifies"', 'getBlocks(dag, round + 1), "supports"']]
       },
       violation: DIVERGENCE,
-      seed: 20000026
+      seed: 35000012
     },
     "mysticeti-early-anchor": {
       summary:
@@ -70,7 +70,7 @@ export const suite: Suite = defineSuite(
       source: "Babel et al., 2023, the indirect decision rule",
       edits: { [DAG]: [["let anchorRound = round + 3", "let anchorRound = round + 2"]] },
       violation: DIVERGENCE,
-      seed: 20000035,
+      seed: 35000117,
       counterexamples: { "a script": () => scripts.hideThirdCertificate(suite) }
     },
     "mysticeti-unlinked-certificate": {

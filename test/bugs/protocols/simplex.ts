@@ -27,7 +27,7 @@ export const suite = defineSuite(
         ]
       },
       violation: /agreement|durability|conflicting/,
-      seed: 20000019
+      seed: 35000008
     },
     "simplex-finalize-after-nullify": {
       summary: "A node finalizes a view although it has timed out in that view",
