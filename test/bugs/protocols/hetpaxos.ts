@@ -40,7 +40,7 @@ export const suite: Suite = defineSuite(
       source: "Sheff et al., 2020, as published; see docs/protocols/hetpaxos.md",
       edits: { [STATE]: [["declared.isMerged ? merge(declared) : declared", "declared"]] },
       violation: /liveness/,
-      seed: 35000064,
+      seed: 35002004,
       counterexamples: { "a script": () => scripts.decideForCustomerOnly(suite) }
     },
     "hetpaxos-never-buried": {
@@ -48,7 +48,7 @@ export const suite: Suite = defineSuite(
       source: "Sheff et al., 2020, the definition of Buried",
       edits: { [DAG]: [[" && !isBuried(graph, nodes, past, { author, vote, l })", ""]] },
       violation: /liveness/,
-      seed: 35000204,
+      seed: 35002003,
       counterexamples: { "a script": () => scripts.splitVotesAndFallSilent(suite) }
     },
     "hetpaxos-unjustified-ballot": {
@@ -68,7 +68,7 @@ export const suite: Suite = defineSuite(
       source: "Sheff et al., 2020: acceptors forward every message that they receive",
       edits: { [PROTOCOL]: [["getDecidingVotes(open.slot).map(fromHex)", "[]"]] },
       violation: /liveness/,
-      seed: 35000246,
+      seed: 35002267,
       counterexamples: { "a script": () => scripts.showVoteToOneNode(suite) }
     },
     "hetpaxos-caught-disconnects": {
@@ -76,7 +76,7 @@ export const suite: Suite = defineSuite(
       source: "Sheff et al., 2020, the definition of Connected",
       edits: { [DAG]: [["!intersectsAll(trust[a]![b]!, past.caught)", "past.caught === 0"]] },
       violation: DIVERGENCE,
-      seed: 20000046,
+      seed: 35001448,
       counterexamples: { "a script": () => scripts.getCaughtAfterDecision(suite) }
     },
     "hetpaxos-buried-by-ballot": {

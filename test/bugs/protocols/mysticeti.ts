@@ -53,7 +53,7 @@ export const suite: Suite = defineSuite(
         ]
       },
       violation: DIVERGENCE,
-      seed: 20000020
+      seed: 35002009
     },
     "mysticeti-commit-on-support": {
       summary: "A node commits a leader that a quorum supports, without waiting for certificates",
@@ -62,7 +62,7 @@ export const suite: Suite = defineSuite(
         [DAG]: [['getBlocks(dag, round + 2), "certifies"', 'getBlocks(dag, round + 1), "supports"']]
       },
       violation: DIVERGENCE,
-      seed: 35000012
+      seed: 35002067
     },
     "mysticeti-early-anchor": {
       summary:
@@ -70,7 +70,7 @@ export const suite: Suite = defineSuite(
       source: "Babel et al., 2023, the indirect decision rule",
       edits: { [DAG]: [["let anchorRound = round + 3", "let anchorRound = round + 2"]] },
       violation: DIVERGENCE,
-      seed: 35000117,
+      seed: 35002021,
       counterexamples: { "a script": () => scripts.hideThirdCertificate(suite) }
     },
     "mysticeti-unlinked-certificate": {
@@ -85,14 +85,14 @@ export const suite: Suite = defineSuite(
         ]
       },
       violation: DIVERGENCE,
-      seed: 20000006
+      seed: 35002051
     },
     "mysticeti-local-garbage-collection": {
       summary: "A leader orders every ancestor that the node has not yet discarded",
       source: "Danezis et al., 2022 (Narwhal): nodes must agree on the garbage collection round",
       edits: { [DAG]: [["round > leader.round - depth && ", ""]] },
       violation: DIVERGENCE,
-      seed: 20000220
+      seed: 35002176
     },
     "mysticeti-no-leader-timeout": {
       summary: "A node waits for a leader's block for as long as the leader is connected",
