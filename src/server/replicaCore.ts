@@ -235,7 +235,6 @@ export class ReplicaCore {
         system,
         limits,
         admit: (sender, input) => this.admit(sender, input),
-        getPendingBytes: (client) => this.engine.getPendingBytes(client),
         onDelay: (member) => this.penalties.recordDelay(member, clock.nowMs())
       })
     if (keyring !== undefined) {

@@ -23,7 +23,6 @@ const makeBudget = (overrides = {}, group = system) => {
   const budget = new WorkBudget({
     system: group,
     limits: { ...limits, ...overrides },
-    getPendingBytes: (client) => (client === "large" ? LIMITS.bodyBytesMax : 0),
     admit: (sender, input) => admitted.push([sender, "atMs" in input ? input.atMs : 0]),
     onDelay: (member) => delayed.push(member)
   })
@@ -117,14 +116,6 @@ describe("WorkBudget", () => {
     const { send, run, countFrom } = makeBudget()
     run(100, () => ["a", "b", "c", "d", "e"].map((client) => send(client, 10)))
     expect(countFrom("a")).toBeLessThan(230)
-  })
-
-  it("admits only workPerTick from a client whose large requests are pending", () => {
-    const { send, run, countFrom } = makeBudget({ workBurst: 1e9, workPerTick: 3 * WORK.message })
-    send("other", 1)
-    run(1)
-    run(100, () => send("large", 10))
-    expect(countFrom("large")).toBe(303)
   })
 
   it("charges a signed request for its execution, and never rejects it for that", () => {

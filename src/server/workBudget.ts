@@ -9,9 +9,8 @@
  * - A member may cause as much work as the clients' requests and one correct member together. That
  *   includes the executed requests that this node never received from their clients, so a leader
  *   that forwards requests stays within its budget, whatever the clients do.
- * - The clients that exceed `workPerTick` share a fixed amount. A client gets no share and no burst
- *   while large requests of its own are pending, because leaders order calls by arrival. A client
- *   has no limit while it is the only one.
+ * - The clients that exceed `workPerTick` share a fixed amount. A client has no limit while it is
+ *   the only one.
  *
  * Invariant: a member that is over its budget is only delayed. Its inputs wait in order, and it is
  * granted no flow-control credit until they have been admitted. The same holds for a client, but a
@@ -72,8 +71,6 @@ export interface WorkBudgetOptions {
   readonly limits: Limits
   /** Starts processing an input. It must {@link WorkBudget.charge} any further work. */
   readonly admit: (sender: Sender, input: IncomingInput) => void
-  /** Returns the size of the client's open multiparty requests. */
-  readonly getPendingBytes: (client: string) => number
   /** Called on each tick in which a member's inputs wait although it has spent its burst. */
   readonly onDelay: (member: NodeId) => void
 }
@@ -236,9 +233,7 @@ export class WorkBudget {
     const { memberShare, activeClients, busyClients } = this.load
     if (typeof sender === "number") return memberShare
     if (activeClients === (isActive(account) ? 1 : 0)) return Number.POSITIVE_INFINITY
-    const { limits, getPendingBytes } = this.options
-    if (getPendingBytes(sender) > limits.bodyBytesMax / 2) return 0
-    return (CLIENTS_FACTOR * limits.workPerTick) / Math.max(1, busyClients)
+    return (CLIENTS_FACTOR * this.options.limits.workPerTick) / Math.max(1, busyClients)
   }
 
   private getPeak({ share }: Account): number {
@@ -249,14 +244,12 @@ export class WorkBudget {
     return debt > this.options.limits.workBurst + share
   }
 
-  private hasBudget(sender: Sender, account: Account): boolean {
-    const isBacklogged = typeof sender === "string" && account.share === 0
-    if (isBacklogged) return account.debt < this.options.limits.workPerTick
+  private hasBudget(account: Account): boolean {
     return !this.hasSpentBurst(account) && account.peakDebt <= this.getPeak(account)
   }
 
   private tryAdmit(sender: Sender, account: Account, input: IncomingInput): boolean {
-    if (account.held.length > 0 || !this.hasBudget(sender, account)) return false
+    if (account.held.length > 0 || !this.hasBudget(account)) return false
     this.admit(sender, account, input)
     return true
   }
@@ -272,7 +265,7 @@ export class WorkBudget {
   }
 
   private admitHeld(sender: Sender, account: Account): void {
-    while (account.held.length > 0 && this.hasBudget(sender, account)) {
+    while (account.held.length > 0 && this.hasBudget(account)) {
       const input = account.held.shift()!
       this.countHeld(sender, account, -1, input)
       this.admit(sender, account, input)

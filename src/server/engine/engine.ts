@@ -299,11 +299,6 @@ export class Engine {
     return Object.fromEntries(applications.map(({ lane }) => [lane.key, lane.applied]))
   }
 
-  /** Returns the size of the client's open multiparty requests. */
-  getPendingBytes(client: string): number {
-    return this.state.sessions.getPendingBytes(client)
-  }
-
   /** See `OrphanPool.supplied`. */
   get supplied(): number {
     return this.state.orphans.supplied

@@ -157,21 +157,20 @@ export class Session<Call extends SessionCall = SessionCall> extends Lane<Call> 
   }
 
   assignClient(client: ClientUsage): void {
-    const { bytes } = this
-    for (const call of this.calls()) {
-      this.client.countCall(call, -1)
-      client.countCall(call, 1)
-    }
+    const { bytes, client: before } = this
+    const calls = this.calls().length
+    before.calls -= calls
     this.charge(-bytes)
     this.client = client
     client.sessions++
+    client.calls += calls
     this.charge(bytes)
   }
 
   /** Opens a call. Its request counts against the quotas until the call finishes. */
   beginCall(call: Call): void {
     this.charge(call.bytes)
-    this.client.countCall(call, 1)
+    this.client.calls++
     if (call.method.call === "multiparty") return
     this.owner.openCount++
     this.running.set(call.index, call)
@@ -188,7 +187,7 @@ export class Session<Call extends SessionCall = SessionCall> extends Lane<Call> 
     for (const call of calls) call.method.protocol.calls.delete(call)
     for (const instance of this.open.values()) this.owner.voteBudget.release(instance)
     this.owner.voteBudget.forget(this)
-    for (const call of calls) this.client.countCall(call, -1)
+    this.client.calls -= calls.length
     this.owner.openCount -= this.open.size + this.running.size
     this.charge(-this.bytes)
     assert(
@@ -216,7 +215,7 @@ export class Session<Call extends SessionCall = SessionCall> extends Lane<Call> 
     }
     if (call !== undefined) {
       this.charge(-call.bytes)
-      this.client.countCall(call, -1)
+      this.client.calls--
       call.method.protocol.calls.delete(call, isAnswered)
     }
     this.owner.openCount -= (instance === undefined ? 0 : 1) + (running === undefined ? 0 : 1)
@@ -427,10 +426,6 @@ export class Sessions<Call extends SessionCall = SessionCall> {
     return client
   }
 
-  getPendingBytes(client: string): number {
-    return this.clients.get(client)?.pendingBytes ?? 0
-  }
-
   /** Returns true if the client has opened too many sessions within `sessionEvictAgeMs`. */
   isFlooding(name: string, atMs: number): boolean {
     const { sessionsPerClientMax, sessionEvictAgeMs } = this.limits
@@ -481,17 +476,10 @@ export class ClientUsage {
   sessions = 0
   bytes = 0
   calls = 0
-  /** The part of `bytes` that the requests of open multiparty calls use. */
-  pendingBytes = 0
 
   constructor(name: string, caller: Caller) {
     this.name = name
     this.caller = caller
-  }
-
-  countCall(call: SessionCall, sign: 1 | -1): void {
-    this.calls += sign
-    if (call.method.call === "multiparty") this.pendingBytes += sign * call.bytes
   }
 }
 
