@@ -161,7 +161,7 @@ describe("a standard client's request", () => {
     }
     expect(await send(10)).not.toMatch(/invalid|grpc-status: [^0]/)
     expect(await send(DECODING_LIMITS.elementsMax + 1)).toMatch(
-      /more than (65536 nested|131072 JSON)/
+      /more than (65536 elements|131072 JSON)/
     )
   })
 })

@@ -1,21 +1,29 @@
 import { create, toBinary } from "@bufbuild/protobuf"
 import { expect, it } from "@effect/vitest"
 import { encodeCalls, simulate } from "#internal/testing"
-import { VoteSchema } from "../../../examples/tendermint/gen/tendermint/v1/tendermint_pb.ts"
+import { CommandSchema } from "../../../examples/tendermint/gen/tendermint/v1/tendermint_pb.ts"
 import { TendermintNode } from "../../../examples/tendermint/tendermint.ts"
+import { concatBytes } from "../../../src/base/bytes.ts"
 import { RUNS } from "../../../tools/sim/protocols.ts"
 import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
 // A larger command would not fit in a message with its certificate, and the group would stall.
-it("Tendermint rejects a command that fills an entire message", () => {
+it.each([
+  ["fills an entire message", 1_048_000, /failed malformed \(invalid request, or unknown fields/],
+  [
+    "is just too large",
+    256,
+    /failed invalid_argument \(command is too large \(limit: 256 bytes\)\)/
+  ]
+])("Tendermint rejects a command that %s", (_, paddingBytes, error) => {
   const { calls, ...group } = RUNS["tendermint"]!
   const { method } = encodeCalls(group.spec, calls)[0]!
-  // Decoded as a command, this message consists of one large unknown field.
-  const long = create(VoteSchema, { id: new Uint8Array(1_048_000) })
-  const choices = [{ method, body: toBinary(VoteSchema, long) }]
+  const amount = toBinary(CommandSchema, create(CommandSchema, { amount: 1 }))
+  const unknownFields = Buffer.alloc(paddingBytes, Uint8Array.of(0x78, 0))
+  const choices = [{ method, body: concatBytes(amount, unknownFields) }]
   const calm = { faults: "none", crash: false, byzantine: 0, clients: 1 } as const
   const { failure } = simulate({ ...group, ...calm, seed: 1, callsPerClient: 1, choices })
-  expect(failure).toMatch(/failed invalid_argument \(command is too large \(limit: 256 bytes\)\)/)
+  expect(failure).toMatch(error)
 })
 
 it("a Tendermint node casts both votes before it leaves a round, for its peers to count", () => {
