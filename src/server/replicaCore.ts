@@ -607,7 +607,7 @@ export class ReplicaCore {
     }
   }
 
-  /** Whether to skip a request for missing parents, which the engine will repeat. */
+  /** Whether the output fetches parents from a member that is too busy. The engine will retry. */
   private isUnaffordable(output: Output): boolean {
     const isFetch = output.kind === "send" && output.message.kind === "retransmitByDigest"
     return isFetch && this.budget?.canFetchFrom(output.to) === false

@@ -157,6 +157,14 @@ describe("WorkBudget", () => {
     expect(budget.canFetchFrom(2)).toBe(true)
   })
 
+  it("stops fetching from a member whose inputs are waiting", () => {
+    const { budget, send, run } = makeBudget({ workBurst: 1e9 })
+    send(2, 6)
+    expect(budget.canFetchFrom(2)).toBe(false)
+    run(1)
+    expect(budget.canFetchFrom(2)).toBe(true)
+  })
+
   it("drops a reconnecting member's inputs, and charges it for their bytes", () => {
     const { budget, send } = makeBudget()
     send(2, 1_000)
@@ -167,14 +175,20 @@ describe("WorkBudget", () => {
 })
 
 describe("ReplicaCore charges a member", () => {
-  /** Returns whether one message makes the next one wait. */
-  const delays = (change: object, message: ReturnType<typeof echo>, keyring?: object) => {
-    const methods = bracha.methods.map((it) => (it.call === "phase" ? { ...it, ...change } : it))
+  const makeCore = (phaseOptions: object, overrides: object, keyring?: object) => {
+    const methods = bracha.methods.map((it) =>
+      it.call === "phase" ? { ...it, ...phaseOptions } : it
+    )
     const protocols: Array<ProtocolSpec> = [{ ...bracha, methods }]
     const ports = { clock: { nowMs: () => 0 }, report() {}, wake() {}, wakeAt() {} }
     const options = { self: 1, system, protocols, ports, keyring, isEffect: () => false }
-    const small = { ...LIMITS, workPerTick: 50 }
-    const core = new ReplicaCore({ ...options, limits: small } as unknown as ReplicaCoreOptions)
+    const limits = { ...LIMITS, ...overrides }
+    return new ReplicaCore({ ...options, limits } as unknown as ReplicaCoreOptions)
+  }
+
+  /** Returns whether one message makes the next one wait. */
+  const delays = (change: object, message: ReturnType<typeof echo>, keyring?: object) => {
+    const core = makeCore(change, { workPerTick: 50 }, keyring)
     core.boot()
     core.receive(2, message)
     core.drain()
@@ -191,16 +205,7 @@ describe("ReplicaCore charges a member", () => {
   })
 
   it("for a relayed message only if the node did not need it", () => {
-    const methods = bracha.methods.map((it) => ({ ...it, signed: it.call === "phase" }))
-    const ports = { clock: { nowMs: () => 0 }, report() {}, wake() {}, wakeAt() {} }
-    const options = { self: 1, system, protocols: [{ ...bracha, methods }], ports }
-    const small = { ...LIMITS, workBurst: 1 }
-    const core = new ReplicaCore({
-      ...options,
-      limits: small,
-      keyring: makeKeyring(1),
-      isEffect: () => false
-    } as unknown as ReplicaCoreOptions)
+    const core = makeCore({ signed: true }, { workBurst: 1 }, makeKeyring(1))
     core.boot(false)
     core.begin(0, -LIMITS.sessionAheadMsMax)
     core.handleClientMessage(1, makeRequest("rb", "broadcast", { text: "a" }))

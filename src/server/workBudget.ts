@@ -82,7 +82,7 @@ export class WorkBudget {
   /** The senders that have debt or are active. Each has recently cost the node some work. */
   private readonly accounts = new Map<Sender, Account>()
   private readonly clientsByRoute = new Map<Route, string>()
-  /** What the admission of each relayed message has cost. */
+  /** The work charged when each relayed message was admitted, for {@link refundRelayed}. */
   private readonly relayedWork = new WeakMap<object, number>()
   private clientsHeldBytes = 0
   private executedWork = 0

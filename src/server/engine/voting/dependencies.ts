@@ -75,7 +75,7 @@ interface Orphan {
 
 /** The buffered orphans. Each member has one quota for its counted votes and one for the rest. */
 export class OrphanPool extends MessageBuffer<Orphan> {
-  /** The keys of the orphans, and the keys requested since the last tick with the peer asked. */
+  /** Messages that need no request: orphans, and those that a peer was asked for in this tick. */
   readonly expected = new Map<string, PeerProgress | "orphan">()
   /** The quota whose orphans had the first choice of peers in the last tick. */
   firstQuota = 0
@@ -243,7 +243,7 @@ export const requestParents = (state: OrphanDeps): void => {
 
 type OrphansByKey = Map<string, BufferedMessage<Orphan>>
 
-/** Follows the first missing parents down to an orphan whose own one has not been received. */
+/** Follows a chain of orphans to the one that waits for a message that has not arrived. */
 const findOldest = (byKey: OrphansByKey, entry: BufferedMessage<Orphan>) => {
   const path: Array<string> = []
   let oldest = entry
