@@ -134,8 +134,21 @@ export const MESSAGE_DIGEST_BYTES = 32
  * Returns the digest by which other messages reference this message. It excludes the signature, so
  * that signing a message again cannot give it a second identity.
  */
-export const digestMessage = (message: Omit<SignedFields, "signature">): Uint8Array =>
-  sha256(encodeSignedFields(message))
+export const digestMessage = (message: Omit<SignedFields, "signature">): Uint8Array => {
+  const { lane, index, method, round, author, body } = message
+  const header = `${lane}/${index}/${method}/${round}/${author}`
+  const cached = DIGESTS.get(body)
+  if (cached?.header === header) return cached.digest
+  const digest = sha256(encodeSignedFields(message))
+  DIGESTS.set(body, { header, digest })
+  return digest
+}
+
+/**
+ * A handler that waits for a message to be accepted computes its digest on every run. Without this
+ * cache, one small message could make a node hash all waiting messages again.
+ */
+const DIGESTS = /* @__PURE__ */ new WeakMap<Uint8Array, { header: string; digest: Uint8Array }>()
 
 const isInRange = (value: number): boolean =>
   Number.isInteger(value) && value >= 0 && value <= COUNT_MAX
