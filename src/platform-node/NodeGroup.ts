@@ -416,7 +416,7 @@ interface ReplicaLimits {
   /**
    * In a Byzantine group, the work that each member or client may cause per 50 ms beyond its share
    * of the load. One unit takes about a microsecond. Further messages from that sender wait.
-   * @defaultValue 5,000
+   * @defaultValue 5,000, which is also the minimum
    */
   readonly workPerTick?: number
 }
@@ -609,6 +609,11 @@ const makeMember = Effect.fnUntraced(function* (
   if (violation !== undefined) {
     const reason = `the limits violate a constraint: ${violation}`
     return yield* makeConfigError(path, reason, "adjust the related limits together")
+  }
+  // Protocols size their retransmissions for the default, so less could throttle a correct member.
+  if ((limits?.workPerTick ?? LIMITS.workPerTick) < LIMITS.workPerTick) {
+    const reason = `workPerTick is below ${LIMITS.workPerTick}`
+    return yield* makeConfigError(path, reason, "raise it, or omit it to use that default")
   }
   const onStart = options?.watch === true ? yield* followGroupFile(path, options) : options?.onStart
   const problem = penalties && validatePenalties(penalties)

@@ -149,4 +149,6 @@ it("a node applies the configured limits, and rejects inconsistent ones", async 
   expect(await getRejection(wrong)).toMatch(
     /the limits violate a constraint: clientBytesMax must fit .*; adjust the related limits/
   )
+  const slow = NodeGroup.layerMember(plaintext, 1, { limits: { workPerTick: 500 } })
+  expect(await getRejection(slow)).toMatch(/workPerTick is below 5000; raise it/)
 })
