@@ -4,8 +4,8 @@
  * The leader rotates with every slot and every ballot, and a slot moves to a new ballot once a
  * quorum has requested it. A node normally requests the next ballot after a timeout. In the first
  * `system.size` ballots, it does so at once if the leader is known to lag (the ballot is then
- * "skipped"), or if the leader proposes a call that the node rejects. Otherwise such a leader would
- * cost a timeout in every slot that it leads.
+ * "skipped"), or if the node rejects the leader's proposal. Otherwise such a leader would cost a
+ * timeout in every slot that it leads.
  */
 import { Ballot, type NodeId, type QuorumSystem } from "quorate"
 import { type Bits, toBits } from "./learnerGraph.ts"
@@ -62,9 +62,9 @@ const requestNextBallot = (context: Context, slot: number, current: number) => {
 }
 
 /**
- * Requests the next ballot because this node rejects a call in the current proposal. Even a correct
- * leader can keep proposing such a call, for example if the client's session has expired by every
- * clock except the leader's.
+ * Requests the next ballot because this node rejects the current proposal. Even a correct leader can
+ * keep making such proposals: its estimate of cluster time may be wrong, or a client's session may
+ * have expired by every clock except the leader's.
  */
 export const rejectBallot = (context: Context, slot: number, ballot: number) => {
   const isCurrent =

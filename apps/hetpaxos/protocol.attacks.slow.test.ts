@@ -45,8 +45,9 @@ const signed = (number: number) => ({
   body: encodeText(`${number}`),
   ...proof
 })
-const makeProposal = (requests: ReadonlyArray<ReturnType<typeof signed>>) => {
-  const value = { case: "batch", value: create(BatchSchema, { requests: [...requests] }) } as const
+const makeProposal = (requests: ReadonlyArray<ReturnType<typeof signed>>, timeMs = 0) => {
+  const batch = create(BatchSchema, { requests: [...requests], timeMs })
+  const value = { case: "batch", value: batch } as const
   return toBinary(ProposalSchema, create(ProposalSchema, { slot: 1, value }))
 }
 
@@ -159,6 +160,12 @@ it("P8: a leader that equivocates 64 times in one ballot has only one proposal s
   const [protocol] = group.engines.get(1)!.state.handlers.protocols.values()
   expect((protocol!.state as State).open.get(1)!.proposals.size).toBe(1)
   expect(group.append(1)).toEqual([1, 3, 4])
+})
+
+it("a leader's implausible timestamp costs no ballot timeout", () => {
+  const group = new Group()
+  group.forge("Propose", 0, makeProposal([signed(1)], 1e9))
+  expect(group.append(1, 50)).toEqual([1, 3, 4])
 })
 
 it("correct nodes report an oversized acceptor message as a fault", () => {
