@@ -13,8 +13,11 @@ import {
 } from "../../gen/hetpaxos/v1/hetpaxos_quorate.ts"
 import type { Ballot } from "./dag.ts"
 import { buildGraph } from "./groupGraph.ts"
-import { type LearnerGraph, merge, type SetFamily } from "./learnerGraph.ts"
+import { type Bits, type LearnerGraph, merge, type SetFamily } from "./learnerGraph.ts"
 import { addMessage, makeSlot, type Slot } from "./slot.ts"
+
+/** The ballots of a slot, and the positions of an acceptor's messages, before the lane grows. */
+export const ROUNDS = 64
 
 /** Messages as their authors signed them, keyed by name. */
 type SignedMessages = Map<string, Proof.Verified<Proof.SignedMessage>>
@@ -34,6 +37,18 @@ export interface OpenSlot {
   isApplied: boolean
 }
 
+/** What a node knows about equivocation in a slot. See forks.ts. */
+export interface Dispute {
+  /** The ranks of the acceptors that have equivocated. */
+  accused: Bits
+  /** The digests that the delivered claims list, as formatted by {@link toClaimKey}. */
+  readonly claimed: Set<string>
+}
+
+/** Includes the digest's place in the claim, so that a claim admits only one message per place. */
+export const toClaimKey = (accused: number, page: number, offset: number, digest: Uint8Array) =>
+  `${accused}/${page}/${offset}/${toHex(digest)}`
+
 export interface State {
   /**
    * The learners that acceptors vote for. If possible, the group file's learners are merged into a
@@ -49,6 +64,7 @@ export interface State {
   readonly open: Map<number, OpenSlot>
   /** The messages of the slots decided since the last checkpoint, which peers may still request. */
   readonly decided: Map<number, SignedMessages>
+  readonly disputes: Map<number, Dispute>
   /**
    * A sample of cluster time. It pairs a decided batch's timestamp with this node's local time at
    * that decision, and is `undefined` before the first decision. A local clock may be wrong by
@@ -79,7 +95,7 @@ interface Declarations {
   readonly state: State
   readonly volatile: Volatile
   readonly record: typeof RecordSchema
-  readonly lanes: "slots" | "checkpoints"
+  readonly lanes: "slots" | "forks" | "checkpoints"
   readonly timers: "ballotTimeout" | "catchUp" | "audit"
   readonly command: typeof CommandSchema
   readonly query: Replication.Query
@@ -116,6 +132,7 @@ export const initialState = ({
     self: system.rank(self),
     open: new Map(),
     decided: new Map(),
+    disputes: new Map(),
     time: undefined
   }
   return state
@@ -136,10 +153,22 @@ export const evolve: Service.EvolveOf<State, typeof RecordSchema> = {
     state.open.get(slot)!.isApplied = true
     closeIfDone(state, slot)
   },
-  stable: ({ open, decided }, slot) => {
-    for (const slots of [open, decided])
+  accused: ({ disputes }, { slot, accused }) =>
+    void (getOrOpenDispute(disputes, slot).accused |= 1 << accused),
+  claimed: ({ disputes }, { slot, accused, page, digests }) => {
+    const { claimed } = getOrOpenDispute(disputes, slot)
+    for (const [offset, digest] of digests.entries())
+      if (digest.length > 0) claimed.add(toClaimKey(accused, page, offset, digest))
+  },
+  stable: ({ open, decided, disputes }, slot) => {
+    for (const slots of [open, decided, disputes])
       for (const index of slots.keys()) if (index <= slot) slots.delete(index)
   }
+}
+
+const getOrOpenDispute = (disputes: State["disputes"], slot: number): Dispute => {
+  if (!disputes.has(slot)) disputes.set(slot, { accused: 0, claimed: new Set() })
+  return disputes.get(slot)!
 }
 
 const getOrOpenSlot = ({ graph, self, open }: State, index: number): OpenSlot => {

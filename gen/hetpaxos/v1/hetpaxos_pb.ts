@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file hetpaxos/v1/hetpaxos.proto.
  */
 export const file_hetpaxos_v1_hetpaxos: GenFile = /*@__PURE__*/
-  fileDesc("ChpoZXRwYXhvcy92MS9oZXRwYXhvcy5wcm90bxILaGV0cGF4b3MudjEiRQoFQmF0Y2gSKwoIcmVxdWVzdHMYASADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSDwoHdGltZV9tcxgCIAEoASIsCgZCYWxsb3QSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZiYWxsb3QYAiABKA0icAoIUHJvcG9zYWwSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZiYWxsb3QYAiABKA0SIwoFYmF0Y2gYAyABKAsyEi5oZXRwYXhvcy52MS5CYXRjaEgAEhIKCG9yaWdpbmFsGAQgASgMSABCBwoFdmFsdWUiVwoPQWNjZXB0b3JNZXNzYWdlEhIKBHNsb3QYASABKAFCBJjkGAESEAoIcG9zaXRpb24YAiABKA0SDAoEcmVmcxgDIAMoDBIQCghwcm9wb3NhbBgEIAEoDCIsCghEZWNpc2lvbhISCgRzbG90GAEgASgBQgSY5BgBEgwKBHJlZnMYAiADKAwiPgoIU25hcHNob3QSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwSDgoGbGVuZ3RoGAMgASgNIssBCgZSZWNvcmQSLQoIcmVjZWl2ZWQYASABKAsyGS5xdW9yYXRlLnYxLlNpZ25lZE1lc3NhZ2VIABItCg5iYWxsb3RfY2hhbmdlZBgCIAEoCzITLmhldHBheG9zLnYxLkJhbGxvdEgAEhcKB2RlY2lkZWQYAyABKAFCBJjkGAFIABIWCgZzdGFibGUYBCABKAFCBJjkGAFIABIoCgR0aW1lGAUgASgLMhguaGV0cGF4b3MudjEuQ2xvY2tTYW1wbGVIAEIICgZyZWNvcmQiLQoLQ2xvY2tTYW1wbGUSDwoHdGltZV9tcxgBIAEoARINCgVhdF9tcxgCIAEoATKuBAoISGV0UGF4b3MSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARI3CgRSZWFkEhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIE+OMYBBJQCgdQcm9wb3NlEhUuaGV0cGF4b3MudjEuUHJvcG9zYWwaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiFvjjGAaC5BgEbm9uZYjkGAGo5BiAgAgSXAoNUHJvbWlzZU9yVm90ZRIcLmhldHBheG9zLnYxLkFjY2VwdG9yTWVzc2FnZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIV+OMYBoLkGARub25liOQYAajkGIBgEkoKBkRlY2lkZRIVLmhldHBheG9zLnYxLkRlY2lzaW9uGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhH44xgGguQYBG5vbmWo5BiAYBJWCgxCYWxsb3RDaGFuZ2USEy5oZXRwYXhvcy52MS5CYWxsb3QaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiGfjjGAaC5BgMQmFsbG90Q2hhbmdlqOQYgAESTgoKQ2hlY2twb2ludBIVLmhldHBheG9zLnYxLlNuYXBzaG90GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhH44xgGguQYBG5vbmWo5BiAAWIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChpoZXRwYXhvcy92MS9oZXRwYXhvcy5wcm90bxILaGV0cGF4b3MudjEiRQoFQmF0Y2gSKwoIcmVxdWVzdHMYASADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSDwoHdGltZV9tcxgCIAEoASIsCgZCYWxsb3QSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZiYWxsb3QYAiABKA0icAoIUHJvcG9zYWwSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZiYWxsb3QYAiABKA0SIwoFYmF0Y2gYAyABKAsyEi5oZXRwYXhvcy52MS5CYXRjaEgAEhIKCG9yaWdpbmFsGAQgASgMSABCBwoFdmFsdWUiVwoPQWNjZXB0b3JNZXNzYWdlEhIKBHNsb3QYASABKAFCBJjkGAESEAoIcG9zaXRpb24YAiABKA0SDAoEcmVmcxgDIAMoDBIQCghwcm9wb3NhbBgEIAEoDCIsCghEZWNpc2lvbhISCgRzbG90GAEgASgBQgSY5BgBEgwKBHJlZnMYAiADKAwiKwoERm9yaxISCgRzbG90GAEgASgBQgSY5BgBEg8KB2FjY3VzZWQYAiABKA0icQoKQWNjdXNhdGlvbhISCgRzbG90GAEgASgBQgSY5BgBEg8KB2FjY3VzZWQYAiABKA0SEQoJaXNfc2Vjb25kGAMgASgIEisKCGV2aWRlbmNlGAQgASgLMhkucXVvcmF0ZS52MS5TaWduZWRNZXNzYWdlIlwKBUNsYWltEhIKBHNsb3QYASABKAFCBJjkGAESDwoHYWNjdXNlZBgCIAEoDRIPCgdjbGFpbWVyGAMgASgNEgwKBHBhZ2UYBCABKA0SDwoHZGlnZXN0cxgFIAMoDCI+CghTbmFwc2hvdBISCgRzbG90GAEgASgBQgSY5BgBEg4KBmRpZ2VzdBgCIAEoDBIOCgZsZW5ndGgYAyABKA0imAIKBlJlY29yZBItCghyZWNlaXZlZBgBIAEoCzIZLnF1b3JhdGUudjEuU2lnbmVkTWVzc2FnZUgAEi0KDmJhbGxvdF9jaGFuZ2VkGAIgASgLMhMuaGV0cGF4b3MudjEuQmFsbG90SAASFwoHZGVjaWRlZBgDIAEoAUIEmOQYAUgAEhYKBnN0YWJsZRgEIAEoAUIEmOQYAUgAEigKBHRpbWUYBSABKAsyGC5oZXRwYXhvcy52MS5DbG9ja1NhbXBsZUgAEiQKB2FjY3VzZWQYBiABKAsyES5oZXRwYXhvcy52MS5Gb3JrSAASJQoHY2xhaW1lZBgHIAEoCzISLmhldHBheG9zLnYxLkNsYWltSABCCAoGcmVjb3JkIi0KC0Nsb2NrU2FtcGxlEg8KB3RpbWVfbXMYASABKAESDQoFYXRfbXMYAiABKAEytAYKCEhldFBheG9zEkUKBlN1Ym1pdBIVLnF1b3JhdGUudjEuT3BlcmF0aW9uGhIucXVvcmF0ZS52MS5SZXN1bHQiEPjjGAWC5BgEbm9uZYjkGAESNwoEUmVhZBIVLnF1b3JhdGUudjEuT3BlcmF0aW9uGhIucXVvcmF0ZS52MS5SZXN1bHQiBPjjGAQSWgoHUHJvcG9zZRIVLmhldHBheG9zLnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IiD44xgGguQYBkFjY3VzZYLkGARFY2hviOQYAajkGICACBJmCg1Qcm9taXNlT3JWb3RlEhwuaGV0cGF4b3MudjEuQWNjZXB0b3JNZXNzYWdlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ih/44xgGguQYBkFjY3VzZYLkGARFY2hviOQYAajkGIBgEkoKBkRlY2lkZRIVLmhldHBheG9zLnYxLkRlY2lzaW9uGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhH44xgGguQYBG5vbmWo5BiAYBJWCgxCYWxsb3RDaGFuZ2USEy5oZXRwYXhvcy52MS5CYWxsb3QaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiGfjjGAaC5BgMQmFsbG90Q2hhbmdlqOQYgAESVwoGQWNjdXNlEhcuaGV0cGF4b3MudjEuQWNjdXNhdGlvbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIc+OMYBoLkGAZBY2N1c2WC5BgERWNob6jkGJCDCBJOCgRFY2hvEhIuaGV0cGF4b3MudjEuQ2xhaW0aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiGvjjGAaC5BgERWNob4LkGAVSZWFkeajkGIAJEkcKBVJlYWR5EhIuaGV0cGF4b3MudjEuQ2xhaW0aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEvjjGAaC5BgFUmVhZHmo5BiACRJOCgpDaGVja3BvaW50EhUuaGV0cGF4b3MudjEuU25hcHNob3QaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEfjjGAaC5BgEbm9uZajkGIABYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * The requests for one slot. Their clients have signed them, so a leader cannot forge a request.
@@ -172,6 +172,112 @@ export const DecisionSchema: GenMessage<Decision> = /*@__PURE__*/
   messageDesc(file_hetpaxos_v1_hetpaxos, 4);
 
 /**
+ * An acceptor that has equivocated in a slot.
+ *
+ * @generated from message hetpaxos.v1.Fork
+ */
+export type Fork = Message<"hetpaxos.v1.Fork"> & {
+  /**
+   * @generated from field: double slot = 1;
+   */
+  slot: number;
+
+  /**
+   * The acceptor's rank.
+   *
+   * @generated from field: uint32 accused = 2;
+   */
+  accused: number;
+};
+
+/**
+ * Describes the message hetpaxos.v1.Fork.
+ * Use `create(ForkSchema)` to create a new message.
+ */
+export const ForkSchema: GenMessage<Fork> = /*@__PURE__*/
+  messageDesc(file_hetpaxos_v1_hetpaxos, 5);
+
+/**
+ * An accusation consists of two different messages that the accused has signed for the same phase
+ * and round. They are sent separately, because together they could exceed `bodyBytesMax`.
+ *
+ * @generated from message hetpaxos.v1.Accusation
+ */
+export type Accusation = Message<"hetpaxos.v1.Accusation"> & {
+  /**
+   * @generated from field: double slot = 1;
+   */
+  slot: number;
+
+  /**
+   * @generated from field: uint32 accused = 2;
+   */
+  accused: number;
+
+  /**
+   * @generated from field: bool is_second = 3;
+   */
+  isSecond: boolean;
+
+  /**
+   * @generated from field: quorate.v1.SignedMessage evidence = 4;
+   */
+  evidence?: SignedMessage | undefined;
+};
+
+/**
+ * Describes the message hetpaxos.v1.Accusation.
+ * Use `create(AccusationSchema)` to create a new message.
+ */
+export const AccusationSchema: GenMessage<Accusation> = /*@__PURE__*/
+  messageDesc(file_hetpaxos_v1_hetpaxos, 6);
+
+/**
+ * The messages of the accused that one node had stored when it learned of the equivocation.
+ *
+ * @generated from message hetpaxos.v1.Claim
+ */
+export type Claim = Message<"hetpaxos.v1.Claim"> & {
+  /**
+   * @generated from field: double slot = 1;
+   */
+  slot: number;
+
+  /**
+   * @generated from field: uint32 accused = 2;
+   */
+  accused: number;
+
+  /**
+   * The rank of that node.
+   *
+   * @generated from field: uint32 claimer = 3;
+   */
+  claimer: number;
+
+  /**
+   * A claim covers 16 rounds, starting at 16 times this number.
+   *
+   * @generated from field: uint32 page = 4;
+   */
+  page: number;
+
+  /**
+   * For each round, the digests of the proposal and of the promise or vote. Either may be empty.
+   *
+   * @generated from field: repeated bytes digests = 5;
+   */
+  digests: Uint8Array[];
+};
+
+/**
+ * Describes the message hetpaxos.v1.Claim.
+ * Use `create(ClaimSchema)` to create a new message.
+ */
+export const ClaimSchema: GenMessage<Claim> = /*@__PURE__*/
+  messageDesc(file_hetpaxos_v1_hetpaxos, 7);
+
+/**
  * @generated from message hetpaxos.v1.Snapshot
  */
 export type Snapshot = Message<"hetpaxos.v1.Snapshot"> & {
@@ -198,7 +304,7 @@ export type Snapshot = Message<"hetpaxos.v1.Snapshot"> & {
  * Use `create(SnapshotSchema)` to create a new message.
  */
 export const SnapshotSchema: GenMessage<Snapshot> = /*@__PURE__*/
-  messageDesc(file_hetpaxos_v1_hetpaxos, 5);
+  messageDesc(file_hetpaxos_v1_hetpaxos, 8);
 
 /**
  * One change to a node's protocol state.
@@ -247,6 +353,22 @@ export type Record = Message<"hetpaxos.v1.Record"> & {
      */
     value: ClockSample;
     case: "time";
+  } | {
+    /**
+     * The node has accused this acceptor, and has made its claims.
+     *
+     * @generated from field: hetpaxos.v1.Fork accused = 6;
+     */
+    value: Fork;
+    case: "accused";
+  } | {
+    /**
+     * The reliable broadcast has delivered this claim.
+     *
+     * @generated from field: hetpaxos.v1.Claim claimed = 7;
+     */
+    value: Claim;
+    case: "claimed";
   } | { case: undefined; value?: undefined };
 };
 
@@ -255,7 +377,7 @@ export type Record = Message<"hetpaxos.v1.Record"> & {
  * Use `create(RecordSchema)` to create a new message.
  */
 export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
-  messageDesc(file_hetpaxos_v1_hetpaxos, 6);
+  messageDesc(file_hetpaxos_v1_hetpaxos, 9);
 
 /**
  * A batch's timestamp, paired with this node's local time when the batch was decided.
@@ -279,7 +401,7 @@ export type ClockSample = Message<"hetpaxos.v1.ClockSample"> & {
  * Use `create(ClockSampleSchema)` to create a new message.
  */
 export const ClockSampleSchema: GenMessage<ClockSample> = /*@__PURE__*/
-  messageDesc(file_hetpaxos_v1_hetpaxos, 7);
+  messageDesc(file_hetpaxos_v1_hetpaxos, 10);
 
 /**
  * The Heterogeneous Paxos service (Sheff, Wang, van Renesse and Myers, OPODIS 2020). It totally
@@ -346,6 +468,34 @@ export const HetPaxos: GenService<{
   ballotChange: {
     methodKind: "unary";
     input: typeof BallotSchema;
+    output: typeof EmptySchema;
+  },
+  /**
+   * Proves that an acceptor has equivocated in a slot. See apps/hetpaxos/forks.ts.
+   *
+   * @generated from rpc hetpaxos.v1.HetPaxos.Accuse
+   */
+  accuse: {
+    methodKind: "unary";
+    input: typeof AccusationSchema;
+    output: typeof EmptySchema;
+  },
+  /**
+   * Bracha's reliable broadcast of a claim, which starts when the claimer echoes it.
+   *
+   * @generated from rpc hetpaxos.v1.HetPaxos.Echo
+   */
+  echo: {
+    methodKind: "unary";
+    input: typeof ClaimSchema;
+    output: typeof EmptySchema;
+  },
+  /**
+   * @generated from rpc hetpaxos.v1.HetPaxos.Ready
+   */
+  ready: {
+    methodKind: "unary";
+    input: typeof ClaimSchema;
     output: typeof EmptySchema;
   },
   /**

@@ -3,7 +3,7 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { AcceptorMessage, Ballot, Decision, Proposal, Snapshot } from "./hetpaxos_pb.ts";
+import type { AcceptorMessage, Accusation, Ballot, Claim, Decision, Proposal, Snapshot } from "./hetpaxos_pb.ts";
 import { HetPaxos as HetPaxos$1 } from "./hetpaxos_pb.ts";
 import type { Operation, Result } from "../../quorate/v1/application_pb.ts";
 
@@ -58,13 +58,13 @@ export interface HetPaxosMethods {
    *
    * @generated from rpc hetpaxos.v1.HetPaxos.Propose
    */
-  readonly propose: Service.Phase<Proposal, never, "submit">;
+  readonly propose: Service.Phase<Proposal, "accuse" | "echo", "submit">;
   /**
    * A promise ("1b") or a vote ("2a").
    *
    * @generated from rpc hetpaxos.v1.HetPaxos.PromiseOrVote
    */
-  readonly promiseOrVote: Service.Phase<AcceptorMessage, never, "submit">;
+  readonly promiseOrVote: Service.Phase<AcceptorMessage, "accuse" | "echo", "submit">;
   /**
    * A node has decided the slot. The message references the votes that prove the decision.
    *
@@ -77,6 +77,22 @@ export interface HetPaxosMethods {
    * @generated from rpc hetpaxos.v1.HetPaxos.BallotChange
    */
   readonly ballotChange: Service.Phase<Ballot, "ballotChange", "submit">;
+  /**
+   * Proves that an acceptor has equivocated in a slot. See apps/hetpaxos/forks.ts.
+   *
+   * @generated from rpc hetpaxos.v1.HetPaxos.Accuse
+   */
+  readonly accuse: Service.Phase<Accusation, "accuse" | "echo", "submit">;
+  /**
+   * Bracha's reliable broadcast of a claim, which starts when the claimer echoes it.
+   *
+   * @generated from rpc hetpaxos.v1.HetPaxos.Echo
+   */
+  readonly echo: Service.Phase<Claim, "echo" | "ready", "submit">;
+  /**
+   * @generated from rpc hetpaxos.v1.HetPaxos.Ready
+   */
+  readonly ready: Service.Phase<Claim, "ready", "submit">;
   /**
    * The sender offers its snapshot at this slot to nodes that have fallen behind.
    *
