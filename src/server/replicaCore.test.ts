@@ -443,6 +443,30 @@ describe("ReplicaCore deliveries", () => {
   })
 })
 
+it("ReplicaCore fetches no parents from a member that has used up its work budget", () => {
+  const message = {
+    kind: "retransmitByDigest",
+    lane: "a",
+    index: 1,
+    body: new Uint8Array(32)
+  } as const
+  const fetches = [2, 3].map((to): Output => ({ kind: "send", to, message }))
+  const makeEngine = (make: () => Engine): Engine => {
+    const engine = make()
+    const step = (input: Input) => (input.kind === "oneWay" ? fetches : engine.step(input))
+    return Object.create(engine, { step: { value: step } })
+  }
+  const { node, take } = nodeOn(undefined, { makeEngine })
+  node.boot()
+  for (const peer of [2, 3]) up(node, peer)
+  node.drain()
+  take()
+  node.budget!.charge(2, LIMITS.workBurst)
+  node.handleClientMessage(7, { kind: "oneWay", method: 1, body: new Uint8Array(0) })
+  node.drain()
+  expect(take().filter((it) => it.startsWith(message.kind))).toEqual(["retransmitByDigest to 3"])
+})
+
 describe("ReplicaCore turns", () => {
   /** Returns a node whose engine takes 1 ms to process each input. */
   const slowNode = () => {

@@ -176,6 +176,21 @@ describe("a message with parents", () => {
     expect(texts(nodes, 1)).toContain("last")
   })
 
+  it("P14: is delayed by at most one tick if a silent author names the same parent", () => {
+    for (let turn = 0; turn < 8; turn++) {
+      const nodes = makeGroup()
+      nodes.settle()
+      nodes.engines.get(1)!.state.orphans.firstQuota = turn
+      const parent = signedBy(4, 0, "parent")
+      receiveAll(nodes, 1, signedBy(2, 0, "decoy", parent), signedBy(3, 0, "child", parent))
+      for (let i = 0; i < 2; i++) {
+        nodes.atMs += LIMITS.tickMs
+        nodes.input(1, { kind: "tick" })
+      }
+      expect(listDigestRequests(nodes, 1)).toContainEqual({ to: 3, names: 1 })
+    }
+  })
+
   it("is received again after a restart discards the waiting messages", () => {
     const nodes = makeGroup({}, 4)
     const a = signedBy(4, 0, "a")
