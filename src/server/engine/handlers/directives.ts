@@ -30,7 +30,7 @@ export const DIRECTIVES = {
    * Takes no action yet. A client's call stays pending, and a phase handler runs again when
    * something that it read has changed. `wait` has no effect inside an array.
    */
-  wait: Object.freeze({ kind: "wait" }) as Directive,
+  wait: /* @__PURE__ */ Object.freeze({ kind: "wait" }) as Directive,
   /**
    * Takes no action, and counts the message in the metric `quorate_node_dropped_total` as
    * `ignored: REASON`. Unlike `wait`, it does not run the handler again.
@@ -85,7 +85,7 @@ export const DIRECTIVES = {
    * the handler then runs again. Clients assume that a refused attempt had no effect, so `refuse`
    * cannot be combined with other directives.
    */
-  refuse: Object.freeze({
+  refuse: /* @__PURE__ */ Object.freeze({
     /** Directs the client to another member, typically the leader. */
     redirect: (node: NodeId): Directive => ({ kind: "refuse", code: "redirect", node }),
     /** Applies backpressure: the client receives `resource_exhausted` and retries later. */
