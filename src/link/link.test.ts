@@ -62,6 +62,18 @@ describe("Link handshake", () => {
     expect(a.core.end).toMatchObject({ by: "peer", goodbye: { code: "unsupported_version" } })
     expect(a.flushAll()).toEqual([])
   })
+
+  it("does not let an unauthenticated peer announce the next epoch", () => {
+    const a = new TestLink({ hello: makeHello(1), handshake: plaintextDialer() })
+    const b = new TestLink({ hello: makeHello(2) })
+    a.core.open(a.port)
+    b.core.close({ code: "epoch_gone", detail: "", nextEpoch: Uint8Array.of(1) })
+    a.take(b.flushAll())
+    expect([a.core.end, ...a.ends].map((end) => end?.goodbye?.code)).toEqual([
+      "malformed",
+      "malformed"
+    ])
+  })
 })
 
 describe("Link: opening a channel", () => {
