@@ -3,6 +3,7 @@
 import { assert, describe, it } from "vitest"
 import { put as putOf } from "../../apps/paxos/kv/commands.ts"
 import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
+import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
 import type { Channel } from "../../src/link/channel.ts"
 import * as Policy from "../../src/quorum/Policy.ts"
@@ -182,6 +183,29 @@ describe("state transfer to a lagging member", () => {
     assert.isTrue(ordinary.isOpen)
     const vote = { kind: "rewind", sequence: 1 } as const
     assert.match(await attack(2, (it) => it.send(vote)), /"rewind" message from a transfer channel/)
+  })
+
+  it("P14: closes the transfer channel of a member that exceeds its work budget", async () => {
+    const limits = { workBurst: 10_000, workPerTick: 100 }
+    const group = await SocketGroup.make({ size: 4, faults: "byzantine", keys: true, limits })
+    for (const id of [1, 2]) await group.start(id, Bracha)
+    const { node } = group.running.get(2)!.binding
+    await until(() => node.channelTo(1) !== undefined)
+    const list = { digest: new Uint8Array(), manifest: true, offset: 0, length: 0 }
+    const ask = (channel: Channel) => {
+      channel.release()
+      channel.send({ kind: "transfer", body: encodeFetchRequest(list), left: 0 })
+    }
+    const reason = await new Promise<string>((resolve) =>
+      node.channelTo(1)!.openSibling({
+        hello: () => ({ ...node.makeHello(1), transfer: true }),
+        check: () => undefined,
+        onOpen: (channel) => Array.from({ length: 1_000 }, () => ask(channel)),
+        receive: ask,
+        onClose: (_, { text }) => resolve(text)
+      })
+    )
+    assert.match(reason, /exceeds the member's work budget/)
   })
 
   it("does not blame a member for bytes that were corrupted in transit", async () => {

@@ -10,6 +10,7 @@
  * - A transfer channel is used only while the member's ordinary channel is open on the same link.
  *   It therefore needs no authentication of its own, and a ban covers it too.
  * - A member has at most one transfer channel in each direction, with a limited number of requests.
+ * - Each part, and each channel that a member opens, counts against the member's work budget.
  */
 import { Fifo } from "../../base/fifo.ts"
 import type { Limits } from "../../base/limits.ts"
@@ -20,6 +21,7 @@ import { Reassembler } from "../../link/reassembler.ts"
 import { type ReplicaEndpoint, STOPPING } from "../../server/endpoint.ts"
 import type { FetchResult, PeerFetch } from "../../server/transfer/download.ts"
 import { getRangeBytesMax } from "../../server/transfer/offers.ts"
+import { WORK } from "../../server/workBudget.ts"
 import type { Hello } from "../../wire/channelHello.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { Message, TransferPart } from "../../wire/messages/message.ts"
@@ -34,6 +36,11 @@ import {
 const NOT_LINKED: Goodbye = {
   code: "not_ready",
   detail: "state transfer requires the member's channel on the same link"
+}
+
+const OVER_BUDGET: Goodbye = {
+  code: "resource_exhausted",
+  detail: "state transfer exceeds the member's work budget"
 }
 
 /** One end of a transfer channel. */
@@ -93,7 +100,7 @@ export class PeerFetcher {
     hello: (peerHello) => this.makeHello(peerHello!.node),
     check: (peerHello, channel) =>
       checkHello(channel.localHello, peerHello) ??
-      (this.isLinked(peerHello.node, channel) ? undefined : NOT_LINKED),
+      (this.isLinked(peerHello.node, channel) ? this.charge(peerHello.node) : NOT_LINKED),
     onOpen: (channel, { node }) => {
       channel.id = node
       const replaced = { code: "replaced", detail: "replaced by a newer channel" } as const
@@ -147,7 +154,7 @@ export class PeerFetcher {
   private serve(upload: Transfer, message: Message): void {
     const { channel, unsent } = upload
     if (!this.isLinked(channel.id, channel)) return channel.close(NOT_LINKED, false)
-    const range = read(upload, message, FETCH_HEADER_BYTES_MAX, decodeFetchRequest)
+    const range = this.read(upload, message, FETCH_HEADER_BYTES_MAX, decodeFetchRequest)
     if (range === undefined) return
     if (unsent.length >= this.requestsMax) {
       const detail = `too many unread state transfer replies (limit: ${this.requestsMax})`
@@ -162,8 +169,36 @@ export class PeerFetcher {
     if (awaited.length === 0)
       return channel.close({ code: "malformed", detail: "unrequested state transfer reply" }, false)
     const bytesMax = FETCH_HEADER_BYTES_MAX + getRangeBytesMax(this.limits)
-    const reply = read(download, message, bytesMax, decodeFetchReply)
+    const reply = this.read(download, message, bytesMax, decodeFetchReply)
     if (reply !== undefined) this.report(awaited.shift()!, reply)
+  }
+
+  /** Returns the message that a part completes, if any. Closes the channel if it is malformed. */
+  private read<A>(
+    { channel, received }: Transfer,
+    part: Message,
+    bytesMax: number,
+    decode: (bytes: Uint8Array) => A | undefined
+  ): A | undefined {
+    const goodbye = this.charge(channel.id)
+    if (goodbye !== undefined) return void channel.close(goodbye, false)
+    channel.release()
+    // A transfer channel accepts no other kind of message.
+    const { body, left } = part as TransferPart
+    const bytes = received.take(body, left, bytesMax)
+    if (bytes === undefined) return undefined
+    const message = typeof bytes === "string" ? undefined : decode(bytes)
+    if (message === undefined)
+      channel.close({ code: "malformed", detail: "malformed state transfer message" }, false)
+    return message
+  }
+
+  /** Charges one message to a member. The parts of the largest transfer fit in its burst. */
+  private charge(member: NodeId): Goodbye | undefined {
+    const { budget } = this.getNode().core
+    if (budget?.isInDebt(member) === true) return OVER_BUDGET
+    budget?.charge(member, WORK.message)
+    return undefined
   }
 
   /** Reports the failure asynchronously, because the caller may be the core. */
@@ -182,22 +217,4 @@ export class PeerFetcher {
   private makeHello(to: NodeId): Hello {
     return { ...this.getNode().makeHello(to), transfer: true }
   }
-}
-
-/** Returns the message that a part completes, if any. Closes the channel if it is malformed. */
-const read = <A>(
-  { channel, received }: Transfer,
-  part: Message,
-  bytesMax: number,
-  decode: (bytes: Uint8Array) => A | undefined
-): A | undefined => {
-  channel.release()
-  // A transfer channel accepts no other kind of message.
-  const { body, left } = part as TransferPart
-  const bytes = received.take(body, left, bytesMax)
-  if (bytes === undefined) return undefined
-  const message = typeof bytes === "string" ? undefined : decode(bytes)
-  if (message === undefined)
-    channel.close({ code: "malformed", detail: "malformed state transfer message" }, false)
-  return message
 }

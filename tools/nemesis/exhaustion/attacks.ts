@@ -1,4 +1,5 @@
 /** The inputs that cost a PBFT node the most memory or CPU time, for each kind of attacker. */
+
 import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf"
 import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire"
 import { StateMachine } from "quorate"
@@ -8,7 +9,13 @@ import { store } from "../../../apps/pbft/store.ts"
 import { NewViewMessageSchema, ViewChangeMessageSchema } from "../../../gen/pbft/v1/pbft_pb.ts"
 import { NO_BYTES } from "../../../src/base/bytes.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
-import { getMethodId, type PeerMessage, type Request } from "../../../src/wire/messages/message.ts"
+import { encodeFetchRequest } from "../../../src/runtime/host/fetchMessage.ts"
+import {
+  getMethodId,
+  type PeerMessage,
+  type Request,
+  type TransferPart
+} from "../../../src/wire/messages/message.ts"
 import type { SignedFields } from "../../../src/wire/messages/signedMessage.ts"
 
 const LARGE_BYTES = 1_000_000
@@ -97,7 +104,7 @@ interface Member {
   readonly getSlot: () => number
 }
 /** Returns the message with the number `count`. The sender assigns the sequence numbers. */
-export type MemberAttack = (count: number) => PeerMessage
+export type MemberAttack = (count: number) => PeerMessage | TransferPart
 
 const toPhase = (vote: Vote, signature?: Uint8Array): PeerMessage => ({
   ...vote,
@@ -169,6 +176,12 @@ export const MEMBER_ATTACKS = {
     lane: "slots",
     from: count + 1,
     to: count + 2
+  }),
+  // The request lists the node's snapshots, so no limit on the bytes of a transfer applies.
+  "member-transfer": () => () => ({
+    kind: "transfer",
+    body: encodeFetchRequest({ digest: new Uint8Array(), manifest: true, offset: 0, length: 0 }),
+    left: 0
   })
 } satisfies Record<string, (member: Member) => MemberAttack>
 

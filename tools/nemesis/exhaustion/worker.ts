@@ -48,12 +48,28 @@ Channel.prototype.onOpen = function (this: Channel, hello) {
   return onOpen.call(this, hello)
 }
 
+/** Returns a transfer channel next to each ordinary channel, and reopens those that have closed. */
+const getTransferChannels = (): Array<Channel> =>
+  [...channels].map(([node, ordinary]) => {
+    if (transfers.get(node)?.isClosed === false) return transfers.get(node)!
+    const channel = ordinary.openSibling({
+      hello: () => ({ ...ordinary.localHello, transfer: true }),
+      check: () => undefined,
+      onOpen: () => {},
+      receive: (it) => it.release(),
+      onClose: () => {}
+    })
+    return transfers.set(node, channel).get(node)!
+  })
+const transfers = new Map<number, Channel>()
+
 /** Sends each message to all nodes that have room for it, for as long as any node has room. */
 const flood = (next: (count: number) => Message): void => {
   const hasRoom = (it: Channel) => it.isOpen && it.queuedBytes < LIMITS.fragmentBytes
   setInterval(() => {
     for (let left = BURST_MESSAGES; left > 0; left--) {
-      const targets = [...channels.values()].filter(hasRoom)
+      const all = attack === "member-transfer" ? getTransferChannels() : [...channels.values()]
+      const targets = all.filter(hasRoom)
       if (targets.length === 0) return
       const message = next(sent++)
       for (const channel of targets) channel.send({ ...message })
@@ -115,7 +131,7 @@ const startNode = (makeCore = (options: ReplicaCoreOptions) => new ReplicaCore(o
 }
 
 /** Runs a correct node, and returns a function that replaces its votes with the attack. */
-const startMember = async (makeAttack: (typeof MEMBER_ATTACKS)["member-signatures"]) => {
+const startMember = async (makeAttack: (typeof MEMBER_ATTACKS)[keyof typeof MEMBER_ATTACKS]) => {
   const started = Promise.withResolvers<() => void>()
   let [isAttacking, sequence, slot] = [false, 0, 1]
   const makeCore = (options: ReplicaCoreOptions) => {
