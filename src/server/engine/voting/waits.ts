@@ -44,6 +44,7 @@ export interface CountedVote {
   readonly round: number
   /** The author's rank. */
   readonly rank: number
+  readonly envelope: { readonly body: Uint8Array }
   /** Set if the vote conflicts with the one that counts. See dependencies.ts. */
   readonly isSecondValue?: true
 }
@@ -61,6 +62,8 @@ interface Suspended<R extends TrackedRule, V extends CountedVote> extends RuleRu
   readonly reads: number
   /** The number of votes that the instance had counted at that point. */
   readonly votes: number
+  /** Set if the handler must run again, but did not fit in the last turn. */
+  readonly isDue?: true
 }
 
 /**
@@ -82,6 +85,8 @@ const FIRST_FIELD_POSITION = 3
  * state when the state is not a plain object and therefore cannot be tracked by field.
  */
 const OVERFLOW_POSITION = 30
+/** The size of the superseded votes that suspended handlers may keep alive. */
+const PURGE_BYTES = 4_194_304
 
 /** Tracks the suspended handlers of one protocol and determines which of them must run again. */
 export class WaitingRules<
@@ -101,6 +106,10 @@ export class WaitingRules<
    */
   private combinedReadSet = 0
   private purgeThreshold = 1024
+  /** The size of the messages whose handlers were suspended since the last purge. */
+  private addedBytes = 0
+  /** Whether any entry in `suspended` has `isDue` set. */
+  private hasDue = false
   /** The lane and call counters at the last poll, serialized for comparison. */
   private lastCounters = ""
   private readonly fieldMasks = new Map<PropertyKey, number>()
@@ -215,7 +224,9 @@ export class WaitingRules<
     if (reads === 0) return
     this.suspended.push({ rule, received, group, reads, votes: received.instance.votesCounted })
     this.combinedReadSet |= reads
-    if (this.suspended.length < this.purgeThreshold) return
+    this.addedBytes += received.envelope.body.length
+    if (this.suspended.length < this.purgeThreshold && this.addedBytes < PURGE_BYTES) return
+    this.addedBytes = 0
     // `takeDue` drops obsolete entries only when it scans, which may never happen. Purging here
     // keeps memory proportional to the votes in open instances, and doubling amortizes the cost.
     this.suspended = this.suspended.filter(isLive)
@@ -232,7 +243,8 @@ export class WaitingRules<
     this.detectChanges()
     const { dirty: changed, combinedReadSet: allReads, suspended: candidates } = this
     this.dirty = 0
-    if ((changed & allReads) === 0) return NONE
+    if ((changed & allReads) === 0 && !this.hasDue) return NONE
+    this.hasDue = false
     const due: Array<Suspended<R, V>> = []
     this.suspended = []
     this.combinedReadSet = 0
@@ -240,15 +252,16 @@ export class WaitingRules<
       const { reads, votes, received } = entry
       if (!isLive(entry)) continue
       const isDue =
+        entry.isDue === true ||
         (reads & changed & ~VOTES) !== 0 ||
         ((reads & VOTES) !== 0 && votes !== received.instance.votesCounted)
       if (isDue && due.length < limit) {
         due.push(entry)
         continue
       }
-      // If the limit was reached, restore the dirty bits so that this wakeup is not lost.
-      if (isDue) this.dirty = changed
-      this.suspended.push(entry)
+      // Restoring the dirty bits instead would also wake the handlers that are about to run.
+      this.hasDue ||= isDue
+      this.suspended.push(isDue ? { ...entry, isDue } : entry)
       this.combinedReadSet |= reads
     }
     return due.sort(compareRuns)

@@ -10,7 +10,10 @@ import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
 const HANDLERS = 8_200
 const VOTES_PER_CALL = 100
 
-it("waiting handlers beyond the limit of one turn run later without a further change", () => {
+it.each([
+  ["finish", []],
+  ["wait again", undefined]
+])("handlers beyond the limit of one turn run once more, if they then %s", (_, result) => {
   let woken = 0
   let lastSlot = 0
   const takeSlots = () => Array.from({ length: VOTES_PER_CALL }, () => ({ slot: ++lastSlot }))
@@ -27,7 +30,7 @@ it("waiting handlers beyond the limit of one turn run later without a further ch
           each: ({ state, wait }) => {
             if (!state.isOpen) return wait
             woken++
-            return []
+            return result ?? wait
           }
         }
       ]
@@ -46,6 +49,21 @@ it("waiting handlers beyond the limit of one turn run later without a further ch
   for (let votes = 0; votes < HANDLERS; votes += VOTES_PER_CALL) call("fill")
   expect(nodes.engines.get(1)!.size()["waits"]).toBe(HANDLERS)
   call("open")
-  for (let turn = 0; turn < 2; turn++) nodes.input(1, { kind: "turnEnd" })
+  for (let turn = 0; turn < 5; turn++) nodes.input(1, { kind: "turnEnd" })
   expect(woken).toBe(HANDLERS)
+})
+
+it("P8: waiting handlers keep few bytes of superseded votes alive", () => {
+  const each = ({ state, wait }: any) => (state.isOpen ? [] : wait)
+  const protocol = makeProtocol(
+    "views",
+    { vote: ["phase", { lane: "slots", index: () => 1, round: ({ view }) => view, each }] },
+    { state: () => ({ isOpen: false }), lanes: { slots: { rounds: "latest" } } }
+  )
+  const nodes = new SteppedGroup(protocol, 4, "byzantine")
+  const text = "a".repeat(1_000_000)
+  for (let view = 1; view <= 30; view++) {
+    nodes.send(2, 1, "vote", { view, text }, { lane: "slots", round: view })
+    expect(nodes.sizes(1)["waits"]).toBeOneOf([1, 2, 3, 4, 5])
+  }
 })
