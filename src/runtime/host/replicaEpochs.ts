@@ -163,20 +163,18 @@ export class ReplicaEpochs implements Reconfigurator {
     Effect.suspend(() => {
       const plan = this.core.plans.find(({ number }) => number === epoch)
       if (plan === undefined) return Effect.void
-      if (this.core.isTakingOver(plan))
-        return this.makeError(
-          epoch,
-          "cannot cancel a membership change that is already taking effect",
-          "revert it with another membership change"
-        )
-      if (this.core.numbers.every((number) => number >= epoch))
+      if (this.core.cancel(epoch)) return Effect.void
+      if (!this.core.isTakingOver(plan) && this.core.numbers.every((number) => number >= epoch))
         return this.makeError(
           epoch,
           "cannot cancel this node's first epoch",
           "stop the node instead"
         )
-      this.core.cancel(epoch)
-      return Effect.void
+      return this.makeError(
+        epoch,
+        "cannot cancel a membership change that is already taking effect",
+        "revert it with another membership change"
+      )
     })
 
   readonly clients = (): Context.Context<never> | undefined => {

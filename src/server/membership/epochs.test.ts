@@ -226,6 +226,29 @@ describe("Epochs: abandoning an announced epoch", () => {
     expect(host.tick()).toEqual(["open 2", "cancel 2", "open 3"])
   })
 
+  it("cancels an activated epoch although one Byzantine member claims to have moved on", () => {
+    const host = inTwo(2)
+    host.epochs.handleEnded(1, 4)
+    host.epochs.activate(2)
+    expect(host.epochs.cancel(2)).toBe(true)
+    host.links(2, 3, 4, 5)
+    host.tick(2 * LINGER)
+    expect([host.epochs.getState(1), host.epochs.getState(2)]).toEqual(["active", "announced"])
+    host.epochs.handleEnded(1, 3)
+    expect(host.epochs.cancel(2)).toBe(false)
+  })
+
+  it("lets no Byzantine member fill the host with canceled epochs", () => {
+    const host = new Host(1)
+    host.epochs.add(ONE)
+    for (const plan of PLANS.slice(1, 4)) host.epochs.announce(plan)
+    host.epochs.handleEnded(1, 4)
+    host.tick()
+    const removal = makePlan(5, 1, 2, 3, 7)
+    host.epochs.announce(removal)
+    expect(host.epochs.plans).toContain(removal)
+  })
+
   it("ignores the cancellation of an unknown epoch", () => {
     const host = inTwo(2)
     host.epochs.cancel(3)

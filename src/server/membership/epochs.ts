@@ -211,16 +211,20 @@ export class Epochs {
    * Cancels an announced epoch on an operator's behalf. Does nothing if the epoch
    * {@link isTakingOver}. It also does nothing on a new member, which has no earlier epoch through
    * which it could learn that its peers had proceeded with the canceled epoch after all.
+   *
+   * @returns false if the epoch was not canceled
    */
-  cancel(number: number): void {
+  cancel(number: number): boolean {
     const plan = this.plans.find((it) => it.number === number)
-    if (plan !== undefined && this.canCancel(plan)) this.suspend(plan)
+    if (plan === undefined || !this.canCancel(plan)) return false
+    this.suspend(plan)
+    return true
   }
 
   private canCancel(plan: EpochPlan): boolean {
     if (!this.canFollow(plan.number) || this.isTakingOver(plan)) return false
-    // A peer that has ended an epoch has moved on, possibly to the epoch that is being canceled.
-    return [...this.live.values()].every(({ ended }) => ended.count === 0)
+    // A correct peer that has ended an epoch has moved on, possibly to the one being canceled.
+    return [...this.live.values()].every(({ plan, ended }) => !plan.system.oneCorrect.has(ended))
   }
 
   /**
@@ -377,6 +381,7 @@ export class Epochs {
       if (this.getEndpoint(live)?.awaitsState === true) this.tryBegin(live)
       if (this.ports.inheritsState && (state === "active" || state === "closing"))
         this.followStopSign(live)
+      // One report suffices, because a resumed epoch is only announced, and can be canceled again.
       if (live.ended.count > 0) for (const plan of this.suspended.values()) this.add(plan)
       if (this.isLost(live)) this.endUpTo(live.plan.number)
       else if (state === "announced" && this.isAbandoned(live)) this.end(live, false)
