@@ -5,13 +5,19 @@
  * activation while it prefetches. Afterward, it needs to download only the chunks that have changed
  * in the meantime. The prefetcher asks the members in rotation which snapshots they offer, and
  * downloads from one member at a time.
+ *
+ * Members take their snapshots at different moments, so no quorum can vouch for a digest. Correct
+ * members' snapshots share most of their chunks, however. The prefetcher compares the manifests, so
+ * that a Byzantine member cannot make it replace a useful snapshot with a useless one.
  */
-import { bytesEqual, NO_BYTES } from "../../base/bytes.ts"
+import { bytesEqual, NO_BYTES, toHex } from "../../base/bytes.ts"
 import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
+import { sha256 } from "../../base/sha256.ts"
+import { getChunkDigest, parseChunkEnds } from "../../state/blob.ts"
 import type { MethodId } from "../../wire/messages/message.ts"
 import type { FetchResult, FetchTarget, PeerFetch } from "./download.ts"
-import { decodeOffers, type FetchRange, type OfferInfo } from "./offers.ts"
+import { decodeOffers, type FetchRange, getRangeBytesMax, type OfferInfo } from "./offers.ts"
 
 export interface PrefetcherPorts {
   /** The protocols whose state is needed. A faulty member could offer any number of others. */
@@ -34,6 +40,12 @@ const KEEP_ALIVE_MS = 5_000
 /** The special request that lists a member's newest offers. */
 const LIST_OFFERS: FetchRange = { digest: NO_BYTES, manifest: true, offset: 0, length: 0 }
 
+interface Manifest {
+  readonly digest: Uint8Array
+  /** The digests of the chunks, in hexadecimal. */
+  readonly chunks: ReadonlySet<string>
+}
+
 export class Prefetcher {
   private readonly limits: Limits
   private readonly ports: PrefetcherPorts
@@ -41,20 +53,24 @@ export class Prefetcher {
   private source: NodeId = 0
   /** The offers that remain to be fetched from that member. */
   private remainingOffers: Array<OfferInfo> = []
-  /** The digest that was last fetched for each protocol. */
-  private readonly fetched = new Map<MethodId, Uint8Array>()
+  /** The snapshot that this node holds for each protocol. */
+  private readonly fetched = new Map<MethodId, Manifest>()
+  /** The manifest of each member's latest offer, by protocol. */
+  private readonly manifests: ReadonlyMap<MethodId, Map<NodeId, Manifest>>
+  private members: ReadonlyArray<NodeId> = []
   private nextPollMs = 0
   private lastKeepAliveMs = 0
   private sourceTimeoutMs = SOURCE_TIMEOUT_MS
   private sourceDeadlineMs = 0
   /** The prefetcher's request IDs are negative, to distinguish them from the downloader's. */
   private lastId = 0
-  /** The ID of the current poll, or 0 if its reply should be ignored. */
+  /** The ID of the current request for offers or for a manifest, or 0 if its reply should be ignored. */
   private pollId = 0
 
   constructor(limits: Limits, ports: PrefetcherPorts) {
     this.limits = limits
     this.ports = ports
+    this.manifests = new Map(ports.protocols.map((protocol) => [protocol, new Map()]))
   }
 
   /**
@@ -64,6 +80,7 @@ export class Prefetcher {
    * @param members the connected members, in ascending order of ID
    */
   tick(members: ReadonlyArray<NodeId>, nowMs: number): void {
+    this.members = members
     if (this.remainingOffers.length > 0 && nowMs < this.sourceDeadlineMs)
       return this.sendKeepAlives(members, nowMs)
     if (nowMs < this.nextPollMs || members.length === 0) return
@@ -86,7 +103,10 @@ export class Prefetcher {
   }
 
   handleResult(id: number, result: FetchResult): void {
-    if (id !== this.pollId || this.remainingOffers.length > 0 || result.kind !== "ok") return
+    if (id !== this.pollId) return
+    this.pollId = 0
+    if (result.kind !== "ok") return this.stop()
+    if (this.remainingOffers.length > 0) return this.acceptManifest(result.bytes)
     const { fetchBytesMax } = this.limits
     const offered = decodeOffers(result.bytes)?.filter(({ length }) => length <= fetchBytesMax)
     this.remainingOffers = this.ports.protocols.flatMap(
@@ -95,14 +115,23 @@ export class Prefetcher {
     this.fetchNext()
   }
 
+  private acceptManifest(bytes: Uint8Array): void {
+    const { protocol, digest, length } = this.remainingOffers[0]!
+    const ends = parseChunkEnds(bytes, length, this.limits.fetchRangeBytes)
+    if (ends === undefined || !bytesEqual(sha256(bytes), digest)) return this.stop()
+    const chunks = new Set(ends.map((_, chunk) => toHex(getChunkDigest(bytes, chunk))))
+    this.manifests.get(protocol)!.set(this.source, { digest, chunks })
+    this.fetchNext()
+  }
+
   /**
    * @param digest identifies the fetch, because an earlier fetch may end after the next has begun
    */
   onFetchEnd(digest: Uint8Array, result: Uint8Array | string): void {
     const [done] = this.remainingOffers
-    if (done === undefined || !bytesEqual(done.digest, digest)) return
+    if (done === undefined || this.pollId !== 0 || !bytesEqual(done.digest, digest)) return
     if (typeof result === "string") return this.stop()
-    this.fetched.set(done.protocol, done.digest)
+    this.fetched.set(done.protocol, this.manifests.get(done.protocol)!.get(this.source)!)
     this.fetchNext()
   }
 
@@ -115,13 +144,36 @@ export class Prefetcher {
   private fetchNext(): void {
     for (let [next] = this.remainingOffers; next !== undefined; [next] = this.remainingOffers) {
       const { protocol, digest, length } = next
-      const lastDigest = this.fetched.get(protocol)
-      if (lastDigest === undefined || !bytesEqual(lastDigest, digest))
+      const offered = this.manifests.get(protocol)!.get(this.source)
+      if (offered === undefined || !bytesEqual(offered.digest, digest)) {
+        const range = { digest, manifest: true, offset: 0, length: getRangeBytesMax(this.limits) }
+        this.pollId = this.sendRequest(range)
+        return
+      }
+      if (this.isWorthFetching(protocol, offered)) {
+        this.fetched.delete(protocol)
         return this.ports.start(protocol, { digest, length, from: [this.source] })
+      }
       this.remainingOffers.shift()
-      // An empty range at the end of the blob tells the member that this node has all of it.
+      // An empty range at the end of the blob tells the member that this node needs no more of it.
       this.sendRequest({ digest, manifest: false, offset: length, length: 0 })
     }
+  }
+
+  /** Returns false if the node holds a snapshot that has at least half as many useful chunks. */
+  private isWorthFetching(protocol: MethodId, offered: Manifest): boolean {
+    const held = this.fetched.get(protocol)
+    if (held === undefined) return true
+    if (bytesEqual(held.digest, offered.digest)) return false
+    const known = this.members.flatMap((member) => this.manifests.get(protocol)!.get(member) ?? [])
+    // With two manifests, the node cannot tell which of them is genuine.
+    if (known.length < 3) return true
+    // A minority of Byzantine members cannot move the median beyond a correct member's value.
+    const countUseful = ({ chunks }: Manifest): number =>
+      known
+        .map((other) => [...other.chunks].filter((chunk) => chunks.has(chunk)).length)
+        .sort((a, b) => a - b)[known.length >> 1]!
+    return 2 * countUseful(held) < countUseful(offered)
   }
 
   private sendRequest(range: FetchRange, peer = this.source): number {

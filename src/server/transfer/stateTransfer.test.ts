@@ -1,6 +1,7 @@
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
+import { Prng } from "../../base/prng.ts"
 import { type Blob, makeBlob } from "../../state/blob.ts"
 import type { Input } from "../engine/types/input.ts"
 import type { PeerFetch } from "./download.ts"
@@ -161,6 +162,20 @@ describe("StateTransfer prefetch by a new member", () => {
     expect(others.map((it) => it.hasFetched(9))).toEqual([false, false])
     look(2)
     expect(others.map((it) => it.hasFetched(9))).toEqual([false, true])
+  })
+
+  it.each([1, 2, 3])("keeps a genuine snapshot although member %i offers others", (faulty) => {
+    const makeJunk = (seed: number) => makeBlob(new Prng(seed).bytes(200_000), 32_768)
+    const blobs = [1, 2, 3].map((id) => (id === faulty ? makeJunk(0) : large(id)))
+    const { fetches, others, look } = among(...blobs)
+    for (let seed = 1; seed <= 10; seed++) {
+      look()
+      others[faulty - 1]!.offer(7, makeJunk(seed))
+    }
+    expect(fetches.size.fetched).toBe(large(1).length)
+    const served = others.map(({ counters }) => counters.servedBytes)
+    expect(Math.max(...served)).toBeLessThan(2 * 200_000)
+    expect(others[faulty % 3]!.hasFetched(9)).toBe(true)
   })
 
   it("does not fetch the snapshot of a protocol that it does not run", () => {
