@@ -15,7 +15,11 @@ import { LIMITS } from "../../../base/limits.ts"
 import { sha256 } from "../../../base/sha256.ts"
 import { decodeLane } from "../../../wire/messages/laneKey.ts"
 import { getMethodId, type PhaseMessage } from "../../../wire/messages/message.ts"
-import { digestMessage, type SignedMessage } from "../../../wire/messages/signedMessage.ts"
+import {
+  digestMessage,
+  type SignedMessage,
+  toSignedMessage
+} from "../../../wire/messages/signedMessage.ts"
 import type { PhaseSpec } from "../types/protocol.ts"
 
 const tell: PhaseSpec = {
@@ -189,6 +193,20 @@ describe("a message with parents", () => {
       }
       expect(listDigestRequests(nodes, 1)).toContainEqual({ to: 3, names: 1 })
     }
+  })
+
+  it("runs at the next tick if the protocol stores its parent outside of a handler", () => {
+    const nodes = makeGroup({}, 1)
+    const parent = signedBy(4, 0, "parent")
+    receiveAll(nodes, 1, signedBy(2, 0, "child", parent))
+    const [protocol] = nodes.engines.get(1)!.state.handlers.protocols.values()
+    const { messages } = protocol!.state as { messages: Messages }
+    messages.set(
+      decodeLane(digestMessage(parent)),
+      toSignedMessage({ ...parent, signature: parent.signature! })
+    )
+    advanceTicks(nodes)
+    expect(texts(nodes, 1)).toEqual(["parent", "child"])
   })
 
   it("is received again after a restart discards the waiting messages", () => {
@@ -412,6 +430,8 @@ describe("a parent in an unsigned phase with a digest function", () => {
       receive(nodes, 1, 4, toMessage(block))
     advanceTicks(nodes, 2)
     expect(handled(nodes)).toEqual(["each other", "fetched a", "fetched b", "each c"])
+    // The work budget refunds these messages to the members that supplied them.
+    expect(nodes.engines.get(1)!.supplied).toBe(2)
   })
 
   it("is dropped unless an orphan references its digest", () => {

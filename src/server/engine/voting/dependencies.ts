@@ -269,6 +269,12 @@ const requestForAuthor = (
   for (const entry of due.slice(0, ORPHANS_PER_TICK)) {
     if (left === 0) return
     const { message } = entry
+    // A protocol may store a message later than in the message's own handler.
+    if (isPresent(state, message.received, message.parents[0]!)) {
+      orphans.remove(entry)
+      resume(state, entry)
+      continue
+    }
     const { name: blocker, message: oldest } = findOldest(byKey, entry)
     const before = blocker === message.blocker ? message.attempts : 0
     const peer = pickPeer(state, message.received, before)

@@ -99,8 +99,10 @@ export const handleDetached = (
   envelope: PhaseMessage
 ): boolean => {
   const vote = admitDetached(state, instance, method, rank, envelope)
-  if (vote !== undefined) runForVotes(state, [vote])
-  return vote !== undefined
+  if (vote === undefined) return false
+  if (envelope.sequence === 0) state.orphans.supplied++
+  runForVotes(state, [vote])
+  return true
 }
 
 const runUnlessOrphan = (
