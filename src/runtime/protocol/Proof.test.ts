@@ -1,6 +1,9 @@
 import { create, type DescMethod, toBinary } from "@bufbuild/protobuf"
 import { expect, it } from "vitest"
-import { CommittedSchema } from "../../../test/support/golden/ts/proofs/v1/proofs_pb.ts"
+import {
+  CommittedSchema,
+  ProposalSchema
+} from "../../../test/support/golden/ts/proofs/v1/proofs_pb.ts"
 import {
   MEMBERS,
   makeKeyring,
@@ -15,7 +18,8 @@ import {
   type Certificate,
   makeCertificate,
   makeThresholdCertificate,
-  type ProofVerifier
+  type ProofVerifier,
+  toSignedMessage
 } from "../../wire/messages/signedMessage.ts"
 import { encodeThresholdPreimage } from "../../wire/signedBytes.ts"
 import { makeProofFinder } from "./findProofs.ts"
@@ -59,6 +63,16 @@ it.each<[string, Certificate, boolean]>([
 ])("Proof.verify checks a certificate with %s", (_, prepared, isValid) => {
   const bytes = toBinary(CommittedSchema, create(CommittedSchema, { prepared }))
   expect(verify(getVerifier(), CommittedSchema, bytes) !== undefined).toBe(isValid)
+})
+
+it("a shallow verification checks the author's signature, and no proof inside the message", () => {
+  const body = toBinary(ProposalSchema, create(ProposalSchema, { request: { index: 1 } }))
+  const signed = signAs(2, { ...vote, method: getMethodId("proofs.v1.Proofs/Propose"), body })
+  const check = (author: number, isShallow: boolean) => {
+    const message = toSignedMessage({ ...signed, author, signature: signed.signature! })
+    return getVerifier()([{ ...message, kind: "message" }], isShallow)
+  }
+  expect([check(2, true), check(3, true), check(2, false)]).toEqual([true, false, false])
 })
 
 it("Proof.verify rejects malformed bytes", () => {

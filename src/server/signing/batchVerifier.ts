@@ -137,9 +137,9 @@ export class BatchVerifier {
   }
 
   /** Verifies proofs that a handler has decoded itself, blocking until it is done. */
-  readonly verifySync: ProofVerifier = (proofs) => {
+  readonly verifySync: ProofVerifier = (proofs, isShallow) => {
     const { verifier, threshold } = this.options.keyring
-    const jobs = this.proofJobs({ proofs: () => proofs }, proofs)
+    const jobs = this.proofJobs({ proofs: () => proofs }, proofs, isShallow)
     if (jobs === undefined) return false
     return jobs.every((job) => {
       const root = toRootJob(job)
@@ -311,11 +311,12 @@ export class BatchVerifier {
 
   private proofJobs(
     method: Pick<MethodSpec, "proofs">,
-    message: object
+    message: object,
+    isShallow = false
   ): ReadonlyArray<VerifyJob> | undefined {
     const { limits, methods } = this.options
     const proofs = collectProofs(
-      (id) => methods.get(id),
+      (id) => (isShallow ? undefined : methods.get(id)),
       method,
       message,
       limits.signaturesPerMessageMax

@@ -101,9 +101,10 @@ export type Proof =
 
 /**
  * Returns true if all signatures are valid, including those of the proofs nested in these proofs.
+ * With `isShallow`, it checks only who has signed the proofs, so their content must not be used.
  * @inline
  */
-export type ProofVerifier = (proofs: ReadonlyArray<Proof>) => boolean
+export type ProofVerifier = (proofs: ReadonlyArray<Proof>, isShallow?: boolean) => boolean
 
 /** The signed fields of a phase message, together with its author and signature. */
 export type SignedFields = Pick<PhaseMessage, "lane" | "index" | "method" | "round" | "body"> & {

@@ -146,7 +146,8 @@ export class SteppedGroup {
       limits: this.limits,
       isEffect: (value: any) => value?.effect !== undefined,
       epoch: this.announced.includes(node) ? 2 : 1,
-      sign: (message) => new Uint8Array(64).fill(message.index)
+      sign: (message) => new Uint8Array(64).fill(message.index),
+      verifier: () => true
     })
     const log = this.logs.get(node) ?? []
     this.logs.set(node, log)
