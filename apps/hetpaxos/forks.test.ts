@@ -10,7 +10,7 @@ import {
 } from "../../gen/hetpaxos/v1/hetpaxos_pb.ts"
 import { getCodec } from "../../src/runtime/protocol/codec.ts"
 import { getMethodId } from "../../src/wire/messages/message.ts"
-import { digestMessage, toSignedMessage } from "../../src/wire/messages/signedMessage.ts"
+import { digestMessage } from "../../src/wire/messages/signedMessage.ts"
 import { receive } from "../../test/support/stepped/engineHelpers.ts"
 import { makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
@@ -57,7 +57,8 @@ class Group extends SteppedGroup {
   /** Has node 3 accuse node 2 in front of node 1. */
   accuse(...evidence: readonly [Message, Message]): void {
     for (const [i, message] of evidence.entries()) {
-      const accusation = { accused: 1, isSecond: i === 1, evidence: toSignedMessage(message) }
+      const { method, round, body: signed } = message
+      const accusation = { accused: 1, isSecond: i === 1, method, round, body: signed, signature }
       const body = getCodec(AccusationSchema).encode({ slot: 1, ...accusation })
       this.forge(1, makeMessage(3, "Accuse", i, body))
     }
@@ -96,7 +97,7 @@ it("P8: a node stores few versions of a message, however many an accomplice refe
   group.forge(1, proposal, versions[0]!, promise(3, 1, proposal, ...versions), ...versions)
   expect(group.append()).toEqual(CORRECT)
   expect(Math.max(...group.countStored())).toBe(2)
-  expect(group.sizes(1)["waits"]).toBeLessThan(3)
+  expect(group.getState(1).disputes.get(1)!.withheld.size).toBe(0)
 })
 
 it("correct nodes accept the versions that any of them has stored", () => {
@@ -126,10 +127,7 @@ it.each([
   ["one message twice", propose(1), propose(1)],
   ["messages of two phases", propose(1), promise(2, 0, propose(1))],
   ["messages of two rounds", promise(2, 1, propose(1)), promise(2, 2, propose(1))],
-  ["messages of two slots", propose(1), { ...propose(2), index: 2 }],
-  ["messages of another lane", propose(1), { ...propose(2), lane: "other" }],
-  ["messages of another service", { ...propose(1), method: 1 }, { ...propose(2), method: 1 }],
-  ["messages of two authors", promise(2, 1, propose(1)), promise(3, 1, propose(2))]
+  ["messages of another service", { ...propose(1), method: 1 }, { ...propose(2), method: 1 }]
 ])("a node ignores an accusation with %s", (_, first, second) => {
   const group = new Group()
   group.accuse(first, second)

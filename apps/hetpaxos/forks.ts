@@ -11,29 +11,28 @@
  * it stores such a message only if a delivered claim lists it.
  *
  * Invariants:
- * - A node stores at most n + 1 versions of a message.
+ * - A node stores at most n + 2 versions of a message.
  * - If a correct node has stored a message, every correct node eventually accepts it.
  *
  * @source Gągol et al., Aleph, AFT 2019, appendix H, where accusations and claims form *alerts*
  */
 import { type Directive, Proof, type QuorumSystem, type ReadOnly } from "quorate"
-import { getMethodId } from "#internal/runtime"
-import { type Claim, HetPaxos } from "../../gen/hetpaxos/v1/hetpaxos_quorate.ts"
+import type { Accusation, Claim } from "../../gen/hetpaxos/v1/hetpaxos_quorate.ts"
 import { WINDOW } from "./checkpoints.ts"
 import { ACCEPTORS_MAX, hasBit } from "./learnerGraph.ts"
 import {
   type Context,
+  getClaimKey,
   getSignedMessages,
+  locate,
   type On,
+  PAGE_ROUNDS,
+  PHASES,
   ROUNDS,
-  type State,
-  toClaimKey
+  type State
 } from "./state.ts"
 
-type Signed = Proof.Verified<Proof.SignedMessage>
-
-/** The number of a slot's rounds that one claim covers, which keeps claims small. */
-const PAGE_ROUNDS = 16
+type Signed = Proof.SignedMessage
 
 /** Each slot has one instance per acceptor, and each instance has one round per page and claimer. */
 export const FORKS_LANE = {
@@ -43,10 +42,6 @@ export const FORKS_LANE = {
   grows: "rounds"
 } as const
 
-/** The IDs of the signed phases, in the order in which a claim lists their messages. */
-const PHASES = ["Propose", "PromiseOrVote"].map((name) =>
-  getMethodId(`${HetPaxos.descriptor.typeName}/${name}`)
-)
 /** The `max_bytes` of `Propose` in hetpaxos.proto. */
 const PROPOSAL_BYTES_MAX = 131_072
 /** The space that an accusation needs in addition to the body of its evidence. */
@@ -67,12 +62,6 @@ const isConflict = (a: Signed, b: Signed): boolean =>
   a.method === b.method &&
   a.round === b.round &&
   Buffer.compare(a.body, b.body) !== 0
-
-/** Returns where a claim lists the message. */
-const locate = ({ method, round }: Signed) => ({
-  page: Math.floor(round / PAGE_ROUNDS),
-  offset: PHASES.length * (round % PAGE_ROUNDS) + PHASES.indexOf(method)
-})
 
 type AccuserContext = Pick<Context, "state" | "self" | "system" | "persist"> & {
   readonly forward: Pick<Context["forward"], "accuse" | "echo">
@@ -96,38 +85,42 @@ const startDispute = (
     const digests = Array.from(sparse, (digest) => digest ?? new Uint8Array())
     return forward.echo({ slot, accused, claimer: system.rank(self), page, digests })
   })
-  return [
-    persist.accused({ slot, accused }),
-    forward.accuse({ slot, accused, evidence: first }),
-    forward.accuse({ slot, accused, evidence: second, isSecond: true }),
-    ...claims
-  ]
+  const accusations = [first, second].map(({ method, round, body, signature }, i) =>
+    forward.accuse({ slot, accused, isSecond: i === 1, method, round, body, signature })
+  )
+  return [persist.accused({ slot, accused }), ...accusations, ...claims]
 }
 
-/** Returns the rules for a signed phase, which call `store` once the node may store the message. */
-export const storeUnlessForked = <
-  C extends AccuserContext & Pick<Context, "bodyBytesMax" | "wait"> & { readonly proof: Signed }
->(
-  store: (context: C) => Directive | ReadonlyArray<Directive>
-) => [
+type SignedContext = AccuserContext &
+  Pick<Context, "bodyBytesMax"> & {
+    readonly proof: Proof.Verified<Signed>
+    readonly votes: { readonly certificate: { readonly body: Uint8Array } }
+  }
+
+/** Returns the handler for a signed phase, which calls `store` if the node may store the message. */
+export const storeUnlessForked =
+  <C extends SignedContext>(store: (context: C) => Directive | ReadonlyArray<Directive>) =>
   (context: C) => {
     const { proof, state, self, system } = context
     if (proof.author === self) return store(context)
-    if (isAccused(state, proof.index, system.rank(proof.author))) return []
     if (!fitsAccusation(context, proof)) return []
+    if (isAccused(state, proof.index, system.rank(proof.author))) {
+      const isClaimed = state.disputes.get(proof.index)!.claimed.has(getClaimKey(state, proof))
+      return isClaimed ? store(context) : withhold(context)
+    }
     const stored = [...(getSignedMessages(state, proof.index)?.values() ?? [])]
     const first = stored.find((it) => isConflict(it, proof))
-    return first === undefined ? store(context) : startDispute(context, first, proof)
-  },
-  (context: C) => {
-    const { proof, state, system, wait } = context
-    const [slot, accused] = [proof.index, system.rank(proof.author)]
-    if (!isAccused(state, slot, accused)) return []
-    const { page, offset } = locate(proof)
-    const key = toClaimKey(accused, page, offset, Proof.digestOf(proof))
-    return state.disputes.get(slot)!.claimed.has(key) ? store(context) : wait
+    if (first === undefined) return store(context)
+    return [...startDispute(context, first, proof), ...withhold(context)]
   }
-]
+
+/**
+ * Keeps the version that counts as the author's vote, whose handler will not run again. The node
+ * fetches any other version again for as long as it is missing. A handler that returned `wait`
+ * would instead run again for every claim in any slot.
+ */
+const withhold = ({ proof, votes, persist }: SignedContext): Array<Directive> =>
+  Buffer.compare(votes.certificate.body, proof.body) === 0 ? [persist.withheld(proof)] : []
 
 const toIndex = ({ slot, accused }: { slot: number; accused: number }): number =>
   (slot - 1) * ACCEPTORS_MAX + accused + 1
@@ -137,22 +130,30 @@ const forks = { lane: "forks", index: toIndex } as const
 export const accuse: On<"accuse"> = {
   ...forks,
   round: (m) => Number(m.isSecond),
-  isValid: ({ message: { slot, accused, evidence }, system }) =>
-    evidence?.index === slot &&
-    system.rank(evidence.author) === accused &&
-    PHASES.includes(evidence.method) &&
-    Buffer.from(evidence.lane).toString() === "slots",
+  isValid: ({ message: { accused, method }, system }) =>
+    accused < system.size && PHASES.includes(method),
   each: (context) => {
-    const { message, author, round, state, lanes, seen } = context
+    const { message, author, round, state, system, lanes, seen, verifier } = context
     // A stable checkpoint discards its disputes at once, and `followSlots` runs only afterward.
     if (message.slot < lanes.slots.lowWatermark) return []
     if (isAccused(state, message.slot, message.accused)) return []
     const other = seen("accuse", 1 - round).all.find(({ from }) => from === author)?.message
     if (other === undefined) return []
-    const [first, second] = [other.evidence!, message.evidence!]
-    const fits = [first, second].every((it) => fitsAccusation(context, it))
-    return fits && isConflict(first, second) ? startDispute(context, first, second) : []
+    const evidence = [toEvidence(other, system), toEvidence(message, system)] as const
+    const isProven =
+      isConflict(...evidence) &&
+      evidence.every((it) => fitsAccusation(context, it)) &&
+      verifier(evidence, true)
+    return isProven ? startDispute(context, ...evidence) : []
   }
+}
+
+const toEvidence = (
+  { slot, accused, method, round, body, signature }: Accusation,
+  system: QuorumSystem
+) => {
+  const [lane, author] = [Buffer.from("slots"), system.member(accused)]
+  return { kind: "message", lane, index: slot, method, round, author, body, signature } as const
 }
 
 /** Each claim has its own reliable broadcast. */
@@ -166,9 +167,11 @@ const claims = {
 
 export const echo: On<"echo"> = {
   ...claims,
-  each: ({ message, author, state, system, forward, wait }) => {
+  each: ({ message, author, self, system, seen, forward, wait }) => {
     if (system.rank(author) !== message.claimer) return []
-    return isAccused(state, message.slot, message.accused) ? forward.echo(message) : wait
+    // Unlike the state, these votes wake the handler only for events in its own instance.
+    const hasAccused = seen("accuse", 0).all.some(({ from }) => from === self)
+    return hasAccused ? forward.echo(message) : wait
   },
   agreed: ({ votes, forward }) => forward.ready(votes.value)
 }

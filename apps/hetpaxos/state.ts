@@ -4,7 +4,7 @@
  */
 import { type NodeId, Proof, type QuorumSystem, type ReadOnly, type Service } from "quorate"
 import type { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
-import type { Replication } from "#internal/runtime"
+import { getMethodId, type Replication } from "#internal/runtime"
 import {
   type Batch,
   type ClockSample,
@@ -41,13 +41,34 @@ export interface OpenSlot {
 export interface Dispute {
   /** The ranks of the acceptors that have equivocated. */
   accused: Bits
-  /** The digests that the delivered claims list, as formatted by {@link toClaimKey}. */
+  /** The entries of the delivered claims, as formatted by {@link toClaimKey}. */
   readonly claimed: Set<string>
+  /** The messages that no delivered claim lists yet, by the key that such a claim would have. */
+  readonly withheld: SignedMessages
 }
 
+/** The number of a slot's rounds that one claim covers, which keeps claims small. */
+export const PAGE_ROUNDS = 16
+/** The IDs of the signed phases, in the order in which a claim lists their messages. */
+export const PHASES = ["Propose", "PromiseOrVote"].map((name) =>
+  getMethodId(`${HetPaxos.descriptor.typeName}/${name}`)
+)
+
+/** Returns where a claim lists the message. */
+export const locate = ({ method, round }: Proof.SignedMessage) => ({
+  page: Math.floor(round / PAGE_ROUNDS),
+  offset: PHASES.length * (round % PAGE_ROUNDS) + PHASES.indexOf(method)
+})
+
 /** Includes the digest's place in the claim, so that a claim admits only one message per place. */
-export const toClaimKey = (accused: number, page: number, offset: number, digest: Uint8Array) =>
+const toClaimKey = (accused: number, page: number, offset: number, digest: Uint8Array) =>
   `${accused}/${page}/${offset}/${toHex(digest)}`
+
+/** Returns the key of the entry by which a claim would list the message. */
+export const getClaimKey = ({ members }: ReadOnly<State>, signed: Proof.SignedMessage): string => {
+  const { page, offset } = locate(signed)
+  return toClaimKey(members.indexOf(signed.author), page, offset, Proof.digestOf(signed))
+}
 
 export interface State {
   /**
@@ -155,10 +176,18 @@ export const evolve: Service.EvolveOf<State, typeof RecordSchema> = {
   },
   accused: ({ disputes }, { slot, accused }) =>
     void (getOrOpenDispute(disputes, slot).accused |= 1 << accused),
-  claimed: ({ disputes }, { slot, accused, page, digests }) => {
-    const { claimed } = getOrOpenDispute(disputes, slot)
-    for (const [offset, digest] of digests.entries())
-      if (digest.length > 0) claimed.add(toClaimKey(accused, page, offset, digest))
+  withheld: (state, signed) =>
+    void getOrOpenDispute(state.disputes, signed.index).withheld.set(
+      getClaimKey(state, signed),
+      signed
+    ),
+  claimed: (state, { slot, accused, page, digests }) => {
+    const { claimed, withheld } = getOrOpenDispute(state.disputes, slot)
+    for (const [offset, digest] of digests.entries()) {
+      const key = toClaimKey(accused, page, offset, digest)
+      if (digest.length > 0) claimed.add(key)
+      if (withheld.has(key)) receive(state, withheld.get(key)!)
+    }
   },
   stable: ({ open, decided, disputes }, slot) => {
     for (const slots of [open, decided, disputes])
@@ -167,7 +196,8 @@ export const evolve: Service.EvolveOf<State, typeof RecordSchema> = {
 }
 
 const getOrOpenDispute = (disputes: State["disputes"], slot: number): Dispute => {
-  if (!disputes.has(slot)) disputes.set(slot, { accused: 0, claimed: new Set() })
+  if (!disputes.has(slot))
+    disputes.set(slot, { accused: 0, claimed: new Set(), withheld: new Map() })
   return disputes.get(slot)!
 }
 

@@ -48,7 +48,7 @@ export const suite: Suite = defineSuite(
       source: "Sheff et al., 2020, the definition of Buried",
       edits: { [DAG]: [[" && !isBuried(graph, nodes, past, { author, vote, l })", ""]] },
       violation: /liveness/,
-      seed: 35002003,
+      seed: 36001012,
       counterexamples: { "a script": () => scripts.splitVotesAndFallSilent(suite) }
     },
     "hetpaxos-unjustified-ballot": {
@@ -68,7 +68,7 @@ export const suite: Suite = defineSuite(
       source: "Sheff et al., 2020: acceptors forward every message that they receive",
       edits: { [PROTOCOL]: [["getDecidingVotes(open.slot).map(fromHex)", "[]"]] },
       violation: /liveness/,
-      seed: 35002267,
+      seed: 36001313,
       counterexamples: { "a script": () => scripts.showVoteToOneNode(suite) }
     },
     "hetpaxos-caught-disconnects": {
@@ -76,7 +76,7 @@ export const suite: Suite = defineSuite(
       source: "Sheff et al., 2020, the definition of Connected",
       edits: { [DAG]: [["!intersectsAll(trust[a]![b]!, past.caught)", "past.caught === 0"]] },
       violation: DIVERGENCE,
-      seed: 35001448,
+      seed: 36001381,
       counterexamples: { "a script": () => scripts.getCaughtAfterDecision(suite) }
     },
     "hetpaxos-buried-by-ballot": {
