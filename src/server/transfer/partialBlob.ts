@@ -158,7 +158,10 @@ export class PartialBlob {
         getChunkStart(earlier, earlierChunk),
         earlier.ends[earlierChunk]
       )
-      this.put({ first: chunk, end: chunk + 1 }, bytes)
+      const span = { first: chunk, end: chunk + 1 }
+      // A Byzantine member's manifest can list a true digest with a false length.
+      if (bytes.length !== this.toByteRange(span).length) continue
+      this.put(span, bytes)
       this.reused++
     }
   }

@@ -57,6 +57,8 @@ export class Prefetcher {
   private readonly fetched = new Map<MethodId, Manifest>()
   /** The manifest of each member's latest offer, by protocol. */
   private readonly manifests: ReadonlyMap<MethodId, Map<NodeId, Manifest>>
+  /** The protocols and members for which this node has started a download. */
+  private readonly tried = new Set<string>()
   private members: ReadonlyArray<NodeId> = []
   private nextPollMs = 0
   private lastKeepAliveMs = 0
@@ -64,7 +66,7 @@ export class Prefetcher {
   private sourceDeadlineMs = 0
   /** The prefetcher's request IDs are negative, to distinguish them from the downloader's. */
   private lastId = 0
-  /** The ID of the current request for offers or for a manifest, or 0 if its reply should be ignored. */
+  /** The ID of the current request for offers or a manifest, or 0 if no reply is wanted. */
   private pollId = 0
 
   constructor(limits: Limits, ports: PrefetcherPorts) {
@@ -152,6 +154,7 @@ export class Prefetcher {
       }
       if (this.isWorthFetching(protocol, offered)) {
         this.fetched.delete(protocol)
+        this.tried.add(`${protocol}/${this.source}`)
         return this.ports.start(protocol, { digest, length, from: [this.source] })
       }
       this.remainingOffers.shift()
@@ -166,8 +169,8 @@ export class Prefetcher {
     if (held === undefined) return true
     if (bytesEqual(held.digest, offered.digest)) return false
     const known = this.members.flatMap((member) => this.manifests.get(protocol)!.get(member) ?? [])
-    // With two manifests, the node cannot tell which of them is genuine.
-    if (known.length < 3) return true
+    // With two manifests, the node cannot tell which of them is genuine, so it tries each member.
+    if (known.length < 3) return !this.tried.has(`${protocol}/${this.source}`)
     // A minority of Byzantine members cannot move the median beyond a correct member's value.
     const countUseful = ({ chunks }: Manifest): number =>
       known

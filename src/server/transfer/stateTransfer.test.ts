@@ -2,6 +2,7 @@ import { describe, expect, it } from "vitest"
 import { LIMITS } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import { Prng } from "../../base/prng.ts"
+import { sha256 } from "../../base/sha256.ts"
 import { type Blob, makeBlob } from "../../state/blob.ts"
 import type { Input } from "../engine/types/input.ts"
 import type { PeerFetch } from "./download.ts"
@@ -104,6 +105,7 @@ describe("StateTransfer prefetch by a new member", () => {
     }
     return { ...joining, others, look: poll, silent }
   }
+  const makeJunk = (seed: number) => makeBlob(new Prng(seed).bytes(200_000), 32_768)
   const large = (last: number) =>
     makeBlob(new Uint8Array(100_000).map((_, i) => (i * i) >>> 8).fill(last, -9), 32_768)
 
@@ -165,7 +167,6 @@ describe("StateTransfer prefetch by a new member", () => {
   })
 
   it.each([1, 2, 3])("keeps a genuine snapshot although member %i offers others", (faulty) => {
-    const makeJunk = (seed: number) => makeBlob(new Prng(seed).bytes(200_000), 32_768)
     const blobs = [1, 2, 3].map((id) => (id === faulty ? makeJunk(0) : large(id)))
     const { fetches, others, look } = among(...blobs)
     for (let seed = 1; seed <= 10; seed++) {
@@ -177,6 +178,33 @@ describe("StateTransfer prefetch by a new member", () => {
     expect(Math.max(...served)).toBeLessThan(2 * 200_000)
     expect(others[faulty % 3]!.hasFetched(9)).toBe(true)
   })
+
+  it("downloads once from each of two members, however often their offers change", () => {
+    const { others, look } = among(large(1), large(2))
+    for (let seed = 1; seed <= 10; seed++) {
+      look()
+      others[1]!.offer(7, makeJunk(seed))
+    }
+    expect(others[1]!.counters.servedBytes).toBeLessThan(200_000)
+  })
+
+  it.each([1, 40_000])(
+    "P15: reuses no chunk that a manifest lists with the length %i",
+    (length) => {
+      const genuine = large(1)
+      // The manifest lists only the first chunk, with its true digest.
+      const manifest = genuine.manifest.slice(0, 60)
+      new DataView(manifest.buffer).setBigUint64(16, BigInt(length))
+      new DataView(manifest.buffer).setUint32(24, length)
+      const forged = { ...makeBlob(new Uint8Array(length), 64), manifest, digest: sha256(manifest) }
+      const { fetches, look, inputs } = among(genuine, forged)
+      look()
+      const { digest } = genuine
+      fetches.start({ kind: "fetch", protocol: 7, digest, length: genuine.length, from: [1] })
+      look()
+      expect(inputs).toMatchObject([{ result: genuine.bytes }])
+    }
+  )
 
   it("does not fetch the snapshot of a protocol that it does not run", () => {
     const { fetches, others, look } = among(blob)
