@@ -231,22 +231,10 @@ describe("Epochs: abandoning an announced epoch", () => {
     host.epochs.handleEnded(1, 4)
     host.epochs.activate(2)
     expect(host.epochs.cancel(2)).toBe(true)
-    host.links(2, 3, 4, 5)
-    host.tick(2 * LINGER)
-    expect([host.epochs.getState(1), host.epochs.getState(2)]).toEqual(["active", "announced"])
+    expect([host.tick(2 * LINGER), host.epochs.plans]).toEqual([["cancel 2"], [ONE]])
     host.epochs.handleEnded(1, 3)
+    expect(host.tick()).toContain("open 2")
     expect(host.epochs.cancel(2)).toBe(false)
-  })
-
-  it("lets no Byzantine member fill the host with canceled epochs", () => {
-    const host = new Host(1)
-    host.epochs.add(ONE)
-    for (const plan of PLANS.slice(1, 4)) host.epochs.announce(plan)
-    host.epochs.handleEnded(1, 4)
-    host.tick()
-    const removal = makePlan(5, 1, 2, 3, 7)
-    host.epochs.announce(removal)
-    expect(host.epochs.plans).toContain(removal)
   })
 
   it("ignores the cancellation of an unknown epoch", () => {
@@ -506,12 +494,14 @@ describe("Epochs: handing off state machines", () => {
     expect(host.tick(1)).toEqual(["drop 1"])
   })
 
-  it("prefetches the state at a new member until a peer reports the epoch as active", () => {
+  it("prefetches the state at a new member until a correct peer reports the epoch as active", () => {
     const host = new Host(5, 0, true)
     host.lacking.add(2)
     host.epochs.announce(TWO)
     expect(host.tick()).toContain("fetch for 2")
     host.hear(2, "active", undefined, 3)
+    expect(host.tick()).toContain("fetch for 2")
+    host.hear(2, "active", undefined, 4)
     expect(host.tick()).toEqual([])
   })
 

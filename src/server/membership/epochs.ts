@@ -223,8 +223,8 @@ export class Epochs {
 
   private canCancel(plan: EpochPlan): boolean {
     if (!this.canFollow(plan.number) || this.isTakingOver(plan)) return false
-    // A correct peer that has ended an epoch has moved on, possibly to the one being canceled.
-    return [...this.live.values()].every(({ plan, ended }) => !plan.system.oneCorrect.has(ended))
+    // A peer that has ended an epoch has moved on, possibly to the epoch that is being canceled.
+    return ![...this.live.values()].some(hasEndedElsewhere)
   }
 
   /**
@@ -381,8 +381,7 @@ export class Epochs {
       if (this.getEndpoint(live)?.awaitsState === true) this.tryBegin(live)
       if (this.ports.inheritsState && (state === "active" || state === "closing"))
         this.followStopSign(live)
-      // One report suffices, because a resumed epoch is only announced, and can be canceled again.
-      if (live.ended.count > 0) for (const plan of this.suspended.values()) this.add(plan)
+      if (hasEndedElsewhere(live)) for (const plan of this.suspended.values()) this.add(plan)
       if (this.isLost(live)) this.endUpTo(live.plan.number)
       else if (state === "announced" && this.isAbandoned(live)) this.end(live, false)
       else if (state === "announced") {
@@ -635,7 +634,8 @@ export class Epochs {
   private prefetch(live: LiveEpoch): void {
     if (!this.ports.inheritsState || this.canFollow(live.plan.number) || !this.lacksState(live))
       return
-    if (live.membersAt("active").count === 0) this.getEndpoint(live)?.prefetch()
+    const hasBegun = live.plan.system.oneCorrect.has(live.membersAt("active"))
+    if (!hasBegun) this.getEndpoint(live)?.prefetch()
   }
 
   /** Returns true if a member of `next` is new or has lost its disk, and still needs the state. */
@@ -863,6 +863,9 @@ export class Epochs {
     return this.ports.clock.nowMs()
   }
 }
+
+/** Returns true if a correct member has reported the end of the epoch. */
+const hasEndedElsewhere = ({ plan, ended }: LiveEpoch): boolean => plan.system.oneCorrect.has(ended)
 
 /** Returns the successor's description, which is empty until a successor has been chosen. */
 const getNextEpoch = ({ requested }: LiveEpoch): Uint8Array => requested?.next ?? NO_BYTES
