@@ -25,12 +25,14 @@ interface EndedEpoch {
   readonly next: () => Uint8Array | undefined
   /** If disaster recovery ended the epoch, the index from which the group resumed. */
   readonly recoveryIndex?: number | undefined
+  /** Returns true if the key belonged to a member. Any client can put a node ID in its hello. */
+  readonly wasMember: (key: Uint8Array) => boolean
   /** Called when a member that the recovery excluded reconnects, with its applied index. */
   readonly onMemberReturn: (member: NodeId, applied: number) => void
 }
 
 export const makeEndedEpochPort = (ended: EndedEpoch): ChannelPort => {
-  const { group, self, digest, next, recoveryIndex, onMemberReturn } = ended
+  const { group, self, digest, next, recoveryIndex, wasMember, onMemberReturn } = ended
   const hello: Hello = {
     version: LINK_VERSION,
     group,
@@ -45,13 +47,15 @@ export const makeEndedEpochPort = (ended: EndedEpoch): ChannelPort => {
   }
   return {
     hello: () => hello,
-    check: (peerHello) => {
+    check: (peerHello, { session }) => {
       if (!bytesEqual(peerHello.groupDigest, digest)) return checkHello(hello, peerHello)
       const nextEpoch = next()
       const resumed = `node ${self} was recovered from index ${recoveryIndex}`
       const recovered = recoveryIndex !== undefined
       const detail = recovered ? resumed : `epoch has ended on node ${self}`
-      if (recovered && peerHello.node !== 0) onMemberReturn(peerHello.node, peerHello.applied ?? 0)
+      const key = session?.auth?.peerKey
+      const isMember = peerHello.node !== 0 && (key === undefined || wasMember(key))
+      if (recovered && isMember) onMemberReturn(peerHello.node, peerHello.applied ?? 0)
       return { code: "epoch_gone", detail, recovered, ...(nextEpoch && { nextEpoch }) }
     },
     onOpen: () => {},

@@ -561,18 +561,20 @@ export class ReplicaEpochs implements Reconfigurator {
    */
   private rejectEnded(digest: Uint8Array, successor?: Uint8Array): void {
     const { group, parts } = this
+    const wasMember = (key: Uint8Array): boolean => this.store?.wasMember(key) === true
     const port = makeEndedEpochPort({
       group: group.name,
       self: this.self,
       digest,
       next: () => this.core.newest?.encodedConfig ?? successor,
       recoveryIndex: this.excludedMembers.recoveryIndex(digest),
+      wasMember,
       onMemberReturn: (member, applied) => this.excludedMembers.reportReturn(member, applied)
     })
     // A removed member is not in the current configuration, which would reject its key before it
     // could receive `epoch_gone`. Admit the keys of former members too.
     const checkHost = (key: Uint8Array | undefined): Goodbye | undefined =>
-      key !== undefined && this.store?.wasMember(key) === true
+      key !== undefined && wasMember(key)
         ? undefined
         : checkAdmitted((this.core.newest as GroupPlan | undefined)?.group ?? group, key)
     const { links } = parts.sharedHost.host
