@@ -62,9 +62,9 @@ const requestNextBallot = (context: Context, slot: number, current: number) => {
 }
 
 /**
- * Requests the next ballot because this node rejects the current proposal. Even a correct leader can
- * keep making such proposals: its estimate of cluster time may be wrong, or a client's session may
- * have expired by every clock except the leader's.
+ * Requests the next ballot because this node rejects the current proposal. Even a correct leader
+ * can keep making such proposals: its estimate of cluster time may be wrong, or a client's session
+ * may have expired by every clock except the leader's.
  */
 export const rejectBallot = (context: Context, slot: number, ballot: number) => {
   const isCurrent =

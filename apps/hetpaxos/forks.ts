@@ -11,7 +11,7 @@
  * it stores such a message only if a delivered claim lists it.
  *
  * Invariants:
- * - A node stores at most n + 2 versions of a message.
+ * - A node stores at most n + 2 versions of a message: its first, one per claim, and one withheld.
  * - If a correct node has stored a message, every correct node eventually accepts it.
  *
  * @source Gągol et al., Aleph, AFT 2019, appendix H, where accusations and claims form *alerts*
@@ -34,7 +34,7 @@ import {
 
 type Signed = Proof.SignedMessage
 
-/** Each slot has one instance per acceptor, and each instance has one round per page and claimer. */
+/** Each slot has one instance per acceptor, which has one round per page and claimer. */
 export const FORKS_LANE = {
   window: WINDOW * ACCEPTORS_MAX,
   rounds: (ROUNDS / PAGE_ROUNDS) * ACCEPTORS_MAX,
@@ -97,7 +97,7 @@ type SignedContext = AccuserContext &
     readonly votes: { readonly certificate: { readonly body: Uint8Array } }
   }
 
-/** Returns the handler for a signed phase, which calls `store` if the node may store the message. */
+/** Returns the handler for a signed phase, which calls `store` if the message may be stored. */
 export const storeUnlessForked =
   <C extends SignedContext>(store: (context: C) => Directive | ReadonlyArray<Directive>) =>
   (context: C) => {
