@@ -102,6 +102,13 @@ const texts = (nodes: SteppedGroup, id: number) => {
   const { messages } = protocol!.state as { messages: Messages }
   return [...messages.values()].map(({ body }) => (jsonCodec.decode(body) as { text: string }).text)
 }
+/** Stores a message at node 1 without running a handler. */
+const store = (nodes: SteppedGroup, message: AuthoredMessage) => {
+  const [protocol] = nodes.engines.get(1)!.state.handlers.protocols.values()
+  const signed = toSignedMessage({ ...message, signature: message.signature! })
+  const { messages } = protocol!.state as { messages: Messages }
+  messages.set(decodeLane(digestMessage(message)), signed)
+}
 const waiting = (nodes: SteppedGroup, id: number) => nodes.engines.get(id)!.size()["orphans"]
 const listDigestRequests = (nodes: SteppedGroup, by: number) =>
   nodes.outputs.flatMap(({ from, output }) =>
@@ -199,12 +206,7 @@ describe("a message with parents", () => {
     const nodes = makeGroup({}, 1)
     const parent = signedBy(4, 0, "parent")
     receiveAll(nodes, 1, signedBy(2, 0, "child", parent))
-    const [protocol] = nodes.engines.get(1)!.state.handlers.protocols.values()
-    const { messages } = protocol!.state as { messages: Messages }
-    messages.set(
-      decodeLane(digestMessage(parent)),
-      toSignedMessage({ ...parent, signature: parent.signature! })
-    )
+    store(nodes, parent)
     advanceTicks(nodes)
     expect(texts(nodes, 1)).toEqual(["parent", "child"])
   })
@@ -477,6 +479,16 @@ describe("an equivocation among parents", () => {
     receiveAll(nodes, 1, second, third)
     expect(texts(nodes, 1)).toEqual(["first", "second", "a"])
     expect(nodes.engines.get(1)!.state.equivocations.all).toHaveLength(1)
+  })
+
+  it("P1: has no second value handled that the protocol has stored in the meantime", () => {
+    const each = vi.fn(({ proof, persist }) => persist(proof))
+    const nodes = new SteppedGroup(graph({ ...tell, each }), 4, "byzantine")
+    const second = signedBy(4, 0, "second")
+    receiveAll(nodes, 1, signedBy(4, 0, "first"), signedBy(2, 0, "child", second))
+    store(nodes, second)
+    receive(nodes, 1, 2, { ...second, sequence: 0 })
+    expect(each).toHaveBeenCalledTimes(1)
   })
 
   it("P8: has no second value handled that only its own author references", () => {

@@ -144,6 +144,10 @@ export const admitSecondValue = (
   return voteSet.tally.groups.find(({ voters }) => voters.has(rank))
 }
 
+/** Returns true if the message is a second value that the protocol has stored already. */
+export const isStoredCopy = (state: OrphanDeps, received: ReceivedVote): boolean =>
+  received.isSecondValue === true && isPresent(state, received, toReference(state, received))
+
 /** Returns a message that cannot count as a detached vote, if an orphan references it. */
 export const admitDetached = (
   state: OrphanDeps,

@@ -43,6 +43,7 @@ import {
   admitDetached,
   admitSecondValue,
   deferIfOrphan,
+  isStoredCopy,
   type OrphanDeps,
   resumeOrphans
 } from "./dependencies.ts"
@@ -110,7 +111,7 @@ const runUnlessOrphan = (
   received: ReceivedVote,
   group: TallyGroup<StoredVote>
 ): void => {
-  if (received.instance.ended) return
+  if (received.instance.ended || isStoredCopy(state, received)) return
   if (received.method.phaseSpec.parents === undefined || !deferIfOrphan(state, received))
     runRules(state, received, group)
 }
