@@ -14,6 +14,7 @@ import { digestMessage } from "../../src/wire/messages/signedMessage.ts"
 import { receive } from "../../test/support/stepped/engineHelpers.ts"
 import { makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
+import { FORKS_LANE } from "./forks.ts"
 import { log } from "./log.ts"
 import { hetpaxos } from "./protocol.ts"
 import { getSignedMessages, type State } from "./state.ts"
@@ -44,8 +45,8 @@ const promise = (author: number, position: number, proposal: Message, ...refs: A
 class Group extends SteppedGroup {
   private sequence = 0
 
-  constructor() {
-    super(hetpaxos(log).spec, 7, "byzantine")
+  constructor(spec = hetpaxos(log).spec) {
+    super(spec, 7, "byzantine")
     for (const id of [2, 3]) this.isolate(id)
   }
 
@@ -114,6 +115,17 @@ it("a node that restarts during a dispute stores no version that it has not clai
   group.boot(1)
   group.forge(1, propose(3))
   expect(group.countStored()[0]).toBe(0)
+})
+
+it("a conflict is kept until the window of the forks lane has reached its slot", () => {
+  const { spec } = hetpaxos(log)
+  const lanes = { ...spec.stateful!.lanes, forks: { ...FORKS_LANE, window: 1 } }
+  const group = new Group({ ...spec, stateful: { ...spec.stateful, lanes } })
+  group.forge(1, propose(1), promise(3, 1, propose(2)), propose(2))
+  expect(group.reports(1).join()).not.toContain("window")
+  group.engines.get(1)!.state.lanes.get("forks")!.raiseWatermark(2)
+  group.input(1, { kind: "turnEnd" })
+  expect(group.getState(1).disputes.get(1)?.accused).toBe(0b10)
 })
 
 it("an accusation that reaches one node reaches all, although none can store its evidence", () => {

@@ -92,7 +92,7 @@ const startDispute = (
 }
 
 type SignedContext = AccuserContext &
-  Pick<Context, "bodyBytesMax"> & {
+  Pick<Context, "bodyBytesMax" | "lanes" | "wait"> & {
     readonly proof: Proof.Verified<Signed>
     readonly votes: { readonly certificate: { readonly body: Uint8Array } }
   }
@@ -111,6 +111,9 @@ export const storeUnlessForked =
     const stored = [...(getSignedMessages(state, proof.index)?.values() ?? [])]
     const first = stored.find((it) => isConflict(it, proof))
     if (first === undefined) return store(context)
+    // The `slots` lane may have moved in this turn, and `followSlots` runs only at its end.
+    const index = toIndex({ slot: proof.index, accused: system.rank(proof.author) })
+    if (index > context.lanes.forks.last) return context.wait
     return [...startDispute(context, first, proof), ...withhold(context)]
   }
 
