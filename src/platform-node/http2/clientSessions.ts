@@ -30,6 +30,8 @@ import {
 
 /** A session is replaced after this many streams, well before it exhausts its 2^30 stream IDs. */
 const SESSION_STREAMS_MAX = 1_000_000
+/** A server can send GOAWAY and never close the socket, so the oldest session is then aborted. */
+const SESSIONS_MAX = 32
 
 export interface ClientSessionsOptions {
   /** `host:port`, with the prefix `https://` for TLS. */
@@ -62,6 +64,7 @@ export class ClientSessions {
   request(headers: OutgoingHttpHeaders): ClientHttp2Stream {
     if (!this.connected || this.newestStreams === SESSION_STREAMS_MAX) {
       this.newest?.close()
+      if (this.open.size >= SESSIONS_MAX) this.abortOldest()
       this.newest = this.dial()
       this.newestStreams = 0
     }
@@ -87,6 +90,14 @@ export class ClientSessions {
       session.destroy(error)
       socket.destroy()
     }
+  }
+
+  private abortOldest(): void {
+    const [oldest] = this.open
+    const [session, socket] = oldest!
+    this.open.delete(session)
+    session.destroy(new Error("too many HTTP/2 sessions are draining"))
+    socket.destroy()
   }
 
   private end(session: ClientHttp2Session, socket: Socket): void {
