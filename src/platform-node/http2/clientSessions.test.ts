@@ -6,7 +6,7 @@ import { eventually } from "../../../test/support/eventually.ts"
 import { LIMITS } from "../../base/limits.ts"
 import { ClientSessions } from "./clientSessions.ts"
 
-it("P8: a server that sends GOAWAY and never finishes holds a limited number of sockets", async () => {
+it("P8: a server that sends GOAWAY and never finishes holds few sockets", async () => {
   let sockets = 0
   const server = createServer()
   server.on("connection", (socket) => {

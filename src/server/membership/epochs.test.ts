@@ -494,7 +494,7 @@ describe("Epochs: handing off state machines", () => {
     expect(host.tick(1)).toEqual(["drop 1"])
   })
 
-  it("prefetches the state at a new member until a correct peer reports the epoch as active", () => {
+  it("prefetches the state at a new member until a correct peer has activated the epoch", () => {
     const host = new Host(5, 0, true)
     host.lacking.add(2)
     host.epochs.announce(TWO)
