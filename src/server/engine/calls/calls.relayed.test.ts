@@ -162,7 +162,8 @@ describe("a relayed request", () => {
     const plain = new SteppedGroup(relaying(), 4, "byzantine")
     plain.call(1, run())
     plain.settle(toNode2)
-    expect(plain.engines.get(2)!.counters).toMatchObject({ handler_threw: 1 })
+    // A peer chooses the method, so an exception would let it discard the rest of the step.
+    expect([plain.counts(2), plain.sent(2)]).toEqual([{ ignored: 1 }, []])
     const { methods, ...rest } = relaying()
     const signed = {
       ...rest,

@@ -207,12 +207,8 @@ export const parseSignedRequest = (
     return undefined
   }
   const signed = method.spec.signed === true
-  if (state.system.model === "byzantine" && !signed) {
-    const why = "in a Byzantine group, any member could forge an unsigned request"
-    throw new InvalidStepError(
-      `admitted a request for ${method.spec.fullName}, which is not signed; ${why}`
-    )
-  }
+  // Any member could forge an unsigned request.
+  if (state.system.model === "byzantine" && !signed) return undefined
   // A client sends calls only within its window, so it has acknowledged all calls below the window.
   const ackedBelow = Math.max(1, index - state.limits.windowCalls + 1)
   const header = { session: callId.session, index, ackedBelow, method: method.id, deadlineMs: 0 }
