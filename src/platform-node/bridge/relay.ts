@@ -20,22 +20,28 @@ export const SOCKET_OPTIONS = {
   clientTracking: false
 }
 
+/** The header of each queued packet is a slice of Node's pool, and can keep 64 KiB alive. */
+const QUEUED_PACKETS_MAX = 64
+
 /** WebSocket close codes. @source RFC 6455, section 7.4.1, and the IANA registry */
 const PROTOCOL_ERROR = 1002
 const BAD_GATEWAY = 1014
 
 export const relay = (page: WebSocket, dial: (events: ConnectionEvents) => Connection): void => {
   const { backlogBytesMax, silenceMsMax } = LIMITS
+  let queuedPackets = 0
   const onWritten = (): void => {
-    if (page.bufferedAmount === 0) node.setPaused?.(false)
+    if (page.bufferedAmount > 0) return
+    queuedPackets = 0
+    node.setPaused?.(false)
   }
   const node = dial({
     onPacket: (packet) => {
       if (page.readyState !== page.OPEN) return
       page.send(encodePacket(packet), onWritten)
-      if (page.bufferedAmount < backlogBytesMax) return
-      if (node.setPaused === undefined) page.terminate()
-      else node.setPaused(true)
+      const isFull = page.bufferedAmount >= backlogBytesMax
+      if (isFull && node.setPaused === undefined) page.terminate()
+      else if (isFull || ++queuedPackets >= QUEUED_PACKETS_MAX) node.setPaused?.(true)
     },
     onDrain: () => page.resume(),
     // The page reconnects when the connection closes.

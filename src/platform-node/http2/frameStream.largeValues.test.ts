@@ -1,7 +1,7 @@
 /** Sends large messages through links and frame streams, which share and reuse their memory. */
 import type { Socket } from "node:net"
 import { Duplex } from "node:stream"
-import { expect, it } from "vitest"
+import { expect, it, vi } from "vitest"
 import { makeAcceptor, makeDialer } from "../../../test/support/harnesses/handshake.ts"
 import {
   linkMembers,
@@ -98,4 +98,13 @@ it.each([16_384, 100_000])("writes a %i-byte body to the socket without copying 
   const copied = written.filter(({ buffer }) => buffer !== message.body.buffer)
   expect(Buffer.concat(copied).length).toBeLessThan(100)
   expect(receiver.received).toHaveLength(1)
+})
+
+it("P8: a small packet that waits for a stalled peer keeps only its own bytes alive", () => {
+  const socket = new Duplex({ read: () => {}, write: () => {} })
+  const write = vi.spyOn(socket, "write")
+  const options = { isServer: false, remote: "", limits: LIMITS, onProtocolError: expect.fail }
+  const stream = new FrameStream(socket as Socket, options)
+  for (let i = 0; i < 3; i++) stream.send({ frame: Uint8Array.of(i) })
+  expect(write.mock.calls.slice(1).map(([bytes]) => bytes.buffer.byteLength)).toEqual([8, 8])
 })

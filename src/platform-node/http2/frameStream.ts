@@ -102,17 +102,22 @@ export class FrameStream implements Connection {
     return this.stream.writableLength
   }
 
+  /** A queued slice of Node's pool would keep 64 KiB alive, which `backlogBytes` does not count. */
+  private get allocate(): Allocator {
+    return this.backlogBytes === 0 ? Buffer.allocUnsafe : Buffer.allocUnsafeSlow
+  }
+
   send({ frame, tag }: Packet): void {
     if (frame.length > COPIED_BYTES_MAX) return this.sendParts([frame], tag)
     if (this.closing || this.isEnded) return
-    this.stream.write(encodeMessage(frame.length, tag, frame), this.onWritten)
+    this.stream.write(encodeMessage(this.allocate, frame.length, tag, frame), this.onWritten)
   }
 
   sendParts(parts: ReadonlyArray<Uint8Array>, tag?: Uint8Array): void {
     if (this.closing || this.isEnded) return
     const { stream, onWritten } = this
     stream.cork()
-    stream.write(encodeMessage(sumLengths(parts), tag))
+    stream.write(encodeMessage(this.allocate, sumLengths(parts), tag))
     for (const part of parts) stream.write(part, onWritten)
     if (tag !== undefined)
       stream.write(Uint8Array.of(PACKET_TAG_FIELD, tag.length, ...tag), onWritten)
@@ -233,12 +238,19 @@ const describeClose = (stream: Stream): string =>
  */
 const COPIED_BYTES_MAX = 4_000
 
+type Allocator = (bytes: number) => Buffer
+
 /** Encodes a packet with its Connect prefix. Without `frame`, it stops before the frame. */
-const encodeMessage = (frameBytes: number, tag?: Uint8Array, frame?: Uint8Array): Uint8Array => {
+const encodeMessage = (
+  allocate: Allocator,
+  frameBytes: number,
+  tag?: Uint8Array,
+  frame?: Uint8Array
+): Uint8Array => {
   const lengthBytes = getVarintSize(frameBytes)
   const tagBytes = tag === undefined ? 0 : 2 + tag.length
   const length = 1 + lengthBytes + frameBytes + tagBytes
-  const bytes = Buffer.allocUnsafe(PREFIX_BYTES + (frame ? length : 1 + lengthBytes))
+  const bytes = allocate(PREFIX_BYTES + (frame ? length : 1 + lengthBytes))
   bytes[0] = 0
   bytes.writeUInt32BE(length, 1)
   bytes[PREFIX_BYTES] = PACKET_FRAME_FIELD
