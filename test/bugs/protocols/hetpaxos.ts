@@ -48,7 +48,7 @@ export const suite: Suite = defineSuite(
       source: "Sheff et al., 2020, the definition of Buried",
       edits: { [DAG]: [[" && !isBuried(graph, nodes, past, { author, vote, l })", ""]] },
       violation: /liveness/,
-      seed: 36001012,
+      seed: 36002061,
       counterexamples: { "a script": () => scripts.splitVotesAndFallSilent(suite) }
     },
     "hetpaxos-unjustified-ballot": {
@@ -76,7 +76,7 @@ export const suite: Suite = defineSuite(
       source: "Sheff et al., 2020, the definition of Connected",
       edits: { [DAG]: [["!intersectsAll(trust[a]![b]!, past.caught)", "past.caught === 0"]] },
       violation: DIVERGENCE,
-      seed: 36001381,
+      seed: 36006003,
       counterexamples: { "a script": () => scripts.getCaughtAfterDecision(suite) }
     },
     "hetpaxos-buried-by-ballot": {
