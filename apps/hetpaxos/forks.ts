@@ -172,7 +172,7 @@ export const echo: On<"echo"> = {
   ...claims,
   each: ({ message, author, self, system, seen, forward, wait }) => {
     if (system.rank(author) !== message.claimer) return []
-    // Unlike the state, these votes wake the handler only for events in its own instance.
+    // Reading `state.disputes` instead would rerun this handler for every dispute in any slot.
     const hasAccused = seen("accuse", 0).all.some(({ from }) => from === self)
     return hasAccused ? forward.echo(message) : wait
   },

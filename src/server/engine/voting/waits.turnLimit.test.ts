@@ -5,6 +5,7 @@ import {
   makeRequest
 } from "../../../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
+import type { PhaseSpec } from "../types/protocol.ts"
 
 /** Slightly more handlers than `TURN_RUNS_MAX`. */
 const HANDLERS = 8_200
@@ -54,7 +55,7 @@ it.each([
 })
 
 it("P8: waiting handlers keep few bytes of superseded votes alive", () => {
-  const each = ({ state, wait }: any) => (state.isOpen ? [] : wait)
+  const each: PhaseSpec["each"] = ({ state, wait }) => (state.isOpen ? [] : wait)
   const protocol = makeProtocol(
     "views",
     { vote: ["phase", { lane: "slots", index: () => 1, round: ({ view }) => view, each }] },
