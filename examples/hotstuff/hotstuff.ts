@@ -53,6 +53,8 @@ interface Volatile {
   proposed: { height: number; view: number; call: number; callHeight: number }
   /** The highest view in which a proposal from this node has committed a block of that view. */
   settledView: number
+  /** The height of the last checkpoint whose QC this node has relayed. */
+  decidedCheckpoint: number
   /** A checkpoint that was ahead of this node when peers announced it, and those peers. */
   offered: { state: Snapshot; from: Array<number> } | undefined
 }
@@ -111,26 +113,42 @@ const updateHighQc = (
   return endsBackoff ? [stored, setTimer("tick", VIEW_TIMEOUT_MS, NO_PROGRESS)] : [stored]
 }
 
-/** The paper's `onCommit`: decides a block and its ancestors that have not been applied. */
-const commit = ({ state, lanes, apply }: Context<"state" | "lanes" | "apply">, top: BlockRef) => {
+type Committer = Context<"state" | "lanes" | "update" | "forward" | "apply">
+
+/**
+ * The paper's `onCommit`: decides a block and its ancestors that have not been applied.
+ *
+ * A lagging node needs f + 1 announcements of one checkpoint, but a faulty leader may have shown
+ * the QC to this node only. A node therefore relays every QC that commits a checkpoint.
+ */
+const commit = (
+  { state, lanes, update, forward, apply }: Committer,
+  top: BlockRef,
+  justify: Proof.Verified<Proof.Certificate> | undefined
+) => {
   const decisions = []
+  let checkpoint = 0
   for (let ref = top; ref.height > lanes.blocks.applied; ) {
     const { bytes } = state.blocks.get(toKey(ref))!
     const block = Proof.assumeVerified(Batches.unpack(BlockSchema, bytes))
     const snapshot = Batches.isCheckpoint(ref.height, lanes.blocks)
+    if (snapshot) checkpoint ||= ref.height
     decisions.push(apply(decodeCommands(block), { index: ref.height, snapshot }))
     ref = getTip(getAncestors(block))
   }
-  return decisions
+  if (checkpoint <= state.decidedCheckpoint) return decisions
+  const relayed = forward.decide({ height: checkpoint, justify }, { to: "others" })
+  return [...decisions, update.decidedCheckpoint(checkpoint), relayed]
 }
 
 /** The paper's `update`: given a QC for b'', locks b', and commits b if all three share a view. */
 const update = (
-  { persist, ...context }: Context<"state" | "lanes" | "persist" | "apply">,
-  { blocks: [top, parent, block] }: Chain
+  { persist, ...context }: Committer & Context<"persist">,
+  { blocks: [top, parent, block] }: Chain,
+  justify: Proof.Verified<Proof.Certificate> | undefined
 ) => [
   ...(parent && isAbove(parent, context.state.locked) ? [persist.locked(parent)] : []),
-  ...(block && block.view === top!.view ? commit(context, block) : [])
+  ...(block && block.view === top!.view ? commit(context, block, justify) : [])
 ]
 
 /** Keeps the blocks since the previous checkpoint, which a slightly lagging node may fetch. */
@@ -200,6 +218,7 @@ export const HotStuffNode = HotStuff.protocol(
       requestedView: 0,
       proposed: { height: 0, view: 0, call: 0, callHeight: 0 },
       settledView: 0,
+      decidedCheckpoint: 0,
       offered: undefined
     }),
     record: RecordSchema,
@@ -222,7 +241,7 @@ export const HotStuffNode = HotStuff.protocol(
     stateMachine: {
       command: CommandSchema,
       initial: () => ({ sum: 0 }),
-      apply: (state, { amount }) => ({ sum: (state.sum += amount) })
+      apply: (state, { amount }) => ({ sum: (state.sum = (state.sum + amount) | 0) })
     },
     leader: ({ state, system }) => getLeader(state.view, system),
     onStart: ({ state, setTimer }) =>
@@ -325,7 +344,7 @@ export const HotStuffNode = HotStuff.protocol(
         const learned = [
           persist.block(toStored(message)),
           ...updateHighQc(context, chain, justify),
-          ...update(context, chain)
+          ...update(context, chain, justify)
         ]
         const isSafe = isAbove(message, state.voted) && !isAbove(state.locked, getTip(chain))
         return view === state.view && isSafe
@@ -374,6 +393,16 @@ export const HotStuffNode = HotStuff.protocol(
             : []
         }
       ]
+    },
+    decide: {
+      lane: "checkpoints",
+      index: () => 1,
+      round: (m) => m.height,
+      each: ({ message: { justify }, system, ...context }) => {
+        const chain = getCertified(justify, system)
+        const hasBlocks = chain !== undefined && context.state.blocks.has(toKey(getTip(chain)))
+        return hasBlocks ? update(context, chain, justify) : []
+      }
     },
     checkpoint: {
       lane: "checkpoints",

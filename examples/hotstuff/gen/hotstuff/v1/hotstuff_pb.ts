@@ -15,7 +15,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file hotstuff/v1/hotstuff.proto.
  */
 export const file_hotstuff_v1_hotstuff: GenFile = /*@__PURE__*/
-  fileDesc("Chpob3RzdHVmZi92MS9ob3RzdHVmZi5wcm90bxILaG90c3R1ZmYudjEiKgoHQ29tbWFuZBIOCgZhbW91bnQYASABKAUSDwoHcGF5bG9hZBgCIAEoDCIVCgZSZXN1bHQSCwoDc3VtGAEgASgFIogBCgVCbG9jaxIUCgZoZWlnaHQYASABKAFCBJjkGAESEgoEdmlldxgCIAEoAUIEmOQYARIoCgdqdXN0aWZ5GAMgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZRIrCghyZXF1ZXN0cxgEIAMoCzIZLnF1b3JhdGUudjEuU2lnbmVkUmVxdWVzdCJACghCbG9ja1JlZhIUCgZoZWlnaHQYASABKAFCBJjkGAESEgoEdmlldxgCIAEoAUIEmOQYARIKCgJpZBgDIAEoDCIuCgVDaGFpbhIlCgZibG9ja3MYASADKAsyFS5ob3RzdHVmZi52MS5CbG9ja1JlZiJECgRWaWV3EhIKBHZpZXcYASABKAFCBJjkGAESKAoHanVzdGlmeRgCIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUiTAoHUmVsYXllZBIUCgZudW1iZXIYASABKAFCBJjkGAESKwoIcmVxdWVzdHMYAiADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QiPwoIU25hcHNob3QSEwoFaW5kZXgYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSKCAgoGUmVjb3JkEhQKBHZpZXcYASABKAFCBJjkGAFIABImCgV2b3RlZBgDIAEoCzIVLmhvdHN0dWZmLnYxLkJsb2NrUmVmSAASJwoGbG9ja2VkGAQgASgLMhUuaG90c3R1ZmYudjEuQmxvY2tSZWZIABIrCgRoaWdoGAUgASgLMhsuaG90c3R1ZmYudjEuQ2VydGlmaWVkQ2hhaW5IABIpCgVibG9jaxgGIAEoCzIYLmhvdHN0dWZmLnYxLlN0b3JlZEJsb2NrSAASFgoGcHJ1bmVkGAcgASgBQgSY5BgBSAASFwoHcmVsYXllZBgIIAEoAUIEmOQYAUgAQggKBnJlY29yZCJhCg5DZXJ0aWZpZWRDaGFpbhIhCgVjaGFpbhgBIAEoCzISLmhvdHN0dWZmLnYxLkNoYWluEiwKC2NlcnRpZmljYXRlGAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJCCgtTdG9yZWRCbG9jaxIUCgZoZWlnaHQYASABKAFCBJjkGAESDQoFYnl0ZXMYAiABKAwSDgoGZGlnZXN0GAMgASgMMpQDCghIb3RTdHVmZhJFCgZTdWJtaXQSFC5ob3RzdHVmZi52MS5Db21tYW5kGhMuaG90c3R1ZmYudjEuUmVzdWx0IhD44xgFguQYBG5vbmWI5BgBEkEKB1Byb3Bvc2USEi5ob3RzdHVmZi52MS5CbG9jaxoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIK+OMYBqjkGICAQBI8CgRWb3RlEhIuaG90c3R1ZmYudjEuQ2hhaW4aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCPjjGAaI5BgBEjoKB05ld1ZpZXcSES5ob3RzdHVmZi52MS5WaWV3GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEkEKBVJlbGF5EhQuaG90c3R1ZmYudjEuUmVsYXllZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIK+OMYBqjkGICAQBJBCgpDaGVja3BvaW50EhUuaG90c3R1ZmYudjEuU25hcHNob3QaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAZiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("Chpob3RzdHVmZi92MS9ob3RzdHVmZi5wcm90bxILaG90c3R1ZmYudjEiKgoHQ29tbWFuZBIOCgZhbW91bnQYASABKAUSDwoHcGF5bG9hZBgCIAEoDCIVCgZSZXN1bHQSCwoDc3VtGAEgASgFIogBCgVCbG9jaxIUCgZoZWlnaHQYASABKAFCBJjkGAESEgoEdmlldxgCIAEoAUIEmOQYARIoCgdqdXN0aWZ5GAMgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZRIrCghyZXF1ZXN0cxgEIAMoCzIZLnF1b3JhdGUudjEuU2lnbmVkUmVxdWVzdCJACghCbG9ja1JlZhIUCgZoZWlnaHQYASABKAFCBJjkGAESEgoEdmlldxgCIAEoAUIEmOQYARIKCgJpZBgDIAEoDCIuCgVDaGFpbhIlCgZibG9ja3MYASADKAsyFS5ob3RzdHVmZi52MS5CbG9ja1JlZiJECgRWaWV3EhIKBHZpZXcYASABKAFCBJjkGAESKAoHanVzdGlmeRgCIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUiTAoHUmVsYXllZBIUCgZudW1iZXIYASABKAFCBJjkGAESKwoIcmVxdWVzdHMYAiADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QiSgoIRGVjaXNpb24SFAoGaGVpZ2h0GAEgASgBQgSY5BgBEigKB2p1c3RpZnkYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlIj8KCFNuYXBzaG90EhMKBWluZGV4GAEgASgBQgSY5BgBEg4KBmRpZ2VzdBgCIAEoDBIOCgZsZW5ndGgYAyABKA0iggIKBlJlY29yZBIUCgR2aWV3GAEgASgBQgSY5BgBSAASJgoFdm90ZWQYAyABKAsyFS5ob3RzdHVmZi52MS5CbG9ja1JlZkgAEicKBmxvY2tlZBgEIAEoCzIVLmhvdHN0dWZmLnYxLkJsb2NrUmVmSAASKwoEaGlnaBgFIAEoCzIbLmhvdHN0dWZmLnYxLkNlcnRpZmllZENoYWluSAASKQoFYmxvY2sYBiABKAsyGC5ob3RzdHVmZi52MS5TdG9yZWRCbG9ja0gAEhYKBnBydW5lZBgHIAEoAUIEmOQYAUgAEhcKB3JlbGF5ZWQYCCABKAFCBJjkGAFIAEIICgZyZWNvcmQiYQoOQ2VydGlmaWVkQ2hhaW4SIQoFY2hhaW4YASABKAsyEi5ob3RzdHVmZi52MS5DaGFpbhIsCgtjZXJ0aWZpY2F0ZRgCIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUiQgoLU3RvcmVkQmxvY2sSFAoGaGVpZ2h0GAEgASgBQgSY5BgBEg0KBWJ5dGVzGAIgASgMEg4KBmRpZ2VzdBgDIAEoDDLTAwoISG90U3R1ZmYSRQoGU3VibWl0EhQuaG90c3R1ZmYudjEuQ29tbWFuZBoTLmhvdHN0dWZmLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARJBCgdQcm9wb3NlEhIuaG90c3R1ZmYudjEuQmxvY2saFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCvjjGAao5BiAgEASPAoEVm90ZRISLmhvdHN0dWZmLnYxLkNoYWluGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igj44xgGiOQYARI6CgdOZXdWaWV3EhEuaG90c3R1ZmYudjEuVmlldxoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhJBCgVSZWxheRIULmhvdHN0dWZmLnYxLlJlbGF5ZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCvjjGAao5BiAgEASPQoGRGVjaWRlEhUuaG90c3R1ZmYudjEuRGVjaXNpb24aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSQQoKQ2hlY2twb2ludBIVLmhvdHN0dWZmLnYxLlNuYXBzaG90GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message hotstuff.v1.Command
@@ -192,6 +192,30 @@ export const RelayedSchema: GenMessage<Relayed> = /*@__PURE__*/
   messageDesc(file_hotstuff_v1_hotstuff, 6);
 
 /**
+ * @generated from message hotstuff.v1.Decision
+ */
+export type Decision = Message<"hotstuff.v1.Decision"> & {
+  /**
+   * The height of the checkpoint.
+   *
+   * @generated from field: double height = 1;
+   */
+  height: number;
+
+  /**
+   * @generated from field: quorate.v1.Certificate justify = 2;
+   */
+  justify?: Certificate | undefined;
+};
+
+/**
+ * Describes the message hotstuff.v1.Decision.
+ * Use `create(DecisionSchema)` to create a new message.
+ */
+export const DecisionSchema: GenMessage<Decision> = /*@__PURE__*/
+  messageDesc(file_hotstuff_v1_hotstuff, 7);
+
+/**
  * @generated from message hotstuff.v1.Snapshot
  */
 export type Snapshot = Message<"hotstuff.v1.Snapshot"> & {
@@ -216,7 +240,7 @@ export type Snapshot = Message<"hotstuff.v1.Snapshot"> & {
  * Use `create(SnapshotSchema)` to create a new message.
  */
 export const SnapshotSchema: GenMessage<Snapshot> = /*@__PURE__*/
-  messageDesc(file_hotstuff_v1_hotstuff, 7);
+  messageDesc(file_hotstuff_v1_hotstuff, 8);
 
 /**
  * A write-ahead log record. By default, a case replaces the state field of the same name.
@@ -279,7 +303,7 @@ export type Record = Message<"hotstuff.v1.Record"> & {
  * Use `create(RecordSchema)` to create a new message.
  */
 export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
-  messageDesc(file_hotstuff_v1_hotstuff, 8);
+  messageDesc(file_hotstuff_v1_hotstuff, 9);
 
 /**
  * @generated from message hotstuff.v1.CertifiedChain
@@ -301,7 +325,7 @@ export type CertifiedChain = Message<"hotstuff.v1.CertifiedChain"> & {
  * Use `create(CertifiedChainSchema)` to create a new message.
  */
 export const CertifiedChainSchema: GenMessage<CertifiedChain> = /*@__PURE__*/
-  messageDesc(file_hotstuff_v1_hotstuff, 9);
+  messageDesc(file_hotstuff_v1_hotstuff, 10);
 
 /**
  * @generated from message hotstuff.v1.StoredBlock
@@ -330,7 +354,7 @@ export type StoredBlock = Message<"hotstuff.v1.StoredBlock"> & {
  * Use `create(StoredBlockSchema)` to create a new message.
  */
 export const StoredBlockSchema: GenMessage<StoredBlock> = /*@__PURE__*/
-  messageDesc(file_hotstuff_v1_hotstuff, 10);
+  messageDesc(file_hotstuff_v1_hotstuff, 11);
 
 /**
  * Chained HotStuff (Yin, Malkhi, Reiter, Gueta, Abraham, PODC 2019, algorithms 4 and 5).
@@ -384,6 +408,16 @@ export const HotStuff: GenService<{
   relay: {
     methodKind: "unary";
     input: typeof RelayedSchema;
+    output: typeof EmptySchema;
+  },
+  /**
+   * Relays a QC that has committed a checkpoint, so that the QC's voters take that checkpoint too.
+   *
+   * @generated from rpc hotstuff.v1.HotStuff.Decide
+   */
+  decide: {
+    methodKind: "unary";
+    input: typeof DecisionSchema;
     output: typeof EmptySchema;
   },
   /**
