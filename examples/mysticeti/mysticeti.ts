@@ -83,6 +83,8 @@ interface Volatile {
   expired: number
   /** The latest snapshot that a correct node has announced, and the nodes that hold it. */
   offered: { snapshot: Snapshot; from: Array<number> } | undefined
+  /** The position of the latest stable checkpoint that a peer has relayed. */
+  stable: Position | undefined
   /** The position of the snapshot that this node is fetching. */
   fetching: Position | undefined
 }
@@ -263,6 +265,31 @@ const prune = (
   return [persist.pruned(first), setLowWatermark("dag", first)]
 }
 
+/** Continues the total order after a checkpoint that this node has not reached through the DAG. */
+const skipTo = (
+  context: Pick<Hook, "state" | "persist" | "setLowWatermark">,
+  position: Position
+) =>
+  position.round > context.state.decided.round
+    ? [context.persist.decided(position), ...prune(context, position, context.state.depth)]
+    : []
+
+/** Records a snapshot that a correct node has announced, if this node has not reached it. */
+const recordOffer = (
+  { state, lanes, update, setTimer }: Pick<Hook, "state" | "lanes" | "update" | "setTimer">,
+  certificate: Proof.Verified<Proof.Certificate>,
+  { timeoutMs }: Options
+) => {
+  const snapshot = Proof.read(Mysticeti, "checkpoint", certificate)!.message
+  const { index } = snapshot.position!
+  const known = state.offered?.snapshot.position?.index ?? 0
+  if (index <= Math.max(lanes.log.applied, known)) return []
+  const offered = update.offered({ snapshot, from: certificate.votes.map(({ author }) => author) })
+  return known > lanes.log.applied ? [offered] : [offered, setTimer("catchUp", timeoutMs, index)]
+}
+
+const checkpoints = { lane: "checkpoints", index: () => 1 } as const
+
 /** Rejects a group that is too large, or in which faulty leaders could exhaust the window. */
 const checkGroup = (system: QuorumSystem, { depth, interval }: Options) => {
   if (system.size > MEMBERS_MAX)
@@ -290,7 +317,7 @@ export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
   options: Partial<Options> = {}
 ) => {
   const settings = { ...DEFAULTS, ...options }
-  const { depth, interval, timeoutMs } = settings
+  const { depth, timeoutMs } = settings
   return Mysticeti.protocol(
     {
       state: ({ system }): State => ({
@@ -305,6 +332,7 @@ export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
         awaited: 0,
         expired: 0,
         offered: undefined,
+        stable: undefined,
         fetching: undefined
       }),
       record: RecordSchema,
@@ -342,20 +370,24 @@ export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
       lanes: {
         log: { window: 256 },
         dag: { window: WINDOW, rounds: MEMBERS_MAX, manualWatermark: true, grows: "window" },
-        checkpoints: { window: 2, rounds: "latest" }
+        checkpoints: { rounds: "latest" }
       },
       stateMachine: { ...Replication.toSpec(stateMachine), reconfigurable: false },
       timers: {
         leader: ({ update }, round: number) => update.expired(round),
-        // Fetches the latest snapshot if this node has not reached `round` through the DAG in time.
-        catchUp: ({ state, lanes, update, fetch, setTimer }, round: number) => {
-          const { snapshot, from } = state.offered!
+        // Fetches the latest snapshot if this node has not reached `index` through the DAG in time.
+        // The node rejoins at the stable checkpoint without waiting for that snapshot. The other
+        // correct nodes may be at different checkpoints, and need its blocks to reach the same one.
+        catchUp: ({ lanes, update, fetch, setTimer, ...context }, index: number) => {
+          const { offered, stable } = context.state
+          const { snapshot, from } = offered!
           const { position, digest, length } = snapshot
-          if (state.decided.round >= position!.round) return []
-          const again = setTimer("catchUp", timeoutMs, position!.round)
-          if (state.decided.round >= round) return again
+          if (lanes.log.applied >= position!.index) return []
+          const again = setTimer("catchUp", timeoutMs, position!.index)
+          if (lanes.log.applied >= index) return again
           return [
             again,
+            ...(stable === undefined ? [] : skipTo(context, stable)),
             ...(lanes.log.fetching === 0 ? [update.fetching(position)] : []),
             fetch({ index: position!.index, digest, length, from })
           ]
@@ -371,11 +403,10 @@ export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
         return position === undefined ? [] : forward.checkpoint({ position, digest, length })
       },
       // The position tells this node which blocks the snapshot already includes.
-      onSnapshotInstalled: ({ state, snapshot, offer, forward, ...context }) => {
-        const [installed, position] = [snapshot(), state.fetching!]
+      onSnapshotInstalled: ({ snapshot, offer, forward, ...context }) => {
+        const [installed, position] = [snapshot(), context.state.fetching!]
         return [
-          ...(position.round > state.decided.round ? [context.persist.decided(position)] : []),
-          ...prune(context, position, state.depth),
+          ...skipTo(context, position),
           offer(installed),
           forward.checkpoint({ position, digest: installed.digest, length: installed.length })
         ]
@@ -429,21 +460,28 @@ export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
         }
       },
       checkpoint: {
-        lane: "checkpoints",
-        // Checkpoints alternate between two indexes, so each node's last two announcements count.
-        // Correct nodes that are one checkpoint apart can then still vouch for the same snapshot.
-        index: (m) => 1 + ((m.position!.round / interval) % 2),
+        ...checkpoints,
         round: (m) => m.position!.round,
         agreed: {
-          oneCorrect: ({ votes, round, state: { decided, offered }, update, setTimer }) => {
-            const previous = offered?.snapshot.position?.round ?? 0
-            if (round <= Math.max(decided.round, previous)) return []
-            const from = votes.matching.map((vote) => vote.from)
-            const noted = update.offered({ snapshot: votes.value, from })
-            return previous > decided.round ? noted : [noted, setTimer("catchUp", timeoutMs, round)]
-          },
-          quorum: ({ votes, round, state, wait, ...context }) =>
-            round > state.decided.round ? wait : prune(context, votes.value.position!, state.depth)
+          oneCorrect: ({ votes, ...context }) => recordOffer(context, votes.certificate, settings),
+          quorum: ({ votes, round, state, forward, wait, ...context }) => {
+            if (round > state.decided.round) return wait
+            const stable = forward.stable({ votes: votes.certificate }, { to: "others" })
+            return [stable, ...prune(context, votes.value.position!, state.depth)]
+          }
+        }
+      },
+      stable: {
+        ...checkpoints,
+        round: (m) => m.votes?.round ?? 0,
+        each: ({ message: { votes }, round, system, ignore, ...context }) => {
+          const { stable, decided } = context.state
+          if (round <= Math.max(stable?.round ?? 0, decided.round)) return []
+          const agreed =
+            votes && Proof.agreed(Mysticeti, "checkpoint", votes, system, system.quorum)
+          if (agreed === undefined) return ignore("invalid checkpoint certificate")
+          const { position } = agreed.message
+          return [context.update.stable(position), ...recordOffer(context, votes!, settings)]
         }
       }
     }

@@ -9,7 +9,7 @@ import { file_google_protobuf_empty } from "@bufbuild/protobuf/wkt";
 import type { OperationSchema, ResultSchema } from "quorate/gen/quorate/v1/application_pb.js";
 import { file_quorate_v1_application } from "quorate/gen/quorate/v1/application_pb.js";
 import { file_quorate_v1_options } from "quorate/gen/quorate/v1/options_pb.js";
-import type { SignedMessage, SignedRequest } from "quorate/gen/quorate/v1/proof_pb.js";
+import type { Certificate, SignedMessage, SignedRequest } from "quorate/gen/quorate/v1/proof_pb.js";
 import { file_quorate_v1_proof } from "quorate/gen/quorate/v1/proof_pb.js";
 import type { Message } from "@bufbuild/protobuf";
 
@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file mysticeti/v1/mysticeti.proto.
  */
 export const file_mysticeti_v1_mysticeti: GenFile = /*@__PURE__*/
-  fileDesc("ChxteXN0aWNldGkvdjEvbXlzdGljZXRpLnByb3RvEgxteXN0aWNldGkudjEiiQEKBUJsb2NrEhMKBXJvdW5kGAEgASgBQgSY5BgBEicKB3BhcmVudHMYAiADKAsyFi5teXN0aWNldGkudjEuQmxvY2tSZWYSKwoIcmVxdWVzdHMYAyADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSFQoHdGltZV9tcxgEIAEoAUIEmOQYASIvCghCbG9ja1JlZhITCgVyb3VuZBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwiPgoFQ2xhaW0SEwoFcm91bmQYASABKAFCBJjkGAESDwoHY2xhaW1lchgCIAEoDRIPCgdkaWdlc3RzGAMgAygMInsKCFBvc2l0aW9uEhMKBXJvdW5kGAEgASgBQgSY5BgBEhMKBWluZGV4GAIgASgBQgSY5BgBEhcKCWNvbW1pdHRlZBgDIAEoAUIEmOQYARIVCgd0aW1lX21zGAQgASgBQgSY5BgBEhUKB29yZGVyZWQYBSADKAFCBJjkGAEiVAoIU25hcHNob3QSKAoIcG9zaXRpb24YASABKAsyFi5teXN0aWNldGkudjEuUG9zaXRpb24SDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSKMAgoGUmVjb3JkEioKBWJsb2NrGAEgASgLMhkubXlzdGljZXRpLnYxLlN0b3JlZEJsb2NrSAASKQoHZGVjaWRlZBgCIAEoCzIWLm15c3RpY2V0aS52MS5Qb3NpdGlvbkgAEiwKCmNoZWNrcG9pbnQYAyABKAsyFi5teXN0aWNldGkudjEuUG9zaXRpb25IABIWCgZwcnVuZWQYBCABKAFCBJjkGAFIABIYCghkaXNwdXRlZBgFIAEoAUIEmOQYAUgAEhcKB2NsYWltZWQYBiABKAFCBJjkGAFIABIoCglkZWxpdmVyZWQYByABKAsyEy5teXN0aWNldGkudjEuQ2xhaW1IAEIICgZyZWNvcmQifAoLU3RvcmVkQmxvY2sSCgoCaWQYASABKAkSKAoFcHJvb2YYAiABKAsyGS5xdW9yYXRlLnYxLlNpZ25lZE1lc3NhZ2USEgoKaGFzX3F1b3J1bRgDIAEoCBIQCghzdXBwb3J0cxgEIAEoCRIRCgljZXJ0aWZpZXMYBSABKAkiFQoDQWRkEg4KBmFtb3VudBgBIAEoBSISCgNTdW0SCwoDc3VtGAEgASgFMokDCglNeXN0aWNldGkSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARJOCgdQcm9wb3NlEhMubXlzdGljZXRpLnYxLkJsb2NrGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihb44xgGguQYBG5vbmWI5BgBqOQYgIBAEk8KBEVjaG8SEy5teXN0aWNldGkudjEuQ2xhaW0aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiGvjjGAaC5BgERWNob4LkGAVSZWFkeajkGIAkEkgKBVJlYWR5EhMubXlzdGljZXRpLnYxLkNsYWltGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhL44xgGguQYBVJlYWR5qOQYgCQSSgoKQ2hlY2twb2ludBIWLm15c3RpY2V0aS52MS5TbmFwc2hvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChxteXN0aWNldGkvdjEvbXlzdGljZXRpLnByb3RvEgxteXN0aWNldGkudjEiiQEKBUJsb2NrEhMKBXJvdW5kGAEgASgBQgSY5BgBEicKB3BhcmVudHMYAiADKAsyFi5teXN0aWNldGkudjEuQmxvY2tSZWYSKwoIcmVxdWVzdHMYAyADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSFQoHdGltZV9tcxgEIAEoAUIEmOQYASIvCghCbG9ja1JlZhITCgVyb3VuZBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwiPgoFQ2xhaW0SEwoFcm91bmQYASABKAFCBJjkGAESDwoHY2xhaW1lchgCIAEoDRIPCgdkaWdlc3RzGAMgAygMInsKCFBvc2l0aW9uEhMKBXJvdW5kGAEgASgBQgSY5BgBEhMKBWluZGV4GAIgASgBQgSY5BgBEhcKCWNvbW1pdHRlZBgDIAEoAUIEmOQYARIVCgd0aW1lX21zGAQgASgBQgSY5BgBEhUKB29yZGVyZWQYBSADKAFCBJjkGAEiVAoIU25hcHNob3QSKAoIcG9zaXRpb24YASABKAsyFi5teXN0aWNldGkudjEuUG9zaXRpb24SDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSI6ChBTdGFibGVDaGVja3BvaW50EiYKBXZvdGVzGAEgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSKMAgoGUmVjb3JkEioKBWJsb2NrGAEgASgLMhkubXlzdGljZXRpLnYxLlN0b3JlZEJsb2NrSAASKQoHZGVjaWRlZBgCIAEoCzIWLm15c3RpY2V0aS52MS5Qb3NpdGlvbkgAEiwKCmNoZWNrcG9pbnQYAyABKAsyFi5teXN0aWNldGkudjEuUG9zaXRpb25IABIWCgZwcnVuZWQYBCABKAFCBJjkGAFIABIYCghkaXNwdXRlZBgFIAEoAUIEmOQYAUgAEhcKB2NsYWltZWQYBiABKAFCBJjkGAFIABIoCglkZWxpdmVyZWQYByABKAsyEy5teXN0aWNldGkudjEuQ2xhaW1IAEIICgZyZWNvcmQifAoLU3RvcmVkQmxvY2sSCgoCaWQYASABKAkSKAoFcHJvb2YYAiABKAsyGS5xdW9yYXRlLnYxLlNpZ25lZE1lc3NhZ2USEgoKaGFzX3F1b3J1bRgDIAEoCBIQCghzdXBwb3J0cxgEIAEoCRIRCgljZXJ0aWZpZXMYBSABKAkiFQoDQWRkEg4KBmFtb3VudBgBIAEoBSISCgNTdW0SCwoDc3VtGAEgASgFMt8DCglNeXN0aWNldGkSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARJOCgdQcm9wb3NlEhMubXlzdGljZXRpLnYxLkJsb2NrGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihb44xgGguQYBG5vbmWI5BgBqOQYgIBAEk8KBEVjaG8SEy5teXN0aWNldGkudjEuQ2xhaW0aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiGvjjGAaC5BgERWNob4LkGAVSZWFkeajkGIAkEkgKBVJlYWR5EhMubXlzdGljZXRpLnYxLkNsYWltGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhL44xgGguQYBVJlYWR5qOQYgCQSUAoKQ2hlY2twb2ludBIWLm15c3RpY2V0aS52MS5TbmFwc2hvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIS+OMYBoLkGAZTdGFibGWI5BgBEk4KBlN0YWJsZRIeLm15c3RpY2V0aS52MS5TdGFibGVDaGVja3BvaW50GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igz44xgGguQYBG5vbmViBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message mysticeti.v1.Block
@@ -184,6 +184,23 @@ export const SnapshotSchema: GenMessage<Snapshot> = /*@__PURE__*/
   messageDesc(file_mysticeti_v1_mysticeti, 4);
 
 /**
+ * @generated from message mysticeti.v1.StableCheckpoint
+ */
+export type StableCheckpoint = Message<"mysticeti.v1.StableCheckpoint"> & {
+  /**
+   * @generated from field: quorate.v1.Certificate votes = 1;
+   */
+  votes?: Certificate | undefined;
+};
+
+/**
+ * Describes the message mysticeti.v1.StableCheckpoint.
+ * Use `create(StableCheckpointSchema)` to create a new message.
+ */
+export const StableCheckpointSchema: GenMessage<StableCheckpoint> = /*@__PURE__*/
+  messageDesc(file_mysticeti_v1_mysticeti, 5);
+
+/**
  * A write-ahead log record.
  *
  * @generated from message mysticeti.v1.Record
@@ -252,7 +269,7 @@ export type Record = Message<"mysticeti.v1.Record"> & {
  * Use `create(RecordSchema)` to create a new message.
  */
 export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
-  messageDesc(file_mysticeti_v1_mysticeti, 5);
+  messageDesc(file_mysticeti_v1_mysticeti, 6);
 
 /**
  * A block, and the patterns that it forms with its parents. See `Vertex` in dag.ts.
@@ -291,7 +308,7 @@ export type StoredBlock = Message<"mysticeti.v1.StoredBlock"> & {
  * Use `create(StoredBlockSchema)` to create a new message.
  */
 export const StoredBlockSchema: GenMessage<StoredBlock> = /*@__PURE__*/
-  messageDesc(file_mysticeti_v1_mysticeti, 6);
+  messageDesc(file_mysticeti_v1_mysticeti, 7);
 
 /**
  * The operation and the result of the counter that server.ts replicates.
@@ -310,7 +327,7 @@ export type Add = Message<"mysticeti.v1.Add"> & {
  * Use `create(AddSchema)` to create a new message.
  */
 export const AddSchema: GenMessage<Add> = /*@__PURE__*/
-  messageDesc(file_mysticeti_v1_mysticeti, 7);
+  messageDesc(file_mysticeti_v1_mysticeti, 8);
 
 /**
  * @generated from message mysticeti.v1.Sum
@@ -327,7 +344,7 @@ export type Sum = Message<"mysticeti.v1.Sum"> & {
  * Use `create(SumSchema)` to create a new message.
  */
 export const SumSchema: GenMessage<Sum> = /*@__PURE__*/
-  messageDesc(file_mysticeti_v1_mysticeti, 8);
+  messageDesc(file_mysticeti_v1_mysticeti, 9);
 
 /**
  * Mysticeti-C (Babel et al., NDSS 2025), which replicates any state machine.
@@ -379,6 +396,16 @@ export const Mysticeti: GenService<{
   checkpoint: {
     methodKind: "unary";
     input: typeof SnapshotSchema;
+    output: typeof EmptySchema;
+  },
+  /**
+   * Relays a quorum of `Checkpoint` messages, which replaces the rounds that the sender discards.
+   *
+   * @generated from rpc mysticeti.v1.Mysticeti.Stable
+   */
+  stable: {
+    methodKind: "unary";
+    input: typeof StableCheckpointSchema;
     output: typeof EmptySchema;
   },
 }> = /*@__PURE__*/
