@@ -32,7 +32,8 @@ export class GroupConfigError extends Schema.TaggedError<GroupConfigError>()(
 export const makeConfigError = (location: string, reason: string, hint: string): GroupConfigError =>
   new GroupConfigError({ location, reason, hint })
 
-const REPLICA_ERROR_FIELDS = {
+// The annotations keep the errors of nodes out of browser bundles.
+const REPLICA_ERROR_FIELDS = /* @__PURE__ */ (() => ({
   ...ERROR_FIELDS,
   /**
    * True if the node's data is corrupt, missing or stale. The node may have forgotten votes that it
@@ -44,13 +45,13 @@ const REPLICA_ERROR_FIELDS = {
    * excluded by disaster recovery (`quorate recover`).
    */
   removed: Schema.optional(Schema.Boolean)
-}
+}))()
 
 /**
  * The error for a node that failed to start, had to halt, or could not perform a membership change.
  * If `dataLoss` is set, replace the node instead of restarting it.
  */
-export class ReplicaError extends Schema.TaggedError<ReplicaError>()(
+export class ReplicaError extends /* @__PURE__ */ Schema.TaggedError<ReplicaError>()(
   "ReplicaError",
   REPLICA_ERROR_FIELDS
 ) {
@@ -64,7 +65,7 @@ export class ReplicaError extends Schema.TaggedError<ReplicaError>()(
  * The error for a data directory that cannot be used, for example because it is locked or corrupt.
  * The directory's contents are left unchanged.
  */
-export class StorageError extends Schema.TaggedError<StorageError>()(
+export class StorageError extends /* @__PURE__ */ Schema.TaggedError<StorageError>()(
   "StorageError",
   REPLICA_ERROR_FIELDS
 ) {
@@ -82,7 +83,10 @@ export const isDataLossError = (error: unknown): error is ReplicaError | Storage
  * The error with which `Metrics.layerPrometheus` fails if its address is invalid or cannot be
  * bound, for example because the port is in use.
  */
-export class MetricsError extends Schema.TaggedError<MetricsError>()("MetricsError", ERROR_FIELDS) {
+export class MetricsError extends /* @__PURE__ */ Schema.TaggedError<MetricsError>()(
+  "MetricsError",
+  ERROR_FIELDS
+) {
   /** A single line in the form `location: reason; hint`. */
   override get message(): string {
     return formatProblem(this)
