@@ -4,6 +4,13 @@
  * log up to it is discarded. A replica that is behind fetches a checkpoint's snapshot once f + 1
  * replicas have vouched for its digest.
  *
+ * A replica keeps only its latest snapshot, whereas the paper also keeps the stable one. Two rules
+ * ensure that a lagging replica can still verify some snapshot that a correct replica holds:
+ * - A replica takes a checkpoint only once the previous one is stable at a correct replica. The
+ *   f + 1 correct replicas that have reached the highest stable checkpoint are therefore all at the
+ *   next checkpoint, or one of them still holds the stable one.
+ * - Each replica relays the proof of its stable checkpoint.
+ *
  * @source Castro and Liskov, OSDI 1999, section 4.3
  */
 import * as Stream from "effect/Stream"
@@ -64,30 +71,76 @@ export const onSnapshotTaken: When<Service.SnapshotMetadata> = ({
 /** Announces a fetched snapshot as this replica's own checkpoint, and lets peers download it. */
 export const onSnapshotInstalled: When = Batches.announceCheckpoint
 
-/** Records a stable checkpoint and advances the low water mark past it. */
-export const markStable = (
+type Context<Part extends keyof Parameters<When>[0]> = Pick<Parameters<When>[0], Part>
+type CheckpointContext = Context<"state" | "lanes" | "persist" | "update" | "setLowWatermark"> & {
+  readonly forward: Pick<Context<"forward">["forward"], "stable">
+}
+
+/** Returns true if the replica may take a checkpoint after this slot, which replaces its last. */
+export const mayTakeCheckpoint = (
+  { state, lanes: { slots }, offeredSnapshot }: Context<"state" | "lanes" | "offeredSnapshot">,
+  slot: number
+): boolean => {
+  // An earlier slot may still turn out to contain a backup, which also takes a checkpoint.
+  if (slot > slots.applied + 1) return false
+  const last = offeredSnapshot()?.index ?? 0
+  return last <= (state.stable?.round ?? 0) || last < (state.offered?.index ?? 0)
+}
+
+/** Records a snapshot to fetch. Peers may have discarded any snapshot but the newest. */
+const recordOffer = (
+  certificate: Proof.Verified<Proof.Certificate>,
+  { state, update }: Context<"state" | "update">
+) => {
+  const { slot: index, digest, length } = Proof.read(Pbft, "checkpoint", certificate)!.message
+  const from = certificate.votes.map(({ author }) => author)
+  return index < (state.offered?.index ?? 0)
+    ? []
+    : [update.offered({ index, digest, length, from })]
+}
+
+/** Advances the low water mark past a stable checkpoint, or records that the replica is behind. */
+export const acceptStable = (
   stable: Proof.Verified<Proof.Certificate>,
-  { persist, setLowWatermark }: Pick<Parameters<When>[0], "persist" | "setLowWatermark">
-) => [persist.stable(stable), setLowWatermark("slots", stable.round + 1)]
+  context: CheckpointContext
+) => {
+  const { state, lanes, persist, forward, setLowWatermark } = context
+  if (stable.round <= (state.stable?.round ?? 0)) return []
+  if (stable.round > lanes.slots.applied) return recordOffer(stable, context)
+  return [
+    persist.stable(stable),
+    setLowWatermark("slots", stable.round + 1),
+    forward.stable({ votes: stable }, { to: "others" })
+  ]
+}
+
+const checkpoints = { lane: "checkpoints", index: () => 1 } as const
 
 export const checkpoint: On<"checkpoint"> = {
-  lane: "checkpoints",
-  index: () => 1,
+  ...checkpoints,
   round: (m) => m.slot,
-  each: ({ votes, round: slot, state, self, system, lanes: { slots }, ...directives }) => {
+  each: ({ votes, round: slot, self, system, halt, ...context }) => {
     const diverged = checkDivergence(self, system, votes.all)
-    if (diverged !== undefined) return directives.halt(diverged)
-    if (!votes.agreed(system.oneCorrect) || slot <= (state.stable?.round ?? 0)) return []
-    if (slot > slots.applied) return directives.update.offered(toSnapshotOffer(votes.certificate))
+    if (diverged !== undefined) return halt(diverged)
+    if (!votes.agreed(system.oneCorrect)) return []
+    if (slot > context.lanes.slots.applied) return recordOffer(votes.certificate, context)
     if (!votes.agreed(system.quorum)) return []
-    return markStable(votes.certificate, directives)
+    return acceptStable(votes.certificate, context)
   }
 }
 
-/** Returns the snapshot that a checkpoint certificate describes, and the replicas that hold it. */
-export const toSnapshotOffer = (certificate: Proof.Verified<Proof.Certificate>) => {
-  const { slot: index, digest, length } = Proof.read(Pbft, "checkpoint", certificate)!.message
-  return { index, digest, length, from: certificate.votes.map(({ author }) => author) }
+export const stable: On<"stable"> = {
+  ...checkpoints,
+  round: (m) => m.votes?.round ?? 0,
+  isValid: ({ message: { votes }, system }) =>
+    votes !== undefined &&
+    Proof.agreed(Pbft, "checkpoint", votes, system, system.quorum) !== undefined,
+  each: [
+    ({ message, ...context }) => acceptStable(message.votes!, context),
+    // A replica that is behind needs the proof again once it has reached the checkpoint.
+    ({ message, round: slot, wait, ...context }) =>
+      slot > context.lanes.slots.applied ? wait : acceptStable(message.votes!, context)
+  ]
 }
 
 // ---------------------------------------------------------------- Backups (see backup.ts)

@@ -17,7 +17,7 @@ import type { DescMessage } from "@bufbuild/protobuf"
 import { type NodeId, Proof, type QuorumSystem, type ReadOnly, type Vote } from "quorate"
 import { Batches, Replication, shouldPropose } from "#internal/runtime"
 import { type Batch, Pbft, type Proposal as PrePrepare } from "../../gen/pbft/v1/pbft_quorate.ts"
-import { getLastProvableSlot, getWatermarks } from "./checkpoints.ts"
+import { getLastProvableSlot, getWatermarks, mayTakeCheckpoint } from "./checkpoints.ts"
 import {
   cacheBatch,
   getBatch,
@@ -329,6 +329,7 @@ export const commit: On<"commit"> = {
     const recordTime = time && persist.time(time)
     const { commands, isBackup } = decodeCached(batch)
     const snapshot = isBackup || Batches.isCheckpoint(slot, getWatermarks(context))
+    if (snapshot && !mayTakeCheckpoint(context, slot)) return wait
     return [apply(commands, { snapshot }), recordTime ?? wait]
   }
 }

@@ -15,6 +15,7 @@ import {
   getSnapshot,
   onSnapshotInstalled,
   onSnapshotTaken,
+  stable,
   WINDOW
 } from "./checkpoints.ts"
 import {
@@ -127,6 +128,7 @@ export const pbft = <State, Op extends DescMessage, Res extends DescMessage>(
       decline,
       commit,
       checkpoint,
+      stable,
       relay,
       suspect,
       viewChange,

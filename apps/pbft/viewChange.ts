@@ -17,7 +17,7 @@
  */
 import type { QuorumSystem, ReadOnly } from "quorate"
 import { Batches } from "#internal/runtime"
-import { getWindow, markStable, onSnapshotInstalled, toSnapshotOffer } from "./checkpoints.ts"
+import { acceptStable, getWindow, onSnapshotInstalled } from "./checkpoints.ts"
 import { findTimeToAdopt, takeBatch } from "./ordering.ts"
 import { computeNewView, dropSurplusVotes, isValidViewChange, trimCertificate } from "./proofs.ts"
 import { getPrimary, isFutureView, type On, type State, type When } from "./state.ts"
@@ -193,19 +193,16 @@ export const viewChange: On<"viewChange"> = {
 export const newView: On<"newView"> = {
   ...views,
   isValid: ({ message, author, system }) => author === getPrimary(message.view, system),
-  each: ({ message, state, system, lanes: { slots }, ...directives }) => {
+  each: ({ message, system, ...directives }) => {
     const { view } = message
-    if (!isFutureView(state, view)) return directives.ignore("stale or duplicate NewView message")
+    if (!isFutureView(directives.state, view))
+      return directives.ignore("stale or duplicate NewView message")
     const start = computeNewView(system, message)
     if (start === undefined) return directives.ignore("invalid view-change certificate")
     const { stable } = start
     const steps = [directives.persist.viewInstalled(start.view)]
     // A replica that was down may have missed the votes for this checkpoint. It needs the state,
     // and must advance its water marks, because its peers may have no quorum without its votes.
-    if (stable === undefined || stable.round <= (state.stable?.round ?? 0)) return steps
-    if (stable.round <= slots.applied) return [...markStable(stable, directives), ...steps]
-    // Keep a newer offer, because peers may already have discarded this checkpoint's snapshot.
-    const isNewer = stable.round > (state.offered?.index ?? 0)
-    return isNewer ? [directives.update.offered(toSnapshotOffer(stable)), ...steps] : steps
+    return stable === undefined ? steps : [...acceptStable(stable, directives), ...steps]
   }
 }

@@ -1,101 +1,102 @@
-/** Simulates nodes that crash and restart from checkpoints, with and without injected bugs. */
-import { describe, expect, it } from "vitest"
-import {
-  encodeCalls,
-  type ReplicaDecorator,
-  type SimulateOptions,
-  simulate
-} from "#internal/testing"
-import { compareAndSet, put } from "../../apps/paxos/kv/commands.ts"
-import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
-import { CounterNode } from "../../examples/counter/counter.ts"
-import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
-import { recordMarks } from "../../src/base/coverageMark.ts"
-import type { Engine } from "../../src/server/engine/engine.ts"
-import type { WalEntry } from "../../src/server/engine/types/walRecord.ts"
-import { scaleSeeds } from "../support/seeds.ts"
-import { findFirstFailure, overrideEngine } from "./mutations.ts"
+/**
+ * A lagging node trusts only a snapshot that f + 1 nodes have announced. By showing a decision to
+ * one correct node only, a Byzantine node can leave the correct nodes at different checkpoints. The
+ * group must still make progress if that node then falls silent.
+ */
+import { StateMachine } from "quorate"
+import { expect, it } from "vitest"
+import { pbft } from "../../apps/pbft/protocol.ts"
+import { store } from "../../apps/pbft/store.ts"
+import { HotStuffNode } from "../../examples/hotstuff/hotstuff.ts"
+import { counter } from "../../examples/mysticeti/counter.ts"
+import { mysticeti } from "../../examples/mysticeti/mysticeti.ts"
+import { counter as simplexCounter, toAddition } from "../../examples/simplex/counter.ts"
+import { simplex } from "../../examples/simplex/simplex.ts"
+import { makeRequest } from "../support/stepped/jsonProtocol.ts"
+import { type InFlightMessage, SteppedGroup } from "../support/stepped/steppedGroup.ts"
 
-const guarantees = { totality: true, quorums: true }
-const text = "a".repeat(300)
-const BRACHA: Omit<SimulateOptions, "seed"> = {
-  spec: Bracha.spec,
-  nodes: 4,
-  byzantine: 1,
-  model: "byzantine",
-  choices: encodeCalls(Bracha.spec, { broadcast: [{ text }] }),
-  faults: "all",
-  crash: true,
-  callsPerClient: 16,
-  guarantees
-}
-const PAXOS: Omit<SimulateOptions, "seed"> = {
-  spec: ReplicatedStore.spec,
-  nodes: 3,
-  byzantine: 0,
-  model: "crash",
-  choices: encodeCalls(ReplicatedStore.spec, {
-    submit: [put("k", text), compareAndSet("k", text, "w")].map(encodeCommand)
-  }),
-  faults: "all",
-  crash: true,
-  callsPerClient: 16,
-  guarantees
+const proof = {
+  clientKey: new Uint8Array(32),
+  nonce: new Uint8Array(16),
+  signature: new Uint8Array(64)
 }
 
-/** This protocol never uses state transfer, which could mask an incomplete checkpoint. */
-const COUNTER: Omit<SimulateOptions, "seed"> = {
-  ...PAXOS,
-  spec: CounterNode.spec,
-  choices: encodeCalls(CounterNode.spec, { add: [{ amount: 1 }] }),
-  limits: {
-    bodyBytesMax: 1_024,
-    batchBytesMax: 4_096,
-    batchBytesTarget: 1_024,
-    fragmentBytes: 512,
-    creditBytes: 7_168,
-    linkQueueBytesMax: 16_384,
-    peerInFlightBytesMax: 2_048,
-    logSegmentBytes: 8_192
+const submit = (group: SteppedGroup, nodes: Array<number>, index: number, message: object) => {
+  const { name, methods } = group.protocol
+  const body = methods.find((method) => method.name === "submit")!.input.encode(message)
+  for (const node of nodes)
+    group.call(node, makeRequest(name, "Submit", {}, { index, body, proof }))
+}
+
+const getRounds = (group: SteppedGroup, node: number, phase: string) =>
+  group.sent(node).flatMap((it) => (it.phase === phase ? [it.round] : []))
+
+// A stepped group never completes a state transfer.
+it("a Mysticeti node behind a stable checkpoint proposes before it has the snapshot", () => {
+  const { spec } = mysticeti(counter, { depth: 4, interval: 8 })
+  const addition = StateMachine.encodeOperation(counter, { amount: 1 })
+  const group = new SteppedGroup(spec, 4, "byzantine")
+  group.isolate(4)
+  for (let index = 1; index <= 12; index++) {
+    submit(group, [1, 2, 3], index, addition)
+    group.later(1_500)
   }
-}
-
-/** Injects a bug that omits all entries of one kind from checkpoints. */
-const forgetful = (kind: WalEntry["kind"]): ReplicaDecorator => ({
-  engine: (engine: Engine) =>
-    overrideEngine(engine, {
-      checkpoint: () => ({
-        entries: engine.checkpoint().entries.filter((entry) => entry.kind !== kind)
-      })
-    })
+  group.isolate(1)
+  for (const node of [2, 3]) group.link(node, 4)
+  submit(group, [2, 3, 4], 13, addition)
+  const getReplies = () => group.clientReplies.filter(({ index, code }) => index === 13 && !code)
+  group.later(10_000, () => getReplies().length < 2)
+  expect(new Set(getReplies().map(({ from }) => from))).toEqual(new Set([2, 3]))
 })
 
-describe("checkpoints", () => {
-  it.each([
-    ["reliable broadcast", BRACHA],
-    ["paxos", PAXOS]
-  ])("preserve the guarantees of %s across restarts", (_, options) => {
-    let [made, read] = [0, 0]
-    for (let seed = 1; seed <= scaleSeeds(10); seed++) {
-      const marks = recordMarks(() => {
-        const run = simulate({ ...options, seed })
-        expect(run.failure, `seed ${seed}`).toBeUndefined()
-      })
-      made += marks.get("node: checkpoint") ?? 0
-      read += marks.get("engine: started from a checkpoint") ?? 0
-    }
-    expect(made).toBeGreaterThan(scaleSeeds(20))
-    expect(read).toBeGreaterThan(scaleSeeds(1))
-  })
+it("a HotStuff node relays the QC that makes it take a checkpoint", () => {
+  const group = new SteppedGroup(HotStuffNode.spec, 4, "byzantine")
+  group.isolate(4)
+  for (let index = 1; index <= 20; index++) {
+    submit(group, [1, 2, 3], index, { amount: 1 })
+    // Block 67 commits block 64. The leader shows it to node 2 only, and then falls silent.
+    group.pass(({ from, to, index: height = 0 }) => from !== 1 || to !== 3 || height < 67)
+  }
+  expect([2, 3].map((node) => getRounds(group, node, "checkpoint"))).toEqual([[64], [64]])
+})
 
-  // The last column is the first seed to try. To save time, it is near a seed that finds the bug.
-  it.each<[string, Omit<SimulateOptions, "seed">, ReplicaDecorator, number]>([
-    ["answers", BRACHA, forgetful("final"), 19],
-    ["sessions", BRACHA, forgetful("session"), 53],
-    ["phase messages", BRACHA, forgetful("phase"), 19],
-    // src/server/engine/restart.checkpoint.slow.test.ts covers the protocol state.
-    ["the application's state", COUNTER, forgetful("installed"), 1]
-  ])("fail the simulation when they omit %s", (_, options, decorate, first) => {
-    expect(findFirstFailure({ ...options, decorate }, 400, first)?.failure).toBeDefined()
-  })
+it("a Simplex node relays the finalization that makes it take a checkpoint", () => {
+  const { spec } = simplex(simplexCounter, { checkpointInterval: 1 })
+  const group = new SteppedGroup(spec, 4, "byzantine")
+  group.isolate(4)
+  submit(group, [1, 2, 3], 1, toAddition(1))
+  group.pass(({ from, to, phase }) => from !== 1 || to !== 3 || phase !== "finalize")
+  expect(getRounds(group, 3, "checkpoint")[0]).toBe(1)
+})
+
+/** Returns a PBFT group in which node 4 is down, and a function that orders a backup request. */
+const startPbft = () => {
+  const group = new SteppedGroup(pbft(store).spec, 4, "byzantine")
+  group.isolate(4)
+  const backUp = (index: number, only?: (message: InFlightMessage) => boolean) => {
+    submit(group, [1, 2, 3], index, { isBackup: true })
+    group.pass(only)
+  }
+  return { group, backUp }
+}
+
+it("a PBFT replica keeps its snapshot until that checkpoint is stable", () => {
+  const { group, backUp } = startPbft()
+  // Node 3 hides its announcements, so that no checkpoint becomes stable on the other nodes.
+  const deliver = ({ from, lane }: InFlightMessage) => from !== 3 || lane !== "checkpoints"
+  backUp(1, deliver)
+  group.lose((message) => !deliver(message))
+  backUp(2, deliver)
+  group.lose((message) => !deliver(message))
+  group.pass(deliver)
+  expect(group.sent(3).filter(({ phase }) => phase === "commit")).toHaveLength(2)
+  expect(getRounds(group, 2, "checkpoint")).toEqual([1])
+})
+
+it("a lagging PBFT replica learns of the stable checkpoint from one replica", () => {
+  const { group, backUp } = startPbft()
+  backUp(1)
+  group.link(2, 4)
+  group.later(1_000)
+  expect(group.engines.get(4)!.awaitsTransfer).toBe(true)
 })

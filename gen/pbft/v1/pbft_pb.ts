@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file pbft/v1/pbft.proto.
  */
 export const file_pbft_v1_pbft: GenFile = /*@__PURE__*/
-  fileDesc("ChJwYmZ0L3YxL3BiZnQucHJvdG8SB3BiZnQudjEibgoKTm9kZVN0YXR1cxISCgR2aWV3GAEgASgBQgSY5BgBEg8KB3ByaW1hcnkYAiABKA0SDgoGYWN0aXZlGAMgASgIEhUKB2FwcGxpZWQYBCABKAFCBJjkGAESFAoGc3RhYmxlGAUgASgBQgSY5BgBIkwKB1JlbGF5ZWQSFAoGbnVtYmVyGAEgASgBQgSY5BgBEisKCHJlcXVlc3RzGAIgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0IkUKBUJhdGNoEisKCHJlcXVlc3RzGAEgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0Eg8KB3RpbWVfbXMYAiABKAEiYQoIUHJvcG9zYWwSEgoEdmlldxgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBEh0KBWJhdGNoGAMgASgLMg4ucGJmdC52MS5CYXRjaBIOCgZkaWdlc3QYBCABKAwiPgoEVm90ZRISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESDgoGZGlnZXN0GAMgASgMIlUKCERlY2xpbmVkEhIKBHZpZXcYASABKAFCBJjkGAESEgoEc2xvdBgCIAEoAUIEmOQYARIOCgZkaWdlc3QYAyABKAwSEQoJcG9zaXRpb25zGAQgAygNIj4KCFNuYXBzaG90EhIKBHNsb3QYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSIfCglTdXNwaWNpb24SEgoEdmlldxgBIAEoAUIEmOQYASKMAQoRVmlld0NoYW5nZU1lc3NhZ2USEgoEdmlldxgBIAEoAUIEmOQYARInCgZzdGFibGUYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlEikKCHByZXBhcmVkGAMgAygLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZRIPCgd0aW1lX21zGAQgASgBIlMKDk5ld1ZpZXdNZXNzYWdlEhIKBHZpZXcYASABKAFCBJjkGAESLQoMdmlld19jaGFuZ2VzGAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJGCgRWaWV3EhIKBHZpZXcYASABKAFCBJjkGAESGQoLc3RhYmxlX3Nsb3QYAiABKAFCBJjkGAESDwoHZGlnZXN0cxgDIAMoDCJRCghBY2NlcHRlZBISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESDgoGZGlnZXN0GAMgASgMEg0KBWJhdGNoGAQgASgMIkEKC0Nsb2NrU2FtcGxlEhIKBHZpZXcYASABKAFCBJjkGAESDwoHdGltZV9tcxgCIAEoARINCgVhdF9tcxgDIAEoASLfAgoGUmVjb3JkEiUKCGFjY2VwdGVkGAEgASgLMhEucGJmdC52MS5BY2NlcHRlZEgAEisKCHByZXBhcmVkGAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZUgAEikKBnN0YWJsZRgDIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGVIABIjChN2aWV3X2NoYW5nZV9zdGFydGVkGAQgASgBQgSY5BgBSAASJwoOdmlld19pbnN0YWxsZWQYBSABKAsyDS5wYmZ0LnYxLlZpZXdIABIXCgdyZWxheWVkGAYgASgBQgSY5BgBSAASJAoHZmV0Y2hlZBgMIAEoCzIRLnBiZnQudjEuQWNjZXB0ZWRIABIkCgR0aW1lGA0gASgLMhQucGJmdC52MS5DbG9ja1NhbXBsZUgAEhkKCXN1c3BlY3RlZBgOIAEoAUIEmOQYAUgAQggKBnJlY29yZDKhCAoEUGJmdBJFCgZTdWJtaXQSFS5xdW9yYXRlLnYxLk9wZXJhdGlvbhoSLnF1b3JhdGUudjEuUmVzdWx0IhD44xgFguQYBG5vbmWI5BgBEjcKBFJlYWQSFS5xdW9yYXRlLnYxLk9wZXJhdGlvbhoSLnF1b3JhdGUudjEuUmVzdWx0IgT44xgEEjsKBlN0YXR1cxIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoTLnBiZnQudjEuTm9kZVN0YXR1cyIE+OMYARI+CgtHZXRTbmFwc2hvdBIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoRLnBiZnQudjEuU25hcHNob3QiBPjjGAQSOQoIRG93bmxvYWQSES5wYmZ0LnYxLlNuYXBzaG90GhIucXVvcmF0ZS52MS5SZXN1bHQiBPjjGAEwARJLCgVSZWxheRIQLnBiZnQudjEuUmVsYXllZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIY+OMYBoLkGApQcmVQcmVwYXJlqOQYgIBAElkKClByZVByZXBhcmUSES5wYmZ0LnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IiD44xgGguQYB1ByZXBhcmWC5BgHRGVjbGluZajkGICAQBJHCgdEZWNsaW5lEhEucGJmdC52MS5EZWNsaW5lZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIR+OMYBoLkGARub25lqOQYgBASVAoHUHJlcGFyZRINLnBiZnQudjEuVm90ZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIi+OMYBoLkGAdQcmVwYXJlguQYBkNvbW1pdIjkGAGo5BiAARJCCgZDb21taXQSDS5wYmZ0LnYxLlZvdGUaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEfjjGAaC5BgEbm9uZajkGIABEk4KCkNoZWNrcG9pbnQSES5wYmZ0LnYxLlNuYXBzaG90GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhX44xgGguQYBG5vbmWI5BgBqOQYgAESWQoHU3VzcGVjdBISLnBiZnQudjEuU3VzcGljaW9uGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IiL44xgGguQYB1N1c3BlY3SC5BgKVmlld0NoYW5nZajkGIABElsKClZpZXdDaGFuZ2USGi5wYmZ0LnYxLlZpZXdDaGFuZ2VNZXNzYWdlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihn44xgGguQYB05ld1ZpZXeI5BgBqOQYgIBAEk4KB05ld1ZpZXcSFy5wYmZ0LnYxLk5ld1ZpZXdNZXNzYWdlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhL44xgGguQYBG5vbmWo5BiAgEBiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChJwYmZ0L3YxL3BiZnQucHJvdG8SB3BiZnQudjEibgoKTm9kZVN0YXR1cxISCgR2aWV3GAEgASgBQgSY5BgBEg8KB3ByaW1hcnkYAiABKA0SDgoGYWN0aXZlGAMgASgIEhUKB2FwcGxpZWQYBCABKAFCBJjkGAESFAoGc3RhYmxlGAUgASgBQgSY5BgBIkwKB1JlbGF5ZWQSFAoGbnVtYmVyGAEgASgBQgSY5BgBEisKCHJlcXVlc3RzGAIgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0IkUKBUJhdGNoEisKCHJlcXVlc3RzGAEgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0Eg8KB3RpbWVfbXMYAiABKAEiYQoIUHJvcG9zYWwSEgoEdmlldxgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBEh0KBWJhdGNoGAMgASgLMg4ucGJmdC52MS5CYXRjaBIOCgZkaWdlc3QYBCABKAwiPgoEVm90ZRISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESDgoGZGlnZXN0GAMgASgMIlUKCERlY2xpbmVkEhIKBHZpZXcYASABKAFCBJjkGAESEgoEc2xvdBgCIAEoAUIEmOQYARIOCgZkaWdlc3QYAyABKAwSEQoJcG9zaXRpb25zGAQgAygNIj4KCFNuYXBzaG90EhIKBHNsb3QYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSI6ChBTdGFibGVDaGVja3BvaW50EiYKBXZvdGVzGAEgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSIfCglTdXNwaWNpb24SEgoEdmlldxgBIAEoAUIEmOQYASKMAQoRVmlld0NoYW5nZU1lc3NhZ2USEgoEdmlldxgBIAEoAUIEmOQYARInCgZzdGFibGUYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlEikKCHByZXBhcmVkGAMgAygLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZRIPCgd0aW1lX21zGAQgASgBIlMKDk5ld1ZpZXdNZXNzYWdlEhIKBHZpZXcYASABKAFCBJjkGAESLQoMdmlld19jaGFuZ2VzGAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJGCgRWaWV3EhIKBHZpZXcYASABKAFCBJjkGAESGQoLc3RhYmxlX3Nsb3QYAiABKAFCBJjkGAESDwoHZGlnZXN0cxgDIAMoDCJRCghBY2NlcHRlZBISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESDgoGZGlnZXN0GAMgASgMEg0KBWJhdGNoGAQgASgMIkEKC0Nsb2NrU2FtcGxlEhIKBHZpZXcYASABKAFCBJjkGAESDwoHdGltZV9tcxgCIAEoARINCgVhdF9tcxgDIAEoASLfAgoGUmVjb3JkEiUKCGFjY2VwdGVkGAEgASgLMhEucGJmdC52MS5BY2NlcHRlZEgAEisKCHByZXBhcmVkGAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZUgAEikKBnN0YWJsZRgDIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGVIABIjChN2aWV3X2NoYW5nZV9zdGFydGVkGAQgASgBQgSY5BgBSAASJwoOdmlld19pbnN0YWxsZWQYBSABKAsyDS5wYmZ0LnYxLlZpZXdIABIXCgdyZWxheWVkGAYgASgBQgSY5BgBSAASJAoHZmV0Y2hlZBgMIAEoCzIRLnBiZnQudjEuQWNjZXB0ZWRIABIkCgR0aW1lGA0gASgLMhQucGJmdC52MS5DbG9ja1NhbXBsZUgAEhkKCXN1c3BlY3RlZBgOIAEoAUIEmOQYAUgAQggKBnJlY29yZDLyCAoEUGJmdBJFCgZTdWJtaXQSFS5xdW9yYXRlLnYxLk9wZXJhdGlvbhoSLnF1b3JhdGUudjEuUmVzdWx0IhD44xgFguQYBG5vbmWI5BgBEjcKBFJlYWQSFS5xdW9yYXRlLnYxLk9wZXJhdGlvbhoSLnF1b3JhdGUudjEuUmVzdWx0IgT44xgEEjsKBlN0YXR1cxIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoTLnBiZnQudjEuTm9kZVN0YXR1cyIE+OMYARI+CgtHZXRTbmFwc2hvdBIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoRLnBiZnQudjEuU25hcHNob3QiBPjjGAQSOQoIRG93bmxvYWQSES5wYmZ0LnYxLlNuYXBzaG90GhIucXVvcmF0ZS52MS5SZXN1bHQiBPjjGAEwARJLCgVSZWxheRIQLnBiZnQudjEuUmVsYXllZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIY+OMYBoLkGApQcmVQcmVwYXJlqOQYgIBAElkKClByZVByZXBhcmUSES5wYmZ0LnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IiD44xgGguQYB1ByZXBhcmWC5BgHRGVjbGluZajkGICAQBJHCgdEZWNsaW5lEhEucGJmdC52MS5EZWNsaW5lZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIR+OMYBoLkGARub25lqOQYgBASVAoHUHJlcGFyZRINLnBiZnQudjEuVm90ZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIi+OMYBoLkGAdQcmVwYXJlguQYBkNvbW1pdIjkGAGo5BiAARJCCgZDb21taXQSDS5wYmZ0LnYxLlZvdGUaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEfjjGAaC5BgEbm9uZajkGIABElAKCkNoZWNrcG9pbnQSES5wYmZ0LnYxLlNuYXBzaG90GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihf44xgGguQYBlN0YWJsZYjkGAGo5BiAARJLCgZTdGFibGUSGS5wYmZ0LnYxLlN0YWJsZUNoZWNrcG9pbnQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaC5BgGU3RhYmxlElkKB1N1c3BlY3QSEi5wYmZ0LnYxLlN1c3BpY2lvbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIi+OMYBoLkGAdTdXNwZWN0guQYClZpZXdDaGFuZ2Wo5BiAARJbCgpWaWV3Q2hhbmdlEhoucGJmdC52MS5WaWV3Q2hhbmdlTWVzc2FnZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIZ+OMYBoLkGAdOZXdWaWV3iOQYAajkGICAQBJQCgdOZXdWaWV3EhcucGJmdC52MS5OZXdWaWV3TWVzc2FnZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIU+OMYBoLkGAZTdGFibGWo5BiAgEBiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message pbft.v1.NodeStatus
@@ -239,6 +239,25 @@ export const SnapshotSchema: GenMessage<Snapshot> = /*@__PURE__*/
   messageDesc(file_pbft_v1_pbft, 6);
 
 /**
+ * @generated from message pbft.v1.StableCheckpoint
+ */
+export type StableCheckpoint = Message<"pbft.v1.StableCheckpoint"> & {
+  /**
+   * A quorum of `Checkpoint` messages.
+   *
+   * @generated from field: quorate.v1.Certificate votes = 1;
+   */
+  votes?: Certificate | undefined;
+};
+
+/**
+ * Describes the message pbft.v1.StableCheckpoint.
+ * Use `create(StableCheckpointSchema)` to create a new message.
+ */
+export const StableCheckpointSchema: GenMessage<StableCheckpoint> = /*@__PURE__*/
+  messageDesc(file_pbft_v1_pbft, 7);
+
+/**
  * @generated from message pbft.v1.Suspicion
  */
 export type Suspicion = Message<"pbft.v1.Suspicion"> & {
@@ -253,7 +272,7 @@ export type Suspicion = Message<"pbft.v1.Suspicion"> & {
  * Use `create(SuspicionSchema)` to create a new message.
  */
 export const SuspicionSchema: GenMessage<Suspicion> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 7);
+  messageDesc(file_pbft_v1_pbft, 8);
 
 /**
  * @generated from message pbft.v1.ViewChangeMessage
@@ -291,7 +310,7 @@ export type ViewChangeMessage = Message<"pbft.v1.ViewChangeMessage"> & {
  * Use `create(ViewChangeMessageSchema)` to create a new message.
  */
 export const ViewChangeMessageSchema: GenMessage<ViewChangeMessage> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 8);
+  messageDesc(file_pbft_v1_pbft, 9);
 
 /**
  * @generated from message pbft.v1.NewViewMessage
@@ -315,7 +334,7 @@ export type NewViewMessage = Message<"pbft.v1.NewViewMessage"> & {
  * Use `create(NewViewMessageSchema)` to create a new message.
  */
 export const NewViewMessageSchema: GenMessage<NewViewMessage> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 9);
+  messageDesc(file_pbft_v1_pbft, 10);
 
 /**
  * A view, with the digests of the batches that its primary must propose first.
@@ -346,7 +365,7 @@ export type View = Message<"pbft.v1.View"> & {
  * Use `create(ViewSchema)` to create a new message.
  */
 export const ViewSchema: GenMessage<View> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 10);
+  messageDesc(file_pbft_v1_pbft, 11);
 
 /**
  * @generated from message pbft.v1.Accepted
@@ -382,7 +401,7 @@ export type Accepted = Message<"pbft.v1.Accepted"> & {
  * Use `create(AcceptedSchema)` to create a new message.
  */
 export const AcceptedSchema: GenMessage<Accepted> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 11);
+  messageDesc(file_pbft_v1_pbft, 12);
 
 /**
  * A sample of cluster time, the clock that the replicas agree on. Cluster time was `time_ms` when
@@ -412,7 +431,7 @@ export type ClockSample = Message<"pbft.v1.ClockSample"> & {
  * Use `create(ClockSampleSchema)` to create a new message.
  */
 export const ClockSampleSchema: GenMessage<ClockSample> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 12);
+  messageDesc(file_pbft_v1_pbft, 13);
 
 /**
  * One change to a node's protocol state.
@@ -503,7 +522,7 @@ export type Record = Message<"pbft.v1.Record"> & {
  * Use `create(RecordSchema)` to create a new message.
  */
 export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 13);
+  messageDesc(file_pbft_v1_pbft, 14);
 
 /**
  * The Practical Byzantine Fault Tolerance service (Castro and Liskov, OSDI 1999). It totally orders
@@ -621,6 +640,16 @@ export const Pbft: GenService<{
   checkpoint: {
     methodKind: "unary";
     input: typeof SnapshotSchema;
+    output: typeof EmptySchema;
+  },
+  /**
+   * Relays the proof of a stable checkpoint, which replaces the messages that the sender discards.
+   *
+   * @generated from rpc pbft.v1.Pbft.Stable
+   */
+  stable: {
+    methodKind: "unary";
+    input: typeof StableCheckpointSchema;
     output: typeof EmptySchema;
   },
   /**
