@@ -73,7 +73,7 @@ export const RaftNode = Raft.protocol(
     stateMachine: {
       command: CommandSchema,
       initial: () => ({ total: 0 }),
-      apply: (state, { amount }) => ({ total: (state.total += amount) })
+      apply: (state, { amount }) => ({ total: (state.total = (state.total + amount) | 0) })
     },
     leader: ({ state, self }) => (state.role === LEADER ? self : 0),
     onStart: ({ self, system, setTimer }) => setTimer("election", electionTimeoutMs(self, system)),

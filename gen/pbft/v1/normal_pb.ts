@@ -15,7 +15,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file pbft/v1/normal.proto.
  */
 export const file_pbft_v1_normal: GenFile = /*@__PURE__*/
-  fileDesc("ChRwYmZ0L3YxL25vcm1hbC5wcm90bxIHcGJmdC52MSIYCgZBbW91bnQSDgoGYW1vdW50GAEgASgRIhIKA1N1bRILCgNzdW0YASABKBEiTwoHT3JkZXJlZBISCgRzbG90GAEgASgBQgSY5BgBEiAKBGNhbGwYAiABKAsyEi5xdW9yYXRlLnYxLkNhbGxJZBIOCgZhbW91bnQYAyABKBEylAIKBk5vcm1hbBI4CgNBZGQSDy5wYmZ0LnYxLkFtb3VudBoMLnBiZnQudjEuU3VtIhL44xgFguQYClByZVByZXBhcmUSRwoKUHJlUHJlcGFyZRIQLnBiZnQudjEuT3JkZXJlZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIP+OMYBoLkGAdQcmVwYXJlEkMKB1ByZXBhcmUSEC5wYmZ0LnYxLk9yZGVyZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaC5BgGQ29tbWl0EkIKBkNvbW1pdBIQLnBiZnQudjEuT3JkZXJlZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIO+OMYBoLkGAZDb21taXRiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_call, file_quorate_v1_options]);
+  fileDesc("ChRwYmZ0L3YxL25vcm1hbC5wcm90bxIHcGJmdC52MSIYCgZBbW91bnQSDgoGYW1vdW50GAEgASgRIhIKA1N1bRILCgNzdW0YASABKAEiTwoHT3JkZXJlZBISCgRzbG90GAEgASgBQgSY5BgBEiAKBGNhbGwYAiABKAsyEi5xdW9yYXRlLnYxLkNhbGxJZBIOCgZhbW91bnQYAyABKBEylAIKBk5vcm1hbBI4CgNBZGQSDy5wYmZ0LnYxLkFtb3VudBoMLnBiZnQudjEuU3VtIhL44xgFguQYClByZVByZXBhcmUSRwoKUHJlUHJlcGFyZRIQLnBiZnQudjEuT3JkZXJlZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIP+OMYBoLkGAdQcmVwYXJlEkMKB1ByZXBhcmUSEC5wYmZ0LnYxLk9yZGVyZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaC5BgGQ29tbWl0EkIKBkNvbW1pdBIQLnBiZnQudjEuT3JkZXJlZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIO+OMYBoLkGAZDb21taXRiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_call, file_quorate_v1_options]);
 
 /**
  * @generated from message pbft.v1.Amount
@@ -39,7 +39,7 @@ export const AmountSchema: GenMessage<Amount> = /*@__PURE__*/
  */
 export type Sum = Message<"pbft.v1.Sum"> & {
   /**
-   * @generated from field: sint32 sum = 1;
+   * @generated from field: double sum = 1;
    */
   sum: number;
 };

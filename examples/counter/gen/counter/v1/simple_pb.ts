@@ -15,7 +15,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file counter/v1/simple.proto.
  */
 export const file_counter_v1_simple: GenFile = /*@__PURE__*/
-  fileDesc("Chdjb3VudGVyL3YxL3NpbXBsZS5wcm90bxIKY291bnRlci52MSIXCgVBZGRlZBIOCgZhbW91bnQYASABKBEiEgoDU3VtEgsKA3N1bRgBIAEoESJMCgRTbG90EhIKBHNsb3QYASABKAFCBJjkGAESIAoEY2FsbBgCIAEoCzISLnF1b3JhdGUudjEuQ2FsbElkEg4KBmFtb3VudBgDIAEoETLYAQoNU2ltcGxlQ291bnRlchI5CgNBZGQSES5jb3VudGVyLnYxLkFkZGVkGg8uY291bnRlci52MS5TdW0iDvjjGAWC5BgGQWNjZXB0EkQKBkFjY2VwdBIQLmNvdW50ZXIudjEuU2xvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIQ+OMYBoLkGAhBY2NlcHRlZBJGCghBY2NlcHRlZBIQLmNvdW50ZXIudjEuU2xvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIQ+OMYBoLkGAhBY2NlcHRlZGIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_call, file_quorate_v1_options]);
+  fileDesc("Chdjb3VudGVyL3YxL3NpbXBsZS5wcm90bxIKY291bnRlci52MSIXCgVBZGRlZBIOCgZhbW91bnQYASABKBEiEgoDU3VtEgsKA3N1bRgBIAEoASJMCgRTbG90EhIKBHNsb3QYASABKAFCBJjkGAESIAoEY2FsbBgCIAEoCzISLnF1b3JhdGUudjEuQ2FsbElkEg4KBmFtb3VudBgDIAEoETLYAQoNU2ltcGxlQ291bnRlchI5CgNBZGQSES5jb3VudGVyLnYxLkFkZGVkGg8uY291bnRlci52MS5TdW0iDvjjGAWC5BgGQWNjZXB0EkQKBkFjY2VwdBIQLmNvdW50ZXIudjEuU2xvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIQ+OMYBoLkGAhBY2NlcHRlZBJGCghBY2NlcHRlZBIQLmNvdW50ZXIudjEuU2xvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIQ+OMYBoLkGAhBY2NlcHRlZGIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_call, file_quorate_v1_options]);
 
 /**
  * @generated from message counter.v1.Added
@@ -39,7 +39,7 @@ export const AddedSchema: GenMessage<Added> = /*@__PURE__*/
  */
 export type Sum = Message<"counter.v1.Sum"> & {
   /**
-   * @generated from field: sint32 sum = 1;
+   * @generated from field: double sum = 1;
    */
   sum: number;
 };
