@@ -420,11 +420,14 @@ const handleInput = (state: EngineState, input: Input): void => {
 
 /** An idle node's rare ticks suffice, because a lane grows at most once per second. */
 const growLanes = (state: EngineState): void => {
-  for (const lane of state.lanes.values()) {
-    if (!lane.growIfStuck(state.atMs)) continue
-    state.requestDroppedIn(lane)
-    for (const protocol of state.handlers.protocols.values())
-      if (lane.key in protocol.lanes) state.activeProtocols.add(protocol)
+  for (const protocol of state.handlers.protocols.values()) {
+    const oldestCall = protocol.calls.oldest?.number ?? 0
+    for (const name in protocol.lanes) {
+      const lane = state.lanes.get(name)!
+      if (!lane.growIfStuck(state.atMs, oldestCall, state.system)) continue
+      state.requestDroppedIn(lane)
+      state.activeProtocols.add(protocol)
+    }
   }
 }
 

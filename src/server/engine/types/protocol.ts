@@ -303,9 +303,10 @@ export interface LaneSpec {
    * The limit that grows if the lane is stuck at it. Set this if every failed attempt to decide
    * uses up an index or a round, because the protocol could otherwise stall permanently.
    *
-   * Once the low watermark has stayed in place for a second, and a member needs more room, the
-   * limit grows by its declared size. Each further step takes twice as long, so a lane reaches at
-   * most 17 times its size in a day. It shrinks as the low watermark advances, and on restart.
+   * Once the low watermark has stayed in place for a second, and a correct member may need more
+   * room, the limit grows by its declared size. Each further step takes twice as long, so a lane
+   * reaches at most 17 times its size in a day. It shrinks as the low watermark advances, and on
+   * restart.
    */
   readonly grows?: "window" | "rounds"
 }

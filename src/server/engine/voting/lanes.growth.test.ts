@@ -12,6 +12,7 @@ const start = (slots: LaneSpec) => {
     "g",
     {
       send: ["multiparty", ({ message, forward }) => forward.vote(message)],
+      hold: ["multiparty", ({ wait }) => wait],
       vote: [
         "phase",
         {
@@ -37,7 +38,12 @@ const start = (slots: LaneSpec) => {
   /** Makes node 4 send a vote to node 1 only. */
   const forge = (slot: number, round = 0, mark?: number) =>
     group.send(4, 1, "vote", { slot, round, mark }, { lane: "slots", index: slot, round })
-  return { group, counted, lane, tickAfter, forge }
+  /** Gives node 1 a call that stays pending. */
+  const hold = () => {
+    group.call(1, "hold", {})
+    tickAfter(0)
+  }
+  return { group, counted, lane, tickAfter, forge, hold }
 }
 
 describe("a lane that grows", () => {
@@ -66,8 +72,30 @@ describe("a lane that grows", () => {
     expect(group.counts(1)["malformed"]).toBeUndefined()
   })
 
-  it("gives a Byzantine member room that is logarithmic in time, up to a limit", () => {
-    const { lane, tickAfter, forge } = start({ window: 4, grows: "window" })
+  it.each(["window", "rounds"] as const)("grows its %s for f + 1 members, not for f", (grows) => {
+    const { group, lane, tickAfter, forge } = start({ window: 4, rounds: 4, grows })
+    const [index, round] = grows === "window" ? [5, 0] : [1, 4]
+    const fits = () => lane().inWindow(index) && lane().acceptsRound(round)
+    forge(index, round)
+    tickAfter(86_400_000)
+    expect(fits()).toBe(false)
+    group.send(3, 1, "vote", { slot: index, round }, { lane: "slots", index, round })
+    tickAfter(50)
+    expect(fits()).toBe(true)
+  })
+
+  it("does not grow for one member while the calls keep ending", () => {
+    const { group, lane, forge } = start({ window: 4, grows: "window" })
+    forge(1_000)
+    const { system } = group.engines.get(1)!.state
+    for (let ms = 0; ms < 9_000; ms += 100)
+      lane().growIfStuck(group.atMs + ms, 1 + Math.floor(ms / 900), system)
+    expect(lane().end).toBe(5)
+  })
+
+  it("grows logarithmically for one member while a call is stuck, up to a limit", () => {
+    const { lane, tickAfter, forge, hold } = start({ window: 4, grows: "window" })
+    hold()
     forge(1_000)
     for (let seconds = 0; seconds < 3_600; seconds++) tickAfter(1_000)
     expect(lane().end).toBe(1 + 12 * 4)
@@ -76,7 +104,8 @@ describe("a lane that grows", () => {
   })
 
   it("returns to its declared window as the low watermark advances", () => {
-    const { lane, tickAfter, forge } = start({ window: 4, grows: "window" })
+    const { lane, tickAfter, forge, hold } = start({ window: 4, grows: "window" })
+    hold()
     forge(1_000)
     tickAfter(1_000)
     forge(1, 0, 3)
@@ -86,7 +115,8 @@ describe("a lane that grows", () => {
   })
 
   it("returns to its declared rounds when the low watermark advances", () => {
-    const { lane, tickAfter, forge } = start({ window: 2, rounds: 2, grows: "rounds" })
+    const { lane, tickAfter, forge, hold } = start({ window: 2, rounds: 2, grows: "rounds" })
+    hold()
     forge(1, 3)
     tickAfter(1_000)
     expect([lane().acceptsRound(3), lane().end]).toEqual([true, 3])

@@ -17,9 +17,9 @@ import { assert } from "../../../base/assert.ts"
 import { bytesEqual } from "../../../base/bytes.ts"
 import { LANE_GROWTH_MAX } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
-import type { RankSet } from "../../../base/rankSet.ts"
+import { RankSet } from "../../../base/rankSet.ts"
 import { RingMap } from "../../../base/ringMap.ts"
-import { getQuorumValue } from "../../../quorum/QuorumSystem.ts"
+import { getQuorumValue, type QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import type { Quorum } from "../../../quorum/quorumPredicate.ts"
 import { Tally } from "../../../quorum/tally.ts"
 import type { LaneKey } from "../../../wire/messages/laneKey.ts"
@@ -430,6 +430,8 @@ export class ProtocolLane extends Lane {
   private grownEnd = 0
   /** The low watermark at the last tick, and when it last moved or the lane last grew. */
   private unchanged = { at: 0, sinceMs: 0 }
+  /** The protocol's oldest pending call at the last tick, and since when it has been the oldest. */
+  private waiting = { call: 0, sinceMs: 0 }
 
   constructor(key: LaneKey, spec: LaneSpec) {
     const { window = 1, rounds = 1, grows } = spec
@@ -464,13 +466,15 @@ export class ProtocolLane extends Lane {
   }
 
   /**
-   * Adds the declared number of indexes or rounds once more, if the lane is stuck and some member
-   * needs more room. That member may be Byzantine, so each step takes twice as long as the last.
+   * Adds the declared number of indexes or rounds once more, if the lane is stuck and a correct
+   * member may need more room. Each step takes twice as long as the last.
+   * @param oldestCall the number of the protocol's oldest pending call, or 0 if there is none
    * @returns true if the lane has grown
    */
-  growIfStuck(atMs: number): boolean {
+  growIfStuck(atMs: number, oldestCall: number, system: QuorumSystem): boolean {
     const { grows, lowWatermark, end, window, rounds, declaredRounds } = this
     if (grows === undefined) return false
+    if (this.waiting.call !== oldestCall) this.waiting = { call: oldestCall, sinceMs: atMs }
     if (this.unchanged.at !== lowWatermark) {
       this.unchanged = { at: lowWatermark, sinceMs: atMs }
       this.rounds = declaredRounds
@@ -478,9 +482,15 @@ export class ProtocolLane extends Lane {
     }
     const isWindow = grows === "window"
     const factor = isWindow ? Math.ceil((end - lowWatermark) / window) : rounds / declaredRounds
-    const needsRoom = this.dropped.size > 0 || (isWindow && this.lastUsed >= end - 1)
-    const isDue = atMs >= this.unchanged.sinceMs + GROWTH_DELAY_MS * 2 ** (factor - 1)
-    if (!needsRoom || !isDue || factor >= LANE_GROWTH_MAX) return false
+    const dueMs = atMs - GROWTH_DELAY_MS * 2 ** (factor - 1)
+    if (this.unchanged.sinceMs > dueMs || factor >= LANE_GROWTH_MAX) return false
+    const requesters = RankSet.of(system.size, this.dropped.keys())
+    // One member may be Byzantine. It suffices only if a call shows that the protocol is stuck.
+    const isCallStuck = oldestCall > 0 && this.waiting.sinceMs <= dueMs
+    const needsRoom =
+      (isWindow && this.lastUsed >= end - 1) ||
+      (isCallStuck ? requesters.count > 0 : system.oneCorrect.has(requesters))
+    if (!needsRoom) return false
     this.unchanged.sinceMs = atMs
     if (isWindow) this.grownEnd = end + window
     else this.rounds += declaredRounds
