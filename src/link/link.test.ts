@@ -258,6 +258,17 @@ describe("Link: sending messages", () => {
     expect(a.ends).toMatchObject([{ by: "peer", goodbye }])
   })
 
+  it("does not decode the messages of a closed channel", () => {
+    const [a, b] = linkMembers()
+    b.channel!.close({ code: "replaced", detail: "a newer link" })
+    a.channel!.send(phaseMessage(1, 10))
+    const packets = a.flushAll()
+    // Wire type 7 does not exist, so decoding this envelope would close the link.
+    packets[0]!.frame.fill(0xff, -12)
+    b.take(packets)
+    expect([b.core.end, b.received]).toEqual([undefined, []])
+  })
+
   it("notifies its channels when the connection breaks", () => {
     const [a] = linkMembers()
     a.core.handleDisconnect("connection reset")

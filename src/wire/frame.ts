@@ -152,9 +152,15 @@ const writeBytesField = (tag: number, bytes: Uint8Array): void => {
 /**
  * Decodes a frame, or returns `undefined` if any part of it is malformed. Do not modify `bytes`
  * afterward, because messages may hold views of it (see {@link decodeMessage}).
+ *
+ * @param channels the open channels. The messages of any other channel are omitted without being
+ * decoded, because no budget would cover that work.
  */
-export const decodeFrame = (bytes: Uint8Array, limits: Limits = LIMITS): Frame | undefined => {
-  const options: DecodeOptions = { bodyBytesMax: limits.bodyBytesMax, copy: false }
+export const decodeFrame = (
+  bytes: Uint8Array,
+  limits: Limits = LIMITS,
+  channels?: ReadonlyMap<number, unknown>
+): Frame | undefined => {
   const reader = new Reader()
   reader.set(bytes, 0, bytes.length)
   let sequence = 0
@@ -162,12 +168,12 @@ export const decodeFrame = (bytes: Uint8Array, limits: Limits = LIMITS): Frame |
   let credit = 0
   let left = 0
   let blocks: Map<number, Uint8Array> | undefined
-  const messages: Array<Message> = []
+  let hasMessages = false
   while (reader.hasMore) {
     const tag = reader.tag()
     if (tag === TAG.envelope) {
-      const message = readMessage(reader, options)
-      if (message !== undefined) messages.push(message)
+      hasMessages = true
+      reader.skip(tag & 7)
     } else if (tag === TAG.sequence) sequence = reader.uint()
     else if (tag === TAG.channel) channel = reader.uint()
     else if (tag === TAG.credit) credit = reader.uint()
@@ -181,13 +187,12 @@ export const decodeFrame = (bytes: Uint8Array, limits: Limits = LIMITS): Frame |
   }
   if (!reader.ok || sequence === 0 || (channel === LINK_CHANNEL && credit > 0)) return undefined
   if (left > 0 && blocks?.has(TAG.fragment) !== true) return undefined
-  const hasMessagesWithoutChannel = channel === LINK_CHANNEL && messages.length > 0
-  const content: FrameContent | undefined =
-    blocks === undefined && !hasMessagesWithoutChannel
-      ? { kind: "messages", channel, messages }
-      : blocks && messages.length === 0
-        ? decodeContent(channel, blocks, left)
-        : undefined
+  if (hasMessages && (channel === LINK_CHANNEL || blocks !== undefined)) return undefined
+  const isWanted = hasMessages && channels?.has(channel) !== false
+  const messages = isWanted ? readMessages(reader, limits) : []
+  const content: FrameContent | undefined = blocks
+    ? decodeContent(channel, blocks, left)
+    : messages && { kind: "messages", channel, messages }
   return content && { sequence, credit, content }
 }
 
@@ -218,15 +223,23 @@ const decodeContent = (
   return fragment.length === 0 ? undefined : { kind: "fragment", channel, bytes: fragment, left }
 }
 
-const readMessage = (reader: Reader, options: DecodeOptions): Message | undefined => {
-  const length = reader.blockLength(reader.bytes.length)
-  const start = reader.at
-  const message = reader.ok
-    ? decodeMessage(reader.bytes, start, start + length, options)
-    : undefined
-  if (message === undefined) reader.fail()
-  else reader.at = start + length
-  return message
+/** Reads a well-formed frame again, and decodes its envelopes. */
+const readMessages = (reader: Reader, { bodyBytesMax }: Limits): Array<Message> | undefined => {
+  const options: DecodeOptions = { bodyBytesMax, copy: false }
+  const messages: Array<Message> = []
+  for (reader.at = 0; reader.hasMore; ) {
+    const tag = reader.tag()
+    if (tag !== TAG.envelope) {
+      reader.skip(tag & 7)
+      continue
+    }
+    const length = reader.blockLength(reader.bytes.length)
+    const message = decodeMessage(reader.bytes, reader.at, reader.at + length, options)
+    if (message === undefined) return undefined
+    messages.push(message)
+    reader.at += length
+  }
+  return messages
 }
 
 // ---------------------------------------------------------------- packets
