@@ -1,4 +1,4 @@
-/** Nodes 2 and 3 are Byzantine and equivocate in slot 1. These tests do not verify signatures. */
+/** Nodes 2 and 3 are Byzantine and equivocate in slot 1. Any signature passes by default. */
 import { StateMachine } from "quorate"
 import { OperationSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import { expect, it } from "vitest"
@@ -11,6 +11,7 @@ import {
 import { getCodec } from "../../src/runtime/protocol/codec.ts"
 import { getMethodId } from "../../src/wire/messages/message.ts"
 import { digestMessage } from "../../src/wire/messages/signedMessage.ts"
+import { mutateHandlers } from "../../test/support/protocols/mutateHandlers.ts"
 import { receive } from "../../test/support/stepped/engineHelpers.ts"
 import { makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
@@ -143,6 +144,15 @@ it.each([
 ])("a node ignores an accusation with %s", (_, first, second) => {
   const group = new Group()
   group.accuse(first, second)
+  expect(group.getState(1).disputes.size).toBe(0)
+})
+
+it("a node ignores an accusation whose signatures are invalid", () => {
+  const { spec } = hetpaxos(log)
+  const group = new Group(
+    mutateHandlers(spec, ["accuse"], (context, run) => run({ ...context, verifier: () => false }))
+  )
+  group.accuse(propose(1), propose(2))
   expect(group.getState(1).disputes.size).toBe(0)
 })
 

@@ -12,9 +12,13 @@ import { type BridgeOptions, ORIGIN, startBridge } from "../support/network/brid
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 const PACKET = encodePacket({ frame: new Uint8Array(LIMITS.fragmentBytes) })
-/** The packet as a node frames it on a TCP link. */
-const FRAMED = Buffer.concat([Buffer.alloc(5), PACKET])
-FRAMED.writeUInt32BE(PACKET.length, 1)
+/** Frames a packet as a node does on a TCP link. */
+const toFramed = (packet: Uint8Array): Buffer => {
+  const framed = Buffer.concat([Buffer.alloc(5), packet])
+  framed.writeUInt32BE(packet.length, 1)
+  return framed
+}
+const FRAMED = toFramed(PACKET)
 /** Enough packets to fill the kernel's buffers. */
 const FLOOD = 512
 const BUFFERED_MAX = LIMITS.backlogBytesMax + 3 * PACKET.length
@@ -182,6 +186,23 @@ describe("WebBridge", () => {
     page.resume()
     await eventually(() => received === FLOOD)
     expect(bufferedMax).toBeLessThan(BUFFERED_MAX)
+  })
+
+  it("stops reading from a node once it has queued many small packets", async () => {
+    let isPaused = false
+    const { bridge, connect } = await start({
+      wrapDial: (dial) => (address, events) =>
+        Object.assign(dial(address, events), {
+          setPaused: (paused: boolean) => (isPaused = paused)
+        })
+    })
+    const { node } = await connect()
+    const socket = [...bridge.sockets][0]!
+    socket.cork()
+    for (let i = 0; i < 100; i++) node.write(toFramed(encodePacket({ frame: new Uint8Array(1) })))
+    await eventually(() => isPaused)
+    socket.uncork()
+    await eventually(() => !isPaused)
   })
 
   it("queues at most one pong for a page that does not read", async () => {
