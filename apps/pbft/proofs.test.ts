@@ -202,11 +202,12 @@ it("4.4: a lagging replica schedules a state transfer to the new view's checkpoi
       lanes: { slots: { applied } },
       persist: { viewInstalled: say("viewInstalled"), stable: say("stable") },
       update: { offered: say("offered") },
+      forward: { stable: say("relayed") },
       setLowWatermark: say("setLowWatermark")
     }) as ReadonlyArray<Array<unknown>>
     return steps.map(([kind]) => kind)
   }
   expect(after(0)).toEqual(["offered", "viewInstalled"])
   expect(after(0, 8)).toEqual(["viewInstalled"])
-  expect(after(4)).toEqual(["stable", "setLowWatermark", "viewInstalled"])
+  expect(after(4)).toEqual(["stable", "setLowWatermark", "relayed", "viewInstalled"])
 })

@@ -193,7 +193,7 @@ export const smallCheckpointQuorum = modelChecked({
   slots: 2,
   recipients: () => [1],
   timers: [1, 0],
-  steps: 7
+  steps: 5
 })
 
 export const noBackoff = scripted({ script: slow(600, () => true), clients: [patientPut] })

@@ -277,7 +277,8 @@ export const suite = defineSuite(
       source: "Castro and Liskov, 1999, section 4.4",
       edits: {
         [ORDERING]: [["slot <= state.viewStart.stableSlot", "false"]],
-        [VIEW_CHANGE]: [["...markStable(stable, directives), ", ""]]
+        [VIEW_CHANGE]: [["...acceptStable(stable, directives), ", ""]],
+        [CHECKPOINTS]: [['{ votes: stable }, { to: "others" }', "{ votes: stable }, { to: [] }"]]
       },
       violation: UNSAFE,
       counterexamples: show.proposalBelowCheckpoint
