@@ -50,7 +50,7 @@ export const suite = defineSuite(
         ]
       },
       violation: /agreement|durability|conflicting/,
-      seed: 21000111,
+      seed: 37002165,
       counterexamples: { "a script": () => forkAfterHiddenProposal(4, [2, 3, 4]) }
     },
     "hotstuff-restart-without-timer": {

@@ -53,7 +53,7 @@ export const suite: Suite = defineSuite(
         ]
       },
       violation: DIVERGENCE,
-      seed: 35002009
+      seed: 37002013
     },
     "mysticeti-commit-on-support": {
       summary: "A node commits a leader that a quorum supports, without waiting for certificates",
@@ -70,7 +70,7 @@ export const suite: Suite = defineSuite(
       source: "Babel et al., 2023, the indirect decision rule",
       edits: { [DAG]: [["let anchorRound = round + 3", "let anchorRound = round + 2"]] },
       violation: DIVERGENCE,
-      seed: 35002021,
+      seed: 37002112,
       counterexamples: { "a script": () => scripts.hideThirdCertificate(suite) }
     },
     "mysticeti-unlinked-certificate": {
@@ -92,7 +92,7 @@ export const suite: Suite = defineSuite(
       source: "Danezis et al., 2022 (Narwhal): nodes must agree on the garbage collection round",
       edits: { [DAG]: [["round > leader.round - depth && ", ""]] },
       violation: DIVERGENCE,
-      seed: 35002176
+      seed: 37002028
     },
     "mysticeti-no-leader-timeout": {
       summary: "A node waits for a leader's block for as long as the leader is connected",

@@ -64,7 +64,7 @@ export const suite = defineSuite(
         ]
       },
       violation: UNSAFE,
-      seed: 20000005
+      seed: 37002003
     },
     "pbft-batch-order-differs": {
       summary: "Half of the replicas execute the requests of a batch in reverse order",
@@ -91,7 +91,7 @@ export const suite = defineSuite(
       source: "Castro and Liskov, 2002 (request authentication)",
       edits: { [ORDERING]: [["isSupported ? forward.prepare(votes.value) : []", "[]"]] },
       violation: STALLED,
-      seed: 21000477,
+      seed: 37002495,
       counterexamples: show.noPrepareEcho
     },
     "pbft-votes-in-old-view": {
@@ -105,7 +105,7 @@ export const suite = defineSuite(
         ]
       },
       violation: UNSAFE,
-      seed: 20000010
+      seed: 37002004
     },
     "pbft-read-skips-tentative": {
       summary: "A read does not wait for tentatively executed requests",
@@ -121,7 +121,7 @@ export const suite = defineSuite(
         "src/quorum/Policy.ts": [["other.index === index && other.round === round && ", ""]]
       },
       violation: /combined tentative replies|real time|not linearizable/,
-      seed: 20000005,
+      seed: 37002006,
       counterexamples: show.tentativeAnyView
     },
     "pbft-read-never-ordered": {
@@ -136,7 +136,7 @@ export const suite = defineSuite(
       source: "Castro and Liskov, 1999, section 5.1",
       edits: { [CLIENT]: [["system.quorum", "system.oneCorrect"]] },
       violation: /not linearizable/,
-      seed: 20000047
+      seed: 37002017
     },
     "pbft-watermark-off-by-one": {
       summary: "A stable checkpoint advances the low water mark one slot too far",
@@ -178,7 +178,7 @@ export const suite = defineSuite(
       source: "MinBFT#180; Castro and Liskov, 1999, section 4.5.2",
       edits: { [VIEW_CHANGE]: [["hasExpired(timer,", "active && hasExpired(timer,"]] },
       violation: STALLED,
-      seed: 20000003
+      seed: 37002006
     },
     "pbft-no-backoff": {
       summary: "The view-change timeout does not grow from one view to the next",
@@ -192,7 +192,7 @@ export const suite = defineSuite(
       source: "Bravo, Chockler and Gotsman, 2022",
       edits: { [VIEW_CHANGE]: [["votes.highestRound(system.quorum)", "state.suspected"]] },
       violation: STALLED,
-      seed: 21000229
+      seed: 37002090
     },
     "pbft-no-suspicion-echo": {
       summary: "A replica does not echo a suspicion that f + 1 replicas share",
@@ -231,7 +231,7 @@ export const suite = defineSuite(
         [PROOFS]: [["viewChanges, system, system.quorum", "viewChanges, system, system.oneCorrect"]]
       },
       violation: UNSAFE,
-      seed: 20000043
+      seed: 37002021
     },
     "pbft-unverified-prepared-certificate": {
       summary: "A replica does not verify the prepared certificates in a ViewChange message",
@@ -249,7 +249,7 @@ export const suite = defineSuite(
         [PROOFS]: [["certificate.round >= (highest.get(slot)?.round ?? 0)", "!highest.has(slot)"]]
       },
       violation: UNSAFE,
-      seed: 21000114
+      seed: 37002165
     },
     "pbft-no-null-requests": {
       summary: "A new primary skips the slots in which nothing was prepared",
@@ -270,7 +270,7 @@ export const suite = defineSuite(
       source: "Castro and Liskov, 1999, section 4.4",
       edits: { [ORDERING]: [['"batch conflicts with the NewView message"', "undefined"]] },
       violation: UNSAFE,
-      seed: 21000002
+      seed: 37002054
     },
     "pbft-proposal-below-checkpoint": {
       summary: "A backup ignores a new view's checkpoint, and accepts proposals below it",
