@@ -72,10 +72,10 @@ export {
   type Metric,
   Metrics,
   makeCounter,
+  mergeMetrics,
   toSamples
 } from "../src/telemetry/metrics.ts"
-export { formatPrometheus } from "../src/telemetry/prometheusText.ts"
-export { getSpanId, getTraceId, parseTraceparent } from "../src/wire/traceContext.ts"
+export { formatPrometheus, listSeries } from "../src/telemetry/prometheusText.ts"
 
 // Files and connections on Node.js
 

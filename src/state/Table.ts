@@ -34,7 +34,8 @@ import { INSPECT, toPrintable } from "./printable.ts"
  * of commands that it executed before they were decided.
  *
  * Values must be plain data. Treat them as immutable and replace them with `set`, because the table
- * does not detect a mutation in place.
+ * does not detect a mutation in place. The exception is a command of `quorate-replicated`, which
+ * receives drafts of the values.
  *
  * @example
  * ```ts
@@ -95,9 +96,17 @@ export class Table<Value> {
     return page.keyAt(at) === key ? this.read(page, at) : undefined
   }
   private read(page: Page<Value>, at: number): Value {
-    const value = page.valueAt(at)
-    if (this.draftHooks === undefined) return value
-    return this.draftHooks.onRead(value, page.decodedAt(at) === undefined) as Value
+    if (this.draftHooks === undefined) return page.valueAt(at)
+    return this.draftHooks.onRead(new Cursor(page, at)) as Value
+  }
+  /**
+   * Returns the entry for a key, without running the draft hooks.
+   * @internal
+   */
+  find(key: string): Cursor<Value> | undefined {
+    const page = this.findPage(key)
+    const at = page?.search(key) ?? 0
+    return page?.keyAt(at) === key ? new Cursor(page, at) : undefined
   }
 
   /** Returns true if the table contains the key. */
@@ -109,9 +118,11 @@ export class Table<Value> {
   /**
    * Inserts or replaces the value for a key, and returns the table.
    *
-   * @throws TypeError if the table is frozen
+   * @throws TypeError if the table is frozen, or if the key is not a string
    */
   set(key: string, value: Value): this {
+    if (typeof key !== "string")
+      throw new TypeError(`invalid table key: expected a string, but got ${typeof key}`)
     this.root ??= new Page<Value>(this.writableToken, [])
     const [page, ancestors] = this.getWritablePage(key)
     const at = page.search(key)
@@ -200,6 +211,7 @@ export class Table<Value> {
   freeze(): this {
     this.ownerToken = undefined
     this.base = undefined
+    this.draftHooks = undefined
     return this
   }
 
@@ -385,7 +397,7 @@ export class Table<Value> {
 
 interface DraftHooks {
   /** Returns the value that a reader receives in place of an entry's value. */
-  readonly onRead: (value: unknown, isPacked: boolean) => unknown
+  readonly onRead: (entry: Cursor<unknown>) => unknown
   readonly onCopy: (copy: Table<unknown>) => void
 }
 

@@ -2,7 +2,7 @@
  * Formats metrics in the Prometheus text exposition format.
  * @source https://prometheus.io/docs/instrumenting/exposition_formats, "Text-based format" 0.0.4
  */
-import type { HistogramSample, Labels, Metric } from "./metrics.ts"
+import type { HistogramSample, Metric, Sample } from "./metrics.ts"
 
 export const PROMETHEUS_CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -12,31 +12,38 @@ export const formatPrometheus = (metrics: ReadonlyArray<Metric>): string =>
 const formatMetric = (metric: Metric): string => {
   const { name, help, type } = metric
   const head = [`# HELP ${name} ${escapeHelp(help)}`, `# TYPE ${name} ${type}`]
-  if (metric.type !== "histogram") {
-    const lines = metric.samples.map(({ labels, value }) => formatSample(name, labels, value))
-    return [...head, ...lines].join("\n")
-  }
-  return [...head, ...metric.samples.flatMap((sample) => formatHistogram(name, sample))].join("\n")
+  return [...head, ...listSeries(metric).map(formatSample)].join("\n")
 }
 
-const formatHistogram = (
+/** The current value of one time series. */
+interface Series extends Sample {
+  readonly name: string
+}
+
+/** Lists a metric's time series. A histogram has cumulative buckets, a sum and a count. */
+export const listSeries = (metric: Metric): ReadonlyArray<Series> =>
+  metric.type === "histogram"
+    ? metric.samples.flatMap((sample) => listHistogramSeries(metric.name, sample))
+    : metric.samples.map((sample) => ({ ...sample, name: metric.name }))
+
+const listHistogramSeries = (
   name: string,
   { labels, bounds, counts, sum }: HistogramSample
-): ReadonlyArray<string> => {
+): ReadonlyArray<Series> => {
   let cumulativeCount = 0
   const buckets = counts.map((count, i) => {
     cumulativeCount += count
     const le = i < bounds.length ? String(bounds[i]) : "+Inf"
-    return formatSample(`${name}_bucket`, { ...labels, le }, cumulativeCount)
+    return { name: `${name}_bucket`, labels: { ...labels, le }, value: cumulativeCount }
   })
   return [
     ...buckets,
-    formatSample(`${name}_sum`, labels, sum),
-    formatSample(`${name}_count`, labels, cumulativeCount)
+    { name: `${name}_sum`, labels, value: sum },
+    { name: `${name}_count`, labels, value: cumulativeCount }
   ]
 }
 
-const formatSample = (name: string, labels: Labels, value: number): string => {
+const formatSample = ({ name, labels, value }: Series): string => {
   const pairs = Object.entries(labels).map(([label, text]) => `${label}="${escapeLabel(text)}"`)
   return `${name}${pairs.length === 0 ? "" : `{${pairs.join(",")}}`} ${formatNumber(value)}`
 }

@@ -11,7 +11,15 @@ import {
 } from "@opentelemetry/sdk-trace-base"
 import Fastify from "fastify"
 import { pino } from "pino"
-import { RejectedError, replicated, type StartOptions } from "quorate-replicated"
+import { register } from "prom-client"
+import {
+  formatMetrics,
+  type MetricsSource,
+  RejectedError,
+  registerMetrics,
+  replicated,
+  type StartOptions
+} from "quorate-replicated"
 import { beforeAll, describe, expect, it, onTestFinished, vi } from "vitest"
 import { formatRestrictedKey } from "../../packages/quorate-replicated/src/sharedSecret.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
@@ -19,6 +27,8 @@ import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
 
 const PAGE = readFileSync("docs/services/monitoring.md", "utf8")
 const SLOW_MS = 30
+/** The trace that was active while each seat was being booked. */
+const activeTraces = new Map<string, string | undefined>()
 const seats = replicated({
   name: "seats",
   state: () => ({ owners: {} as Record<string, number> }),
@@ -26,6 +36,7 @@ const seats = replicated({
     book: ({ owners }, seat: string) => {
       if (seat in owners) throw new RejectedError("the seat is taken")
       owners[seat] = 1
+      activeTraces.set(seat, trace.getActiveSpan()?.spanContext().traceId)
     },
     audit: (_, __: null) => {
       for (const untilMs = performance.now() + SLOW_MS; performance.now() < untilMs; );
@@ -41,10 +52,13 @@ type Seats = Awaited<ReturnType<typeof seats.start>>
 const startLogged = (options: StartOptions, output: pino.DestinationStream) =>
   seats.start({ ...options, logger: pino({ level: "info" }, output) })
 
-const serveMetrics = (node: Seats) =>
+const serveMetrics = (node: Seats, client: MetricsSource) =>
   Fastify().get("/metrics", async (_request, reply) =>
-    reply.type("text/plain; version=0.0.4").send(node.metrics())
+    reply.type("text/plain; version=0.0.4").send(formatMetrics(node, client))
   )
+
+const addToRegistry = (node: Seats, client: MetricsSource) =>
+  registerMetrics(register, node, client)
 
 const enableTracing = (exporter: SpanExporter) => {
   const spanProcessors = [new SimpleSpanProcessor(exporter)]
@@ -80,9 +94,9 @@ const getNoticeLevels = (entries: ReadonlyArray<Entry>) =>
   entries.filter(({ msg }) => /plaintext|impersonate/.test(msg)).map(({ level }) => level)
 
 /** Sums the samples of a metric whose labels end with `labels`. */
-const sum = (sources: ReadonlyArray<Pick<Seats, "metrics">>, name: string, labels: string) =>
-  sources
-    .flatMap((source) => source.metrics().split("\n"))
+const sum = (sources: ReadonlyArray<MetricsSource>, name: string, labels: string) =>
+  formatMetrics(...sources)
+    .split("\n")
     .filter((line) => line.startsWith(`${name}{`) && line.includes(`${labels}} `))
     .reduce((total, line) => total + Number(line.split(" ").at(-1)), 0)
 
@@ -135,6 +149,7 @@ it("a group reports its commands", async () => {
       "quorate.outcome": "ok"
     }
     expect(call!.parentSpanContext).toEqual(root!.spanContext())
+    expect(activeTraces.get(`${i}A`)).toBe(root!.spanContext().traceId)
     const replica = node === client ? undefined : i + 1
     expect(call!.attributes).toEqual({ ...common, "quorate.replica": replica })
     for (const { parentSpanContext, attributes } of getSpans("execute seats/book")) {
@@ -180,11 +195,19 @@ it("a group reports its commands", async () => {
   expect(sum([caller], "quorate_command_call_duration_seconds_sum", '"audit"')).toBeGreaterThan(
     SLOW_MS / 1_000
   )
-  const { body } = await serveMetrics(nodes[0]!).inject("/metrics")
+  const { body } = await serveMetrics(nodes[0]!, client).inject("/metrics")
   const scraped = await (await fetch(metricsUrl)).text()
-  for (const text of [body, scraped]) {
+  onTestFinished(addToRegistry(nodes[0]!, client))
+  const registered = await register.metrics()
+  const listSeries = (text: string) => text.match(/^(# TYPE .*|quorate_command.*)$/gm)!.sort()
+  expect(listSeries(registered)).toEqual([...new Set(listSeries(body))])
+  for (const [text, calls] of [
+    [body, 2],
+    [registered, 2],
+    [scraped, 1]
+  ] as const) {
     expect(text).toContain(
-      'quorate_command_calls_total{group="seats",command="book",outcome="ok"} 1'
+      `quorate_command_calls_total{group="seats",command="book",outcome="ok"} ${calls}`
     )
     expect(text).toMatch(/^seats_booked\{/m)
   }
@@ -209,6 +232,17 @@ it("a group reports its commands", async () => {
     expect(entries).toContainEqual(expect.objectContaining({ level: INFO, msg }))
   )
   expect(bypasses.flatMap((spy) => spy.mock.calls as Array<unknown>)).toEqual([[metricsUrl]])
+})
+
+it("a command runs in the trace of its call even if that trace is not sampled", async () => {
+  const options = { listen: "127.0.0.1:0", dataDir: makeTempDir() }
+  const node = await trace.getTracer("shop").startActiveSpan("startup", () => seats.start(options))
+  onTestFinished(node.stop)
+  const unsampled = { traceId: "1".repeat(32), spanId: "2".repeat(16), traceFlags: 0 }
+  await context.with(trace.setSpanContext(context.active(), unsampled), () =>
+    node.commands.book("U")
+  )
+  expect(activeTraces.get("U")).toBe(unsampled.traceId)
 })
 
 describe("the security warning", () => {

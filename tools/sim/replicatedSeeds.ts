@@ -23,10 +23,15 @@ const book = (state: Seats, { seat, user }: { seat: string; user: string }) => {
   state.owners.set(seat, user)
   return ++state.sold
 }
+/** Lets a booking succeed that would have been rejected earlier. */
+const clear = (state: Seats) => {
+  for (const [seat] of state.owners.entries()) state.owners.delete(seat)
+  state.sold = 0
+}
 const first = replicated({
   name: "sales",
   state: () => ({ total: 0, owners: new Table<string>(), sold: 0 }),
-  commands: { add: (state, amount: number) => (state.total += amount), book }
+  commands: { add: (state, amount: number) => (state.total += amount), book, clear }
 })
 
 /**
@@ -41,7 +46,7 @@ const makeSecond = (padding: string) =>
     previous: first,
     migrate: ({ total, ...seats }) => ({ ...seats, cents: 100 * total, padding }),
     state: () => ({ cents: 0, owners: new Table<string>(), sold: 0, padding }),
-    commands: { add: (state, amount: number) => (state.cents += 100 * amount) / 100, book }
+    commands: { add: (state, amount: number) => (state.cents += 100 * amount) / 100, book, clear }
   })
 const second = makeSecond("")
 /** This migration needs several log entries, between which a fault can strike. */
@@ -50,7 +55,8 @@ const secondLarge = makeSecond("x".repeat(600_000))
 const DIGITS = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]
 const inputs: Inputs = {
   add: (draw) => 1 + draw(...DIGITS),
-  book: (draw) => ({ seat: draw("A", "B", "C") + draw(...DIGITS), user: draw("ann", "bob") })
+  book: (draw) => ({ seat: draw("A", "B", "C"), user: draw("ann", "bob") }),
+  clear: () => undefined
 }
 const invariant = ({ owners, sold }: Seats): boolean => owners.size === sold
 

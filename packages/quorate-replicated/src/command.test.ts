@@ -8,20 +8,20 @@ const slow: InputSchema<string, string> = {
 
 it("checkInput accepts an asynchronous schema", async () => {
   const greet = command(slow, (_: object, name) => name)
-  await expect(checkInput(greet, "ann")).resolves.toBeInstanceOf(Uint8Array)
+  await expect(checkInput([greet], "ann")).resolves.toMatchObject({ isValidated: true })
 })
 
 it("checkInput rejects oversized input with status 413", async () => {
   const large = "x".repeat(1_000_000)
   const why = { statusCode: 413, message: expect.stringContaining("(limit: 1000000)") }
-  await expect(checkInput(() => {}, large)).rejects.toMatchObject(why)
+  await expect(checkInput([], large)).rejects.toMatchObject(why)
 })
 
 it.each([200, 50_000])("keeps status 400 for 500 issues of %i characters", async (length) => {
   const message = "é".repeat(length)
   const issues = Array.from({ length: 500 }, (_, at) => ({ path: [at], message }))
   const strict = command({ "~standard": { validate: () => ({ issues }) } }, () => {})
-  const thrown = await checkInput(strict, []).catch((error) => error)
+  const thrown = await checkInput([strict], []).catch((error) => error)
   expect(toError(toFailure(thrown), {})).toMatchObject({
     statusCode: 400,
     issues: length === 200 ? expect.arrayContaining(issues.slice(0, 20)) : [],

@@ -35,10 +35,9 @@ export type CheckedCommand<State, Input, Output, Result> = {
 }
 
 /**
- * Adds input validation to a command. Both the caller's replica and the replica that executes the
- * command validate the input, which must be plain data. A call fails with `RejectedError` (status
- * 400) if the input is invalid or has a field that the schema would drop. The error's `issues`
- * list the path and the message of each violation.
+ * Adds input validation to a command or a query. The input must be plain data. A call fails with
+ * `RejectedError` (status 400) if the input is invalid or has a field that the schema would drop.
+ * The error's `issues` list the path and the message of each violation.
  *
  * @param schema a Standard Schema
  * @param run the command, which receives the schema's output
@@ -127,17 +126,40 @@ export const checkInputSize = ({ length }: Uint8Array): void => {
   throw new RejectedError(`${problem}; split it into several commands`, 413)
 }
 
+/** A caller's input, encoded but otherwise unchanged. */
+export interface CheckedInput {
+  readonly input: Uint8Array
+  /** Whether the caller's own schema has accepted the input. */
+  readonly isValidated: boolean
+}
+
 /**
- * Validates a caller's input, and returns it encoded but otherwise unchanged.
+ * Validates and encodes a caller's input.
  *
+ * @param commands the definitions of the command that the caller knows. The input must be valid for
+ * one of them.
+ * @param hasKey leaves the rejection of invalid input to the leader, because another version may
+ * have accepted an earlier attempt with the same idempotency key
  * @throws RejectedError if the input is invalid or too large
  * @throws NotSerializableError if the input is not plain data
  */
-export const checkInput = async (command: object, input: unknown): Promise<Uint8Array> => {
-  const bytes = encodeInput(input)
-  checkInputSize(bytes)
-  await (hasSchema(command) ? validate(command, input) : undefined)
-  return bytes
+export const checkInput = async (
+  commands: ReadonlyArray<object>,
+  value: unknown,
+  hasKey = false
+): Promise<CheckedInput> => {
+  const input = encodeInput(value)
+  checkInputSize(input)
+  for (const command of commands) {
+    try {
+      if (hasSchema(command)) await validate(command, value)
+      return { input, isValidated: true }
+    } catch (error) {
+      const isLast = command === commands.at(-1)
+      if (isLast && !(hasKey && error instanceof RejectedError)) throw error
+    }
+  }
+  return { input, isValidated: false }
 }
 
 const encodeInput = (input: unknown): Uint8Array => {

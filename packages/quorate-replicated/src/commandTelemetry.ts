@@ -5,14 +5,7 @@
  * once, by the replica or client whose method was invoked. An *execution* is one run of the
  * command's function at the leader.
  */
-import {
-  formatPrometheus,
-  Histogram,
-  type Metric,
-  type Metrics,
-  makeCounter,
-  toSamples
-} from "quorate/internal"
+import { Histogram, type Metric, makeCounter, toSamples } from "quorate/internal"
 import { OutcomeUnknownError, RejectedError } from "./errors.ts"
 import type { CommandSpan, CommandTracer } from "./openTelemetry.ts"
 import type { ExecutionObserver, Program } from "./versions.ts"
@@ -102,7 +95,7 @@ export class CommandTelemetry {
     }
   }
 
-  /** Measures an execution, and traces it if its call is traced. */
+  /** Measures an execution, and runs it in the trace of its call, or else in no trace. */
   readonly observe: ExecutionObserver = ({ name, traceparent }, run) => {
     const label = this.executions.has(name) ? name : OTHER
     const title = `execute ${this.service}/${label}`
@@ -111,7 +104,7 @@ export class CommandTelemetry {
       : undefined
     const end = getStats(this.executions, label).start(span)
     try {
-      const result = run()
+      const result = this.tracer === undefined ? run() : this.tracer.runIn(span, run)
       end("ok")
       return result
     } catch (error) {
@@ -160,12 +153,12 @@ const getStats = (byCommand: Map<string, CommandStats>, label: string): CommandS
   return byCommand.get(label)!
 }
 
-/** Returns the names of a program's commands, including those of the versions that it can run. */
-export const listCommands = ({ commands, previous }: Program<any>): ReadonlyArray<string> => [
-  ...Object.keys(commands),
+/** Returns the names of the commands and queries of a program and of its previous versions. */
+export const listCommands = ({
+  commands,
+  queries,
+  previous
+}: Program<any>): ReadonlyArray<string> => [
+  ...Object.keys({ ...commands, ...queries }),
   ...(previous === undefined ? [] : listCommands(previous))
 ]
-
-/** Formats metrics for the application's endpoint, which exports the process metrics itself. */
-export const formatMetrics = (metrics: Pick<Metrics, "read">): string =>
-  formatPrometheus(metrics.read().filter(({ name }) => !name.startsWith("process_")))

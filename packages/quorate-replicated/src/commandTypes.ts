@@ -7,17 +7,41 @@ type Method<Input, Result, Options> = undefined extends Input
   ? (input?: Input, options?: Options) => Promise<Awaited<Result>>
   : (input: Input, options?: Options) => Promise<Awaited<Result>>
 
+/** The result of a command in each of the versions that `C` is a union of. */
+type ResultOf<C, Name> = C extends unknown
+  ? C[Name & keyof C] extends (...args: never) => infer Result
+    ? Name extends keyof C
+      ? Result
+      : never
+    : never
+  : never
+
 /** The method that calls a command. */
-type Call<Command, Options> = Command extends {
+type Call<Command, Result, Options> = Command extends {
   readonly schema: InputSchema<infer Input, any>
-} & ((...args: never) => infer Result)
+}
   ? Method<Input, Result, Options>
-  : Command extends (state: never, input: infer Input) => infer Result
+  : Command extends (state: never, input: infer Input) => unknown
     ? Method<Input, Result, Options>
     : never
 
-/** The methods that call a service's commands, by name. */
-export type Calls<C, Options = CallOptions> = { readonly [Name in keyof C]: Call<C[Name], Options> }
+/**
+ * The methods that call a service's commands or queries, by name.
+ * @typeParam Older the commands of the previous versions, one of which runs until finalization
+ */
+export type Calls<C, Older = never, Options = CallOptions> = {
+  readonly [Name in keyof C]: Call<C[Name], ResultOf<C | Older, Name>, Options>
+}
+
+/** The types that callers see of one version of a service. */
+export interface ServiceTypes<State = any, C = any, Q = any> {
+  /** The replicated state. */
+  readonly state: State
+  /** The commands, by name. */
+  readonly commands: C
+  /** The queries, by name. */
+  readonly queries: Q
+}
 
 export type MakeCall = (name: string) => (input: any, options?: CallOptions) => Promise<unknown>
 
@@ -58,7 +82,10 @@ export type CommandEvent<State, C> =
        */
       readonly reset: State
     }
-  | {
+  | ExecutedEvent<C>
+
+type ExecutedEvent<C> = C extends unknown
+  ? {
       readonly [Name in keyof C]: {
         /** The command's log index. */
         readonly index: number
@@ -71,3 +98,4 @@ export type CommandEvent<State, C> =
         readonly result: C[Name] extends (...args: never) => infer Result ? Result : never
       }
     }[keyof C]
+  : never

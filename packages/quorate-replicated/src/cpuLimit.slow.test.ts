@@ -1,7 +1,7 @@
 import { spawnSync } from "node:child_process"
 import { expect, it } from "vitest"
 import { Table } from "../../../src/state/Table.ts"
-import { type Attempt, CpuLimitError, CpuLimiter, runWithCpuLimit } from "./cpuLimit.ts"
+import { CpuLimitError, CpuLimiter, runWithCpuLimit } from "./cpuLimit.ts"
 import { runOnDraft } from "./state/draft.ts"
 import { indexBy } from "./state/secondaryIndex.ts"
 
@@ -65,13 +65,11 @@ it.each([false, true])("excludes the index that a new leader builds (watchdog: %
 
 it("CpuLimiter watches retries, offenders, and all calls while a peer may be blocked", () => {
   const limiter = new CpuLimiter(() => false)
-  const isWatched = (name: string, attempt: Attempt) =>
-    limiter.run(name, () => new Error().stack!.includes("runInContext"), attempt)
-  expect([isWatched("add", "first"), isWatched("add", "again")]).toEqual([true, false])
+  const isWatched = (name: string, isRetry = false) =>
+    limiter.run(name, () => new Error().stack!.includes("runInContext"), isRetry)
+  expect(isWatched("add")).toBe(true)
   limiter.mayHaveBlockedPeer = false
-  expect([isWatched("add", "first"), isWatched("add", "retry")]).toEqual([false, true])
-  expect(() => limiter.run("slow", () => work(310), "first")).toThrow(CpuLimitError)
-  expect([isWatched("add", "first"), isWatched("slow", "first")]).toEqual([false, true])
-  // A command that the watchdog has terminated stays pending, so it runs again after a lost entry.
-  expect([isWatched("add", "again"), isWatched("slow", "again")]).toEqual([false, true])
+  expect([isWatched("add"), isWatched("add", true)]).toEqual([false, true])
+  expect(() => limiter.run("slow", () => work(310), false)).toThrow(CpuLimitError)
+  expect([isWatched("add"), isWatched("slow")]).toEqual([false, true])
 })

@@ -130,12 +130,6 @@ const runWithTimeout = <A>(ms: number, run: () => A): { readonly answer: A } | u
 }
 
 /**
- * Why the leader is executing a call: as its first attempt, as the retry of an attempt that got no
- * response, or again because its log entry was lost.
- */
-export type Attempt = "first" | "retry" | "again"
-
-/**
  * Enforces the limit at a leader, and decides which commands run under the watchdog.
  *
  * An endless command can block the leader of a healthy group, which the group tolerates. Later
@@ -153,13 +147,9 @@ export class CpuLimiter {
     this.isAlone = isAlone
   }
 
-  readonly run = <A>(name: string, run: () => A, attempt: Attempt): A => {
-    // A lost entry reruns every pending command at once, and a watchdog for each could stall the
-    // leader until it is deposed. A rerun gets one only if the command exceeded the limit before.
-    const mayBeEndless =
-      this.offenders.has(name) ||
-      attempt === "retry" ||
-      (attempt === "first" && this.mayHaveBlockedPeer)
+  /** @param isRetry whether an earlier attempt of the call got no response */
+  readonly run = <A>(name: string, run: () => A, isRetry: boolean): A => {
+    const mayBeEndless = isRetry || this.mayHaveBlockedPeer || this.offenders.has(name)
     try {
       return runWithCpuLimit(name, run, mayBeEndless, this.isAlone)
     } catch (error) {

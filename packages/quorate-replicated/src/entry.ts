@@ -4,7 +4,23 @@
  * An entry records a command's effect on the state as patches. Its times are in cluster time, which
  * never goes backward.
  */
-import type { Patch } from "./state/patches.ts"
+import type { Failure } from "./errors.ts"
+
+/** A location, as a sequence of object keys, table keys and array indexes. */
+export type Path = ReadonlyArray<string | number>
+
+export type Patch =
+  /** Sets the value at the path. */
+  | { readonly set: Path; readonly value: unknown }
+  /** Deletes the key at the path. */
+  | { readonly delete: Path }
+  /** In the array at the path, replaces `count` items starting at `from` with `added`. */
+  | {
+      readonly splice: Path
+      readonly from: number
+      readonly count: number
+      readonly added: ReadonlyArray<unknown>
+    }
 
 /** An interval in which no command executes, so that a migration can run. See upgrade.ts. */
 export interface Pause {
@@ -35,8 +51,12 @@ export interface Entry {
   /** The command's name. It is absent from entries that the change feed omits. */
   readonly name?: string
   readonly result: unknown
+  /** The command's error, in which case the entry has no changes and no result. */
+  readonly failure?: Failure
   /** Marks the first entry of a term, and specifies the state's version from this entry on. */
   readonly termVersion?: number
+  /** With `termVersion`, a checksum of the shape that the state was found to have. */
+  readonly shapeDigest?: number
   /** Ends the current term and pauses commands. Such an entry can follow any parent. */
   readonly pause?: Pause
 }

@@ -92,15 +92,38 @@ const CODE_BY_HTTP_STATUS: { readonly [status: number]: Code } = {
 }
 
 /**
- * The leader refused to execute a call, because its history of recent calls no longer reaches back
+ * Refuses one attempt of a call for a reason that may pass, such as an overload. Unlike a command's
+ * rejection, a refusal is not the outcome of an idempotency key, so another attempt can execute.
+ */
+export class Refusal extends RejectedError {}
+
+/**
+ * Returns the error for a refused attempt. `RejectedError` would promise that the call had no
+ * effect, which is unknown if there may have been another attempt. That is always the case with an
+ * idempotency key, which any process may have sent before.
+ */
+export const toRefusalError = (name: string, refusal: Error, mayBeRetry: boolean): Error =>
+  mayBeRetry
+    ? makeUnknownError(
+        name,
+        `an earlier attempt may execute, but this one failed: ${refusal.message}`
+      )
+    : refusal
+
+/** Returns the error for a call whose outcome an immediate retry would not reveal either. */
+export const makeUnknownError = (name: string, reason: string): OutcomeUnknownError =>
+  new OutcomeUnknownError(`outcome of command "${name}" is unknown: ${reason}`, { cause: reason })
+
+/**
+ * A replica refused to execute a call, because its history of recent calls no longer reaches back
  * far enough to show whether an earlier attempt was executed.
  */
 export class HistoryExpiredError extends Error {}
 
 /**
- * The error for a call that timed out or was interrupted before its result arrived. The command may
- * have been executed, or may be executed later. To retry safely, pass the same idempotency key with
- * every attempt.
+ * The error for a call that timed out or was interrupted before its result arrived, or whose retry
+ * was refused, for example by an overloaded replica. The command may have been executed, or may be
+ * executed later. To retry safely, pass the same idempotency key with every attempt.
  *
  * @example
  * ```ts
@@ -245,7 +268,7 @@ export type ExceptionHandler = (line: string, thrown: unknown) => void
  * to the end user.
  */
 export const hideException = (
-  kind: "command" | "schema",
+  kind: "command" | "query",
   name: string,
   thrown: unknown,
   warn: ExceptionHandler

@@ -16,7 +16,7 @@ type Owner = ReturnType<typeof makeOwner>
 
 /** Some records are large, so that blocks are filled both by count and by size. */
 const makeRecord = (index: number) => ({
-  result: new Uint8Array(index % 1_000 === 50 ? 9_000 : 1).fill(index),
+  outcome: new Uint8Array(index % 1_000 === 50 ? 9_000 : 1).fill(index),
   name: `command ${index}`,
   isMigration: index % 11 === 0
 })

@@ -11,11 +11,26 @@
 
 import { Table } from "quorate"
 import { decodeState, encodeState } from "quorate/internal"
+import type { Failure } from "./errors.ts"
 import { measure } from "./state/stateSize.ts"
 
+/** The final outcome of a call: its result or its failure, and the version that produced it. */
+export interface RecordedOutcome {
+  readonly version: number
+  readonly result: unknown
+  readonly failure?: Failure | undefined
+}
+export const encodeRecorded = ({ version, result, failure }: RecordedOutcome): Uint8Array =>
+  encodeState(failure === undefined ? [version, result] : [version, undefined, failure])
+
+export const decodeRecorded = (bytes: Uint8Array): RecordedOutcome => {
+  const [version, result, failure] = decodeState(bytes) as [number, unknown, Failure?]
+  return { version, result, failure }
+}
+
 export interface HistoryRecord {
-  /** The result is stored encoded, so that each caller decodes a private copy. */
-  readonly result: Uint8Array
+  /** The outcome is stored encoded, so that each caller decodes a private copy. */
+  readonly outcome: Uint8Array
   readonly name: string | undefined
   /** Marks the entry that migrated the state. */
   readonly isMigration: boolean
@@ -100,7 +115,7 @@ export const getRecord = (owner: HistoryOwner, index: number): HistoryRecord | u
   const age = owner.index - index
   if (age < 0 || age >= history.size) return undefined
   const row = history.tail.rows.at(-1 - age) ?? readRow(history, history.next - 1 - age)
-  return { result: row[0], name: row[1], isMigration: row[2] }
+  return { outcome: row[0], name: row[1], isMigration: row[2] }
 }
 
 const readRow = (history: History, number: number): Row => {
@@ -124,7 +139,7 @@ export const appendRecord = (history: History, call: string, record: HistoryReco
     history.tail = makeTail()
     cache.decoded = { first, rows }
   }
-  const row: Row = [record.result, record.name, record.isMigration]
+  const row: Row = [record.outcome, record.name, record.isMigration]
   // The call ID counts twice, because it is held as a string and in its page's cached encoding.
   const addedBytes = measure(row) + 2 * measure(call)
   history.tail.calls.push(call)

@@ -13,6 +13,11 @@ const serviceWith = (idempotencyKeyTtlMs: number) =>
         if (amount < 0) throw new RejectedError("negative amount")
         return (state.paid += amount)
       },
+      refund: (state, amount: number) => {
+        if (amount > state.paid) throw new RejectedError("nothing to refund", 402)
+        if (amount === state.paid) throw new TypeError("a bug")
+        return (state.paid -= amount)
+      },
       report: (_, bytes: number) => "x".repeat(bytes)
     }
   })
@@ -47,6 +52,23 @@ describe("idempotency keys", () => {
       expect(await group.call(id, "pay", 1, { idempotencyKey: "a" })).toBe(1)
     }
     expect(group.replica(3).instance.state).toEqual({ paid: 1 })
+  })
+
+  it.each([
+    ["rejection", 0, /nothing to refund/],
+    ["exception", 5, /internal error/]
+  ])("keeps a command's %s, even if the command would succeed now", async (_, paid, message) => {
+    const group = new FakeConsensus(bank)
+    await group.call(1, "pay", paid)
+    const refund = () => group.call(2, "refund", 5, { idempotencyKey: "a" })
+    await expect(refund()).rejects.toThrow(message)
+    const delayed = group.lastOrder!
+    await group.call(1, "pay", 100)
+    await overflowHistory(group)
+    group.leader = 3
+    await group.resend(delayed)
+    await expect(refund()).rejects.toThrow(message)
+    expect(group.replica(3).instance.state).toEqual({ paid: paid + 100 })
   })
 
   it("executes only one of several concurrent calls with the same key", async () => {
@@ -85,14 +107,14 @@ describe("idempotency keys", () => {
     expect(first).toEqual(second)
   })
 
-  it("rejects new keys while the store is full, and admits them after others expire", async () => {
+  it("refuses new keys while the store is full, and admits them after others expire", async () => {
     const group = new FakeConsensus(bank)
     const keys = ["a", "b", "c", "d"]
     const statuses = await Promise.all(keys.map((once) => reportWithKey(group, once)))
-    expect(statuses).toEqual(["ok", "ok", "ok", 503])
+    expect(statuses).toEqual(["ok", "ok", "ok", 504])
     expect(await reportWithKey(group, "a")).toBe("ok")
     expect(await group.call(2, "pay", 1)).toBe(1)
-    expect(await reportWithKey(group, "d")).toBe(503)
+    expect(await reportWithKey(group, "d")).toBe(504)
     group.timeMs += TTL_MS
     expect(await reportWithKey(group, "d")).toBe("ok")
   })

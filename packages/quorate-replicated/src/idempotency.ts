@@ -1,7 +1,7 @@
 /**
  * Idempotency keys, which let a caller retry a command without executing it twice.
  *
- * The group stores each key with a digest of the command's input and with the command's result.
+ * The group stores each key with a digest of the command's input and with the command's outcome.
  * The store is part of the replicated state, and is separate from the group's history of recent
  * commands, so that commands without a key neither evict keys nor wait for space.
  *
@@ -24,7 +24,7 @@ import {
   sha256,
   toHex
 } from "quorate/internal"
-import { RejectedError } from "./errors.ts"
+import { Refusal, RejectedError } from "./errors.ts"
 import { measure } from "./state/stateSize.ts"
 
 export const KEY_TTL_MS_DEFAULT = 600_000
@@ -53,11 +53,11 @@ export interface KeyStore {
 /** The outcome of a command that was executed. */
 export interface ExecutionRecord {
   readonly index: number
-  /** The encoded result. */
-  readonly result: Uint8Array
+  /** The result of `encodeRecorded`. */
+  readonly outcome: Uint8Array
 }
 
-type KeyRecord = readonly [bytes: number, digest: string, index: number, result: Uint8Array]
+type KeyRecord = readonly [bytes: number, digest: string, index: number, outcome: Uint8Array]
 
 /**
  * Returns the suffix of a call ID, which binds the ID to one command and one input. Inputs that
@@ -108,8 +108,8 @@ export const findRetained = (store: KeyStore, call: string): ExecutionRecord | u
   const key = parseKey(call)
   const expiresMs = store.keys.get(key)
   if (expiresMs === undefined) return undefined
-  const [, digest, index, result] = store.keyExpiries.get(toExpiryKey(expiresMs, key))!
-  return call.endsWith(digest) ? { index, result } : undefined
+  const [, digest, index, outcome] = store.keyExpiries.get(toExpiryKey(expiresMs, key))!
+  return call.endsWith(digest) ? { index, outcome } : undefined
 }
 
 /** A keyed call that the leader has executed, and that is not committed yet. */
@@ -118,25 +118,32 @@ export interface PendingKey {
   readonly bytes: number
 }
 
+/** Returns true if a pending call has the same key, so that its outcome must be awaited first. */
+export const isKeyPending = (call: string, pending: ReadonlyArray<PendingKey>): boolean => {
+  const key = parseKey(call)
+  return pending.some((other) => parseKey(other.call) === key)
+}
+
+/** The status of a key that belongs to another input. No attempt with this input can execute. */
+export const KEY_REUSED_STATUS = 422
+
 /**
  * Checks that a keyed call, which has not been executed, may be executed now.
  *
- * @throws RejectedError with status 422 if its key belongs to a different input, or with status
- * 503 if the store is full
+ * @throws Refusal if its key belongs to a different input, or if the store is full
  */
 export const checkKey = (
   store: KeyStore,
   call: string,
   { timeMs, stateBytesMax }: { readonly timeMs: number; readonly stateBytesMax: number },
-  pending: ReadonlyArray<PendingKey> = []
+  pending: ReadonlyArray<PendingKey>
 ): void => {
   const key = parseKey(call)
-  const isLive = (store.keys.get(key) ?? 0) > timeMs
-  if (isLive || pending.some((other) => parseKey(other.call) === key)) {
+  if ((store.keys.get(key) ?? 0) > timeMs) {
     const shown = JSON.stringify(key.slice(0, 2 * KEY_LENGTH_MAX))
-    throw new RejectedError(
+    throw new Refusal(
       `idempotency key reused with a different input: ${shown}; use a new key`,
-      422
+      KEY_REUSED_STATUS
     )
   }
   const capacity = Math.floor(CAPACITY_SHARE * stateBytesMax)
@@ -149,7 +156,7 @@ export const checkKey = (
     if (used < capacity) return
   }
   const hint = "retry when older keys have expired, or lower idempotencyKeyTtlMs"
-  throw new RejectedError(`idempotency key store is full (limit: ${capacity} bytes): ${hint}`, 503)
+  throw new Refusal(`idempotency key store is full (limit: ${capacity} bytes): ${hint}`, 503)
 }
 
 /** Returns when a key expires that is stored at `timeMs`. The calling replica chooses `ttlMs`. */
@@ -160,8 +167,8 @@ export const computeExpiry = (timeMs: number, ttlMs: number): number =>
 const RECORD_BYTES = 96
 
 /** Returns the bytes that a keyed call occupies in the store. */
-export const getKeyBytes = (call: string, result: Uint8Array): number =>
-  RECORD_BYTES + measure(call) + measure(parseKey(call)) + result.length
+export const getKeyBytes = (call: string, outcome: Uint8Array): number =>
+  RECORD_BYTES + measure(call) + measure(parseKey(call)) + outcome.length
 
 /**
  * Stores the key of an applied entry, if the entry has one, and sweeps expired keys. The sweep
@@ -170,19 +177,19 @@ export const getKeyBytes = (call: string, result: Uint8Array): number =>
 export const retain = (
   store: KeyStore,
   entry: { readonly call: string; readonly timeMs: number; readonly keyExpiresMs?: number },
-  { index, result }: ExecutionRecord
+  { index, outcome }: ExecutionRecord
 ): void => {
   const { call, timeMs, keyExpiresMs: expiresMs } = entry
   const targetBytes = store.keyBytes - SWEEP_BYTES
   if (expiresMs !== undefined) {
     const key = parseKey(call)
-    const bytes = getKeyBytes(call, result)
+    const bytes = getKeyBytes(call, outcome)
     const previousMs = store.keys.get(key)
     if (previousMs !== undefined) {
       const expiryKey = toExpiryKey(previousMs, key)
       remove(store, expiryKey, store.keyExpiries.get(expiryKey)!)
     }
-    const record = [bytes, call.slice(-DIGEST_LENGTH), index, result] as const
+    const record = [bytes, call.slice(-DIGEST_LENGTH), index, outcome] as const
     store.keys.set(key, expiresMs)
     store.keyExpiries.set(toExpiryKey(expiresMs, key), record)
     store.keyBytes += bytes

@@ -14,8 +14,10 @@ export { type KeyRange, type ReadOnly, Table } from "quorate"
 export { connect, type ServiceClient } from "./client/connect.ts"
 export type { ConnectOptions } from "./client/connectOptions.ts"
 export { type CheckedCommand, command } from "./command.ts"
+export type { ServiceTypes } from "./commandTypes.ts"
 export { OutcomeUnknownError, RejectedError, type ValidationIssue } from "./errors.ts"
 export type { ServiceLogger } from "./log.ts"
+export { formatMetrics, type MetricsSource, registerMetrics } from "./metrics.ts"
 export type { CallOptions } from "./replica.ts"
 export {
   type Definition,

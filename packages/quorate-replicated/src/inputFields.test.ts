@@ -102,7 +102,7 @@ describe("checkInput", () => {
   const send = storing({ to: Schema.String, data: Schema.Unknown })
 
   it("rejects a field that the schema drops", async () => {
-    await expect(checkInput(send, { to: "ann", data: 1, cc: "bob" })).rejects.toMatchObject({
+    await expect(checkInput([send], { to: "ann", data: 1, cc: "bob" })).rejects.toMatchObject({
       statusCode: 400,
       message: expect.stringContaining('unknown field "cc"')
     })
@@ -110,7 +110,7 @@ describe("checkInput", () => {
 
   it("accepts undefined fields, and fields that the schema passes through", async () => {
     const input = { to: "ann", data: { any: [{ thing: 1 }] }, cc: undefined }
-    expect(await checkInput(send, input)).toEqual(encodeState(input))
+    expect((await checkInput([send], input)).input).toEqual(encodeState(input))
   })
 })
 

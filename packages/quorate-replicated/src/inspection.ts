@@ -66,23 +66,33 @@ const attempt = <A>(run: () => A): Effect.Effect<A, HandlerError> =>
 
 type StateChunk = MessageInitShape<typeof StateChunkSchema>
 
-/** Returns a function that takes an export slot for the current scope, and streams a state. */
-export const makeExporter = (throttle: Throttle) => {
-  const exports = new Exports()
+/** A state, or the part of it that a client has requested. */
+export interface Snapshot {
+  readonly state: unknown
+  readonly entriesMax?: number | undefined
+}
+
+/** Returns a function that takes an export slot for the current scope, and streams a snapshot. */
+export const makeExporter = <S extends Snapshot>(
+  throttle: Throttle,
+  exports = new Exports<S>()
+) => {
   const stream = (data: Export) =>
-    Effect.gen(function* () {
-      yield* Effect.acquireRelease(
-        attempt(() => exports.add(data, performance.now())),
-        () => Effect.sync(() => exports.delete(data))
+    Stream.unfold(data, () =>
+      Effect.map(throttle(attempt(() => exports.read(data, performance.now()))), (bytes) =>
+        bytes === undefined ? undefined : ([bytes, data] as const)
       )
-      return Stream.unfold(data, () =>
-        Effect.map(throttle(attempt(() => exports.read(data, performance.now()))), (bytes) =>
-          bytes === undefined ? undefined : ([bytes, data] as const)
-        )
-      )
-    })
-  return (state: unknown, entriesMax?: number) =>
-    stream(makeExport(rechunk(encodeSteps(state, entriesMax))))
+    )
+  const release = (data: Export) => Effect.sync(() => exports.delete(data))
+  return (takeSnapshot: () => S) => {
+    const add = (): Export => {
+      const snapshot = takeSnapshot()
+      const data = makeExport(rechunk(encodeSteps(snapshot.state, snapshot.entriesMax)))
+      exports.add(data, snapshot, performance.now())
+      return data
+    }
+    return Effect.map(Effect.acquireRelease(attempt(add), release), stream)
+  }
 }
 
 const makeShow = <State>(replica: ServiceReplica<State>, options: InspectionOptions) => {
@@ -96,7 +106,7 @@ const makeShow = <State>(replica: ServiceReplica<State>, options: InspectionOpti
       )
       const header = Stream.succeed<StateChunk>({ info })
       if (request.entriesMax === 0) return header
-      const pieces = yield* exportState(part, request.entriesMax)
+      const pieces = yield* exportState(() => ({ state: part, entriesMax: request.entriesMax }))
       return Stream.concat(
         header,
         Stream.map(pieces, (bytes) => ({ bytes }))

@@ -37,12 +37,12 @@ describe("Exports", () => {
   it("rejects an export at the limit, unless it can cancel a stalled export", () => {
     const exports = new Exports()
     const running = Array.from({ length: EXPORTS_MAX }, endless)
-    for (const one of running) exports.add(one, 0)
+    for (const one of running) exports.add(one, one, 0)
     const stalled = running.pop()!
     for (const one of running) exports.read(one, 1)
-    expect(() => exports.add(endless(), EXPORT_STALL_MS - 1)).toThrow("too many exports")
+    expect(() => exports.add(endless(), {}, EXPORT_STALL_MS - 1)).toThrow("too many exports")
 
-    exports.add(endless(), EXPORT_STALL_MS)
+    exports.add(endless(), {}, EXPORT_STALL_MS)
     expect(stalled.next().done, "its snapshot is released").toBe(true)
     expect(() => exports.read(stalled, EXPORT_STALL_MS)).toThrow("export canceled")
     for (const one of running) expect(exports.read(one, EXPORT_STALL_MS)).toEqual(Uint8Array.of(1))

@@ -30,7 +30,7 @@ export const makeThrottle = (): Throttle => {
     }).pipe(Effect.uninterruptible, turn.withPermits(1))
 }
 
-/** The maximum number of concurrent exports, backups included, on one replica. */
+/** The maximum number of snapshots that a replica exports concurrently, backups included. */
 export const EXPORTS_MAX = 8
 /** An export that is not read for this many milliseconds may lose its slot to a new export. */
 export const EXPORT_STALL_MS = 10_000
@@ -53,22 +53,33 @@ export const makeExport = (source: Iterator<Uint8Array, void>): Export => {
   }
 }
 
-/** The exports in progress. A slow client keeps its slot until another client needs the slot. */
-export class Exports {
-  private readonly lastReadMs = new Map<Export, number>()
+/**
+ * The exports in progress, each of which keeps a snapshot alive. A slow client keeps its snapshot's
+ * slot until another client needs the slot.
+ */
+export class Exports<Snapshot> {
+  private readonly running = new Map<Export, { readonly snapshot: Snapshot; readMs: number }>()
+  /** The snapshots that are being exported, oldest first. */
+  readonly snapshots = new Set<Snapshot>()
 
-  /** @throws RejectedError if every slot holds an export that is being read */
-  add(added: Export, nowMs: number): void {
-    if (this.lastReadMs.size === EXPORTS_MAX) {
-      const [stalest, readMs] = [...this.lastReadMs].reduce((a, b) => (b[1] < a[1] ? b : a))
-      if (nowMs - readMs < EXPORT_STALL_MS)
+  get isFull(): boolean {
+    return this.snapshots.size === EXPORTS_MAX
+  }
+
+  /** @throws RejectedError if the snapshot needs a slot, and every slot is being read */
+  add(added: Export, snapshot: Snapshot, nowMs: number): void {
+    if (this.isFull && !this.snapshots.has(snapshot)) {
+      const active = [...this.running.values()].filter((it) => nowMs - it.readMs < EXPORT_STALL_MS)
+      const stalled = [...this.snapshots].find((it) => !active.some((one) => one.snapshot === it))
+      if (stalled === undefined)
         throw new RejectedError(
           `too many exports and backups in progress (limit: ${EXPORTS_MAX}): retry later`,
           "unavailable"
         )
-      this.delete(stalest)
+      this.cancel(stalled)
     }
-    this.lastReadMs.set(added, nowMs)
+    this.snapshots.add(snapshot)
+    this.running.set(added, { snapshot, readMs: nowMs })
   }
 
   /**
@@ -76,17 +87,23 @@ export class Exports {
    * @throws RejectedError if the export lost its slot, so that it does not appear to be complete
    */
   read(from: Export, nowMs: number): Uint8Array | undefined {
-    if (!this.lastReadMs.has(from))
-      throw new RejectedError(
-        `export canceled after stalling for ${EXPORT_STALL_MS} ms: read it faster`,
-        "unavailable"
-      )
-    this.lastReadMs.set(from, nowMs)
+    const running = this.running.get(from)
+    if (running === undefined)
+      throw new RejectedError("export canceled for being too slow: read it faster", "unavailable")
+    running.readMs = nowMs
     return from.next().value ?? undefined
   }
 
+  /** Ends every export of a snapshot. */
+  cancel(snapshot: Snapshot): void {
+    for (const [one, running] of this.running) if (running.snapshot === snapshot) this.delete(one)
+  }
+
   delete(ended: Export): void {
-    this.lastReadMs.delete(ended)
+    const running = this.running.get(ended)
+    this.running.delete(ended)
     ended.return()
+    if (running && ![...this.running.values()].some((it) => it.snapshot === running.snapshot))
+      this.snapshots.delete(running.snapshot)
   }
 }

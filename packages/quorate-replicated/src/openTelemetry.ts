@@ -3,22 +3,24 @@
  *
  * A call's span is a child of the caller's active span. The call's request carries that span's
  * context as a W3C `traceparent`, under which the executing replica creates a span of its own.
+ * That span is active while the command runs, even if it is not sampled, because loggers read it.
  * Nothing else is traced, so an idle service emits no spans.
  *
  * `@opentelemetry/api` is an optional dependency, so the exported types must not mention it.
  */
 import type * as Api from "@opentelemetry/api"
-import { getSpanId, getTraceId, parseTraceparent, VERSION } from "quorate/internal"
+import { VERSION } from "quorate/internal"
 
 type Attributes = { readonly [name: string]: string | number | undefined }
 
 export interface CommandSpan {
-  /** The span's context, or "" if its trace is not sampled. */
   readonly traceparent: string
+  /** The span of the OpenTelemetry API. */
+  readonly span: unknown
   readonly end: (attributes: Attributes, isError: boolean) => void
 }
 
-/** Each method returns `undefined` if the span would not be recorded. */
+/** No span is started if the application has no SDK. */
 export interface CommandTracer {
   readonly startCall: (name: string, attributes: Attributes) => CommandSpan | undefined
   /** @param traceparent the context of the call's span. It may come from a faulty client. */
@@ -27,6 +29,8 @@ export interface CommandTracer {
     attributes: Attributes,
     traceparent: string
   ) => CommandSpan | undefined
+  /** Runs a function with only the given span active. */
+  readonly runIn: <A>(span: CommandSpan | undefined, run: () => A) => A
 }
 
 /** Resolves with `undefined` if the application has not installed the OpenTelemetry API. */
@@ -38,15 +42,18 @@ export const loadTracer = async (): Promise<CommandTracer | undefined> => {
   }
 }
 
+const TRACEPARENT = /^00-([0-9a-f]{32})-([0-9a-f]{16})-0([01])$/
+
 const makeTracer = (api: typeof Api): CommandTracer => {
-  const { trace, ROOT_CONTEXT, SpanKind, SpanStatusCode, TraceFlags } = api
+  const { context, trace, ROOT_CONTEXT, SpanKind, SpanStatusCode, TraceFlags } = api
   const start = (name: string, options: Api.SpanOptions, parent?: Api.Context) => {
     // The tracer is not cached, because the application may register its SDK later.
     const span = trace.getTracer("quorate", VERSION).startSpan(name, options, parent)
-    if (!span.isRecording()) return undefined
+    if (!trace.isSpanContextValid(span.spanContext())) return undefined
     const { traceId, spanId, traceFlags } = span.spanContext()
     return {
-      traceparent: traceFlags & TraceFlags.SAMPLED ? `00-${traceId}-${spanId}-01` : "",
+      traceparent: `00-${traceId}-${spanId}-0${traceFlags & TraceFlags.SAMPLED}`,
+      span,
       end: (attributes, isError) => {
         span.setAttributes(attributes)
         if (isError) span.setStatus({ code: SpanStatusCode.ERROR })
@@ -57,12 +64,13 @@ const makeTracer = (api: typeof Api): CommandTracer => {
   return {
     startCall: (name, attributes) => start(name, { kind: SpanKind.CLIENT, attributes }),
     startExecution: (name, attributes, traceparent) => {
-      const bytes = parseTraceparent(traceparent)
-      if (bytes === undefined) return undefined
-      const ids = { traceId: getTraceId(bytes), spanId: getSpanId(bytes) }
-      const call = { ...ids, traceFlags: TraceFlags.SAMPLED, isRemote: true }
+      const [, traceId, spanId, flags] = TRACEPARENT.exec(traceparent) ?? []
+      if (traceId === undefined || spanId === undefined) return undefined
+      const call = { traceId, spanId, traceFlags: Number(flags), isRemote: true }
       const parent = trace.setSpanContext(ROOT_CONTEXT, call)
       return start(name, { kind: SpanKind.SERVER, attributes }, parent)
-    }
+    },
+    runIn: (it, run) =>
+      context.with(it ? trace.setSpan(ROOT_CONTEXT, it.span as Api.Span) : ROOT_CONTEXT, run)
   }
 }

@@ -4,6 +4,7 @@ import { OutcomeUnknownError, RejectedError, toFailure } from "./errors.ts"
 import { type GroupPort, ServiceReplica } from "./replica.ts"
 import { applyEntry, makeMachine } from "./stateMachine.ts"
 
+const INPUT = { input: encodeState(null), isValidated: true }
 const program = { version: 1, initial: () => ({ bookings: 0 }), commands: {} }
 
 /** Creates a replica whose port has stubs for all functions that the test does not provide. */
@@ -68,7 +69,7 @@ it("a read on a halted replica fails with the cause of the halt, not a timeout",
 
 it("a call resolves once its entry is applied, even before the leader responds", async () => {
   const instance = makeReplica({ leader: () => 2, forward: () => new Promise(() => {}) })
-  const call = instance.call("book", encodeState(null), {}, "1")
+  const call = instance.call("book", INPUT, {}, "1")
   const machine = makeMachine<{ bookings: number }>()
   const entry = {
     id: "a",
@@ -89,56 +90,41 @@ it("fails a call with OutcomeUnknownError if its result has left the history", a
     leader: () => 2,
     forward: async () => ({ kind: "executed", index: 0 })
   })
-  await expect(instance.call("book", encodeState(null), {}, "1")).rejects.toThrow(
-    OutcomeUnknownError
-  )
+  await expect(instance.call("book", INPUT, {}, "1")).rejects.toThrow(OutcomeUnknownError)
 })
 
-it.each([429, 503])(
-  "retries at another leader, but not after a rejection with status %i",
-  async (status) => {
-    const error = new RejectedError("busy", status)
-    let attempts = 0
-    const replica = makeReplica({
-      leader: () => 2,
-      pause: async () => {},
-      forward: async () => {
-        if (++attempts === 1) return { kind: "notLeader" }
-        return attempts === 2 ? { kind: "failed", failure: toFailure(error) } : { kind: "expired" }
-      }
-    })
-    await expect(replica.call("book", encodeState(null), {}, "1")).rejects.toEqual(error)
-    expect(attempts).toBe(2)
-  }
-)
+it.each([
+  [503, OutcomeUnknownError],
+  [422, RejectedError]
+])("retries at another leader, but not after a refusal with status %i", async (status, type) => {
+  const failure = toFailure(new RejectedError("busy", status))
+  const forward = vi.fn<GroupPort["forward"]>().mockResolvedValue({ kind: "refused", failure })
+  forward.mockResolvedValueOnce({ kind: "notLeader" })
+  const replica = makeReplica({ leader: () => 2, pause: async () => {}, forward })
+  const error = await replica.call("book", INPUT, { idempotencyKey: "a" }).catch((it) => it)
+  expect(error).toBeInstanceOf(type)
+  expect([String(error), forward.mock.calls.length]).toEqual([expect.stringMatching(/busy$/), 2])
+})
 
-it("reports an unknown outcome if the replica becomes outdated after sending a call", async () => {
-  const migrated = Object.assign(makeMachine<{ bookings: number }>(), { version: 2 })
+it("does not return the result of a version that the caller lacks", async () => {
+  const migrated = makeMachine<{ bookings: number }>()
+  const entry = { id: "a", parent: "", timeMs: 1, call: "1", result: "A1", termVersion: 2 }
+  applyEntry(migrated, { ...entry, patches: [] })
   const replica: ServiceReplica<{ bookings: number }> = makeReplica({
     leader: () => 2,
     pause: async () => replica.onApplied(migrated),
     forward: () => Promise.reject(new Error("connection lost"))
   })
-  const book = (id: string) => replica.call("book", encodeState(null), {}, id)
-  await expect(book("1")).rejects.toThrow(OutcomeUnknownError)
+  const book = (id: string) => replica.call("book", INPUT, {}, id)
+  await expect(book("1")).rejects.toThrow(/is unknown: it has a result of version 2/)
   // The replica never sends this call, so it is certain that the call had no effect.
   await expect(book("2")).rejects.toThrow(RejectedError)
 })
 
-const REMOTE = { sinceIndex: 0, version: 1, isRetry: false }
-it.each([
-  ["a follower's caller", undefined],
-  ["a remote client", REMOTE]
-])("%s gets an unknown outcome if a rejection follows a lost attempt", async (_, remote) => {
-  const failure = toFailure(new RejectedError("sold out"))
-  const forward = vi.fn<GroupPort["forward"]>().mockResolvedValue({ kind: "failed", failure })
-  const replica = makeReplica({ leader: () => 2, forward, pause: async () => {} })
-  const call = (fields = remote) => replica.call("book", encodeState(null), {}, "1", fields)
-  await expect(call()).rejects.toBeInstanceOf(RejectedError)
-  forward.mockRejectedValueOnce(new Error("leader has changed"))
-  const error = await call().catch((thrown) => thrown)
-  expect(error).toBeInstanceOf(OutcomeUnknownError)
-  expect(String(error)).toContain("sold out")
-  // A remote client that knows about the lost attempt interprets a further rejection itself.
-  await expect(call({ ...REMOTE, isRetry: true })).rejects.toBeInstanceOf(RejectedError)
+it("a stopped replica cannot rule out an earlier attempt of a call with a key", async () => {
+  const replica = makeReplica({})
+  replica.close(new Error("stopped"))
+  await expect(replica.call("book", INPUT)).rejects.toBeInstanceOf(RejectedError)
+  const keyed = replica.call("book", INPUT, { idempotencyKey: "a" })
+  await expect(keyed).rejects.toBeInstanceOf(OutcomeUnknownError)
 })

@@ -14,25 +14,26 @@
  *   call that its history can no longer deduplicate.
  * - A call resolves only after this replica has applied it, which gives read-your-writes
  *   consistency.
- * - A call is rejected only if none of its attempts can still execute.
+ * - A call is rejected only if none of its attempts can still execute. Either the log records the
+ *   rejection or another use of the call's key, or the call has no key and has not been sent.
  */
 
-import { decodeState, isThenable } from "quorate/internal"
-import type { Attempt } from "./cpuLimit.ts"
+import { isThenable } from "quorate/internal"
+import type { CheckedInput } from "./command.ts"
 import type { Entry } from "./entry.ts"
 import {
   type ExceptionHandler,
   type Failure,
   HistoryExpiredError,
-  hideException,
+  makeUnknownError,
   OutcomeUnknownError,
-  RejectedError,
+  Refusal,
   SerializedRejection,
   toError,
-  toFailure
+  toRefusalError
 } from "./errors.ts"
-import { getRecord, isInHistory } from "./history.ts"
-import { KEY_TTL_MS_DEFAULT, makeKeyedCallId } from "./idempotency.ts"
+import { decodeRecorded, getRecord, isInHistory } from "./history.ts"
+import { KEY_REUSED_STATUS, KEY_TTL_MS_DEFAULT, makeKeyedCallId } from "./idempotency.ts"
 import { digestSource } from "./inputFields.ts"
 import { formatPosition, parsePosition } from "./position.ts"
 import {
@@ -45,36 +46,40 @@ import {
 } from "./signals.ts"
 import { freeze } from "./state/draft.ts"
 import {
-  canContinue,
   ENTRY_BYTES_MAX,
   findCallIndex,
-  findResult,
+  findOutcome,
   getState,
   hasHistoryAfter,
   isPaused,
   type Machine,
   makeMachine
 } from "./stateMachine.ts"
-import { Term } from "./term.ts"
+import { type Dropped, Term } from "./term.ts"
 import {
-  bindCommand,
+  checkCaller,
+  type ExecutionObserver,
   findCommand,
   findProgram,
+  formatMissingVersion,
   getCallerProgram,
+  getCommand,
   getProgram,
+  getVersions,
+  includesVersion,
+  invoke,
   makeInputReader,
   mayHaveNewFields,
   type Program,
+  type Versions,
   watchInput
 } from "./versions.ts"
 
 /** A request to execute a command, which a replica sends on behalf of its caller. */
-export interface CommandRequest {
+export interface CommandRequest extends CheckedInput, Versions {
   /** The call ID, which all retries of the call share. */
   readonly call: string
   readonly name: string
-  /** The input, encoded by `encodeState`. */
-  readonly input: Uint8Array
   /** The term in which the command must run, or 0 for any. See `ServiceReplica.whileLeader`. */
   readonly fencingToken: number
   /** Whether an earlier attempt got no response, which may mean that the command never returns. */
@@ -87,8 +92,6 @@ export interface CommandRequest {
   readonly sinceIndex: number
   /** How long the group keeps the call's idempotency key, if the call has a key. */
   readonly keyTtlMs: number
-  /** The version of the caller's program. */
-  readonly version: number
   /** A checksum of the caller's command, which reveals changed code under the same version. */
   readonly sourceDigest: number
   /** The context of the caller's span, if the call is traced. */
@@ -97,13 +100,8 @@ export interface CommandRequest {
 
 /** The outcome of one attempt to execute a command. */
 export type Outcome =
-  | { readonly kind: "executed"; readonly index: number }
-  /** The command threw, and changed nothing. The error is safe to show to the caller. */
-  | { readonly kind: "failed"; readonly failure: Failure }
-  /** The replica cannot execute the command now, usually because it is not the leader. Retry. */
-  | { readonly kind: "notLeader" }
-  /** The history no longer reaches back to `sinceIndex`, so the command may have been executed. */
-  | { readonly kind: "expired" }
+  /** The entry at this index holds the command's result or failure. */
+  { readonly kind: "executed"; readonly index: number } | Dropped
 
 /** A replica's interface to its group. A rejected promise means that the outcome is unknown. */
 export interface GroupPort {
@@ -119,7 +117,7 @@ export interface GroupPort {
   /** Sends a request to the leader. */
   readonly forward: (replica: number, request: CommandRequest) => Promise<Outcome>
   /** Runs a command, and throws `CpuLimitError` if it exceeds the CPU time limit. */
-  readonly runWithCpuLimit: <A>(name: string, run: () => A, attempt: Attempt) => A
+  readonly runWithCpuLimit: <A>(name: string, run: () => A, isRetry: boolean) => A
   /** Returns this replica's estimate of cluster time. */
   readonly now: () => number
   /** Synchronizes {@link now} with the peers' clocks, so that one wrong clock is outvoted. */
@@ -135,12 +133,12 @@ export interface GroupPort {
 export interface CallOptions {
   /**
    * An idempotency key of 1 to 255 characters, such as a request ID. A retry with the same command,
-   * key and input returns the first result, at any replica, and does not execute the command again.
-   * The group keeps the key for at least `idempotencyKeyTtlMs`.
+   * key and input returns the first result or rejection, at any replica, and does not execute the
+   * command again. The group keeps the key for at least `idempotencyKeyTtlMs`.
    *
-   * The call is rejected with `RejectedError` if the key is invalid (status 400), if the key was
-   * used with a different input to the same command (422), or if the group cannot store another key
-   * until older keys expire (503).
+   * The call is rejected with `RejectedError` if the key is invalid (status 400), or if it was used
+   * with a different input to the same command (422). If an attempt is refused, for example because
+   * the group cannot store another key, the call fails with `OutcomeUnknownError`.
    */
   readonly idempotencyKey?: string | undefined
   /**
@@ -150,8 +148,8 @@ export interface CallOptions {
    */
   readonly timeoutMs?: number | undefined
   /**
-   * The fencing token that `whileLeader` passed to the calling job. The call fails with
-   * `RejectedError` if leadership has moved since the job started.
+   * The fencing token that `whileLeader` passed to the calling job. The call is refused if
+   * leadership has moved since the job started.
    */
   readonly fencingToken?: number | undefined
   /**
@@ -190,8 +188,10 @@ export class ServiceReplica<State> {
   machine: Machine<State> = makeMachine()
   /** Stands in for the state until the group has a state. */
   private initialState: State | undefined
-  /** Called after entries are applied, if the state's version is newer than the program's. */
-  onOutdated = (): void => {}
+  /** Called after entries are applied, if they have changed the state's version. */
+  onNewVersion = (): void => {}
+  /** The version for which {@link onNewVersion} was last called. */
+  private lastVersion = 0
   private term: Term<State> | undefined
   /** The callbacks that are waiting for each call's outcome, by call ID. */
   private readonly outcomeListeners = new Map<string, Array<(outcome: Outcome) => void>>()
@@ -261,7 +261,8 @@ export class ServiceReplica<State> {
       if (executedAt !== undefined) this.settle(call, { kind: "executed", index: executedAt })
     }
     this.term?.onApplied()
-    if (machine.version > this.program.version) this.onOutdated()
+    if (machine.version !== this.lastVersion) this.onNewVersion()
+    this.lastVersion = machine.version
     this.applyWaiters.resolve()
   }
 
@@ -345,18 +346,20 @@ export class ServiceReplica<State> {
    */
   async call(
     name: string,
-    input: Uint8Array,
+    { input, isValidated }: CheckedInput,
     options: CallOptions & Pick<CommandRequest, "traceparent"> = {},
     id?: string,
-    remote?: Pick<CommandRequest, "sinceIndex" | "isRetry" | "version">
+    remote?: Pick<CommandRequest, "sinceIndex" | "isRetry"> & Versions
   ): Promise<unknown> {
     const { idempotencyKey, timeoutMs = TIMEOUT_MS, fencingToken = 0, signal } = options
     signal?.throwIfAborted()
-    if (this.closed !== undefined || this.isDraining)
-      throw new RejectedError(
-        `replica has stopped or is shutting down: command "${name}" was not executed`,
-        503
-      )
+    if (this.closed !== undefined || this.isDraining || this.version > this.program.version) {
+      const problem =
+        this.closed || this.isDraining
+          ? `replica has stopped or is shutting down: command "${name}" was not executed`
+          : formatMissingVersion(this.program, this.version)
+      throw toRefusalError(name, new Refusal(problem, 503), idempotencyKey !== undefined)
+    }
     const call =
       idempotencyKey === undefined
         ? (id ?? this.group.makeId())
@@ -384,12 +387,13 @@ export class ServiceReplica<State> {
       call,
       name,
       input,
+      isValidated,
       fencingToken,
       isRetry: false,
       traceparent: options.traceparent ?? "",
       sinceIndex: this.machine.index,
       keyTtlMs: this.program.keyTtlMs ?? KEY_TTL_MS_DEFAULT,
-      version: caller.version,
+      ...getVersions(caller),
       sourceDigest: digestSource(findCommand(caller, name))
     }
     const fail = (failure: Failure): Error =>
@@ -427,17 +431,9 @@ export class ServiceReplica<State> {
     signal: Pick<AbortSignal, "aborted">,
     fail: (failure: Failure) => Error
   ): Promise<unknown> {
+    const { name } = first
     let request = first
-    // An outdated program could misinterpret the result.
-    this.checkVersion()
     while (!signal.aborted) {
-      // The state was migrated during the call. Do not throw `RejectedError`, which guarantees that
-      // the call had no effect, because an earlier attempt may have committed or may still commit.
-      if (this.machine.version > this.program.version)
-        throw new OutcomeUnknownError(
-          `outcome of command "${request.name}" is unknown: the state was migrated to version ` +
-            `${this.machine.version} during the call; upgrade this replica`
-        )
       // If the local history proves that the call has not been executed yet, advance `sinceIndex`.
       // Otherwise, a call that waits for long would expire once the history has moved past it.
       const { machine } = this
@@ -446,27 +442,24 @@ export class ServiceReplica<State> {
       const outcome = await this.dispatch(request).catch(() => {
         request = { ...request, isRetry: true }
       })
-      if (outcome?.kind === "failed") {
-        // A remote client that is retrying already knows that an attempt was lost.
-        if (!request.isRetry || first.isRetry) throw fail(outcome.failure)
-        // The group has not recorded this rejection, so the lost attempt can still execute.
-        throw new OutcomeUnknownError(
-          `outcome of command "${request.name}" is unknown: an attempt got no response, ` +
-            `and the retry failed: ${outcome.failure.message}`
+      if (outcome?.kind === "refused")
+        throw toRefusalError(
+          name,
+          fail(outcome.failure),
+          outcome.failure.statusCode !== KEY_REUSED_STATUS
         )
-      }
       if (outcome === undefined || outcome.kind === "notLeader") {
         await this.group.pause()
         continue
       }
       if (outcome.kind === "executed") await this.waitForIndex(outcome.index)
-      const result = findResult(this.machine, request.call)
+      const recorded = findOutcome(this.machine, request.call)
       // A retry without the deduplication record could execute the command a second time.
-      if (result === undefined)
-        throw new OutcomeUnknownError(
-          `outcome of command "${request.name}" is unknown: its deduplication record has expired`
-        )
-      return decodeState(result)
+      if (recorded === undefined)
+        throw makeUnknownError(name, "its deduplication record has expired")
+      if (recorded.failure !== undefined) throw fail(recorded.failure)
+      if (includesVersion(request, recorded.version)) return recorded.result
+      throw makeUnknownError(name, `it has a result of version ${recorded.version}`)
     }
     return undefined
   }
@@ -495,7 +488,7 @@ export class ServiceReplica<State> {
   /** Executes a local or forwarded request, provided that this replica is the leader. */
   async executeAsLeader(request: CommandRequest): Promise<Outcome> {
     const program = this.activeProgram
-    const validating = makeInputReader(program, request)
+    const validating = makeInputReader(findCommand(program, request.name), request)
     const readInput = isThenable(validating) ? await validating : validating
     if (!this.hasActiveTerm && !(await this.canLead())) return { kind: "notLeader" }
     const known = this.getKnownOutcome(request)
@@ -505,27 +498,32 @@ export class ServiceReplica<State> {
     const term = this.getOrStartTerm()
     return new Promise((resolve) => {
       this.addOutcomeListener(request.call, resolve)
-      let nextAttempt: Attempt = request.isRetry ? "retry" : "first"
+      const { call, name, isRetry, sinceIndex, keyTtlMs } = request
       let check = () => {}
       const run = (draft: State) => {
         if (request.fencingToken !== 0 && request.fencingToken !== term.fencingToken)
-          throw new RejectedError("stale fencing token: leadership has moved to another replica")
-        // Decode a fresh copy: a command may mutate its input, and runs again if its entry is lost.
+          throw new Refusal("stale fencing token: leadership has moved to another replica")
+        const command = getCommand(program, name)
+        checkCaller(request, program.version)
+        // Decode a fresh copy: a command may mutate its input, and the watchdog may run it again.
         let input = readInput()
         if (mayHaveNewFields(request, program))
           ({ input, check } = watchInput(program, request, input))
-        return bindCommand(program, { name: request.name, input })(draft)
+        return invoke(program, command, draft, input)
       }
-      const withCpuLimit = <A>(run: () => A): A => {
-        const attempt = nextAttempt
-        nextAttempt = "again"
-        return (this.program.guard ?? this.group.runWithCpuLimit)(request.name, run, attempt)
-      }
-      const { call, name, sinceIndex, keyTtlMs } = request
-      const observe = <A>(run: () => A): A => this.program.observe?.(request, run) ?? run()
+      const withCpuLimit = <A>(run: () => A): A => this.guard(name, run, isRetry)
+      const observe = <A>(run: () => A): A => this.observe(request, run)
       const hooks = { withCpuLimit, observe, check: () => check() }
       term.run({ call, name, sinceIndex, keyTtlMs, run, ...hooks })
     })
+  }
+
+  /** Runs a command or a query within the CPU time limit. */
+  get guard(): GroupPort["runWithCpuLimit"] {
+    return this.program.guard ?? this.group.runWithCpuLimit
+  }
+  get observe(): ExecutionObserver {
+    return this.program.observe ?? ((_, run) => run())
   }
 
   /** Returns the outcome of a request that has already been executed or cannot be accepted now. */
@@ -606,29 +604,51 @@ export class ServiceReplica<State> {
     }
   }
 
-  /** Yields the commands after a position, or a reset if this group cannot continue from there. */
-  changes(after: string, signal?: AbortSignal): AsyncGenerator<ChangeEvent<State>, void> {
-    return makeCancelable(signal, (ended) => this.generateChanges(after, ended))
+  /**
+   * Yields the commands after a position, or a reset if this group cannot continue from there.
+   * @throws RejectedError instead of yielding a value of a version that `reader` does not include
+   */
+  changes(
+    after: string,
+    signal?: AbortSignal,
+    reader = getVersions(this.program)
+  ): AsyncGenerator<ChangeEvent<State>, void> {
+    return makeCancelable(signal, (ended) => this.generateChanges(after, ended, reader))
   }
-  private async *generateChanges(after: string, signal: AbortSignal) {
+  private async *generateChanges(after: string, signal: AbortSignal, reader: Versions) {
     const known = parsePosition(this.machine.lineage, after)
     // The position may come from a replica that is ahead of this replica.
     if (known === undefined || known > this.machine.index) await this.catchUp(signal)
     for (let position = after; this.closed === undefined; ) {
       const { machine } = this
       const seen = parsePosition(machine.lineage, position)
-      if (seen === machine.index) await this.applyWaiters.wait(signal)
-      else if (seen === undefined || !canContinue(machine, seen)) {
-        position = this.position
-        yield { index: machine.index, position, reset: this.state }
-      } else {
-        const index = seen + 1
-        position = formatPosition(machine.lineage, index)
-        const { name, result } = getRecord(machine, index)!
-        if (name !== undefined)
-          yield { index, position, command: name, result: decodeState(result) }
+      if (seen === machine.index) {
+        await this.applyWaiters.wait(signal)
+        continue
       }
+      const record = seen === undefined ? undefined : getRecord(machine, seen + 1)
+      const recorded = record?.isMigration === false ? decodeRecorded(record.outcome) : undefined
+      // No command describes a migration, or a gap in the history.
+      if (recorded === undefined || (record!.name && !includesVersion(reader, recorded.version))) {
+        const { state } = this
+        checkCaller(reader, this.version)
+        position = this.position
+        yield { index: machine.index, position, reset: state }
+        continue
+      }
+      const index = seen! + 1
+      position = formatPosition(machine.lineage, index)
+      if (record!.name !== undefined)
+        yield { index, position, command: record!.name, result: recorded.result }
     }
+  }
+
+  /** Returns whether the history still has the entries after a position of the active version. */
+  canContinue(position: string): boolean {
+    const { machine } = this
+    const index = parsePosition(machine.lineage, position)
+    const record = index === undefined ? undefined : getRecord(machine, index)
+    return record !== undefined && decodeRecorded(record.outcome).version === machine.version
   }
 
   /** Whether this replica has a state whose version it supports, and is not shutting down. */
@@ -685,28 +705,8 @@ export class ServiceReplica<State> {
         // Pause after a failure, because an immediate retry would fail again in a tight loop.
         settled.then(checkForLoss, () => group.pause().then(checkForLoss))
       },
-      catchUp: async (failureNumber) => {
-        while (!term.hasEnded && this.closed === undefined) {
-          const isDone = await this.catchUp().then(
-            () => true,
-            () => group.pause()
-          )
-          if (isDone) return term.confirm(failureNumber)
-        }
-      },
-      onFailed: (call, thrown, name) =>
-        this.settle(
-          call,
-          thrown instanceof HistoryExpiredError
-            ? { kind: "expired" }
-            : {
-                kind: "failed",
-                failure: toFailure(hideException("command", name, thrown, this.warn))
-              }
-        ),
-      onEnded: (calls) => {
-        for (const call of calls) this.settle(call, { kind: "notLeader" })
-      }
+      warn: this.warn,
+      onDropped: (call, outcome) => this.settle(call, outcome)
     })
     return term
   }

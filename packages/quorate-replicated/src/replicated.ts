@@ -11,6 +11,7 @@ import * as ManagedRuntime from "effect/ManagedRuntime"
 import type { GroupConfig, ReadOnly } from "quorate"
 import {
   CurrentMetrics,
+  decodeState,
   formatCause,
   HostPorts,
   isDataLossError,
@@ -26,14 +27,23 @@ import type { ConnectOptions } from "./client/connectOptions.ts"
 import { canRejoinAfter, RemovedError } from "./cluster/departure.ts"
 import { resolveIdentity, restrictToService } from "./cluster/identity.ts"
 import { joinGroup } from "./cluster/join.ts"
-import { CommandTelemetry, formatMetrics, listCommands } from "./commandTelemetry.ts"
-import { type Calls, type CommandEvent, makeCalls } from "./commandTypes.ts"
-import { declareErrors, type ErrorClasses } from "./errors.ts"
+import { checkInput } from "./command.ts"
+import { CommandTelemetry, listCommands } from "./commandTelemetry.ts"
+import {
+  type Calls,
+  type CommandEvent,
+  type MakeCall,
+  makeCalls,
+  type ServiceTypes
+} from "./commandTypes.ts"
+import { declareErrors, type ErrorClasses, toError } from "./errors.ts"
 import { KEY_TTL_MS_DEFAULT, KEY_TTL_MS_MAX } from "./idempotency.ts"
 import { type Log, makeLog } from "./log.ts"
+import type { MetricsSource } from "./metrics.ts"
 import { makeNodeLogger } from "./nodeLog.ts"
 import { makeNodePlatform, type Platform } from "./platform.ts"
 import { parseStart } from "./position.ts"
+import { runQuery } from "./query.ts"
 import type { CallOptions } from "./replica.ts"
 import type { RunningReplica } from "./runReplica.ts"
 import { guardScheduled, hasSchedules, runScheduler } from "./scheduled.ts"
@@ -50,9 +60,10 @@ import { CurrentStartup, Startup } from "./startup.ts"
 import { layerSecret, layerTls, ReplicaTls } from "./tls.ts"
 import type { FinalizeOptions } from "./upgrade.ts"
 import {
-  checkCallerInput,
   checkUpgrade,
   type DueTime,
+  getVersions,
+  listDefinitions,
   type Schedules,
   type TypedProgram
 } from "./versions.ts"
@@ -61,6 +72,7 @@ import {
 export type Commands<State> = {
   readonly [name: string]: (state: State, input: any) => CommandResult
 }
+type NoQueries = Record<never, never>
 /** A command must be synchronous, because its draft of the state is valid only until it returns. */
 type CommandResult =
   | void
@@ -77,14 +89,27 @@ type CommandResult =
  *
  * @typeParam State the replicated state
  * @typeParam C the commands, by name
- * @typeParam Previous the state of `previous`
- * @typeParam Older the states of the versions before `previous`
+ * @typeParam Q the queries, by name
+ * @typeParam Previous the types of `previous`
+ * @typeParam Older the types of the versions before `previous`
  */
-export interface Definition<State, C extends Commands<State>, Previous = never, Older = never> {
+export interface Definition<
+  State,
+  C extends Commands<State>,
+  Q extends Commands<State> = NoQueries,
+  Previous extends ServiceTypes = never,
+  Older extends ServiceTypes = never
+> {
   /** The name of the service, which consists of letters, digits and hyphens. */
   readonly name: string
   /** Creates the initial state, which must be plain data. Use a `Table` for large collections. */
   readonly state: () => State
+  /**
+   * The paths of the maps, unions and optional fields in the initial state, such as `"stock"` or
+   * `"game.phase"`. Every other field of `state()`, at any depth, must exist with the same kind of
+   * value in the result of `migrate`, and in the stored state whenever you change `state`.
+   */
+  readonly dynamic?: ReadonlyArray<NoInfer<`${keyof State & string}${"" | `.${string}`}`>>
   /**
    * The commands, by name. A command is a synchronous function that receives a mutable draft of the
    * state and the caller's input, and returns the result. If it throws, its changes are discarded.
@@ -92,6 +117,11 @@ export interface Definition<State, C extends Commands<State>, Previous = never, 
    * Only the leader executes commands, so they need not be deterministic.
    */
   readonly commands: C
+  /**
+   * The queries, by name. A query is like a command, but it must not change the state. Any replica
+   * answers it with a linearizable read, which creates no log entry and no change event.
+   */
+  readonly queries?: Q & Commands<State>
   /**
    * The subclasses of `RejectedError` that the commands throw, such as `{ RoomFull }`. Every caller
    * then receives an instance of the same class. The constructor does not run for the caller's
@@ -107,15 +137,19 @@ export interface Definition<State, C extends Commands<State>, Previous = never, 
   /**
    * The service of the preceding version. Until you call `finalizeUpgrade`, every replica runs that
    * version's commands, schemas, schedules and gauges on the unmigrated state, so you can roll
-   * back. Reads are typed as the state of either version.
+   * back. States and results are therefore typed as those of either version.
    */
-  readonly previous?: ReplicatedService<Previous, any, Older>
+  readonly previous?: {
+    readonly definition: Definition<any, any, any, any, any>
+    readonly program: TypedProgram<any, any>
+    readonly "~types"?: { readonly current: Previous; readonly older: Older }
+  }
   /**
    * Converts the state of `previous` to this version's state, once, when the upgrade is finalized.
    * It receives a mutable draft, so it can update a large `Table` in place, and must return the
    * whole new state. It must be synchronous.
    */
-  readonly migrate?: (old: NoInfer<Previous>) => NoInfer<State>
+  readonly migrate?: (old: NoInfer<Previous["state"]>) => NoInfer<State>
   /**
    * Schedules commands to run automatically. Each function returns the time or times at which its
    * command is due, as dates or in milliseconds since the Unix epoch. It is reevaluated after every
@@ -139,15 +173,25 @@ export interface Definition<State, C extends Commands<State>, Previous = never, 
   readonly idempotencyKeyTtlMs?: number
 }
 
-/** A running replica of a service, which `start` returns. */
-export interface Replica<State, C> {
+/**
+ * A running replica of a service, which `start` returns.
+ *
+ * @typeParam Older the types of the previous versions, one of which is active until finalization
+ */
+export interface Replica<State, C, Q = NoQueries, Older extends ServiceTypes = never>
+  extends MetricsSource {
   /**
    * The service's commands, as methods with the signature `(input, options?) => Promise<result>`,
    * which you can call on any replica. The promise resolves once the command is committed and this
    * replica has applied it, so `state` reflects your own writes. It rejects with `RejectedError` if
    * the command was rejected, and with `OutcomeUnknownError` if the call timed out.
    */
-  readonly commands: Calls<C>
+  readonly commands: Calls<C, Older["commands"]>
+  /**
+   * The service's queries, as methods like those of `commands`. A query reflects every command that
+   * was acknowledged before it, and rejects with `OutcomeUnknownError` if no quorum responds.
+   */
+  readonly queries: Calls<Q, Older["queries"], ReadOptions>
   /**
    * An immutable snapshot of this replica's local state, which may be stale. For a linearizable
    * read, use `read`. Never modify a byte array in the state, because byte arrays cannot be
@@ -194,7 +238,9 @@ export interface Replica<State, C> {
    *
    * The iteration ends when `signal` aborts or the replica stops.
    */
-  readonly changes: (options?: ChangesOptions) => AsyncGenerator<CommandEvent<State, C>, void>
+  readonly changes: (
+    options?: ChangesOptions
+  ) => AsyncGenerator<CommandEvent<State, C | Older["commands"]>, void>
   /**
    * Runs a job on the leader only, for leader election in your application. `job` starts whenever
    * this replica becomes the leader, and must return when its signal aborts. The signal also aborts
@@ -212,11 +258,6 @@ export interface Replica<State, C> {
     job: (signal: AbortSignal, fencingToken: number) => Promise<unknown>,
     options?: WaitOptions
   ) => Promise<void>
-  /**
-   * Returns the metrics of this replica and its commands in the Prometheus text format, for your
-   * application's metrics endpoint. They include the service's `gauges`, but no process metrics.
-   */
-  readonly metrics: () => string
   /**
    * Ends a rolling upgrade: migrates the state and activates this program's version. Afterward, you
    * cannot roll back. Commands wait while the migration runs. A repeated call has no effect.
@@ -242,11 +283,18 @@ export interface Replica<State, C> {
 /**
  * A service that {@link replicated} has defined, from which you start replicas and connect clients.
  *
- * @typeParam Older the states of the previous versions, which reads return until finalization
+ * @typeParam Older the types of the previous versions, one of which is active until finalization
  */
-export interface ReplicatedService<State, C extends Commands<State>, Older = never> {
+export interface ReplicatedService<
+  State,
+  C extends Commands<State>,
+  Q extends Commands<State> = NoQueries,
+  Older extends ServiceTypes = never
+> {
   /** The definition that was passed to {@link replicated}. */
-  readonly definition: Definition<State, C, never, Older>
+  readonly definition: Definition<State, C, Q, any, any>
+  /** The types that a later version infers from its `previous`. It does not exist at run time. */
+  readonly "~types"?: { readonly current: ServiceTypes<State, C, Q>; readonly older: Older }
   /** The code of this version, which a later version runs until its upgrade is finalized. */
   readonly program: TypedProgram<State, C>
   /**
@@ -254,16 +302,16 @@ export interface ReplicatedService<State, C extends Commands<State>, Older = nev
    * other replicas as long as necessary, unless you abort it with the `signal` option.
    *
    * The promise rejects if the options are invalid, if the address or the data directory is
-   * unusable, or if the definition lacks the version of the group's state.
+   * unusable, or if the definition lacks the version or the shape of the group's state.
    */
-  readonly start: (options: StartOptions) => Promise<Replica<State | Older, C>>
+  readonly start: (options: StartOptions) => Promise<Replica<State | Older["state"], C, Q, Older>>
   /**
    * Creates a remote client, which calls the service from a process that is not a replica. The
    * client connects on its first call.
    *
    * @throws TypeError if the options are invalid
    */
-  readonly connect: (options: ConnectOptions) => ServiceClient<State | Older, C>
+  readonly connect: (options: ConnectOptions) => ServiceClient<State | Older["state"], C, Q, Older>
 }
 
 /**
@@ -291,9 +339,15 @@ export interface ReplicatedService<State, C extends Commands<State>, Older = nev
  * await node.stop()
  * ```
  */
-export const replicated = <State, C extends Commands<State>, Previous = never, Older = never>(
-  definition: Definition<State, C, Previous, Older>
-): ReplicatedService<State, C, Previous | Older> => {
+export const replicated = <
+  State,
+  C extends Commands<State>,
+  Q extends Commands<State> = NoQueries,
+  Previous extends ServiceTypes = never,
+  Older extends ServiceTypes = never
+>(
+  definition: Definition<State, C, Q, Previous, Older>
+): ReplicatedService<State, C, Q, Previous | Older> => {
   const { name, commands, state: initial, version = 1, migrate, previous } = definition
   const { gauges, idempotencyKeyTtlMs: keyTtlMs = KEY_TTL_MS_DEFAULT } = definition
   const scheduled = (definition.scheduled ?? {}) as Schedules<State>
@@ -305,6 +359,8 @@ export const replicated = <State, C extends Commands<State>, Previous = never, O
   const program = {
     version,
     initial,
+    dynamic: definition.dynamic,
+    queries: definition.queries,
     migrate,
     scheduled,
     gauges,
@@ -360,7 +416,7 @@ export const replicated = <State, C extends Commands<State>, Previous = never, O
     }
   }
   return {
-    definition: definition as object as Definition<State, C>,
+    definition,
     program,
     start: async ({ platform = makeNodePlatform(), ...userOptions }: InternalStartOptions) => {
       const options = { ...userOptions, listen: await resolveListenPort(userOptions.listen) }
@@ -404,7 +460,7 @@ export const replicated = <State, C extends Commands<State>, Previous = never, O
       running.stopped.catch(() => {}).then(() => runtime.dispose())
       const { replica, stopping } = running
       if (hasSchedules(program)) void runScheduler(replica, stopping, log.error)
-      return makeReplica(commands, running, telemetry, registry)
+      return makeReplica(running, telemetry, registry)
     },
     connect: (options) => connectService(name, program, options)
   }
@@ -484,22 +540,30 @@ const makeInitialGroup = (
   }
 }
 
-const makeReplica = <State, C extends Commands<State>>(
-  commands: C,
+const makeReplica = <State>(
   { replica, staleness, stopping, stop, stopped, finalizeUpgrade }: RunningReplica<State>,
   telemetry: CommandTelemetry,
   registry: Metrics
-): Replica<State, C> => {
-  const makeCall = (name: string) => (input: unknown, options?: CallOptions) =>
+): Replica<State, any, any, any> => {
+  const { program } = replica
+  const makeCall: MakeCall = (name) => (input, options) =>
     telemetry.call(name, options?.signal, async (traceparent) => {
-      const checked = checkCallerInput(replica, name, input)
-      const bytes = await raceSignal(checked, options?.signal)
-      return replica.call(name, bytes, { ...options, traceparent })
+      const known = listDefinitions(replica, name)
+      const checked = checkInput(known, input, options?.idempotencyKey !== undefined)
+      const request = await raceSignal(checked, options?.signal)
+      return replica.call(name, request, { ...options, traceparent })
+    })
+  const makeQuery: MakeCall = (name) => (value, options) =>
+    telemetry.call(name, options?.signal, async (traceparent) => {
+      const { input } = await checkInput([], value)
+      const request = { ...getVersions(program), name, input, traceparent }
+      const outcome = await runQuery(replica, request, options)
+      if (outcome.failure !== undefined) throw toError(outcome.failure, program.errors)
+      return decodeState(outcome.result)
     })
   const node = {
     stop,
     stopped,
-    metrics: () => formatMetrics(registry),
     finalizeUpgrade,
     states: ({ signal }: WaitOptions = {}) => replica.states(signal),
     changes: (options: ChangesOptions = {}) =>
@@ -514,11 +578,13 @@ const makeReplica = <State, C extends Commands<State>>(
     }
   }
   return Object.defineProperties(node, {
-    commands: { value: makeCalls(commands, makeCall) },
+    commands: { value: makeCalls(program.commands, makeCall) },
+    queries: { value: makeCalls(program.queries ?? {}, makeQuery) },
+    "~metrics": { value: () => registry.read() },
     state: { get: () => replica.state },
     version: { get: () => replica.version },
     index: { get: () => replica.index },
     position: { get: () => replica.position },
     stalenessMs: { get: () => staleness.stalenessMs }
-  }) as Replica<State, C>
+  }) as Replica<State, any, any, any>
 }

@@ -21,7 +21,7 @@ import { CurrentStartup } from "./startup.ts"
 import { makeSecureTransport, ReplicaTls } from "./tls.ts"
 import type { FinalizeOptions } from "./upgrade.ts"
 import { makeUpgrades } from "./upgradeService.ts"
-import { describeShapeMismatch, formatMissingVersion } from "./versions.ts"
+import { checkShape, getProgram } from "./versions.ts"
 
 export interface RunningReplica<State> {
   readonly replica: ServiceReplica<State>
@@ -144,8 +144,7 @@ export const runReplica = async <State>({
     await startup.waitFor("the write-ahead log to be replayed", building)
     await waitFor("the group to add this replica as a member", onListening())
     await waitFor("a quorum of replicas to respond and for this replica to catch up", catchUp())
-    const mismatch = describeShapeMismatch(replica.activeProgram, replica.state)
-    if (mismatch !== undefined) log.error(mismatch)
+    checkShape(replica.activeProgram, replica.machine)
     await onCaughtUp()
   } catch (error) {
     // The caller may retry with the same data directory, so every lock must be released first.
@@ -155,10 +154,16 @@ export const runReplica = async <State>({
     throw error
   }
   const { program } = replica
+  const checkVersion = (): void => {
+    try {
+      checkShape(getProgram(program, replica.version), replica.machine)
+    } catch (error) {
+      halt(new Error((error as Error).message))
+    }
+  }
   // The node is in the middle of applying an entry, so it halts afterward.
-  replica.onOutdated = () =>
-    queueMicrotask(() => halt(new Error(formatMissingVersion(program, replica.version))))
-  if (replica.version > program.version) replica.onOutdated()
+  replica.onNewVersion = () => queueMicrotask(checkVersion)
+  replica.onNewVersion()
   if (replica.version < program.version)
     log.warn(
       `upgrade awaits finalization: this replica has version ${program.version}, but version ` +

@@ -51,7 +51,7 @@ export const getDueCommands = <State>(
 export const hasSchedules = ({ scheduled = {}, previous }: Program<any>): boolean =>
   Object.keys(scheduled).length > 0 || (previous !== undefined && hasSchedules(previous))
 
-const NO_INPUT = encodeState(undefined)
+const NO_INPUT = { input: encodeState(undefined), isValidated: true }
 
 /** The interval at which a command is called again if it is still due after it ran. */
 const RETRY_MS = 1_000

@@ -4,8 +4,7 @@
  *
  * An entry carries patches that are valid only for the state from which they were computed, but
  * Paxos may interleave entries from different leaders. Each entry therefore references its parent.
- * If another entry has followed that parent, every replica skips the entry, and the leader executes
- * its command again.
+ * If another entry has followed that parent, every replica skips the entry, and its caller retries.
  *
  * Invariant: the applied entries form a single chain, and `index` counts only applied entries.
  *
@@ -14,22 +13,25 @@
  */
 
 import { Table } from "quorate"
-import { concatAll, encodeState, packPages } from "quorate/internal"
+import { concatAll, packPages } from "quorate/internal"
 import { decodePatches } from "./cluster/entries.ts"
-import type { Entry, Pause } from "./entry.ts"
+import type { Entry, Patch, Pause } from "./entry.ts"
 import {
   appendRecord,
+  decodeRecorded,
+  encodeRecorded,
   findInHistory,
   getRecord,
   type History,
   isInHistory,
-  makeHistory
+  makeHistory,
+  type RecordedOutcome
 } from "./history.ts"
 import { findRetained, type KeyStore, retain } from "./idempotency.ts"
 import { advanceLineage, BOOTSTRAPPED, type Lineage } from "./position.ts"
 import { type Box, makeBox } from "./state/draft.ts"
 import { getProperty } from "./state/largeObject.ts"
-import { applyPatches, isRecord, type Patch } from "./state/patches.ts"
+import { applyPatches, isRecord } from "./state/patches.ts"
 import { measure } from "./state/stateSize.ts"
 
 /** The replicated data. Only the functions in this file modify it. */
@@ -42,6 +44,8 @@ export interface Machine<State> extends KeyStore {
   stateBytes: number
   /** The version of the state's schema, or 0 if there is no state yet. */
   version: number
+  /** The `shapeDigest` of the current term's first entry. */
+  shapeDigest: number
   /** The pause that the latest entries belong to, if any. It may have expired. */
   pause: Pause | null
   /** The fragments received so far of patches that are too large for one entry. */
@@ -66,6 +70,7 @@ export const makeMachine = <State>(): Machine<State> => ({
   pendingPatches: [],
   stateBytes: measure(undefined),
   version: 0,
+  shapeDigest: 0,
   pause: null,
   parts: [],
   index: 0,
@@ -86,10 +91,14 @@ const getOldestIndex = ({ history, index }: Machine<unknown>): number => index +
 export const findCallIndex = (machine: Machine<unknown>, call: string): number | undefined =>
   findInHistory(machine, call) ?? findRetained(machine, call)?.index
 
-/** Returns a call's encoded result, if the group still remembers the call. */
-export const findResult = (machine: Machine<unknown>, call: string): Uint8Array | undefined => {
+/** Returns a call's outcome, if the group still remembers the call. */
+export const findOutcome = (
+  machine: Machine<unknown>,
+  call: string
+): RecordedOutcome | undefined => {
   const index = findInHistory(machine, call)
-  return (index === undefined ? findRetained(machine, call) : getRecord(machine, index))?.result
+  const record = index === undefined ? findRetained(machine, call) : getRecord(machine, index)
+  return record && decodeRecorded(record.outcome)
 }
 
 /**
@@ -98,13 +107,6 @@ export const findResult = (machine: Machine<unknown>, call: string): Uint8Array 
  */
 export const hasHistoryAfter = (machine: Machine<unknown>, index: number): boolean =>
   getOldestIndex(machine) <= index + 1
-
-/**
- * Returns whether the change feed can describe the entry after `index`. It cannot describe a
- * migration, which changes the state without a command.
- */
-export const canContinue = (machine: Machine<unknown>, index: number): boolean =>
-  getRecord(machine, index + 1)?.isMigration === false
 
 /** Bounds the size of a snapshot, which includes pending patches of up to a megabyte per entry. */
 const PENDING_PATCHES_MAX = 32
@@ -182,10 +184,11 @@ export const applyEntry = <State>(machine: Machine<State>, entry: Entry): void =
   if (termVersion !== undefined || pause !== undefined) machine.term = machine.index
   const isMigration = machine.version > 0 && (termVersion ?? 0) > machine.version
   machine.version = termVersion ?? machine.version
-  const { call, name } = entry
-  const result = encodeState(entry.result)
-  appendRecord(machine.history, call, { result, name, isMigration })
-  retain(machine, entry, { index: machine.index, result })
+  machine.shapeDigest = entry.shapeDigest ?? machine.shapeDigest
+  const { call, name, result, failure } = entry
+  const outcome = encodeRecorded({ version: machine.version, result, failure })
+  appendRecord(machine.history, call, { outcome, name, isMigration })
+  retain(machine, entry, { index: machine.index, outcome })
 }
 
 /** An upper bound on the number of entries that a recovery can lose. */

@@ -1,10 +1,10 @@
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
-import { decodeState } from "../../../src/state/stateCodec.ts"
 import { scaleSeeds } from "../../../test/support/seeds.ts"
 import type { Entry } from "./entry.ts"
+import { RejectedError } from "./errors.ts"
 import { isInHistory } from "./history.ts"
-import { applyEntry, findResult, getState, makeMachine, makePauseEntry } from "./stateMachine.ts"
+import { applyEntry, findOutcome, getState, makeMachine, makePauseEntry } from "./stateMachine.ts"
 import { makeTermStart, Term } from "./term.ts"
 import { findProgram, migrateBox, type Program } from "./versions.ts"
 
@@ -38,31 +38,23 @@ interface Proposed {
 class Group {
   readonly log: Array<Proposed> = []
   readonly proposed: Array<Proposed> = []
-  /** The errors of the calls that failed without changing the state. */
-  readonly refused = new Map<string, unknown>()
   /** The calls that have no term, and must be retried. */
   readonly homeless: Array<string> = []
   private readonly seats = new Map<string, string>()
   /** A state machine that has applied the whole log. */
   private readonly machine = makeMachine<Seats>()
-  /** The committed state after each log entry. */
-  private readonly states: Array<string> = []
-  /** The length of the log when each call first arrived. */
-  private readonly arrivalIndexes = new Map<string, number>()
   private names = 0
   private nowMs = 0
   readonly nodes = [FIRST, FIRST, SECOND].map((program) => ({
     program,
     machine: makeMachine<Seats>(),
     term: undefined as Term<Seats> | undefined,
-    catchingUp: [] as Array<{ readonly number: number; readonly length: number }>,
     taken: 0
   }))
 
   lead(node: number): void {
-    const { machine, program, catchingUp, term } = this.nodes[node]!
+    const { machine, program, term } = this.nodes[node]!
     if (term?.hasEnded === false) return
-    catchingUp.length = 0
     const next: Term<Seats> = new Term({
       machine,
       program: findProgram(program, machine.version) ?? program,
@@ -71,9 +63,8 @@ class Group {
       stateBytesMax: 2 ** 20,
       makeId: () => `name ${++this.names}`,
       propose: (entry) => void this.proposed.push({ entry, term: () => next }),
-      catchUp: (number) => void catchingUp.push({ number, length: this.log.length }),
-      onFailed: (call, thrown) => this.refuse(call, thrown as Error),
-      onEnded: (calls) => void this.homeless.push(...calls)
+      warn: (_, thrown) => expect.unreachable(String(thrown)),
+      onDropped: (call) => void this.homeless.push(call)
     })
     this.nodes[node]!.term = next
   }
@@ -87,7 +78,7 @@ class Group {
     this.decide(propose(pause) - 1)
     if (machine.lastId !== pause.id) return
     const options = { machine, partBytes: 60, stateBytesMax: 2 ** 20, makeId }
-    const start = { call: makeId(), parent: pause.id, timeMs, version: 2 }
+    const start = { call: makeId(), parent: pause.id, timeMs, program: SECOND }
     makeTermStart(options, { ...start, state: migrateBox(SECOND, machine) }).forEach(propose)
   }
   /** Lets any pause expire. */
@@ -97,10 +88,8 @@ class Group {
   /** Runs a command that books a seat and returns the booking's number. */
   book(node: number, call: string, seat = this.seats.get(call)!): void {
     this.seats.set(call, seat)
-    if (!this.arrivalIndexes.has(call)) this.arrivalIndexes.set(call, this.log.length)
     const run = (state: Seats): number => {
-      if (state.owners[seat] !== undefined)
-        throw new Error(`${seat} is taken`, { cause: JSON.stringify(state) })
+      if (state.owners[seat] !== undefined) throw new RejectedError(`${seat} is taken`)
       state.owners[seat] = call
       return ++state.bookings
     }
@@ -108,17 +97,14 @@ class Group {
     if (term === undefined) this.homeless.push(call)
     else term.run({ call, name: "book", run })
   }
-  /** The caller may act on the error, so the state that the command read must be committed. */
-  private refuse(call: string, thrown: Error): void {
-    this.refused.set(call, thrown)
-    const before = Math.max(0, this.arrivalIndexes.get(call)! - 1)
-    if (thrown.cause !== undefined) expect(this.states.slice(before)).toContain(thrown.cause)
-  }
   decide(which: number): void {
     for (const one of this.proposed.splice(which % Math.max(1, this.proposed.length), 1)) {
       this.log.push(one)
+      const { call, failure, id } = one.entry
       applyEntry(this.machine, one.entry)
-      this.states.push(JSON.stringify(getState(this.machine)) ?? "")
+      // The caller may act on a rejection, so it must hold in the committed state.
+      if (failure !== undefined && this.machine.lastId === id && this.seats.has(call))
+        expect(getState(this.machine).owners[this.seats.get(call)!]).toBeDefined()
     }
   }
   lose(which: number): void {
@@ -137,9 +123,6 @@ class Group {
       if (next.term() === one.term && !isInHistory(one.machine, next.entry.call))
         one.term?.onLost(next.entry)
     }
-    const ready = one.catchingUp.filter(({ length }) => length <= one.taken)
-    one.catchingUp.splice(0, ready.length)
-    for (const { number } of ready) one.term?.confirm(number)
   }
   /** Makes the version 2 node the leader, and retries calls there until all have finished. */
   settle(): void {
@@ -149,8 +132,7 @@ class Group {
       this.tick()
       this.lead(2)
       for (const call of this.homeless.splice(0)) {
-        const isDone = isInHistory(this.nodes[2]!.machine, call) || this.refused.has(call)
-        if (!isDone) this.book(2, call)
+        if (!isInHistory(this.nodes[2]!.machine, call)) this.book(2, call)
       }
       while (this.proposed.length > 0) this.decide(0)
       for (const node of this.nodes.keys()) {
@@ -191,7 +173,6 @@ describe("Term", () => {
       while (group.proposed.length > 0) group.decide(0)
     }
     group.book(0, "ann", "1A")
-    // Bob's rejection is deferred, because this node's state may be stale.
     group.book(0, "bob", "1A")
     group.book(0, "eve", "1B")
     decideAll()
@@ -219,9 +200,9 @@ describe("Term", () => {
     group.book(1, "bob", "1B")
     decideAll()
     group.book(0, "eve", "1A")
-    group.follow(0)
-    expect([...group.refused.keys()]).toEqual([])
-    group.follow(0)
+    decideAll()
+    group.follow(0, 9)
+    expect(findOutcome(group.nodes[0]!.machine, "eve")).toBeUndefined()
     expect(group.homeless).toEqual(["eve"])
   })
 
@@ -239,7 +220,7 @@ describe("Term", () => {
     takeAll()
     let isOpen = true
     const run = (state: Seats) => {
-      if (!isOpen) throw new Error("the sale is over")
+      if (!isOpen) throw new RejectedError("the sale is over")
       return ++state.bookings
     }
     term!.run({ call: "late", name: "buy", run })
@@ -247,12 +228,10 @@ describe("Term", () => {
     // The proposal timed out, but is still in flight.
     isOpen = false
     term!.onLost(earlier!.entry)
-    term!.confirm(1)
-    expect(group.refused.size).toBe(0)
+    term!.run({ call: "late", name: "buy", run })
     while (group.proposed.length > 0) group.decide(0)
     takeAll()
-    term!.confirm(1)
-    expect([...group.refused.keys()]).toEqual(["late"])
+    expect(findOutcome(machine, "late")?.failure).toMatchObject({ message: "the sale is over" })
     applyEntry(machine, earlier!.entry)
     expect(getState(machine).bookings).toBe(0)
   })
@@ -285,13 +264,12 @@ describe("Term", () => {
         expect(bookings).toBe(Object.keys(owners).length)
         for (const [call, name] of group.seatsOf) {
           const isBooked = owners[name] === call
-          expect(isBooked).toBe(findResult(first!, call) !== undefined)
           // A rejected call must never take effect later.
-          expect(group.refused.has(call)).toBe(!isBooked)
+          expect(findOutcome(first!, call)!.failure === undefined).toBe(isBooked)
         }
-        const answers = [...group.seatsOf.keys()]
-          .flatMap((one) => findResult(first!, one) ?? [])
-          .flatMap((result) => decodeState(result) ?? [])
+        const answers = [...group.seatsOf.keys()].flatMap(
+          (one) => findOutcome(first!, one)!.result ?? []
+        )
         expect(new Set(answers).size).toBe(answers.length)
       }),
       { numRuns: scaleSeeds(300) }

@@ -5,36 +5,43 @@
  * skipped. The state has the same version throughout a term.
  *
  * Execution is pipelined: each command runs tentatively on the state that its uncommitted
- * predecessors produced. If an entry is lost, all pending commands are executed again.
+ * predecessors produced. If an entry is lost, the callers of all pending commands must retry.
  *
- * Invariant: no outcome is reported until the state that it depends on is committed. This includes
- * errors. A command that throws produces no log entry, so nothing would reveal that it ran on the
- * stale state of a deposed leader. Its error is therefore held back until a linearizable read has
- * confirmed that the state was current.
+ * Invariant: a command's failure is a log entry, just like its result. A failure on the stale state
+ * of a deposed leader is therefore never reported, and no other attempt of a failed call executes.
  */
 import { encodeState } from "quorate/internal"
 import { runAtTime } from "./clusterDate.ts"
-import type { Entry } from "./entry.ts"
-import { HistoryExpiredError } from "./errors.ts"
-import { findInHistory } from "./history.ts"
-import { checkKey, computeExpiry, getKeyBytes, isKeyed, type PendingKey } from "./idempotency.ts"
-import { type Box, makeBox, runInBox } from "./state/draft.ts"
-import { diffStates, type Patch } from "./state/patches.ts"
-import { checkNewSize } from "./state/stateSize.ts"
+import type { Entry, Patch } from "./entry.ts"
+import { type ExceptionHandler, type Failure, hideException, Refusal, toFailure } from "./errors.ts"
+import { encodeRecorded, findInHistory } from "./history.ts"
 import {
+  checkKey,
+  computeExpiry,
+  getKeyBytes,
+  isKeyed,
+  isKeyPending,
+  type PendingKey
+} from "./idempotency.ts"
+import { type Box, makeBox, runInBox } from "./state/draft.ts"
+import { diffStates } from "./state/patches.ts"
+import { digestShape } from "./state/shape.ts"
+import { checkNewSize, type SizedState } from "./state/stateSize.ts"
+import { checkChanges } from "./state/validState.ts"
+import {
+  ENTRY_BYTES_MAX,
   findCallIndex,
   flushPatches,
   hasHistoryAfter,
   isPaused,
   type Machine
 } from "./stateMachine.ts"
-import type { Program } from "./versions.ts"
+import { checkShape, type Program } from "./versions.ts"
 
 export interface Command<State> {
   /** The call ID, which all retries of the call share. */
   readonly call: string
-  /** The command's name. It is absent from an internal no-op. */
-  readonly name?: string
+  readonly name: string
   /** A log index up to which the call is known not to have executed. See `CommandRequest`. */
   readonly sinceIndex?: number
   /** How long to keep the call's idempotency key, if the call has a key. */
@@ -47,6 +54,15 @@ export interface Command<State> {
   /** Runs after the command, and throws to discard the command's changes. */
   readonly check?: () => void
 }
+
+/** Why an attempt has no log entry. */
+export type Dropped =
+  /** The leader has refused this attempt of a call with an idempotency key. */
+  | { readonly kind: "refused"; readonly failure: Failure }
+  /** The replica cannot execute the command now, usually because it is not the leader. Retry. */
+  | { readonly kind: "notLeader" }
+  /** The history no longer reaches back to `sinceIndex`, so the command may have been executed. */
+  | { readonly kind: "expired" }
 
 interface TermOptions<State> {
   readonly machine: Machine<State>
@@ -66,29 +82,18 @@ interface TermOptions<State> {
    * @throws if the entry is too large, in which case the command fails with that error
    */
   readonly propose: (entry: Entry) => void
-  /**
-   * Brings the machine up to date with every entry that has been committed so far, and then calls
-   * {@link Term.confirm} with `failureNumber`.
-   */
-  readonly catchUp: (failureNumber: number) => void
-  /** Reports that a command threw, once the state that it ran on is known to have been current. */
-  readonly onFailed: (call: string, thrown: unknown, name: string) => void
-  /** Reports that the term has ended. The listed calls can be retried in the next term. */
-  readonly onEnded: (calls: ReadonlyArray<string>) => void
+  /** Receives the exceptions that are hidden from callers. */
+  readonly warn: ExceptionHandler
+  /** Reports that this term will not commit an entry for the call. */
+  readonly onDropped: (call: string, outcome: Dropped) => void
 }
 
-/** A command that ran tentatively, and is waiting for the state that it read to be committed. */
-interface PendingCommand<State> {
-  readonly command: Command<State>
-  /** The state after the command. */
+/** A command that ran tentatively, with the state after it. */
+interface PendingCommand<State> extends SizedState {
+  readonly id: string
+  readonly call: string
   readonly state: Box<State>
-  readonly result: Entry | PendingFailure
-  readonly key?: PendingKey
-}
-interface PendingFailure {
-  readonly number: number
-  readonly thrown: unknown
-  isConfirmed: boolean
+  readonly key: PendingKey | undefined
 }
 
 /** One term at its leader. Constructing it proposes the term's first entry. */
@@ -109,13 +114,10 @@ export class Term<State> {
   private pending: Array<PendingCommand<State>> = []
   /** The machine's `lastId` as of the latest call to {@link onApplied}. */
   private lastSeenId: string
-  private failureCount = 0
   /** The time of the last executed command, which keeps timestamps monotonic. */
   private timeMs = 0
-  /** The IDs of unfinished calls for which this term has proposed an entry. */
-  private readonly proposed = new Set<string>()
 
-  /** @throws if the initial state cannot be created or exceeds `stateBytesMax` */
+  /** @throws if the initial state is invalid, or if the state does not have the expected shape */
   constructor(options: TermOptions<State>) {
     this.options = options
     this.lastSeenId = options.machine.lastId
@@ -131,99 +133,73 @@ export class Term<State> {
 
   /** Executes a command and proposes its entry, unless the call is already pending or applied. */
   run(command: Command<State>): void {
-    const { machine, now, stateBytesMax, makeId, propose, catchUp, onEnded } = this.options
-    const {
-      call,
-      name,
-      sinceIndex = machine.index,
-      keyTtlMs = 0,
-      withCpuLimit = (run) => run()
-    } = command
-    if (this.hasEnded) return onEnded([call])
+    const { machine, now, stateBytesMax, makeId, warn, onDropped } = this.options
+    const { call, name, sinceIndex = machine.index, keyTtlMs = 0 } = command
+    if (this.hasEnded) return onDropped(call, { kind: "notLeader" })
     if (findCallIndex(machine, call) !== undefined) return
-    if (this.pending.some((pending) => pending.command.call === call)) return
+    if (this.pending.some((pending) => pending.call === call)) return
+    if (!hasHistoryAfter(machine, sinceIndex)) return onDropped(call, { kind: "expired" })
     const { tip } = this
-    const { id: parent, state: before } = tip
     const timeMs = Math.max(this.timeMs, machine.timeMs, now())
     this.timeMs = timeMs
+    const header: EntryHeader = { id: makeId(), parent: tip.id, timeMs, call }
     try {
-      if (!hasHistoryAfter(machine, sinceIndex)) throw new HistoryExpiredError()
-      const hasKey = isKeyed(call)
-      if (hasKey) checkKey(machine, call, { timeMs, stateBytesMax }, this.pendingKeys)
-      const run = () => runAtTime(timeMs, () => withCpuLimit(() => runInBox(before, command.run)))
-      const { box: state, result } = command.observe?.(run) ?? run()
-      command.check?.()
-      const id = makeId()
-      const patches = diffStates(before, state)
-      const stateBytes = checkNewSize(tip, state, patches, stateBytesMax)
-      const optional = {
-        ...(name && { name }),
-        ...(hasKey && { keyExpiresMs: computeExpiry(timeMs, keyTtlMs) })
+      if (isKeyed(call)) {
+        const { pendingKeys } = this
+        if (isKeyPending(call, pendingKeys)) return onDropped(call, { kind: "notLeader" })
+        checkKey(machine, call, { timeMs, stateBytesMax }, pendingKeys)
+        header.keyExpiresMs = computeExpiry(timeMs, keyTtlMs)
       }
-      const entry = { id, parent, timeMs, call, patches, stateBytes, result, ...optional }
-      const key = hasKey && { call, bytes: getKeyBytes(call, encodeState(result)) }
-      propose(entry)
-      this.proposed.add(call)
-      this.pending.push({ command, state, result: entry, ...(key && { key }) })
+      const { state, patches, result } = execute(command, tip.state, timeMs)
+      const stateBytes = checkNewSize(tip, state, patches, stateBytesMax)
+      this.append({ ...header, patches, stateBytes, result, name }, state)
     } catch (thrown) {
-      // An entry from an earlier execution of this call may still be in flight, and could commit
-      // after the caller learns that the call failed. Replicas apply an entry only if its parent is
-      // the last applied entry, so committing a no-op first makes every replica skip the old entry.
-      if (this.proposed.has(call)) this.run({ call: makeId(), run: () => undefined })
-      const result = { number: ++this.failureCount, thrown, isConfirmed: false }
-      this.pending.push({ command, state: before, result })
-      catchUp(result.number)
+      const failure = toFailure(hideException("command", name, thrown, warn))
+      if (thrown instanceof Refusal && isKeyed(call))
+        return onDropped(call, { kind: "refused", failure })
+      const unchanged = { patches: [], stateBytes: tip.bytes, result: undefined }
+      this.append({ ...header, ...unchanged, failure }, tip.state)
     }
+  }
+
+  private append(entry: Entry, state: Box<State>): void {
+    const { id, call, stateBytes, keyExpiresMs, result, failure } = entry
+    const { propose, program } = this.options
+    propose(entry)
+    const outcome = { version: program.version, result, failure }
+    const key =
+      keyExpiresMs === undefined
+        ? undefined
+        : { call, bytes: getKeyBytes(call, encodeRecorded(outcome)) }
+    this.pending.push({ id, call, state, bytes: stateBytes!, key })
   }
 
   /** Retires committed commands and detects lost entries. Call it after entries are applied. */
   onApplied(): void {
-    const { machine, onEnded } = this.options
+    const { machine } = this.options
     if (this.hasEnded || machine.lastId === this.lastSeenId) return
     this.lastSeenId = machine.lastId
     this.index ??= findInHistory(machine, this.startCall)
     if (this.index === undefined)
-      return this.partIds.includes(this.lastSeenId) ? undefined : this.repropose()
-    if (this.index !== machine.term) {
-      this.hasEnded = true
-      return onEnded(this.pending.splice(0).map(({ command }) => command.call))
-    }
-    const lastApplied = this.pending.findIndex(
-      ({ result }) => "id" in result && result.id === this.lastSeenId
-    )
-    if (lastApplied < 0 && this.lastSeenId !== this.startEntryId) return this.repropose()
-    this.pending = this.pending.filter(({ command, result }, i) => {
-      const isStillPending = "thrown" in result || i > lastApplied
-      if (!isStillPending) this.proposed.delete(command.call)
-      return isStillPending
-    })
-    this.reportFailures()
-  }
-
-  /** Confirms a failure, once the `catchUp` that was started for it has completed. */
-  confirm(failureNumber: number): void {
-    for (const { result } of this.pending)
-      if ("thrown" in result && result.number === failureNumber) result.isConfirmed = true
-    this.reportFailures()
+      return this.partIds.includes(this.lastSeenId) ? undefined : this.restart()
+    this.hasEnded = this.index !== machine.term
+    const lastApplied = this.pending.findIndex(({ id }) => id === this.lastSeenId)
+    const isInSequence = lastApplied >= 0 || this.lastSeenId === this.startEntryId
+    if (isInSequence && !this.hasEnded) this.pending.splice(0, lastApplied + 1)
+    else this.restart()
   }
 
   /** Handles an entry that was skipped or could not be submitted. */
   onLost({ id }: Entry): void {
-    const isNeeded = this.pending.some(({ result }) => "id" in result && result.id === id)
-    if (isNeeded || (id === this.startEntryId && this.index === undefined)) this.repropose()
+    const isNeeded = this.pending.some((pending) => pending.id === id)
+    if (isNeeded || (id === this.startEntryId && this.index === undefined)) this.restart()
   }
 
-  /** Executes all pending commands again, starting from the committed state. */
-  private repropose(): void {
-    if (this.hasEnded) return
-    // No-ops have no caller, so they are dropped.
-    const all = this.pending.splice(0).map(({ command }) => command)
-    const commands = all.filter(({ name }) => name !== undefined)
-    if (this.index === undefined && !this.retryFirst()) {
-      this.hasEnded = true
-      return this.options.onEnded(commands.map(({ call }) => call))
-    }
-    for (const command of commands) this.run(command)
+  /** Drops the pending commands, and continues from the committed state. */
+  private restart(): void {
+    const dropped = this.pending.splice(0)
+    if (!this.hasEnded && this.index === undefined) this.hasEnded = !this.retryFirst()
+    for (const { call } of dropped) this.options.onDropped(call, { kind: "notLeader" })
   }
 
   private get canBegin(): boolean {
@@ -249,12 +225,13 @@ export class Term<State> {
 
   private proposeFirst(): void {
     const { machine, program, now, propose } = this.options
+    checkShape(program, machine)
     const timeMs = Math.max(machine.timeMs, now())
     const state =
       machine.version === 0
         ? runAtTime(timeMs, () => makeBox(program.initial()))
         : flushPatches(machine)
-    const start = { call: this.startCall, parent: this.lastSeenId, version: program.version }
+    const start = { call: this.startCall, parent: this.lastSeenId, program }
     const entries = makeTermStart(this.options, { ...start, state, timeMs })
     const { id, stateBytes } = entries.at(-1)!
     this.startState = { state, bytes: stateBytes! }
@@ -263,52 +240,55 @@ export class Term<State> {
     for (const entry of entries) propose(entry)
   }
 
-  /** Reports each confirmed failure once all preceding entries have been applied. */
-  private reportFailures(): void {
-    while (this.index !== undefined) {
-      const first = this.pending[0]
-      if (first === undefined || "id" in first.result || !first.result.isConfirmed) return
-      this.pending.shift()
-      this.proposed.delete(first.command.call)
-      this.options.onFailed(first.command.call, first.result.thrown, first.command.name ?? "")
-    }
-  }
-
   private get pendingKeys(): ReadonlyArray<PendingKey> {
     return this.pending.flatMap(({ key }) => key ?? [])
   }
 
   /** The ID of the next entry's parent, and the tentative state on which the next command runs. */
   private get tip(): { readonly id: string; readonly state: Box<State>; readonly bytes: number } {
-    const last = this.pending.findLast(({ result }) => "id" in result)
-    if (last !== undefined) {
-      const { id, stateBytes } = last.result as Entry
-      return { id, state: last.state, bytes: stateBytes! }
-    }
+    const last = this.pending.at(-1)
+    if (last !== undefined) return last
     if (this.index === undefined) return { id: this.startEntryId, ...this.startState! }
     const { machine } = this.options
     return { id: this.lastSeenId, state: flushPatches(machine), bytes: machine.stateBytes }
   }
 }
 
+type EntryHeader = Pick<Entry, "id" | "parent" | "timeMs" | "call"> & { keyExpiresMs?: number }
+
+/** Runs a command, and checks that every replica can apply its changes. */
+const execute = <State>(command: Command<State>, before: Box<State>, timeMs: number) => {
+  const { withCpuLimit = (run) => run(), observe = (run) => run() } = command
+  const run = () => {
+    const { box: state, result } = runInBox(before, command.run)
+    const patches = diffStates(before, state)
+    checkChanges(patches, result, ENTRY_BYTES_MAX)
+    return { state, patches, result }
+  }
+  const executed = observe(() => runAtTime(timeMs, () => withCpuLimit(run)))
+  command.check?.()
+  return executed
+}
+
 interface TermStart extends Pick<Entry, "call" | "parent" | "timeMs"> {
-  /** The state with which the term begins, and its version. */
+  /** The state with which the term begins, and the program of its version. */
   readonly state: Box<unknown>
-  readonly version: number
+  readonly program: Program<any>
 }
 
 /**
  * Returns a term's first entry, preceded by the fragments of its patches if they are large.
- * @throws RejectedError if the state exceeds `stateBytesMax`
+ * @throws RejectedError if the state is too deep, or exceeds `stateBytesMax`
  */
 export const makeTermStart = (
   options: Pick<TermOptions<unknown>, "machine" | "partBytes" | "stateBytesMax" | "makeId">,
-  { call, parent, timeMs, state, version }: TermStart
+  { call, parent, timeMs, state, program }: TermStart
 ): ReadonlyArray<Entry> => {
   const { machine, partBytes, stateBytesMax, makeId } = options
   const committed = { state: flushPatches(machine), bytes: machine.stateBytes }
   const patches = diffStates(committed.state, state)
   const stateBytes = checkNewSize(committed, state, patches, stateBytesMax)
+  checkChanges(patches, undefined, Number.POSITIVE_INFINITY)
   const entries: Array<Entry> = []
   const link = (id: string) => {
     return { id, parent: entries.at(-1)?.id ?? parent, timeMs, call: id, result: undefined }
@@ -316,7 +296,8 @@ export const makeTermStart = (
   for (const [index, bytes] of splitPatches(patches, partBytes).entries())
     entries.push({ ...link(makeId()), part: { index, bytes } })
   const inline = entries.length === 0 && { patches }
-  return [...entries, { ...link(makeId()), call, ...inline, stateBytes, termVersion: version }]
+  const term = { termVersion: program.version, shapeDigest: digestShape(program) }
+  return [...entries, { ...link(makeId()), call, ...inline, stateBytes, ...term }]
 }
 
 /** Splits the encoded patches into fragments, or returns none if they fit in one entry. */

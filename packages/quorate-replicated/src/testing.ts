@@ -13,6 +13,7 @@ import type { Definition } from "./replicated.ts"
 import type { Draw, Inputs as Draws } from "./simulation/clients.ts"
 import { formatReport } from "./simulation/report.ts"
 import { type ServiceRun, simulateService } from "./simulation/simulateService.ts"
+import { InvalidStateError } from "./state/validState.ts"
 import type { CommandGuard, TypedProgram } from "./versions.ts"
 
 /** The options of {@link checkReplicated}. */
@@ -27,7 +28,7 @@ export interface CheckOptions<State> {
    * and performs a rolling upgrade, with rollbacks and interrupted finalizations.
    * @defaultValue the `previous` of the service's definition
    */
-  readonly previous?: { readonly definition: Definition<any, any, never, any> }
+  readonly previous?: { readonly definition: Definition<any, any, any, any, any> }
   /**
    * The number of runs. A run makes about 100 calls and takes about a second of CPU time.
    * @defaultValue 5
@@ -68,9 +69,9 @@ interface Budget {
  * @param inputs an input generator for each command to call. A generator receives `draw`, which
  * returns one of its arguments at random.
  * @param options the invariant and the number of runs
- * @throws Error for the first run in which the invariant fails, a command takes too long or throws
- * an error other than `RejectedError`, or the cluster loses a command, diverges or stalls. The
- * message lists the faults, the last calls and the seed.
+ * @throws Error for the first run in which the invariant fails, a command takes too long, produces
+ * an invalid state or throws an error other than `RejectedError`, or the cluster loses a command,
+ * changes an outcome, diverges or stalls. The message lists the faults, the last calls and the seed.
  * @example
  * ```ts
  * import { RejectedError, replicated } from "quorate-replicated"
@@ -97,7 +98,7 @@ interface Budget {
 export const checkReplicated = async <State, Commands>(
   service: {
     readonly program: TypedProgram<State, Commands>
-    readonly definition: Definition<any, any, never, any>
+    readonly definition: Definition<any, any, any, any, any>
   },
   inputs: Inputs<Commands>,
   options: CheckOptions<State> = {}
@@ -127,10 +128,8 @@ const makeGuard = (budget: Budget, fail: (violation: string) => void): CommandGu
     try {
       return runWithCpuLimit(name, command, budget.guarded-- > 0)
     } catch (error) {
-      if (error instanceof CpuLimitError) {
-        tooLong = error
-        fail(error.message)
-      }
+      if (error instanceof CpuLimitError) tooLong = error
+      if (error === tooLong || error instanceof InvalidStateError) fail((error as Error).message)
       throw error
     }
   }

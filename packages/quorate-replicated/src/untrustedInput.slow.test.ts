@@ -26,7 +26,9 @@ describe("a large table in a command's input", () => {
   ])("cannot make %s write %s", async (name, _, value) => {
     const group = new FakeConsensus(service)
     const stored = group.call(1, name, makeTable(value))
-    await expect(stored).rejects.toThrow("internal error")
+    await expect(stored).rejects.toThrow(
+      /^state\.value\.0 is (an instance of Map|more than 100 levels)/
+    )
     await group.call(1, name, makeTable("valid"))
     group.restart(2)
     expect(group.replica(2).instance.state.value).toMatchObject({ size: PACKED_SIZE_MIN })

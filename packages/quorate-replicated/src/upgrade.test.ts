@@ -3,10 +3,11 @@ import * as Schema from "effect/Schema"
 import { describe, expect, it, vi } from "vitest"
 import { Table } from "../../../src/state/Table.ts"
 import { awaitStatus, FakeConsensus } from "../test/support/fakeConsensus.ts"
+import { checkInput } from "./command.ts"
 import { command, RejectedError, replicated } from "./index.ts"
 import { applyEntry, makePauseEntry } from "./stateMachine.ts"
 import { PAUSE_MS_MAX } from "./upgrade.ts"
-import { checkCallerInput, type Program, readGauges } from "./versions.ts"
+import { listDefinitions, type Program, readGauges } from "./versions.ts"
 
 const name = "counter"
 const first = replicated({
@@ -174,7 +175,7 @@ it("accepts an input that lacks a new required field, but only until finalizatio
   const next = { version: 2, previous, migrate: (old: First) => old }
   const { program } = replicated({ ...withFields({ by: Schema.Int, at: Schema.Int }), ...next })
   const check = (activeProgram: Program<First>) =>
-    checkCallerInput({ program, activeProgram }, "add", { by: 1 })
+    checkInput(listDefinitions({ program, activeProgram }, "add"), { by: 1 })
   expect(await awaitStatus(check(previous.program))).toBe("ok")
   expect(await awaitStatus(check(program))).toBe(400)
 })

@@ -23,7 +23,7 @@ import type { ServiceReplica } from "./replica.ts"
 import { raceSignal } from "./signals.ts"
 import { ENTRY_BYTES_MAX, flushPatches, isPaused, makePauseEntry } from "./stateMachine.ts"
 import { makeTermStart } from "./term.ts"
-import { migrateBox } from "./versions.ts"
+import { getProgram, migrateBox } from "./versions.ts"
 
 /** The options of `finalizeUpgrade`. */
 export interface FinalizeOptions {
@@ -156,10 +156,11 @@ const migrate = ({
   const start = { call: makeId(), parent: machine.lastId, timeMs }
   try {
     const state = runAtTime(timeMs, () => migrateBox(program, machine))
-    return { entries: makeTermStart(options, { ...start, state, version: program.version }) }
+    return { entries: makeTermStart(options, { ...start, state, program }) }
   } catch (error) {
     warn(`state migration failed: version ${program.version}`, error)
-    const unchanged = { ...start, state: flushPatches(machine), version: machine.version }
+    const active = getProgram(program, machine.version)
+    const unchanged = { ...start, state: flushPatches(machine), program: active }
     return { entries: makeTermStart(options, unchanged), failure: getErrorMessage(error) }
   }
 }

@@ -5,15 +5,15 @@
  * programs of its previous versions, and a replica always runs the active version, which matches
  * the state. An upgraded replica thus behaves like an old replica until an operator finalizes the
  * upgrade (see upgrade.ts). The active version rejects any command or input field that it does not
- * know.
+ * know, and any caller whose types do not describe its results.
  */
 
 import { decodeUnpacked, encodeState, isThenable } from "quorate/internal"
-import { checkInput, declaresFields, hasSchema, validate } from "./command.ts"
-import { type ErrorClasses, RejectedError, serializeRejection } from "./errors.ts"
+import { type CheckedInput, declaresFields, hasSchema, validate } from "./command.ts"
+import { type ErrorClasses, Refusal, RejectedError, serializeRejection } from "./errors.ts"
 import { digestSource, trackReads } from "./inputFields.ts"
 import { type Box, runInBox } from "./state/draft.ts"
-import { findShapeMismatches, formatMismatches } from "./state/shape.ts"
+import { describeMismatches, digestShape } from "./state/shape.ts"
 import { flushPatches, getState, type Machine } from "./stateMachine.ts"
 
 /**
@@ -31,14 +31,18 @@ export interface Program<State> {
   readonly version: number
   /** Creates the initial state of a new group. */
   readonly initial: () => State
+  /** The paths in the initial state whose shape may vary. */
+  readonly dynamic?: ReadonlyArray<string> | undefined
   /** The preceding version, which stays active until the upgrade is finalized. */
   readonly previous?: Program<any> | undefined
   /** Converts a draft of the state of `previous` to this version's state. */
   readonly migrate?: ((old: any) => unknown) | undefined
   /** The commands, by name. */
   readonly commands: { readonly [name: string]: (state: State, input: any) => unknown }
+  /** The queries, by name. */
+  readonly queries?: Program<State>["commands"] | undefined
   /** The subclasses of `RejectedError` that callers can recognize. */
-  readonly errors?: ErrorClasses
+  readonly errors?: ErrorClasses | undefined
   /** For each scheduled command, a function that returns when the command is due. */
   readonly scheduled?: Schedules<State>
   /** The retention time that this program requests for its callers' idempotency keys. */
@@ -63,34 +67,64 @@ export type CommandGuard = <A>(name: string, run: () => A) => A
 export type Gauges = { readonly [metric: string]: number }
 
 /** Creates the error for a call that the version that is executing commands cannot understand. */
-const unsupportedError = (problem: string): RejectedError =>
-  new RejectedError(
+const unsupportedError = (problem: string): Refusal =>
+  new Refusal(
     `the active service version ${problem}: upgrade every replica first, and finalize the upgrade`,
     503
   )
 
+/** The versions whose results and states a caller's types describe. Both bounds are inclusive. */
+export interface Versions {
+  readonly oldestVersion: number
+  readonly version: number
+}
+
+export const getVersions = ({ version, previous }: Program<any>): Versions => ({
+  oldestVersion: previous === undefined ? version : getVersions(previous).oldestVersion,
+  version
+})
+
+export const includesVersion = (caller: Versions, version: number): boolean =>
+  caller.oldestVersion <= version && version <= caller.version
+
+/** @throws Refusal if the caller would misinterpret the values of the active version */
+export const checkCaller = (caller: Versions, active: number): void => {
+  if (includesVersion(caller, active)) return
+  const hint =
+    active > caller.version
+      ? "upgrade the caller"
+      : 'finalize the upgrade, or give the caller the definition of that version as "previous"'
+  const problem = `the service is at version ${active}, but the caller expects ${caller.version}`
+  throw new Refusal(`${problem}: ${hint}`, 503)
+}
+
 export const findCommand = <State>({ commands }: Program<State>, name: string) =>
   Object.hasOwn(commands, name) ? commands[name] : undefined
 
-/** @throws RejectedError if this version lacks the command */
+/** @throws Refusal if this version lacks the query */
+export const getQuery = <State>({ queries = {} }: Program<State>, name: string) => {
+  if (!Object.hasOwn(queries, name)) throw unsupportedError(`has no query "${name}"`)
+  return queries[name]!
+}
+
+/** @throws Refusal if this version lacks the command */
 export const getCommand = <State>(program: Program<State>, name: string) => {
   const command = findCommand(program, name)
   if (command === undefined) throw unsupportedError(`has no command "${name}"`)
   return command
 }
 
-/** @throws RejectedError if this version lacks the command that the caller invoked */
-export const bindCommand = <State>(
-  program: Program<State>,
-  { name, input }: { readonly name: string; readonly input: unknown }
-): ((draft: State) => unknown) => {
-  const command = getCommand(program, name)
-  return (draft) => {
-    try {
-      return command(draft, input)
-    } catch (error) {
-      throw error instanceof RejectedError ? serializeRejection(error, program.errors) : error
-    }
+/** Runs a command or a query, and serializes its rejection while the draft is valid. */
+export const invoke = <State>(
+  { errors }: Program<State>,
+  command: (state: State, input: unknown) => unknown,
+  draft: State,
+  input: unknown
+): unknown => {
+  try {
+    return command(draft, input)
+  } catch (error) {
+    throw error instanceof RejectedError ? serializeRejection(error, errors) : error
   }
 }
 
@@ -102,11 +136,10 @@ type InputReader = () => unknown
  * is a promise only if the schema is asynchronous. Always returning a promise would delay validated
  * calls, and calls without a schema could then overtake them.
  */
-export const makeInputReader = <State>(
-  program: Program<State>,
-  { name, input }: { readonly name: string; readonly input: Uint8Array }
+export const makeInputReader = (
+  command: object | undefined,
+  { name, input, isValidated }: CheckedInput & { readonly name: string }
 ): InputReader | Promise<InputReader> => {
-  const command = findCommand(program, name)
   if (command === undefined || !hasSchema(command)) return () => decodeUnpacked(input)
   const valid = (output: unknown): InputReader => {
     const bytes = encodeState(output)
@@ -115,7 +148,7 @@ export const makeInputReader = <State>(
   const invalid =
     (error: unknown): InputReader =>
     () => {
-      throw error instanceof RejectedError
+      throw error instanceof RejectedError && isValidated
         ? unsupportedError(`rejects the input of "${name}" (${error.message})`)
         : error
     }
@@ -209,7 +242,7 @@ export const formatMissingVersion = ({ version }: Program<any>, missing: number)
 /** Like {@link findProgram}, but throws `RejectedError` if the program lacks the version. */
 export const getProgram = (program: Program<any>, version: number): Program<any> => {
   const found = findProgram(program, version)
-  if (found === undefined) throw new RejectedError(formatMissingVersion(program, version), 503)
+  if (found === undefined) throw new Refusal(formatMissingVersion(program, version), 503)
   return found
 }
 
@@ -224,19 +257,15 @@ export const getCallerProgram = (program: Program<any>, name: string): Program<a
 }
 
 /**
- * Validates and encodes a local caller's input. Until finalization, an input that only the active
- * version accepts is valid too, because a new required field cannot be used before then.
+ * Returns the definitions of a command that a local caller's input may satisfy. Until finalization,
+ * they include the active version's, because a new required field cannot be used before then.
  */
-export const checkCallerInput = (
+export const listDefinitions = (
   replica: { readonly program: Program<any>; readonly activeProgram: Program<any> },
-  name: string,
-  input: unknown
-): Promise<Uint8Array> => {
-  const [own, active] = [replica.program, replica.activeProgram].map((it) => findCommand(it, name))
-  const checked = checkInput(own!, input)
-  if (active === undefined || active === own) return checked
-  return checked.catch(() => checkInput(active, input))
-}
+  name: string
+): ReadonlyArray<object> => [
+  ...new Set([replica.program, replica.activeProgram].flatMap((it) => findCommand(it, name) ?? []))
+]
 
 /** Evaluates the gauges of the active version, if the program includes that version. */
 export const readGauges = (program: Program<any>, machine: Machine<unknown>): Gauges =>
@@ -249,36 +278,46 @@ export const readGauges = (program: Program<any>, machine: Machine<unknown>): Ga
 export const migrateBox = (program: Program<any>, machine: Machine<unknown>): Box<unknown> => {
   let box = flushPatches(machine)
   for (let next = machine.version + 1; next <= program.version; next++) {
-    const { migrate, initial, previous } = getProgram(program, next)
-    // A mismatch that already existed in the old version must not block the upgrade.
-    const inherited = findShapeMismatches(previous!.initial(), box.state)
+    const migrating = getProgram(program, next)
     box = runInBox(box, (old, draft) => {
-      draft.state = migrate!(old) ?? old
+      draft.state = migrating.migrate!(old) ?? old
     }).box
-    const added = findShapeMismatches(initial(), box.state).filter((it) => !inherited.includes(it))
-    if (added.length > 0)
+    const mismatches = describeMismatches(migrating, box.state)
+    if (mismatches !== undefined)
       throw new Error(
-        `the migrated state does not match the "state" of version ${next}: ` +
-          `${formatMismatches(added)}; return the whole new state from "migrate"`
+        `the migrated state does not match the "state" of version ${next}: ${mismatches}; ` +
+          `return the whole new state from "migrate". ${DYNAMIC_HINT}`
       )
   }
   return box
 }
 
-/**
- * Returns a message if the stored state lacks the shape that its version's program expects. The
- * replica starts anyway, because a false alarm would otherwise stop every replica of a healthy
- * group from restarting.
- */
+const DYNAMIC_HINT = 'If a part of the state is a map, a union or optional, list it in "dynamic"'
+
+/** Returns a message if a stored state lacks the shape that its version's program expects. */
 export const describeShapeMismatch = (
-  { version, initial }: Program<any>,
+  program: Program<any>,
   state: unknown
 ): string | undefined => {
-  const mismatches = findShapeMismatches(initial(), state)
-  if (mismatches.length === 0) return undefined
+  const { version } = program
+  const mismatches = describeMismatches(program, state)
+  if (mismatches === undefined) return undefined
   return (
-    `stored state does not match the "state" of version ${version}: ` +
-    `${formatMismatches(mismatches)}; commands may corrupt it, so restore the earlier ` +
-    `definition, and make the change in version ${version + 1} with "previous" and "migrate"`
+    `stored state does not match the "state" of version ${version}: ${mismatches}; restore the ` +
+    `earlier definition, and make the change in version ${version + 1} with "previous" and ` +
+    `"migrate". ${DYNAMIC_HINT}`
   )
+}
+
+/**
+ * Checks the stored state, unless the group has been running a program with the same shape. A
+ * command that deletes a field therefore cannot keep an unchanged program from starting.
+ *
+ * @param program the program of the active version
+ * @throws Error if the state does not have the program's shape
+ */
+export const checkShape = (program: Program<any>, machine: Machine<unknown>): void => {
+  if (machine.version === 0 || machine.shapeDigest === digestShape(program)) return
+  const mismatch = describeShapeMismatch(program, getState(machine))
+  if (mismatch !== undefined) throw new Error(mismatch)
 }

@@ -31,7 +31,7 @@ export type StreamResult =
 
 /** Wraps a streaming handler so that the engine can run it as an ordinary unary method. */
 export const makeStreamMethod = (
-  { input, output }: DescMethod,
+  { input, output, parent }: DescMethod,
   handler: HandlerFunction,
   findProofs?: MethodSpec["proofs"]
 ): Pick<
@@ -66,7 +66,9 @@ export const makeStreamMethod = (
         return Effect.succeed(streams.keepAlive({ stream, client }))
       if (action === ReadStreamRequest_Action.CLOSE)
         return Effect.succeed(streams.end({ stream, client }))
-      const read = { stream, client, quotaName, start, requestBytes, encode, response }
+      // Each service has its own share, so that watches cannot block a backup from the same host.
+      const share = `${parent.typeName} ${quotaName}`
+      const read = { stream, client, quotaName: share, start, requestBytes, encode, response }
       return streams.read({ ...read, received: Number(received) })
     })
     return Effect.map(batch, (items) =>

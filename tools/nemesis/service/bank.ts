@@ -4,7 +4,12 @@
  */
 import { randomBytes } from "node:crypto"
 import { Table } from "quorate"
-import { RejectedError, type ReplicatedService, replicated } from "quorate-replicated"
+import {
+  RejectedError,
+  type ReplicatedService,
+  replicated,
+  type ServiceTypes
+} from "quorate-replicated"
 
 const ACCOUNTS = ["ann", "bob", "cid", "eve"]
 const MONEY = 1_000
@@ -73,7 +78,14 @@ const makeFirst = () =>
   })
 
 type FirstBank = ReturnType<typeof makeFirst>
-type BankService = ReplicatedService<Bank, FirstBank["definition"]["commands"], Bank>
+type BankCommands = FirstBank["definition"]["commands"]
+type BankQueries = NonNullable<FirstBank["definition"]["queries"]>
+type BankService = ReplicatedService<
+  Bank,
+  BankCommands,
+  BankQueries,
+  ServiceTypes<Bank, BankCommands, BankQueries>
+>
 
 export const makeBank = (version: number): FirstBank | BankService => {
   if (version === 1) return makeFirst()

@@ -8,7 +8,7 @@
  * Invariant: an attempt is sent only over a connection on which `Describe` has succeeded. A replica
  * that is down, or that belongs to another service, thus never puts the outcome of a call in doubt.
  */
-import { type ConnectError, createClient } from "@connectrpc/connect"
+import { type Client, type ConnectError, createClient } from "@connectrpc/connect"
 import type { Code } from "quorate"
 import {
   CODES,
@@ -17,8 +17,10 @@ import {
   mayRequireTls,
   openRpcConnection
 } from "quorate/internal"
+import type { CheckedInput } from "../command.ts"
 import { type Failure, RejectedError } from "../errors.ts"
 import { type Change, Clients } from "../gen/replicated/v1/clients_pb.ts"
+import type { Versions } from "../versions.ts"
 import { StallDetector } from "./stallDetector.ts"
 
 /** The latest committed entry of a group. */
@@ -29,11 +31,11 @@ export interface Location {
 }
 
 /** One attempt of a call. See `ClientCommand` in clients.proto. */
-export interface Attempt {
+export interface Attempt extends CheckedInput {
   readonly id: string
   readonly idempotencyKey: string | undefined
   readonly name: string
-  readonly input: Uint8Array
+  readonly isQuery: boolean
   readonly sinceIndex: number
   readonly isRetry: boolean
   readonly traceparent: string
@@ -42,8 +44,9 @@ export interface Attempt {
 /** The group's response to an attempt. `index` is the latest index that the response reveals. */
 export type Reply = { readonly index?: number } & (
   | { readonly kind: "executed"; readonly result: Uint8Array }
-  /** This attempt changed nothing, but the group would still execute another attempt. */
+  /** No attempt of the call has any effect. */
   | { readonly kind: "rejected"; readonly failure: Failure }
+  | { readonly kind: "unknown"; readonly message: string }
   /** This attempt changed nothing, because the history no longer reaches back to `sinceIndex`. */
   | { readonly kind: "expired" }
   /** This attempt changed nothing, and a later attempt may succeed. */
@@ -52,11 +55,12 @@ export type Reply = { readonly index?: number } & (
 
 interface ChannelOptions {
   readonly service: string
-  /** The version of the client's definition, or 0 if it has none. */
-  readonly version: number
+  readonly versions: Versions
   readonly addresses: ReadonlyArray<string>
   /** Returns the credential, or `undefined` for plaintext. The same object is updated in place. */
   readonly getTls: () => DialTls | undefined
+  /** Only the simulator replaces this function. */
+  readonly dial?: Dial | undefined
 }
 
 /** The maximum time that a replica spends on one client request. */
@@ -67,11 +71,19 @@ const CONNECTION_IDLE_MS = 30_000
 /** The minimum interval between attempts to move to the leader, which may be unreachable. */
 const FOLLOW_INTERVAL_MS = 1_000
 
-type Connection = ReturnType<typeof openConnection> & { readonly stalls: StallDetector }
+/** Creates a connection, which connects on its first call. */
+export type Dial = (
+  address: string,
+  tls: DialTls | undefined
+) => {
+  readonly sessions: { readonly connected: boolean; destroy(error?: Error): void }
+  readonly client: Client<typeof Clients>
+}
+type Connection = ReturnType<Dial> & { readonly address: string; readonly stalls: StallDetector }
 
-const openConnection = (address: string, tls: DialTls | undefined) => {
+const dialHttp2: Dial = (address, tls) => {
   const { sessions, transport } = openRpcConnection(address, tls, CONNECTION_IDLE_MS)
-  return { address, sessions, client: createClient(Clients, transport) }
+  return { sessions, client: createClient(Clients, transport) }
 }
 
 /**
@@ -125,9 +137,11 @@ export class Channel {
   /** @throws RejectedError if the replica rejects the credential or runs a different service */
   private async describe(address: string) {
     if (this.isClosed) throw new Error("client is closed")
-    const tls = this.options.getTls()
+    const { getTls, dial = dialHttp2 } = this.options
+    const tls = getTls()
     const connection = this.connections.get(address) ?? {
-      ...openConnection(address, tls),
+      ...dial(address, tls),
+      address,
       stalls: this.detectStalls(address)
     }
     this.connections.set(address, connection)
@@ -155,7 +169,7 @@ export class Channel {
       ...attempt,
       ...(idempotencyKey !== undefined && { idempotencyKey }),
       sinceIndex: BigInt(attempt.sinceIndex),
-      version: this.options.version
+      ...this.options.versions
     }
     try {
       const response = await connection.stalls.watch(
@@ -165,6 +179,7 @@ export class Channel {
       if (leader !== "") this.follow(leader)
       if (outcome.case === "result") return { kind: "executed", index, result: outcome.value }
       if (outcome.case === "rejection") return { kind: "rejected", index, failure: outcome.value }
+      if (outcome.case === "unknown") return { kind: "unknown", index, message: outcome.value }
       if (outcome.case === "expired") return { kind: "expired", index }
       return { kind: "unavailable", problem: this.leave(connection, "replica is shutting down") }
     } catch (error) {
@@ -211,9 +226,18 @@ export class Channel {
   async *openFeed(after: string | undefined, signal: AbortSignal): AsyncIterable<Change> {
     const { connection } = await this.connect()
     signal.throwIfAborted()
+    const request = { ...this.options.versions, ...(after !== undefined && { after }) }
+    const changes = connection.client.changes(request, { signal })[Symbol.asyncIterator]()
     try {
-      yield* connection.client.changes(after === undefined ? {} : { after }, { signal })
+      for (;;) {
+        // An idle feed looks just like one whose replica is partitioned, until it is probed.
+        const { done, value } = await connection.stalls.watch(changes.next())
+        if (done) return
+        yield value
+      }
     } catch (error) {
+      if (getCode(error as ConnectError) === "failed_precondition")
+        throw new RejectedError((error as ConnectError).rawMessage, 503)
       throw signal.aborted ? error : new Error(this.leave(connection, String(error)))
     }
   }

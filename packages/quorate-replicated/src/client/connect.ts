@@ -1,46 +1,57 @@
 /** Creates remote clients: validates the options and exposes the commands. */
-import {
-  type DialTls,
-  formatPrometheus,
-  isLoopback,
-  readTls,
-  TLS_RELOAD_MS
-} from "quorate/internal"
+import { type DialTls, isLoopback, readTls, TLS_RELOAD_MS } from "quorate/internal"
 import { checkInput } from "../command.ts"
 import { CommandTelemetry } from "../commandTelemetry.ts"
-import { type Calls, type CommandEvent, type MakeCall, makeCalls } from "../commandTypes.ts"
+import {
+  type Calls,
+  type CommandEvent,
+  type MakeCall,
+  makeCalls,
+  type ServiceTypes
+} from "../commandTypes.ts"
 import { declareErrors, RejectedError } from "../errors.ts"
 import { checkKeyFormat } from "../idempotency.ts"
+import type { MetricsSource } from "../metrics.ts"
 import { loadTracer } from "../openTelemetry.ts"
 import { parseStart } from "../position.ts"
 import type { CallOptions } from "../replica.ts"
 import { parseClientKey } from "../sharedSecret.ts"
-import { type ChangesOptions, raceSignal } from "../signals.ts"
+import { type ChangesOptions, type ReadOptions, raceSignal } from "../signals.ts"
 import { parseNodes } from "../startOptions.ts"
-import { findCommand, type Program } from "../versions.ts"
-import { Channel } from "./channel.ts"
+import { findCommand, getVersions, type Program, type Versions } from "../versions.ts"
+import { Channel, type Dial } from "./channel.ts"
 import type { ConnectOptions, ServiceIdentity } from "./connectOptions.ts"
 import { RemoteClient } from "./remoteClient.ts"
 
 /** A client of a service, which `connect` returns. It has no copy of the state. */
-export interface ServiceClient<State, C> {
+export interface ServiceClient<
+  State,
+  C,
+  Q = Record<never, never>,
+  Older extends ServiceTypes = never
+> extends MetricsSource {
   /**
    * The service's commands, as methods with the signature `(input, options?) => Promise<result>`.
    * The client retries a call at other replicas until its timeout, and the command executes at most
    * once. A call rejects with `RejectedError` if it had no effect, and otherwise with
    * `OutcomeUnknownError`.
    */
-  readonly commands: Calls<C, Omit<CallOptions, "fencingToken">>
+  readonly commands: Calls<C, Older["commands"], Omit<CallOptions, "fencingToken">>
+  /**
+   * The service's queries, as methods like those of `commands`. A query reflects every command that
+   * was acknowledged before it, and rejects with `OutcomeUnknownError` if it times out.
+   */
+  readonly queries: Calls<Q, Older["queries"], ReadOptions>
   /**
    * Yields each committed command and its result, in log order, and resumes automatically after a
    * failure. If the feed cannot continue from a position, it yields the whole state as a `reset`
    * event. The iteration ends when `signal` aborts or the client is closed.
    *
-   * @throws RejectedError if the group rejects the client, or if 64 feeds are already open
+   * @throws RejectedError if the group rejects the client or its version, or if 64 feeds are open
    */
-  readonly changes: (options?: ChangesOptions) => AsyncGenerator<CommandEvent<State, C>, void>
-  /** Returns the metrics of this client's calls in the Prometheus text format. */
-  readonly metrics: () => string
+  readonly changes: (
+    options?: ChangesOptions
+  ) => AsyncGenerator<CommandEvent<State, C | Older["commands"]>, void>
   /** Closes the connections and ends the feeds. Pending calls fail with `OutcomeUnknownError`. */
   readonly close: () => Promise<void>
 }
@@ -71,52 +82,72 @@ export interface ServiceClient<State, C> {
 export const connect = <Service extends { readonly connect: (options: never) => unknown }>(
   options: ServiceIdentity & ConnectOptions
 ): ReturnType<Service["connect"]> => {
-  const { name, errors } = options
+  const { name, errors, versions = [1] } = options
   if (typeof name !== "string") throw new TypeError('missing "name": set it to the service\'s name')
-  const program = { ...UNKNOWN_PROGRAM, errors: declareErrors(name, errors) }
-  return openClient(name, program, options) as ReturnType<Service["connect"]>
+  const [oldestVersion = 0] = versions
+  if (oldestVersion < 1 || versions.some((version, i) => version !== (oldestVersion >>> 0) + i))
+    throw new TypeError('invalid "versions": expected consecutive versions, such as [1, 2]')
+  const caller = { oldestVersion, version: versions.at(-1)!, errors: declareErrors(name, errors) }
+  return openClient(name, caller, options) as ReturnType<Service["connect"]>
 }
-
-const UNKNOWN_PROGRAM: Program<unknown> = { version: 0, initial: () => ({}), commands: {} }
 
 /** Implements the `connect` method of a service. */
 export const connectService = (name: string, program: Program<any>, options: ConnectOptions) =>
-  openClient(name, program, options, program.commands)
+  openClient(name, { ...getVersions(program), errors: program.errors }, options, program)
 
+/** Only the simulator sets `dial`. */
+export type InternalConnectOptions = ConnectOptions & { readonly dial?: Dial }
+
+/** @param program is absent if the caller has only the service's type */
 const openClient = (
   service: string,
-  program: Program<any>,
-  options: ConnectOptions,
-  knownCommands?: object
-): ServiceClient<any, any> => {
-  const client = new RemoteClient(openChannel(service, program, options), program.errors)
-  const telemetry = new CommandTelemetry({ service }, Object.keys(program.commands), loadTracer())
-  const makeCall: MakeCall = (name) => (input, call) =>
-    telemetry.call(name, call?.signal, async (traceparent) => {
-      if (call?.fencingToken !== undefined)
-        throw new RejectedError("a remote client cannot use a fencing token", "permission_denied")
-      const command = findCommand(program, name) ?? {}
-      const checked = checkInput(command, input)
-      const bytes = await raceSignal(checked, call?.signal)
-      if (call?.idempotencyKey !== undefined) checkKeyFormat(call.idempotencyKey)
-      return client.call(name, bytes, { ...call, traceparent })
-    })
+  { errors, ...versions }: Versions & Pick<Program<any>, "errors">,
+  options: InternalConnectOptions,
+  program?: Program<any>
+): ServiceClient<any, any, any, any> => {
+  const client = new RemoteClient(openChannel(service, versions, options), errors)
+  const names = Object.keys({ ...program?.commands, ...program?.queries })
+  const telemetry = new CommandTelemetry(
+    { service },
+    names,
+    options.dial ? undefined : loadTracer()
+  )
+  const makeCall =
+    (isQuery: boolean): MakeCall =>
+    (name) =>
+    (input, call) =>
+      telemetry.call(name, call?.signal, async (traceparent) => {
+        if (call?.fencingToken !== undefined)
+          throw new RejectedError("a remote client cannot use a fencing token", "permission_denied")
+        const command = program && !isQuery ? findCommand(program, name) : undefined
+        const hasKey = call?.idempotencyKey !== undefined
+        const checked = checkInput(command ? [command] : [], input, hasKey)
+        const request = { ...(await raceSignal(checked, call?.signal)), name, isQuery }
+        if (hasKey) checkKeyFormat(call.idempotencyKey)
+        return client.call(request, { ...call, traceparent })
+      })
   const methods = {
     changes: (feed: ChangesOptions = {}) => client.changes(parseStart(feed), feed.signal),
-    metrics: () => formatPrometheus(telemetry.readMetrics()),
     close: () => client.close()
   }
-  // The property is not enumerable, because `JSON.stringify` would call a `toJSON` command.
-  const commands = { value: makeCalls(knownCommands, makeCall) }
-  return Object.defineProperties(methods, { commands }) as ServiceClient<any, any>
+  // The properties are not enumerable, because `JSON.stringify` would call a `toJSON` command.
+  return Object.defineProperties(methods, {
+    commands: { value: makeCalls(program?.commands, makeCall(false)) },
+    queries: { value: makeCalls(program && (program.queries ?? {}), makeCall(true)) },
+    "~metrics": { value: telemetry.readMetrics }
+  }) as ServiceClient<any, any, any, any>
 }
 
-const openChannel = (service: string, program: Program<any>, options: ConnectOptions): Channel => {
+const openChannel = (
+  service: string,
+  versions: Versions,
+  options: InternalConnectOptions
+): Channel => {
   // Despite the types, a caller may pass an environment variable that is unset.
   const addresses = parseNodes(options.nodes ?? [])
   if (addresses.length === 0) throw new TypeError('invalid "nodes": expected at least one address')
   const getTls = loadCredential(options, addresses)
-  return new Channel({ service, version: program.version, addresses, getTls })
+  return new Channel({ service, versions, addresses, getTls, dial: options.dial })
 }
 
 const loadCredential = (

@@ -42,6 +42,12 @@ export interface ServiceIdentity {
   /** The `name` of the service. */
   readonly name: string
   /**
+   * The `version` of the service's type, preceded by those of its `previous` services, as in
+   * `[1, 2]`. Calls fail while any other version is active, because its results may differ.
+   * @defaultValue `[1]`
+   */
+  readonly versions?: ReadonlyArray<number> | undefined
+  /**
    * The service's `errors`. Without them, a rejection is a plain `RejectedError` with the same
    * `name` and properties.
    */

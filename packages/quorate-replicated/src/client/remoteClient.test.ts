@@ -5,7 +5,7 @@ import type { Attempt, Reply } from "./channel.ts"
 import { type ChannelPort, FEEDS_MAX, RemoteClient, SENDING_MAX } from "./remoteClient.ts"
 
 const nextTurn = () => new Promise(setImmediate)
-const INPUT = encodeState(null)
+const BOOK = { name: "book", input: encodeState(null), isValidated: true, isQuery: false }
 const failure = { message: "sold out", statusCode: 409 }
 const EXECUTED: Reply = { kind: "executed", index: 90, result: encodeState("done") }
 const EXPIRED: Reply = { kind: "expired", index: 70 }
@@ -40,7 +40,7 @@ const makeClient = (
 describe("a remote client's call", () => {
   it("keeps its ID, and stops advancing sinceIndex once an attempt is in doubt", async () => {
     const { client, attempts } = makeClient([EXPIRED, LOST, UNAVAILABLE, EXECUTED])
-    expect(await client.call("book", INPUT)).toBe("done")
+    expect(await client.call(BOOK)).toBe("done")
     expect(attempts.map(({ sinceIndex }) => sinceIndex)).toEqual([5, 70, 70, 70])
     expect(attempts.map(({ isRetry }) => isRetry)).toEqual([false, false, true, true])
     expect(new Set(attempts.map(({ id }) => id)).size).toBe(1)
@@ -48,10 +48,10 @@ describe("a remote client's call", () => {
 
   it.each([
     ["a rejection", [UNAVAILABLE, REJECTED], RejectedError],
-    ["a lost response and a rejection", [LOST, REJECTED], OutcomeUnknownError],
+    ["a lost response and a rejection", [LOST, REJECTED], RejectedError],
     ["a lost response and an expired history", [LOST, EXPIRED], OutcomeUnknownError]
   ] as const)("reports the right class of error after %s", async (_, replies, type) => {
-    await expect(makeClient([...replies]).client.call("book", INPUT)).rejects.toBeInstanceOf(type)
+    await expect(makeClient([...replies]).client.call(BOOK)).rejects.toBeInstanceOf(type)
   })
 
   it("has an unknown outcome if the credential is refused after a lost response", async () => {
@@ -66,8 +66,8 @@ describe("a remote client's call", () => {
       throw LOST
     }
     const { client } = makeClient([], { locate, execute })
-    await expect(client.call("book", INPUT)).rejects.toBeInstanceOf(OutcomeUnknownError)
-    await expect(client.call("book", INPUT)).rejects.toBeInstanceOf(RejectedError)
+    await expect(client.call(BOOK)).rejects.toBeInstanceOf(OutcomeUnknownError)
+    await expect(client.call(BOOK)).rejects.toBeInstanceOf(RejectedError)
   })
 
   it("waits in order for a free slot, and is never sent if it is canceled meanwhile", async () => {
@@ -75,7 +75,9 @@ describe("a remote client's call", () => {
     const { client, attempts } = makeClient([first.promise])
     const canceled = new AbortController()
     const calls = Array.from({ length: SENDING_MAX + 3 }, (_, i) =>
-      client.call(`${i}`, INPUT, i === SENDING_MAX ? canceled : {}).catch((error) => error)
+      client
+        .call({ ...BOOK, name: `${i}` }, i === SENDING_MAX ? canceled : {})
+        .catch((error) => error)
     )
     await nextTurn()
     expect(attempts).toHaveLength(SENDING_MAX)
@@ -86,7 +88,9 @@ describe("a remote client's call", () => {
     expect(attempts.slice(SENDING_MAX).map(({ name }) => name)).toEqual([`${SENDING_MAX + 1}`])
     await client.close()
     expect(await calls.at(-1)).toBeInstanceOf(OutcomeUnknownError)
-    await expect(client.call("late", INPUT)).rejects.toThrow(/client is closed/)
+    await expect(client.call(BOOK)).rejects.toThrow(/client is closed/)
+    const keyed = client.call(BOOK, { idempotencyKey: "a" })
+    await expect(keyed).rejects.toBeInstanceOf(OutcomeUnknownError)
   })
 })
 
@@ -97,25 +101,5 @@ describe("a remote client's feed", () => {
     await expect(client.changes("0@").next()).rejects.toThrow(/too many open change feeds/)
     await client.close()
     for (const next of open) expect((await next).done).toBe(true)
-  })
-
-  it("reopens at the same position if its replica stays silent", async () => {
-    vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] })
-    onTestFinished(() => void vi.useRealTimers())
-    const silent = { [Symbol.asyncIterator]: () => ({ next: () => new Promise<never>(() => {}) }) }
-    const reopened = Promise.withResolvers<void>()
-    const openFeed = vi.fn<ChannelPort["openFeed"]>(() => {
-      if (openFeed.mock.calls.length === 2) reopened.resolve()
-      return silent
-    })
-    void makeClient([], { openFeed }).client.changes("3@a").next()
-    await nextTurn()
-    vi.runOnlyPendingTimers()
-    await reopened.promise
-    const opened = openFeed.mock.calls.map(([after, signal]) => [after, signal.aborted])
-    expect(opened).toEqual([
-      ["3@a", true],
-      ["3@a", false]
-    ])
   })
 })

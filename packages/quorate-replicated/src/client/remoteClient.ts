@@ -10,14 +10,21 @@
  *
  * Invariants:
  * - A call executes at most once, because its `sinceIndex` never changes while it is in doubt.
- * - `RejectedError` means that the call had no effect. A call that is in doubt therefore reports a
- *   rejection as `OutcomeUnknownError`.
+ * - `RejectedError` means that the call had no effect. A call that is in doubt, or that has an
+ *   idempotency key, therefore reports a refusal as `OutcomeUnknownError`.
  */
 import { randomUUID } from "node:crypto"
 import { setTimeout as sleep } from "node:timers/promises"
 import { concatAll, decodeState, getErrorMessage, LIMITS } from "quorate/internal"
 import { pause, startTimer } from "../clock.ts"
-import { type ErrorClasses, OutcomeUnknownError, RejectedError, toError } from "../errors.ts"
+import {
+  type ErrorClasses,
+  makeUnknownError,
+  OutcomeUnknownError,
+  RejectedError,
+  toError,
+  toRefusalError
+} from "../errors.ts"
 import { Change_Kind as Kind } from "../gen/replicated/v1/clients_pb.ts"
 import { type CallOptions, type ChangeEvent, TIMEOUT_MS } from "../replica.ts"
 import { anySignal, makeCancelable, raceSignal, shareNextCall } from "../signals.ts"
@@ -29,8 +36,6 @@ export const SENDING_MAX = 256
 export const FEEDS_MAX = 64
 /** An index is refreshed after this time, so that the history still covers it during retries. */
 const INDEX_AGE_MS_MAX = 5_000
-/** A feed is reopened after this time without a message, in case its replica is partitioned. */
-const FEED_IDLE_MS = 5_000
 const RETRY_MS_MIN = 50
 const RETRY_MS_MAX = 1_000
 
@@ -60,27 +65,30 @@ export class RemoteClient {
     this.errors = errors
   }
 
-  /** Executes a command at most once, and resolves with its result. */
+  /** Executes a command at most once, or runs a query, and resolves with its result. */
   async call(
-    name: string,
-    input: Uint8Array,
+    request: Pick<Attempt, "name" | "input" | "isValidated" | "isQuery">,
     options: CallOptions & { readonly traceparent?: string } = {}
   ): Promise<unknown> {
     const { idempotencyKey, timeoutMs = TIMEOUT_MS, signal, traceparent = "" } = options
+    const { name, isQuery } = request
     signal?.throwIfAborted()
-    if (this.closing.signal.aborted)
-      throw new RejectedError(`client is closed: command "${name}" was not executed`, 503)
+    const refuse = (message: string, status: number) =>
+      toRefusalError(name, new RejectedError(message, status), idempotencyKey !== undefined)
+    if (this.closing.signal.aborted) throw refuse(`client is closed: "${name}" was not sent`, 503)
     if (this.calls.size === LIMITS.callsOpenMax)
-      throw new RejectedError(`too many pending calls (limit: ${LIMITS.callsOpenMax})`, 429)
+      throw refuse(`too many pending calls (limit: ${LIMITS.callsOpenMax})`, 429)
     const ended = new AbortController()
     const cancel = startTimer(timeoutMs, () => {
-      const message = `command "${name}" timed out after ${timeoutMs} ms; it may have been executed`
+      const message = isQuery
+        ? `query "${name}" timed out after ${timeoutMs} ms`
+        : `command "${name}" timed out after ${timeoutMs} ms; it may have been executed`
       ended.abort(new OutcomeUnknownError(message + (this.problem && ` (${this.problem})`)))
     })
     this.calls.add(ended)
     try {
       const sent = this.sendInTurn(
-        { id: randomUUID(), idempotencyKey, name, input, traceparent },
+        { ...request, id: randomUUID(), idempotencyKey, traceparent },
         ended.signal
       )
       return await raceSignal(raceSignal(sent, ended.signal), signal)
@@ -111,13 +119,12 @@ export class RemoteClient {
   }
 
   private async send(call: Call, signal: AbortSignal): Promise<unknown> {
-    const unknown = (problem: string) =>
-      new OutcomeUnknownError(`outcome of command "${call.name}" is unknown: ${problem}`)
+    const { name, idempotencyKey, isQuery } = call
     let [sinceIndex, isInDoubt] = [0, false]
     for (; ; await pause()) {
       while (!this.channel.isConnected || performance.now() - this.latest.atMs > INDEX_AGE_MS_MAX)
         await this.locate(signal).catch((error) => {
-          throw isInDoubt ? unknown(getErrorMessage(error)) : error
+          throw toRefusalError(name, error, isInDoubt || idempotencyKey !== undefined)
         })
       signal.throwIfAborted()
       if (!isInDoubt) sinceIndex = this.latest.index
@@ -126,14 +133,12 @@ export class RemoteClient {
         .execute({ ...call, sinceIndex, isRetry: isInDoubt })
         .catch((error) => void (this.problem = getErrorMessage(error)))
       if (reply?.index !== undefined) this.observe(reply.index)
-      if (reply === undefined) isInDoubt = true
+      if (reply === undefined) isInDoubt = !isQuery
       else if (reply.kind === "executed") return decodeState(reply.result)
+      else if (reply.kind === "rejected") throw toError(reply.failure, this.errors)
+      else if (reply.kind === "unknown") throw new OutcomeUnknownError(reply.message)
       else if (reply.kind === "unavailable") this.problem = reply.problem
-      else if (reply.kind === "expired") {
-        if (isInDoubt) throw unknown("its deduplication record may have expired")
-      } else if (isInDoubt)
-        throw unknown(`an attempt got no response, and the retry failed: ${reply.failure.message}`)
-      else throw toError(reply.failure, this.errors)
+      else if (isInDoubt) throw makeUnknownError(name, "its deduplication record may have expired")
     }
   }
 
@@ -207,15 +212,14 @@ export class RemoteClient {
     }
   }
 
-  /** Yields the messages of one stream, until the stream ends, fails or stays idle for too long. */
+  /** Yields the messages of one stream, until the stream ends or fails. */
   private async *read(after: string | undefined, ended: AbortSignal) {
     const stream = new AbortController()
     const signal = anySignal([stream.signal, ended])
     const messages = this.channel.openFeed(after, signal)[Symbol.asyncIterator]()
     try {
       for (;;) {
-        const cancel = startTimer(FEED_IDLE_MS, () => stream.abort())
-        const { done, value } = await raceSignal(messages.next(), signal).finally(cancel)
+        const { done, value } = await raceSignal(messages.next(), signal)
         if (done) return
         yield value
       }

@@ -7,8 +7,10 @@
  */
 import { startTimer } from "../clock.ts"
 
-/** The time without a response before the replicas are probed, and the grace period afterward. */
+/** The time without a response before the replica is probed. */
 const SILENCE_MS = 500
+/** The time before the other replicas are probed too, and the grace period after they respond. */
+const GRACE_MS = 250
 
 export interface StallPorts {
   /** Sends a cheap request to the watched replica. */
@@ -46,9 +48,11 @@ export class StallDetector {
   private readonly probe = (): void => {
     const { responses, ports } = this
     const startGracePeriod = (): void => {
-      if (this.responses === responses) this.cancelTimer = startTimer(SILENCE_MS, ports.onStall)
+      if (this.responses === responses) this.cancelTimer = startTimer(GRACE_MS, ports.onStall)
     }
+    this.cancelTimer = startTimer(GRACE_MS, () =>
+      ports.probeOthers().then(startGracePeriod, () => {})
+    )
     ports.probe().then(this.restart, this.restart)
-    ports.probeOthers().then(startGracePeriod, () => {})
   }
 }

@@ -3,13 +3,14 @@
  * replica that ignored such a field would diverge from its peers, so unknown fields are invalid.
  */
 import { decodeState, NotSerializableError } from "quorate/internal"
-import type { Entry } from "../entry.ts"
-import { isRecord, type Patch } from "../state/patches.ts"
+import type { Entry, Patch } from "../entry.ts"
+import { isRecord } from "../state/patches.ts"
 
 type Check = (value: unknown) => boolean
 
 const isString: Check = (value) => typeof value === "string"
 const isNumber: Check = (value) => typeof value === "number"
+const isBytes: Check = (value) => value instanceof Uint8Array
 const isAnything: Check = () => true
 const optional =
   (check: Check): Check =>
@@ -45,10 +46,20 @@ const ENTRY_FIELDS: Record<keyof Entry, Check> = {
   keyExpiresMs: optional(isNumber),
   patches: optional(isPatchList),
   stateBytes: optional(isNumber),
-  part: optional(struct({ index: isNumber, bytes: (value) => value instanceof Uint8Array })),
+  part: optional(struct({ index: isNumber, bytes: isBytes })),
   name: optional(isString),
   result: isAnything,
+  failure: optional(
+    struct({
+      message: isString,
+      statusCode: isNumber,
+      code: optional(isString),
+      type: optional(isString),
+      fields: optional(isBytes)
+    })
+  ),
   termVersion: optional(isNumber),
+  shapeDigest: optional(isNumber),
   pause: optional(struct({ version: isNumber, untilMs: isNumber }))
 }
 

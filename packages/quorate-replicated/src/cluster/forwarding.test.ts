@@ -6,7 +6,7 @@ beforeEach(() => void vi.useFakeTimers())
 afterEach(() => void vi.useRealTimers())
 
 const EXECUTED: Outcome = { kind: "executed", index: 7 }
-const FAILED: Outcome = { kind: "failed", failure: { message: "taken", statusCode: 409 } }
+const REFUSED: Outcome = { kind: "refused", failure: { message: "taken", statusCode: 409 } }
 
 /** Sends a batch of one command. The test delivers the one-way messages and ends the executions. */
 const forward = (inputBytes = 0) => {
@@ -48,35 +48,19 @@ describe("command forwarding", () => {
     expect([await outcomes, messages.length, executions.length]).toEqual([[EXECUTED], 0, 1])
   })
 
-  it("reports a failure at once, and ignores a response to an earlier process", async () => {
+  it("reports a refusal at once, and ignores a response to an earlier process", async () => {
     const { outcomes, sender, deliver, finish } = forward()
     sender.onResponse({ sender: "before the restart", sequence: 1 }, [EXECUTED])
     await deliver()
-    await finish(FAILED)
+    await finish(REFUSED)
     await deliver()
-    expect(await outcomes).toEqual([FAILED])
+    expect(await outcomes).toEqual([REFUSED])
   })
 
-  it("does not execute a delayed batch after its resent copy has failed", async () => {
-    const { outcomes, executions, deliver, finish } = forward()
-    await waitForResend()
-    await finish(FAILED)
-    await deliver()
-    expect([await outcomes, executions.length]).toEqual([[FAILED], 1])
-  })
-
-  it("does not execute a resent batch while its first copy is running", async () => {
-    const { outcomes, executions, deliver, finish } = forward()
-    await deliver()
-    await waitForResend()
-    await finish(FAILED)
-    expect([await outcomes, executions.length]).toEqual([[FAILED], 1])
-  })
-
-  it("ignores a delayed failure while the resent copy can execute", async () => {
+  it("ignores a delayed refusal while the resent copy can execute", async () => {
     const { outcomes, deliver, finish } = forward()
     await deliver()
-    await finish(FAILED)
+    await finish(REFUSED)
     await waitForResend()
     await deliver()
     await finish(EXECUTED)

@@ -6,9 +6,7 @@
  * can be lost. A follower that has no outcome after {@link RESEND_MS} therefore resends the batch
  * as an RPC, which survives reconnections.
  *
- * Invariant: when a follower reports that a command failed, neither copy of its batch can still
- * execute. After resending, the follower accepts only the RPC's response. At the leader, the RPC
- * joins a one-way copy that is still running, and cancels a one-way copy that has yet to arrive.
+ * Both copies of a batch may arrive. The log deduplicates them, as it does any retry.
  */
 import { startTimer } from "../clock.ts"
 import type { CommandRequest, Outcome } from "../replica.ts"
@@ -91,16 +89,11 @@ export class BatchSender {
 
 /** The maximum size of the running one-way batches. Further batches must arrive as RPCs. */
 export const RUNNING_BYTES_MAX = 4_194_304
-/** The number of follower processes to remember, which far exceeds the size of a group. */
-const SENDERS_MAX = 256
 
 /** The leader's side. */
 export class BatchReceiver {
   private readonly run: (request: CommandRequest) => Promise<Outcome>
-  private readonly running = new Map<string, Promise<Outcomes>>()
   private runningBytes = 0
-  /** The highest sequence number that each sender has resent, least recently used first. */
-  private readonly resent = new Map<string, number>()
 
   constructor(run: BatchReceiver["run"]) {
     this.run = run
@@ -108,31 +101,22 @@ export class BatchReceiver {
 
   /** Handles the one-way copy. Calls `respond` if the log does not report every outcome. */
   receive(batch: Batch, respond: (outcomes: Outcomes) => void): void {
-    const isResent = batch.sequence <= (this.resent.get(batch.sender) ?? 0)
-    if (isResent || this.runningBytes >= RUNNING_BYTES_MAX) return
-    const key = toKey(batch)
-    const bytes = batch.requests.reduce((sum, it) => sum + getRequestBytes(it), key.length)
+    if (this.runningBytes >= RUNNING_BYTES_MAX) return
+    const bytes = batch.requests.reduce((sum, it) => sum + getRequestBytes(it), batch.sender.length)
     const finish = (outcomes: Outcomes): void => {
-      this.running.delete(key)
       this.runningBytes -= bytes
       if (outcomes.some(({ kind }) => kind !== "executed")) respond(outcomes)
     }
+    this.runningBytes += bytes
     // The node is in the middle of a step, which application code must not delay or reenter.
     const outcomes = Promise.resolve(batch).then(this.runAll)
-    this.running.set(key, outcomes)
-    this.runningBytes += bytes
     // After an exception, the follower resends the batch, and the RPC reports the exception.
     outcomes.then(finish, () => finish([]))
   }
 
   /** Handles the RPC. */
   execute(batch: Batch): Promise<Outcomes> {
-    const { resent } = this
-    const highest = Math.max(batch.sequence, resent.get(batch.sender) ?? 0)
-    resent.delete(batch.sender)
-    resent.set(batch.sender, highest)
-    if (resent.size > SENDERS_MAX) resent.delete(resent.keys().next().value!)
-    return this.running.get(toKey(batch)) ?? this.runAll(batch)
+    return this.runAll(batch)
   }
 
   /** Waits for every command, even if one of them throws. */
@@ -142,5 +126,3 @@ export class BatchReceiver {
       return result.value
     })
 }
-
-const toKey = ({ sender, sequence }: BatchId): string => `${sequence} ${sender}`

@@ -27,10 +27,10 @@ import type { EpochInfo, Reconfigurator } from "quorate/server"
 import { pause, startTimer } from "../clock.ts"
 import { CpuLimiter } from "../cpuLimit.ts"
 import type { Entry } from "../entry.ts"
-import { RejectedError } from "../errors.ts"
 import { Replicas } from "../gen/replicated/v1/replicated_quorate.ts"
 import type { CommandRequest, GroupPort, Outcome } from "../replica.ts"
 import { anySignal } from "../signals.ts"
+import { TooLargeError } from "../state/validState.ts"
 import { ENTRY_BYTES_MAX } from "../stateMachine.ts"
 import { makeBatcher } from "./batcher.ts"
 import { findMedianOffset } from "./clockOffsets.ts"
@@ -110,13 +110,12 @@ export class PaxosGroupPort implements GroupPort {
   readonly submit = (entry: Entry): Promise<number> => {
     const bytes = encodeState(entry)
     if (bytes.length <= ENTRY_BYTES_MAX) return this.propose(bytes, bytes.length)
-    const what = `command changes too much state: ${bytes.length} bytes (limit: ${ENTRY_BYTES_MAX})`
-    throw new RejectedError(`${what}; split it into several commands`, 413)
+    throw new TooLargeError(`${bytes.length} bytes`, ENTRY_BYTES_MAX)
   }
   private readonly propose = makeBatcher(async (entries: ReadonlyArray<Uint8Array>) => {
     for (; this.leaderId === 0; await this.pause()) this.stopping.throwIfAborted()
-    // The request goes only to the leader. Followers need no copy in case of failover, because
-    // `Term` (term.ts) resubmits its own entries after a leader change.
+    // The request goes only to the leader. Followers need no copy in case of failover, because the
+    // callers of lost entries retry.
     const operation = StateMachine.encodeOperation(logMachine, { entries: [...entries] })
     const result = await this.callDirectly(SUBMIT, this.leaderId, operation)
     const { index } = StateMachine.decodeResult(logMachine, result as Result)

@@ -79,7 +79,7 @@ export const joinGroup = <State>(
     throttle: makeThrottle()
   }
   const inspection = makeInspection(replica, served)
-  const clients = serveClients(replica, { ...served, warn: log.exception })
+  const clients = serveClients(replica, served)
   const newestGroup = () =>
     port.reconfigurator
       ?.epochs()

@@ -42,30 +42,27 @@ export const decodeResponses = ({ responses }: ResponseBatch): ReadonlyArray<Out
 const decodeOutcome = (outcome: CommandResponse["outcome"]): Outcome => {
   if (outcome.case === "index") return { kind: "executed", index: Number(outcome.value) }
   if (outcome.case === "expired") return { kind: "expired" }
-  if (outcome.case !== "failure") return { kind: "notLeader" }
-  return { kind: "failed", failure: outcome.value }
+  if (outcome.case !== "refusal") return { kind: "notLeader" }
+  return { kind: "refused", failure: outcome.value }
 }
 
 export const encodeOutcome = (outcome: Outcome): CommandResponse["outcome"] => {
   if (outcome.kind === "executed") return { case: "index", value: BigInt(outcome.index) }
-  if (outcome.kind !== "failed") return { case: outcome.kind, value: true }
-  return { case: "failure", value: create(FailureSchema, outcome.failure) }
+  if (outcome.kind !== "refused") return { case: outcome.kind, value: true }
+  return { case: "refusal", value: create(FailureSchema, outcome.failure) }
 }
 
-/** The space for failures in the response to one batch, which must fit in a message. */
-const FAILURES_BYTES_MAX = 524_288
+/** The space for refusals in the response to one batch, which must fit in a message. */
+const REFUSALS_BYTES_MAX = 524_288
 
-/**
- * Replaces the failures that do not fit in one response with a request to retry. This is as safe as
- * losing the response, because a command that failed had no effect.
- */
+/** Replaces the refusals that do not fit in one response with a request to retry. */
 export const fitResponse = (
   outcomes: ReadonlyArray<CommandResponse["outcome"]>
 ): ReadonlyArray<CommandResponse["outcome"]> => {
   let bytes = 0
   return outcomes.map((outcome) => {
-    if (outcome.case !== "failure") return outcome
+    if (outcome.case !== "refusal") return outcome
     bytes += measure(outcome.value)
-    return bytes <= FAILURES_BYTES_MAX ? outcome : { case: "notLeader", value: true }
+    return bytes <= REFUSALS_BYTES_MAX ? outcome : { case: "notLeader", value: true }
   })
 }

@@ -8,6 +8,7 @@
  * Invariant: a process sends and receives nothing after it has been killed.
  */
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
+import { ConnectError, createClient, type Transport as RpcTransport } from "@connectrpc/connect"
 import * as Effect from "effect/Effect"
 import type { Transport } from "quorate"
 import {
@@ -19,12 +20,15 @@ import {
   type Packet,
   type Prng
 } from "quorate/internal"
+import type { Dial } from "../client/channel.ts"
 import {
   BOOTSTRAP_TIMEOUT_MS,
   type BootstrapHandler,
   type ControlPlane,
   MEMBERSHIP_TIMEOUT_MS
 } from "../cluster/controlPlane.ts"
+import { Clients } from "../gen/replicated/v1/clients_pb.ts"
+import { raceSignal } from "../signals.ts"
 import type { Scheduler, SimProcess } from "./scheduler.ts"
 
 /** A process, and the address of its machine. */
@@ -116,6 +120,44 @@ export class SimNetwork {
         const close = this.listen({ ...local, bootstrap })
         return async () => close()
       }
+    }
+  }
+
+  /** Connects a remote client. Any of its requests can be delayed beyond the client's retries. */
+  dialer(local: Endpoint): Dial {
+    return (address) => {
+      let session: AbortController | undefined
+      const unary: RpcTransport["unary"] = async (desc, _signal, timeoutMs = 0, _header, input) => {
+        const method = `${desc.parent.typeName}/${desc.name}`
+        const body = toBinary(desc.input, create(desc.input, input))
+        const sent = this.request<Uint8Array>(local, address, timeoutMs, ({ host }, respond) => {
+          if (host === undefined) return respond(undefined)
+          host.unary({ method, body, deadlineMs: timeoutMs }, (reply) =>
+            respond(reply.code === undefined ? reply.body : undefined)
+          )
+        })
+        const reply = await raceSignal(sent, session?.signal).catch((error) => {
+          throw ConnectError.from(error)
+        })
+        session ??= new AbortController()
+        const [header, trailer, message] = [
+          new Headers(),
+          new Headers(),
+          fromBinary(desc.output, reply)
+        ]
+        return { stream: false, service: desc.parent, method: desc, header, trailer, message }
+      }
+      const stream = () => Promise.reject(new Error("the simulated network carries no streams"))
+      const sessions = {
+        get connected() {
+          return session !== undefined
+        },
+        destroy: (error?: Error) => {
+          session?.abort(error)
+          session = undefined
+        }
+      }
+      return { sessions, client: createClient(Clients, { unary, stream }) }
     }
   }
 

@@ -39,7 +39,7 @@ interface Acknowledgment {
   /** The command's index is above `after` and at most `upTo`. */
   readonly after: number
   readonly upTo: number
-  readonly feed: Feed
+  readonly feed: Feed | undefined
 }
 /** What the change feed of one process has emitted. */
 interface Feed {
@@ -88,11 +88,15 @@ export class Observer {
     if (this.runsJobs) this.followFencingTokens(running).catch(running.halt)
   }
 
-  /** Records a command's result. `after` is {@link newest} from before the first attempt. */
-  acknowledge(command: string, result: unknown, after: number, running: ReplicaProcess): void {
-    const [upTo, feed] = [running.node.index, this.feeds.get(running)!]
+  /**
+   * Records a command's result. `after` is {@link newest} from before the first attempt.
+   * @param running is absent for a remote client, which does not learn the command's index
+   */
+  acknowledge(command: string, result: unknown, after: number, running?: ReplicaProcess): void {
+    const upTo = running?.node.index ?? Number.MAX_SAFE_INTEGER
+    const feed = running && this.feeds.get(running)!
     this.acknowledged.push({ text: formatChange(command, result), after, upTo, feed })
-    this.newest = Math.max(this.newest, upTo)
+    if (running !== undefined) this.newest = Math.max(this.newest, upTo)
   }
 
   /** Checks a read that returned the state at `index`. */
@@ -128,7 +132,9 @@ export class Observer {
       const at = free.findIndex((it) => it > after && it <= upTo && events.get(it)!.text === text)
       if (at >= 0) free.splice(at, 1)
       else if (!this.hasBlindSpot(feed, after, upTo))
-        scheduler.fail(`lost command: ${text} was not found at indexes ${after + 1} to ${upTo}`)
+        scheduler.fail(
+          `lost command: ${text} was not found at indexes ${after + 1} to ${Math.min(upTo, this.newest)}`
+        )
     }
     for (const [command, { length }] of Map.groupBy(commands.values(), (name) => name))
       if (length > callsOf(command))
@@ -142,9 +148,9 @@ export class Observer {
    * Returns whether a range may contain a command that no feed has emitted. The reset that reports
    * a migration also covers the commands that were applied together with the migration.
    */
-  private hasBlindSpot(feed: Feed, after: number, upTo: number): boolean {
-    for (let index = after + 1; index <= upTo; index++)
-      if (isSkipped(feed, index) && !this.hasPassed(index)) return true
+  private hasBlindSpot(feed: Feed | undefined, after: number, upTo: number): boolean {
+    for (let index = after + 1; index <= Math.min(upTo, this.newest); index++)
+      if ((feed === undefined || isSkipped(feed, index)) && !this.hasPassed(index)) return true
     return false
   }
 

@@ -18,7 +18,7 @@ import { SimFileSystem } from "./fileSystem.ts"
 import type { SimNetwork } from "./network.ts"
 import { type Scheduler, SimProcess } from "./scheduler.ts"
 
-export type AnyService = ReplicatedService<any, any, any>
+export type AnyService = ReplicatedService<any, any, any, any>
 
 /** The error of a replica that has been left behind by a finalized upgrade. */
 const OUTDATED = /a finalized upgrade cannot be rolled back/
@@ -46,7 +46,7 @@ export interface SimEnvironment {
 export interface ReplicaProcess {
   readonly service: AnyService
   readonly process: SimProcess
-  readonly node: Replica<any, any>
+  readonly node: Replica<any, any, any, any>
   readonly exited: Promise<void>
   /** Reports an error after which the process exits. */
   readonly halt: (error: unknown) => void

@@ -20,10 +20,10 @@ import {
 } from "quorate/internal"
 import type { Operation } from "quorate/testing"
 import { RejectedError } from "../errors.ts"
-import { type Definition, replicated } from "../replicated.ts"
+import { replicated } from "../replicated.ts"
 import { hasSchedules } from "../scheduled.ts"
 import { type CommandGuard, describeShapeMismatch, type Program } from "../versions.ts"
-import { Clients, type Inputs, PROBE } from "./clients.ts"
+import { Clients, type Inputs, PROBE, READ } from "./clients.ts"
 import { Cluster } from "./cluster.ts"
 import { injectFaults, planFaults } from "./faults.ts"
 import { withSimulatedGlobals } from "./globals.ts"
@@ -172,8 +172,8 @@ const isScheduled = ({ scheduled = {}, previous }: Program<any>, command: string
   Object.hasOwn(scheduled, command) || (previous !== undefined && isScheduled(previous, command))
 
 /**
- * Adds the probe, and fails the run if a command throws anything but `RejectedError`, or if the
- * migration throws.
+ * Adds the probe and the read. Fails the run if a command throws anything but `RejectedError`, or
+ * if the migration throws.
  */
 const instrument = (
   definition: AnyDefinition,
@@ -194,21 +194,21 @@ const instrument = (
     }
     return [name, Object.assign(checked, command)]
   })
-  const untyped = definition as object as Definition<any, any, any, any>
   const migrate = (old: unknown): unknown => {
     versions.onMigrate()
     try {
-      return untyped.migrate!(old)
+      return definition.migrate!(old)
     } catch (error) {
       scheduler.fail(`the migration to version ${definition.version} threw ${String(error)}`)
       throw error
     }
   }
   const previous = (definition.previous as AnyService | undefined)?.definition
-  return replicated<any, any, any, any>({
-    ...untyped,
+  return replicated<any, any, any, any, any>({
+    ...definition,
     ...(previous && { previous: instrument(previous, scheduler, versions), migrate }),
-    commands: { ...Object.fromEntries(commands), [PROBE]: () => {} }
+    commands: { ...Object.fromEntries(commands), [PROBE]: () => {} },
+    queries: { [READ]: (state: unknown) => state }
   })
 }
 

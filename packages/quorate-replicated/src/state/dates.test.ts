@@ -40,13 +40,13 @@ describe("a date", () => {
     expect(diffStates(before, state)).toEqual([])
   })
 
-  it("cannot be modified in a frozen state or in a table's entry, but its copy can", () => {
+  it("cannot be modified in a frozen state, but its draft and its copy can", () => {
     expect(() => before.at.setUTCFullYear(2030)).toThrow("cannot modify a frozen Date")
     expect(() => before.small.get("0")!.at.setTime(1)).toThrow("cannot modify a frozen Date")
-    for (const name of ["small", "packed"] as const)
-      expect(() => runOnDraft(before, (draft) => draft[name].get("0")!.at.setTime(1))).toThrow(
-        "cannot modify a frozen Date"
-      )
+    for (const name of ["small", "packed"] as const) {
+      const { state } = runOnDraft(before, (draft) => draft[name].get("0")!.at.setTime(1))
+      expect([before, state].map((it) => Number(it[name].get("0")!.at))).toEqual([0, 1])
+    }
     expect(before.at).toStrictEqual(new Date(0))
     expect(new (before.at.constructor as DateConstructor)(before.at).setTime(1)).toBe(1)
   })

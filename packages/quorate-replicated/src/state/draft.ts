@@ -7,30 +7,24 @@
  *
  * Invariants:
  * - A command never modifies the state that it started from, even if it throws.
- * - A state contains only plain data.
+ * - A write to a draft takes effect or throws, even in sloppy mode. A command therefore never sees
+ *   a frozen part of the state, but only drafts, and copies of dates and byte arrays.
+ * - A state contains only plain data. validState.ts defines the remaining limits.
  * - Objects in a state have no prototype, so keys such as `constructor` are ordinary keys.
- * - A command sees copies of the state's dates.
  */
 
 import { Table } from "quorate"
 import {
   bytesEqual,
+  type Cursor,
   copyFields,
-  decodeState,
-  encodeState,
   INSPECT,
   isDate,
   isPlainObject,
-  isThenable,
-  NotSerializableError
+  isThenable
 } from "quorate/internal"
-import {
-  freezeDate,
-  hasUnfreezable,
-  isInState,
-  markInState,
-  markWithUnfreezable
-} from "./frozen.ts"
+import type { Path } from "../entry.ts"
+import { freezeDate, isInState, markInState } from "./frozen.ts"
 import {
   applyWrites,
   DELETED,
@@ -39,22 +33,7 @@ import {
   hasProperty,
   LargeObject
 } from "./largeObject.ts"
-
-/** The maximum nesting depth, which also rejects cyclic data. */
-const DEPTH_MAX = 100
-
-/**
- * Protects a table entry from in-place mutation by a command. A packed entry, which the table
- * stores as bytes, is decoded anew on each read. A write to the decoded value would be silently
- * lost, so the value is frozen to make the write fail. An entry that contains byte arrays or dates
- * is copied, because freezing does not fully protect them.
- */
-const protectEntry = (value: unknown, isPacked: boolean): unknown => {
-  if (typeof value !== "object" || value === null) return value
-  if (isInState(value))
-    return hasUnfreezable(value) ? freeze(decodeState(encodeState(value))) : value
-  return isPacked ? freeze(value) : value
-}
+import { checkDepth, InvalidStateError, throwInvalid } from "./validState.ts"
 
 interface Draft {
   readonly base: object
@@ -85,7 +64,7 @@ const DRAFT = Symbol("draft")
 export interface Box<State> {
   readonly state: State
 }
-/** The box's path is empty, so that paths in error messages start at `state`. */
+/** The box's path is empty, so that paths start at `state`. */
 const BOX_PATH: Path = []
 
 /** Freezes a state as {@link freeze} does, and wraps it in a box. */
@@ -107,7 +86,7 @@ export const runInBox = <State, Result>(
 
 /**
  * Runs a command on a draft, and returns the new state and the frozen result.
- * @throws NotSerializableError if the new state or the result is not plain data
+ * @throws InvalidStateError if the new state or the result is not plain data
  */
 export const runOnDraft = <State, Result>(
   state: State,
@@ -116,18 +95,22 @@ export const runOnDraft = <State, Result>(
 ): { readonly state: State; readonly result: Result } => {
   const drafts = new Drafts()
   origins.clear()
+  packedOrigins.clear()
   try {
     const draft = createDraft(freeze(state) as object, drafts)
     const result = command(draft as State)
     if (isThenable(result)) {
       // Suppress the rejection that occurs when the command next accesses its revoked draft.
       result.then(undefined, () => {})
-      throw new NotSerializableError("command returned a promise: commands must be synchronous")
+      throw new InvalidStateError("command returned a promise: commands must be synchronous")
     }
     return {
       state: materialize(finalize(draft, drafts, path)) as State,
       result: materialize(finalize(result, drafts, ["result"])) as Result
     }
+  } catch (error) {
+    if ((error as Error | undefined)?.name !== "DataCloneError") throw error
+    throw new InvalidStateError("structuredClone cannot copy a draft: use snapshot(value) instead")
   } finally {
     drafts.isRevoked = true
     for (const { revoke } of drafts.values()) revoke?.()
@@ -136,7 +119,7 @@ export const runOnDraft = <State, Result>(
 
 /**
  * Converts plain data to the deeply frozen form that states contain.
- * @throws NotSerializableError for other data, such as class instances, functions and maps
+ * @throws InvalidStateError for other data, such as class instances, functions and maps
  */
 export const freeze = <Value>(value: Value, name = "state"): Value =>
   materialize(finalize(value, NO_DRAFTS, [name])) as Value
@@ -151,7 +134,7 @@ const PROXY_TARGET: object = Object.assign(Object.create(null), {
   }
 })
 
-/** @param parent the object draft that contains this draft, and the key within it */
+/** @param parent the draft that contains this draft, and the key within it */
 const createDraft = (base: object, drafts: Drafts, parent?: ParentRef): object => {
   const isLeaf = base instanceof Uint8Array || base instanceof Date
   if (!(isLeaf || base instanceof Table || Array.isArray(base)))
@@ -166,27 +149,57 @@ const createDraft = (base: object, drafts: Drafts, parent?: ParentRef): object =
 }
 
 /** Converts a {@link LargeObject} to a plain frozen object. Other values are returned unchanged. */
-export const materialize = (value: unknown): unknown => {
-  if (!(value instanceof LargeObject)) return value
-  const record = value.materialized
-  if (hasUnfreezable(value)) markWithUnfreezable(record)
-  return record
+export const materialize = (value: unknown): unknown =>
+  value instanceof LargeObject ? value.materialized : value
+
+/**
+ * Creates the draft of a table. A command can copy that table, and the copies then share the drafts
+ * of their entries, just as copies of an ordinary table share their values.
+ */
+const createTableDraft = (base: Table<unknown>, drafts: Drafts): Table<unknown> => {
+  const tables: Array<Table<unknown>> = []
+  const entryDrafts = new Map<string, { readonly entry: unknown; readonly draft: object }>()
+  const onRead = (cursor: Cursor<unknown>): unknown => {
+    const { key, decoded: entry } = cursor
+    const known = entryDrafts.get(key)
+    if (known !== undefined && known.entry === entry) return known.draft
+    const { value } = cursor
+    if (typeof value !== "object" || value === null) return value
+    if (entry !== undefined && !isInState(value)) return value
+    // A packed entry is decoded anew on each read, so its value is not frozen yet.
+    const frozen = freeze(value)
+    const { bytes } = cursor
+    let draft: object | undefined
+    let isDirty = false
+    // Storing a draft copies a page of the table, so wait until the draft may have changed.
+    const markDirty = (): void => {
+      isDirty = true
+      if (draft === undefined) return
+      if (bytes !== undefined) packedOrigins.set(frozen, bytes)
+      for (const table of tables) {
+        const current = table.find(key)
+        if (current !== undefined && current.decoded === entry) table.set(key, draft)
+      }
+    }
+    draft = createDraft(frozen, drafts, { draft: { markDirty }, key })
+    if (isDirty) markDirty()
+    entryDrafts.set(key, { entry, draft })
+    return draft
+  }
+  const track = (table: Table<unknown>): Table<unknown> => {
+    tables.push(table)
+    table.draftHooks = { onRead, onCopy: track }
+    // A copy that the command made stays writable.
+    const revoke = () => (table === tables[0] ? table.freeze() : (table.draftHooks = undefined))
+    drafts.set(table, { base, current: () => table, revoke })
+    return table
+  }
+  return track(base.copy())
 }
 
-const createTableDraft = (base: Table<unknown>, drafts: Drafts): Table<unknown> => {
-  const draft = base.copy()
-  const track = (table: Table<unknown>): void => {
-    table.draftHooks = { onRead: protectEntry, onCopy: track }
-    const revoke = (): void => {
-      table.draftHooks = undefined
-      // A copy that the command made, such as a snapshot, stays writable.
-      if (table === draft) table.freeze()
-    }
-    drafts.set(table, { base, current: () => table, revoke })
-  }
-  track(draft)
-  return draft
-}
+const isArrayKey = (key: PropertyKey): boolean =>
+  key === "length" ||
+  (typeof key === "string" && key === String(Number(key) >>> 0) && key !== "4294967295")
 
 const createArrayDraft = (base: ReadonlyArray<unknown>, drafts: Drafts): object => {
   const copy = [...base]
@@ -197,6 +210,10 @@ const createArrayDraft = (base: ReadonlyArray<unknown>, drafts: Drafts): object 
       const draft = createDraft(value, drafts)
       Reflect.set(target, key, draft)
       return draft
+    },
+    set: (target, key, value) => {
+      if (isArrayKey(key)) return Reflect.set(target, key, value)
+      throw new InvalidStateError(`invalid array index ${JSON.stringify(String(key))}`)
     }
   })
   drafts.set(proxy, { base, current: () => copy, revoke })
@@ -262,6 +279,8 @@ class ObjectDraft implements Draft, ProxyHandler<object> {
   set(_: object, key: PropertyKey, value: unknown): true {
     if (this.drafts.isRevoked)
       throw new TypeError("cannot modify the state draft after its command has returned")
+    if (typeof key === "symbol")
+      throw new InvalidStateError("a key in the state cannot be a symbol")
     this.markDirty()
     this.written ??= new Map()
     if (this.written.get(key) === DELETED) {
@@ -313,10 +332,8 @@ class ObjectDraft implements Draft, ProxyHandler<object> {
       if (draft !== undefined) written.set(key, draft)
     }
     const changed: Array<readonly [string, unknown]> = []
-    for (const [key, value] of written) {
-      // Symbol keys are not plain data, and are dropped.
-      if (typeof key !== "string") continue
-      const next = value === DELETED ? DELETED : finalizeChild(value, `.${key}`)
+    for (const [key, value] of written as Map<string, unknown>) {
+      const next = value === DELETED ? DELETED : finalizeChild(value, key)
       const before = hasProperty(base, key) ? getProperty(base, key) : DELETED
       if (moved.has(key)) changed.push([key, DELETED])
       else if (Object.is(next, before)) continue
@@ -329,7 +346,7 @@ class ObjectDraft implements Draft, ProxyHandler<object> {
   }
 }
 interface ParentRef {
-  readonly draft: ObjectDraft
+  readonly draft: Pick<ObjectDraft, "markDirty">
   readonly key: PropertyKey
 }
 const NO_KEYS: ReadonlySet<PropertyKey> = new Set()
@@ -347,6 +364,13 @@ const origins = new Map<
     readonly moved: ReadonlySet<PropertyKey>
   }
 >()
+
+/** The encoded entries from which the last command's table drafts have decoded their values. */
+const packedOrigins = new Map<unknown, Uint8Array>()
+
+/** Returns an entry's encoding if it is packed, or if the last command has only unpacked it. */
+export const getPackedBytes = (entry: Cursor<unknown>): Uint8Array | undefined =>
+  entry.bytes ?? packedOrigins.get(entry.value)
 
 /** Returns the changed keys if the last command derived `after` from `before`. */
 export const getChangedKeys = (
@@ -366,43 +390,32 @@ export const getReinsertedKeys = (
   return origin?.base === before ? origin.moved : undefined
 }
 
-type Path = ReadonlyArray<string>
-const throwNotSerializable = (path: Path, description: string): never => {
-  throw new NotSerializableError(`${path.join("").replace(/^\./, "")} is ${description}`)
-}
-
 const finalize = (value: unknown, drafts: Drafts, path: Path): unknown => {
   if (typeof value === "function" || typeof value === "symbol")
-    return throwNotSerializable(path, `a ${typeof value}`)
+    return throwInvalid(path, `a ${typeof value}`)
   if (typeof value !== "object" || value === null || isInState(value)) return value
-  if (path.length > DEPTH_MAX)
-    return throwNotSerializable(path.slice(0, 3), `more than ${DEPTH_MAX} levels deep`)
+  // This check also ends the recursion through cyclic data.
+  checkDepth(path)
   const draft = drafts.find(value)
   if (draft?.finalized !== undefined) return draft.finalized
-  let holdsUnfreezable =
-    value instanceof Uint8Array || (draft !== undefined && hasUnfreezable(draft.base))
-  const finalizeChild = (item: unknown, at: string) => {
-    if (typeof item === "string" || typeof item === "number") return item
-    const part = finalize(item, drafts, [...path, at])
-    holdsUnfreezable ||= typeof part === "object" && part !== null && hasUnfreezable(part)
-    return part
-  }
+  const finalizeChild = (item: unknown, at: string | number) =>
+    typeof item === "string" || typeof item === "number"
+      ? item
+      : finalize(item, drafts, [...path, at])
   let next: object
   if (draft instanceof ObjectDraft) next = draft.finalize(finalizeChild)
   else {
     next = finalizeChildren(draft?.current() ?? value, finalizeChild, path)
     if (draft !== undefined && isShallowEqual(draft.base, next)) next = draft.base
-    holdsUnfreezable ||= next instanceof Date
   }
-  if (holdsUnfreezable) markWithUnfreezable(next)
-  else markInState(next)
+  markInState(next)
   if (draft !== undefined) draft.finalized = next
   return next
 }
 
 const finalizeChildren = (
   value: object,
-  finalizeChild: (item: unknown, at: string) => unknown,
+  finalizeChild: (item: unknown, at: string | number) => unknown,
   path: Path
 ): object => {
   // Copy with the constructor, because `slice` on a `Buffer` shares memory with the original.
@@ -411,14 +424,17 @@ const finalizeChildren = (
     for (const [cursor] of value.diff(value.base ?? new Table())) {
       // A packed entry needs no check, because it has already been part of a state.
       const entry = cursor?.decoded
-      if (entry !== undefined)
-        entry.value = materialize(finalizeChild(entry.value, `.get(${entry.key})`))
+      if (entry !== undefined) entry.value = materialize(finalizeChild(entry.value, entry.key))
     }
     return value.freeze()
   }
   if (Array.isArray(value)) {
-    // `map` would skip holes.
-    const list = Array.from(value, (item, i) => materialize(finalizeChild(item, `[${i}]`)))
+    // Filling the holes instead would let `list[4e9] = 1` exhaust the memory.
+    const list = Array.from(value, (item, i) =>
+      item === undefined && !(i in value)
+        ? throwInvalid([...path, i], "a hole in an array")
+        : materialize(finalizeChild(item, i))
+    )
     markInState(list)
     return Object.freeze(list)
   }
@@ -426,14 +442,12 @@ const finalizeChildren = (
     if (isDate(value)) return freezeDate(value)
     const instance = value as { readonly constructor?: { readonly name?: unknown } }
     const name = String(instance.constructor?.name)
-    return throwNotSerializable(
+    return throwInvalid(
       path,
       `an instance of ${name}: use plain objects, arrays, strings, numbers, Date or Uint8Array`
     )
   }
-  const entries = Object.keys(value).map(
-    (key) => [key, finalizeChild(value[key], `.${key}`)] as const
-  )
+  const entries = Object.keys(value).map((key) => [key, finalizeChild(value[key], key)] as const)
   return applyWrites({}, entries)
 }
 

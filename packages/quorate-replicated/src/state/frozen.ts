@@ -14,17 +14,10 @@ class Passthrough {
 }
 
 class Marked extends Passthrough {
-  /** Whether the value contains a byte array or a date, at any depth. */
-  #hasUnfreezable = false
+  #isInState = true
 
-  static has(value: object): value is Marked {
-    return #hasUnfreezable in value
-  }
-  static hasUnfreezable(value: object): boolean {
-    return #hasUnfreezable in value && value.#hasUnfreezable
-  }
-  static addUnfreezable(value: Marked): void {
-    value.#hasUnfreezable = true
+  static has(value: object): boolean {
+    return #isInState in value
   }
 }
 
@@ -34,17 +27,6 @@ export const isInState = (value: unknown): boolean =>
 /** Call it before freezing, because future JavaScript may forbid new private fields afterward. */
 export const markInState = (value: object): void => {
   if (!Marked.has(value)) new Marked(value)
-}
-
-export const hasUnfreezable = Marked.hasUnfreezable
-
-/**
- * Marks a value that contains byte arrays or dates. `Object.freeze` does not protect their
- * contents, so commands receive a copy.
- */
-export const markWithUnfreezable = (value: object): void => {
-  markInState(value)
-  Marked.addUnfreezable(value as Marked)
 }
 
 const throwFrozenDate = (): never => {

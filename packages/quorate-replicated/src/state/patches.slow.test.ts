@@ -1,9 +1,10 @@
 import fc from "fast-check"
 import { describe, expect, it, vi } from "vitest"
-import { decodeState, encodeState, NotSerializableError } from "../../../../src/state/stateCodec.ts"
+import { decodeState, encodeState } from "../../../../src/state/stateCodec.ts"
 import { Table } from "../../../../src/state/Table.ts"
 import { freeze, getChangedKeys, runOnDraft } from "./draft.ts"
 import { applyPatches, diffStates } from "./patches.ts"
+import { InvalidStateError } from "./validState.ts"
 
 const KEYS = ["a", "b", "constructor", "__proto__", "toString"]
 const key = fc.constantFrom(...KEYS)
@@ -189,6 +190,17 @@ describe("patches", () => {
     expect(diffStates(before, state)).toEqual([{ set: ["all", "7"], value: { n: 0 } }])
   })
 
+  it("omit the entries of a packed table that a command has only read", () => {
+    const all = new Table<{ at: Date; tags: Array<string> }>()
+    for (let n = 0; n < 10_000; n++) all.set(`${n}`, { at: new Date(n), tags: [] })
+    const before = freeze({ all: received(all) })
+    const { state } = runOnDraft(before, ({ all }) => {
+      for (const [, { at, tags }] of all.entries({ limit: 50 })) if (+at === 1) tags.push("one")
+    })
+    const value = { at: new Date(1), tags: ["one"] }
+    expect(diffStates(before, state)).toEqual([{ set: ["all", "1"], value }])
+  })
+
   it("are computed without scanning a large table, whose other pages stay shared", () => {
     const table = new Table<number>()
     for (let i = 0; i < 100_000; i++) table.set(`k${i}`, i)
@@ -269,10 +281,14 @@ describe("a draft", () => {
     ["state.at", (draft: any) => (draft.at = /a/), "an instance of RegExp"],
     ["state.list[0].f", (draft: any) => (draft.list[0].f = () => 1), "a function"],
     ["result", () => new Map(), "an instance of Map"],
-    ["state.list", (draft: any) => (draft.list[2] = draft), "levels deep"]
+    ["state.list", (draft: any) => (draft.list[1] = draft), "levels deep"],
+    ["state.list[1]", (draft: any) => (draft.list[4e9] = 1), "a hole"],
+    ['"-1"', (draft: any) => (draft.list[-1] = 1), "invalid array index"],
+    ["a key", (draft: any) => (draft[Symbol()] = 1), "a symbol"],
+    ["structuredClone", (draft: any) => structuredClone(draft.list), "use snapshot"]
   ])("rejects a value that is not plain data, and reports its path: %s", (where, command, what) => {
     const go = () => runOnDraft(before, command)
-    expect(go).toThrow(NotSerializableError)
+    expect(go).toThrow(InvalidStateError)
     expect(go).toThrow(where)
     expect(go).toThrow(what)
   })

@@ -7,24 +7,16 @@
 
 import { Table } from "quorate"
 import { bytesEqual, type Cursor } from "quorate/internal"
-import { freeze, getChangedKeys, getReinsertedKeys, materialize, runOnDraft } from "./draft.ts"
+import type { Patch, Path } from "../entry.ts"
+import {
+  freeze,
+  getChangedKeys,
+  getPackedBytes,
+  getReinsertedKeys,
+  materialize,
+  runOnDraft
+} from "./draft.ts"
 import { getProperty, hasProperty } from "./largeObject.ts"
-
-/** A location in the state, as a sequence of object keys, table keys and array indexes. */
-type Path = ReadonlyArray<string | number>
-
-export type Patch =
-  /** Sets the value at the path. */
-  | { readonly set: Path; readonly value: unknown }
-  /** Deletes the key at the path. */
-  | { readonly delete: Path }
-  /** In the array at the path, replaces `count` items starting at `from` with `added`. */
-  | {
-      readonly splice: Path
-      readonly from: number
-      readonly count: number
-      readonly added: ReadonlyArray<unknown>
-    }
 
 /**
  * Returns the patches that turn `before` into `after`. Both states must be frozen, because an
@@ -119,10 +111,10 @@ const diffTables = (
   }
 }
 /** Compares packed entries by their bytes, because each read decodes a new value. */
-export const isSameEntry = (a: Cursor<unknown>, b: Cursor<unknown>): boolean =>
-  a.bytes !== undefined && b.bytes !== undefined
-    ? bytesEqual(a.bytes, b.bytes)
-    : Object.is(a.value, b.value)
+export const isSameEntry = (a: Cursor<unknown>, b: Cursor<unknown>): boolean => {
+  const [aBytes, bBytes] = [getPackedBytes(a), getPackedBytes(b)]
+  return aBytes && bBytes ? bytesEqual(aBytes, bBytes) : Object.is(a.value, b.value)
+}
 
 const SPLICE_ITEMS_MAX = 10_000
 

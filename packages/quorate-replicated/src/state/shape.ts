@@ -3,65 +3,73 @@
  * `state` was changed without a migration. Commands would then compute with `undefined`.
  *
  * Types do not exist at run time, so the program's initial state serves as an example of the shape.
- * One example cannot show which fields are nullable, which objects are maps, or which variants a
- * union has. The comparison therefore skips everything that those types could explain.
+ * An example cannot show which parts are maps, unions or optional, so the program lists them.
  */
 
 import { Table } from "quorate"
-import { isDate } from "quorate/internal"
+import { crc32, encodeState, isDate } from "quorate/internal"
 
-type Fields = Readonly<Record<string, unknown>>
+/** The initial state, and the paths in it whose shape may vary. */
+export interface Shaped {
+  readonly initial: () => unknown
+  readonly dynamic?: ReadonlyArray<string> | undefined
+}
 
+/** The kind of a value, or the fields of an object. */
+type Shape = string | ReadonlyMap<string, Shape>
+
+/** The shape of a field that starts as `null`. It must exist, but can hold anything. */
+const ANYTHING = "null"
 /** A report lists at most this many mismatches. */
 const SHOWN_MAX = 5
 
-/** Strings, numbers and booleans count as one kind, because they often share a union. */
 const getKind = (value: unknown): string => {
+  if (value === null) return ANYTHING
   if (value instanceof Table) return "a Table"
   if (Array.isArray(value)) return "an array"
   if (ArrayBuffer.isView(value)) return "a byte array"
-  if (typeof value === "bigint") return "a bigint"
-  if (typeof value !== "object") return "a primitive"
+  if (typeof value !== "object") return `a ${typeof value}`
   return isDate(value) ? "a Date" : "an object"
 }
-const formatKind = (value: unknown): string =>
-  getKind(value) === "a primitive" ? `a ${typeof value}` : getKind(value)
 
-const isNullish = (value: unknown): boolean => value === undefined || value === null
+const toShape = (example: unknown, prefix: string, dynamic: ReadonlySet<string>): Shape => {
+  if (getKind(example) !== "an object") return getKind(example)
+  const fields = Object.entries(example as object)
+    .filter(([key, value]) => value !== undefined && !dynamic.has(prefix + key))
+    .map(([key, value]) => [key, toShape(value, `${prefix}${key}.`, dynamic)] as const)
+  return new Map(fields.sort(([a], [b]) => (a < b ? -1 : 1)))
+}
 
-/** Whether the values all have one type, as the values of a map do. */
-const mayBeMap = (example: Fields): boolean =>
-  new Set(Object.values(example).flatMap((it) => (isNullish(it) ? [] : formatKind(it)))).size <= 1
+/** Each term records its leader's shape, and `initial` may be slow. */
+const shapes = new WeakMap<Shaped, Shape>()
 
-/** Whether a string or a boolean has changed, which could be the tag of a discriminated union. */
-const mayBeOtherVariant = (example: Fields, actual: Fields): boolean =>
-  Object.entries(example).some(
-    ([key, value]) =>
-      ["string", "boolean"].includes(typeof value) &&
-      typeof actual[key] === typeof value &&
-      actual[key] !== value
-  )
+const getShape = (program: Shaped): Shape => {
+  if (!shapes.has(program))
+    shapes.set(program, toShape(program.initial(), "", new Set(program.dynamic)))
+  return shapes.get(program)!
+}
 
-function* compare(example: unknown, actual: unknown, path: string): Generator<string> {
-  if (isNullish(example) || isNullish(actual)) return
-  if (getKind(example) !== getKind(actual))
-    return yield `${path} is ${formatKind(actual)} instead of ${formatKind(example)}`
-  if (getKind(example) !== "an object") return
-  const [expected, found] = [example as Fields, actual as Fields]
-  const isRoot = path === "state"
-  if (!isRoot && mayBeOtherVariant(expected, found)) return
-  const isStruct = isRoot || !mayBeMap(expected)
-  for (const [key, value] of Object.entries(expected)) {
-    if (Object.hasOwn(found, key)) yield* compare(value, found[key], `${path}.${key}`)
-    else if (isStruct && value !== undefined) yield `${path}.${key} is missing`
+/** Returns a checksum of the shape that a program expects. */
+export const digestShape = (program: Shaped): number => {
+  const bytes = encodeState(getShape(program))
+  return crc32(bytes, 0, bytes.length) >>> 0
+}
+
+function* compare(shape: Shape, actual: unknown, path: string): Generator<string> {
+  if (actual === undefined) return yield `${path} is missing`
+  if (shape === ANYTHING || actual === null) return
+  const kind = typeof shape === "string" ? shape : "an object"
+  if (getKind(actual) !== kind) return yield `${path} is ${getKind(actual)} instead of ${kind}`
+  if (typeof shape === "string") return
+  for (const [key, field] of shape) {
+    const value = Object.hasOwn(actual, key) ? Reflect.get(actual, key) : undefined
+    yield* compare(field, value, `${path}.${key}`)
   }
 }
 
-/** Returns the places where a state differs in shape from a program's initial state. */
-export const findShapeMismatches = (initial: unknown, state: unknown): ReadonlyArray<string> => [
-  ...compare(initial, state, "state")
-]
-
-export const formatMismatches = (mismatches: ReadonlyArray<string>): string =>
-  mismatches.slice(0, SHOWN_MAX).join(", ") +
-  (mismatches.length > SHOWN_MAX ? ` and ${mismatches.length - SHOWN_MAX} more` : "")
+/** Lists the places where a state differs from the program's shape, if there are any. */
+export const describeMismatches = (program: Shaped, state: unknown): string | undefined => {
+  const all = [...compare(getShape(program), state, "state")]
+  const rest = all.length > SHOWN_MAX ? ` and ${all.length - SHOWN_MAX} more` : ""
+  return all.length === 0 ? undefined : all.slice(0, SHOWN_MAX).join(", ") + rest
+}

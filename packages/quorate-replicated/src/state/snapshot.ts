@@ -1,15 +1,16 @@
 /** Copies drafts, which are proxies that stop working when their command returns. */
 
 import { Table } from "quorate"
-import { isDate, isPlainObject } from "quorate/internal"
+import { type Cursor, isDate, isPlainObject } from "quorate/internal"
+import { isInState } from "./frozen.ts"
 
 /**
  * Returns a plain, deep copy of a draft or of any part of a state. A draft is valid only until its
  * command returns. The copy stays valid, and later changes to the draft do not affect it. You need
  * no copy to return a draft from a command, or to print it with `console.log`.
  *
- * The cost is proportional to the size of the value, except for a `Table`: its copy shares the
- * entries that the command has not written, which are immutable.
+ * The cost is proportional to the size of the value, except for a `Table`, whose unchanged entries
+ * are copied when you first read them.
  *
  * @throws RangeError if the value contains a cycle
  * @example
@@ -41,9 +42,26 @@ const copy = (value: unknown): unknown => {
 }
 
 const copyTable = (table: Table<unknown>): Table<unknown> => {
+  // A draft tracks its copies, but a snapshot must not follow the draft's later changes.
+  const { draftHooks } = table
+  table.draftHooks = undefined
   const copied = table.copy()
+  table.draftHooks = draftHooks
   // Only the entries that differ from the frozen base can be mutable or contain drafts.
   for (const [entry] of table.diff(copied.base ?? new Table()))
     if (entry?.decoded !== undefined) copied.set(entry.key, copy(entry.value))
+  copyOnRead(copied)
   return copied
+}
+
+/** Makes the table replace each frozen or packed value with a mutable copy when it is read. */
+const copyOnRead = (table: Table<unknown>): void => {
+  const onRead = ({ key, value, decoded }: Cursor<unknown>): unknown => {
+    const isMutable = decoded !== undefined && !isInState(value)
+    if (isMutable || typeof value !== "object" || value === null) return value
+    const copied = copy(value)
+    table.set(key, copied)
+    return copied
+  }
+  table.draftHooks = { onRead, onCopy: copyOnRead }
 }

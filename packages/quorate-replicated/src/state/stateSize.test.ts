@@ -83,12 +83,13 @@ describe("stateBytesMax", () => {
     expect(group.replica(3).instance.state.files.size).toBe(2)
   })
 
-  it("accepts a retry with the same idempotency key once space is freed", async () => {
+  it("accepts a rejected write once space is freed, but only with a new key", async () => {
     const group = new FakeConsensus(files, 1_000)
     await write(group, "a", 900)
     expect(await write(group, "b", 400, "key")).toBe(507)
     await write(group, "a", 0)
-    expect(await write(group, "b", 400, "key")).toBe("ok")
+    expect(await write(group, "b", 400, "key")).toBe(507)
+    expect(await write(group, "b", 400, "new key")).toBe("ok")
   })
 
   it("accepts only writes that do not grow a restored state that exceeds the limit", async () => {

@@ -17,10 +17,10 @@ import {
   formatStateFull,
   sumLengths
 } from "quorate/internal"
+import type { Patch, Path } from "../entry.ts"
 import { RejectedError } from "../errors.ts"
 import { type Box, materialize } from "./draft.ts"
 import { getProperty, hasProperty } from "./largeObject.ts"
-import type { Patch } from "./patches.ts"
 
 /** The type tag and the length that precede a string, a byte array or a collection. */
 const HEADER_BYTES = 6
@@ -79,8 +79,6 @@ const computeGrowth = (before: object, after: object, change: Patch): number => 
   const list = resolvePath(before, change.splice) as ReadonlyArray<unknown>
   return measure(change.added) - measure(list.slice(change.from, change.from + change.count))
 }
-
-type Path = ReadonlyArray<string | number>
 
 const resolvePath = (root: object, path: Path): object =>
   path.reduce((parent: object, key) => getProperty(parent, key) as object, root)

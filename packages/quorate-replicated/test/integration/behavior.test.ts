@@ -59,12 +59,27 @@ const rooms = replicated({
     },
     fail: (_, __: null): void => {
       throw new TypeError("a secret")
+    },
+    nest: (state, room: string) => void (state.rooms[room] = [state.rooms[room] as never]),
+    clone: (state, _: null) => structuredClone(state.rooms)
+  },
+  queries: {
+    players: ({ rooms }, room: string) => {
+      if (rooms[room]?.length === 2) throw new RoomFull(room, rooms[room])
+      return rooms[room]
+    },
+    check: command(Seating, (_, { room }) => room),
+    misbehave: (state, how: "write" | "throw" | "loop" | "overflow") => {
+      if (how === "write") state.rooms["written"] = []
+      if (how === "throw") throw new TypeError("a secret")
+      while (how === "loop");
+      return how === "overflow" ? "x".repeat(1_000_001) : ""
     }
   }
 })
 type Node = Awaited<ReturnType<typeof rooms.start>>
 /** What replicas and remote clients have in common. */
-type Caller = Pick<Node, "commands" | "changes">
+type Caller = Pick<Node, "commands" | "queries" | "changes">
 
 let group: SocketGroup
 let nodes: ReadonlyArray<Node>
@@ -147,6 +162,50 @@ describe.each(CALLERS)("a call through %s", (_, getCaller) => {
     }
   })
 
+  it("keeps a rejection for its key, although the command would succeed now", async () => {
+    const [room, idempotencyKey] = [randomUUID(), randomUUID()]
+    await caller.commands.seat({ room, players: ["ann", "bob"] }, LONG_TIMEOUT)
+    expect(await getError(join(room, "eve", { idempotencyKey }))).toBeInstanceOf(RoomFull)
+    await caller.commands.seat({ room, players: [] }, LONG_TIMEOUT)
+    expect(await getError(join(room, "eve", { idempotencyKey }))).toBeInstanceOf(RoomFull)
+    expect(await join(room, "eve")).toBe(1)
+  })
+
+  it("learns why its command would have produced an invalid state", async () => {
+    const room = randomUUID()
+    const calls = Array.from({ length: 100 }, () => caller.commands.nest(room, LONG_TIMEOUT))
+    const failed = (await Promise.allSettled(calls)).filter((it) => it.status === "rejected")
+    expect(failed.map(({ reason }) => String(reason))).toEqual(
+      Array(2).fill(
+        expect.stringMatching(/^RejectedError: state.rooms.+ more than 100 levels deep/)
+      )
+    )
+    await expect(caller.commands.clone(null, LONG_TIMEOUT)).rejects.toThrow(/use snapshot\(/)
+  })
+
+  it("answers a query with every acknowledged command, but without a log entry", async () => {
+    const room = randomUUID()
+    for (const node of nodes) {
+      await node.commands.seat({ room, players: [node.position] }, LONG_TIMEOUT)
+      const { state, index } = node
+      expect(await caller.queries.players(room, LONG_TIMEOUT)).toEqual(state.rooms[room])
+      expect(await node.read(() => node.index)).toBe(index)
+    }
+    await join(room, "bob")
+    expect(await getError(caller.queries.players(room))).toBeInstanceOf(RoomFull)
+    const invalid = await getError(caller.queries.check({ room, players: 1 } as never))
+    expect(invalid).toMatchObject({ statusCode: 400, issues: [{ path: ["players"] }] })
+  })
+
+  it.each([
+    ["write", /^query "misbehave" tried to change the state/],
+    ["throw", /^query "misbehave" failed with an internal error/],
+    ["loop", /^query "misbehave" exceeded its CPU time limit/],
+    ["overflow", /^query "misbehave" exceeded the limit of 1000000 bytes/]
+  ] as const)("fails a query that tries to %s", async (how, message) => {
+    await expect(caller.queries.misbehave(how, LONG_TIMEOUT)).rejects.toThrow(message)
+  })
+
   it("keeps the properties of an undeclared class, except for its cause", async () => {
     const kept = { code: "ROOM_FULL", statusCode: 402, data: { bytes: Uint8Array.of(1), n: 2n } }
     const error = await getError(
@@ -190,6 +249,11 @@ describe.each(CALLERS)("a call through %s", (_, getCaller) => {
       caller.commands.seat({ room: "", players: [], size: 2 } as never)
     )
     expect(unknown.issues).toEqual([{ path: ["size"], message: unknown.message }])
+    const keyed = caller.commands.seat({ room: "" } as never, { idempotencyKey: randomUUID() })
+    expect(await getError(keyed)).toMatchObject({
+      statusCode: 400,
+      issues: [{ path: ["players"] }]
+    })
   })
 
   it("carries dates in its input, its result and the state", async () => {

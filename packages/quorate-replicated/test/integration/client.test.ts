@@ -2,6 +2,7 @@
  * The remote client of a replicated service, over real sockets. behavior.test.ts covers what it has
  * in common with a replica, and clientAccess.test.ts covers its credentials.
  */
+import { randomUUID } from "node:crypto"
 import { once } from "node:events"
 import { type AddressInfo, connect as connectTcp, createServer } from "node:net"
 import { setFlagsFromString } from "node:v8"
@@ -11,13 +12,18 @@ import { Schema } from "effect"
 import { Table } from "quorate"
 import { command, connect, OutcomeUnknownError, replicated } from "quorate-replicated"
 import { afterAll, beforeAll, describe, expect, expectTypeOf, it, onTestFinished, vi } from "vitest"
+import { LIMITS } from "../../../../src/base/limits.ts"
 import { makeRpcTransport } from "../../../../src/platform-node/http2/controlTransport.ts"
-import { encodeState } from "../../../../src/state/stateCodec.ts"
+import { decodeState, encodeState } from "../../../../src/state/stateCodec.ts"
 import { eventually, LONG_TIMEOUT } from "../../../../test/support/eventually.ts"
 import { SocketGroup } from "../../../../test/support/sockets/socketGroup.ts"
 import { SILENT } from "../../../../test/support/telemetry/logLines.ts"
+import { ATTEMPT_TIMEOUT_MS } from "../../src/client/channel.ts"
+import { FEEDS_MAX } from "../../src/client/remoteClient.ts"
 import { StallDetector } from "../../src/client/stallDetector.ts"
 import { Change_Kind, Clients } from "../../src/gen/replicated/v1/clients_pb.ts"
+import { Inspection } from "../../src/gen/replicated/v1/inspection_pb.ts"
+import { EXPORTS_MAX, Exports } from "../../src/inspectionLimits.ts"
 import { ServiceReplica } from "../../src/replica.ts"
 
 const Order = Schema.toStandardSchemaV1(Schema.Struct({ seat: Schema.String, user: Schema.String }))
@@ -30,7 +36,8 @@ const define = (name: string, step: number) =>
       add: (state, _: null) => (state.count += step),
       book: command(Order, ({ owners }, { seat, user }) => void owners.set(seat, user)),
       pad: (_, length: number) => "x".repeat(length)
-    }
+    },
+    queries: { owner: ({ owners }, seat: string) => owners.get(seat) }
   })
 const seats = define("seats", 1)
 type Node = Awaited<ReturnType<typeof seats.start>>
@@ -43,6 +50,7 @@ const closing = <A extends { readonly close: () => Promise<void> }>(client: A): 
 /** An object that repeats its key, so that it decodes to a small value. */
 const PADDED_INPUT = Buffer.from(encodeState({ a: "x".repeat(1_040_000), b: 0 }))
 PADDED_INPUT.write("a", PADDED_INPUT.lastIndexOf("b"))
+const FIRST_VERSION = { version: 1, oldestVersion: 1 }
 const range = (from: number, count: number) => Array.from({ length: count }, (_, i) => from + i)
 
 /** Takes the results of the next `count` commands from a feed. */
@@ -75,12 +83,13 @@ describe("a remote client", () => {
     const [replaceAll, apply] = [vi.fn(), vi.fn((..._: Array<unknown>) => void client.close())]
     const client = seats.connect({ nodes: addresses })
     await client.commands.book({ seat: "1A", user: "ann" }, { idempotencyKey: "order-7" })
+    const owner = await client.queries.owner("1A")
     for await (const event of client.changes({ after: position, signal })) {
       if (event.reset !== undefined) await replaceAll(event.reset)
       else await apply(event.command, event.result)
       position = event.position
     }
-    expect(apply.mock.calls).toEqual([["book", undefined]])
+    expect([owner, apply.mock.calls]).toEqual(["ann", [["book", undefined]]])
     expect(await nodes[0]!.read(() => nodes[0]!.position)).toBe(position)
   })
 
@@ -95,6 +104,32 @@ describe("a remote client", () => {
     await expect(Reflect.get(client.commands, "cancel")(null)).rejects.toThrow(
       /has no command "cancel"/
     )
+  })
+
+  it("moves its feed away from a replica that has lost its quorum", async () => {
+    const client = closing(seats.connect({ nodes: group.address(1) }))
+    const [isolated, stalled] = [new Set<unknown>(), Promise.withResolvers<void>()]
+    const { catchUpWithin } = ServiceReplica.prototype
+    onTestFinished(() => void vi.restoreAllMocks())
+    vi.spyOn(ServiceReplica.prototype, "changes").mockImplementationOnce(async function* (
+      this: unknown
+    ) {
+      isolated.add(this)
+      stalled.resolve()
+      await new Promise(() => {})
+    })
+    vi.spyOn(ServiceReplica.prototype, "catchUpWithin").mockImplementation(function (
+      this: unknown,
+      ...args
+    ) {
+      return isolated.has(this) ? new Promise(() => {}) : catchUpWithin.apply(this, args)
+    })
+    const next = client.changes().next()
+    await stalled.promise
+    const startMs = performance.now()
+    const result = await nodes[1]!.commands.add(null, LONG_TIMEOUT)
+    expect((await next).value).toMatchObject({ result })
+    expect(performance.now() - startMs).toBeLessThan(ATTEMPT_TIMEOUT_MS)
   })
 
   it("moves to the leader, whichever replica it was given", async () => {
@@ -188,7 +223,7 @@ describe("a remote client", () => {
     onTestFinished(() => done.abort())
     await nodes[0]!.commands.add(null)
     const state = new WeakRef(nodes[0]!.state)
-    const feed = raw.changes({}, { signal: done.signal })
+    const feed = raw.changes(FIRST_VERSION, { signal: done.signal })
     const messages = feed[Symbol.asyncIterator]()
     while ((await messages.next()).value.kind !== Change_Kind.RESET);
     await eventually(async () => {
@@ -196,6 +231,43 @@ describe("a remote client", () => {
       collectGarbage()
       return state.deref() === undefined
     })
+  })
+
+  it("gets a reset, and an operator a backup, despite many slow readers", async () => {
+    const done = new AbortController()
+    onTestFinished(() => done.abort())
+    const { signal } = done
+    onTestFinished(() => void vi.restoreAllMocks())
+    const opened = vi.spyOn(ServiceReplica.prototype, "changes")
+    // Socket buffers would absorb the whole state, so keep the readers' slots from being released.
+    vi.spyOn(Exports.prototype, "delete").mockImplementation(() => {})
+    const dial = () => makeRpcTransport(group.address(1), undefined)
+    for (let reader = 0; reader < EXPORTS_MAX; reader++) {
+      await nodes[0]!.commands.add(null, LONG_TIMEOUT)
+      const feed = createClient(Clients, dial()).changes(FIRST_VERSION, { signal })
+      await feed[Symbol.asyncIterator]().next()
+    }
+    const before = await nodes[0]!.commands.add(null, LONG_TIMEOUT)
+    const raw = createClient(Clients, dial())
+    const kinds = new Set<Change_Kind>()
+    for await (const { kind, data } of raw.changes(FIRST_VERSION, { signal })) {
+      kinds.add(kind)
+      if (kind === Change_Kind.COMMAND && decodeState(data) === before) break
+    }
+    expect([...kinds]).toEqual([Change_Kind.STATE_PIECE, Change_Kind.RESET, Change_Kind.COMMAND])
+
+    const idle = { ...FIRST_VERSION, after: nodes[0]!.position }
+    for (const client of range(0, 4).map(() => createClient(Clients, dial())))
+      for (const _ of range(0, FEEDS_MAX))
+        client
+          .changes(idle, { signal })
+          [Symbol.asyncIterator]()
+          .next()
+          .catch(() => {})
+    // The clients at one address can hold half of the streams.
+    await eventually(() => opened.mock.calls.length >= LIMITS.streamsMax / 2)
+    const backup = createClient(Inspection, dial()).getState({ entriesMax: 0 })
+    expect((await backup[Symbol.asyncIterator]().next()).value.info.name).toBe("seats")
   })
 
   it("rejects a group that runs a different service", async () => {
@@ -220,15 +292,18 @@ describe("a remote client", () => {
     [{ name: "x".repeat(256) }, /invalid command name/],
     [{ idempotencyKey: "" }, /invalid idempotency key/],
     [{ input: Uint8Array.of(255, 255) }, /malformed input/],
-    [{ name: "cancel", input: Uint8Array.of(255, 255) }, /has no command "cancel"/],
+    [{ name: "cancel" }, /has no command "cancel"/],
     [{ input: encodeState(new Set(range(0, 257))) }, /more than 256 numeric keys/],
     [{ input: encodeState("x".repeat(1_000_001)) }, /input is too large/],
     [{ input: PADDED_INPUT }, /input is too large/],
-    [{ name: "book", version: 1 }, /rejects the input of "book"/]
+    [{ name: "book", isValidated: true }, /rejects the input of "book"/],
+    [{ version: 0 }, /the service is at version 1/],
+    [{ isQuery: true }, /has no query "add"/]
   ])("is not trusted by the replica, which rejects invalid request %#", async (fields, message) => {
     const raw = createClient(Clients, makeRpcTransport(group.address(2), undefined))
     const { outcome } = await raw.execute({
-      id: "1",
+      ...FIRST_VERSION,
+      id: randomUUID(),
       name: "add",
       input: encodeState(null),
       ...fields
@@ -240,7 +315,7 @@ describe("a remote client", () => {
   })
 })
 
-it("old clients keep working across an upgrade", async () => {
+it("a client receives only the results of the versions that its types describe", async () => {
   const group = await SocketGroup.make({ size: 1 })
   const access = { nodes: group.addresses }
   const options = { ...access, dataDir: group.dataDir(1), logger: SILENT }
@@ -250,7 +325,8 @@ it("old clients keep working across an upgrade", async () => {
     previous: seats,
     state: () => ({ total: 0 }),
     migrate: ({ count }) => ({ total: 100 * count }),
-    commands: { add: (state, _: null) => ++state.total }
+    commands: { add: (state, _: null) => ({ total: ++state.total }) },
+    queries: { owner: () => 0 }
   })
   const old = await seats.start(options)
   const client = closing(seats.connect(access))
@@ -261,12 +337,27 @@ it("old clients keep working across an upgrade", async () => {
   const node = await next.start(options)
   onTestFinished(node.stop)
   expect(await client.commands.add(null, LONG_TIMEOUT)).toBe(2)
+  const upgraded = closing(next.connect(access))
+  const latest = closing(connect<typeof next>({ name: "seats", versions: [2], ...access }))
+  const first = await upgraded.commands.add(null, { idempotencyKey: "a" })
+  expectTypeOf(first).toEqualTypeOf<number | { total: number }>()
+  expect(first).toBe(3)
+  await expect(latest.commands.add(null)).rejects.toThrow(/finalize the upgrade/)
+
   await node.finalizeUpgrade()
-  for (const event of [{ result: 1 }, { result: 2 }, { reset: { total: 200 } }])
-    expect((await feed.next()).value).toMatchObject(event)
-  expect(await client.commands.add(null, LONG_TIMEOUT)).toBe(201)
-  expect(await typed.commands.add(null, LONG_TIMEOUT)).toBe(202)
-  expect(await take(feed, 2)).toEqual([201, 202])
+  const outdated = { name: "RejectedError", message: expect.stringMatching(/upgrade the caller/) }
+  for (const { commands, queries } of [client, typed]) {
+    await expect(commands.add(null, LONG_TIMEOUT)).rejects.toMatchObject(outdated)
+    await expect(queries.owner("1A", LONG_TIMEOUT)).rejects.toMatchObject(outdated)
+  }
+  expect(await latest.commands.add(null, LONG_TIMEOUT)).toEqual({ total: 301 })
+  expect(await client.commands.add(null, { idempotencyKey: "a" })).toBe(3)
+  const retried = latest.commands.add(null, { idempotencyKey: "a" })
+  await expect(retried).rejects.toThrow(/unknown: it has a result of version 1/)
+  for (const result of [1, 2, 3]) expect((await feed.next()).value).toMatchObject({ result })
+  await expect(feed.next()).rejects.toMatchObject(outdated)
+  const { value } = await latest.changes({ after: 0 }).next()
+  expect(value).toMatchObject({ reset: { total: 301 } })
 })
 
 it.each([

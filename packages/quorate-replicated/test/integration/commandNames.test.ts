@@ -3,7 +3,7 @@ import { afterAll, beforeAll, describe, expect, it } from "vitest"
 import { LONG_TIMEOUT } from "../../../../test/support/eventually.ts"
 import { SocketGroup } from "../../../../test/support/sockets/socketGroup.ts"
 import { SILENT } from "../../../../test/support/telemetry/logLines.ts"
-import { connect, replicated } from "../../src/index.ts"
+import { connect, formatMetrics, replicated } from "../../src/index.ts"
 
 const NAMES = [
   ...["stop", "close", "read", "state", "changes", "metrics", "commands"],
@@ -51,7 +51,7 @@ describe.each([
   it.each(NAMES)("calls a command named %s", async (name) => {
     const caller = getCaller()
     expect(await caller.commands[name]!("ann", LONG_TIMEOUT)).toBe(`${name} ann`)
-    expect(caller.metrics()).toContain(`command="${name}",outcome="ok"} 1`)
+    expect(formatMetrics(caller)).toContain(`command="${name}",outcome="ok"} 1`)
   })
 
   it("calls no command when it is awaited or serialized", async () => {

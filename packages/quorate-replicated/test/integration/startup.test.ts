@@ -1,7 +1,7 @@
 import { describe, expect, it, onTestFinished } from "vitest"
 import { eventually } from "../../../../test/support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../../../../test/support/processes/program.ts"
-import { logTo, SILENT } from "../../../../test/support/telemetry/logLines.ts"
+import { SILENT } from "../../../../test/support/telemetry/logLines.ts"
 import type { BootstrapHandler, ControlPlane } from "../../src/cluster/controlPlane.ts"
 import { type ReplicatedService, replicated, type StartOptions } from "../../src/index.ts"
 import { makeNodePlatform } from "../../src/platform.ts"
@@ -111,26 +111,21 @@ describe("start", () => {
 })
 
 describe("start with a stored state", () => {
-  /** Returns the entries about the state's shape that a replica logs when it starts. */
-  const restart = async (service: ReplicatedService<any, any, any>, options: StartOptions) => {
-    const lines: Array<string> = []
-    await (await service.start({ ...options, logger: logTo(lines) })).stop()
-    return lines.filter((line) => line.startsWith("stored state does not match"))
-  }
+  const restart = async (service: ReplicatedService<any, any, any, any>, options: StartOptions) =>
+    (await service.start({ ...options, logger: SILENT })).stop()
 
-  it("reports a field that was added without a migration, and explains the fix", async () => {
+  it("fails if a field was added without a migration, and explains the fix", async () => {
     const options = { nodes: await addresses(1), dataDir: makeTempDir() }
-    expect(await restart(carts, options)).toEqual([])
+    await restart(carts, options)
     const changed = { name: "carts", state: () => ({ count: 0, total: 0 }), commands: {} }
-    expect(await restart(replicated(changed), options)).toEqual([
-      expect.stringMatching(/state\.total is missing; .* version 2 with "previous" and "migrate"$/)
-    ])
+    await expect(restart(replicated(changed), options)).rejects.toThrow(
+      /state\.total is missing; .* version 2 with "previous" and "migrate"/
+    )
     const migrate = ({ count }: { count: number }) => ({ count, total: 0 })
-    const fixed = replicated({ ...changed, version: 2, previous: carts, migrate })
-    expect(await restart(fixed, options)).toEqual([])
+    await restart(replicated({ ...changed, version: 2, previous: carts, migrate }), options)
   })
 
-  it("reports a value of the wrong kind", async () => {
+  it("succeeds whatever the commands of an unchanged definition have done", async () => {
     const options = { nodes: await addresses(1), dataDir: makeTempDir() }
     const service = replicated({
       name: "carts",
@@ -140,8 +135,6 @@ describe("start with a stored state", () => {
     const node = await service.start({ ...options, logger: SILENT })
     await node.commands.clear(undefined)
     await node.stop()
-    expect(await restart(service, options)).toEqual([
-      expect.stringContaining("state.items is an object instead of an array")
-    ])
+    await restart(service, options)
   })
 })

@@ -56,7 +56,11 @@ export class FakeConsensus<State> {
   }
 
   call(id: number, name: string, input: unknown, options?: CallOptions): Promise<unknown> {
-    return this.replica(id).instance.call(name, encodeState(input), options)
+    return this.replica(id).instance.call(
+      name,
+      { input: encodeState(input), isValidated: true },
+      options
+    )
   }
 
   /** Calls `finalizeUpgrade` at one replica. */

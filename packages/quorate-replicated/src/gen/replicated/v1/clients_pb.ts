@@ -15,7 +15,7 @@ import type { Message, UnknownEnum } from "@bufbuild/protobuf";
  * Describes the file replicated/v1/clients.proto.
  */
 export const file_replicated_v1_clients: GenFile = /*@__PURE__*/
-  fileDesc("ChtyZXBsaWNhdGVkL3YxL2NsaWVudHMucHJvdG8SDXJlcGxpY2F0ZWQudjEiUgoLRGVzY3JpcHRpb24SDwoHc2VydmljZRgBIAEoCRINCgVpbmRleBgCIAEoBBIQCghwb3NpdGlvbhgDIAEoCRIRCglhZGRyZXNzZXMYBCADKAkitwEKDUNsaWVudENvbW1hbmQSCgoCaWQYASABKAkSHAoPaWRlbXBvdGVuY3lfa2V5GAIgASgJSACIAQESDAoEbmFtZRgDIAEoCRINCgVpbnB1dBgEIAEoDBITCgtzaW5jZV9pbmRleBgFIAEoBBIQCghpc19yZXRyeRgGIAEoCBIPCgd2ZXJzaW9uGAcgASgNEhMKC3RyYWNlcGFyZW50GAggASgJQhIKEF9pZGVtcG90ZW5jeV9rZXkiogEKDUNsaWVudE91dGNvbWUSDQoFaW5kZXgYASABKAQSDgoGbGVhZGVyGAIgASgJEhAKBnJlc3VsdBgDIAEoDEgAEisKCXJlamVjdGlvbhgEIAEoCzIWLnJlcGxpY2F0ZWQudjEuRmFpbHVyZUgAEhEKB2V4cGlyZWQYBSABKAhIABIVCgt1bmF2YWlsYWJsZRgGIAEoCEgAQgkKB291dGNvbWUiLgoOQ2hhbmdlc1JlcXVlc3QSEgoFYWZ0ZXIYASABKAlIAIgBAUIICgZfYWZ0ZXIirAEKBkNoYW5nZRIoCgRraW5kGAEgASgOMhoucmVwbGljYXRlZC52MS5DaGFuZ2UuS2luZBINCgVpbmRleBgCIAEoBBIQCghwb3NpdGlvbhgDIAEoCRIPCgdjb21tYW5kGAQgASgJEgwKBGRhdGEYBSABKAwiOAoES2luZBILCgdDT01NQU5EEAASDwoLU1RBVEVfUElFQ0UQARIJCgVSRVNFVBACEgcKA0dBUBADMuUBCgdDbGllbnRzEkQKCERlc2NyaWJlEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhoucmVwbGljYXRlZC52MS5EZXNjcmlwdGlvbiIE+OMYBBJLCgdFeGVjdXRlEhwucmVwbGljYXRlZC52MS5DbGllbnRDb21tYW5kGhwucmVwbGljYXRlZC52MS5DbGllbnRPdXRjb21lIgT44xgBEkcKB0NoYW5nZXMSHS5yZXBsaWNhdGVkLnYxLkNoYW5nZXNSZXF1ZXN0GhUucmVwbGljYXRlZC52MS5DaGFuZ2UiBPjjGAEwAWIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_options, file_replicated_v1_replicated]);
+  fileDesc("ChtyZXBsaWNhdGVkL3YxL2NsaWVudHMucHJvdG8SDXJlcGxpY2F0ZWQudjEiUgoLRGVzY3JpcHRpb24SDwoHc2VydmljZRgBIAEoCRINCgVpbmRleBgCIAEoBBIQCghwb3NpdGlvbhgDIAEoCRIRCglhZGRyZXNzZXMYBCADKAki9wEKDUNsaWVudENvbW1hbmQSCgoCaWQYASABKAkSHAoPaWRlbXBvdGVuY3lfa2V5GAIgASgJSACIAQESDAoEbmFtZRgDIAEoCRINCgVpbnB1dBgEIAEoDBITCgtzaW5jZV9pbmRleBgFIAEoBBIQCghpc19yZXRyeRgGIAEoCBIPCgd2ZXJzaW9uGAcgASgNEhMKC3RyYWNlcGFyZW50GAggASgJEhYKDm9sZGVzdF92ZXJzaW9uGAkgASgNEhQKDGlzX3ZhbGlkYXRlZBgKIAEoCBIQCghpc19xdWVyeRgLIAEoCEISChBfaWRlbXBvdGVuY3lfa2V5IrUBCg1DbGllbnRPdXRjb21lEg0KBWluZGV4GAEgASgEEg4KBmxlYWRlchgCIAEoCRIQCgZyZXN1bHQYAyABKAxIABIrCglyZWplY3Rpb24YBCABKAsyFi5yZXBsaWNhdGVkLnYxLkZhaWx1cmVIABIRCgdleHBpcmVkGAUgASgISAASFQoLdW5hdmFpbGFibGUYBiABKAhIABIRCgd1bmtub3duGAcgASgJSABCCQoHb3V0Y29tZSJXCg5DaGFuZ2VzUmVxdWVzdBISCgVhZnRlchgBIAEoCUgAiAEBEg8KB3ZlcnNpb24YAiABKA0SFgoOb2xkZXN0X3ZlcnNpb24YAyABKA1CCAoGX2FmdGVyIqwBCgZDaGFuZ2USKAoEa2luZBgBIAEoDjIaLnJlcGxpY2F0ZWQudjEuQ2hhbmdlLktpbmQSDQoFaW5kZXgYAiABKAQSEAoIcG9zaXRpb24YAyABKAkSDwoHY29tbWFuZBgEIAEoCRIMCgRkYXRhGAUgASgMIjgKBEtpbmQSCwoHQ09NTUFORBAAEg8KC1NUQVRFX1BJRUNFEAESCQoFUkVTRVQQAhIHCgNHQVAQAzLlAQoHQ2xpZW50cxJECghEZXNjcmliZRIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoaLnJlcGxpY2F0ZWQudjEuRGVzY3JpcHRpb24iBPjjGAQSSwoHRXhlY3V0ZRIcLnJlcGxpY2F0ZWQudjEuQ2xpZW50Q29tbWFuZBocLnJlcGxpY2F0ZWQudjEuQ2xpZW50T3V0Y29tZSIE+OMYARJHCgdDaGFuZ2VzEh0ucmVwbGljYXRlZC52MS5DaGFuZ2VzUmVxdWVzdBoVLnJlcGxpY2F0ZWQudjEuQ2hhbmdlIgT44xgBMAFiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_options, file_replicated_v1_replicated]);
 
 /**
  * @generated from message replicated.v1.Description
@@ -84,8 +84,7 @@ export type ClientCommand = Message<"replicated.v1.ClientCommand"> & {
   input: Uint8Array;
 
   /**
-   * These fields have the same meaning as in `CommandRequest`. The version is 0 if the client does
-   * not have the service's definition.
+   * These fields have the same meaning as in `CommandRequest`.
    *
    * @generated from field: uint64 since_index = 5;
    */
@@ -105,6 +104,23 @@ export type ClientCommand = Message<"replicated.v1.ClientCommand"> & {
    * @generated from field: string traceparent = 8;
    */
   traceparent: string;
+
+  /**
+   * @generated from field: uint32 oldest_version = 9;
+   */
+  oldestVersion: number;
+
+  /**
+   * @generated from field: bool is_validated = 10;
+   */
+  isValidated: boolean;
+
+  /**
+   * `name` refers to a query, which reads a state that reflects every acknowledged command.
+   *
+   * @generated from field: bool is_query = 11;
+   */
+  isQuery: boolean;
 };
 
 /**
@@ -145,7 +161,7 @@ export type ClientOutcome = Message<"replicated.v1.ClientOutcome"> & {
     case: "result";
   } | {
     /**
-     * This attempt failed and changed nothing.
+     * The command or query failed. No attempt of the call has any effect.
      *
      * @generated from field: replicated.v1.Failure rejection = 4;
      */
@@ -167,6 +183,14 @@ export type ClientOutcome = Message<"replicated.v1.ClientOutcome"> & {
      */
     value: boolean;
     case: "unavailable";
+  } | {
+    /**
+     * The command may have been executed, and an immediate retry would not reveal its outcome.
+     *
+     * @generated from field: string unknown = 7;
+     */
+    value: string;
+    case: "unknown";
   } | { case: undefined; value?: undefined };
 };
 
@@ -187,6 +211,18 @@ export type ChangesRequest = Message<"replicated.v1.ChangesRequest"> & {
    * @generated from field: optional string after = 1;
    */
   after?: string | undefined;
+
+  /**
+   * These fields have the same meaning as in `CommandRequest`.
+   *
+   * @generated from field: uint32 version = 2;
+   */
+  version: number;
+
+  /**
+   * @generated from field: uint32 oldest_version = 3;
+   */
+  oldestVersion: number;
 };
 
 /**
@@ -295,7 +331,7 @@ export const Clients: GenService<{
     output: typeof DescriptionSchema;
   },
   /**
-   * Makes one attempt to execute a command.
+   * Makes one attempt to execute a command or a query.
    *
    * @generated from rpc replicated.v1.Clients.Execute
    */

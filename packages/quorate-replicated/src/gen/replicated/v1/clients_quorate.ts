@@ -29,7 +29,7 @@ export interface ClientsClient {
    */
   readonly describe: Service.QuorumCall<Empty, Description>;
   /**
-   * Makes one attempt to execute a command.
+   * Makes one attempt to execute a command or a query.
    *
    * @generated from rpc replicated.v1.Clients.Execute
    */
@@ -54,7 +54,7 @@ export interface ClientsMethods {
    */
   readonly describe: Service.Unary<Empty, Description>;
   /**
-   * Makes one attempt to execute a command.
+   * Makes one attempt to execute a command or a query.
    *
    * @generated from rpc replicated.v1.Clients.Execute
    */

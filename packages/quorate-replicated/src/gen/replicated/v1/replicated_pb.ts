@@ -13,7 +13,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file replicated/v1/replicated.proto.
  */
 export const file_replicated_v1_replicated: GenFile = /*@__PURE__*/
-  fileDesc("Ch5yZXBsaWNhdGVkL3YxL3JlcGxpY2F0ZWQucHJvdG8SDXJlcGxpY2F0ZWQudjEiGgoHRW50cmllcxIPCgdlbnRyaWVzGAEgAygMIh0KDEFwcGxpZWRJbmRleBINCgVpbmRleBgBIAEoBCIfCgxDbG9ja1JlYWRpbmcSDwoHdGltZV9tcxgBIAEoASJ1CgxDb21tYW5kQmF0Y2gSLwoIcmVxdWVzdHMYASADKAsyHS5yZXBsaWNhdGVkLnYxLkNvbW1hbmRSZXF1ZXN0Eg4KBnNlbmRlchgCIAEoCRIQCghzZXF1ZW5jZRgDIAEoBBISCgpyZXNwb25kX3RvGAQgASgNImQKDVJlc3BvbnNlQmF0Y2gSMQoJcmVzcG9uc2VzGAEgAygLMh4ucmVwbGljYXRlZC52MS5Db21tYW5kUmVzcG9uc2USDgoGc2VuZGVyGAIgASgJEhAKCHNlcXVlbmNlGAMgASgEIsoBCg5Db21tYW5kUmVxdWVzdBIMCgRjYWxsGAEgASgJEgwKBG5hbWUYAiABKAkSDQoFaW5wdXQYAyABKAwSFQoNZmVuY2luZ190b2tlbhgEIAEoBBIQCghpc19yZXRyeRgFIAEoCBITCgtzaW5jZV9pbmRleBgGIAEoBBIPCgd2ZXJzaW9uGAcgASgNEhIKCmtleV90dGxfbXMYCCABKA0SFQoNc291cmNlX2RpZ2VzdBgJIAEoBxITCgt0cmFjZXBhcmVudBgKIAEoCSKBAQoPQ29tbWFuZFJlc3BvbnNlEg8KBWluZGV4GAEgASgESAASKQoHZmFpbHVyZRgCIAEoCzIWLnJlcGxpY2F0ZWQudjEuRmFpbHVyZUgAEhQKCm5vdF9sZWFkZXIYAyABKAhIABIRCgdleHBpcmVkGAQgASgISABCCQoHb3V0Y29tZSJbCgdGYWlsdXJlEg8KB21lc3NhZ2UYASABKAkSEwoLc3RhdHVzX2NvZGUYAiABKA0SDAoEY29kZRgDIAEoCRIMCgR0eXBlGAQgASgJEg4KBmZpZWxkcxgFIAEoDDKpAgoIUmVwbGljYXMSRAoHRm9yd2FyZBIbLnJlcGxpY2F0ZWQudjEuQ29tbWFuZEJhdGNoGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgCEkUKB1Jlc3BvbmQSHC5yZXBsaWNhdGVkLnYxLlJlc3BvbnNlQmF0Y2gaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAISSgoHRXhlY3V0ZRIbLnJlcGxpY2F0ZWQudjEuQ29tbWFuZEJhdGNoGhwucmVwbGljYXRlZC52MS5SZXNwb25zZUJhdGNoIgT44xgBEkQKB0dldFRpbWUSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaGy5yZXBsaWNhdGVkLnYxLkNsb2NrUmVhZGluZyIE+OMYAWIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_options]);
+  fileDesc("Ch5yZXBsaWNhdGVkL3YxL3JlcGxpY2F0ZWQucHJvdG8SDXJlcGxpY2F0ZWQudjEiGgoHRW50cmllcxIPCgdlbnRyaWVzGAEgAygMIh0KDEFwcGxpZWRJbmRleBINCgVpbmRleBgBIAEoBCIfCgxDbG9ja1JlYWRpbmcSDwoHdGltZV9tcxgBIAEoASJ1CgxDb21tYW5kQmF0Y2gSLwoIcmVxdWVzdHMYASADKAsyHS5yZXBsaWNhdGVkLnYxLkNvbW1hbmRSZXF1ZXN0Eg4KBnNlbmRlchgCIAEoCRIQCghzZXF1ZW5jZRgDIAEoBBISCgpyZXNwb25kX3RvGAQgASgNImQKDVJlc3BvbnNlQmF0Y2gSMQoJcmVzcG9uc2VzGAEgAygLMh4ucmVwbGljYXRlZC52MS5Db21tYW5kUmVzcG9uc2USDgoGc2VuZGVyGAIgASgJEhAKCHNlcXVlbmNlGAMgASgEIvgBCg5Db21tYW5kUmVxdWVzdBIMCgRjYWxsGAEgASgJEgwKBG5hbWUYAiABKAkSDQoFaW5wdXQYAyABKAwSFQoNZmVuY2luZ190b2tlbhgEIAEoBBIQCghpc19yZXRyeRgFIAEoCBITCgtzaW5jZV9pbmRleBgGIAEoBBIPCgd2ZXJzaW9uGAcgASgNEhIKCmtleV90dGxfbXMYCCABKA0SFQoNc291cmNlX2RpZ2VzdBgJIAEoBxITCgt0cmFjZXBhcmVudBgKIAEoCRIWCg5vbGRlc3RfdmVyc2lvbhgLIAEoDRIUCgxpc192YWxpZGF0ZWQYDCABKAgigQEKD0NvbW1hbmRSZXNwb25zZRIPCgVpbmRleBgBIAEoBEgAEikKB3JlZnVzYWwYAiABKAsyFi5yZXBsaWNhdGVkLnYxLkZhaWx1cmVIABIUCgpub3RfbGVhZGVyGAMgASgISAASEQoHZXhwaXJlZBgEIAEoCEgAQgkKB291dGNvbWUiWwoHRmFpbHVyZRIPCgdtZXNzYWdlGAEgASgJEhMKC3N0YXR1c19jb2RlGAIgASgNEgwKBGNvZGUYAyABKAkSDAoEdHlwZRgEIAEoCRIOCgZmaWVsZHMYBSABKAwyqQIKCFJlcGxpY2FzEkQKB0ZvcndhcmQSGy5yZXBsaWNhdGVkLnYxLkNvbW1hbmRCYXRjaBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYAhJFCgdSZXNwb25kEhwucmVwbGljYXRlZC52MS5SZXNwb25zZUJhdGNoGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgCEkoKB0V4ZWN1dGUSGy5yZXBsaWNhdGVkLnYxLkNvbW1hbmRCYXRjaBocLnJlcGxpY2F0ZWQudjEuUmVzcG9uc2VCYXRjaCIE+OMYARJECgdHZXRUaW1lEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhsucmVwbGljYXRlZC52MS5DbG9ja1JlYWRpbmciBPjjGAFiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_options]);
 
 /**
  * The changes that commands made, in order. Each entry is encoded as plain data; see
@@ -212,6 +212,20 @@ export type CommandRequest = Message<"replicated.v1.CommandRequest"> & {
    * @generated from field: string traceparent = 10;
    */
   traceparent: string;
+
+  /**
+   * The caller's types describe the results of the versions from this one up to `version`.
+   *
+   * @generated from field: uint32 oldest_version = 11;
+   */
+  oldestVersion: number;
+
+  /**
+   * The caller's own schema has accepted the input.
+   *
+   * @generated from field: bool is_validated = 12;
+   */
+  isValidated: boolean;
 };
 
 /**
@@ -230,7 +244,7 @@ export type CommandResponse = Message<"replicated.v1.CommandResponse"> & {
    */
   outcome: {
     /**
-     * The command was executed, and its entry has this index.
+     * The log entry at this index holds the command's result or failure.
      *
      * @generated from field: uint64 index = 1;
      */
@@ -238,12 +252,12 @@ export type CommandResponse = Message<"replicated.v1.CommandResponse"> & {
     case: "index";
   } | {
     /**
-     * The command threw an exception and changed nothing.
+     * The leader has refused this attempt of a call with an idempotency key.
      *
-     * @generated from field: replicated.v1.Failure failure = 2;
+     * @generated from field: replicated.v1.Failure refusal = 2;
      */
     value: Failure;
-    case: "failure";
+    case: "refusal";
   } | {
     /**
      * A different replica is the leader, or is about to be. The caller should retry.

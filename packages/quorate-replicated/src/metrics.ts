@@ -1,0 +1,98 @@
+/** Exports the metrics of any number of replicas and remote clients together. */
+import { formatPrometheus, listSeries, type Metric, mergeMetrics } from "quorate/internal"
+
+/** A replica or a remote client. */
+export interface MetricsSource {
+  /** Collects the metrics for {@link formatMetrics} and {@link registerMetrics}. */
+  readonly "~metrics": () => ReadonlyArray<unknown>
+}
+
+/** The application exports the metrics of the process itself. */
+const readMetrics = (sources: ReadonlyArray<MetricsSource>): ReadonlyArray<Metric> =>
+  mergeMetrics(sources.flatMap((it) => it["~metrics"]() as ReadonlyArray<Metric>)).filter(
+    ({ name }) => !name.startsWith("process_")
+  )
+
+/**
+ * Returns the metrics of replicas and remote clients in the Prometheus text format, for your
+ * application's metrics endpoint. They include each service's `gauges`, but no process metrics.
+ * Series with the same labels, such as those of two clients of one service, are summed.
+ *
+ * @example
+ * ```ts
+ * import { createServer } from "node:http"
+ * import { formatMetrics, type Replica, type ServiceClient } from "quorate-replicated"
+ *
+ * declare const orders: Replica<object, object>
+ * declare const stock: ServiceClient<object, object>
+ *
+ * createServer((_, response) => response.end(formatMetrics(orders, stock))).listen(9464)
+ * ```
+ */
+export const formatMetrics = (...sources: ReadonlyArray<MetricsSource>): string =>
+  formatPrometheus(readMetrics(sources))
+
+/**
+ * The part of a `prom-client` registry that {@link registerMetrics} uses.
+ * @inline
+ */
+interface Registry {
+  registerMetric(metric: never): void
+}
+
+/** What has been added to a registry. A registry accepts each name only once. */
+interface Registration {
+  readonly sources: Set<MetricsSource>
+  readonly names: Set<string>
+}
+const registrations = new WeakMap<Registry, Registration>()
+
+/**
+ * Adds the metrics that {@link formatMetrics} would return to a `prom-client` registry. You can call
+ * it again for further replicas and clients. A metric that is new since the last scrape, such as a
+ * new entry of `gauges`, is exported from the next scrape on.
+ *
+ * @returns a function that removes these sources' series from the registry
+ * @throws Error if the registry already has another metric with one of the names
+ * @example
+ * ```ts
+ * import { register } from "prom-client"
+ * import { type Replica, registerMetrics } from "quorate-replicated"
+ *
+ * declare const orders: Replica<object, object>
+ *
+ * registerMetrics(register, orders)
+ * ```
+ */
+export const registerMetrics = (
+  registry: Registry,
+  ...sources: ReadonlyArray<MetricsSource>
+): (() => void) => {
+  const registration = registrations.get(registry) ?? { sources: new Set(), names: new Set() }
+  registrations.set(registry, registration)
+  // A scrape requests all metrics in one turn, so they share one reading.
+  let reading: ReadonlyArray<Metric> | undefined
+  const read = (): ReadonlyArray<Metric> => {
+    if (reading !== undefined) return reading
+    reading = readMetrics([...registration.sources])
+    queueMicrotask(() => (reading = undefined))
+    for (const { name, help, type } of reading) {
+      if (registration.names.has(name)) continue
+      const get = async () => {
+        const metric = read().find((it) => it.name === name)
+        const values = (metric ? listSeries(metric) : []).map(({ name: metricName, ...sample }) => {
+          return { ...sample, metricName }
+        })
+        return { name, help, type, aggregator: "sum", values }
+      }
+      registry.registerMetric({ name, help, type, get, reset: () => {} } as never)
+      registration.names.add(name)
+    }
+    return reading
+  }
+  for (const source of sources) registration.sources.add(source)
+  read()
+  return () => {
+    for (const source of sources) registration.sources.delete(source)
+  }
+}
