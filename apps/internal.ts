@@ -146,6 +146,7 @@ export { EXIT_CODES_HELP, runCli } from "./cli/shared/run.ts"
 
 // The simulator
 
+export { HEADER } from "../src/platform-node/http2/callHeaders.ts"
 export { formatFaults, type InjectedFault } from "../src/testing/report/formatFaults.ts"
 export { formatReproduction } from "../src/testing/report/reproduction.ts"
 export { SimCrypto } from "../src/testing/simulator/network/simCrypto.ts"

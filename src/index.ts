@@ -31,12 +31,11 @@ export { CallError } from "./client/effect/CallError.ts"
  * with `invalid_argument`.
  */
 export * as Configuration from "./client/effect/Configuration.ts"
-export { NoQuorumError } from "./client/effect/NoQuorumError.ts"
 /**
  * Policies for quorum calls and multiparty calls. A *policy* is a client-side quorum function: it
  * decides when a call has enough replies, and combines them into the call's result. Pass a policy
- * as the second argument of a call. If the policy can no longer be satisfied, the call fails with
- * `CallError`.
+ * in a call's options, as in `kv.read(request, { policy })`. If the policy can no longer be
+ * satisfied, the call fails with `CallError`.
  *
  * {@link Quorum.collect} and {@link Quorum.race} apply the same policies to any Effects.
  */

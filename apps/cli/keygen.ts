@@ -331,6 +331,10 @@ const makeKeylessGroup = (options: Options): KeylessGroup => {
   if (addresses.length !== count) {
     throw new UsageError(`expected ${count} --address flags or none, got ${addresses.length}`)
   }
+  if (options.faults === undefined && f === undefined && count === 3) {
+    const problem = "too few nodes (3) to tolerate 1 byzantine fault"
+    throw new CommandError(`${problem}; pass --faults crash to tolerate a crash, or --nodes 4`)
+  }
   const nodes = addresses.map((address, i) => ({ id: i + 1, address }))
   const settings = {
     group,

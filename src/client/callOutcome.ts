@@ -163,7 +163,10 @@ export const describeMissingQuorum = (
   if (down.count === 0) return undefined
   const groupHasQuorum = !call.multiparty || system.quorum.has(down.complement())
   if (groupHasQuorum && canSucceedWith(call, pending.minus(down))) return undefined
-  const nodes = [...down.ranks()].map((rank) => system.members[rank])
+  return formatUnreachable(Array.from(down.ranks(), system.member))
+}
+
+export const formatUnreachable = ([...nodes]: ReadonlyArray<number>): string => {
   const last = nodes.pop()
   const subject =
     nodes.length === 0 ? `node ${last} is` : `nodes ${nodes.join(", ")} and ${last} are`

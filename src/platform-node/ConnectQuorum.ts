@@ -10,17 +10,19 @@ import { ConnectError, type Transport } from "@connectrpc/connect"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Scope from "effect/Scope"
+import { CODES } from "../base/errorCode.ts"
 import { LIMITS } from "../base/limits.ts"
 import type { Metadata } from "../base/metadata.ts"
 import type { NodeId } from "../base/NodeId.ts"
+import type { CallError } from "../client/effect/CallError.ts"
 import type { CollectOptions } from "../client/effect/collect.ts"
 import { isPolicy, MISPLACED_POLICY } from "../client/effect/misplacedPolicy.ts"
-import type { NoQuorumError } from "../client/effect/NoQuorumError.ts"
 import { byNode, quorumOfEffects, resolveSystem } from "../client/effect/quorumOfEffects.ts"
 import { type Policy, type PolicyResult, quorum } from "../quorum/Policy.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { Vote } from "../quorum/Vote.ts"
 import { formatDuration, toMillis } from "../runtime/duration.ts"
+import { HEADER } from "./http2/callHeaders.ts"
 
 /**
  * Options for a single call. An invalid option is a defect: the call dies with a `RangeError`.
@@ -50,28 +52,28 @@ export interface CallOptions<O, A, Kind = unknown> {
   readonly metadata?: Metadata
   /**
    * What happens to the requests that are in flight when the policy succeeds or fails.
-   * `"interrupt"` cancels them. `"finish"` lets them continue until the timeout, so that a write
-   * also reaches the slower servers.
-   * @defaultValue `"interrupt"`
+   * `"finish"` lets them continue until the timeout, so that a write also reaches the slower
+   * servers. `"interrupt"` cancels them, which over HTTP/1.1 closes their connections.
+   * @defaultValue `"finish"`
    */
   readonly rest?: "interrupt" | "finish"
 }
 
 /**
  * The client function for a unary method. By default, it returns the responses of a quorum, sorted
- * by server ID. It fails with a `NoQuorumError` that contains each server's `ConnectError`.
+ * by server ID. It fails with a `CallError` that contains each server's `ConnectError`.
  * Interrupting it cancels every request.
  */
 export interface Call<Request, O> {
   <A = ReadonlyArray<Vote<O>>, Kind = unknown>(
     request: Request,
     options?: CallOptions<O, A, Kind>
-  ): Effect.Effect<PolicyResult<O, A, Kind>, NoQuorumError<ConnectError>>
+  ): Effect.Effect<PolicyResult<O, A, Kind>, CallError<ConnectError>>
   /** Sends each server its own request, and skips the servers for which it is `undefined`. */
   readonly perNode: <A = ReadonlyArray<Vote<O>>, Kind = unknown>(
     request: (node: NodeId) => Request | undefined,
     options?: CallOptions<O, A, Kind>
-  ) => Effect.Effect<PolicyResult<O, A, Kind>, NoQuorumError<ConnectError>>
+  ) => Effect.Effect<PolicyResult<O, A, Kind>, CallError<ConnectError>>
 }
 
 /** A client with one quorum call for each unary method of the service. */
@@ -93,7 +95,7 @@ export type Client<S extends DescService> = {
  * @param transports one Connect `Transport` per server. The elements of an array have the IDs 1, 2,
  * 3 and so on. The keys of a Map are the IDs.
  * @param options the fault model or quorum system from which the quorums follow
- * @throws RangeError if there are no transports, or if an ID is invalid
+ * @throws RangeError if there are too few transports for `faults`, or if an ID is invalid
  * @example
  * ```ts
  * import { createGrpcTransport } from "@connectrpc/connect-node"
@@ -111,7 +113,7 @@ export type Client<S extends DescService> = {
 export const make = <S extends DescService>(
   service: S,
   transports: ReadonlyArray<Transport> | ReadonlyMap<NodeId, Transport>,
-  options: Pick<CollectOptions, "faults" | "system"> = {}
+  options: Pick<CollectOptions, "faults" | "f" | "system"> = {}
 ): Client<S> => {
   const servers = new Map(byNode(transports))
   const system = resolveSystem([...servers.keys()], options)
@@ -136,6 +138,8 @@ const makeCall = (
       if (isPolicy(options)) throw new RangeError(MISPLACED_POLICY)
       const { policy = quorum(), to = servers.keys(), metadata } = options
       const timeoutMs = parseTimeout(options.timeout ?? LIMITS.callTimeoutMs)
+      // A Quorate node would otherwise make a quorum call of its own.
+      const headers = { ...metadata, [HEADER.singleNode]: "true" }
       const requests = new Map<NodeId, Effect.Effect<unknown, ConnectError>>()
       for (const node of to) {
         const transport = servers.get(node)
@@ -144,12 +148,17 @@ const makeCall = (
         const request = requestFor(node)
         if (request === undefined) continue
         const send = async (signal: AbortSignal) =>
-          (await transport.unary(method, signal, timeoutMs, metadata, request)).message
+          (await transport.unary(method, signal, timeoutMs, headers, request)).message
         requests.set(node, Effect.tryPromise({ try: send, catch: (it) => ConnectError.from(it) }))
       }
       // This scope is never closed. The timeout ends the requests that continue in it.
-      const finishIn = options.rest === "finish" ? Scope.makeUnsafe() : undefined
-      return quorumOfEffects(requests, policy, system, finishIn)
+      const finishIn = options.rest === "interrupt" ? undefined : Scope.makeUnsafe()
+      return quorumOfEffects(requests, policy, {
+        system,
+        finishIn,
+        method: `${method.parent.typeName}/${method.name}`,
+        getCode: ({ code }) => CODES[code - 1] ?? "unknown"
+      })
     })
   const call = (request: AnyRequest, options?: CallOptions<unknown, unknown>) =>
     perNode(() => request, options)

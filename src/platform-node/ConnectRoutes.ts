@@ -11,6 +11,7 @@ import { LIMITS } from "../base/limits.ts"
 import { encodeMetadata, type Metadata } from "../base/metadata.ts"
 import { getMountKey, Mount } from "../runtime/host/mount.ts"
 import { getMethods } from "../runtime/protocol/methodOptions.ts"
+import { PROCESS_STOPPING } from "../runtime/runMain.ts"
 import type { UnaryHandler } from "../runtime/transport/Transport.ts"
 import { makeStreamRoute, makeUnaryRoute } from "./http2/anonymousCalls.ts"
 
@@ -114,14 +115,26 @@ export const make = (
     for (const { desc, call, streams } of getMethods(descriptor)) {
       if (call === "phase") continue
       const makeRoute = streams ? makeStreamRoute : makeUnaryRoute
-      const route = (request: never, context: HandlerContext) =>
-        makeRoute(desc, makeHandler(context), forwarded)(request, context)
+      const route = (request: never, context: HandlerContext) => {
+        const signal = AbortSignal.any([context.signal, gracePeriod.signal])
+        return makeRoute(desc, makeHandler(context), forwarded)(request, { ...context, signal })
+      }
       router.rpc(desc, route as never)
     }
     return router
   }
   return { register, layer: Layer.succeed(getMountKey(descriptor.typeName), mount) }
 }
+
+/**
+ * Ends the mounted calls that outlast a shutdown's grace period. The node would end them too, but
+ * it stops after the application's server, which waits for them.
+ */
+const gracePeriod = new AbortController()
+PROCESS_STOPPING.addEventListener("abort", () => {
+  const reason = new ConnectError("node is shutting down", Code.Unavailable)
+  setTimeout(() => gracePeriod.abort(reason), LIMITS.shutdownMs).unref()
+})
 
 const encodeIdentity = (values: Metadata): Uint8Array => {
   const invalid = Object.keys(values).find((name) => typeof values[name] !== "string")

@@ -17,8 +17,8 @@ import { formatDebugReport, isAllowedHostHeader, isLoopback } from "./debugPage.
 import { getListenHint } from "./files/systemError.ts"
 import { formatNetworkError, splitHostPort } from "./http2/http2Sessions.ts"
 
-/** The options of {@link layerPrometheus}. */
-export interface PrometheusOptions {
+/** @inline */
+interface PrometheusOptions {
   /**
    * A port on 127.0.0.1, or a `host:port` address such as `"0.0.0.0:9100"` or `"[::]:9100"`. Port 0
    * selects a free port, which `onListening` reports. The endpoint has no authentication.
@@ -49,7 +49,7 @@ const READY_MS_MAX = 1_000
  * - `/metrics` returns Quorate's metrics and the application's `effect/Metric` metrics in the
  *   Prometheus text format.
  * - `/healthz` is a liveness probe, which succeeds as long as the process responds.
- * - `/readyz` is a readiness probe; see {@link PrometheusOptions.ready}.
+ * - `/readyz` is a readiness probe; see the `ready` option.
  * - `/debug` returns the report that `quorate debug` prints, to clients on the same machine only.
  *
  * The layer fails with `MetricsError` if the address is invalid or cannot be bound.

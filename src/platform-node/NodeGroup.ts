@@ -69,9 +69,9 @@ import { CLIENT_KEY_FILE, nodeVerifier } from "./keys/nodeKeys.ts"
 
 export type { Announcement } from "../link/addressBook.ts"
 export type { Discovery, DiscoveryListener, DiscoverySession } from "./discovery/discovery.ts"
-export { type DnsSrvOptions, dnsSrv } from "./discovery/dnsSrv.ts"
+export { dnsSrv } from "./discovery/dnsSrv.ts"
 export { multicastDns } from "./discovery/mdns.ts"
-export { type GeneratedKey, generateKey, verify } from "./keys/nodeKeys.ts"
+export { generateKey, verify } from "./keys/nodeKeys.ts"
 
 /** The options of a client's layer; see {@link layerFile}. */
 export interface FileOptions {

@@ -30,6 +30,28 @@ export const getFaultsMax = (model: FaultModel, n: number): number => {
 }
 
 /**
+ * Returns the number of faults for which to configure members with these weights, or else why they
+ * cannot tolerate them. Unless `f` is given, the group must tolerate the failure of its lightest
+ * member, so that a fault model never silently tolerates nothing.
+ */
+export const resolveFaults = (
+  model: FaultModel,
+  weights: ReadonlyArray<number>,
+  f: number | undefined
+): number | { readonly reason: string; readonly hint: string } => {
+  const n = weights.reduce((sum, weight) => sum + weight)
+  const faultsMax = getFaultsMax(model, n)
+  f ??= Math.max(Math.min(...weights), faultsMax)
+  if (f <= faultsMax) return f
+  const isWeighted = n > weights.length
+  const reason = isWeighted
+    ? `too little total weight (${n}) to tolerate ${model} faults of weight ${f}`
+    : `too few nodes (${n}) to tolerate ${f} ${model} fault${f === 1 ? "" : "s"}`
+  const fix = isWeighted ? "add" : `list at least ${getMembersMin(model, f)}`
+  return { reason, hint: `${fix} nodes or set "f": ${faultsMax}` }
+}
+
+/**
  * Returns the minimum size of a quorum: a majority for crash faults, regardless of `f`, and more
  * than (n + f) / 2 for Byzantine faults.
  *

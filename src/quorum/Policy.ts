@@ -204,8 +204,8 @@ export const threshold = <R>(needed: number): Policy<R, ReadonlyArray<Vote<R>>, 
   return collect((system) => makeThresholdQuorum("threshold", system.size, needed))
 }
 
-/** Options for {@link matching}. */
-export interface MatchingOptions {
+/** @inline */
+interface MatchingOptions {
   /**
    * Selects the quorum that must send matching replies.
    *

@@ -46,7 +46,7 @@ describe("ClusterClock", () => {
 
   it("never moves backward after makeMonotonic", () => {
     const time = computeTime("crash", 3, [1_000, 9_000])
-    time.makeMonotonic()
+    time.isMonotonic = true
     time.record(1, 2_000)
     expect(time.nowMs()).toBe(9_000)
     time.record(1, 10_000)

@@ -23,7 +23,8 @@ export class ClusterClock implements Clock {
   private readonly offsets = new Map<number, number>()
   /** How far cluster time is ahead of the local clock. */
   private aheadMs = 0
-  private isMonotonic = false
+  /** Set this to prevent later reports from moving cluster time backward. */
+  isMonotonic = false
 
   /** @param clock the local clock, which must not jump */
   constructor(system: QuorumSystem, clock: Clock) {
@@ -43,11 +44,6 @@ export class ClusterClock implements Clock {
   private computeOffset(offsets: Iterable<readonly [rank: number, aheadMs: number]>): number {
     const { oneCorrect, size } = this.system
     return getQuorumValue(oneCorrect, size, offsets) ?? 0
-  }
-
-  /** Prevents later reports from moving cluster time backward. */
-  makeMonotonic(): void {
-    this.isMonotonic = true
   }
 
   /**

@@ -66,11 +66,16 @@ type WithServicesProvided<A, E, R> = [R] extends [never]
   ? Effect.Effect<A, E, R>
   : "missing services: provide them with Effect.provide before calling runMain"
 
+const stopping = new AbortController()
+/** Aborted when a signal asks the program of {@link runMain} to stop. */
+export const PROCESS_STOPPING: AbortSignal = stopping.signal
+
 const run = Runtime.makeRunMain(({ fiber }) => {
   let signalled: "SIGINT" | "SIGTERM" | undefined
   const stop = (signal: "SIGINT" | "SIGTERM"): void => {
     if (signalled !== undefined) process.exit(EXIT_INTERRUPTED)
     signalled = signal
+    stopping.abort()
     fiber.interruptUnsafe()
   }
   process.on("SIGINT", stop)

@@ -237,7 +237,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   private tryBegin(): void {
     if (this.core.hasStarted || !this.startupBarrier.isOpen) return
     const { self, system } = this.options
-    this.clusterClock.makeMonotonic()
+    this.clusterClock.isMonotonic = true
     this.core.begin(this.clusterClock.nowMs(), this.clusterClock.getStartMs(system.rank(self)))
   }
 

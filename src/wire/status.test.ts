@@ -2,6 +2,7 @@ import { DurationSchema, StringValueSchema } from "@bufbuild/protobuf/wkt"
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../base/limits.ts"
 import {
+  addResponse,
   encodeDetail,
   encodeStatus,
   findDetails,
@@ -13,11 +14,11 @@ import {
 describe("ResponseBuilder", () => {
   it("adds headers and trailers to a failure's status, and keeps repeated names", () => {
     const response = new ResponseBuilder()
-    expect(response.addTo(undefined)).toBeUndefined()
+    expect(addResponse(undefined, response)).toBeUndefined()
     response.header("X-A", "1")
     response.header("x-a", "")
     response.trailer("x-b-bin", "AP8")
-    expect(readStatus(response.addTo(encodeStatus({ code: "data_loss" })))).toEqual({
+    expect(readStatus(addResponse(encodeStatus({ code: "data_loss" }), response))).toEqual({
       code: "data_loss",
       details: [],
       headers: [
@@ -51,7 +52,7 @@ describe("ResponseBuilder", () => {
       for (;;) response.trailer("x", "a".repeat(length))
     }
     expect(fill).toThrow(/too large: \d+ bytes \(limit: 4096\)/)
-    expect(response.addTo(undefined)!.length).toBeLessThanOrEqual(LIMITS.metadataBytesMax)
+    expect(addResponse(undefined, response)!.length).toBeLessThanOrEqual(LIMITS.metadataBytesMax)
   })
 })
 

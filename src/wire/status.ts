@@ -136,13 +136,6 @@ export class ResponseBuilder implements CallResponse {
     this.trailers = [...this.trailers, this.accept(name, value)]
   }
 
-  /** Returns `status` with the headers and trailers added. */
-  addTo(status: Uint8Array | undefined): Uint8Array | undefined {
-    if (this.bytes === 0) return status
-    const added = encodeStatus({ headers: this.headers, trailers: this.trailers })
-    return status === undefined ? added : concatBytes(status, added)
-  }
-
   private accept(name: string, value: string): Header {
     const header = [String(name).toLowerCase(), value] as const
     const problem = checkHeader(header)
@@ -212,4 +205,14 @@ export const readStatus = (bytes: Uint8Array | undefined): Status => {
     headers,
     trailers
   }
+}
+
+/** Returns `status` with a response's headers and trailers added. */
+export const addResponse = (
+  status: Uint8Array | undefined,
+  { headers, trailers }: ResponseBuilder
+): Uint8Array | undefined => {
+  if (headers.length + trailers.length === 0) return status
+  const added = encodeStatus({ headers, trailers })
+  return status === undefined ? added : concatBytes(status, added)
 }

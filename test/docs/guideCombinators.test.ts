@@ -27,11 +27,11 @@ const readAndWrite = (urls: ReadonlyArray<string>) =>
     const transports = urls.map((baseUrl) => createGrpcTransport({ baseUrl }))
     const storage = ConnectQuorum.make(Storage, transports)
     // Returns once a majority has stored the entry, and lets the slower requests continue.
-    yield* storage.write({ key: "a", value: "1" }, { rest: "finish" })
+    yield* storage.write({ key: "a", value: "1" })
     // Returns a majority's responses, and cancels the slower requests.
     return yield* storage.read(
       { key: "a" },
-      { policy: Quorum.majority(), timeout: "30 seconds", metadata: { tenant: "north" } }
+      { rest: "interrupt", timeout: "30 seconds", metadata: { tenant: "north" } }
     )
   })
 
@@ -97,7 +97,7 @@ describe("ConnectQuorum, with three healthy servers, a failing server and a slow
   it.live("returns a quorum's responses, and cancels the slow request", () =>
     Effect.gen(function* () {
       waitsForSlowServer = true
-      const votes = yield* storage.read({ key: "a" }, { timeout })
+      const votes = yield* storage.read({ key: "a" }, { timeout, rest: "interrupt" })
       expectTypeOf(votes).toEqualTypeOf<ReadonlyArray<Vote<Entry>>>()
       assert.strictEqual(votes.map(({ from, message }) => from + message.key).join(), "1a,2a,3a")
       // The server's deadline is still far away, so only the client can have ended the request.
@@ -109,13 +109,11 @@ describe("ConnectQuorum, with three healthy servers, a failing server and a slow
   it.live("fails with the server's error as soon as the policy cannot be satisfied", () =>
     Effect.gen(function* () {
       const call = storage.read({}, { policy: Quorum.all(), timeout, to: [1, FAILING] })
-      const { failures } = yield* Effect.flip(call)
-      assert.deepStrictEqual(
-        failures.map(({ from, error }) => [from, error.code, error.rawMessage]),
-        [[FAILING, Code.DataLoss, "disk failed"]]
-      )
+      const { code, outcomes } = yield* Effect.flip(call)
+      const { node, error } = outcomes.at(-1)!
+      assert.deepStrictEqual([code, node, error?.rawMessage], ["data_loss", FAILING, "disk failed"])
       const skipped = yield* Effect.flip(storage.read({}, { timeout, to: [1, 2] }))
-      assert.deepStrictEqual([skipped.needed, skipped.pending], [3, [1, 2]])
+      assert.deepStrictEqual([skipped.needed, skipped.tookEffect], [3, "no"])
     })
   )
 
@@ -148,10 +146,10 @@ describe("ConnectQuorum, with three healthy servers, a failing server and a slow
     })
   )
 
-  it.live('keeps the slow request open with rest: "finish"', () =>
+  it.live("keeps the slow request open by default", () =>
     Effect.gen(function* () {
       waitsForSlowServer = true
-      yield* storage.write({}, { timeout, rest: "finish" })
+      yield* storage.write({}, { timeout })
       // A cancellation would precede this request on the same connection.
       yield* Effect.forkChild(storage.read({}, { policy: Quorum.first(), timeout, to: [SLOW] }))
       yield* Effect.promise(() => eventually(() => held.length === 2))
@@ -164,8 +162,7 @@ describe("ConnectQuorum, with three healthy servers, a failing server and a slow
   it.live("fails a request that reaches its timeout", () =>
     Effect.gen(function* () {
       const call = storage.read({}, { policy: Quorum.first(), timeout: "20.5 millis", to: [SLOW] })
-      const { failures } = yield* Effect.flip(call)
-      assert.strictEqual(failures[0]!.error.code, Code.DeadlineExceeded)
+      assert.strictEqual((yield* Effect.flip(call)).code, "deadline_exceeded")
     })
   )
 

@@ -47,20 +47,20 @@ const FORMS = [
   { name: "QUORUM replies", method: "read", kind: "unary", to: "all", variant: "replies" },
   { name: "QUORUM correctable", method: "read", kind: "unary", to: "all", variant: "correctable" },
   { name: "UNICAST", method: "tell", kind: "one-way", to: "one" },
-  { name: "MULTICAST", method: "hint", kind: "one-way", to: "relayed" },
-  { name: "MULTIPARTY", method: "put", kind: "multiparty", to: "relayed" },
+  { name: "MULTICAST", method: "hint", kind: "one-way", to: "all" },
+  { name: "MULTIPARTY", method: "put", kind: "multiparty", to: "all" },
   {
     name: "MULTIPARTY replies",
     method: "put",
     kind: "multiparty",
-    to: "relayed",
+    to: "all",
     variant: "replies"
   },
   {
     name: "MULTIPARTY correctable",
     method: "put",
     kind: "multiparty",
-    to: "relayed",
+    to: "all",
     variant: "correctable"
   },
   { name: "RPC stream", method: "follow", kind: "stream", to: "one" },
@@ -71,8 +71,7 @@ interface Form {
   readonly name: string
   readonly method: "plain" | "read" | "tell" | "hint" | "put" | "follow" | "watch"
   readonly kind: "unary" | "one-way" | "multiparty" | "stream"
-  /** Only a `relayed` call reaches all nodes when a standard client makes it. */
-  readonly to: "one" | "all" | "relayed"
+  readonly to: "one" | "all"
   /** Only Quorate clients have these variants. */
   readonly variant?: "replies" | "correctable"
 }
@@ -286,7 +285,8 @@ const makeStandardClient = (
     const copyTo = (target: object) => (headers: Headers) =>
       void Object.assign(target, Object.fromEntries(headers))
     const [onHeader, onTrailer] = [copyTo(result.headers), copyTo(result.trailers)]
-    const headers = { probe: probe.id, caller: "yes" }
+    const isSingleNode = String(method === "watch")
+    const headers = { probe: probe.id, caller: "yes", "quorate-single-node": isSingleNode }
     const args = [
       makeRequest("caller"),
       { timeoutMs, signal, headers, onHeader, onTrailer }
@@ -355,7 +355,7 @@ const TIMEOUTS_MS = [100, 1_000, 10_000, 60_000]
 
 describe.concurrent.each(CELLS)("the %s call through %s", (_, entry, form, isStandard) => {
   const { kind, to, variant } = form
-  const nodes = to === "one" || (to === "all" && isStandard) ? [1] : [1, 2, 3]
+  const nodes = to === "one" || (kind === "stream" && isStandard) ? [1] : [1, 2, 3]
   const hasResponse = kind === "unary" || kind === "stream"
   const whenAbandoned = kind === "one-way" ? "finished" : "interrupted"
   const hasDeadline = kind === "stream" ? isStandard : kind !== "one-way"

@@ -20,7 +20,7 @@ const ECHO = "rb.v1.ReliableBroadcast/Echo"
 
 const metricsOn = Effect.fnUntraced(function* (
   listen: number | string,
-  options?: Pick<Metrics.PrometheusOptions, "ready">
+  options?: Pick<Parameters<typeof Metrics.layerPrometheus>[0], "ready">
 ) {
   const url = yield* Deferred.make<string>()
   const onListening = (it: string): void => void Deferred.doneUnsafe(url, Effect.succeed(it))

@@ -3,7 +3,7 @@ import { once } from "node:events"
 import { createServer as createHttp2Server } from "node:http2"
 import { createServer, type Socket } from "node:net"
 import { describe, expect, it, onTestFinished, vi } from "vitest"
-import { WebSocket } from "ws"
+import { WebSocket, WebSocketServer } from "ws"
 import { LIMITS } from "../../src/base/limits.ts"
 import type { Connection } from "../../src/base/ports.ts"
 import { encodePacket } from "../../src/wire/frame.ts"
@@ -86,6 +86,18 @@ describe("WebBridge", () => {
     const { bridge, request } = await start()
     bridge.server.on("upgrade", (_, socket) => socket.end("HTTP/1.1 418 Teapot\r\n\r\n"))
     expect(await request(bridge.url.replace("/quorate", "/chat"))).toBe(418)
+  })
+
+  it("works beside a WebSocket server that rejects every path but its own", async () => {
+    const { bridge, connect } = await start()
+    const chat = new WebSocketServer({ noServer: true, path: "/chat" })
+    bridge.server.prependListener("upgrade", (request, socket, head) =>
+      chat.handleUpgrade(request, socket, head, (it) => it.send("hello"))
+    )
+    const page = new WebSocket(bridge.url.replace("/quorate", "/chat"))
+    expect(String(await once(page, "message"))).toMatch(/^hello/)
+    page.terminate()
+    await connect()
   })
 
   it("fails to start with plaintext links or invalid options", async () => {

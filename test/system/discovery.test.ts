@@ -1,12 +1,13 @@
 /** Discovery with real nodes on the loopback interface, and fake sources of addresses. */
 
 import { createSocket } from "node:dgram"
+import { Resolver } from "node:dns/promises"
 import { Context, Effect, Exit, Layer, Scope } from "effect"
 import multicastDns from "multicast-dns"
 import { Group } from "quorate"
 import { paxos } from "quorate/consensus"
 import { NodeGroup } from "quorate/platform-node"
-import { describe, expect, it, onTestFinished } from "vitest"
+import { describe, expect, it, onTestFinished, vi } from "vitest"
 import { submit } from "../../apps/paxos/kv/client.ts"
 import { put } from "../../apps/paxos/kv/commands.ts"
 import { store } from "../../apps/paxos/kv/store.ts"
@@ -21,7 +22,7 @@ import { HostPorts, nodeHostPorts } from "../../src/platform-node/hostPorts.ts"
 import { Transport } from "../../src/runtime/transport/Transport.ts"
 import { keygenWith } from "../support/cli.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
-import { type SrvRecords, serveSrv } from "../support/network/dnsServer.ts"
+import { type SrvRecords, serveSrv, TARGET } from "../support/network/dnsServer.ts"
 import { findFreePorts } from "../support/processes/program.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
@@ -66,10 +67,26 @@ const dns = async (): Promise<Source> => {
   return {
     discovery: NodeGroup.dnsSrv("_kv._tcp.test", { servers }),
     publish: (ports) => {
-      records["_kv._tcp.test"] = ports.map((port) => ["localhost", port])
+      records["_kv._tcp.test"] = ports.map((port) => [TARGET, port])
     }
   }
 }
+
+it.each([true, false])("dnsSrv reports an unknown target (own servers: %s)", async (hasServers) => {
+  const address = await serveSrv({ "_kv._tcp.test": [["gone.invalid", 1]] })
+  if (!hasServers) {
+    const records = [{ name: "gone.invalid", port: 1, priority: 0, weight: 0 }]
+    const spy = vi.spyOn(Resolver.prototype, "resolveSrv").mockResolvedValue(records)
+    onTestFinished(() => spy.mockRestore())
+  }
+  const { open } = NodeGroup.dnsSrv("_kv._tcp.test", hasServers ? { servers: [address] } : {})
+  const warning = Promise.withResolvers<string>()
+  const opened = Effect.flatMap(open({ onWarning: warning.resolve } as never), (session) => {
+    session.lookup()
+    return Effect.promise(() => warning.promise)
+  })
+  expect(await Effect.runPromise(Effect.scoped(opened))).toMatch(/SRV target gone.invalid failed/)
+})
 
 /** Builds a client's layer until the test ends. */
 const run = async <A>(layer: Layer.Layer<A, unknown>) => {

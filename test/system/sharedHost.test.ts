@@ -18,7 +18,7 @@ const IDS = [1, 2, 3, 4]
 interface Place {
   readonly folder: string
   readonly ports: ReadonlyArray<number>
-  readonly keys: ReadonlyArray<NodeGroup.GeneratedKey>
+  readonly keys: ReadonlyArray<ReturnType<typeof NodeGroup.generateKey>>
 }
 
 /** Writes two group files whose nodes run on the same four hosts, in opposite order. */

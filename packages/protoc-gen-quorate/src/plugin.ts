@@ -1,6 +1,10 @@
 /** protoc-gen-quorate: generates typed services from the options of quorate/v1/options.proto. */
-import { create } from "@bufbuild/protobuf"
-import { CodeGeneratorResponseSchema } from "@bufbuild/protobuf/wkt"
+import { create, createFileRegistry, type DescFile } from "@bufbuild/protobuf"
+import {
+  type CodeGeneratorRequest,
+  CodeGeneratorResponseSchema,
+  FileDescriptorSetSchema
+} from "@bufbuild/protobuf/wkt"
 import {
   createEcmaScriptPlugin,
   type GeneratedFile,
@@ -34,6 +38,29 @@ const readServices = (
   )
   if (problems.lines.length > 0) throw new InvalidProtoError(problems.lines.join("\n"))
   return files
+}
+
+/** Explains why a requested file may not produce what its author expects. */
+const findWarning = (file: DescFile, requested: ReadonlyArray<DescFile>): string | undefined => {
+  if (file.dependencies.some(({ proto }) => proto.package === "gorums"))
+    return "Gorums options are ignored; replace them with option (quorate.v1.call)"
+  if (file.services.some(hasQuorateOptions) || file.proto.package === "quorate.v1") return undefined
+  if (file.services.length > 0)
+    return "generates nothing, because no method sets option (quorate.v1.call)"
+  // A file of messages that another file imports has served its purpose.
+  const isImported = requested.some(({ dependencies }) => dependencies.includes(file))
+  return isImported ? undefined : "generates nothing, because it has no service"
+}
+
+/** A response has no field for warnings, but buf and protoc show a plugin's standard error. */
+const warnAbout = ({ protoFile, fileToGenerate }: CodeGeneratorRequest): void => {
+  const registry = createFileRegistry(create(FileDescriptorSetSchema, { file: protoFile }))
+  const requested = fileToGenerate.map((name) => registry.getFile(name)!)
+  for (const file of requested) {
+    const warning = findWarning(file, requested)
+    // biome-ignore lint/suspicious/noConsole: the playground runs the plugin in a browser
+    if (warning !== undefined) console.warn(`protoc-gen-quorate: ${file.proto.name}: ${warning}`)
+  }
 }
 
 const EXTENSIONS = { none: "", js: ".js", ts: ".ts" } as const
@@ -70,7 +97,9 @@ export const plugin: Plugin = {
   ...generator,
   run: (request) => {
     try {
-      return generator.run(request)
+      const response = generator.run(request)
+      warnAbout(request)
+      return response
     } catch (error) {
       if (!(error instanceof InvalidProtoError)) throw error
       return create(CodeGeneratorResponseSchema, { error: error.message })

@@ -48,7 +48,7 @@ interface Registration {
 const registrations = new WeakMap<Registry, Registration>()
 
 /**
- * Adds the metrics that {@link formatMetrics} would return to a `prom-client` registry. You can call
+ * Adds the metrics that {@link formatMetrics} would return to a `prom-client` registry. Call
  * it again for further replicas and clients. A metric that is new since the last scrape, such as a
  * new entry of `gauges`, is exported from the next scrape on.
  *

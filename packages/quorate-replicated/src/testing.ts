@@ -71,7 +71,7 @@ interface Budget {
  * @param options the invariant and the number of runs
  * @throws Error for the first run in which the invariant fails, a command takes too long, produces
  * an invalid state or throws an error other than `RejectedError`, or the cluster loses a command,
- * changes an outcome, diverges or stalls. The message lists the faults, the last calls and the seed.
+ * changes an outcome, diverges or stalls. The message lists the faults, recent calls and the seed.
  * @example
  * ```ts
  * import { RejectedError, replicated } from "quorate-replicated"

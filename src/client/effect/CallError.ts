@@ -28,6 +28,7 @@ const Outcome: Schema.Codec<MemberOutcome> = Schema.Struct({
  *
  * The class is also a `Schema`, so it can be encoded and decoded.
  *
+ * @typeParam E the error type of the Effects of `Quorum.collect` and `Quorum.race`
  * @example
  * ```ts
  * import { Effect } from "effect"
@@ -42,7 +43,7 @@ const Outcome: Schema.Codec<MemberOutcome> = Schema.Struct({
  * })
  * ```
  */
-export class CallError extends Schema.TaggedError<CallError>()("CallError", {
+export class CallError<out E = unknown> extends Schema.TaggedError<CallError>()("CallError", {
   /**
    * The Connect error code. If all failed nodes reported the same error, it is that error's code.
    * Otherwise it is one of the following:
@@ -60,13 +61,12 @@ export class CallError extends Schema.TaggedError<CallError>()("CallError", {
    * if a handler or an interceptor chose the code.
    */
   reason: Reason,
-  /** The method's full name, in the form `package.Service/Method`. */
+  /** The method's full name, in the form `package.Service/Method`, or `Quorum.collect`. */
   method: Schema.String,
   /** The minimum number of replies that the policy requires. */
   needed: Schema.Number,
   /** The number of replies that counted toward a result. */
   received: Schema.Number,
-  /** The outcome on each node that was called, including nodes that had not responded. */
   outcomes: Schema.Array(Outcome),
   /** A human-readable explanation, if there is one. With `handler_failed`, it is the handler's. */
   detail: Schema.optionalKey(Schema.String),
@@ -77,6 +77,13 @@ export class CallError extends Schema.TaggedError<CallError>()("CallError", {
   /** The handler's response trailers, if any, in the same form as the headers. */
   trailers: Schema.optionalKey(Headers)
 }) {
+  /**
+   * The outcome on each node that was called, including nodes that had not responded. With
+   * `Quorum.collect`, `Quorum.race` and `ConnectQuorum`, a failed node's `error` is the original
+   * error, which the schema does not encode.
+   */
+  declare readonly outcomes: ReadonlyArray<MemberOutcome & { readonly error?: E }>
+
   /**
    * Returns the handler's error details of one message type, decoded. If several nodes of a
    * Byzantine group were called, details are reported only if enough nodes to include a correct
@@ -116,8 +123,10 @@ export class CallError extends Schema.TaggedError<CallError>()("CallError", {
     const nodes = listNodes(this.outcomes, formatOutcome)
     const list = nodes.length === 0 ? "no node was called" : nodes.join("; ")
     const effect = describeEffect(this.outcomes)
-    const counts =
-      nodes.length === 0 ? "" : ` (received ${this.received} of ${this.needed} required replies)`
+    const { received, needed } = this
+    // With weights, learners or custom quorums, the number of replies alone does not decide.
+    const progress = received < needed ? `of ${needed} required` : "insufficient"
+    const counts = nodes.length === 0 ? "" : ` (received ${received} ${progress} replies)`
     return `[${this.code}] ${this.method}: ${cause}${counts}${effect}; ${list}`
   }
 }

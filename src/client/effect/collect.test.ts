@@ -15,7 +15,7 @@ import {
 import { TestClock } from "effect/testing"
 import { makeQuorumSystem } from "../../quorum/QuorumSystem.ts"
 import type { Vote } from "../../quorum/Vote.ts"
-import { NoQuorumError } from "./NoQuorumError.ts"
+import type { CallError } from "./CallError.ts"
 import * as Quorum from "./Quorum.ts"
 
 // biome-ignore lint/nursery/noJsRestrictedProperties: these delays use the test clock
@@ -81,8 +81,10 @@ const decide = (arrivals: ReadonlyArray<Arrival>, needed: number, getBackers: Ba
 type Run = (
   effects: ReadonlyArray<Effect.Effect<string, string>>,
   options: Quorum.CollectOptions
-) => Effect.Effect<unknown, NoQuorumError<string>, Scope.Scope>
+) => Effect.Effect<unknown, CallError<string>, Scope.Scope>
 const byzantineFaults = (n: number) => Math.floor((n - 1) / 3)
+const byzantine = (n: number, options: Quorum.CollectOptions) =>
+  ({ ...options, faults: "byzantine", ...(n < 4 && { f: 0 }) }) as const
 
 describe.each<[string, Run, (n: number) => number, Backers, (it: Array<Arrival>) => unknown]>([
   ["first", (it, o) => Quorum.collect(it, Quorum.first(), o), () => 1, anyReplies, toValue],
@@ -103,7 +105,7 @@ describe.each<[string, Run, (n: number) => number, Backers, (it: Array<Arrival>)
   ],
   [
     "a Byzantine quorum",
-    (it, o) => Quorum.collect(it, Quorum.quorum(), { ...o, faults: "byzantine" }),
+    (it, o) => Quorum.collect(it, Quorum.quorum(), byzantine(it.length, o)),
     (n) => Math.floor((n + byzantineFaults(n)) / 2) + 1,
     anyReplies,
     toVotes
@@ -114,7 +116,7 @@ describe.each<[string, Run, (n: number) => number, Backers, (it: Array<Arrival>)
     (it, o) =>
       pipe(
         it,
-        Quorum.race((value) => value, { ...o, faults: "byzantine" })
+        Quorum.race((value) => value, byzantine(it.length, o))
       ),
     (n) => byzantineFaults(n) + 1,
     equalReplies,
@@ -145,7 +147,10 @@ describe.each<[string, Run, (n: number) => number, Backers, (it: Array<Arrival>)
         assert.deepStrictEqual(result, Result.succeed(toResult([...expected.backers])))
       } else {
         assert(Result.isFailure(result))
-        const { failures, pending, received } = result.failure
+        const { outcomes, received } = result.failure
+        const select = (outcome: string) => outcomes.filter((it) => it.outcome === outcome)
+        const failures = select("failed").map(({ node, error }) => ({ from: node, error }))
+        const pending = select("pending").map(({ node }) => node)
         const failed = ids(expected.seen.filter(({ value }) => value === "fail"))
         assert.deepStrictEqual(
           { needed: result.failure.needed, received, failures, pending },
@@ -246,8 +251,16 @@ describe("Quorum.collect", () => {
       assert.isEmpty(interrupted)
       yield* Scope.close(scope, Exit.void)
       assert.deepStrictEqual(interrupted, [2])
-      // Effects that are forked into a closed scope never start, which must not block the caller.
-      assert.isTrue(Exit.hasInterrupts(yield* runFor(1, Scope.provide(collecting, scope))))
+    })
+  )
+
+  it.effect('gives the rest five seconds with rest: "finish" in a finalizer', () =>
+    Effect.gen(function* () {
+      const effects = [delayed(1, Effect.void), delayed(4_000, Effect.void), Effect.never]
+      const { tracked, finished, interrupted } = track(effects)
+      const release = Effect.orDie(Quorum.collect(tracked, Quorum.first(), { rest: "finish" }))
+      const exit = yield* runFor(5_001, Effect.scoped(Effect.addFinalizer(() => release)))
+      assert.deepStrictEqual([exit, finished, interrupted], [Exit.void, [1, 2], [3]])
     })
   )
 
@@ -270,7 +283,7 @@ describe("Quorum.collect", () => {
       ])
       const system = makeQuorumSystem([10, 20, 30, 40, 50], "crash")
       const error = yield* Effect.flip(Quorum.collect(effects, Quorum.quorum(), { system }))
-      assert.deepStrictEqual([error.needed, error.pending], [3, [10, 30]])
+      assert.deepStrictEqual([error.needed, error.tookEffect], [3, "no"])
     })
   )
 
@@ -280,6 +293,12 @@ describe("Quorum.collect", () => {
       ids: [],
       options: { system: makeQuorumSystem([1, 2], "crash") },
       message: "invalid number of nodes 0: expected 1 to 1024"
+    },
+    {
+      ids: [1, 2, 3],
+      options: { faults: "byzantine" as const },
+      message:
+        'too few nodes (3) to tolerate 1 byzantine fault; list at least 4 nodes or set "f": 0'
     },
     { ids: [0], options: {}, message: "invalid node ID 0: expected an integer from 1 to 65535" },
     {
@@ -299,7 +318,7 @@ describe("Quorum.collect", () => {
     class Db extends Context.Service<Db, number>()("Db") {}
     type Votes = ReadonlyArray<Vote<number>>
     const reads: ReadonlyArray<Effect.Effect<number, "down", Db>> = []
-    type Collected<A, R = Db> = Effect.Effect<A, NoQuorumError<"down">, R>
+    type Collected<A, R = Db> = Effect.Effect<A, CallError<"down">, R>
     const majority = Quorum.collect(reads, Quorum.majority())
     expectTypeOf(majority).toEqualTypeOf<Collected<Votes>>()
     const piped = pipe(reads, Quorum.collect(Quorum.majority(), { rest: "finish" }))
@@ -327,21 +346,6 @@ describe("Quorum.collect", () => {
     )
     expectTypeOf(raced).toEqualTypeOf<Collected<number>>()
     const mixed = Quorum.race([reads[0]!, Effect.fail(404 as const)], (it) => it.toFixed())
-    expectTypeOf(mixed).toEqualTypeOf<Effect.Effect<number, NoQuorumError<"down" | 404>, Db>>()
-  })
-})
-
-describe("NoQuorumError", () => {
-  const failures = [{ from: 2, error: new Error("disk\nfull") }]
-  const error = new NoQuorumError({ needed: 2, received: 1, failures, pending: [] })
-  const message = "no quorum: received 1 of 2 required replies; node 2 failed (disk full)"
-
-  it("summarizes the errors on one line", () => assert.strictEqual(error.message, message))
-
-  it("survives a round trip through JSON", () => {
-    const codec = Schema.fromJsonString(Schema.toCodecJson(NoQuorumError))
-    const decoded = Schema.decodeSync(codec)(Schema.encodeSync(codec)(error))
-    assert.instanceOf(decoded, NoQuorumError)
-    assert.strictEqual(decoded.message, message)
+    expectTypeOf(mixed).toEqualTypeOf<Effect.Effect<number, CallError<"down" | 404>, Db>>()
   })
 })

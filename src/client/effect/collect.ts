@@ -7,7 +7,7 @@ import type { FaultModel } from "../../quorum/FaultModel.ts"
 import { matching, type Policy, type PolicyResult } from "../../quorum/Policy.ts"
 import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import type { VoteValue } from "../../quorum/tally.ts"
-import type { NoQuorumError } from "./NoQuorumError.ts"
+import type { CallError } from "./CallError.ts"
 import { byNode, quorumOfEffects, resolveSystem } from "./quorumOfEffects.ts"
 
 type AnyEffect = Effect.Effect<unknown, unknown, unknown>
@@ -15,7 +15,7 @@ type RestMode = "interrupt" | "finish"
 type ScopeFor<Rest extends RestMode> = Rest extends "finish" ? Scope.Scope : never
 type Collected<B, Eff extends AnyEffect, Rest extends RestMode> = Effect.Effect<
   B,
-  NoQuorumError<Effect.Error<Eff>>,
+  CallError<Effect.Error<Eff>>,
   Effect.Services<Eff> | ScopeFor<Rest>
 >
 
@@ -30,11 +30,14 @@ type Effects<Eff> = ReadonlyArray<Eff> | ReadonlyMap<NodeId, Eff>
 export interface CollectOptions<Rest extends RestMode = RestMode> {
   /**
    * The fault model from which the quorum sizes follow. The quorums tolerate as many faults as the
-   * number of Effects allows. This option is ignored if `system` is set.
+   * number of Effects allows. As in a group file, that must be at least one, unless `f` is 0. This
+   * option is ignored if `system` is set.
    *
-   * @defaultValue `"crash"`
+   * @defaultValue majority quorums, for any number of Effects
    */
   readonly faults?: FaultModel
+  /** The number of faults to tolerate. @defaultValue the maximum */
+  readonly f?: number
   /**
    * The quorum system of a group, such as `group.system`, for custom quorums or for Effects that
    * cover only some of the members. Every Effect's ID must be a member.
@@ -46,7 +49,8 @@ export interface CollectOptions<Rest extends RestMode = RestMode> {
    * What happens to the Effects that are still running when the policy succeeds or fails.
    * `"interrupt"` interrupts them and waits for their finalizers. `"finish"` lets them continue in
    * the caller's `Scope`, which interrupts them when it closes. Use `"finish"` for a write that
-   * should reach every node.
+   * should reach every node. In a finalizer, whose scope is already closed, it instead waits up to
+   * five seconds for them.
    *
    * @defaultValue `"interrupt"`
    */
@@ -62,11 +66,11 @@ const isDataFirst = ([first]: IArguments): boolean =>
  * deduplication.
  *
  * - An Effect that fails counts as a failed node. As soon as the remaining Effects cannot satisfy
- *   the policy, the result fails with a `NoQuorumError` that contains each error.
+ *   the policy, the result fails with a `CallError` that contains each error.
  * - Like `Effect.race`, it interrupts the remaining Effects, unless `rest` is `"finish"`.
  * - As in `Effect.all`, a defect or an interruption ends the whole operation and interrupts every
  *   Effect. A defect that occurs after the policy has decided is logged.
- * - The result dies with a `RangeError` if there are no Effects or an ID is invalid.
+ * - The result dies with a `RangeError` if there are too few Effects or an ID is invalid.
  *
  * @example
  * ```ts
@@ -92,7 +96,7 @@ export const collect: {
     options?: CollectOptions<Rest>
   ): <A2 extends A, E, R>(
     effects: Effects<Effect.Effect<A2, E, R>>
-  ) => Effect.Effect<PolicyResult<A2, B, Kind>, NoQuorumError<E>, R | ScopeFor<Rest>>
+  ) => Effect.Effect<PolicyResult<A2, B, Kind>, CallError<E>, R | ScopeFor<Rest>>
 } = dual(
   isDataFirst,
   Effect.fnUntraced(function* (
@@ -102,8 +106,8 @@ export const collect: {
   ) {
     const nodes = byNode(effects)
     const system = resolveSystem([...nodes.keys()], options)
-    const scope = options.rest === "finish" ? yield* Effect.scope : undefined
-    return yield* quorumOfEffects(nodes, policy, system, scope)
+    const finishIn = options.rest === "finish" ? yield* Effect.scope : undefined
+    return yield* quorumOfEffects(nodes, policy, { system, finishIn, method: "Quorum.collect" })
   })
 )
 
@@ -132,7 +136,7 @@ export const race: {
     options?: CollectOptions<Rest>
   ): <E, R>(
     effects: Effects<Effect.Effect<A, E, R>>
-  ) => Effect.Effect<A, NoQuorumError<E>, R | ScopeFor<Rest>>
+  ) => Effect.Effect<A, CallError<E>, R | ScopeFor<Rest>>
   <Eff extends AnyEffect, Rest extends RestMode = "interrupt">(
     effects: Effects<Eff>,
     key: (result: Effect.Success<Eff>) => VoteValue,

@@ -5,13 +5,16 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import type * as Scope from "effect/Scope"
+import type { Code } from "../../base/errorCode.ts"
+import { getErrorMessage } from "../../base/errorMessage.ts"
 import { LIMITS } from "../../base/limits.ts"
 import { isNodeId, NODE_ID_MAX, type NodeId } from "../../base/NodeId.ts"
 import { RankSet } from "../../base/rankSet.ts"
-import type { FaultModel } from "../../quorum/FaultModel.ts"
+import { type FaultModel, resolveFaults } from "../../quorum/FaultModel.ts"
 import type { Collector, Policy } from "../../quorum/Policy.ts"
 import { makeQuorumSystem, type QuorumSystem } from "../../quorum/QuorumSystem.ts"
-import { NoQuorumError } from "./NoQuorumError.ts"
+import type { MemberOutcome } from "../callTypes.ts"
+import { CallError } from "./CallError.ts"
 
 /** Assigns the IDs 1, 2, 3 and so on to the elements of an array. A Map already has its IDs. */
 export const byNode = <A>(
@@ -26,8 +29,9 @@ export const byNode = <A>(
  */
 export const resolveSystem = (
   nodes: ReadonlyArray<NodeId>,
-  { system, faults = "crash" }: { readonly system?: QuorumSystem; readonly faults?: FaultModel }
+  options: { readonly system?: QuorumSystem; readonly faults?: FaultModel; readonly f?: number }
 ): QuorumSystem => {
+  const { system, faults } = options
   const { membersMax } = LIMITS
   if (nodes.length === 0 || nodes.length > membersMax)
     throw new RangeError(`invalid number of nodes ${nodes.length}: expected 1 to ${membersMax}`)
@@ -42,25 +46,40 @@ export const resolveSystem = (
     if (isNodeId(node)) continue
     throw new RangeError(`invalid node ID ${node}: expected an integer from 1 to ${NODE_ID_MAX}`)
   }
-  return makeQuorumSystem(nodes, faults)
+  if (faults === undefined && options.f === undefined) return makeQuorumSystem(nodes, "crash")
+  const model = faults ?? "crash"
+  if (model !== "crash" && model !== "byzantine")
+    throw new RangeError(`invalid faults "${model}": expected "crash" or "byzantine"`)
+  if (options.f !== undefined && !(Number.isSafeInteger(options.f) && options.f >= 0))
+    throw new RangeError(`invalid f ${options.f}: expected a non-negative integer`)
+  const f = resolveFaults(model, Array(nodes.length).fill(1), options.f)
+  if (typeof f !== "number") throw new RangeError(`${f.reason}; ${f.hint}`)
+  return makeQuorumSystem(nodes, model, f)
 }
 
-/**
- * Succeeds with the policy's result, or fails as soon as the policy cannot be satisfied.
- *
- * @param effects the Effects by node ID. Every ID must be a member of `system`.
- * @param finishIn the scope in which the remaining Effects continue once the policy has decided.
- * Without a scope, they are interrupted.
- */
+export interface QuorumOptions<E> {
+  /** Every Effect's ID must be a member. */
+  readonly system: QuorumSystem
+  /** The scope in which the remaining Effects continue. Without one, they are interrupted. */
+  readonly finishIn: Scope.Scope | undefined
+  /** See {@link CallError.method}. */
+  readonly method: string
+  /** Returns the Connect code of an Effect's error. */
+  readonly getCode?: (error: E) => Code
+}
+
+/** Succeeds with the policy's result, or fails as soon as the policy cannot be satisfied. */
 export const quorumOfEffects = <A, E, R, B>(
   effects: ReadonlyMap<NodeId, Effect.Effect<A, E, R>>,
   policy: Policy<A, B>,
-  system: QuorumSystem,
-  finishIn: Scope.Scope | undefined
-): Effect.Effect<B, NoQuorumError<E>, R> =>
+  options: QuorumOptions<E>
+): Effect.Effect<B, CallError<E>, R> =>
   Effect.uninterruptibleMask(
     Effect.fnUntraced(function* (restore) {
-      const decision = new Decision<A, E, B>(policy, system, effects.keys())
+      // A finalizer's scope is already closed, and would interrupt the Effects before they start.
+      const isFinalizer = options.finishIn?.state._tag === "Closed"
+      const finishIn = isFinalizer ? undefined : options.finishIn
+      const decision = new Decision<A, E, B>(policy, options, effects.keys())
       const fibers: Array<Fiber.Fiber<A, E>> = []
       for (const [node, effect] of decision.isDone ? [] : effects) {
         // After the decision, no caller awaits this Effect, so only the log can report its defect.
@@ -79,6 +98,8 @@ export const quorumOfEffects = <A, E, R, B>(
       // result, so that Effects which finish later cannot run the policy again.
       Deferred.doneUnsafe(decision.result, exit)
       const isDecided = Exit.isSuccess(exit) || isExpectedFailure(exit.cause)
+      if (isFinalizer && isDecided)
+        yield* Effect.timeoutOption(Fiber.awaitAll(fibers), LIMITS.callTimeoutMs)
       if (finishIn === undefined || !isDecided) yield* Fiber.interruptAll(fibers)
       return yield* exit
     })
@@ -89,14 +110,16 @@ const isExpectedFailure = (cause: Cause.Cause<unknown>): boolean =>
 
 /** Counts the exits of the Effects until the policy has a result or can no longer have one. */
 class Decision<A, E, B> {
-  readonly result = Deferred.makeUnsafe<B, NoQuorumError<E>>()
-  private readonly system: QuorumSystem
+  readonly result = Deferred.makeUnsafe<B, CallError<E>>()
+  private readonly options: QuorumOptions<E>
   private readonly pending: RankSet
   private readonly collector: Collector<A, B>
-  private readonly failures: Array<{ readonly from: NodeId; readonly error: E }> = []
+  /** The outcomes of the Effects that have finished. */
+  private readonly outcomes: Array<MemberOutcome & { readonly error?: E }> = []
 
-  constructor(policy: Policy<A, B>, system: QuorumSystem, nodes: Iterable<NodeId>) {
-    this.system = system
+  constructor(policy: Policy<A, B>, options: QuorumOptions<E>, nodes: Iterable<NodeId>) {
+    const { system } = options
+    this.options = options
     this.pending = new RankSet(system.size)
     for (const node of nodes) this.pending.add(system.rank(node))
     this.collector = policy.start(system, this.pending.clone())
@@ -109,7 +132,7 @@ class Decision<A, E, B> {
 
   add(from: NodeId, exit: Exit.Exit<A, E>): void {
     if (this.isDone) return
-    this.pending.remove(this.system.rank(from))
+    this.pending.remove(this.options.system.rank(from))
     try {
       this.complete(this.count(from, exit) ?? this.checkProgress())
     } catch (defect) {
@@ -120,7 +143,10 @@ class Decision<A, E, B> {
 
   private count(from: NodeId, exit: Exit.Exit<A, E>): Exit.Exit<B> | undefined {
     if (Exit.isSuccess(exit)) {
+      const before = this.collector.received()
       const done = this.collector.add(from, exit.value)
+      const outcome = this.collector.received() > before ? "replied" : "disagreed"
+      this.outcomes.push({ node: from, outcome, ran: "yes" })
       return done && Exit.succeed(done.result)
     }
     const { reasons } = exit.cause
@@ -131,24 +157,40 @@ class Decision<A, E, B> {
       )
       return Exit.failCause(Cause.fromReasons<never>(unexpected))
     }
-    this.failures.push({ from, error: reasons.find(Cause.isFailReason)!.error })
+    const { error } = reasons.find(Cause.isFailReason)!
+    const code = this.options.getCode?.(error) ?? "unknown"
+    const reason = code === "unavailable" || code === "deadline_exceeded" ? code : "handler_failed"
+    const detail = getErrorMessage(error)
+    this.outcomes.push({ node: from, outcome: "failed", ran: "maybe", code, reason, detail, error })
     return undefined
   }
 
-  private checkProgress(): Exit.Exit<never, NoQuorumError<E>> | undefined {
-    const { collector, pending, system } = this
+  private checkProgress(): Exit.Exit<never, CallError<E>> | undefined {
+    const { collector, pending, options } = this
     if (pending.count > 0 && collector.canSucceed(pending)) return undefined
-    return Exit.fail(
-      new NoQuorumError<E>({
-        needed: collector.needed,
-        received: collector.received(),
-        failures: this.failures.toSorted((a, b) => a.from - b.from),
-        pending: Array.from(pending.ranks(), system.member)
-      })
-    )
+    // A policy that could never succeed has started no Effect.
+    const ran = this.outcomes.length === 0 ? "no" : "maybe"
+    const outcomes = Array.from(pending.ranks(), options.system.member)
+      .map((node): MemberOutcome => ({ node, outcome: "pending", ran }))
+      .concat(this.outcomes)
+      .sort((a, b) => a.node - b.node)
+    const [failed, ...others] = outcomes.filter(({ outcome }) => outcome === "failed")
+    const isCommon = options.getCode && others.every(({ code }) => code === failed?.code)
+    const common = isCommon ? failed : undefined
+    const error = new CallError<E>({
+      code: common?.code ?? "unavailable",
+      reason: common?.reason ?? "unavailable",
+      method: options.method,
+      detail: common?.detail ?? "no quorum",
+      needed: collector.needed,
+      received: collector.received(),
+      outcomes
+    })
+    // The constructor keeps only what the schema can encode, which excludes the Effects' errors.
+    return Exit.fail(Object.assign(error, { outcomes }))
   }
 
-  private complete(exit: Exit.Exit<B, NoQuorumError<E>> | undefined): void {
+  private complete(exit: Exit.Exit<B, CallError<E>> | undefined): void {
     if (exit !== undefined) Deferred.doneUnsafe(this.result, exit)
   }
 }

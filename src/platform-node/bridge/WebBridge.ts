@@ -73,7 +73,7 @@ export interface Options {
  * ```
  */
 export const layer = (
-  server: Pick<Server, "on" | "off" | "listenerCount">,
+  server: Pick<Server, "on" | "off" | "emit" | "listenerCount">,
   options: Options
 ): Layer.Layer<never, GroupConfigError, Group | Transport> =>
   Layer.effectDiscard(
@@ -84,16 +84,11 @@ export const layer = (
       if (problem !== undefined)
         return yield* makeConfigError("WebBridge.layer", problem.reason, problem.hint)
       const bridge = new Bridge(group, yield* Transport, settings)
-      const onUpgrade = (request: IncomingMessage, socket: Duplex, head: Buffer): void => {
-        if (request.url?.split("?")[0] === settings.path) bridge.upgrade(request, socket, head)
-        // Node.js leaves the socket open if the server has any listener for this event.
-        else if (server.listenerCount("upgrade") === 1) reject(socket, 404)
-      }
       yield* Effect.acquireRelease(
-        Effect.sync(() => server.on("upgrade", onUpgrade)),
-        () =>
+        Effect.sync(() => attach(server, settings.path, bridge)),
+        (detach) =>
           Effect.sync(() => {
-            server.off("upgrade", onUpgrade)
+            detach()
             bridge.close()
           })
       )
@@ -101,6 +96,33 @@ export const layer = (
         yield* Effect.forkScoped(group.watch((changed) => bridge.follow(changed)))
     })
   )
+
+/**
+ * Diverts the upgrades at `path` to the bridge, until the returned function is called. An ordinary
+ * listener would not do, because other listeners, such as that of the `ws` package, reject every
+ * path but their own.
+ */
+const attach = (server: Parameters<typeof layer>[0], path: string, bridge: Bridge) => {
+  let isAttached = true
+  const emit: (event: string, ...args: Array<any>) => boolean = server.emit
+  const divert: typeof emit = (event, ...args) => {
+    const isOurs = isAttached && event === "upgrade" && args[0].url?.split("?")[0] === path
+    if (!isOurs) return emit.call(server, event, ...args)
+    bridge.upgrade(args[0], args[1], args[2])
+    return true
+  }
+  // Node.js emits the event only if it has a listener, and then leaves the socket open.
+  const rejectUnclaimed = (_: IncomingMessage, socket: Duplex): void => {
+    if (server.listenerCount("upgrade") === 1) reject(socket, 404)
+  }
+  server.on("upgrade", rejectUnclaimed)
+  server.emit = divert
+  return (): void => {
+    isAttached = false
+    server.off("upgrade", rejectUnclaimed)
+    if (server.emit === divert) server.emit = emit
+  }
+}
 
 const DEFAULTS = {
   path: "/quorate",

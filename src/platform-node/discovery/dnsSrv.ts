@@ -3,16 +3,19 @@
  * host identifies itself in the handshake.
  * @source RFC 2782
  */
-import { Resolver } from "node:dns/promises"
+import type { SrvRecord } from "node:dns"
+import { lookup as lookUpHost, Resolver } from "node:dns/promises"
+import { isIP } from "node:net"
 import * as Effect from "effect/Effect"
 import { getErrorMessage } from "../../base/errorMessage.ts"
 import { makeConfigError } from "../../runtime/group/errors.ts"
 import type { Discovery } from "./discovery.ts"
 
-/** The options of {@link dnsSrv}. */
-export interface DnsSrvOptions {
+/** @inline */
+interface DnsSrvOptions {
   /**
-   * The IP addresses of the DNS servers to ask for SRV records, each with an optional port.
+   * The IP addresses of the DNS servers to ask for the SRV records and for the addresses of their
+   * targets, each with an optional port.
    * @defaultValue the servers of the operating system
    */
   readonly servers?: ReadonlyArray<string>
@@ -49,24 +52,33 @@ export const dnsSrv = (service: string, { servers }: DnsSrvOptions = {}): Discov
         resolver.cancel()
       })
     )
-    const finish = (report: () => void): void => {
-      if (state === "closed") return
-      state = "idle"
-      report()
+    const report = (notify: (text: string) => void, text: string): void => {
+      if (state !== "closed") notify(text)
     }
+    const warn = (what: string) => (error: unknown) =>
+      report(onWarning, `${what} failed: ${getErrorMessage(error)}; check the DNS records`)
+    /** Dialing a name would ask the system's resolver, so use the name only if that knows it. */
+    const resolveTarget = async (name: string): Promise<ReadonlyArray<string>> => {
+      if (servers === undefined || isIP(name) !== 0) return lookUpHost(name).then(() => [name])
+      const inBrackets = (addresses: Array<string>) => addresses.map((it) => `[${it}]`)
+      return resolver
+        .resolve4(name)
+        .catch((error) => resolver.resolve6(name).then(inBrackets, () => Promise.reject(error)))
+    }
+    const list = ({ name, port }: SrvRecord) =>
+      resolveTarget(name).then(
+        (hosts) => {
+          for (const host of hosts) report(onListed, `${host}:${port}`)
+        },
+        warn(`lookup of SRV target ${name}`)
+      )
     const lookup = (): void => {
       if (state !== "idle") return
       state = "resolving"
-      resolver.resolveSrv(service).then(
-        (records) =>
-          finish(() => {
-            for (const { name, port } of records) onListed(`${name}:${port}`)
-          }),
-        (error) =>
-          finish(() =>
-            onWarning(`SRV lookup failed: ${getErrorMessage(error)}; check the DNS records`)
-          )
-      )
+      void resolver
+        .resolveSrv(service)
+        .then((records) => Promise.all(records.map(list)), warn("SRV lookup"))
+        .finally(() => state === "resolving" && (state = "idle"))
     }
     return { lookup }
   })

@@ -10,6 +10,7 @@ import { readStreams } from "../../runtime/client/streamCalls.ts"
 import type { UnaryHandler, UnaryReply } from "../../runtime/transport/Transport.ts"
 import { parseTraceparent } from "../../wire/traceContext.ts"
 import { copyHeaders, StreamResponse, toConnectError } from "./anonymousReplies.ts"
+import { HEADER } from "./callHeaders.ts"
 
 /** @param forwarded the lowercase names of the only headers that may become metadata */
 export const makeUnaryRoute =
@@ -122,6 +123,7 @@ const toUnaryCall = (
 ) => ({
   method: `${parent.typeName}/${name}`,
   address: values.get(CALLER_ADDRESS),
+  isSingleNode: requestHeader.get(HEADER.singleNode) === "true",
   trace: parseTraceparent(requestHeader.get("traceparent")),
   metadata: extractMetadata(requestHeader, forwarded)
 })
@@ -130,7 +132,7 @@ const toUnaryCall = (
 const TRANSPORT_HEADER = new RegExp(
   "^(:.*|connect-.*|grpc-.*|accept|accept-encoding|connection|content-(encoding|length|type)|" +
     "expect|host|http2-settings|keep-alive|proxy-connection|te|trace(parent|state)|trailer|" +
-    "transfer-encoding|upgrade|user-agent|x-grpc-web|x-user-agent)$"
+    `transfer-encoding|upgrade|user-agent|x-grpc-web|x-user-agent|${HEADER.singleNode})$`
 )
 /** Credentials are excluded because metadata can reach all members, including Byzantine ones. */
 const CREDENTIAL_HEADER = /^(authorization|cookie|proxy-authorization)$/

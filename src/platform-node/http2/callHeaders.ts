@@ -1,5 +1,7 @@
 /** The response headers that describe why a unary call failed. */
 export const HEADER = {
+  /** In a request, `true` asks for one node's reply to a `QUORUM` method instead of a quorum's. */
+  singleNode: "quorate-single-node",
   /** The error code's name from error.proto, in lowercase. */
   code: "quorate-code",
   /** For a standard client's failed call, whether it took effect: `maybe` or `no`. */

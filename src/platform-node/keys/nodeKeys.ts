@@ -17,8 +17,8 @@ import { SIGNATURE_BYTES } from "../../wire/merkleBatch.ts"
 /** The key that `keygen` writes next to a group file, and that clients use by default. */
 export const CLIENT_KEY_FILE = "client.pem"
 
-/** An Ed25519 key pair from {@link generateKey}. */
-export interface GeneratedKey {
+/** @inline */
+interface GeneratedKey {
   /** The private key in PKCS #8 PEM format. Store it in the file that the `key` option names. */
   readonly privateKey: string
   /** The public key as 64 hexadecimal digits, which is the form that a group file uses. */

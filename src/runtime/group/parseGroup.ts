@@ -15,7 +15,7 @@ import { isSmallOrder } from "../../base/ed25519.ts"
 import { LIMITS } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import { sha256 } from "../../base/sha256.ts"
-import { getFaultsMax, getMembersMin } from "../../quorum/FaultModel.ts"
+import { resolveFaults } from "../../quorum/FaultModel.ts"
 import { makeQuorumSystem, type QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import type { SecurityLevel } from "../../wire/linkHello.ts"
 import { formatValue, GroupConfigError, makeConfigError } from "./errors.ts"
@@ -127,34 +127,15 @@ const parseQuorumSystem = (
   const quorums = parseQuorums(config, members, location)
   const learners = parseLearners(config, members, location)
   const weights = new Map(config.nodes.map(({ id, weight = 1 }) => [id, weight]))
-  const totalWeight = getTotalWeight(config.nodes)
-  const isWeighted = totalWeight > members.length
   if (learners !== undefined) {
-    if (!isWeighted) return makeQuorumSystem(members, faults, 0, quorums, learners)
+    if (getTotalWeight(config.nodes) === members.length)
+      return makeQuorumSystem(members, faults, 0, quorums, learners)
     const hint = 'remove "weight", and list a node several times in a rule instead'
     throw makeConfigError(location, "a group with learners cannot have weights", hint)
   }
-  const faultsMax = getFaultsMax(faults, totalWeight)
-  const faultCount = config.f ?? Math.max(Math.min(...weights.values()), faultsMax)
-  if (faultCount <= faultsMax)
-    return makeQuorumSystem(
-      members,
-      faults,
-      faultCount,
-      quorums,
-      undefined,
-      (id) => weights.get(id)!
-    )
-  if (isWeighted) {
-    const reason =
-      `too little total weight (${totalWeight}) ` +
-      `to tolerate ${faults} faults of weight ${faultCount}`
-    throw makeConfigError(location, reason, `add nodes or set "f": ${faultsMax}`)
-  }
-  const faultsText = faultCount === 1 ? `1 ${faults} fault` : `${faultCount} ${faults} faults`
-  const reason = `too few nodes (${members.length}) to tolerate ${faultsText}`
-  const hint = `list at least ${getMembersMin(faults, faultCount)} nodes or set "f": ${faultsMax}`
-  throw makeConfigError(location, reason, hint)
+  const f = resolveFaults(faults, [...weights.values()], config.f)
+  if (typeof f !== "number") throw makeConfigError(location, f.reason, f.hint)
+  return makeQuorumSystem(members, faults, f, quorums, undefined, (id) => weights.get(id)!)
 }
 
 /** Links default to plaintext only if the group has no keys and uses only loopback addresses. */

@@ -6,10 +6,17 @@
  * membership change. Shutdown rejects new work, lets the calls of standard clients finish,
  * interrupts handlers, waits for pending writes and then disconnects from peers and clients.
  */
+import type {
+  DescMessage,
+  DescMethodUnary,
+  MessageInitShape,
+  MessageShape
+} from "@bufbuild/protobuf"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import { LIMITS } from "../../base/limits.ts"
+import type { Vote } from "../../quorum/Vote.ts"
 import { ReplicaError } from "../group/errors.ts"
 import { Group } from "../group/Group.ts"
 import { validateLearner, withMemberView } from "../group/learnerViews.ts"
@@ -64,6 +71,40 @@ export const layer = <const P extends ReadonlyArray<Protocol<any, any>>>(
   ...protocols: P
 ): Layer.Layer<never, ReplicaError, ExternalRequirements<P[number]> | Group | Member | Transport> =>
   Layer.effectDiscard(start(protocols)) as Layer.Layer<never, ReplicaError, any>
+
+/**
+ * Returns a protocol in which `merge` computes the response to a standard client's call of a
+ * `QUORUM` method. The node waits for a full quorum, and passes its replies sorted by node ID.
+ * Without such a function, a quorum's replies must be identical. If `merge` throws, the node logs
+ * the exception, and the call fails with `internal`.
+ *
+ * @throws RangeError if `method` is not a unary `QUORUM` method of the protocol
+ * @example
+ * ```ts
+ * import type { Protocol } from "quorate"
+ * import { Replica } from "quorate/server"
+ * import { Storage } from "./gen/storage/v1/storage_pb.ts"
+ *
+ * declare const StorageNode: Protocol<unknown, never>
+ *
+ * export const node = Replica.combine(StorageNode, Storage.method.read, (replies) =>
+ *   replies.map(({ message }) => message).reduce((a, b) => (b.value > a.value ? b : a))
+ * )
+ * ```
+ */
+export const combine = <Self, R, O extends DescMessage>(
+  protocol: Protocol<Self, R>,
+  method: DescMethodUnary<DescMessage, O>,
+  merge: (replies: ReadonlyArray<Vote<MessageShape<O>>>) => MessageInitShape<O>
+): Protocol<Self, R> => {
+  const { spec } = protocol
+  const name = `${method.parent.typeName}/${method.name}`
+  const target = spec.methods.find(({ fullName }) => fullName === name)
+  if (target?.call !== "quorum" || target.streamHandler !== undefined)
+    throw new RangeError(`${name} is not a unary QUORUM method of ${spec.name}`)
+  const methods = spec.methods.map((it) => (it === target ? { ...it, combine: merge } : it))
+  return { ...protocol, spec: { ...spec, methods } }
+}
 
 const start = Effect.fnUntraced(function* (protocols: ReadonlyArray<Protocol<any, any>>) {
   const [configuredGroup, member, transport] = [yield* Group, yield* Member, yield* Transport]

@@ -14,9 +14,11 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import { toHex } from "../../base/bytes.ts"
+import { getErrorMessage } from "../../base/errorMessage.ts"
 import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Disk } from "../../base/ports.ts"
+import { isError } from "../../base/realm.ts"
 import type { Channel } from "../../link/channel.ts"
 import type { EndpointPorts, ReplicaEndpoint } from "../../server/endpoint.ts"
 import { ANONYMOUS_CLIENTS, LOCAL_CLIENT } from "../../server/engine/calls/sessions.ts"
@@ -157,6 +159,11 @@ export class EpochRuntime {
       ...common,
       client: this.anonymousClient,
       observers,
+      onCombineThrew: (method, error) => {
+        const thrown = isError(error) ? error : new Error(getErrorMessage(error))
+        const detail = `combining the replies to ${method} failed: ${thrown.message}`
+        deps.sharedHost.host.reporter.report("handler_threw", detail, { ...annotations, thrown })
+      },
       protocols: protocols.map(({ spec }) => spec)
     })
   }
@@ -252,7 +259,12 @@ export class EpochRuntime {
     })
     return Effect.mapBoth(opened, {
       onSuccess: (unregister) => {
-        this.unregister = unregister
+        const tick = () => this.gateway.tick(getPreciseMs())
+        const stopTicks = sharedHost.host.addTickable({ tick, isIdle: true })
+        this.unregister = () => {
+          stopTicks()
+          unregister()
+        }
         this.binding.start()
       },
       onFailure: (failure) =>

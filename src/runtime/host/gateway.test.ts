@@ -5,7 +5,10 @@ import { expect, it } from "vitest"
 import { bracha, makeProtocol } from "../../../test/support/stepped/jsonProtocol.ts"
 import { NO_BYTES } from "../../base/bytes.ts"
 import { LIMITS } from "../../base/limits.ts"
+import { makeQuorumSystem } from "../../quorum/QuorumSystem.ts"
 import { Gateway, type GatewayOptions } from "./gateway.ts"
+
+const system = makeQuorumSystem([1], "crash")
 
 it("Gateway moves an address's excess pending calls to separate sessions until they end", () => {
   const apart: Array<boolean> = []
@@ -20,7 +23,7 @@ it("Gateway moves an address's excess pending calls to separate sessions until t
     clients: "any",
     allowAnonymous: true,
     epoch: 1,
-    system: { members: [1] }
+    system
   }
   const protocol = makeProtocol("p", { ask: ["rpc", ({ wait }) => wait] })
   const gateway = new Gateway({
@@ -51,7 +54,7 @@ it("Gateway passes the caller's address for quota accounting", () => {
       clients: "any",
       allowAnonymous: true,
       epoch: 1,
-      system: { members: [1] }
+      system
     },
     observers: {},
     self: 1,
@@ -70,7 +73,7 @@ it("Gateway rejects a standard client's call to a signed method instead of signi
       clients: "any",
       allowAnonymous: true,
       epoch: 1,
-      system: { members: [1] }
+      system
     },
     observers: {},
     self: 1,
@@ -87,7 +90,7 @@ it("Gateway limits a standard client's missing or excessive timeout to callTimeo
   const timeouts: Array<number> = []
   const gateway = new Gateway({
     client: { start: ({ timeoutMs }: { readonly timeoutMs: number }) => timeouts.push(timeoutMs) },
-    group: { clients: "any", allowAnonymous: true, system: { members: [1] } },
+    group: { clients: "any", allowAnonymous: true, system },
     observers: {},
     limits: LIMITS,
     protocols: [bracha]
@@ -124,7 +127,7 @@ it("Gateway ends the span of a standard client's call once, even if the client c
       security: "plaintext",
       clients: "any",
       allowAnonymous: true,
-      system: { members: [1] }
+      system
     },
     observers: { tracer, sampleRate: 1 },
     self: 1,

@@ -8,8 +8,8 @@ import { NO_BYTES } from "../../base/bytes.ts"
 import type { ErrorCode } from "../../base/errorCode.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import { tookEffect } from "../../client/callOutcome.ts"
-import type { FailedCall } from "../../client/callTypes.ts"
-import { first, matching, type Policy } from "../../quorum/Policy.ts"
+import type { CallResult, FailedCall } from "../../client/callTypes.ts"
+import { first, type Policy } from "../../quorum/Policy.ts"
 import { getAddressIdentity } from "../../server/engine/calls/sessions.ts"
 import type { MethodSpec } from "../../server/engine/types/protocol.ts"
 import { getMethodId } from "../../wire/messages/message.ts"
@@ -23,6 +23,7 @@ import {
   type UnaryReply
 } from "../transport/Transport.ts"
 import type { HostBindingOptions } from "./hostBinding.ts"
+import { RelayedCall, type RelayedResult } from "./relayedCall.ts"
 import type { ReplicaClient } from "./replicaClient.ts"
 
 export interface GatewayOptions
@@ -30,6 +31,8 @@ export interface GatewayOptions
   /** Makes calls on behalf of standard gRPC and Connect clients. */
   readonly client: ReplicaClient
   readonly observers: Observers
+  /** Reports an exception in a method's `combine` function, which the caller must not see. */
+  readonly onCombineThrew: (method: string, thrown: unknown) => void
 }
 type ReplyCallback = (reply: UnaryReply) => void
 
@@ -43,6 +46,8 @@ export class Gateway {
   private readonly streams = new Set<AbortSignal>()
   /** The number of pending anonymous calls, by the network address of the caller. */
   private readonly anonymousCalls = new Map<string, number>()
+  /** The pending calls that need a quorum, each with a function that fails it. */
+  private readonly relayed = new Map<RelayedCall, (failure: FailedCall) => void>()
 
   constructor(options: GatewayOptions) {
     this.options = options
@@ -81,12 +86,26 @@ export class Gateway {
       const problem = `${call.method} requires a signed request, but this client has no key`
       return makeUnaryError("unauthenticated", `${problem}; use a Quorate client`)
     }
+    if (method.call === "quorum" && call.stream !== undefined && call.isSingleNode !== true) {
+      const problem = `${call.method} returns one stream per node, which cannot be combined`
+      return makeUnaryError("unimplemented", `${problem}; send "Quorate-Single-Node: true"`)
+    }
     const [metadataBytes, { metadataBytesMax }] = [call.metadata?.length ?? 0, this.options.limits]
     if (metadataBytes > metadataBytesMax) {
       const detail = `metadata is too large: ${metadataBytes} bytes (limit: ${metadataBytesMax})`
       return makeUnaryError("invalid_argument", detail)
     }
     return undefined
+  }
+
+  /** Fails the calls that lack a reachable quorum. Their deadline may be an hour away. */
+  tick(nowMs: number): void {
+    if (this.relayed.size === 0) return
+    const peers = this.options.client.nodes()
+    for (const [call, fail] of this.relayed) {
+      const failure = call.checkReachable(peers, nowMs)
+      if (failure !== undefined) fail(failure)
+    }
   }
 
   /** Rejects new anonymous calls from now on, but lets pending calls and open streams continue. */
@@ -114,6 +133,9 @@ export class Gateway {
     const { tracer, sampleRate } = observers
     const span = traceIncoming(tracer, sampleRate, method.fullName, call.trace)
     const isBroadcast = method.call === "multiparty" || method.call === "multicast"
+    const needsQuorum =
+      method.call === "multiparty" || (method.call === "quorum" && call.isSingleNode !== true)
+    const relayed = needsQuorum ? new RelayedCall(method, group.system) : undefined
     const caller = getAddressIdentity(call.address)
     const pendingCount = this.anonymousCalls.get(caller) ?? 0
     this.anonymousCalls.set(caller, pendingCount + 1)
@@ -123,12 +145,28 @@ export class Gateway {
       if (!isPending) return
       isPending = false
       span?.end(exit)
+      if (relayed !== undefined) this.relayed.delete(relayed)
       const remaining = this.anonymousCalls.get(caller)! - 1
       if (remaining > 0) this.anonymousCalls.set(caller, remaining)
       else this.anonymousCalls.delete(caller)
     }
     let status: Uint8Array | undefined
-    const cancel = client.start<Uint8Array, Uint8Array>({
+    const respond = (outcome: CallResult<RelayedResult>): void => {
+      // Shutdown closes the client, which cancels its calls. That code would blame the caller.
+      const isCutOff = this.closed && !outcome.ok && outcome.code === "canceled"
+      const reply = outcome.ok
+        ? { ...this.combine(method, outcome.value), status: relayed?.getStatus() ?? status }
+        : toUnaryError(isCutOff ? { ...outcome, ...CUT_OFF } : outcome, relayed)
+      finish(reply.code === undefined ? Exit.void : Exit.fail(reply.code))
+      done(reply)
+    }
+    if (relayed !== undefined) {
+      this.relayed.set(relayed, (failure) => {
+        cancel()
+        respond(failure)
+      })
+    }
+    const cancel = client.start<Uint8Array, RelayedResult>({
       name: method.fullName,
       method: getMethodId(method.fullName),
       call: method.call,
@@ -143,24 +181,32 @@ export class Gateway {
       metadata: call.metadata,
       caller: caller || undefined,
       identity: call.mounted && { by: this.options.self, values: call.mounted.identity },
-      targets: isBroadcast ? group.system.members : this.selfTargets,
-      decode: (body) => body,
-      policy: isBroadcast ? matchingBodies : firstReply,
-      // Only a faulty node would add a status to a successful multiparty reply.
-      onReply: isBroadcast ? undefined : (_node, _body, sent) => (status = sent),
+      targets: isBroadcast || needsQuorum ? group.system.members : this.selfTargets,
+      decode: (body) => {
+        // A Byzantine member's malformed reply must not count toward the quorum that is combined.
+        if (relayed !== undefined && method.combine !== undefined) method.output.decode(body)
+        return body
+      },
+      ...(relayed?.spec ?? { policy: firstReply, onReply: (_, __, sent) => (status = sent) }),
       omitsDeadline: !isBroadcast && call.deadlineMs === 0,
       timeoutMs: Math.min(call.deadlineMs || limits.callTimeoutMsMax, limits.callTimeoutMsMax),
-      done: (outcome) => {
-        // Shutdown closes the client, which cancels its calls. That code would blame the caller.
-        const isCutOff = this.closed && !outcome.ok && outcome.code === "canceled"
-        const result = isCutOff ? { ...outcome, ...CUT_OFF } : outcome
-        finish(result.ok ? Exit.void : Exit.fail(result.code))
-        done(result.ok ? { body: result.value ?? NO_BYTES, status } : toUnaryError(result))
-      }
+      done: respond
     })
     return () => {
       finish(CANCELED)
       cancel()
+    }
+  }
+
+  private combine(method: MethodSpec, result: RelayedResult = NO_BYTES): UnaryReply {
+    if (result instanceof Uint8Array) return { body: result }
+    const { output, fullName } = method
+    try {
+      const replies = result.map((it) => ({ from: it.from, message: output.decode(it.message) }))
+      return { body: output.encode(method.combine!(replies)) }
+    } catch (thrown) {
+      this.options.onCombineThrew(fullName, thrown)
+      return makeUnaryError("handler_threw", "failed to combine the replies; see the node's log")
     }
   }
 }
@@ -171,12 +217,13 @@ const SHARED_SESSION_CALLS_MAX = 64
 const CANCELED = Exit.fail<ErrorCode>("canceled")
 const CUT_OFF = { code: "unavailable", detail: "node is shutting down" } as const
 
-const matchingBodies: Policy<Uint8Array, Uint8Array> = matching((body) => body)
 const firstReply: Policy<Uint8Array, Uint8Array> = first()
 
-const toUnaryError = (result: FailedCall): UnaryReply => {
+const toUnaryError = (result: FailedCall, relayed: RelayedCall | undefined): UnaryReply => {
   const { code, detail, status, outcomes, received, needed } = result
   const nodes = outcomes.map((it) => `node ${it.node} ${it.detail ?? it.code ?? it.outcome}`)
   const progress = { tookEffect: tookEffect(outcomes), needed, received }
-  return { ...makeUnaryError(code, detail ?? nodes.join("; ")), status, progress }
+  const cause = code === "unavailable" ? relayed?.describeDisagreement() : undefined
+  const text = [cause ?? [], detail ?? nodes].flat().join("; ")
+  return { ...makeUnaryError(code, text), status, progress }
 }

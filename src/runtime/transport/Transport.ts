@@ -37,6 +37,8 @@ export interface UnaryCall {
   readonly trace?: Uint8Array | undefined
   /** The encoded metadata of the call, if any. */
   readonly metadata?: Uint8Array | undefined
+  /** Whether the caller of a `QUORUM` method asks for this node's own reply. */
+  readonly isSingleNode?: boolean | undefined
   /**
    * Present if the call polls a stream for a standard client. All polls of a stream carry the same
    * signal, which is aborted when the client's request ends.

@@ -7,8 +7,8 @@
  * downloads from one member at a time.
  *
  * Members take their snapshots at different moments, so no quorum can vouch for a digest. Correct
- * members' snapshots share most of their chunks, however. Once correct members have supplied most of
- * the manifests, the prefetcher keeps or fetches a snapshot that shares those chunks.
+ * members' snapshots share most of their chunks, however. Once correct members have supplied most
+ * of the manifests, the prefetcher keeps or fetches a snapshot that shares those chunks.
  */
 import { bytesEqual, NO_BYTES, toHex } from "../../base/bytes.ts"
 import type { Limits } from "../../base/limits.ts"

@@ -1,6 +1,8 @@
-/** A DNS server on the loopback interface that answers SRV queries. */
+/** A DNS server on the loopback interface that answers SRV queries. It alone knows `TARGET`. */
 import { createSocket } from "node:dgram"
 import { onTestFinished } from "vitest"
+
+export const TARGET = "node.invalid"
 
 export type SrvRecords = Record<string, ReadonlyArray<readonly [host: string, port: number]>>
 
@@ -33,6 +35,8 @@ const makeResponse = (query: Buffer, records: SrvRecords): Buffer => {
     fixed.writeUInt16BE(port, 16)
     return Buffer.concat([fixed, target])
   })
+  const isTarget = question.equals(Buffer.concat([nameBytes(TARGET), Buffer.of(0, 1, 0, 1)]))
+  if (isTarget) answers.push(Buffer.of(0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 60, 0, 4, 127, 0, 0, 1))
   const header = Buffer.from([
     query[0]!,
     query[1]!,
@@ -47,6 +51,6 @@ const makeResponse = (query: Buffer, records: SrvRecords): Buffer => {
     0,
     0
   ])
-  if (found === undefined) header[3] = 0x83
+  if (found === undefined && !isTarget) header[3] = 0x83
   return Buffer.concat([header, question, ...answers])
 }

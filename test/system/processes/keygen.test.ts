@@ -131,7 +131,7 @@ describe("quorate keygen --group", () => {
       ["--group", "demo", "--nodes", "1", "--f", "0", "--address", "x"],
       /invalid address/
     ],
-    ["too few nodes", ["--group", "demo", "--nodes", "3"], /too few nodes \(3\)/],
+    ["too few nodes", ["--group", "demo", "--nodes", "3"], /too few nodes \(3\).*--faults crash/],
     ["an unknown fault model", [...GROUP, "--faults", "lazy"], /invalid fault model "lazy"/],
     ["an unknown security level", [...GROUP, "--security", "mac"], /invalid security level "mac"/]
   ])("exits with code 1 and creates no directory for %s", (_what, args, line) => {

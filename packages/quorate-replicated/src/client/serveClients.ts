@@ -142,7 +142,7 @@ const execute = async <State>(
   }
 }
 
-/** @throws RejectedError if the request is malformed or too large, so that no attempt can execute */
+/** @throws RejectedError if the request is malformed or too large, so no attempt can execute */
 const checkRequest = ({ id, name, input }: ClientCommand): void => {
   if (id === "" || id.length > ID_LENGTH_MAX)
     throw new RejectedError(`invalid call ID: expected 1 to ${ID_LENGTH_MAX} characters`, 400)

@@ -9,6 +9,7 @@ import * as Effect from "effect/Effect"
 import {
   type ChangeRequest,
   type ChangeResponse,
+  HEADER,
   type HostServices,
   LIMITS,
   type LiveTls,
@@ -62,7 +63,8 @@ export const makeHttpControlPlane = (tls: LiveTls | undefined): ControlPlane => 
   changeMembers: async (address, step, closed) => {
     const members = createClient(Members, makeRpcTransport(address, tls?.dial))
     try {
-      return await members.change({ step }, { timeoutMs: MEMBERSHIP_TIMEOUT_MS })
+      const headers = { [HEADER.singleNode]: "true" }
+      return await members.change({ step }, { timeoutMs: MEMBERSHIP_TIMEOUT_MS, headers })
     } catch (error) {
       if (mayRequireTls(error)) closed?.(address)
       throw error

@@ -107,8 +107,10 @@ export class SimNetwork {
           bootstrap?.onProbe()
           if (host === undefined) return respond(undefined)
           const body = toBinary(input, create(input, { step }))
-          host.unary({ method, body, deadlineMs: MEMBERSHIP_TIMEOUT_MS }, (reply) =>
-            respond(reply.code === undefined ? fromBinary(output, reply.body) : undefined)
+          host.unary(
+            { method, body, deadlineMs: MEMBERSHIP_TIMEOUT_MS, isSingleNode: true },
+            (reply) =>
+              respond(reply.code === undefined ? fromBinary(output, reply.body) : undefined)
           )
         }),
       callBootstrap: (address, order) =>

@@ -133,7 +133,8 @@ export class Observer {
       if (at >= 0) free.splice(at, 1)
       else if (!this.hasBlindSpot(feed, after, upTo))
         scheduler.fail(
-          `lost command: ${text} was not found at indexes ${after + 1} to ${Math.min(upTo, this.newest)}`
+          `lost command: ${text} was not found ` +
+            `at indexes ${after + 1} to ${Math.min(upTo, this.newest)}`
         )
     }
     for (const [command, { length }] of Map.groupBy(commands.values(), (name) => name))

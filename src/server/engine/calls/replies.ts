@@ -19,6 +19,7 @@ import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import type { EpochProgress } from "../../../wire/messages/epochState.ts"
 import { formatLane } from "../../../wire/messages/laneKey.ts"
 import type { Reply } from "../../../wire/messages/message.ts"
+import { addResponse } from "../../../wire/status.ts"
 import { InvalidStepError } from "../handlers/directives.ts"
 import type { CallState, Method, Protocol } from "../handlers/method.ts"
 import type { Registry } from "../handlers/registry.ts"
@@ -90,7 +91,7 @@ export const completeCall = (
   // the client's requests never reach.
   acknowledge(state, session, index - session.window + 1)
   const call = session.call(index)
-  const status = call?.response?.addTo(result.status)
+  const status = call?.response && addResponse(result.status, call.response)
   const reply = status === undefined ? result : { ...result, status }
   session.finish(index, reply)
   sessions.reclaim(0)

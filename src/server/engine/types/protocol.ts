@@ -221,6 +221,8 @@ export interface MethodSpec {
   readonly isLongPoll?: boolean
   /** The application's handler of a streaming method, which `handler` runs to open a stream. */
   readonly streamHandler?: HandlerFunction
+  /** Combines the decoded replies of a quorum for a standard client. See `Replica.combine`. */
+  readonly combine?: (replies: ReadonlyArray<{ from: number; message: any }>) => object
   /** Returns the proofs in a decoded input, for verification. Absent if the type has no proofs. */
   readonly proofs?: (message: object) => ReadonlyArray<Proof>
 }

@@ -27,7 +27,7 @@ export interface ClientsClient {
    *
    * @generated from rpc replicated.v1.Clients.Describe
    */
-  readonly describe: Service.QuorumCall<Empty, Description>;
+  readonly describe: Service.RpcCall<Empty, Description>;
   /**
    * Makes one attempt to execute a command or a query.
    *

@@ -1,0 +1,35 @@
+import { expect, it, onTestFinished, vi } from "vitest"
+import { compileProtos, makeRequest, runQuoratePlugin } from "../../../test/support/generateCode.ts"
+
+const define = (name: string, body: string) => `syntax = "proto3"; package ${name}; ${body}`
+const serve = (option: string) => `message M {} service S { rpc Read(M) returns (M) { ${option} } }`
+
+it("warns once about Gorums options and about each file that generates nothing", () => {
+  const files = {
+    "gorums.proto": define(
+      "gorums",
+      `import "google/protobuf/descriptor.proto";
+       extend google.protobuf.MethodOptions { bool quorumcall = 50004; }`
+    ),
+    "old.proto": define(
+      "old",
+      `import "gorums.proto"; ${serve("option (gorums.quorumcall) = true;")}`
+    ),
+    "plain.proto": define("plain", serve("")),
+    "unused.proto": define("unused", "message M {}"),
+    "shared.proto": define("shared", "message M {}"),
+    "good.proto": define(
+      "good",
+      `import "quorate/v1/options.proto"; import "shared.proto";
+       ${serve("option (quorate.v1.call) = QUORUM;")}`
+    )
+  }
+  const warn = vi.spyOn(console, "warn").mockImplementation(() => {})
+  onTestFinished(() => warn.mockRestore())
+  runQuoratePlugin(makeRequest(compileProtos(files), Object.keys(files), "target=js+dts"))
+  expect(warn.mock.calls.flat()).toEqual([
+    expect.stringContaining("old.proto: Gorums options are ignored"),
+    expect.stringContaining("plain.proto: generates nothing, because no method sets"),
+    expect.stringContaining("unused.proto: generates nothing, because it has no service")
+  ])
+})

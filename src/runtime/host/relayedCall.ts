@@ -1,0 +1,96 @@
+/**
+ * Decides the result of a call that the gateway relays to the whole group.
+ *
+ * Invariant: a `QUORUM` call succeeds only once a full quorum has replied.
+ */
+import { toHex } from "../../base/bytes.ts"
+import type { NodeId } from "../../base/NodeId.ts"
+import { RankSet } from "../../base/rankSet.ts"
+import { formatUnreachable } from "../../client/callOutcome.ts"
+import type { CallSpec, FailedCall, PeerStatus } from "../../client/callTypes.ts"
+import { type Collector, matching, type Policy, quorum } from "../../quorum/Policy.ts"
+import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
+import type { Vote } from "../../quorum/Vote.ts"
+import type { MethodSpec } from "../../server/engine/types/protocol.ts"
+
+/** How long a quorum must be unreachable before a call fails, which allows for reconnecting. */
+const UNREACHABLE_MS = 2_000
+
+/** One reply, or the replies of a quorum that the method's `combine` function has yet to merge. */
+export type RelayedResult = Uint8Array | ReadonlyArray<Vote<Uint8Array>>
+
+const oneCorrectReply = matching<Uint8Array>((body) => body)
+const identicalReplies = matching<Uint8Array>((body) => body, { quorum: (it) => it.quorum })
+
+export class RelayedCall {
+  /** The options that make the call report to this object. */
+  readonly spec: Pick<CallSpec<Uint8Array, RelayedResult>, "policy" | "onReply" | "onNodeFailure">
+  private readonly system: QuorumSystem
+  private readonly isMultiparty: boolean
+  private collector: Collector<Uint8Array, RelayedResult> | undefined
+  /** The members that have not responded to a `QUORUM` call. */
+  private readonly pending: RankSet
+  /** The encoded headers and trailers of each reply to a `QUORUM` call, by rank. */
+  private readonly statuses = new Map<number, Uint8Array | undefined>()
+  private unreachableSinceMs: number | undefined
+
+  constructor({ call, combine }: MethodSpec, system: QuorumSystem) {
+    this.system = system
+    this.isMultiparty = call === "multiparty"
+    this.pending = new RankSet(system.size).complement()
+    const forQuorum = combine === undefined ? identicalReplies : quorum<Uint8Array>()
+    const inner: Policy<Uint8Array, RelayedResult> = this.isMultiparty ? oneCorrectReply : forQuorum
+    const policy: typeof inner = { start: (...args) => (this.collector = inner.start(...args)) }
+    const onResponse = (node: NodeId) => void this.pending.remove(system.rank(node))
+    // Observing the replies to a multiparty call would prevent the nodes from sending digests.
+    this.spec = this.isMultiparty
+      ? { policy }
+      : {
+          policy,
+          onNodeFailure: onResponse,
+          onReply: (node, _body, status) => {
+            onResponse(node)
+            this.statuses.set(system.rank(node), status)
+          }
+        }
+  }
+
+  /** Returns headers and trailers that at least one correct member sent, if there are any. */
+  getStatus(): Uint8Array | undefined {
+    const groups = Map.groupBy(this.statuses, ([, status]) => status && toHex(status))
+    const toRanks = (group: ReadonlyArray<[number, unknown]>) => group.map(([rank]) => rank)
+    const vouched = [...groups.values()].find((group) =>
+      this.system.oneCorrect.has(RankSet.of(this.system.size, toRanks(group)))
+    )
+    return vouched?.[0]?.[1]
+  }
+
+  /** Explains a failure if it is due to replies that differ. */
+  describeDisagreement(): string | undefined {
+    if (this.statuses.size <= (this.collector?.received() ?? 0)) return undefined
+    return "the replies differ; the server can combine them with Replica.combine"
+  }
+
+  /** Returns the call's failure once it has needed unreachable members for too long. */
+  checkReachable(peers: ReadonlyArray<PeerStatus>, nowMs: number): FailedCall | undefined {
+    const { system, collector, pending } = this
+    const down = peers
+      .filter(({ node, isUp }) => !isUp && pending.has(system.rank(node)))
+      .toSorted((a, b) => a.node - b.node)
+    const nodes = down.map(({ node }) => node)
+    const reachable = pending.minus(RankSet.of(system.size, nodes.map(system.rank)))
+    const canSucceed = this.isMultiparty
+      ? system.quorum.has(reachable)
+      : collector?.canSucceed(reachable) !== false
+    if (canSucceed || down.length === 0) return (this.unreachableSinceMs = undefined)
+    if (nowMs - (this.unreachableSinceMs ??= nowMs) < UNREACHABLE_MS) return undefined
+    return {
+      ok: false,
+      code: "unavailable",
+      detail: `${formatUnreachable(nodes)} (${down[0]!.detail})`,
+      needed: collector!.needed,
+      received: collector!.received(),
+      outcomes: system.members.map((node) => ({ node, outcome: "pending", ran: "maybe" }))
+    }
+  }
+}

@@ -1,0 +1,90 @@
+/** Checks that a standard client's call gives a quorum or an error. */
+import { createClient } from "@connectrpc/connect"
+import { createConnectTransport } from "@connectrpc/connect-node"
+import { Effect, Layer, Logger, Stream } from "effect"
+import { type Protocol, Quorum } from "quorate"
+import { ConnectQuorum, NodeGroup } from "quorate/platform-node"
+import { Replica } from "quorate/server"
+import { expect, it } from "vitest"
+import { Register } from "../../examples/register/gen/register/v1/register_pb.ts"
+import { isNewer, RegisterNode } from "../../examples/register/node.ts"
+import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_pb.ts"
+import { Feed as FeedService } from "../support/golden/ts/feed/v1/feed_pb.ts"
+import { Feed } from "../support/golden/ts/feed/v1/feed_quorate.ts"
+import { SocketGroup } from "../support/sockets/socketGroup.ts"
+
+const CombiningNode = Replica.combine(RegisterNode, Register.method.query, (replies) =>
+  replies.map(({ message }) => message).reduce((a, b) => (isNewer(b, a) ? b : a))
+)
+
+/** Starts some of three nodes, and returns a transport to each. */
+const start = async (protocol: Protocol<any, never>, ids: ReadonlyArray<number>) => {
+  const group = await SocketGroup.make({ allowAnonymous: true })
+  for (const id of ids) {
+    const member = NodeGroup.layerMember(group.groupFile, id)
+    await group.run(id, Layer.provide(Replica.layer(protocol), [member, Logger.layer([])]))
+  }
+  return ids.map((id) =>
+    createConnectTransport({ baseUrl: `http://${group.address(id)}`, httpVersion: "1.1" })
+  )
+}
+
+/** Starts nodes that each store their own ID, and returns a client of the first. */
+const startDiverged = async (protocol: Protocol<any, never>, ids: ReadonlyArray<number>) => {
+  const transports = await start(protocol, ids)
+  const { update } = ConnectQuorum.make(Register, transports)
+  const options = { policy: Quorum.all(), timeout: "30 seconds" } as const
+  await Effect.runPromise(update.perNode((number) => ({ number }), options))
+  return createClient(Register, transports[0]!)
+}
+
+const NO_QUORUM = /\[unavailable\] no quorum: nodes 2 and 3 are unreachable/
+
+it("a QUORUM call without a quorum fails, unless it asks for one node's reply", async () => {
+  const client = await startDiverged(RegisterNode, [1])
+  await expect(client.update({ number: 2 })).rejects.toThrow(NO_QUORUM)
+  const headers = { "Quorate-Single-Node": "true" }
+  await expect(client.update({ number: 2 }, { headers })).resolves.toBeDefined()
+})
+
+it("a MULTIPARTY call without a quorum fails", async () => {
+  const [transport] = await start(Bracha, [1])
+  await expect(createClient(ReliableBroadcast, transport!).broadcast({})).rejects.toThrow(NO_QUORUM)
+})
+
+it.each([[[1, 2]], [[1, 2, 3]]])(
+  "replies of nodes %j must be identical by default",
+  async (ids) => {
+    const client = await startDiverged(RegisterNode, ids)
+    await expect(client.query({})).rejects.toThrow(/replies differ.*Replica.combine/)
+    await client.update({ number: 9 })
+    expect(await client.query({})).toMatchObject({ number: 9 })
+  }
+)
+
+it("the application's function combines a quorum's replies", async () => {
+  const client = await startDiverged(CombiningNode, [1, 2])
+  expect(await client.query({})).toMatchObject({ number: 2 })
+})
+
+it("an exception in that function does not reach the caller", async () => {
+  const node = Replica.combine(RegisterNode, Register.method.query, () => {
+    throw new Error("secret")
+  })
+  const client = await startDiverged(node, [1, 2])
+  await expect(client.query({})).rejects.toThrow(/^\[internal\] failed to combine [^"]* log$/)
+})
+
+it("a QUORUM stream must ask for one node's items", async () => {
+  const [transport] = await start(
+    Feed.protocol({
+      total: ({ wait }) => wait,
+      follow: () => Stream.empty,
+      watch: () => Stream.empty
+    }),
+    [1]
+  )
+  const items = createClient(FeedService, transport!).watch({})
+  await expect(items[Symbol.asyncIterator]().next()).rejects.toThrow(/Quorate-Single-Node/)
+})
