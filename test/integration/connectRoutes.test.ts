@@ -86,6 +86,11 @@ const authenticate: ConnectInterceptor = (next) => (request) => {
 }
 const identify: ConnectRoutes.Options["identify"] = ({ values }) => ({ user: values.get(USER) })
 const as = (user: string) => ({ ...LONG_TIMEOUT, headers: { authorization: `Bearer ${user}` } })
+/** Returns the options for reading the called node's stream until `signal` aborts. */
+const watchAs = (user: string, signal: AbortSignal) => {
+  const { headers, ...options } = as(user)
+  return { ...options, signal, headers: { ...headers, "quorate-single-node": "true" } }
+}
 const ANN = { by: 1, values: { user: "ann" } }
 
 const connect = <S extends DescService>(service: S, routes: ConnectRoutes.Routes) =>
@@ -195,7 +200,7 @@ describe('a group with "allowAnonymous": "mounted"', () => {
   it.each([
     ["put", [1, 2, 3]],
     ["hint", [1, 2, 3]],
-    ["read", [1]],
+    ["read", [1, 2, 3]],
     ["tell", [1]]
   ] as const)("passes the identity of a %s call to nodes %j", async (method, ids) => {
     await kv[method]({}, as("ann"))
@@ -213,7 +218,7 @@ describe('a group with "allowAnonymous": "mounted"', () => {
     const call = vi.spyOn((nodes[0] as ReplicaEpochs).runtimes.get(1)!.gateway, "call")
     onTestFinished(() => call.mockRestore())
     const controller = new AbortController()
-    const ended = getError(readAll(feed.watch({}, { ...as("ann"), signal: controller.signal })))
+    const ended = getError(readAll(feed.watch({}, watchAs("ann", controller.signal))))
     await eventually(() => call.mock.calls.length >= 2)
     controller.abort()
     await ended
@@ -320,7 +325,7 @@ describe('a group with "allowAnonymous": "mounted"', () => {
     onTestFinished(() => controller.abort())
     setMaxListeners(0, controller.signal)
     const open = (user: string) => {
-      const items = feed.watch({}, { ...as(user), signal: controller.signal })
+      const items = feed.watch({}, watchAs(user, controller.signal))
       return getError(items[Symbol.asyncIterator]().next())
     }
     const share = Array.from({ length: LIMITS.streamsMax / 2 }, () => open("ann"))

@@ -189,8 +189,9 @@ it.live("a standard client streams from the node that it calls", () =>
     for (const transport of transports) {
       const { watch } = createClient(FeedDescriptor, transport)
       const leaves = new AbortController()
+      const options = { signal: leaves.signal, headers: { "quorate-single-node": "true" } }
       const events = (name: string, from = 0) =>
-        Stream.fromAsyncIterable(watch({ name, from }, leaves), String)
+        Stream.fromAsyncIterable(watch({ name, from }, options), String)
       const three = yield* Stream.runCollect(events("a", 3))
       assert.deepStrictEqual(
         three.map(({ text }) => text),

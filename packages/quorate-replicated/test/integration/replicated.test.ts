@@ -523,7 +523,7 @@ describe("a replicated service", () => {
     )
     assert.match(
       String(await getRejection(node!.commands.fill(1_100_000))),
-      /changes too much state: 1100\d+ bytes \(limit/
+      /changes too much state: at least 1100\d+ bytes \(limit/
     )
     assert.strictEqual(await node!.read(({ bookings }) => bookings), 0)
   })

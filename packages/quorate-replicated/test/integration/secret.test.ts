@@ -51,7 +51,7 @@ const makeGroup = async (host = "127.1") => {
 }
 
 const input = Buffer.from(encodeState({ seat: "1A", user: "eve" })).toString("base64")
-const ORDER = { requests: [{ call: "1", name: "book", input }] }
+const ORDER = { requests: [{ call: "1", name: "book", input, version: 1, oldestVersion: 1 }] }
 /** The requests that an attacker with network access to a replica could send. */
 const REQUESTS = [
   ["runs a command", "/replicated.v1.Replicas/Execute", "application/json", ORDER],
