@@ -188,7 +188,11 @@ const makeStandardClient = (transport: ConnectTransport, service: DescService): 
     read: () => calls.read(StateMachine.encodeOperation(sum, {})),
     write: () => calls.submit(StateMachine.encodeOperation(sum, { amount: 1 })),
     reconfigure: async () => {
-      const { error } = await members.change({ step: { case: "announce", value: "{}" } })
+      const headers = { "quorate-single-node": "true" }
+      const { error } = await members.change(
+        { step: { case: "announce", value: "{}" } },
+        { headers }
+      )
       assert.notMatch(error, /operator/)
     }
   }
