@@ -34,9 +34,10 @@ export interface Bank {
 interface Operation {
   readonly id: string
 }
-interface Payment extends Operation {
+export interface Payment extends Operation {
   readonly from: number
   readonly to: number
+  readonly amount: number
 }
 
 const recordExecution = ({ runs }: Bank, { id }: Operation): void => {
@@ -61,11 +62,12 @@ const makeFirst = () =>
         state.seats.set(seat, operation.id)
         recordExecution(state, operation)
       },
-      pay: (state, { from, to, ...operation }: Payment) => {
+      pay: (state, { from, to, amount, ...operation }: Payment) => {
         const [payer, payee] = [ACCOUNTS[from]!, ACCOUNTS[to]!]
-        if (state.accounts[payer] === 0) throw new RejectedError(`${payer} has insufficient funds`)
-        state.accounts[payer]!--
-        state.accounts[payee]!++
+        if (state.accounts[payer]! < amount)
+          throw new RejectedError(`${payer} has insufficient funds`)
+        state.accounts[payer]! -= amount
+        state.accounts[payee]! += amount
         recordExecution(state, operation)
       },
       load: ({ ballast }, { id }: Operation) => void ballast.set(id, randomBytes(LOAD_BYTES)),
@@ -96,7 +98,7 @@ export const makeBank = (version: number): FirstBank | BankService => {
 
 /** Extracts the part of a replica's state that audits need. */
 export const summarize = ({ accounts, seats, runs, moves }: Bank) => ({
-  money: Object.values(accounts).reduce((sum, money) => sum + money, 0),
+  balances: ACCOUNTS.map((name) => accounts[name]!),
   seats: Object.fromEntries(seats.entries()),
   runs: Object.fromEntries(runs.entries()),
   moves
@@ -105,29 +107,40 @@ export type BankSummary = ReturnType<typeof summarize>
 
 /** An operation as its client observed it. */
 export interface ObservedOperation {
-  readonly id: string
-  /** Set for bookings. */
-  readonly seat?: string | undefined
-  outcome: "done" | "refused" | "unknown"
+  readonly input: (Operation & { readonly seat: string }) | Payment
+  readonly outcome: "done" | "refused"
 }
 
 /** Describes the first anomaly in a state that was read after `operations` had completed. */
 export const findAnomalies = (
-  { money, seats, runs, moves }: BankSummary,
+  { balances, seats, runs, moves }: BankSummary,
   operations: Iterable<ObservedOperation>,
   upgrades: number
 ): string | undefined => {
+  const money = balances.reduce((sum, balance) => sum + balance)
   if (money !== ACCOUNTS.length * MONEY)
     return `total balance is ${money}, expected ${ACCOUNTS.length * MONEY}`
   if (moves > upgrades) return `too many state migrations: ${moves} in ${upgrades} upgrades`
   const twice = Object.entries(runs).find(([, times]) => times > 1)
   if (twice !== undefined) return `${twice[0]} was executed ${twice[1]} times`
-  for (const { id, seat, outcome } of operations) {
+  for (const { input, outcome } of operations) {
+    const { id } = input
     const hasRun = runs[id] !== undefined
     if (outcome === "done" && !hasRun) return `${id} was acknowledged but is missing from the state`
     if (outcome === "refused" && hasRun) return `${id} was rejected but was executed`
-    if (hasRun && seat !== undefined && seats[seat] !== id)
-      return `${id} booked ${seat}, but its owner is ${seats[seat]}`
+    if (hasRun && "seat" in input && seats[input.seat] !== id)
+      return `${id} booked ${input.seat}, but its owner is ${seats[input.seat]}`
   }
   return undefined
+}
+
+/** Returns the balances that follow from the acknowledged payments. */
+export const computeBalances = (operations: Iterable<ObservedOperation>): ReadonlyArray<number> => {
+  const balances = ACCOUNTS.map(() => MONEY)
+  for (const { input, outcome } of operations) {
+    if (outcome !== "done" || "seat" in input) continue
+    balances[input.from]! -= input.amount
+    balances[input.to]! += input.amount
+  }
+  return balances
 }

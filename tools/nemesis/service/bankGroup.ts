@@ -11,8 +11,8 @@ import { makeSourceCommand } from "../core/process.ts"
 import { type Run, STALL_MS } from "../core/run.ts"
 import { Target } from "../core/target.ts"
 import { Worker } from "../core/worker.ts"
-import { findAnomalies, LOAD_BYTES, type ObservedOperation } from "./bank.ts"
-import type { Api, Settings, Status } from "./worker.ts"
+import { computeBalances, findAnomalies, LOAD_BYTES, type ObservedOperation } from "./bank.ts"
+import type { Api, Outcome, Settings, Status } from "./worker.ts"
 
 /** A paused replica does not respond, so its client gives up after this time. */
 const CALL_MS = 15_000
@@ -23,6 +23,8 @@ const STATUS_LAG_MS = 2_000
 const POLL_MS = 100
 /** Clients wait between operations, to leave CPU time for the replicas. */
 const THINK_MS = 20
+/** Large enough that many payments are rejected. */
+const AMOUNT_MAX = 400
 
 export class BankReplica extends Worker<Api, Status> {
   /** The settings for the next start. */
@@ -37,7 +39,7 @@ export class BankReplica extends Worker<Api, Status> {
     this.settings = settings
   }
 
-  async execute(...args: Parameters<Api["execute"]>): Promise<ObservedOperation["outcome"]> {
+  async execute(...args: Parameters<Api["execute"]>): Promise<Outcome> {
     return (await this.call(CALL_MS, "execute", ...args)) ?? "unknown"
   }
 
@@ -62,7 +64,7 @@ export class BankGroup extends Target<BankReplica> {
   readonly anomalies: Array<string> = []
   upgrades = 0
 
-  private readonly machines: Machines
+  readonly machines: Machines
   private timeoutMs = STALL_MS
 
   /** @param probes the address of each replica's readiness probe */
@@ -114,18 +116,21 @@ export class BankGroup extends Target<BankReplica> {
       if (serving.length === 0) return this.run.sleep(POLL_MS)
       const id = `operation ${client}.${sequence}`
       // Clients compete for the same seats.
-      const seat = random.chance(500) ? `seat ${sequence}` : undefined
-      const input = seat ? { id, seat } : { id, from: random.below(4), to: random.below(4) }
-      const submit = (replica: BankReplica) => replica.execute(seat ? "book" : "pay", input)
+      const input = random.chance(500)
+        ? { id, seat: `seat ${sequence}` }
+        : { id, from: random.below(4), to: random.below(4), amount: random.below(AMOUNT_MAX) }
+      const submit = (replica: BankReplica) =>
+        replica.execute("seat" in input ? "book" : "pay", input, random.chance(500))
 
       const end = begin(WRITE, input)
       let outcome = await submit(home.isServing ? home : random.pick(serving))
-      // Retry once after an unknown outcome. Only a successful retry settles the outcome, because
-      // the first attempt may still execute after the retry has been rejected.
-      if (outcome === "unknown" && (await submit(random.pick(serving))) === "done") outcome = "done"
-      if (outcome === "unknown") end({ kind: "unknown", error: "no response" })
-      else end({ kind: "ok", output: outcome })
-      this.observed.set(id, { id, seat, outcome })
+      while (outcome === "unknown") {
+        await this.run.sleep(POLL_MS)
+        const replica = random.pick(this.nodes)
+        if (replica.isServing) outcome = await submit(replica)
+      }
+      end({ kind: "ok", output: outcome })
+      this.observed.set(id, { input, outcome })
       await this.run.sleep(THINK_MS)
     }
   }
@@ -170,6 +175,16 @@ export class BankGroup extends Target<BankReplica> {
     if (this.anomalies.length > 0) throw new Error("the audit found an anomaly")
   }
 
+  /** Compares the balances with the acknowledged payments. No operation may be in flight. */
+  async auditBalances(): Promise<void> {
+    const expected = computeBalances(this.observed.values()).join()
+    for (const replica of this.nodes) {
+      const actual = (await replica.read())?.balances.join()
+      if (actual !== expected)
+        this.anomalies.push(`${replica.name}: the balances are ${actual}, expected ${expected}`)
+    }
+  }
+
   override canInject(fault: string): boolean {
     return this.machines.canCut || !fault.startsWith("partition")
   }
@@ -183,7 +198,7 @@ export class BankGroup extends Target<BankReplica> {
    */
   async forgetLost(survivor: BankReplica, before: ReadonlySet<string>) {
     const state = await survivor.read()
-    const lost = [...this.observed.values()].flatMap(({ id, outcome }) =>
+    const lost = [...this.observed].flatMap(([id, { outcome }]) =>
       outcome === "done" && !before.has(id) && state?.runs[id] === undefined ? [id] : []
     )
     for (const id of lost) this.observed.delete(id)

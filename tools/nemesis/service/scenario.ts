@@ -4,6 +4,7 @@
  */
 import { spawnSync } from "node:child_process"
 import { rm } from "node:fs/promises"
+import { join } from "node:path"
 import { findFreeAddresses } from "../../lib/freePorts.ts"
 import { Machines } from "../../lib/machines.ts"
 import * as faults from "../core/faults.ts"
@@ -28,6 +29,15 @@ const MISSED_OPERATIONS = 20
 const restart = async (replica: BankReplica): Promise<void> => {
   await replica.kill()
   await replica.start()
+}
+
+/** Runs a `quorate-replicated` command on a replica's machine. */
+const runCli = (group: BankGroup, { settings }: BankReplica, ...args: ReadonlyArray<string>) => {
+  const command = [
+    ...group.machines.getCommandPrefix(settings.id),
+    ...makeSourceCommand("packages/quorate-replicated/src/cli/main.ts", ...args)
+  ]
+  return spawnCommand(group.run, command, { QUORATE_SECRET: settings.secret }).succeeded()
 }
 
 const FAULTS: Faults<BankGroup> = {
@@ -93,11 +103,7 @@ const FAULTS: Faults<BankGroup> = {
 
     const { dataDir } = survivor.settings
     survivor.settings.dataDir = `${dataDir}+`
-    const recover = ["recover", "--data-dir", dataDir, "--out", survivor.settings.dataDir]
-    await spawnCommand(
-      run,
-      makeSourceCommand("packages/quorate-replicated/src/cli/main.ts", ...recover)
-    ).succeeded()
+    await runCli(group, survivor, "recover", "--data-dir", dataDir, "--out", `${dataDir}+`)
     await survivor.start()
     const lost = await group.forgetLost(survivor, before)
     await group.hold()
@@ -128,6 +134,20 @@ const bootstrap = async (group: BankGroup, megabytes: number): Promise<void> => 
   await group.waitForRecovery()
 }
 
+/** Replaces the whole group with one that is restored from a backup. */
+const backUpAndRestore = async (group: BankGroup): Promise<void> => {
+  const first = group.nodes[0]!
+  const [address, file] = [first.settings.nodes[0]!, join(group.run.dir, "bank.backup")]
+  await runCli(group, first, "backup", address, file)
+  for (const replica of group.nodes) {
+    await replica.kill()
+    replica.settings.dataDir += "-restored"
+  }
+  await runCli(group, first, "restore", file, "--out", first.settings.dataDir, "--address", address)
+  await first.start()
+  await group.settle()
+}
+
 const OPTIONS = {
   ...makeRandomFaultOptions(FAULTS),
   megabytes: integer("Size of the service's state, in megabytes", 0, [0, 900])
@@ -152,5 +172,8 @@ export const service: Scenario<ValuesOf<typeof OPTIONS>> = {
     await bootstrap(group, options.megabytes)
     await injectRandomFaults(group, FAULTS, options)
     await clients.stop()
+    await group.auditBalances()
+    await backUpAndRestore(group)
+    await group.auditBalances()
   }
 }

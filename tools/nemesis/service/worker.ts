@@ -2,6 +2,7 @@
 
 import { Console } from "node:console"
 import { OutcomeUnknownError, RejectedError } from "quorate-replicated"
+import { formatRestrictedKey } from "../../../packages/quorate-replicated/src/sharedSecret.ts"
 import { publish, serve } from "../core/workerApi.ts"
 import { makeBank, type ObservedOperation, summarize } from "./bank.ts"
 
@@ -28,6 +29,7 @@ export interface Status {
   readonly isRunningJob: boolean
 }
 
+export type Outcome = ObservedOperation["outcome"] | "unknown"
 export type Api = typeof handlers
 
 const PROBE_MS = 250
@@ -44,14 +46,17 @@ setInterval(async () => {
 }, PROBE_MS).unref()
 
 const logger = new Console(process.stderr)
-const node = await makeBank(version).start({ ...options, metrics, logger })
+const bank = makeBank(version)
+const node = await bank.start({ ...options, metrics, logger })
+const clientKey = formatRestrictedKey(options.secret, "client")
+const client = bank.connect({ nodes: options.nodes, clientKey })
 node.stopped.catch(({ message }) => {
   console.error(message)
   process.exit(1)
 })
 process.once("SIGTERM", () => node.stop().finally(() => process.exit()))
 
-const toOutcome = (error: unknown): ObservedOperation["outcome"] => {
+const toOutcome = (error: unknown): Outcome => {
   if (error instanceof RejectedError) return "refused"
   if (!(error instanceof OutcomeUnknownError)) console.error(error)
   return "unknown"
@@ -64,9 +69,9 @@ const handlers = {
   read: () => node.read(summarize).catch((error) => void toOutcome(error)),
   /** Returns the active version, or `undefined` if the finalization has failed. */
   finalize: () => node.finalizeUpgrade().catch((error) => void toOutcome(error)),
-  /** Executes a command, with `input.id` as its idempotency key. */
-  execute: (command: "book" | "pay" | "load", input: any) =>
-    node.commands[command](input, { idempotencyKey: input.id }).then(
+  /** Executes a command, here or through a remote client, with `input.id` as its idempotency key. */
+  execute: (command: "book" | "pay" | "load", input: any, isRemote = false) =>
+    (isRemote ? client : node).commands[command](input, { idempotencyKey: input.id }).then(
       () => "done" as const,
       toOutcome
     )
