@@ -37,7 +37,12 @@ const serve = (groupFile: string, id: number, key: string, port: number) => {
   )
   const listen = Effect.acquireRelease(
     Effect.promise(() => once(server.listen(port, "127.0.0.1"), "listening")),
-    () => Effect.promise(() => once(server.close(), "close"))
+    () =>
+      Effect.promise(() => {
+        // A client that has stopped reading would otherwise keep the server open.
+        AbortSignal.timeout(2_000).onabort = () => server.closeAllConnections()
+        return once(server.close(), "close")
+      })
   )
   // The server starts after the node and stops before it, so that requests in flight can finish.
   return Layer.effectDiscard(listen).pipe(Layer.provide(node))

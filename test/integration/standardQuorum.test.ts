@@ -68,10 +68,12 @@ it("the application's function combines a quorum's replies", async () => {
   expect(await client.query({})).toMatchObject({ number: 2 })
 })
 
-it("an exception in that function does not reach the caller", async () => {
-  const node = Replica.combine(RegisterNode, Register.method.query, () => {
-    throw new Error("secret")
-  })
+const fail = (): never => {
+  throw new Error("secret")
+}
+
+it.each([fail, async () => fail()])("that function's error stays hidden (%#)", async (merge) => {
+  const node = Replica.combine(RegisterNode, Register.method.query, merge as typeof fail)
   const client = await startDiverged(node, [1, 2])
   await expect(client.query({})).rejects.toThrow(/^\[internal\] failed to combine [^"]* log$/)
 })

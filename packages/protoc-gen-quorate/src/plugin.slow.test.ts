@@ -11,9 +11,10 @@ it("warns once about Gorums options and about each file that generates nothing",
       `import "google/protobuf/descriptor.proto";
        extend google.protobuf.MethodOptions { bool quorumcall = 50004; }`
     ),
+    "common.proto": define("common", `import public "gorums.proto";`),
     "old.proto": define(
       "old",
-      `import "gorums.proto"; ${serve("option (gorums.quorumcall) = true;")}`
+      `import "common.proto"; ${serve("option (gorums.quorumcall) = true;")}`
     ),
     "plain.proto": define("plain", serve("")),
     "unused.proto": define("unused", "message M {}"),
@@ -28,6 +29,7 @@ it("warns once about Gorums options and about each file that generates nothing",
   onTestFinished(() => warn.mockRestore())
   runQuoratePlugin(makeRequest(compileProtos(files), Object.keys(files), "target=js+dts"))
   expect(warn.mock.calls.flat()).toEqual([
+    expect.stringContaining("common.proto: Gorums options are ignored"),
     expect.stringContaining("old.proto: Gorums options are ignored"),
     expect.stringContaining("plain.proto: generates nothing, because no method sets"),
     expect.stringContaining("unused.proto: generates nothing, because it has no service")

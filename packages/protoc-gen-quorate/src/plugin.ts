@@ -40,9 +40,12 @@ const readServices = (
   return files
 }
 
+const providesGorums = ({ proto, dependencies }: DescFile): boolean =>
+  proto.package === "gorums" || proto.publicDependency.some((i) => providesGorums(dependencies[i]!))
+
 /** Explains why a requested file may not produce what its author expects. */
 const findWarning = (file: DescFile, requested: ReadonlyArray<DescFile>): string | undefined => {
-  if (file.dependencies.some(({ proto }) => proto.package === "gorums"))
+  if (file.dependencies.some(providesGorums))
     return "Gorums options are ignored; replace them with option (quorate.v1.call)"
   if (file.services.some(hasQuorateOptions) || file.proto.package === "quorate.v1") return undefined
   if (file.services.length > 0)

@@ -128,6 +128,7 @@ const takeSnapshot = <State>(
     name,
     version: replica.version,
     programVersion: replica.program.version,
+    shapeDigest: replica.machine.shapeDigest,
     index: BigInt(index),
     // A partitioned replica knows its state to be current only as of its last entry.
     timeMs: isUpToDate ? replica.now : replica.lastEntryMs,

@@ -11,6 +11,7 @@ import { type Failure, hideException, RejectedError, toFailure } from "./errors.
 import type { CommandRequest, ServiceReplica } from "./replica.ts"
 import type { ReadOptions } from "./signals.ts"
 import { runInBox } from "./state/draft.ts"
+import { diffStates } from "./state/patches.ts"
 import { checkChanges, InvalidStateError, TooLargeError } from "./state/validState.ts"
 import { ENTRY_BYTES_MAX, flushPatches } from "./stateMachine.ts"
 import { checkCaller, getQuery, invoke, makeInputReader, type Versions } from "./versions.ts"
@@ -41,7 +42,9 @@ export const runQuery = async <State>(
       const { box, result } = runInBox(before, (draft) =>
         invoke(program, query, draft, readInput())
       )
-      if (box !== before) throw new InvalidStateError(`query "${name}" tried to change the state`)
+      // Reading a table's entry can copy its page, so a new box need not differ.
+      if (diffStates(before, box).length > 0)
+        throw new InvalidStateError(`query "${name}" tried to change the state`)
       checkChanges([], result, ENTRY_BYTES_MAX)
       return encodeState(result)
     }

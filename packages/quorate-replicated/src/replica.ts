@@ -188,9 +188,9 @@ export class ServiceReplica<State> {
   machine: Machine<State> = makeMachine()
   /** Stands in for the state until the group has a state. */
   private initialState: State | undefined
-  /** Called after entries are applied, if they have changed the state's version. */
-  onNewVersion = (): void => {}
-  /** The version for which {@link onNewVersion} was last called. */
+  /** Halts the replica if its program does not fit the state. Runs for each version and term. */
+  checkProgram = (): void => {}
+  /** The version for which {@link checkProgram} was last called. */
   private lastVersion = 0
   private term: Term<State> | undefined
   /** The callbacks that are waiting for each call's outcome, by call ID. */
@@ -261,7 +261,7 @@ export class ServiceReplica<State> {
       if (executedAt !== undefined) this.settle(call, { kind: "executed", index: executedAt })
     }
     this.term?.onApplied()
-    if (machine.version !== this.lastVersion) this.onNewVersion()
+    if (machine.version !== this.lastVersion) this.checkProgram()
     this.lastVersion = machine.version
     this.applyWaiters.resolve()
   }
@@ -687,6 +687,8 @@ export class ServiceReplica<State> {
   private startTerm(): Term<State> {
     const { group } = this
     const replica = this
+    // A leader that cannot begin its term would otherwise block the group.
+    this.checkProgram()
     const term: Term<State> = new Term({
       get machine() {
         return replica.machine

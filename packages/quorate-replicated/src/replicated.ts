@@ -105,11 +105,12 @@ export interface Definition<
   /** Creates the initial state, which must be plain data. Use a `Table` for large collections. */
   readonly state: () => State
   /**
-   * The paths of the maps, unions and optional fields in the initial state, such as `"stock"` or
-   * `"game.phase"`. Every other field of `state()`, at any depth, must exist with the same kind of
-   * value in the result of `migrate`, and in the stored state whenever you change `state`.
+   * The paths of the maps and unions in the initial state, whose keys may differ, such as `"stock"`
+   * or `"game.phase"`. Append `?` if a field is optional or can hold different kinds of value.
+   * Every other field of `state()`, at any depth, must exist with the same kind of value in the
+   * result of `migrate`, and in the stored state whenever you change `state`.
    */
-  readonly dynamic?: ReadonlyArray<NoInfer<`${keyof State & string}${"" | `.${string}`}`>>
+  readonly dynamic?: ReadonlyArray<NoInfer<`${keyof State & string}${"" | "?" | `.${string}`}`>>
   /**
    * The commands, by name. A command is a synchronous function that receives a mutable draft of the
    * state and the caller's input, and returns the result. If it throws, its changes are discarded.

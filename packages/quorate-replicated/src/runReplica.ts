@@ -162,8 +162,8 @@ export const runReplica = async <State>({
     }
   }
   // The node is in the middle of applying an entry, so it halts afterward.
-  replica.onNewVersion = () => queueMicrotask(checkVersion)
-  replica.onNewVersion()
+  replica.checkProgram = () => queueMicrotask(checkVersion)
+  replica.checkProgram()
   if (replica.version < program.version)
     log.warn(
       `upgrade awaits finalization: this replica has version ${program.version}, but version ` +

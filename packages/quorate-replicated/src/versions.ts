@@ -292,7 +292,7 @@ export const migrateBox = (program: Program<any>, machine: Machine<unknown>): Bo
   return box
 }
 
-const DYNAMIC_HINT = 'If a part of the state is a map, a union or optional, list it in "dynamic"'
+const DYNAMIC_HINT = 'List maps and unions in "dynamic", and optional fields with a "?" suffix'
 
 /** Returns a message if a stored state lacks the shape that its version's program expects. */
 export const describeShapeMismatch = (

@@ -125,8 +125,8 @@ export class CallError<out E = unknown> extends Schema.TaggedError<CallError>()(
     const effect = describeEffect(this.outcomes)
     const { received, needed } = this
     // With weights, learners or custom quorums, the number of replies alone does not decide.
-    const progress = received < needed ? `of ${needed} required` : "insufficient"
-    const counts = nodes.length === 0 ? "" : ` (received ${received} ${progress} replies)`
+    const progress = received < needed ? ` of ${needed} required` : ""
+    const counts = nodes.length === 0 ? "" : ` (received ${received}${progress} replies)`
     return `[${this.code}] ${this.method}: ${cause}${counts}${effect}; ${list}`
   }
 }

@@ -7,6 +7,7 @@ import * as Exit from "effect/Exit"
 import { NO_BYTES } from "../../base/bytes.ts"
 import type { ErrorCode } from "../../base/errorCode.ts"
 import type { NodeId } from "../../base/NodeId.ts"
+import { isThenable } from "../../base/realm.ts"
 import { tookEffect } from "../../client/callOutcome.ts"
 import type { CallResult, FailedCall } from "../../client/callTypes.ts"
 import { first, type Policy } from "../../quorum/Policy.ts"
@@ -203,7 +204,10 @@ export class Gateway {
     const { output, fullName } = method
     try {
       const replies = result.map((it) => ({ from: it.from, message: output.decode(it.message) }))
-      return { body: output.encode(method.combine!(replies)) }
+      const combined = method.combine!(replies)
+      if (!isThenable(combined)) return { body: output.encode(combined) }
+      combined.then(undefined, () => {})
+      throw new TypeError("the function returned a promise, but it must be synchronous")
     } catch (thrown) {
       this.options.onCombineThrew(fullName, thrown)
       return makeUnaryError("handler_threw", "failed to combine the replies; see the node's log")

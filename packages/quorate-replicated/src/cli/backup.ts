@@ -42,7 +42,8 @@ import { AUTHENTICATION_HELP, ENDPOINT_HELP, TLS_FLAGS } from "./dialReplica.ts"
 import { Inspector } from "./source.ts"
 
 /** The header of a backup file. */
-interface BackupHeader extends Pick<StateInfo, "name" | "version" | "timeMs" | "addresses"> {
+interface BackupHeader
+  extends Pick<StateInfo, "name" | "version" | "shapeDigest" | "timeMs" | "addresses"> {
   readonly index: number
   readonly stateBytesMax: number
 }
@@ -75,6 +76,7 @@ ${AUTHENTICATION_HELP}`,
 const toHeader = ({
   name,
   version,
+  shapeDigest,
   index,
   timeMs,
   addresses,
@@ -83,6 +85,7 @@ const toHeader = ({
   return {
     name,
     version,
+    shapeDigest,
     index: Number(index),
     timeMs,
     addresses,
@@ -167,7 +170,7 @@ running store.`,
 /** Creates a single-member group. The other replicas join it as they would after disk loss. */
 const initDataDir = (
   directory: string,
-  { name, version, index, timeMs, stateBytesMax }: BackupHeader,
+  { name, version, shapeDigest, index, timeMs, stateBytesMax }: BackupHeader,
   state: Iterable<Uint8Array>,
   address: string
 ): void => {
@@ -184,7 +187,7 @@ const initDataDir = (
   // A snapshot contains the whole `Machine`, of which the backup holds only the service's state.
   // Encode a machine with a placeholder state, then replace the placeholder with those bytes.
   const base = { state: new EncodedValue(undefined) }
-  const machine = { ...makeMachine(), base, version, index, timeMs }
+  const machine = { ...makeMachine(), base, version, shapeDigest, index, timeMs }
   const machinePieces = encodePieces([0, new ReplyCache().data, machine])
   function* pieces(): Generator<Uint8Array, void> {
     for (const piece of machinePieces) {

@@ -119,9 +119,9 @@ const openClient = (
       telemetry.call(name, call?.signal, async (traceparent) => {
         if (call?.fencingToken !== undefined)
           throw new RejectedError("a remote client cannot use a fencing token", "permission_denied")
-        const command = program && !isQuery ? findCommand(program, name) : undefined
+        const known = isQuery ? [] : listAllDefinitions(program, name)
         const hasKey = call?.idempotencyKey !== undefined
-        const checked = checkInput(command ? [command] : [], input, hasKey)
+        const checked = checkInput(known, input, hasKey)
         const request = { ...(await raceSignal(checked, call?.signal)), name, isQuery }
         if (hasKey) checkKeyFormat(call.idempotencyKey)
         return client.call(request, { ...call, traceparent })
@@ -137,6 +137,12 @@ const openClient = (
     "~metrics": { value: telemetry.readMetrics }
   }) as ServiceClient<any, any, any, any>
 }
+
+/** A client does not know which version is active, so its input may be valid for any of them. */
+const listAllDefinitions = (program: Program<any> | undefined, name: string): Array<object> =>
+  program === undefined
+    ? []
+    : [findCommand(program, name) ?? [], listAllDefinitions(program.previous, name)].flat()
 
 const openChannel = (
   service: string,

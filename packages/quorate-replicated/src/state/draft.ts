@@ -145,7 +145,8 @@ const createDraft = (base: object, drafts: Drafts, parent?: ParentRef): object =
   if (Array.isArray(base)) return createArrayDraft(base, drafts)
   const copy = base instanceof Uint8Array ? new Uint8Array(base) : new Date(base)
   drafts.set(copy, { base, current: () => copy })
-  return copy
+  // Listing a byte array's properties afterward would list every index.
+  return copy instanceof Uint8Array ? Object.preventExtensions(copy) : copy
 }
 
 /** Converts a {@link LargeObject} to a plain frozen object. Other values are returned unchanged. */
@@ -203,18 +204,25 @@ const isArrayKey = (key: PropertyKey): boolean =>
 
 const createArrayDraft = (base: ReadonlyArray<unknown>, drafts: Drafts): object => {
   const copy = [...base]
+  const get = (target: Array<unknown>, key: PropertyKey): unknown => {
+    const value = Reflect.get(target, key)
+    if (!isInState(value)) return value
+    const draft = createDraft(value, drafts)
+    Reflect.set(target, key, draft)
+    return draft
+  }
+  const checkKey = (key: PropertyKey): PropertyKey => {
+    if (isArrayKey(key)) return key
+    throw new InvalidStateError(`invalid array index ${JSON.stringify(String(key))}`)
+  }
   const { proxy, revoke } = Proxy.revocable(copy, {
-    get: (target, key) => {
-      const value = Reflect.get(target, key)
-      if (!isInState(value)) return value
-      const draft = createDraft(value, drafts)
-      Reflect.set(target, key, draft)
-      return draft
+    get,
+    getOwnPropertyDescriptor: (target, key) => {
+      get(target, key)
+      return Reflect.getOwnPropertyDescriptor(target, key)
     },
-    set: (target, key, value) => {
-      if (isArrayKey(key)) return Reflect.set(target, key, value)
-      throw new InvalidStateError(`invalid array index ${JSON.stringify(String(key))}`)
-    }
+    set: (target, key, value) => Reflect.set(target, checkKey(key), value),
+    defineProperty: (target, key, field) => Reflect.defineProperty(target, checkKey(key), field)
   })
   drafts.set(proxy, { base, current: () => copy, revoke })
   return proxy
@@ -405,12 +413,30 @@ const finalize = (value: unknown, drafts: Drafts, path: Path): unknown => {
   let next: object
   if (draft instanceof ObjectDraft) next = draft.finalize(finalizeChild)
   else {
+    if (drafts !== NO_DRAFTS && path[0] !== "result") checkLostWrites(value, draft, path)
     next = finalizeChildren(draft?.current() ?? value, finalizeChild, path)
     if (draft !== undefined && isShallowEqual(draft.base, next)) next = draft.base
   }
   markInState(next)
   if (draft !== undefined) draft.finalized = next
   return next
+}
+
+const TABLE_FIELDS: ReadonlySet<PropertyKey> = new Set(Object.keys(new Table()))
+
+/** Rejects the writes that no proxy could intercept, and that the state would not retain. */
+const checkLostWrites = (value: object, draft: Draft | undefined, path: Path): void => {
+  let extra: PropertyKey | undefined
+  if (value instanceof Table) {
+    if (draft !== undefined && value.isFrozen) throwInvalid(path, "a draft that has been frozen")
+    extra = Reflect.ownKeys(value).find((key) => !TABLE_FIELDS.has(key))
+  } else if (Array.isArray(value))
+    extra = draft ? undefined : Object.keys(value).findLast((key) => !isArrayKey(key))
+  else if (isDate(value)) extra = Object.keys(value)[0]
+  else extra = Object.getOwnPropertySymbols(value)[0]
+  if (extra === undefined) return
+  const hint = value instanceof Table ? ": use set(key, value)" : ""
+  throwInvalid([...path, String(extra)], `a property that the state cannot store${hint}`)
 }
 
 const finalizeChildren = (
@@ -421,7 +447,8 @@ const finalizeChildren = (
   // Copy with the constructor, because `slice` on a `Buffer` shares memory with the original.
   if (value instanceof Uint8Array) return new Uint8Array(value)
   if (value instanceof Table) {
-    for (const [cursor] of value.diff(value.base ?? new Table())) {
+    // The application can freeze a table too, but only a state's entries have been checked.
+    for (const [cursor] of value.diff(isInState(value.base) ? value.base! : new Table())) {
       // A packed entry needs no check, because it has already been part of a state.
       const entry = cursor?.decoded
       if (entry !== undefined) entry.value = materialize(finalizeChild(entry.value, entry.key))

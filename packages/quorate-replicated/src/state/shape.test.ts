@@ -1,4 +1,4 @@
-import { describe, expect, it } from "vitest"
+import { describe, expect, it, vi } from "vitest"
 import { Table } from "../../../../src/state/Table.ts"
 import { FakeConsensus } from "../../test/support/fakeConsensus.ts"
 import { replicated } from "../index.ts"
@@ -46,7 +46,16 @@ describe("describeMismatches", () => {
   ])("accepts a changed %s only if it is dynamic", (_, before, after) => {
     const states = [{ shop: { part: before } }, { shop: { part: after } }] as const
     expect(compare(...states)).toMatch(/^state.shop.part/)
-    expect(compare(...states, ["shop.part"])).toBeUndefined()
+    expect(compare(...states, ["shop.part?"])).toBeUndefined()
+  })
+
+  it("lets only the keys of a dynamic field differ, unless it is optional", () => {
+    const check = (state: object) => compare({ stock: { apples: 1 } }, state, ["stock"])
+    expect([{ stock: {} }, {}, { stock: 5 }].map(check)).toEqual([
+      undefined,
+      "state.stock is missing",
+      "state.stock is a number instead of an object"
+    ])
   })
 
   it("shortens a long list", () => {
@@ -67,7 +76,7 @@ describe("a group", () => {
     state: (): Shop => ({ n: 0, banner: "new", total: 0 }),
     commands: { hide: (state: Shop) => delete state.banner }
   }
-  const deploy = async (migrate: (old: Shop) => Shop, dynamic: Array<"banner"> = []) => {
+  const deploy = async (migrate: (old: Shop) => Shop, dynamic: Array<"banner?"> = []) => {
     const next = replicated({ ...changed, version: 2, previous, migrate, dynamic })
     const group = new FakeConsensus<Shop>(previous)
     await group.call(2, "hide", undefined)
@@ -83,7 +92,7 @@ describe("a group", () => {
   })
 
   it("accepts a migration that omits a dynamic field", async () => {
-    const group = await deploy((old) => ({ ...old, total: 0 }), ["banner"])
+    const group = await deploy((old) => ({ ...old, total: 0 }), ["banner?"])
     expect(await group.finalizeAt(2)).toBe(2)
   })
 
@@ -92,6 +101,8 @@ describe("a group", () => {
     await group.call(2, "hide", undefined)
     group.restart(1, replicated(changed))
     const order = { ...group.lastOrder!, call: "another" }
+    const halt = vi.spyOn(group.replica(1).instance, "checkProgram")
     await expect(group.resend(order)).rejects.toThrow("state.total is missing")
+    expect(halt).toHaveBeenCalled()
   })
 })

@@ -33,9 +33,9 @@ const getKind = (value: unknown): string => {
 }
 
 const toShape = (example: unknown, prefix: string, dynamic: ReadonlySet<string>): Shape => {
-  if (getKind(example) !== "an object") return getKind(example)
+  if (getKind(example) !== "an object" || dynamic.has(prefix.slice(0, -1))) return getKind(example)
   const fields = Object.entries(example as object)
-    .filter(([key, value]) => value !== undefined && !dynamic.has(prefix + key))
+    .filter(([key, value]) => value !== undefined && !dynamic.has(`${prefix}${key}?`))
     .map(([key, value]) => [key, toShape(value, `${prefix}${key}.`, dynamic)] as const)
   return new Map(fields.sort(([a], [b]) => (a < b ? -1 : 1)))
 }

@@ -8,6 +8,7 @@
  * Invariant: every replica can decode and apply the changes that {@link checkChanges} accepts.
  */
 import { Table } from "quorate"
+import { isDate, isPlainObject } from "quorate/internal"
 import type { Patch, Path } from "../entry.ts"
 import { RejectedError } from "../errors.ts"
 
@@ -47,7 +48,7 @@ export class TooLargeError extends RejectedError {
  * command can move such a part to a greater depth, or reference it any number of times.
  *
  * @param bytesMax ends the check early, once the encoding is certain to exceed this size
- * @throws RejectedError if they are too deep or too large
+ * @throws RejectedError if they are too deep, too large or not plain data
  */
 export const checkChanges = (
   patches: ReadonlyArray<Patch>,
@@ -65,7 +66,9 @@ export const checkChanges = (
     checkDepth(path)
     if (value instanceof Table || Array.isArray(value))
       for (const [at, item] of value.entries()) visitChild(at, item)
-    else if (!isSequence) for (const [at, item] of Object.entries(value)) visitChild(at, item)
+    else if (isPlainObject(value))
+      for (const [at, item] of Object.entries(value)) visitChild(at, item)
+    else if (!(isSequence || isDate(value))) throwInvalid(path, "not plain data")
     path.pop()
   }
   visitChild("result", result)

@@ -325,7 +325,10 @@ it("a client receives only the results of the versions that its types describe",
     previous: seats,
     state: () => ({ total: 0 }),
     migrate: ({ count }) => ({ total: 100 * count }),
-    commands: { add: (state, _: null) => ({ total: ++state.total }) },
+    commands: {
+      add: (state, _: null) => ({ total: ++state.total }),
+      book: command(Schema.toStandardSchemaV1(Schema.Struct({ price: Schema.Number })), () => {})
+    },
     queries: { owner: () => 0 }
   })
   const old = await seats.start(options)
@@ -342,6 +345,7 @@ it("a client receives only the results of the versions that its types describe",
   const first = await upgraded.commands.add(null, { idempotencyKey: "a" })
   expectTypeOf(first).toEqualTypeOf<number | { total: number }>()
   expect(first).toBe(3)
+  await upgraded.commands.book({ seat: "1A", user: "ann" } as never)
   await expect(latest.commands.add(null)).rejects.toThrow(/finalize the upgrade/)
 
   await node.finalizeUpgrade()
@@ -354,7 +358,8 @@ it("a client receives only the results of the versions that its types describe",
   expect(await client.commands.add(null, { idempotencyKey: "a" })).toBe(3)
   const retried = latest.commands.add(null, { idempotencyKey: "a" })
   await expect(retried).rejects.toThrow(/unknown: it has a result of version 1/)
-  for (const result of [1, 2, 3]) expect((await feed.next()).value).toMatchObject({ result })
+  for (const result of [1, 2, 3, undefined])
+    expect((await feed.next()).value).toMatchObject({ result })
   await expect(feed.next()).rejects.toMatchObject(outdated)
   const { value } = await latest.changes({ after: 0 }).next()
   expect(value).toMatchObject({ reset: { total: 301 } })

@@ -80,6 +80,24 @@ ${address}  leader      3        1
   assert.strictEqual(stderr, "", "the service says nothing of a visitor who leaves")
 })
 
+it("a program can start from a backup of the state that it has produced", async () => {
+  const shop = replicated({
+    name: "shop",
+    state: () => ({ stock: { apples: 1 } as Record<string, number> }),
+    commands: { sellOut: ({ stock }) => delete stock["apples"] }
+  })
+  const nodes = (await findFreePorts(1)).map((port) => `127.0.0.1:${port}`)
+  const [file, out] = [join(makeTempDir(), "shop.backup"), makeTempDir()]
+  const first = await shop.start({ nodes, dataDir: makeTempDir() })
+  await first.commands.sellOut()
+  await runCommand(["backup", nodes[0]!, file])
+  await first.stop()
+  await runCommand(["restore", file, "--out", out])
+  const restored = await shop.start({ nodes, dataDir: out })
+  onTestFinished(restored.stop)
+  assert.isEmpty(Object.keys(restored.state.stock))
+})
+
 it("quorate-replicated restore starts a new cluster from a backup", async () => {
   const { address } = await startHere({ A1: "ann" })
   const folder = makeTempDir()

@@ -1,0 +1,51 @@
+import { expect, it } from "vitest"
+import { encodeState } from "../../../../src/state/stateCodec.ts"
+import { FakeConsensus } from "../../test/support/fakeConsensus.ts"
+import { replicated, Table } from "../index.ts"
+import { runQuery } from "../query.ts"
+import { getVersions } from "../versions.ts"
+
+/** `new Function` creates a function in sloppy mode. */
+const run = (state: object, code: string) => new Function("s", "Table", code)(state, Table)
+
+const service = replicated({
+  name: "writes",
+  state: () => ({
+    table: new Table<object>().set("a", { items: [1], at: new Date(0) }),
+    list: [{ n: 1 }],
+    date: new Date(0),
+    bytes: Uint8Array.of(1)
+  }),
+  commands: { run },
+  queries: { run }
+})
+
+it.each([
+  ["s.table.bob = {}", "state.table.bob is a property that the state cannot store: use set"],
+  ["s.date.zone = 1", "state.date.zone is a property"],
+  ["s.added = []; s.added.key = 1", "state.added.key is a property"],
+  ["s.added = { [Symbol('a')]: 1 }", "state.added.Symbol(a) is a property"],
+  ["'use strict'; s.bytes.tag = 1", "internal error"],
+  ["Object.defineProperty(s.list, 'key', { value: 1 })", "invalid array index"],
+  ["s.table.freeze().get('a').n = 1", "a draft that has been frozen"],
+  ["s.added = new Table().set('a', new Set()).freeze().copy()", "an instance of Set"]
+])("the command %s is rejected", async (code, message) => {
+  await expect(new FakeConsensus(service).call(2, "run", code)).rejects.toThrow(message)
+})
+
+it("a write through an array's property descriptor takes effect", async () => {
+  const group = new FakeConsensus(service)
+  await group.call(2, "run", "Object.getOwnPropertyDescriptor(s.list, 0).value.n = 2")
+  expect(await group.call(2, "run", "return s.list[0].n")).toBe(2)
+})
+
+it.each([
+  ["return { ...s.table.get('a') }", undefined],
+  ["s.table.get('a').items.push(2)", expect.stringContaining("tried to change the state")]
+])("the query %s fails only if it writes", async (code, message) => {
+  const group = new FakeConsensus(service)
+  await group.call(2, "run", "")
+  const request = { ...getVersions(service.program), name: "run", input: encodeState(code) }
+  const { failure } = await runQuery(group.replica(2).instance, request)
+  expect(failure?.message).toEqual(message)
+})
