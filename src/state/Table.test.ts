@@ -1,6 +1,6 @@
 import { inspect } from "node:util"
 import { expect, it, vi } from "vitest"
-import { packPages } from "./stateCodec.ts"
+import { encodeState, packPages } from "./stateCodec.ts"
 import { PACKED_SIZE_MIN, Page, Table } from "./Table.ts"
 
 it("Table.diff skips the pages that a table shares with its copy", () => {
@@ -41,6 +41,19 @@ it("a large Table packs its entries, and Table.diff then exposes them as bytes",
   const [pair] = table.diff(makeTable())
   expect(pair![0]!.decoded).toBeUndefined()
   expect(Buffer.from(pair![0]!.bytes!).toString()).toContain("value")
+})
+
+it("a packed entry can contain a large Table", () => {
+  const makeLarge = () => {
+    const table = new Table<unknown>()
+    for (let key = 0; key < PACKED_SIZE_MIN; key++) table.set(`${key}`, key)
+    return table
+  }
+  const entry = { inner: makeLarge(), after: "end" }
+  const outer = makeLarge().set("0", entry)
+  packPages([outer])
+  expect(outer.find("0")!.decoded).toBeUndefined()
+  expect(Buffer.compare(encodeState(outer.get("0")), encodeState(entry))).toBe(0)
 })
 
 it.each([

@@ -500,9 +500,11 @@ class PackedEntryBuffer implements PackedEntries {
     return length < key.length
   }
   valueAt(offset: number): unknown {
-    this.seek(offset)
-    skipValue(reader)
-    return readValue(reader, 1)
+    // Decoding a large table within the value uses the shared reader.
+    const from = new Reader()
+    this.seek(offset, from)
+    skipValue(from)
+    return readValue(from, 1)
   }
   bytesAt(offset: number): Uint8Array {
     this.seek(offset)
@@ -510,10 +512,10 @@ class PackedEntryBuffer implements PackedEntries {
     skipEntry(reader)
     return bytes.subarray(at, reader.at)
   }
-  private seek(offset: number): void {
+  private seek(offset: number, from = reader): void {
     let at = offset
     for (const piece of this.pieces) {
-      if (at < piece.length) return reader.set(piece, at, piece.length)
+      if (at < piece.length) return from.set(piece, at, piece.length)
       at -= piece.length
     }
   }
