@@ -122,10 +122,11 @@ it.live("server interceptors run once for every form of call that a standard cli
     const transport = createConnectTransport({ baseUrl, httpVersion: "2" })
     const kv = createClient(KvDescriptor, transport)
     const feed = createClient(FeedDescriptor, transport)
+    const singleNode = { "quorate-single-node": "true" }
     for (const form of ["plain", "read", "put", "tell", "hint", "follow", "watch"] as const) {
       const call = async (headers: Record<string, string>) => {
         if (form !== "follow" && form !== "watch") await kv[form]({}, { headers })
-        else for await (const _ of feed[form]({}, { headers }));
+        else for await (const _ of feed[form]({}, { headers: { ...headers, ...singleNode } }));
       }
       yield* Effect.promise(() => call({ user: "ann" }))
       yield* expectEvents(form, "allowed", "handled")

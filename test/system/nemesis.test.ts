@@ -3,7 +3,7 @@ import type { Operation } from "quorate/testing"
 import { describe, expect, it } from "vitest"
 import { findLogAnomaly } from "../../tools/nemesis/byzantine/logHistory.ts"
 import { findWatchAnomaly } from "../../tools/nemesis/kv/workload.ts"
-import { findAnomalies } from "../../tools/nemesis/service/bank.ts"
+import { computeBalances, findAnomalies } from "../../tools/nemesis/service/bank.ts"
 import { runSource } from "../support/processes/program.ts"
 
 const nemesis = (line: string) => runSource("tools/nemesis/main.ts", line.split(" ")).ended
@@ -99,20 +99,22 @@ describe("findLogAnomaly", () => {
 })
 
 it("findAnomalies describes each kind of inconsistency in a service's state", () => {
-  const right = { money: 4_000, seats: { A1: "1" }, runs: { "1": 1, "2": 1 }, moves: 0 }
+  const balances = [1_000, 1_000, 1_000, 1_000]
+  const right = { balances, seats: { A1: "1" }, runs: { "1": 1, "2": 1 }, moves: 0 }
   const seen = [
-    { id: "1", seat: "A1", outcome: "done" },
-    { id: "2", outcome: "unknown" },
-    { id: "3", seat: "A1", outcome: "refused" }
+    { input: { id: "1", seat: "A1" }, outcome: "done" },
+    { input: { id: "2", from: 0, to: 1, amount: 5 }, outcome: "done" },
+    { input: { id: "3", seat: "A1" }, outcome: "refused" }
   ] as const
   const wrong = (change: object) => findAnomalies({ ...right, ...change }, seen, 0)
   expect(wrong({})).toBeUndefined()
-  expect(wrong({ money: 3_999 })).toBe("total balance is 3999, expected 4000")
+  expect(wrong({ balances: [3_999] })).toBe("total balance is 3999, expected 4000")
   expect(wrong({ moves: 1 })).toBe("too many state migrations: 1 in 0 upgrades")
   expect(wrong({ runs: { "1": 2 } })).toBe("1 was executed 2 times")
   expect(wrong({ runs: {} })).toBe("1 was acknowledged but is missing from the state")
-  expect(wrong({ runs: { "1": 1, "3": 1 } })).toBe("3 was rejected but was executed")
+  expect(wrong({ runs: { "1": 1, "2": 1, "3": 1 } })).toBe("3 was rejected but was executed")
   expect(wrong({ seats: { A1: "3" } })).toBe("1 booked A1, but its owner is 3")
+  expect(computeBalances(seen)).toEqual([995, 1_005, 1_000, 1_000])
 })
 
 it("findWatchAnomaly reports missing, incorrect and duplicate changes", () => {

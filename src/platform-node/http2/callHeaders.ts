@@ -1,4 +1,4 @@
-/** The response headers that describe why a unary call failed. */
+/** The headers of calls without a link. All but the first describe why a call failed. */
 export const HEADER = {
   /** In a request, `true` asks for one node's reply to a `QUORUM` method instead of a quorum's. */
   singleNode: "quorate-single-node",

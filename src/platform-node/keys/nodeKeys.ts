@@ -18,7 +18,7 @@ import { SIGNATURE_BYTES } from "../../wire/merkleBatch.ts"
 export const CLIENT_KEY_FILE = "client.pem"
 
 /** @inline */
-interface GeneratedKey {
+type GeneratedKey = {
   /** The private key in PKCS #8 PEM format. Store it in the file that the `key` option names. */
   readonly privateKey: string
   /** The public key as 64 hexadecimal digits, which is the form that a group file uses. */

@@ -42,7 +42,7 @@ export const suite: Suite = defineSuite(
       seed: 20000002
     },
     "mysticeti-snapshot-without-ordered": {
-      summary: "A node that skips to a checkpoint keeps its old record of which blocks are ordered",
+      summary: "A node that installs a snapshot keeps its old record of which blocks are ordered",
       source: "Babel et al., 2023: a leader orders only the blocks that no earlier leader ordered",
       edits: {
         [MYSTICETI]: [
