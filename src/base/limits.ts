@@ -571,7 +571,7 @@ export const DECODING_LIMITS = {
 } as const
 
 /**
- * The limits on the keys in a remote client's input. They exclude the keys that an attacker can
+ * The limits on the keys in a command's input. They exclude the keys that an attacker can
  * make collide in V8's hash tables, which would make decoding take quadratic time.
  */
 export const INPUT_KEY_LIMITS = {

@@ -1,6 +1,6 @@
 /** Runs the connect-node example of docs/guides/connect.md. */
 import { once } from "node:events"
-import { createServer } from "node:http"
+import { createServer, request } from "node:http"
 import { Code, ConnectError, createContextKey, type Interceptor } from "@connectrpc/connect"
 import { connectNodeAdapter } from "@connectrpc/connect-node"
 import { Effect, Layer } from "effect"
@@ -63,4 +63,12 @@ it("a service on a connect-node server answers only requests with a valid token"
   }
   expect(await post("ann-token")).toEqual({ text: "hello" })
   expect(await post("forged")).toMatchObject({ code: "unauthenticated" })
+
+  // A client that has stalled does not prevent the shutdown.
+  const stalled = request(`http://${address}/rb.v1.ReliableBroadcast/Broadcast`, {
+    method: "POST",
+    headers: { "content-type": "application/json", expect: "100-continue" }
+  })
+  await once(stalled, "continue")
+  await Promise.all([once(stalled, "error"), group.stop(1)])
 })

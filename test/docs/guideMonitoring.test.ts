@@ -11,7 +11,7 @@ import {
 } from "@opentelemetry/sdk-trace-base"
 import Fastify from "fastify"
 import { pino } from "pino"
-import { register } from "prom-client"
+import { type OpenMetricsContentType, Registry, register } from "prom-client"
 import {
   formatMetrics,
   type MetricsSource,
@@ -201,9 +201,15 @@ it("a group reports its commands", async () => {
   const registered = await register.metrics()
   const listSeries = (text: string) => text.match(/^(# TYPE .*|quorate_command.*)$/gm)!.sort()
   expect(listSeries(registered)).toEqual([...new Set(listSeries(body))])
+  const openMetrics = new Registry<OpenMetricsContentType>()
+  openMetrics.setContentType(Registry.OPENMETRICS_CONTENT_TYPE)
+  registerMetrics(openMetrics, client)
+  openMetrics.clear()
+  registerMetrics(openMetrics, nodes[0]!, client)
   for (const [text, calls] of [
     [body, 2],
     [registered, 2],
+    [await openMetrics.metrics(), 2],
     [scraped, 1]
   ] as const) {
     expect(text).toContain(

@@ -1,6 +1,12 @@
 /** Validates the input of commands against their schemas and the size limit. */
 
-import { decodeState, encodeState, isThenable, NotSerializableError } from "quorate/internal"
+import {
+  decodeState,
+  decodeUnpacked,
+  encodeState,
+  isThenable,
+  NotSerializableError
+} from "quorate/internal"
 import { FIELDS_BYTES_MAX, RejectedError, type ValidationIssue } from "./errors.ts"
 import { readAll, trackReads } from "./inputFields.ts"
 
@@ -119,11 +125,21 @@ export const declaresFields = (command: object, input: Uint8Array): boolean => {
 /** The maximum size of an encoded input, which must fit in one message. */
 const INPUT_BYTES_MAX = 1_000_000
 
-/** @throws RejectedError if an encoded input is too large */
-export const checkInputSize = ({ length }: Uint8Array): void => {
-  if (length <= INPUT_BYTES_MAX) return
-  const problem = `command input is too large: ${length} bytes (limit: ${INPUT_BYTES_MAX})`
-  throw new RejectedError(`${problem}; split it into several commands`, 413)
+/**
+ * Local and remote calls have the same limits, because either may be a retry of the other.
+ * @throws RejectedError if an encoded input is too large or malformed
+ */
+export const checkEncodedInput = (input: Uint8Array): void => {
+  if (input.length > INPUT_BYTES_MAX) {
+    const problem = `command input is too large: ${input.length} bytes (limit: ${INPUT_BYTES_MAX})`
+    throw new RejectedError(`${problem}; split it into several commands`, 413)
+  }
+  try {
+    decodeUnpacked(input, { limitKeys: true })
+  } catch (error) {
+    if (!(error instanceof NotSerializableError)) throw error
+    throw new RejectedError(`malformed input: ${error.message}`, 400)
+  }
 }
 
 /** A caller's input, encoded but otherwise unchanged. */
@@ -149,7 +165,7 @@ export const checkInput = async (
   hasKey = false
 ): Promise<CheckedInput> => {
   const input = encodeInput(value)
-  checkInputSize(input)
+  checkEncodedInput(input)
   for (const command of commands) {
     try {
       if (hasSchema(command)) await validate(command, value)

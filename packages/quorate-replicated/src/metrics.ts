@@ -38,12 +38,13 @@ export const formatMetrics = (...sources: ReadonlyArray<MetricsSource>): string 
  */
 interface Registry {
   registerMetric(metric: never): void
+  getSingleMetric(name: string): unknown
 }
 
 /** What has been added to a registry. A registry accepts each name only once. */
 interface Registration {
   readonly sources: Set<MetricsSource>
-  readonly names: Set<string>
+  readonly metrics: WeakSet<object>
 }
 const registrations = new WeakMap<Registry, Registration>()
 
@@ -68,7 +69,7 @@ export const registerMetrics = (
   registry: Registry,
   ...sources: ReadonlyArray<MetricsSource>
 ): (() => void) => {
-  const registration = registrations.get(registry) ?? { sources: new Set(), names: new Set() }
+  const registration = registrations.get(registry) ?? { sources: new Set(), metrics: new WeakSet() }
   registrations.set(registry, registration)
   // A scrape requests all metrics in one turn, so they share one reading.
   let reading: ReadonlyArray<Metric> | undefined
@@ -77,16 +78,18 @@ export const registerMetrics = (
     reading = readMetrics([...registration.sources])
     queueMicrotask(() => (reading = undefined))
     for (const { name, help, type } of reading) {
-      if (registration.names.has(name)) continue
+      if (registration.metrics.has(registry.getSingleMetric(name) as object)) continue
+      // For OpenMetrics, the registry removes `_total` from a counter's name, and adds it itself.
       const get = async () => {
-        const metric = read().find((it) => it.name === name)
-        const values = (metric ? listSeries(metric) : []).map(({ name: metricName, ...sample }) => {
-          return { ...sample, metricName }
-        })
-        return { name, help, type, aggregator: "sum", values }
+        const current = read().find((it) => it.name === name)
+        const values = (current ? listSeries(current) : []).map(({ name: series, ...sample }) =>
+          series === name ? sample : { ...sample, metricName: series }
+        )
+        return { name: metric.name, help, type, aggregator: "sum", values }
       }
-      registry.registerMetric({ name, help, type, get, reset: () => {} } as never)
-      registration.names.add(name)
+      const metric = { name, help, type, get, reset: () => {} }
+      registry.registerMetric(metric as never)
+      registration.metrics.add(metric)
     }
     return reading
   }

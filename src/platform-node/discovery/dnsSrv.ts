@@ -15,7 +15,8 @@ import type { Discovery } from "./discovery.ts"
 interface DnsSrvOptions {
   /**
    * The IP addresses of the DNS servers to ask for the SRV records and for the addresses of their
-   * targets, each with an optional port.
+   * targets, each with an optional port. Targets are then dialed by IP address, so with TLS, set
+   * `serverName` unless the certificates contain those addresses.
    * @defaultValue the servers of the operating system
    */
   readonly servers?: ReadonlyArray<string>

@@ -69,7 +69,7 @@ const handlers = {
   read: () => node.read(summarize).catch((error) => void toOutcome(error)),
   /** Returns the active version, or `undefined` if the finalization has failed. */
   finalize: () => node.finalizeUpgrade().catch((error) => void toOutcome(error)),
-  /** Executes a command, here or through a remote client, with `input.id` as its idempotency key. */
+  /** Executes a command, here or through a remote client, with `input.id` as its key. */
   execute: (command: "book" | "pay" | "load", input: any, isRemote = false) =>
     (isRemote ? client : node).commands[command](input, { idempotencyKey: input.id }).then(
       () => "done" as const,

@@ -10,8 +10,8 @@ import type { MessageInitShape } from "@bufbuild/protobuf"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import { HandlerError, type Protocol } from "quorate"
-import { decodeUnpacked, encodeState, NotSerializableError } from "quorate/internal"
-import { checkInputSize } from "../command.ts"
+import { encodeState } from "quorate/internal"
+import { checkEncodedInput } from "../command.ts"
 import { HistoryExpiredError, OutcomeUnknownError, RejectedError, toFailure } from "../errors.ts"
 import {
   type ChangeSchema,
@@ -151,13 +151,7 @@ const checkRequest = ({ id, name, input }: ClientCommand): void => {
       `invalid command name: expected 1 to ${NAME_LENGTH_MAX} characters`,
       400
     )
-  checkInputSize(input)
-  try {
-    decodeUnpacked(input, { limitKeys: true })
-  } catch (error) {
-    if (!(error instanceof NotSerializableError)) throw error
-    throw new RejectedError(`malformed input: ${error.message}`, 400)
-  }
+  checkEncodedInput(input)
 }
 
 /** Yields the commands after a position. At a gap it stops, and the client requests a reset. */

@@ -226,6 +226,11 @@ describe.each(CALLERS)("a call through %s", (_, getCaller) => {
     expect(replaced.statusCode).toBe(413)
   })
 
+  it("limits the keys in an input, as it does for a remote client's retry", async () => {
+    const error = await getError(caller.commands.reject({ ["k".repeat(16_384)]: 1 }, LONG_TIMEOUT))
+    expect(error).toMatchObject({ statusCode: 400, message: expect.stringMatching(/too long/) })
+  })
+
   it("hides an exception, and a rejection that cannot be sent", async () => {
     for (const error of [
       await getError(caller.commands.fail(null, LONG_TIMEOUT)),
