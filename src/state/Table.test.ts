@@ -43,6 +43,12 @@ it("a large Table packs its entries, and Table.diff then exposes them as bytes",
   expect(Buffer.from(pair![0]!.bytes!).toString()).toContain("value")
 })
 
+it("a Table has no entry for the key undefined, which untyped code may pass", () => {
+  const key = undefined as never
+  for (const table of [makeTable(), makeTable("a")])
+    expect([table.has(key), table.get(key), table.delete(key)]).toEqual([false, undefined, false])
+})
+
 it("a packed entry can contain a large Table", () => {
   const makeLarge = () => {
     const table = new Table<unknown>()

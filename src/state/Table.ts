@@ -91,9 +91,8 @@ export class Table<Value> {
    */
   get(key: string): Value | undefined {
     const page = this.findPage(key)
-    if (page === undefined) return undefined
-    const at = page.search(key)
-    return page.keyAt(at) === key ? this.read(page, at) : undefined
+    const at = page?.indexOf(key) ?? -1
+    return at < 0 ? undefined : this.read(page!, at)
   }
   private read(page: Page<Value>, at: number): Value {
     if (this.draftHooks === undefined) return page.valueAt(at)
@@ -105,14 +104,13 @@ export class Table<Value> {
    */
   find(key: string): Cursor<Value> | undefined {
     const page = this.findPage(key)
-    const at = page?.search(key) ?? 0
-    return page?.keyAt(at) === key ? new Cursor(page, at) : undefined
+    const at = page?.indexOf(key) ?? -1
+    return at < 0 ? undefined : new Cursor(page!, at)
   }
 
   /** Returns true if the table contains the key. */
   has(key: string): boolean {
-    const page = this.findPage(key)
-    return page?.keyAt(page.search(key)) === key
+    return this.find(key) !== undefined
   }
 
   /**
@@ -152,9 +150,8 @@ export class Table<Value> {
    * @throws TypeError if the table is frozen and contains the key
    */
   delete(key: string): boolean {
-    const found = this.findPage(key)
-    const at = found?.search(key) ?? 0
-    if (found?.keyAt(at) !== key) return false
+    const at = this.findPage(key)?.indexOf(key) ?? -1
+    if (at < 0) return false
     const [page, ancestors] = this.getWritablePage(key)
     if (undoLog !== undefined) {
       const previous = page.valueAt(at)
@@ -600,6 +597,12 @@ export class Page<Value> {
   setPacked(packed: PackedEntries, offsets: Array<number>): void {
     this.packed = packed
     this.items = offsets
+  }
+
+  /** Returns the position of a key, or -1 if the page does not contain it. */
+  indexOf(key: string): number {
+    const at = this.search(key)
+    return at < this.size && this.keyAt(at) === key ? at : -1
   }
 }
 /** The maximum number of entries in a page, and of children in a branch. */

@@ -1,4 +1,5 @@
-import { describe, expect, it } from "vitest"
+import { describe, expect, it, vi } from "vitest"
+import { Writer } from "../base/binary.ts"
 import { INPUT_KEY_LIMITS } from "../base/limits.ts"
 import { decodeState, decodeUnpacked, encodeState, NotSerializableError } from "./stateCodec.ts"
 
@@ -69,4 +70,13 @@ describe("decodeState", () => {
     const value = { 7: "a", 1023: "b", 4294967294: "c", 4294967295: "d", "1e9": "e" }
     expect(Object.entries(decodeState(encodeState(value))!)).toEqual(Object.entries(value))
   })
+})
+
+it("an encoding that is interrupted at its last step leaves nothing in the next one", () => {
+  // A watchdog can terminate a command at any call.
+  vi.spyOn(Writer.prototype, "take").mockImplementationOnce(() => {
+    throw new Error("terminated")
+  })
+  expect(() => encodeState("first")).toThrow("terminated")
+  expect(decodeState(encodeState("second"))).toBe("second")
 })

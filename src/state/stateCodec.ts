@@ -74,12 +74,14 @@ export const encodeState = (value: unknown): Uint8Array => {
   const writer = idleWriter ?? new Writer(1024)
   idleWriter = undefined
   writeValue(writer, value, [], undefined)
+  const bytes = writer.take()
   idleWriter = writer
-  return writer.take()
+  return bytes
 }
 /**
  * Allocating a writer costs more than encoding a small value. The shared writer is `undefined`
- * while it is in use, because a getter may encode another value, and after an encoding has failed.
+ * until it is empty again, because a getter may encode another value, and because an encoding may
+ * fail or be terminated by a watchdog.
  */
 let idleWriter: Writer | undefined
 
