@@ -46,9 +46,13 @@ export const runQuery = async <State>(
       if (diffStates(before, box).length > 0)
         throw new InvalidStateError(`query "${name}" tried to change the state`)
       checkChanges([], result, ENTRY_BYTES_MAX)
-      return encodeState(result)
+      return result
     }
-    const guarded = () => runAtTime(now, () => replica.guard(name, run, true))
+    const guarded = () => {
+      const bytes = encodeState(runAtTime(now, () => replica.guard(name, run, true)))
+      if (bytes.length <= ENTRY_BYTES_MAX) return bytes
+      throw new TooLargeError(`${bytes.length} bytes`, ENTRY_BYTES_MAX)
+    }
     return { result: replica.observe(request, guarded) }
   } catch (thrown) {
     return {

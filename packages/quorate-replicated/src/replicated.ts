@@ -195,8 +195,8 @@ export interface Replica<State, C, Q = NoQueries, Older extends ServiceTypes = n
   readonly queries: Calls<Q, Older["queries"], ReadOptions>
   /**
    * An immutable snapshot of this replica's local state, which may be stale. For a linearizable
-   * read, use `read`. Never modify a byte array in the state, because byte arrays cannot be
-   * frozen.
+   * read, use `read`. Never assign to an element of a byte array in the state, because JavaScript
+   * cannot freeze those elements.
    */
   readonly state: ReadOnly<State>
   /**

@@ -8,7 +8,7 @@
  * know, and any caller whose types do not describe its results.
  */
 
-import { decodeUnpacked, encodeState, isThenable } from "quorate/internal"
+import { decodeUnpacked, encodeState, isThenable, NotSerializableError } from "quorate/internal"
 import { type CheckedInput, declaresFields, hasSchema, validate } from "./command.ts"
 import { type ErrorClasses, Refusal, RejectedError, serializeRejection } from "./errors.ts"
 import { digestSource, trackReads } from "./inputFields.ts"
@@ -145,6 +145,7 @@ export const makeInputReader = (
     const bytes = encodeState(output)
     return () => decodeUnpacked(bytes)
   }
+  const parse = () => validate(command, decodeUnpacked(input))
   const invalid =
     (error: unknown): InputReader =>
     () => {
@@ -153,10 +154,11 @@ export const makeInputReader = (
         : error
     }
   try {
-    const output = validate(command, decodeUnpacked(input))
+    const output = parse()
     return isThenable(output) ? output.then(valid).catch(invalid) : valid(output)
   } catch (error) {
-    return invalid(error)
+    // Only the schema can copy an output that is not plain data, such as a class instance.
+    return error instanceof NotSerializableError ? parse : invalid(error)
   }
 }
 

@@ -24,7 +24,7 @@ import {
   isThenable
 } from "quorate/internal"
 import type { Path } from "../entry.ts"
-import { freezeDate, isInState, markInState } from "./frozen.ts"
+import { freezeBytes, freezeDate, isInState, markInState } from "./frozen.ts"
 import {
   applyWrites,
   DELETED,
@@ -317,7 +317,8 @@ class ObjectDraft implements Draft, ProxyHandler<object> {
     if (!this.has(target, key)) return undefined
     return { value: this.get(target, key), configurable: true, enumerable: true, writable: true }
   }
-  defineProperty(target: object, key: PropertyKey, { value, get }: PropertyDescriptor): boolean {
+  defineProperty(target: object, key: PropertyKey, field: PropertyDescriptor): boolean {
+    const { value, get } = { value: this.get(target, key), ...field }
     return this.set(target, key, get ? get() : value)
   }
   deleteProperty(target: object, key: PropertyKey): boolean {
@@ -444,16 +445,19 @@ const finalizeChildren = (
   finalizeChild: (item: unknown, at: string | number) => unknown,
   path: Path
 ): object => {
-  // Copy with the constructor, because `slice` on a `Buffer` shares memory with the original.
-  if (value instanceof Uint8Array) return new Uint8Array(value)
+  if (value instanceof Uint8Array) return freezeBytes(value)
   if (value instanceof Table) {
     // The application can freeze a table too, but only a state's entries have been checked.
-    for (const [cursor] of value.diff(isInState(value.base) ? value.base! : new Table())) {
-      // A packed entry needs no check, because it has already been part of a state.
-      const entry = cursor?.decoded
-      if (entry !== undefined) entry.value = materialize(finalizeChild(entry.value, entry.key))
+    const changed = [...value.diff(isInState(value.base) ? value.base! : new Table())]
+    // A packed entry needs no check, because it has already been part of a state.
+    const entries = changed.flatMap(([cursor]) => cursor?.decoded ?? [])
+    // The entries may be shared with a table that the application keeps, so replace them.
+    const table = value.isFrozen ? value.copy() : value
+    for (const { key, value: item } of entries) {
+      const next = materialize(finalizeChild(item, key))
+      if (next !== item) table.set(key, next)
     }
-    return value.freeze()
+    return table.freeze()
   }
   if (Array.isArray(value)) {
     // Filling the holes instead would let `list[4e9] = 1` exhaust the memory.

@@ -54,3 +54,23 @@ export const freezeDate = (date: Date): Date => {
   markInState(copy)
   return Object.freeze(copy)
 }
+
+const throwFrozenBytes = (): never => {
+  throw new TypeError("cannot modify a frozen Uint8Array: copy it with slice()")
+}
+
+const FROZEN_BYTES_PROTOTYPE: object = Object.create(Uint8Array.prototype, {
+  ...Object.fromEntries(
+    ["copyWithin", "fill", "reverse", "set", "sort"].map((it) => [it, { value: throwFrozenBytes }])
+  ),
+  subarray: {
+    value(this: Uint8Array, start?: number, end?: number): Uint8Array {
+      const view = Uint8Array.prototype.subarray.call(this, start, end)
+      return Object.setPrototypeOf(view, FROZEN_BYTES_PROTOTYPE)
+    }
+  }
+})
+
+/** Returns a copy whose mutating methods throw. JavaScript cannot forbid writes to its elements. */
+export const freezeBytes = (bytes: Uint8Array): Uint8Array =>
+  Object.setPrototypeOf(new Uint8Array(bytes), FROZEN_BYTES_PROTOTYPE)

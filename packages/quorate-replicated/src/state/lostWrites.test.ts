@@ -4,6 +4,7 @@ import { FakeConsensus } from "../../test/support/fakeConsensus.ts"
 import { replicated, Table } from "../index.ts"
 import { runQuery } from "../query.ts"
 import { getVersions } from "../versions.ts"
+import { freeze, runOnDraft } from "./draft.ts"
 
 /** `new Function` creates a function in sloppy mode. */
 const run = (state: object, code: string) => new Function("s", "Table", code)(state, Table)
@@ -33,16 +34,34 @@ it.each([
   await expect(new FakeConsensus(service).call(2, "run", code)).rejects.toThrow(message)
 })
 
-it("a write through an array's property descriptor takes effect", async () => {
+it.each([
+  ["Object.getOwnPropertyDescriptor(s.list, 0).value.n = 2", 2],
+  ["Object.defineProperty(s.list[0], 'n', { enumerable: true })", 1]
+])("the command %s has its usual effect", async (code, expected) => {
   const group = new FakeConsensus(service)
-  await group.call(2, "run", "Object.getOwnPropertyDescriptor(s.list, 0).value.n = 2")
-  expect(await group.call(2, "run", "return s.list[0].n")).toBe(2)
+  await group.call(2, "run", code)
+  expect(await group.call(2, "run", "return s.list[0].n")).toBe(expected)
+})
+
+it("storing a copy of a table does not freeze the entries of the original", () => {
+  const template = new Table<{ n: number }>().set("a", { n: 1 })
+  runOnDraft({}, (draft) => void Object.assign(draft, { table: template.copy() }))
+  expect(Object.isFrozen(template.get("a"))).toBe(false)
+})
+
+it("the methods of a state's byte array cannot modify it, but those of a copy can", () => {
+  const { bytes } = freeze({ bytes: Uint8Array.of(2, 1) })
+  expect(() => bytes.sort()).toThrow("cannot modify a frozen Uint8Array")
+  expect(() => bytes.subarray(1).fill(0)).toThrow("cannot modify a frozen Uint8Array")
+  expect(bytes.slice().sort()).toStrictEqual(Uint8Array.of(1, 2))
+  expect(bytes).toStrictEqual(Uint8Array.of(2, 1))
 })
 
 it.each([
   ["return { ...s.table.get('a') }", undefined],
-  ["s.table.get('a').items.push(2)", expect.stringContaining("tried to change the state")]
-])("the query %s fails only if it writes", async (code, message) => {
+  ["s.table.get('a').items.push(2)", expect.stringContaining("tried to change the state")],
+  ["return new Array(200000).fill(0.5)", expect.stringContaining("read the data in smaller pages")]
+])("the query %s fails only if it writes or returns too much", async (code, message) => {
   const group = new FakeConsensus(service)
   await group.call(2, "run", "")
   const request = { ...getVersions(service.program), name: "run", input: encodeState(code) }
