@@ -124,18 +124,20 @@ export class Observer {
         `lost command: ${running.process.name} is missing index ${lost}, ${text} (${by})`
       )
     }
-    // Match each acknowledgment to a distinct change within its range of indexes. The greedy order
-    // (earliest upper bound first, lowest free index) finds a complete matching if one exists.
-    const free = [...commands.keys()].sort((a, b) => a - b)
-    const acknowledged = this.acknowledged.toSorted((a, b) => a.upTo - b.upTo)
-    for (const { text, after, upTo, feed } of acknowledged) {
-      const at = free.findIndex((it) => it > after && it <= upTo && events.get(it)!.text === text)
-      if (at >= 0) free.splice(at, 1)
-      else if (!this.hasBlindSpot(feed, after, upTo))
-        scheduler.fail(
-          `lost command: ${text} was not found ` +
-            `at indexes ${after + 1} to ${Math.min(upTo, this.newest)}`
-        )
+    // Give each acknowledgment its own index, by searching for augmenting paths (Kuhn, 1955).
+    const owners = new Map<number, ReadonlyArray<number>>()
+    const assign = (candidates: ReadonlyArray<number>, tried: Set<number>): boolean => {
+      const index =
+        candidates.find((it) => !owners.has(it)) ??
+        candidates.find((it) => !tried.has(it) && assign(owners.get(it)!, tried.add(it)))
+      if (index !== undefined) owners.set(index, candidates)
+      return index !== undefined
+    }
+    for (const acknowledgment of this.acknowledged) {
+      if (assign(this.listCandidates(acknowledgment), new Set())) continue
+      const { text, after, upTo } = acknowledgment
+      const range = `${after + 1} to ${Math.min(upTo, this.newest)}`
+      scheduler.fail(`lost command: ${text} was not found at indexes ${range}`)
     }
     for (const [command, { length }] of Map.groupBy(commands.values(), (name) => name))
       if (length > callsOf(command))
@@ -146,13 +148,16 @@ export class Observer {
   }
 
   /**
-   * Returns whether a range may contain a command that no feed has emitted. The reset that reports
-   * a migration also covers the commands that were applied together with the migration.
+   * Returns the indexes that may hold a command, including those that no feed has emitted. The
+   * reset that reports a migration also covers the commands that were applied together with it.
    */
-  private hasBlindSpot(feed: Feed | undefined, after: number, upTo: number): boolean {
-    for (let index = after + 1; index <= Math.min(upTo, this.newest); index++)
-      if ((feed === undefined || isSkipped(feed, index)) && !this.hasPassed(index)) return true
-    return false
+  private listCandidates({ text, after, upTo, feed }: Acknowledgment): ReadonlyArray<number> {
+    const length = Math.min(upTo, this.newest) - after
+    return Array.from({ length }, (_, i) => after + 1 + i).filter((index) =>
+      this.commands.has(index)
+        ? this.events.get(index)!.text === text
+        : (feed === undefined || isSkipped(feed, index)) && !this.hasPassed(index)
+    )
   }
 
   /** Returns whether any feed has reached an index without skipping it. */

@@ -5,6 +5,7 @@ import { Scheduler, SimProcess } from "../../src/simulation/scheduler.ts"
 import { VersionObserver } from "../../src/simulation/versionObserver.ts"
 
 const service = { program: { version: 1 } } as AnyService
+const RESET = "reset"
 
 /** Returns the violation that the observer finds in scripted replicas. */
 const findViolation = async (
@@ -20,7 +21,10 @@ const findViolation = async (
       index: answers.length,
       version: 1,
       state,
-      changes: () => answers.map((result, i) => ({ index: i + 1, command: "book", result })),
+      changes: () =>
+        answers.map((result, i) =>
+          result === RESET ? { index: i + 1 } : { index: i + 1, command: "book", result }
+        ),
       states: () => [state],
       whileLeader: async () => {}
     }
@@ -42,6 +46,24 @@ describe("the observer of a simulated service", () => {
         const running = await replica(["ann", "bob"])
         observer.acknowledge("book", "bob", 1, running)
         observer.finish([running, await replica(["ann", "bob"])], () => 2)
+      }
+    ],
+    [
+      "nothing if a reset hides one of two equal commands",
+      /^none$/,
+      async (observer, replica) => {
+        const running = await replica([RESET, "ann"])
+        for (const after of [0, 1]) observer.acknowledge("book", "ann", after, running)
+        observer.finish([running], () => 2)
+      }
+    ],
+    [
+      "more acknowledged commands than a reset can hide",
+      /^lost command: book → "bob"/,
+      async (observer, replica) => {
+        const running = await replica([RESET])
+        for (const result of ["ann", "bob"]) observer.acknowledge("book", result, 0, running)
+        observer.finish([running], () => 2)
       }
     ],
     [
