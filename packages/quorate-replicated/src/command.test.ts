@@ -11,6 +11,12 @@ it("checkInput accepts an asynchronous schema", async () => {
   await expect(checkInput([greet], "ann")).resolves.toMatchObject({ isValidated: true })
 })
 
+it("checkInput leaves a schema's exception to the leader if the call has a key", async () => {
+  const broken = command({ "~standard": { validate: () => Promise.reject("down") } }, () => {})
+  await expect(checkInput([broken], 1)).rejects.toBe("down")
+  await expect(checkInput([broken], 1, true)).resolves.toMatchObject({ isValidated: false })
+})
+
 it("checkInput rejects oversized input with status 413", async () => {
   const large = "x".repeat(1_000_000)
   const why = { statusCode: 413, message: expect.stringContaining("(limit: 1000000)") }

@@ -154,8 +154,8 @@ export interface CheckedInput {
  *
  * @param commands the definitions of the command that the caller knows. The input must be valid for
  * one of them.
- * @param hasKey leaves the rejection of invalid input to the leader, because another version may
- * have accepted an earlier attempt with the same idempotency key
+ * @param hasKey leaves a failed validation to the leader, because an earlier attempt with the same
+ * idempotency key may have passed it
  * @throws RejectedError if the input is invalid or too large
  * @throws NotSerializableError if the input is not plain data
  */
@@ -171,8 +171,7 @@ export const checkInput = async (
       if (hasSchema(command)) await validate(command, value)
       return { input, isValidated: true }
     } catch (error) {
-      const isLast = command === commands.at(-1)
-      if (isLast && !(hasKey && error instanceof RejectedError)) throw error
+      if (command === commands.at(-1) && !hasKey) throw error
     }
   }
   return { input, isValidated: false }
