@@ -855,3 +855,13 @@ describe("Epochs: epochsMax", () => {
     expect(host.epochs.plans).toEqual([PLANS[3]])
   })
 })
+
+it("does not reopen a canceled epoch once a stop sign has named another successor", () => {
+  const host = new Host(2, 0, true)
+  for (const plan of PLANS.slice(0, 3)) host.epochs.add(plan)
+  host.hear(1, "over", TWO, 2)
+  expect(host.epochs.cancel(3)).toBe(true)
+  for (const peer of [3, 4]) host.epochs.handleEnded(1, peer, TWO.encodedConfig)
+  host.tick()
+  expect(host.epochs.canceled).toEqual([PLANS[2]])
+})

@@ -381,7 +381,9 @@ export class Epochs {
       if (this.getEndpoint(live)?.awaitsState === true) this.tryBegin(live)
       if (this.ports.inheritsState && (state === "active" || state === "closing"))
         this.followStopSign(live)
-      if (hasEndedElsewhere(live)) for (const plan of this.suspended.values()) this.add(plan)
+      // The peers may have moved to a canceled epoch, unless a stop sign has named the successor.
+      if (hasEndedElsewhere(live) && !(this.ports.inheritsState && state === "over"))
+        for (const plan of this.suspended.values()) this.add(plan)
       if (this.isLost(live)) this.endUpTo(live.plan.number)
       else if (state === "announced" && this.isAbandoned(live)) this.end(live, false)
       else if (state === "announced") {
