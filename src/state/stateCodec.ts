@@ -502,7 +502,7 @@ class PackedEntryBuffer implements PackedEntries {
     return length < key.length
   }
   valueAt(offset: number): unknown {
-    // Decoding a large table within the value uses the shared reader.
+    // The value may contain a large table, whose decoding would move the shared reader.
     const from = new Reader()
     this.seek(offset, from)
     skipValue(from)
