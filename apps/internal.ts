@@ -28,12 +28,11 @@ export { sha256 } from "../src/base/sha256.ts"
 export { VERSION } from "../src/base/version.ts"
 export { copyFields, INSPECT } from "../src/state/printable.ts"
 export {
-  captureState,
   decodeState,
   decodeUnpacked,
   EncodedValue,
-  encodeCaptured,
   encodePieces,
+  encodeSorted,
   encodeState,
   encodeSteps,
   NotSerializableError,

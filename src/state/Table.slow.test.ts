@@ -252,14 +252,14 @@ describe("a large Table", () => {
   })
 
   it("keeps most pages packed after scattered inserts, and all pages after decoding", () => {
-    const countUnpacked = ({ pages }: Table<unknown>) =>
-      pages.filter(({ packed }) => packed === undefined).length
+    const countUnpacked = (table: Table<unknown>) =>
+      table.listPages().filter(({ packed }) => packed === undefined).length
     const table = new Table<unknown>()
     for (let n = 0; n < 4 * SIZE; n++) {
       table.set(makeKey((n * 7_919) % (4 * SIZE)), { text: `value ${n} of many`, n })
       packPages([table])
     }
-    expect(countUnpacked(table)).toBeLessThan(table.pages.length / 4)
+    expect(countUnpacked(table)).toBeLessThan(table.listPages().length / 4)
     expect(countUnpacked(decodeState(encodeState(table)) as Table<unknown>)).toBe(0)
   })
 

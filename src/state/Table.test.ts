@@ -36,7 +36,7 @@ it("a large Table packs its entries, and Table.diff then exposes them as bytes",
   const table = makeTable()
   for (let key = 0; key < PACKED_SIZE_MIN; key++) table.set(`${key}`, "value")
   table.set("0", "value")
-  expect(table.pages[0]!.bytesAt(0)).toBeUndefined()
+  expect(table.listPages()[0]!.bytesAt(0)).toBeUndefined()
   packPages([table])
   const [pair] = table.diff(makeTable())
   expect(pair![0]!.decoded).toBeUndefined()

@@ -28,6 +28,12 @@
 import { INSPECT, toPrintable } from "./printable.ts"
 
 /**
+ * A table's fields are private, so that a mistaken `table.count = 1` cannot corrupt it. The root is
+ * keyed by a symbol instead, because deep comparisons ignore private fields.
+ */
+const ROOT = Symbol("root")
+
+/**
  * A sorted map with string keys, for large replicated state. It is a copy-on-write B+ tree: `copy`
  * takes O(1) time, and `get`, `set` and `delete` take O(log n). A snapshot encodes only the parts
  * of the table that have changed since the previous snapshot, and a node can roll back the changes
@@ -50,39 +56,42 @@ import { INSPECT, toPrintable } from "./printable.ts"
  */
 export class Table<Value> {
   /** The root of the tree, or `undefined` if the table is empty. */
-  private root: TreeNode<Value> | undefined
-  private count = 0
+  private [ROOT]: TreeNode<Value> | undefined
+  #count = 0
   /** Marks the tree nodes that no other table shares. It is `undefined` if the table is frozen. */
-  private ownerToken: object | undefined = {}
+  #ownerToken: object | undefined = {}
   /** The pages whose newly written entries have yet to be packed. */
-  private dirtyPages: Set<Page<Value>> | undefined
+  #dirtyPages: Set<Page<Value>> | undefined
   /**
    * Set while the table is a command's draft. Overriding methods on the instance instead would put
    * the table into V8's slow dictionary mode.
    * @internal
    */
   draftHooks: DraftHooks | undefined
-  /**
-   * The frozen table from which this table was copied, directly or indirectly.
-   * @internal
-   */
-  base: Table<Value> | undefined
+  #base: Table<Value> | undefined
   /** Incremented whenever entries may have moved, so that iterators know to seek again. */
-  private layoutVersion = 0
+  #layoutVersion = 0
 
   /** The number of entries. */
   get size(): number {
-    return this.count
+    return this.#count
   }
   /**
-   * All pages in key order. Each access traverses the whole tree.
+   * Returns the frozen table from which this table was copied, directly or indirectly.
    * @internal
    */
-  get pages(): ReadonlyArray<Page<Value>> {
-    return collectPages(this.roots)
+  getBase(): Table<Value> | undefined {
+    return this.#base
   }
-  private get roots(): TreeNodes<Value> {
-    return this.root === undefined ? [] : [this.root]
+  /**
+   * Returns all pages in key order, by traversing the whole tree.
+   * @internal
+   */
+  listPages(): ReadonlyArray<Page<Value>> {
+    return collectPages(this.#roots)
+  }
+  get #roots(): TreeNodes<Value> {
+    return this[ROOT] === undefined ? [] : [this[ROOT]]
   }
 
   /**
@@ -121,7 +130,7 @@ export class Table<Value> {
   set(key: string, value: Value): this {
     if (typeof key !== "string")
       throw new TypeError(`invalid table key: expected a string, but got ${typeof key}`)
-    this.root ??= new Page<Value>(this.writableToken, [])
+    this[ROOT] ??= new Page<Value>(this.#writableToken, [])
     const [page, ancestors] = this.getWritablePage(key)
     const at = page.search(key)
     if (page.keyAt(at) === key) {
@@ -134,12 +143,12 @@ export class Table<Value> {
     }
     if (undoLog !== undefined) this.recordUndo(() => this.delete(key))
     page.insert(at, { key, value })
-    this.count++
-    this.layoutVersion++
+    this.#count++
+    this.#layoutVersion++
     if (page.size > FANOUT_MAX) {
       const next = page.split()
       this.insertAfter(page, next, ancestors)
-      if (this.dirtyPages?.has(page)) this.dirtyPages.add(next)
+      if (this.#dirtyPages?.has(page)) this.#dirtyPages.add(next)
     }
     return this
   }
@@ -160,10 +169,10 @@ export class Table<Value> {
     page.remove(at)
     if (page.size === 0) {
       this.remove(page, ancestors)
-      this.dirtyPages?.delete(page)
+      this.#dirtyPages?.delete(page)
     }
-    this.count--
-    this.layoutVersion++
+    this.#count--
+    this.#layoutVersion++
     return true
   }
 
@@ -179,9 +188,9 @@ export class Table<Value> {
       if (last !== undefined && key <= last) return undefined
       last = key
     }
-    const page = new Page(this.writableToken, entries)
-    this.count += page.size
-    if (lastPage === undefined) this.root = page
+    const page = new Page(this.#writableToken, entries)
+    this.#count += page.size
+    if (lastPage === undefined) this[ROOT] = page
     else this.insertAfter(lastPage, page, this.getWritablePage(page.first)[1])
     return page
   }
@@ -189,25 +198,26 @@ export class Table<Value> {
   /** Returns an independent, writable copy in O(1) time. The values themselves are not cloned. */
   copy(): Table<Value> {
     const copy = new Table<Value>()
-    copy.root = this.root
-    copy.count = this.count
-    copy.base = this.isFrozen ? this : this.base
-    if (!this.isFrozen) this.ownerToken = {}
+    copy[ROOT] = this[ROOT]
+    copy.#count = this.#count
+    copy.#base = this.isFrozen ? this : this.#base
+    if (!this.isFrozen) this.#ownerToken = {}
     this.draftHooks?.onCopy(copy)
     return copy
   }
 
   /** Whether the table has been made read-only by {@link freeze}. */
   get isFrozen(): boolean {
-    return this.ownerToken === undefined
+    return this.#ownerToken === undefined
   }
   /**
    * Makes the table permanently read-only and returns it. Use {@link copy} to obtain a writable
    * table.
    */
   freeze(): this {
-    this.ownerToken = undefined
-    this.base = undefined
+    if (this.isFrozen) return this
+    this.#ownerToken = undefined
+    this.#base = undefined
     this.draftHooks = undefined
     return this
   }
@@ -218,7 +228,7 @@ export class Table<Value> {
    * @internal
    */
   isCopyOf(other: Table<Value>): boolean {
-    return this.root === other.root
+    return this[ROOT] === other[ROOT]
   }
 
   /**
@@ -229,7 +239,7 @@ export class Table<Value> {
    * @internal
    */
   *diff(other: Table<Value>): Generator<CursorPair<Value>, void> {
-    const [ownPages, otherPages] = findUnsharedPages(this.roots, other.roots)
+    const [ownPages, otherPages] = findUnsharedPages(this.#roots, other.#roots)
     let [i, j, at, otherAt] = [0, 0, 0, 0]
     for (;;) {
       const page = ownPages[i]
@@ -260,14 +270,14 @@ export class Table<Value> {
     let [page, at] = reverse === true ? this.seekBackward(to) : this.seekForward(from)
     for (let left = limit ?? Number.POSITIVE_INFINITY; left > 0; left--) {
       if (page !== undefined && (at < 0 || at === page.size)) {
-        page = findAdjacentPage(this.root, page.first, step)
+        page = findAdjacentPage(this[ROOT], page.first, step)
         at = step < 0 ? (page?.size ?? 0) - 1 : 0
       }
       const key = page?.keyAt(at)
       if (key === undefined || (step < 0 ? key < from : to !== undefined && key > to)) return
-      const { layoutVersion } = this
+      const layoutVersion = this.#layoutVersion
       yield [key, this.read(page!, at)]
-      if (layoutVersion === this.layoutVersion) at += step
+      if (layoutVersion === this.#layoutVersion) at += step
       else {
         ;[page, at] = this.seekForward(key)
         // If the key was deleted, the position already refers to its successor.
@@ -318,9 +328,9 @@ export class Table<Value> {
    * @internal
    */
   takeDirtyPages(): ReadonlyArray<Page<Value>> {
-    if (this.dirtyPages === undefined) return NO_PAGES
-    const pages = [...this.dirtyPages]
-    this.dirtyPages = undefined
+    if (this.#dirtyPages === undefined) return NO_PAGES
+    const pages = [...this.#dirtyPages]
+    this.#dirtyPages = undefined
     return pages
   }
 
@@ -330,35 +340,35 @@ export class Table<Value> {
    * so undoing the outer table's write already discards this table's changes.
    */
   private recordUndo(undo: () => void): void {
-    undoLog?.push(() => this.ownerToken && undo())
+    undoLog?.push(() => this.#ownerToken && undo())
   }
 
-  private get writableToken(): object {
-    if (this.ownerToken === undefined)
+  get #writableToken(): object {
+    if (this.#ownerToken === undefined)
       throw new TypeError("cannot modify a frozen table; modify a copy instead")
-    return this.ownerToken
+    return this.#ownerToken
   }
 
   /** Returns the page for a key and its ancestors, root first, after copying any shared nodes. */
   private getWritablePage(key: string): [page: Page<Value>, above: Array<Branch<Value>>] {
     const ancestors: Array<Branch<Value>> = []
-    let node = (this.root = this.makeWritable(this.root!))
+    let node = (this[ROOT] = this.makeWritable(this[ROOT]!))
     while (node instanceof Branch) {
       ancestors.push(node)
       const at = node.search(key)
       node = node.children[at] = this.makeWritable(node.children[at]!)
     }
-    if (this.count >= PACKED_SIZE_MIN) {
-      this.dirtyPages ??= new Set()
-      this.dirtyPages.add(node)
+    if (this.#count >= PACKED_SIZE_MIN) {
+      this.#dirtyPages ??= new Set()
+      this.#dirtyPages.add(node)
     }
     return [node, ancestors]
   }
   private makeWritable(node: TreeNode<Value>): TreeNode<Value> {
-    if (node.owner === this.ownerToken) return node
-    const copy = node.copy(this.writableToken)
-    if (node instanceof Page) this.dirtyPages?.delete(node)
-    this.layoutVersion++
+    if (node.owner === this.#ownerToken) return node
+    const copy = node.copy(this.#writableToken)
+    if (node instanceof Page) this.#dirtyPages?.delete(node)
+    this.#layoutVersion++
     return copy
   }
 
@@ -370,7 +380,7 @@ export class Table<Value> {
   ): void {
     const branch = ancestors.pop()
     if (branch === undefined) {
-      this.root = new Branch(this.writableToken, [node, next])
+      this[ROOT] = new Branch(this.#writableToken, [node, next])
       return
     }
     branch.children.splice(branch.children.indexOf(node) + 1, 0, next)
@@ -379,13 +389,13 @@ export class Table<Value> {
   private remove(node: TreeNode<Value>, ancestors: Array<Branch<Value>>): void {
     const branch = ancestors.pop()
     branch?.children.splice(branch.children.indexOf(node), 1)
-    if (branch === undefined) this.root = undefined
+    if (branch === undefined) this[ROOT] = undefined
     else if (branch.children.length === 0) this.remove(branch, ancestors)
   }
 
   /** Returns the only page that can contain the key, or the last page if no key is given. */
   private findPage(key?: string): Page<Value> | undefined {
-    let node = this.root
+    let node = this[ROOT]
     while (node instanceof Branch)
       node = node.children[key === undefined ? node.children.length - 1 : node.search(key)]
     return node

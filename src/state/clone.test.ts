@@ -37,7 +37,7 @@ it("encodePages pre-encodes pages incrementally without changing the encoding", 
   let rounds = 0
   for (let next: number | undefined = 0; next !== undefined; rounds++)
     next = encodePages([table], next, 3)
-  expect(rounds).toBe(Math.ceil(table.pages.length / 3))
-  expect(table.pages.every(({ bytes }) => bytes !== undefined)).toBe(true)
+  expect(rounds).toBe(Math.ceil(table.listPages().length / 3))
+  expect(table.listPages().every(({ bytes }) => bytes !== undefined)).toBe(true)
   expect(encodeState(table)).toEqual(encodeState(other))
 })

@@ -122,7 +122,7 @@ describe("the state codec", () => {
   it("caches no encoding of a table that it encodes in steps", () => {
     const table = new Table<string>().set("key", "value")
     const bytes = Buffer.concat([...encodeSteps(table)])
-    expect(table.pages.map((page) => page.bytes)).toEqual([undefined])
+    expect(table.listPages().map((page) => page.bytes)).toEqual([undefined])
     expect(bytes).toEqual(Buffer.from(encodeState(table)))
   })
 

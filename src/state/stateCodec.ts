@@ -111,6 +111,17 @@ export const captureState = (
 }
 
 /**
+ * Like {@link encodeState}, but ignores the insertion order of object keys at every depth.
+ * @throws NotSerializableError
+ */
+export const encodeSorted = (value: unknown): Uint8Array => {
+  const writer = new Writer(1024)
+  const list: Array<CapturedPart> = []
+  writeValue(writer, value, [], { list, sortKeys: true, ignorePages: true })
+  return concatAll([...encodeCaptured(list), writer.take()])
+}
+
+/**
  * Encodes the result of {@link captureState} piece by piece. An unchanged page or an
  * {@link EncodedValue} yields the same array objects each time, so a caller can recognize unchanged
  * pieces by identity and reuse their digests.
@@ -185,7 +196,7 @@ function* writeTableSteps(
   to.reserve(FIXED_BYTES_MAX)
   writeCollectionHeader(to, TAG.table, Math.min(table.size, entriesMax))
   if (entriesMax >= table.size) {
-    for (const page of table.pages) yield* writePageSteps(to, page, path)
+    for (const page of table.listPages()) yield* writePageSteps(to, page, path)
     return
   }
   for (const [key, value] of table.entries({ limit: entriesMax })) {
@@ -226,7 +237,7 @@ export const encodePages = (
   from: number,
   pagesMax: number
 ): number | undefined => {
-  const pages = tables.flatMap((table) => table.pages)
+  const pages = tables.flatMap((table) => table.listPages())
   let left = pagesMax
   for (let at = from; at < pages.length; at++) {
     if (pages[at]!.bytes !== undefined) continue
@@ -273,7 +284,14 @@ type Path = Array<string | number>
  * Receives the parts of a capture, in which pages and {@link EncodedValue} bytes are references.
  * If the sink is `undefined`, their bytes are copied into the writer instead.
  */
-type CaptureSink = { readonly list: Array<CapturedPart>; readonly sortKeys: boolean } | undefined
+type CaptureSink =
+  | {
+      readonly list: Array<CapturedPart>
+      readonly sortKeys: boolean
+      /** Whether a table's entries are encoded like other values, instead of page by page. */
+      readonly ignorePages?: boolean
+    }
+  | undefined
 
 const throwNotSerializable = (path: Path, description: string): never => {
   const steps = path.map((at) => (typeof at === "number" ? `[${at}]` : at))
@@ -386,14 +404,18 @@ const writeObject = (to: Writer, value: object, path: Path, sink: CaptureSink): 
 const writeTable = (to: Writer, table: Table<unknown>, path: Path, sink: CaptureSink): void => {
   writeCollectionHeader(to, TAG.table, table.size)
   if (sink === undefined) {
-    for (const page of table.pages)
+    for (const page of table.listPages())
       for (const piece of encodePage(page, path)) writePart(to, piece, sink)
+    return
+  }
+  if (sink.ignorePages === true) {
+    for (const [key, value] of table.entries()) writeEntry(to, key, value, path, sink)
     return
   }
   // After `copy`, the table treats its current pages as shared and copies each page before writing
   // to it. The captured pages therefore stay unchanged until they are encoded.
   const pathCopy = [...path]
-  for (const page of table.copy().pages) writePart(to, { page, path: pathCopy }, sink)
+  for (const page of table.copy().listPages()) writePart(to, { page, path: pathCopy }, sink)
 }
 
 /** The target size of a piece. A piece ends with the entry that reaches this size. */
@@ -401,9 +423,15 @@ const PIECE_BYTES = 65_536
 /** A writer that is reused across pages, because allocating it costs more than the encoding. */
 let spareWriter: Writer | undefined
 
-const writeEntry = (to: Writer, key: string, value: unknown, path: Path): void => {
+const writeEntry = (
+  to: Writer,
+  key: string,
+  value: unknown,
+  path: Path,
+  sink?: CaptureSink
+): void => {
   writeString(to, key)
-  writeChild(to, value, path, `.get(${key})`, undefined)
+  writeChild(to, value, path, `.get(${key})`, sink)
 }
 
 /** Yields and caches a page's encoding. The page must not change until the generator finishes. */

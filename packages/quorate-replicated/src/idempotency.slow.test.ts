@@ -1,6 +1,8 @@
 import { describe, expect, it } from "vitest"
+import { encodeState } from "../../../src/state/stateCodec.ts"
 import { awaitStatus, FakeConsensus } from "../test/support/fakeConsensus.ts"
-import { RejectedError, replicated } from "./index.ts"
+import { makeKeyedCallId } from "./idempotency.ts"
+import { RejectedError, replicated, Table } from "./index.ts"
 
 const TTL_MS = 60_000
 const serviceWith = (idempotencyKeyTtlMs: number) =>
@@ -37,6 +39,13 @@ it.each([0, 1.5, 604_800_001])("replicated() rejects an idempotencyKeyTtlMs of %
 })
 
 describe("idempotency keys", () => {
+  it("ignores the order of fields in an input, even inside a table", () => {
+    const toCallId = (row: object) =>
+      makeKeyedCallId("add", "key", encodeState({ ...row, rows: new Table().set("a", [row]) }))
+    expect(toCallId({ x: 1, y: 2 })).toBe(toCallId({ y: 2, x: 1 }))
+    expect(toCallId({ x: 1, y: 2 })).not.toBe(toCallId({ x: 2, y: 1 }))
+  })
+
   it("rejects an empty, null, oversized or malformed key", async () => {
     const group = new FakeConsensus(bank)
     for (const idempotencyKey of ["", null as never, "k".repeat(256), "\ud800"])

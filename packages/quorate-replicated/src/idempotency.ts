@@ -14,11 +14,9 @@
 
 import type { Table } from "quorate"
 import {
-  captureState,
-  concatAll,
   concatBytes,
-  decodeState,
-  encodeCaptured,
+  decodeUnpacked,
+  encodeSorted,
   encodeState,
   NotSerializableError,
   sha256,
@@ -69,7 +67,7 @@ const digestCall = (name: string, input: Uint8Array): string =>
 /** Returns malformed bytes, which only a faulty client sends, unchanged. */
 const withSortedKeys = (input: Uint8Array): Uint8Array => {
   try {
-    return concatAll([...encodeCaptured(captureState(decodeState(input), { sortKeys: true }))])
+    return encodeSorted(decodeUnpacked(input))
   } catch (error) {
     if (error instanceof NotSerializableError) return input
     throw error

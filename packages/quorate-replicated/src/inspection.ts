@@ -121,7 +121,7 @@ const takeSnapshot = <State>(
   { path }: GetStateRequest,
   isUpToDate: boolean
 ) => {
-  const { state, index } = replica
+  const { rawState: state, index } = replica
   const part = resolvePath(state, path)
   const { nodes, stateBytesMax = 0 } = group()
   const info: MessageInitShape<typeof StateInfoSchema> = {

@@ -45,6 +45,7 @@ import {
   Waiters
 } from "./signals.ts"
 import { freeze } from "./state/draft.ts"
+import { toReaderView } from "./state/readerView.ts"
 import {
   ENTRY_BYTES_MAX,
   findCallIndex,
@@ -237,12 +238,18 @@ export class ServiceReplica<State> {
     getProgram(this.program, this.version)
   }
 
-  /** @throws RejectedError if the program lacks the active version */
-  get state(): State {
+  /**
+   * The state for encoding. Application code must receive {@link state} instead.
+   * @throws RejectedError if the program lacks the active version
+   */
+  get rawState(): State {
     this.checkVersion()
     if (this.machine.version > 0) return getState(this.machine)
     this.initialState ??= freeze(this.program.initial())
     return this.initialState
+  }
+  get state(): State {
+    return toReaderView(this.rawState)
   }
 
   /** Adopts the machine and wakes the waiters. Call it whenever the machine has applied entries. */

@@ -195,8 +195,7 @@ export interface Replica<State, C, Q = NoQueries, Older extends ServiceTypes = n
   readonly queries: Calls<Q, Older["queries"], ReadOptions>
   /**
    * An immutable snapshot of this replica's local state, which may be stale. For a linearizable
-   * read, use `read`. Never assign to an element of a byte array in the state, because JavaScript
-   * cannot freeze those elements.
+   * read, use `read`. Each access to a byte array in the state returns a new copy.
    */
   readonly state: ReadOnly<State>
   /**

@@ -13,6 +13,7 @@ import { type CheckedInput, declaresFields, hasSchema, validate } from "./comman
 import { type ErrorClasses, Refusal, RejectedError, serializeRejection } from "./errors.ts"
 import { digestSource, trackReads } from "./inputFields.ts"
 import { type Box, runInBox } from "./state/draft.ts"
+import { toReaderView } from "./state/readerView.ts"
 import { describeMismatches, digestShape } from "./state/shape.ts"
 import { flushPatches, getState, type Machine } from "./stateMachine.ts"
 
@@ -141,10 +142,6 @@ export const makeInputReader = (
   { name, input, isValidated }: CheckedInput & { readonly name: string }
 ): InputReader | Promise<InputReader> => {
   if (command === undefined || !hasSchema(command)) return () => decodeUnpacked(input)
-  const valid = (output: unknown): InputReader => {
-    const bytes = encodeState(output)
-    return () => decodeUnpacked(bytes)
-  }
   const parse = () => validate(command, decodeUnpacked(input))
   const invalid =
     (error: unknown): InputReader =>
@@ -155,10 +152,30 @@ export const makeInputReader = (
     }
   try {
     const output = parse()
-    return isThenable(output) ? output.then(valid).catch(invalid) : valid(output)
+    if (!isThenable(output)) return copyOutput(output) ?? parse
+    return output.then((it) => copyOutput(it) ?? readOnce(name, it)).catch(invalid)
   } catch (error) {
-    // Only the schema can copy an output that is not plain data, such as a class instance.
-    return error instanceof NotSerializableError ? parse : invalid(error)
+    return invalid(error)
+  }
+}
+
+/** Returns `undefined` for an output that only the schema can copy, such as a class instance. */
+const copyOutput = (output: unknown): InputReader | undefined => {
+  try {
+    const bytes = encodeState(output)
+    return () => decodeUnpacked(bytes)
+  } catch (error) {
+    if (error instanceof NotSerializableError) return undefined
+    throw error
+  }
+}
+
+/** An interrupted execution may have mutated the output, and only a retry can await another one. */
+const readOnce = (name: string, output: unknown): InputReader => {
+  const unread = [output]
+  return () => {
+    if (unread.length > 0) return unread.pop()
+    throw new Refusal(`"${name}" was interrupted on an overloaded replica: retry the call`, 503)
   }
 }
 
@@ -271,7 +288,7 @@ export const listDefinitions = (
 
 /** Evaluates the gauges of the active version, if the program includes that version. */
 export const readGauges = (program: Program<any>, machine: Machine<unknown>): Gauges =>
-  findProgram(program, machine.version)?.gauges?.(getState(machine)) ?? {}
+  findProgram(program, machine.version)?.gauges?.(toReaderView(getState(machine))) ?? {}
 
 /**
  * Runs each migration from the machine's version to the program's, and returns the new state.

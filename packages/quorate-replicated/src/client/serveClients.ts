@@ -54,7 +54,7 @@ export const serveClients = <State>(
       // The readers of the oldest snapshot would need another reset anyway.
       resets.cancel(running[0]!)
     }
-    const { state, index, position } = replica
+    const { rawState: state, index, position } = replica
     return { state, index, position }
   }
   const describe = async (signal: AbortSignal) => {

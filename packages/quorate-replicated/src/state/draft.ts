@@ -24,7 +24,7 @@ import {
   isThenable
 } from "quorate/internal"
 import type { Path } from "../entry.ts"
-import { freezeBytes, freezeDate, isInState, markInState } from "./frozen.ts"
+import { freezeDate, holdsBytes, isInState, markHoldsBytes, markInState } from "./frozen.ts"
 import {
   applyWrites,
   DELETED,
@@ -145,9 +145,24 @@ const createDraft = (base: object, drafts: Drafts, parent?: ParentRef): object =
   if (Array.isArray(base)) return createArrayDraft(base, drafts)
   const copy = base instanceof Uint8Array ? new Uint8Array(base) : new Date(base)
   drafts.set(copy, { base, current: () => copy })
-  // Listing a byte array's properties afterward would list every index.
-  return copy instanceof Uint8Array ? Object.preventExtensions(copy) : copy
+  if (copy instanceof Date) return copy
+  return Object.preventExtensions(Object.setPrototypeOf(copy, BYTES_DRAFT_PROTOTYPE))
 }
+
+/**
+ * Intercepts a write to a named property of a byte array. Searching for such a property afterward
+ * would list every index. Loops read `length` often, so it bypasses the proxy.
+ */
+const BYTES_DRAFT_PROTOTYPE: object = Object.create(
+  new Proxy(Object.create(Uint8Array.prototype), {
+    set: (_, key) => {
+      throw new InvalidStateError(`invalid byte array index ${JSON.stringify(String(key))}`)
+    }
+  }),
+  {
+    length: Object.getOwnPropertyDescriptor(Object.getPrototypeOf(Uint8Array.prototype), "length")!
+  }
+)
 
 /** Converts a {@link LargeObject} to a plain frozen object. Other values are returned unchanged. */
 export const materialize = (value: unknown): unknown =>
@@ -407,10 +422,14 @@ const finalize = (value: unknown, drafts: Drafts, path: Path): unknown => {
   checkDepth(path)
   const draft = drafts.find(value)
   if (draft?.finalized !== undefined) return draft.finalized
-  const finalizeChild = (item: unknown, at: string | number) =>
-    typeof item === "string" || typeof item === "number"
-      ? item
-      : finalize(item, drafts, [...path, at])
+  // The parts that have not changed are not visited.
+  let hasBytes = holdsBytes(value instanceof Table ? value.getBase() : draft?.base)
+  const finalizeChild = (item: unknown, at: string | number) => {
+    if (typeof item === "string" || typeof item === "number") return item
+    const child = finalize(item, drafts, [...path, at])
+    hasBytes ||= holdsBytes(child)
+    return child
+  }
   let next: object
   if (draft instanceof ObjectDraft) next = draft.finalize(finalizeChild)
   else {
@@ -419,11 +438,12 @@ const finalize = (value: unknown, drafts: Drafts, path: Path): unknown => {
     if (draft !== undefined && isShallowEqual(draft.base, next)) next = draft.base
   }
   markInState(next)
+  if (hasBytes) markHoldsBytes(next)
   if (draft !== undefined) draft.finalized = next
   return next
 }
 
-const TABLE_FIELDS: ReadonlySet<PropertyKey> = new Set(Object.keys(new Table()))
+const TABLE_FIELDS: ReadonlySet<PropertyKey> = new Set(Reflect.ownKeys(new Table()))
 
 /** Rejects the writes that no proxy could intercept, and that the state would not retain. */
 const checkLostWrites = (value: object, draft: Draft | undefined, path: Path): void => {
@@ -434,7 +454,7 @@ const checkLostWrites = (value: object, draft: Draft | undefined, path: Path): v
   } else if (Array.isArray(value))
     extra = draft ? undefined : Object.keys(value).findLast((key) => !isArrayKey(key))
   else if (isDate(value)) extra = Object.keys(value)[0]
-  else extra = Object.getOwnPropertySymbols(value)[0]
+  else extra = Object.getOwnPropertySymbols(value).find((key) => key !== INSPECT)
   if (extra === undefined) return
   const hint = value instanceof Table ? ": use set(key, value)" : ""
   throwInvalid([...path, String(extra)], `a property that the state cannot store${hint}`)
@@ -445,10 +465,11 @@ const finalizeChildren = (
   finalizeChild: (item: unknown, at: string | number) => unknown,
   path: Path
 ): object => {
-  if (value instanceof Uint8Array) return freezeBytes(value)
+  if (value instanceof Uint8Array) return new Uint8Array(value)
   if (value instanceof Table) {
     // The application can freeze a table too, but only a state's entries have been checked.
-    const changed = [...value.diff(isInState(value.base) ? value.base! : new Table())]
+    const base = value.getBase()
+    const changed = [...value.diff(isInState(base) ? base! : new Table())]
     // A packed entry needs no check, because it has already been part of a state.
     const entries = changed.flatMap(([cursor]) => cursor?.decoded ?? [])
     // The entries may be shared with a table that the application keeps, so replace them.

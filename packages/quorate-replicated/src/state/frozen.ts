@@ -14,10 +14,21 @@ class Passthrough {
 }
 
 class Marked extends Passthrough {
-  #isInState = true
+  #holdsBytes = false
+  #view: object | undefined
 
   static has(value: object): boolean {
-    return #isInState in value
+    return #view in value
+  }
+  static holdsBytes(value: object): boolean {
+    return #holdsBytes in value && value.#holdsBytes
+  }
+  static markHoldsBytes(value: object): void {
+    if (#holdsBytes in value) value.#holdsBytes = true
+  }
+  /** Creates at most one view of each part of a state. See readerView.ts. */
+  static getView(part: object, makeView: (part: object) => object): object {
+    return ((part as Marked).#view ??= makeView(part))
   }
 }
 
@@ -28,6 +39,14 @@ export const isInState = (value: unknown): boolean =>
 export const markInState = (value: object): void => {
   if (!Marked.has(value)) new Marked(value)
 }
+
+/** Returns whether a part of a state is a byte array, or may contain one at any depth. */
+export const holdsBytes = (value: unknown): boolean =>
+  typeof value === "object" &&
+  value !== null &&
+  (value instanceof Uint8Array || Marked.holdsBytes(value))
+
+export const { getView, markHoldsBytes } = Marked
 
 const throwFrozenDate = (): never => {
   throw new TypeError(
@@ -54,23 +73,3 @@ export const freezeDate = (date: Date): Date => {
   markInState(copy)
   return Object.freeze(copy)
 }
-
-const throwFrozenBytes = (): never => {
-  throw new TypeError("cannot modify a frozen Uint8Array: copy it with slice()")
-}
-
-const FROZEN_BYTES_PROTOTYPE: object = Object.create(Uint8Array.prototype, {
-  ...Object.fromEntries(
-    ["copyWithin", "fill", "reverse", "set", "sort"].map((it) => [it, { value: throwFrozenBytes }])
-  ),
-  subarray: {
-    value(this: Uint8Array, start?: number, end?: number): Uint8Array {
-      const view = Uint8Array.prototype.subarray.call(this, start, end)
-      return Object.setPrototypeOf(view, FROZEN_BYTES_PROTOTYPE)
-    }
-  }
-})
-
-/** Returns a copy whose mutating methods throw. JavaScript cannot forbid writes to its elements. */
-export const freezeBytes = (bytes: Uint8Array): Uint8Array =>
-  Object.setPrototypeOf(new Uint8Array(bytes), FROZEN_BYTES_PROTOTYPE)

@@ -6,7 +6,7 @@
  * It is flattened into a plain object when a reader needs one or when the overlay grows too long.
  */
 import { copyFields, INSPECT, prepareForKey } from "quorate/internal"
-import { markInState } from "./frozen.ts"
+import { holdsBytes, markHoldsBytes, markInState } from "./frozen.ts"
 
 export type FrozenRecord = Readonly<Record<string, unknown>>
 
@@ -69,6 +69,7 @@ export class LargeObject {
   /** The equivalent plain, frozen object. */
   get materialized(): FrozenRecord {
     if (this.last !== undefined) this.flatten()
+    if (holdsBytes(this)) markHoldsBytes(this.base)
     return this.base
   }
 

@@ -1,3 +1,4 @@
+import { inspect } from "node:util"
 import { expect, it } from "vitest"
 import { encodeState } from "../../../../src/state/stateCodec.ts"
 import { FakeConsensus } from "../../test/support/fakeConsensus.ts"
@@ -5,6 +6,7 @@ import { replicated, Table } from "../index.ts"
 import { runQuery } from "../query.ts"
 import { getVersions } from "../versions.ts"
 import { freeze, runOnDraft } from "./draft.ts"
+import { toReaderView } from "./readerView.ts"
 
 /** `new Function` creates a function in sloppy mode. */
 const run = (state: object, code: string) => new Function("s", "Table", code)(state, Table)
@@ -26,7 +28,9 @@ it.each([
   ["s.date.zone = 1", "state.date.zone is a property"],
   ["s.added = []; s.added.key = 1", "state.added.key is a property"],
   ["s.added = { [Symbol('a')]: 1 }", "state.added.Symbol(a) is a property"],
-  ["'use strict'; s.bytes.tag = 1", "internal error"],
+  ["s.table.count = 7", "state.table.count is a property"],
+  ["s.added = new Table(); s.added.base = 1", "state.added.base is a property"],
+  ["s.bytes.tag = 1", "invalid byte array index"],
   ["Object.defineProperty(s.list, 'key', { value: 1 })", "invalid array index"],
   ["s.table.freeze().get('a').n = 1", "a draft that has been frozen"],
   ["s.added = new Table().set('a', new Set()).freeze().copy()", "an instance of Set"]
@@ -49,12 +53,33 @@ it("storing a copy of a table does not freeze the entries of the original", () =
   expect(Object.isFrozen(template.get("a"))).toBe(false)
 })
 
-it("the methods of a state's byte array cannot modify it, but those of a copy can", () => {
-  const { bytes } = freeze({ bytes: Uint8Array.of(2, 1) })
-  expect(() => bytes.sort()).toThrow("cannot modify a frozen Uint8Array")
-  expect(() => bytes.subarray(1).fill(0)).toThrow("cannot modify a frozen Uint8Array")
-  expect(bytes.slice().sort()).toStrictEqual(Uint8Array.of(1, 2))
-  expect(bytes).toStrictEqual(Uint8Array.of(2, 1))
+it.each([
+  ["", "s.bytes"],
+  ["s.list[0].key = s.bytes", "s.list[0].key"],
+  ["s.list.push(s.bytes)", "s.list.at(-1)"],
+  ["s.table.set('b', s.bytes)", "s.table.get('b')"],
+  ["s.table.set('b', s.bytes)", "s.table.freeze().copy().get('b')"],
+  ["s.table.get('a').items = [s.bytes]", "[...s.table.entries()][0][1].items[0]"],
+  ["s.added = { 0: s.bytes }; for (let i = 1; i < 99; i++) s.added[i] = i", "s.added[0]"],
+  ["s.list[1] = { 0: s.bytes }; for (let i = 1; i < 99; i++) s.list[1][i] = i", "s.list[1][0]"]
+])("after the command `%s`, a reader cannot change %s", async (code, path) => {
+  const group = new FakeConsensus(service)
+  const touchSiblings = "s.list[0].n++; s.table.set('c', {}); if (s.added) s.added.more = 1"
+  for (const command of [code, touchSiblings]) {
+    await group.call(2, "run", command)
+    const { instance } = group.replica(2)
+    run(instance.state, `${path}[0] = 9`)
+    expect(run(instance.state, `return ${path}`)).toStrictEqual(Uint8Array.of(1))
+    expect(instance.state.list).toBe(instance.state.list)
+  }
+})
+
+it("a reader can print, clone and compare a state that contains byte arrays", () => {
+  const plain = { files: [{ data: Uint8Array.of(1) }] }
+  const view = toReaderView(freeze(plain))
+  expect(inspect(view, { depth: 9 })).toBe(inspect(plain, { depth: 9 }))
+  expect(structuredClone(view)).toStrictEqual(plain)
+  expect(view).toEqual(plain)
 })
 
 it.each([

@@ -205,16 +205,17 @@ describe("patches", () => {
     const table = new Table<number>()
     for (let i = 0; i < 100_000; i++) table.set(`k${i}`, i)
     const before = freeze({ table })
-    // Any access to `pages` indicates a scan of the whole table.
-    const whole = vi.spyOn(Table.prototype, "pages", "get")
+    // Any call of `listPages` indicates a scan of the whole table.
+    const whole = vi.spyOn(Table.prototype, "listPages")
     const { state } = runOnDraft(before, (draft) => draft.table.set("k5", -1).delete("k70000"))
     const changes = diffStates(before, state)
     expect(changes).toEqual([{ set: ["table", "k5"], value: -1 }, { delete: ["table", "k70000"] }])
     expect(diffStates(applyPatches(before, changes), state)).toEqual([])
     expect(whole).not.toHaveBeenCalled()
     whole.mockRestore()
-    const shared = state.table.pages.filter((page) => before.table.pages.includes(page))
-    expect(shared.length).toBe(before.table.pages.length - 2)
+    const pages = before.table.listPages()
+    const shared = state.table.listPages().filter((page) => pages.includes(page))
+    expect(shared.length).toBe(pages.length - 2)
   })
 })
 

@@ -104,7 +104,7 @@ export const indexBy = <Value>(
 
   const keysOf = (table: Table<Value>, cacheName: keyof typeof caches = "read"): Table<string> => {
     // A command's draft of the table can still change, so only the draft's base is cached.
-    const { base } = table
+    const base = table.getBase()
     if (base !== undefined) {
       // A new leader must first build the index, and that work must not count against the command.
       const baseKeys = excludeFromLimit(() => keysOf(base, "commands"))

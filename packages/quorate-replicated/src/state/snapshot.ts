@@ -48,7 +48,7 @@ const copyTable = (table: Table<unknown>): Table<unknown> => {
   const copied = table.copy()
   table.draftHooks = draftHooks
   // Only the entries that differ from the frozen base can be mutable or contain drafts.
-  for (const [entry] of table.diff(copied.base ?? new Table()))
+  for (const [entry] of table.diff(copied.getBase() ?? new Table()))
     if (entry?.decoded !== undefined) copied.set(entry.key, copy(entry.value))
   copyOnRead(copied)
   return copied
