@@ -32,6 +32,8 @@ import { INSPECT, toPrintable } from "./printable.ts"
  * keyed by a symbol instead, because deep comparisons ignore private fields.
  */
 const ROOT = Symbol("root")
+/** The error of `structuredClone` quotes this description. */
+const CLONE_GUARD = Symbol("a Table, which has a copy() method,")
 
 /**
  * A sorted map with string keys, for large replicated state. It is a copy-on-write B+ tree: `copy`
@@ -62,12 +64,15 @@ export class Table<Value> {
   #ownerToken: object | undefined = {}
   /** The pages whose newly written entries have yet to be packed. */
   #dirtyPages: Set<Page<Value>> | undefined
+  /** Set while the table is a command's draft. */
+  #draftHooks: DraftHooks | undefined
+  /** Converts each value that is read without draft hooks. Copies of the table inherit it. */
+  #toView: (<A>(value: A) => A) | undefined
   /**
-   * Set while the table is a command's draft. Overriding methods on the instance instead would put
-   * the table into V8's slow dictionary mode.
+   * Makes `structuredClone` throw. It would otherwise return an object without any entries.
    * @internal
    */
-  draftHooks: DraftHooks | undefined
+  readonly cloneGuard = CLONE_GUARD
   #base: Table<Value> | undefined
   /** Incremented whenever entries may have moved, so that iterators know to seek again. */
   #layoutVersion = 0
@@ -104,8 +109,24 @@ export class Table<Value> {
     return at < 0 ? undefined : this.read(page!, at)
   }
   private read(page: Page<Value>, at: number): Value {
-    if (this.draftHooks === undefined) return page.valueAt(at)
-    return this.draftHooks.onRead(new Cursor(page, at)) as Value
+    if (this.#draftHooks) return this.#draftHooks.onRead(new Cursor(page, at)) as Value
+    return this.#toView ? this.#toView(page.valueAt(at)) : page.valueAt(at)
+  }
+  /**
+   * Installs or removes the draft hooks, and returns the previous ones.
+   * @internal
+   */
+  swapDraftHooks(hooks: DraftHooks | undefined): DraftHooks | undefined {
+    const previous = this.#draftHooks
+    this.#draftHooks = hooks
+    return previous
+  }
+  /**
+   * Passes each value through `toView` before this table or any later copy returns it.
+   * @internal
+   */
+  setView(toView: <A>(value: A) => A): void {
+    this.#toView = toView
   }
   /**
    * Returns the entry for a key, without running the draft hooks.
@@ -200,9 +221,10 @@ export class Table<Value> {
     const copy = new Table<Value>()
     copy[ROOT] = this[ROOT]
     copy.#count = this.#count
+    copy.#toView = this.#toView
     copy.#base = this.isFrozen ? this : this.#base
     if (!this.isFrozen) this.#ownerToken = {}
-    this.draftHooks?.onCopy(copy)
+    this.#draftHooks?.onCopy(copy)
     return copy
   }
 
@@ -215,10 +237,9 @@ export class Table<Value> {
    * table.
    */
   freeze(): this {
-    if (this.isFrozen) return this
     this.#ownerToken = undefined
     this.#base = undefined
-    this.draftHooks = undefined
+    this.#draftHooks = undefined
     return this
   }
 

@@ -9,6 +9,7 @@
  *
  * Invariant: a replica that runs the same code as the caller never reports a mismatch.
  */
+import { Table } from "quorate"
 import { crc32, encodeState, isPlainObject } from "quorate/internal"
 
 export interface TrackedInput {
@@ -73,8 +74,9 @@ export const readAll = (value: unknown): void => {
   const objects = new Set([value])
   for (const object of objects) {
     if (typeof object !== "object" || object === null || ArrayBuffer.isView(object)) continue
-    const isCollection = object instanceof Map || object instanceof Set
-    for (const part of isCollection ? object.values() : Object.values(object)) objects.add(part)
+    if (object instanceof Map || object instanceof Set || object instanceof Table)
+      for (const [, part] of object.entries()) objects.add(part)
+    else for (const part of Object.values(object)) objects.add(part)
   }
 }
 

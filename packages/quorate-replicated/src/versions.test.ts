@@ -1,6 +1,7 @@
 import { Schema } from "effect"
 import { expect, it } from "vitest"
 import { encodeState } from "../../../src/state/stateCodec.ts"
+import { Table } from "./index.ts"
 import { makeInputReader } from "./versions.ts"
 
 it("a schema may convert its input to an instance, which each execution receives anew", () => {
@@ -17,4 +18,11 @@ it("an asynchronous schema may also produce an instance, which no two executions
   const read = await makeInputReader({ schema: { "~standard": { validate } } }, request)
   expect(read()).toEqual(new URL("https://a.example/"))
   expect(read).toThrow("retry the call")
+})
+
+it("a schema that stores its input in a table has not ignored that input's fields", () => {
+  const validate = (row: unknown) => ({ value: new Table().set("a", row) })
+  const request = { name: "add", input: encodeState({ n: 1 }), isValidated: true }
+  const read = makeInputReader({ schema: { "~standard": { validate } } }, request)
+  expect((read as () => Table<unknown>)().get("a")).toEqual({ n: 1 })
 })

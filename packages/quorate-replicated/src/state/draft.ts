@@ -33,6 +33,7 @@ import {
   hasProperty,
   LargeObject
 } from "./largeObject.ts"
+import { toReaderView } from "./readerView.ts"
 import { checkDepth, InvalidStateError, throwInvalid } from "./validState.ts"
 
 interface Draft {
@@ -110,7 +111,8 @@ export const runOnDraft = <State, Result>(
     }
   } catch (error) {
     if ((error as Error | undefined)?.name !== "DataCloneError") throw error
-    throw new InvalidStateError("structuredClone cannot copy a draft: use snapshot(value) instead")
+    const problem = "structuredClone cannot copy a draft or a Table"
+    throw new InvalidStateError(`${problem}: use snapshot(value) instead`)
   } finally {
     drafts.isRevoked = true
     for (const { revoke } of drafts.values()) revoke?.()
@@ -204,9 +206,9 @@ const createTableDraft = (base: Table<unknown>, drafts: Drafts): Table<unknown> 
   }
   const track = (table: Table<unknown>): Table<unknown> => {
     tables.push(table)
-    table.draftHooks = { onRead, onCopy: track }
+    table.swapDraftHooks({ onRead, onCopy: track })
     // A copy that the command made stays writable.
-    const revoke = () => (table === tables[0] ? table.freeze() : (table.draftHooks = undefined))
+    const revoke = () => (table === tables[0] ? table.freeze() : table.swapDraftHooks(undefined))
     drafts.set(table, { base, current: () => table, revoke })
     return table
   }
@@ -438,7 +440,8 @@ const finalize = (value: unknown, drafts: Drafts, path: Path): unknown => {
     if (draft !== undefined && isShallowEqual(draft.base, next)) next = draft.base
   }
   markInState(next)
-  if (hasBytes) markHoldsBytes(next)
+  if (hasBytes || next instanceof Uint8Array) markHoldsBytes(next)
+  if (hasBytes && next instanceof Table) next.setView(toReaderView)
   if (draft !== undefined) draft.finalized = next
   return next
 }

@@ -42,9 +42,7 @@ export const markInState = (value: object): void => {
 
 /** Returns whether a part of a state is a byte array, or may contain one at any depth. */
 export const holdsBytes = (value: unknown): boolean =>
-  typeof value === "object" &&
-  value !== null &&
-  (value instanceof Uint8Array || Marked.holdsBytes(value))
+  typeof value === "object" && value !== null && Marked.holdsBytes(value)
 
 export const { getView, markHoldsBytes } = Marked
 

@@ -2,7 +2,7 @@ import { inspect } from "node:util"
 import { expect, it } from "vitest"
 import { encodeState } from "../../../../src/state/stateCodec.ts"
 import { FakeConsensus } from "../../test/support/fakeConsensus.ts"
-import { replicated, Table } from "../index.ts"
+import { replicated, snapshot, Table } from "../index.ts"
 import { runQuery } from "../query.ts"
 import { getVersions } from "../versions.ts"
 import { freeze, runOnDraft } from "./draft.ts"
@@ -58,7 +58,7 @@ it.each([
   ["s.list[0].key = s.bytes", "s.list[0].key"],
   ["s.list.push(s.bytes)", "s.list.at(-1)"],
   ["s.table.set('b', s.bytes)", "s.table.get('b')"],
-  ["s.table.set('b', s.bytes)", "s.table.freeze().copy().get('b')"],
+  ["s.table.set('b', s.bytes)", "s.table.copy().freeze().get('b')"],
   ["s.table.get('a').items = [s.bytes]", "[...s.table.entries()][0][1].items[0]"],
   ["s.added = { 0: s.bytes }; for (let i = 1; i < 99; i++) s.added[i] = i", "s.added[0]"],
   ["s.list[1] = { 0: s.bytes }; for (let i = 1; i < 99; i++) s.list[1][i] = i", "s.list[1][0]"]
@@ -72,6 +72,15 @@ it.each([
     expect(run(instance.state, `return ${path}`)).toStrictEqual(Uint8Array.of(1))
     expect(instance.state.list).toBe(instance.state.list)
   }
+})
+
+it("no copy of a table exposes the state's byte arrays, even after its command has ended", () => {
+  const state = freeze({ table: new Table<Uint8Array>().set("a", Uint8Array.of(1)) })
+  const copies = [snapshot(state.table).freeze()]
+  runOnDraft(state, ({ table }) => void copies.push(table.copy(), snapshot(table).freeze()))
+  for (const copy of copies) copy.get("a")![0] = 9
+  expect(state.table.get("a")).toStrictEqual(Uint8Array.of(1))
+  expect(() => structuredClone(state)).toThrow("a Table")
 })
 
 it("a reader can print, clone and compare a state that contains byte arrays", () => {

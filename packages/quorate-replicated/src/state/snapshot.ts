@@ -43,10 +43,9 @@ const copy = (value: unknown): unknown => {
 
 const copyTable = (table: Table<unknown>): Table<unknown> => {
   // A draft tracks its copies, but a snapshot must not follow the draft's later changes.
-  const { draftHooks } = table
-  table.draftHooks = undefined
+  const hooks = table.swapDraftHooks(undefined)
   const copied = table.copy()
-  table.draftHooks = draftHooks
+  table.swapDraftHooks(hooks)
   // Only the entries that differ from the frozen base can be mutable or contain drafts.
   for (const [entry] of table.diff(copied.getBase() ?? new Table()))
     if (entry?.decoded !== undefined) copied.set(entry.key, copy(entry.value))
@@ -63,5 +62,5 @@ const copyOnRead = (table: Table<unknown>): void => {
     table.set(key, copied)
     return copied
   }
-  table.draftHooks = { onRead, onCopy: copyOnRead }
+  table.swapDraftHooks({ onRead, onCopy: copyOnRead })
 }
