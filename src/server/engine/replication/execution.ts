@@ -73,8 +73,12 @@ export const applyCommands = (
     return execute(state, machine)
   }
   // No index after the stop sign can trigger the snapshot that a lagging member needs.
-  if (snapshot || (protocol.hooks.has("onSnapshotTaken") && items.some(isStopSign)))
+  if (snapshot || (protocol.hooks.has("onSnapshotTaken") && items.some(isStopSign))) {
     machine.snapshotsAt.add(index)
+    // After a restart, the group may still need this snapshot. Its entry precedes the decision,
+    // because replay would otherwise run on through any later index that was decided earlier.
+    state.outbox.log({ kind: "snapshotDue", protocol: protocol.id, index })
+  }
   const entry: DecidedEntry = {
     kind: "decided",
     protocol: protocol.id,
@@ -92,9 +96,6 @@ export const applyCommands = (
   // The index may have no instance yet. Open it, so that it ends and late votes run no handlers.
   if (!lane.hasManualWatermark && !lane.isFinished(index)) lane.instance(index)
   queueDecided(state, entry)
-  // Log the pending snapshot, because after a restart the group may still need this node's vote.
-  if (machine.snapshotsAt.has(index))
-    state.outbox.log({ kind: "snapshotDue", protocol: protocol.id, index })
 }
 
 /** Applies the decisions that were waiting for this barrier or an earlier one. */

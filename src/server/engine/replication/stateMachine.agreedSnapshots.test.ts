@@ -59,3 +59,15 @@ it("a node takes a requested snapshot even if it restarts before applying that i
     expect(nodes.engines.get(1)!.applied).toEqual({ slots: 3 })
   }
 })
+
+it("a restarted node offers its snapshot again, even if the next index was decided first", () => {
+  const spec = makeLedger(({ message, apply }) =>
+    apply({ value: message.value }, { snapshot: message.snapshot })
+  )
+  const nodes = new SteppedGroup(spec, 1, "crash")
+  nodes.call(1, put(1, { slot: 2, value: "b" }))
+  nodes.call(1, put(2, { slot: 1, value: "a", snapshot: true }))
+  nodes.boot(1)
+  const offers = nodes.outputs.flatMap(({ output }) => (output.kind === "offer" ? output.blob : []))
+  expect(offers).toMatchObject([{ index: 1 }, { index: 1 }])
+})
