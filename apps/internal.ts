@@ -106,16 +106,59 @@ export {
   type PreSharedKey
 } from "../src/platform-node/http2/tls.ts"
 
-// Multi-Paxos and its membership changes
+// The cluster lifecycle
 
-export { type ChangeRequest, type ChangeResponse, Members } from "../gen/paxos/v1/members_pb.ts"
-export { type EpochView, makeMembership, mergeEpochs } from "./membership.ts"
+export {
+  ChangeRequestSchema,
+  type NodeStatus,
+  NodeStatusSchema
+} from "../gen/quorate/v1/cluster_pb.ts"
+export { REPORT_AFTER_MS } from "../src/platform-node/cluster/admission.ts"
+export { type ClusterMember, startMember } from "../src/platform-node/cluster/ClusterMember.ts"
+export {
+  IDENTITY_FILE,
+  type MemberIdentity,
+  makeClusterId,
+  makeSeed,
+  saveIdentity
+} from "../src/platform-node/cluster/identity.ts"
+export { removeMembers } from "../src/platform-node/cluster/operator.ts"
+export {
+  type CallNode,
+  CHANGE_METHOD,
+  getTimeoutMs,
+  STATUS_METHOD
+} from "../src/platform-node/cluster/service.ts"
+export {
+  type ClusterPorts,
+  type ClusterSettings,
+  makeTemplate,
+  nodeClusterPorts,
+  parseNodes
+} from "../src/platform-node/cluster/settings.ts"
+export {
+  findRole,
+  makeSecretTls,
+  parseClientKey,
+  readSecretFromEnv
+} from "../src/platform-node/cluster/sharedSecret.ts"
+
+// Multi-Paxos
+
 export { makePaxosParts } from "./paxos/protocol.ts"
 export { getLeader, type When } from "./paxos/state.ts"
 
 // Command-line programs
 
+export { makeClusterCommands } from "./cli/cluster.ts"
 export { type Output, toHandler } from "./cli/command.ts"
+export {
+  AUTHENTICATION_HELP,
+  printKey,
+  resolveDialTls,
+  TLS_FLAGS,
+  type TlsFlags
+} from "./cli/credentials.ts"
 export {
   createDataDirectory,
   parsePlan,

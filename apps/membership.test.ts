@@ -1,8 +1,9 @@
 /** Tests how `members list` merges the members' reports. */
 import { create } from "@bufbuild/protobuf"
 import { assert, it } from "vitest"
+import { mergeEpochs } from "#internal/platform-node"
 import { ChangeResponseSchema } from "../gen/paxos/v1/members_pb.ts"
-import { isMajority, mergeEpochs } from "./membership.ts"
+import { isMajority } from "./membership.ts"
 
 const epoch = (number: number, state: string, group = "old", connected = [1]) => ({
   number,

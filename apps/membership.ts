@@ -1,13 +1,13 @@
 /**
  * Membership changes for a running group. Each membership is a numbered epoch with its own group
  * file. A client announces the next epoch and then activates or cancels it, with one call per step.
- * Every reply lists the epochs that the node knows, and {@link mergeEpochs} combines these lists.
+ * Every reply lists the epochs that the node knows, and `mergeEpochs` combines these lists.
  */
 import * as Effect from "effect/Effect"
 import type { GroupConfig } from "quorate"
 import type { Reconfigurator } from "quorate/server"
+import { reportEpochs } from "#internal/platform-node"
 import { getTotalWeight } from "#internal/runtime"
-import type { ChangeResponse, Epoch } from "../gen/paxos/v1/members_pb.ts"
 import { type ChangeRequest, Members } from "../gen/paxos/v1/members_quorate.ts"
 
 /** Creates a node's membership service and the `onStart` hook that supplies its reconfigurator. */
@@ -17,14 +17,7 @@ export const makeMembership = () => {
     change: ({ message, call, reply, refuse }) => {
       const node = running
       if (node === undefined) return refuse.overloaded()
-      const replyWithEpochs = (error = "") => {
-        const epochs = node.epochs().map(({ epoch: number, state, group, ...members }) => {
-          const [connected, seen] = [[...members.connected], [...members.seen]]
-          const starting = [...members.starting]
-          return { number, state, connected, seen, starting, group: JSON.stringify(group) }
-        })
-        return reply({ epochs, error })
-      }
+      const replyWithEpochs = (error = "") => reply({ epochs: reportEpochs(node), error })
       // Only operators may change the membership, because a change can replace every member.
       if (message.step.case !== undefined && call.isOperator !== true)
         return replyWithEpochs(formatNotOperator(call.clientKey))
@@ -92,56 +85,3 @@ export const isMajority = (
   nodes: ReadonlyArray<Pick<GroupConfig["nodes"][number], "id" | "weight">>,
   ids: ReadonlyArray<number>
 ): boolean => 2 * getTotalWeight(nodes.filter(({ id }) => ids.includes(id))) > getTotalWeight(nodes)
-
-/** An epoch, as merged from the reports of several members. */
-export interface EpochView extends Omit<Epoch, "group" | "starting" | "$typeName"> {
-  readonly group: GroupConfig
-  /** The members that are connected and have started the epoch, and therefore hold its state. */
-  readonly caughtUp: ReadonlyArray<number>
-}
-
-/**
- * Merges the members' reports into one list, in epoch order.
- *
- * @param isTrusted whether a value is trusted if these responses report it. With Byzantine faults,
- * they must include the response of a correct member. By default, one response is enough.
- */
-export const mergeEpochs = (
-  responses: Iterable<ChangeResponse>,
-  isTrusted: (reporters: ReadonlyArray<ChangeResponse>) => boolean = () => true
-): ReadonlyArray<EpochView> => {
-  // Index by epoch number, so that a Byzantine member cannot vote twice by repeating an epoch.
-  const reports = Array.from(responses, (response) => ({
-    response,
-    epochs: new Map(response.epochs.map((it) => [it.number, it]))
-  }))
-  const numbers = new Set(reports.flatMap(({ epochs }) => [...epochs.keys()]))
-  return [...numbers]
-    .sort((a, b) => a - b)
-    .flatMap((number): ReadonlyArray<EpochView> => {
-      const agreed = <A>(valuesOf: (epoch: Epoch) => ReadonlyArray<A>): Array<A> => {
-        const claims = reports.flatMap(({ response, epochs }) => {
-          const epoch = epochs.get(number)
-          return [...new Set(epoch && valuesOf(epoch))].map((value) => ({ value, response }))
-        })
-        return [...Map.groupBy(claims, ({ value }) => value)]
-          .filter(([, same]) => isTrusted(same.map(({ response }) => response)))
-          .map(([value]) => value)
-      }
-      const group = agreed((epoch) => [epoch.group]).at(-1)
-      // A report of one state also counts as a report of every earlier state.
-      const [state] = agreed((epoch) =>
-        STATES_LATEST_FIRST.slice(STATES_LATEST_FIRST.indexOf(epoch.state))
-      ).sort((a, b) => STATES_LATEST_FIRST.indexOf(a) - STATES_LATEST_FIRST.indexOf(b))
-      if (group === undefined || state === undefined) return []
-      const connected = agreed((epoch) => epoch.connected)
-      const seen = agreed((epoch) => epoch.seen)
-      const caughtUp = agreed((epoch) =>
-        epoch.connected.filter((id) => !epoch.starting.includes(id))
-      )
-      return [{ number, state, connected, seen, caughtUp, group: JSON.parse(group) }]
-    })
-}
-
-/** The states of an epoch, in the reverse of the order in which members reach them. */
-const STATES_LATEST_FIRST = ["over", "closing", "active", "canceled", "announced"]

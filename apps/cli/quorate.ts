@@ -1,5 +1,6 @@
 /** The `quorate` command and its subcommands. */
 import * as Command from "effect/cli/Command"
+import { makeClusterCommands } from "./cluster.ts"
 import { DIAGRAM } from "./diagram.ts"
 import { KEYGEN } from "./keygen.ts"
 import { RECOVER } from "./recover.ts"
@@ -13,5 +14,11 @@ export const QUORATE = Command.make("quorate").pipe(
     details: EXIT_CODES_HELP,
     examples: ["quorate keygen --help", "quorate debug 9464"]
   }),
-  Command.withSubcommands([KEYGEN, RECOVER, DIAGRAM, makeDebugCommand("quorate")])
+  Command.withSubcommands([
+    ...makeClusterCommands("quorate"),
+    KEYGEN,
+    RECOVER,
+    DIAGRAM,
+    makeDebugCommand("quorate")
+  ])
 )

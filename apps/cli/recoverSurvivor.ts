@@ -54,6 +54,8 @@ export interface Survivor {
   readonly warning?: string | undefined
   /** The member's new address, or `undefined` to keep the old address. */
   readonly address?: string | undefined
+  /** The member's new public key, if its old private key is lost. */
+  readonly key?: string | undefined
 }
 
 interface Recovered {
@@ -67,7 +69,7 @@ interface Recovered {
 
 /** Writes the next epoch's files into the directory `out`. */
 export const recoverSurvivor = (survivor: Survivor, out: string): Recovered => {
-  const { id, group, directory, warning, address } = survivor
+  const { id, group, directory, warning } = survivor
   const disk = openDiskOrThrow(directory)
   try {
     const configuredPlan = parsePlan(group)
@@ -80,7 +82,7 @@ export const recoverSurvivor = (survivor: Survivor, out: string): Recovered => {
       )
     const plans = store.live.length > 0 ? store.live : [configuredPlan]
     const previous = [...plans, ...store.canceled]
-    const plan = planSoloEpoch(previous, id, address)
+    const plan = planSoloEpoch(previous, survivor)
     const disks = new Map(
       plans.map(({ number }) => [number, withoutRepairs(store.getDisk(number))])
     )
@@ -119,8 +121,7 @@ node at its old address would continue to serve the old state (split brain).
 /** Plans the next epoch, with the survivor as its only member. */
 const planSoloEpoch = (
   plans: ReadonlyArray<GroupPlan>,
-  id: number,
-  address?: string
+  { id, address, key }: Survivor
 ): GroupPlan => {
   const { quorums: _, ...config } = toGroupConfig(plans[0]!)
   const { name, faults, system, transport, durable } = plans[0]!.group
@@ -139,7 +140,8 @@ const planSoloEpoch = (
   if (node === undefined)
     return fail(`unknown node ${id}; expected one of ${system.members.join(", ")}`)
   const epoch = Math.max(...plans.map(({ number }) => number)) + 1
-  return parsePlan({ ...config, epoch, f: 0, nodes: [{ ...node, ...(address && { address }) }] })
+  const nodes = [{ ...node, ...(address && { address }), ...(key && { key }) }]
+  return parsePlan({ ...config, epoch, f: 0, nodes })
 }
 
 /** Disables the repairs and cleanup that opening a WAL performs, to preserve the original. */

@@ -1,29 +1,8 @@
 /** Tests the values and strings from which a group's members can be configured. */
-import { writeFileSync } from "node:fs"
-import { join } from "node:path"
-import { Config, ConfigProvider, Effect, Layer } from "effect"
+import { Effect, type Layer } from "effect"
 import { describe, expect, it } from "vitest"
-import { makeTempDir } from "../../test/support/processes/program.ts"
-import { Group, type GroupConfig } from "../runtime/group/Group.ts"
-import { Member } from "../runtime/host/Member.ts"
+import { Group } from "../runtime/group/Group.ts"
 import * as NodeGroup from "./NodeGroup.ts"
-
-const KEYS = ["1", "2", "3"].map((digit) => digit.repeat(64))
-
-const makeGroup = (nodes: GroupConfig["nodes"]): GroupConfig => ({
-  group: "kv",
-  faults: "crash",
-  durable: true,
-  nodes: nodes.map((node) => ({ ...node, key: KEYS[node.id - 1]! }))
-})
-const group = Config.map(Config.String("KV_NODES"), (nodes) => makeGroup(Group.nodes(nodes)))
-const ClientLive = NodeGroup.layerConfig({ group })
-const MemberLive = NodeGroup.layerMemberConfig({
-  group,
-  id: Config.Int("KV_ID"),
-  dataDir: Config.String("KV_DATA_DIR"),
-  init: Config.Boolean("KV_INIT").pipe(Config.withDefault(false))
-})
 
 const kv = { group: "kv", faults: "crash", durable: false, security: "plaintext" } as const
 
@@ -99,46 +78,5 @@ describe("Group.nodes", () => {
     expect(await seen(NodeGroup.layerMember({ ...kv, nodes }, 2))).toContain("2,127.0.0.1:7002")
     const line = await seen(NodeGroup.layerMember({ ...kv, nodes }, 4))
     expect(line).toBe('group: unknown node 4 in group "kv"; expected one of 1, 2, 3')
-  })
-})
-
-const withEnv = <A, E>(layer: Layer.Layer<A, E>, env: Record<string, string>) =>
-  Layer.provide(layer, ConfigProvider.layer(ConfigProvider.fromEnv({ env })))
-const KV_NODES = "node-1.test:7001, node-2.test:7001, node-3.test:7001"
-
-describe("NodeGroup.layerConfig", () => {
-  it("reads the members from a variable", async () => {
-    const nodes = await seen(withEnv(ClientLive, { KV_NODES }))
-    expect(nodes).toBe("1,node-1.test:7001 2,node-2.test:7001 3,node-3.test:7001")
-  })
-
-  it("reads the path of a group file from a variable", async () => {
-    const layer = NodeGroup.layerConfig({ group: Config.String("GROUP_FILE") })
-    const GROUP_FILE = join(makeTempDir(), "group.json")
-    writeFileSync(GROUP_FILE, JSON.stringify({ ...kv, f: 0, nodes: Group.nodes("a:1") }))
-    expect(await seen(withEnv(layer, { GROUP_FILE }))).toBe("1,a:1")
-  })
-
-  it("names a missing variable", async () => {
-    expect(await seen(withEnv(ClientLive, {}))).toContain("KV_NODES")
-  })
-
-  it("rejects the watch option for a group that has no file", async () => {
-    const layer = NodeGroup.layerConfig({ group, watch: Config.succeed(true) })
-    expect(await seen(withEnv(layer, { KV_NODES }))).toContain('"watch" requires a group file')
-  })
-})
-
-describe("NodeGroup.layerMemberConfig", () => {
-  it("reads the node's ID and options from variables", async () => {
-    const env = { KV_NODES, KV_ID: "2", KV_DATA_DIR: makeTempDir(), KV_INIT: "true" }
-    const read = Member.useSync(({ id, init, disk }) => [id, init, disk !== undefined])
-    const member = await Effect.runPromise(Effect.provide(read, withEnv(MemberLive, env)))
-    expect(member).toEqual([2, true, true])
-  })
-
-  it("names a malformed variable", async () => {
-    const env = { KV_NODES, KV_ID: "two", KV_DATA_DIR: "data" }
-    expect(await seen(withEnv(MemberLive, env))).toContain("KV_ID")
   })
 })

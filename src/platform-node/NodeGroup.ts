@@ -29,7 +29,6 @@
  */
 import { existsSync } from "node:fs"
 import { dirname, join, resolve } from "node:path"
-import * as Config from "effect/Config"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
@@ -38,12 +37,7 @@ import { findViolatedConstraint } from "../base/checkLimits.ts"
 import { LIMITS } from "../base/limits.ts"
 import { isNodeId, type NodeId } from "../base/NodeId.ts"
 import type { Signer } from "../base/ports.ts"
-import {
-  GroupConfigError,
-  makeConfigError,
-  type ReplicaError,
-  type StorageError
-} from "../runtime/group/errors.ts"
+import { GroupConfigError, makeConfigError, type StorageError } from "../runtime/group/errors.ts"
 import { Group, type GroupConfig, isAddress, parseGroup } from "../runtime/group/Group.ts"
 import { validateLearner, withLearnerView, withMemberView } from "../runtime/group/learnerViews.ts"
 import { checkListenAddress } from "../runtime/group/linkPolicy.ts"
@@ -55,6 +49,7 @@ import { makeLogPrinter } from "../runtime/telemetry/operatorLog.ts"
 import { Transport } from "../runtime/transport/Transport.ts"
 import { hasStore, openDisk } from "./dataDirectory.ts"
 import { type Discovery, withDiscovery } from "./discovery/discovery.ts"
+import { exitOnHalt } from "./exitOnHalt.ts"
 import { readJson, readKeyFile, tryConfig } from "./files/readText.ts"
 import type { DialTlsFiles, ListenTlsFiles } from "./files/tlsFiles.ts"
 import { followGroup, watchGroup } from "./files/watchGroup.ts"
@@ -176,41 +171,6 @@ export const layer = (
   options?: Omit<FileOptions, "watch">
 ): Layer.Layer<Group | Transport, GroupConfigError> =>
   layerClient(INLINE_GROUP, options, loadGroup(config, options?.learner))
-
-/** The settings that {@link layerConfig} reads. */
-interface ClientSettings extends FileOptions {
-  /** The path of the group file, or its parsed contents. `watch` requires a path. */
-  readonly group: string | GroupConfig
-}
-
-/**
- * Like {@link layerFile} and {@link layer}, but reads the group and the options with Effect's
- * `Config`, which uses environment variables by default.
- *
- * The layer fails with `ConfigError` if a setting is missing or malformed, and with
- * `GroupConfigError` if the group, a key or a TLS file is invalid.
- *
- * @param config a `Config` for each setting, or one `Config` for all settings
- * @example
- * ```ts
- * import { Config } from "effect"
- * import { NodeGroup } from "quorate/platform-node"
- *
- * const GroupLive = NodeGroup.layerConfig({ group: Config.String("GROUP_FILE") })
- * ```
- */
-export const layerConfig = (
-  config: Config.Wrap<ClientSettings>
-): Layer.Layer<Group | Transport, GroupConfigError | Config.ConfigError> =>
-  Layer.unwrap(
-    Effect.map(Config.unwrap<ClientSettings>(config), ({ group, ...options }) => {
-      if (typeof group === "string") return layerFile(group, options)
-      if (options.watch !== true) return layer(group, options)
-      const hint = 'set "group" to a path, or remove "watch"'
-      const error = makeConfigError(INLINE_GROUP, '"watch" requires a group file', hint)
-      return layerClient(INLINE_GROUP, options, Effect.fail(error))
-    })
-  )
 
 /** The location that errors show for a group that has no file. */
 const INLINE_GROUP = "group"
@@ -422,7 +382,7 @@ interface ReplicaLimits {
 }
 
 /** The options of a shared host, which apply to all of its nodes; see {@link layerHost}. */
-export interface HostOptions extends Pick<MemberOptions, "listenTls" | "trustedProxies" | "tls"> {
+interface HostOptions extends Pick<MemberOptions, "listenTls" | "trustedProxies" | "tls"> {
   /**
    * The `host:port` address to listen on: the nodes' common address in their group files, or the
    * address to which a proxy forwards.
@@ -528,41 +488,6 @@ export const layerMember = (
     )
   )
 }
-
-/** The settings that {@link layerMemberConfig} reads. */
-interface MemberSettings extends MemberOptions {
-  /** The path of the group file, or its parsed contents. */
-  readonly group: string | GroupConfig
-  /** This node's ID in the group. */
-  readonly id: NodeId
-}
-
-/**
- * Like {@link layerMember}, but reads the group, the node's ID and the options with Effect's
- * `Config`, which uses environment variables by default. The layer also fails with `ConfigError` if
- * a setting is missing or malformed.
- *
- * @param config a `Config` for each setting, or one `Config` for all settings
- * @example
- * ```ts
- * import { Config } from "effect"
- * import { NodeGroup } from "quorate/platform-node"
- *
- * const MemberLive = NodeGroup.layerMemberConfig({
- *   group: Config.succeed("group.json"),
- *   id: Config.Int("NODE_ID"),
- *   dataDir: Config.String("DATA_DIR")
- * })
- * ```
- */
-export const layerMemberConfig = (
-  config: Config.Wrap<MemberSettings>
-): Layer.Layer<Group | Transport | Member, GroupConfigError | StorageError | Config.ConfigError> =>
-  Layer.unwrap(
-    Effect.map(Config.unwrap<MemberSettings>(config), ({ group, id, ...options }) =>
-      layerMember(group, id, options)
-    )
-  )
 
 const findDefaultShare = (key: string | undefined, group: Group["Service"]): string | undefined => {
   if (key === undefined || group.thresholdKeys === undefined) return undefined
@@ -740,9 +665,3 @@ const loadWatchedGroup = Effect.fnUntraced(function* (path: string, learner: str
   const group = yield* read
   return Group.of({ ...group, watch: (changed) => watchGroup(group, path, read, changed) })
 })
-
-/** Terminates a halted node's process with exit code 1, so that it does not appear healthy. */
-const exitOnHalt = (_: ReplicaError): void => {
-  process.exitCode = 1
-  process.kill(process.pid, "SIGTERM")
-}

@@ -1,6 +1,7 @@
 /**
  * Runs Quorate clients and nodes on Node.js.
  *
+ * - {@link Cluster} runs a protocol as a cluster, whose nodes join and leave by themselves.
  * - {@link NodeGroup} provides the Effect layers that load a group file and supply the network
  *   transport, the data directory, keys and TLS.
  * - {@link runMain} runs a program with graceful shutdown and exit codes.
@@ -16,6 +17,8 @@ export { MetricsError } from "../runtime/group/errors.ts"
 export { runMain } from "../runtime/runMain.ts"
 /** A load generator that measures the throughput and latency of a running group. */
 export * as Benchmark from "./Benchmark.ts"
+/** Layers for the nodes and clients of a cluster that one operator manages. */
+export * as Cluster from "./Cluster.ts"
 /** Quorum calls to ordinary gRPC and Connect servers, which need no knowledge of Quorate. */
 export * as ConnectQuorum from "./ConnectQuorum.ts"
 /** Mounts a service on an application's own Connect router. */

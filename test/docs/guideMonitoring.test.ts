@@ -21,7 +21,7 @@ import {
   type StartOptions
 } from "quorate-replicated"
 import { beforeAll, describe, expect, it, onTestFinished, vi } from "vitest"
-import { formatRestrictedKey } from "../../packages/quorate-replicated/src/sharedSecret.ts"
+import { formatRestrictedKey } from "../../src/platform-node/cluster/sharedSecret.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
 

@@ -1,16 +1,22 @@
 /** The client layers that subcommands share, and the flags that configure their connections. */
-import * as Flag from "effect/cli/Flag"
 import * as GlobalFlag from "effect/cli/GlobalFlag"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import { NodeGroup } from "quorate/platform-node"
+import { Cluster, NodeGroup } from "quorate/platform-node"
 import { booleanFlag, optional, stringFlag, tlsFlag } from "./flags.ts"
 
-export const GroupFile = GlobalFlag.Setting("group")({
-  flag: stringFlag("group", "FILE", "The group file (default: group.json)").pipe(
-    Flag.withDefault("group.json")
+const GroupFlag = GlobalFlag.Setting("group")({
+  flag: optional(
+    stringFlag("group", "FILE", "The group file (default: group.json, unless QUORATE_NODES is set)")
   )
 })
+export const GroupFile = Effect.map(GroupFlag, (file) => file ?? "group.json")
+
+/** Whether the environment configures a cluster, and no flag selects a group file instead. */
+export const isCluster = Effect.map(
+  GroupFlag,
+  (file) => file === undefined && Boolean(process.env["QUORATE_NODES"])
+)
 const KeyFile = GlobalFlag.Setting("key")({
   flag: optional(
     stringFlag(
@@ -31,7 +37,7 @@ const Discover = GlobalFlag.Setting("discover")({
 })
 
 /** The global flags of every program that runs or calls a group. */
-export const ACCESS_FLAGS = [GroupFile, KeyFile, CaFile, CertFile, CertKeyFile, Discover] as const
+export const ACCESS_FLAGS = [GroupFlag, KeyFile, CaFile, CertFile, CertKeyFile, Discover] as const
 
 /** The `NodeGroup` options that both nodes and clients take from {@link ACCESS_FLAGS}. */
 export const accessOptions = Effect.gen(function* () {
@@ -45,6 +51,7 @@ export const accessOptions = Effect.gen(function* () {
 
 /** Connects to the group's members as a client that trusts the quorums of `learner`. */
 export const layerGroup = Effect.fnUntraced(function* (learner: string | undefined) {
+  if (yield* isCluster) return Cluster.layerClient()
   return NodeGroup.layerFile(yield* GroupFile, { ...(yield* accessOptions), learner })
 }, Layer.unwrap)
 

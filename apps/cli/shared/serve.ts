@@ -6,8 +6,8 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { type GroupConfig, Telemetry } from "quorate"
 import { Metrics, NodeGroup } from "quorate/platform-node"
-import { accessOptions, GroupFile } from "./connect.ts"
-import { tryCommand } from "./errors.ts"
+import { accessOptions, GroupFile, isCluster } from "./connect.ts"
+import { tryCommand, UsageError } from "./errors.ts"
 import { booleanFlag, optional, stringFlag } from "./flags.ts"
 import { withHelp } from "./help.ts"
 
@@ -42,10 +42,37 @@ export const SERVE_FLAGS = {
 }
 export type ServeFlags = Command.Command.Config.Infer<typeof SERVE_FLAGS>
 
-export const withServeHelp = (program: string) =>
+/** The flags of a node that can also run in a cluster, where it needs none of them. */
+export const CLUSTER_SERVE_FLAGS = {
+  ...SERVE_FLAGS,
+  id: optional(NODE_FLAGS.id),
+  dataDir: optional(NODE_FLAGS.dataDir)
+}
+export type ClusterServeFlags = Command.Command.Config.Infer<typeof CLUSTER_SERVE_FLAGS>
+
+/** Returns the flags of a node with a group file, or `undefined` if the node is in a cluster. */
+export const resolveServeFlags = Effect.fnUntraced(function* (flags: ClusterServeFlags) {
+  const { id, dataDir } = flags
+  if (yield* isCluster) {
+    const names = Object.keys(SERVE_FLAGS) as Array<keyof ServeFlags>
+    if (!names.some((name) => flags[name])) return undefined
+    return yield* new UsageError(
+      "QUORATE_NODES is set: use variables instead of flags, or pass --group"
+    )
+  }
+  if (id !== undefined && dataDir !== undefined) return { ...flags, id, dataDir }
+  return yield* new UsageError("missing --id or --data-dir: pass both, or set QUORATE_NODES")
+})
+
+const CLUSTER_HELP = `To run the node in a cluster, pass no flags, and set QUORATE_NODES,
+QUORATE_ID, QUORATE_SECRET and QUORATE_DATA_DIR. QUORATE_LISTEN and QUORATE_METRICS are optional.
+
+`
+
+export const withServeHelp = (program: string, { hasCluster = false } = {}) =>
   withHelp({
     summary: "Run one node.",
-    details: "Set QUORATE_LOG=json for structured logs.",
+    details: `${hasCluster ? CLUSTER_HELP : ""}Set QUORATE_LOG=json for structured logs.`,
     examples: [
       `${program} serve --group group.json --id 1 --key node-1.pem --data-dir data/1 --init`
     ]

@@ -5,12 +5,20 @@ import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
+import type { Protocol } from "quorate"
+import { Cluster } from "quorate/platform-node"
 import { Replica } from "quorate/server"
 import type { Attack } from "quorate/testing"
 import { UsageError } from "../../cli/shared/errors.ts"
 import { stringFlag } from "../../cli/shared/flags.ts"
 import { withHelp } from "../../cli/shared/help.ts"
-import { layerMember, runNode, SERVE_FLAGS, withServeHelp } from "../../cli/shared/serve.ts"
+import {
+  CLUSTER_SERVE_FLAGS,
+  layerMember,
+  resolveServeFlags,
+  runNode,
+  withServeHelp
+} from "../../cli/shared/serve.ts"
 import { makeMembership } from "../../membership.ts"
 import { ledger } from "../ledger.ts"
 import { pbft } from "../protocol.ts"
@@ -21,22 +29,29 @@ export const APP = Flag.Literals("app", ["ledger", "store"]).pipe(
   Flag.withDescription("The replicated application (default: ledger)")
 )
 
-const FLAGS = { ...SERVE_FLAGS, app: APP }
+const FLAGS = { ...CLUSTER_SERVE_FLAGS, app: APP }
 
 /** @param attack a layer that makes the member Byzantine */
-const serve = (flags: Command.Command.Config.Infer<typeof FLAGS>, attack?: AttackLayer) => {
+const serve = Effect.fnUntraced(function* (
+  { app, ...options }: Command.Command.Config.Infer<typeof FLAGS>,
+  attack?: AttackLayer
+) {
+  const protocol = app === "store" ? pbft(store) : pbft(ledger)
+  const layerReplica = (...others: ReadonlyArray<Protocol<any, never>>) =>
+    Layer.provide(Replica.layer(protocol, ...others), attack ?? Layer.empty)
+  const flags = yield* resolveServeFlags(options)
+  if (flags === undefined) {
+    const definition = { name: app, faults: "byzantine", durable: true } as const
+    return yield* Layer.launch(Cluster.layer(layerReplica(), definition))
+  }
   const { changes, onStart } = makeMembership()
   const member = layerMember(flags, { onStart, watch: true })
-  const replica = Replica.layer(flags.app === "store" ? pbft(store) : pbft(ledger), changes)
-  return runNode(
-    flags,
-    Layer.provide(replica, attack ? Layer.provideMerge(attack, member) : member)
-  )
-}
+  return yield* runNode(flags, Layer.provide(layerReplica(changes), member))
+})
 type AttackLayer = ReturnType<typeof Attack.layer>
 
 export const SERVE = Command.make("serve", FLAGS, (flags) => serve(flags)).pipe(
-  withServeHelp("pbft")
+  withServeHelp("pbft", { hasCluster: true })
 )
 
 export const ATTACK = Command.make(
@@ -58,7 +73,9 @@ export const ATTACK = Command.make(
       return yield* new UsageError(`unknown strategy "${strategy}": expected one of ${known}`)
     }
     const attack = ATTACKS[strategy]!
-    yield* Console.error(`attack started: node ${flags.id} ${attack.about}`)
+    yield* Console.error(
+      `attack started: node ${flags.id ?? process.env["QUORATE_ID"]} ${attack.about}`
+    )
     return yield* serve(flags, testing.Attack.layer(attack))
   })
 ).pipe(

@@ -4,6 +4,8 @@
 
 import type { GenFile, GenMessage, GenService } from "@bufbuild/protobuf/codegenv2";
 import { fileDesc, messageDesc, serviceDesc } from "@bufbuild/protobuf/codegenv2";
+import type { Epoch } from "../../quorate/v1/cluster_pb.ts";
+import { file_quorate_v1_cluster } from "../../quorate/v1/cluster_pb.ts";
 import { file_quorate_v1_options } from "../../quorate/v1/options_pb.ts";
 import type { Message } from "@bufbuild/protobuf";
 
@@ -11,7 +13,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file paxos/v1/members.proto.
  */
 export const file_paxos_v1_members: GenFile = /*@__PURE__*/
-  fileDesc("ChZwYXhvcy92MS9tZW1iZXJzLnByb3RvEghwYXhvcy52MSJRCg1DaGFuZ2VSZXF1ZXN0EhIKCGFubm91bmNlGAEgASgJSAASEgoIYWN0aXZhdGUYAiABKA1IABIQCgZjYW5jZWwYAyABKA1IAEIGCgRzdGVwIkAKDkNoYW5nZVJlc3BvbnNlEh8KBmVwb2NocxgBIAMoCzIPLnBheG9zLnYxLkVwb2NoEg0KBWVycm9yGAIgASgJImgKBUVwb2NoEg4KBm51bWJlchgBIAEoDRINCgVzdGF0ZRgCIAEoCRIRCgljb25uZWN0ZWQYAyADKA0SDQoFZ3JvdXAYBCABKAkSDAoEc2VlbhgFIAMoDRIQCghzdGFydGluZxgGIAMoDTJMCgdNZW1iZXJzEkEKBkNoYW5nZRIXLnBheG9zLnYxLkNoYW5nZVJlcXVlc3QaGC5wYXhvcy52MS5DaGFuZ2VSZXNwb25zZSIE+OMYBGIGcHJvdG8z", [file_quorate_v1_options]);
+  fileDesc("ChZwYXhvcy92MS9tZW1iZXJzLnByb3RvEghwYXhvcy52MSJRCg1DaGFuZ2VSZXF1ZXN0EhIKCGFubm91bmNlGAEgASgJSAASEgoIYWN0aXZhdGUYAiABKA1IABIQCgZjYW5jZWwYAyABKA1IAEIGCgRzdGVwIkIKDkNoYW5nZVJlc3BvbnNlEiEKBmVwb2NocxgBIAMoCzIRLnF1b3JhdGUudjEuRXBvY2gSDQoFZXJyb3IYAiABKAkyTAoHTWVtYmVycxJBCgZDaGFuZ2USFy5wYXhvcy52MS5DaGFuZ2VSZXF1ZXN0GhgucGF4b3MudjEuQ2hhbmdlUmVzcG9uc2UiBPjjGARiBnByb3RvMw", [file_quorate_v1_cluster, file_quorate_v1_options]);
 
 /**
  * One step of a membership change. An empty request only queries the current epochs.
@@ -63,7 +65,7 @@ export const ChangeRequestSchema: GenMessage<ChangeRequest> = /*@__PURE__*/
  */
 export type ChangeResponse = Message<"paxos.v1.ChangeResponse"> & {
   /**
-   * @generated from field: repeated paxos.v1.Epoch epochs = 1;
+   * @generated from field: repeated quorate.v1.Epoch epochs = 1;
    */
   epochs: Epoch[];
 
@@ -81,58 +83,6 @@ export type ChangeResponse = Message<"paxos.v1.ChangeResponse"> & {
  */
 export const ChangeResponseSchema: GenMessage<ChangeResponse> = /*@__PURE__*/
   messageDesc(file_paxos_v1_members, 1);
-
-/**
- * @generated from message paxos.v1.Epoch
- */
-export type Epoch = Message<"paxos.v1.Epoch"> & {
-  /**
-   * @generated from field: uint32 number = 1;
-   */
-  number: number;
-
-  /**
-   * "announced", "active", "closing", "over" or "canceled".
-   *
-   * @generated from field: string state = 2;
-   */
-  state: string;
-
-  /**
-   * The members to which the node is connected.
-   *
-   * @generated from field: repeated uint32 connected = 3;
-   */
-  connected: number[];
-
-  /**
-   * The group file, as JSON.
-   *
-   * @generated from field: string group = 4;
-   */
-  group: string;
-
-  /**
-   * The members that have connected to the node at any time during this epoch.
-   *
-   * @generated from field: repeated uint32 seen = 5;
-   */
-  seen: number[];
-
-  /**
-   * The connected members that have not started this epoch. A new member needs a snapshot first.
-   *
-   * @generated from field: repeated uint32 starting = 6;
-   */
-  starting: number[];
-};
-
-/**
- * Describes the message paxos.v1.Epoch.
- * Use `create(EpochSchema)` to create a new message.
- */
-export const EpochSchema: GenMessage<Epoch> = /*@__PURE__*/
-  messageDesc(file_paxos_v1_members, 2);
 
 /**
  * Changes the membership of a running store. Each membership is a numbered epoch.

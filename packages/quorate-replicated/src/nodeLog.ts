@@ -16,7 +16,6 @@ const LEVELS = new Map<unknown, LogLevel>([
   ["epoch_progress", "info"],
   ["reconnected", "info"],
   ["recovered", "info"],
-  ["plaintext", "warn"],
   ["handler_threw", "error"]
 ])
 

@@ -6,21 +6,11 @@
  * files and the metrics port, which the simulator does not enable. Timers, clocks and randomness
  * need no port, because the simulator intercepts their globals.
  */
-import {
-  type Disk,
-  type HostPorts,
-  type LiveTls,
-  nodeHostPorts,
-  openDirectory
-} from "quorate/internal"
-import { type ControlPlane, makeHttpControlPlane } from "./cluster/controlPlane.ts"
+import { type ClusterPorts, nodeClusterPorts } from "quorate/internal"
 import { loadTracer } from "./openTelemetry.ts"
 import type { CommandGuard } from "./versions.ts"
 
-export interface Platform extends HostPorts {
-  /** Opens a data directory without locking it, and creates the directory if it is missing. */
-  readonly openDirectory: (path: string) => Disk
-  readonly controlPlane: (tls: LiveTls | undefined) => ControlPlane
+export interface Platform extends ClusterPorts {
   readonly environment: NodeJS.ProcessEnv
   /** Replaces the CPU limit on commands, which depends on real time. */
   readonly guard?: CommandGuard
@@ -29,9 +19,7 @@ export interface Platform extends HostPorts {
 }
 
 export const makeNodePlatform = (): Platform => ({
-  ...nodeHostPorts,
-  openDirectory,
-  controlPlane: makeHttpControlPlane,
+  ...nodeClusterPorts,
   environment: process.env,
   loadTracer
 })

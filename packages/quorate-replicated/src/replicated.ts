@@ -10,22 +10,22 @@ import * as Logger from "effect/Logger"
 import * as ManagedRuntime from "effect/ManagedRuntime"
 import type { GroupConfig, ReadOnly } from "quorate"
 import {
+  type ClusterSettings,
   CurrentMetrics,
   decodeState,
-  formatCause,
-  HostPorts,
-  isDataLossError,
   isLocalGroup,
   isLoopback,
   LIMITS,
   Metrics,
-  splitHostPort
+  makeTemplate,
+  parseNodes,
+  readSecretFromEnv,
+  splitHostPort,
+  startMember
 } from "quorate/internal"
 import { Metrics as NodeMetrics } from "quorate/platform-node"
 import { connectService, type ServiceClient } from "./client/connect.ts"
 import type { ConnectOptions } from "./client/connectOptions.ts"
-import { canRejoinAfter, RemovedError } from "./cluster/departure.ts"
-import { resolveIdentity, restrictToService } from "./cluster/identity.ts"
 import { joinGroup } from "./cluster/join.ts"
 import { checkInput } from "./command.ts"
 import { CommandTelemetry, listCommands } from "./commandTelemetry.ts"
@@ -37,6 +37,8 @@ import {
   type ServiceTypes
 } from "./commandTypes.ts"
 import { declareErrors, type ErrorClasses, toError } from "./errors.ts"
+import { Inspection } from "./gen/replicated/v1/inspection_pb.ts"
+import { Upgrades } from "./gen/replicated/v1/upgrades_pb.ts"
 import { KEY_TTL_MS_DEFAULT, KEY_TTL_MS_MAX } from "./idempotency.ts"
 import { type Log, makeLog } from "./log.ts"
 import type { MetricsSource } from "./metrics.ts"
@@ -47,7 +49,6 @@ import { runQuery } from "./query.ts"
 import type { CallOptions } from "./replica.ts"
 import type { RunningReplica } from "./runReplica.ts"
 import { guardScheduled, hasSchedules, runScheduler } from "./scheduled.ts"
-import { readSecretFromEnv } from "./sharedSecret.ts"
 import {
   anySignal,
   type ChangesOptions,
@@ -55,7 +56,7 @@ import {
   raceSignal,
   type WaitOptions
 } from "./signals.ts"
-import { type InternalStartOptions, parseNodes, type StartOptions } from "./startOptions.ts"
+import type { InternalStartOptions, StartOptions } from "./startOptions.ts"
 import { CurrentStartup, Startup } from "./startup.ts"
 import { layerSecret, layerTls, ReplicaTls } from "./tls.ts"
 import type { FinalizeOptions } from "./upgrade.ts"
@@ -378,42 +379,36 @@ export const replicated = <
   ): Promise<RunningReplica<State>> => {
     const guarded = { ...program, guard: platform.guard, observe }
     const tls = Context.get(context, ReplicaTls)
-    const { group, self } = makeInitialGroup(name, options)
-    const addresses = group.nodes.map(({ address }) => address)
-    const {
-      listen,
-      bootstrap: canBootstrap = addresses.every(isLoopback),
-      signal,
-      security
-    } = options
-    if (!isLocalGroup(addresses, listen) && tls === undefined && security !== "plaintext")
-      throw new TypeError(INSECURE_MESSAGE)
-    const data = platform.openDirectory(options.dataDir)
-    const control = restrictToService(platform.controlPlane(tls), name, log.warn)
-    const joinOptions = { data, control, listen, canBootstrap }
-    let dataLoss: string | undefined
-    let isRemoved = false
-    for (;;) {
-      const identity = await resolveIdentity({
-        ...joinOptions,
-        report: log.warn,
-        initialGroup: group,
-        self,
-        tls,
-        signal,
-        dataLoss,
-        isRemoved
-      })
-      checkStateLimit(options, identity.group, log)
-      try {
-        return await joinGroup(guarded, identity, { ...joinOptions, context, log })
-      } catch (error) {
-        if (!canRejoinAfter(error)) throw error
-        const removal = error instanceof RemovedError ? error : undefined
-        dataLoss = isDataLossError(error) ? formatCause(error) : removal?.dataLoss
-        isRemoved = removal !== undefined
-      }
+    const { nodes = "127.0.0.1:7100", id = 1, stateBytesMax, listen, dataDir, signal } = options
+    const addresses = parseNodes(nodes)
+    const address = addresses[Number(id) - 1]
+    if (address === undefined)
+      throw new TypeError(`invalid id ${id}: expected an integer from 1 to ${addresses.length}`)
+    if (tls === undefined) {
+      const isLocal = isLocalGroup(addresses, listen)
+      if (!isLocal && options.security !== "plaintext") throw new TypeError(INSECURE_MESSAGE)
+      const actor = isLocal ? "any process on this machine" : "anyone with network access"
+      const line = `no secret or certificates: ${actor} can read the state and impersonate a client`
+      if (isLocal) log.info(line, { reason: "plaintext_local" })
+      else log.warn(line, { reason: "plaintext" })
     }
+    const settings: ClusterSettings = {
+      template: makeTemplate({ name, faults: "crash", durable: true, stateBytesMax }, addresses),
+      address,
+      listen,
+      dataDir,
+      tls,
+      canBootstrap: options.bootstrap ?? addresses.every(isLoopback),
+      program: "quorate-replicated",
+      services: [Inspection, Upgrades],
+      ports: platform,
+      report: log.warn,
+      signal
+    }
+    return startMember(settings, (member) => {
+      checkStateLimit(options, member.identity.group, log)
+      return joinGroup(guarded, member, context, log)
+    })
   }
   return {
     definition,
@@ -437,7 +432,6 @@ export const replicated = <
       signal?.throwIfAborted()
       const startup = new Startup(log.warn, signal)
       const observers = Layer.mergeAll(
-        Layer.succeed(HostPorts, platform),
         Layer.succeed(CurrentStartup, startup),
         metrics === undefined ? Layer.empty : NodeMetrics.layerPrometheus({ listen: metrics })
       ).pipe(Layer.provideMerge(Layer.succeed(CurrentMetrics, registry)))
@@ -514,30 +508,6 @@ const resolveSecret = (
   ].filter(Boolean)
   if (conflicting.length < 2) return resolved
   throw new TypeError(`${conflicting.join(" and ")} are mutually exclusive: set only one of them`)
-}
-
-const makeInitialGroup = (
-  name: string,
-  { nodes = "127.0.0.1:7100", id = 1, stateBytesMax, listen }: StartOptions
-): { readonly group: GroupConfig; readonly self: number } => {
-  const addresses = parseNodes(nodes)
-  const position = Number(id)
-  if (!Number.isInteger(position) || position < 1 || position > addresses.length)
-    throw new TypeError(`invalid id ${id}: expected an integer from 1 to ${addresses.length}`)
-  return {
-    self: position,
-    group: {
-      group: name,
-      faults: "crash",
-      f: Math.floor((addresses.length - 1) / 2),
-      durable: true,
-      ...(stateBytesMax !== undefined && { stateBytesMax }),
-      // Replicas have no key pairs, so the node's own protocol is plaintext. Any
-      // encryption is added beneath it, in the transport: see tls.ts.
-      ...(!isLocalGroup(addresses, listen) && { security: "plaintext" }),
-      nodes: addresses.map((address, i) => ({ id: i + 1, address }))
-    }
-  }
 }
 
 const makeReplica = <State>(

@@ -7,18 +7,15 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Layer from "effect/Layer"
 import * as Scope from "effect/Scope"
-import { type GroupConfig, type Protocol, Transport } from "quorate"
-import { CurrentMetrics, HostPorts } from "quorate/internal"
-import { NodeGroup } from "quorate/platform-node"
-import { Member, type Reconfigurator, Replica } from "quorate/server"
+import type { GroupConfig, Protocol } from "quorate"
+import { type ClusterMember, CurrentMetrics } from "quorate/internal"
+import { type Reconfigurator, Replica } from "quorate/server"
 import { StalenessTracker } from "./cluster/staleness.ts"
 import { OutcomeUnknownError } from "./errors.ts"
 import type { Log } from "./log.ts"
 import { makeStatusReporter } from "./nodeLog.ts"
 import type { ServiceReplica } from "./replica.ts"
-import { anySignal } from "./signals.ts"
 import { CurrentStartup } from "./startup.ts"
-import { makeSecureTransport, ReplicaTls } from "./tls.ts"
 import type { FinalizeOptions } from "./upgrade.ts"
 import { makeUpgrades } from "./upgradeService.ts"
 import { checkShape, getProgram } from "./versions.ts"
@@ -35,24 +32,16 @@ export interface RunningReplica<State> {
 
 interface RunOptions<State> {
   readonly replica: ServiceReplica<State>
-  /** The loggers, metrics, TLS files and host ports of the node. */
+  /** The loggers and metrics of the node. */
   readonly context: Context.Context<never>
   readonly stopping: AbortController
   readonly protocols: ReadonlyArray<Protocol<any, never>>
   /** Returns the group's current configuration. */
   readonly group: () => GroupConfig
-  readonly member: Parameters<typeof NodeGroup.layerMember>
+  readonly member: ClusterMember
   readonly log: Log
   /** Runs once the node is listening. */
-  readonly onListening: () => Promise<void>
-  /** Runs once the replica has caught up with the group. */
-  readonly onCaughtUp: () => Promise<void>
-  /** Runs while the replica catches up, until `signal` aborts. If it rejects, the start fails. */
-  readonly watch: ((signal: AbortSignal) => Promise<never>) | undefined
-  /** Runs when the start has failed, before the node is stopped. Must not reject. */
-  readonly onStartFailed: (error: unknown) => Promise<void>
-  /** Runs when the node halts, before the application learns of the failure. */
-  readonly onHalt: (failure: Error) => void
+  readonly onStart: (running: Reconfigurator) => void
   /** Runs at the start of a graceful shutdown. */
   readonly onStopping: () => Promise<void>
 }
@@ -63,13 +52,9 @@ export const runReplica = async <State>({
   stopping,
   protocols,
   group,
-  member: options,
+  member,
   log,
-  onListening,
-  onCaughtUp,
-  watch,
-  onStartFailed,
-  onHalt,
+  onStart,
   onStopping
 }: RunOptions<State>): Promise<RunningReplica<State>> => {
   const scope = Effect.runSync(Scope.make())
@@ -84,49 +69,28 @@ export const runReplica = async <State>({
   const close = (reason: Error): Promise<void> => {
     leaving.abort()
     stopping.abort()
+    member.stop()
     replica.close(reason)
     closed ??= Effect.runPromise(Scope.close(scope, Exit.void))
     return closed
   }
   const halt = (failure: Error): void => {
-    onHalt(failure)
     reject(failure)
     void close(failure)
   }
-  const member = NodeGroup.layerMember(...options)
-  const tls = Context.get(context, ReplicaTls)
   let reconfigurator: Reconfigurator | undefined
   const upgrades = makeUpgrades(replica, group, () => reconfigurator)
-  const overrides = Layer.merge(
-    Layer.effect(
-      Member,
-      Effect.map(Member, (it) => ({
-        ...it,
-        onStart: (running: Reconfigurator) => {
-          reconfigurator = running
-          it.onStart?.(running)
-        },
-        onHalt: halt,
-        onLeave: halt,
-        onStatus: makeStatusReporter(log)
-      }))
-    ),
-    Layer.effect(
-      Transport,
-      Effect.map(Transport, (it) =>
-        tls === undefined ? it : makeSecureTransport(tls, Context.get(context, HostPorts))
-      )
-    )
-  ).pipe(Layer.provide(member))
+  const layer = member.layer({
+    onStart: (running) => onStart((reconfigurator = running)),
+    onHalt: halt,
+    onStatus: makeStatusReporter(log)
+  })
   // The node becomes ready before `start` resolves, so the replica adds its own readiness check.
   let isReady = (): boolean => false
   const status = { name: "this replica", isReady: () => isReady(), config: { nodes: {} } }
   const unobserve = Context.get(context, CurrentMetrics)?.add(() => [], status)
   stopping.signal.addEventListener("abort", () => unobserve?.())
-  const node = Replica.layer(...protocols, upgrades.protocol).pipe(
-    Layer.provide(overrides),
-    Layer.provide(member)
-  )
+  const node = Layer.provide(Replica.layer(...protocols, upgrades.protocol), layer)
   const startup = Context.get(context, CurrentStartup)
   // Race each wait against `stopped`, because a node that has halted would never end the wait.
   const waitFor = (what: string, promise: Promise<unknown>) =>
@@ -135,21 +99,19 @@ export const runReplica = async <State>({
     Effect.provideContext(context),
     (effect) => Effect.runPromise(effect, { signal: startup.signal })
   )
-  const catchUp = async (): Promise<void> => {
-    const done = new AbortController()
-    const watching = watch?.(anySignal([done.signal, stopping.signal])) ?? stopped
-    await Promise.race([replica.ready(), watching]).finally(() => done.abort())
-  }
   try {
     await startup.waitFor("the write-ahead log to be replayed", building)
-    await waitFor("the group to add this replica as a member", onListening())
-    await waitFor("a quorum of replicas to respond and for this replica to catch up", catchUp())
+    await waitFor("the group to add this replica as a member", member.activate())
+    await waitFor(
+      "a quorum of replicas to respond and for this replica to catch up",
+      replica.ready()
+    )
     checkShape(replica.activeProgram, replica.machine)
-    await onCaughtUp()
+    await member.markStarted()
   } catch (error) {
     // The caller may retry with the same data directory, so every lock must be released first.
     await building.catch(() => {})
-    await onStartFailed(error)
+    await member.withdraw(error)
     await close(error as Error)
     throw error
   }

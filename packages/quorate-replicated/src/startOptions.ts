@@ -109,12 +109,3 @@ interface PlaintextStartOptions extends CommonOptions {
 
 /** The options of `start`, including the one that only the simulator sets. */
 export type InternalStartOptions = StartOptions & { readonly platform?: Platform }
-
-/** Parses the `nodes` option of `start` or `connect`. @throws TypeError if an address is invalid */
-export const parseNodes = (nodes: string | ReadonlyArray<string>): ReadonlyArray<string> => {
-  const addresses = (typeof nodes === "string" ? nodes.split(",") : nodes).map((it) => it.trim())
-  const invalidAddress = addresses.find((address) => !/^[^\s/]+:\d+$/.test(address))
-  if (invalidAddress !== undefined)
-    throw new TypeError(`invalid address "${invalidAddress}" in "nodes": expected host:port`)
-  return addresses
-}

@@ -7,9 +7,8 @@
  */
 import * as Context from "effect/Context"
 import * as Logger from "effect/Logger"
+import { REPORT_AFTER_MS } from "quorate/internal"
 
-/** A shorter wait is normal and is not reported. */
-export const REPORT_AFTER_MS = 3_000
 const REPORT_EVERY_MS = 30_000
 /** The number of recent node warnings that a report includes as possible causes. */
 const WARNINGS_MAX = 3

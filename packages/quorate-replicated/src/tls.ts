@@ -1,22 +1,18 @@
-/**
- * TLS between replicas. It is applied in the transport and is not part of the group's
- * configuration, so an existing group can be restarted with or without it.
- */
+/** TLS between replicas, from certificates or a shared secret. */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import type { GroupConfigError, Transport } from "quorate"
+import type { GroupConfigError } from "quorate"
 import {
   type DialTlsFiles,
-  type HostPorts,
   type LiveTls,
   makeLogPrinter,
-  makeTlsReporter,
-  openTls
+  makeSecretTls,
+  openTls,
+  STATUS_METHOD
 } from "quorate/internal"
 import { Clients } from "./gen/replicated/v1/clients_pb.ts"
 import { Inspection } from "./gen/replicated/v1/inspection_pb.ts"
-import { deriveKeys, deriveRestrictedKey } from "./sharedSecret.ts"
 
 /** The paths of a replica's TLS files, in PEM format. */
 export interface ReplicaTlsFiles extends DialTlsFiles {
@@ -45,7 +41,7 @@ export const ReplicaTls = Context.Reference<Required<LiveTls> | undefined>("quor
 
 /**
  * Provides TLS from certificate files, and reloads the files when they change. TLS is mutual,
- * because replicas have no other keys with which to prove that they belong to the group.
+ * because a certificate is what admits a new replica.
  * @param name the prefix of log lines
  */
 export const layerTls = (
@@ -64,33 +60,13 @@ export const layerTls = (
     })
   )
 
-/** Provides TLS from a shared secret. Each derived key can call only one service. */
+/** Provides TLS from a shared secret. */
 export const layerSecret = (secret: string, name: string): Layer.Layer<never> =>
   Layer.effect(
     ReplicaTls,
     Effect.gen(function* () {
       const print = makeLogPrinter(yield* Effect.context<never>(), {})
-      const shared = deriveKeys(secret)
-      const restricted = shared.flatMap((key) => [
-        { ...deriveRestrictedKey(key, "read-only"), path: READ_ONLY_PATH },
-        { ...deriveRestrictedKey(key, "client"), path: CLIENT_PATH }
-      ])
-      return {
-        dial: { shared: shared[0], ...makeTlsReporter({ name, print }) },
-        listen: { shared: [...shared, ...restricted] }
-      }
+      const roles = { "read-only": [READ_ONLY_PATH, `/${STATUS_METHOD}`], client: [CLIENT_PATH] }
+      return makeSecretTls(secret, roles, { name, print })
     })
   )
-
-/** Creates a transport that dials every address over TLS, although the addresses have no scheme. */
-export const makeSecureTransport = (
-  tls: Required<LiveTls>,
-  ports: HostPorts
-): Transport["Service"] => {
-  const transport = ports.makeTransport(tls)
-  return {
-    ...transport,
-    isSecure: true,
-    dial: (address, events) => transport.dial(`https://${address}`, events)
-  }
-}

@@ -12,7 +12,7 @@ it("a schema may convert its input to an instance, which each execution receives
   expect(read()).toEqual(new URL("https://a.example/"))
 })
 
-it("an asynchronous schema may also produce an instance, which no two executions share", async () => {
+it("an asynchronous schema may produce an instance, which no two executions share", async () => {
   const validate = async (url: unknown) => ({ value: new URL(String(url)) })
   const request = { name: "visit", input: encodeState("https://a.example/"), isValidated: true }
   const read = await makeInputReader({ schema: { "~standard": { validate } } }, request)

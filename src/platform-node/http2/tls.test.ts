@@ -7,7 +7,7 @@ const WRITE = "/demo.v1.Members/Change"
 const tls: ListenTls = {
   shared: [
     { name: "member", key },
-    { name: "read-only", key, path: READ }
+    { name: "read-only", key, paths: [READ] }
   ]
 }
 

@@ -40,12 +40,12 @@ export interface PreSharedKey {
   /** The PSK identity, by which the server selects the key. It is sent unencrypted. */
   readonly name: string
   readonly key: Uint8Array
-  /** Restricts the key to request paths with this prefix. By default, all paths are allowed. */
-  readonly path?: string
+  /** Restricts the key to request paths with these prefixes. By default, all are allowed. */
+  readonly paths?: ReadonlyArray<string>
 }
 
-/** The socket property that holds the path prefix allowed by the client's credential. */
-const ALLOWED_PATH = Symbol("allowed")
+/** The socket property that holds the path prefixes allowed by the client's credential. */
+const ALLOWED_PATHS = Symbol("allowed")
 
 /** Returns true if the client's credential permits the request, or if none can be restricted. */
 export const isPathAllowed = (
@@ -55,8 +55,10 @@ export const isPathAllowed = (
 ): boolean => {
   if (tls?.shared === undefined && tls?.restricted === undefined) return true
   // A resumed TLS session skips `pskCallback`, so its key and prefix are unknown. Deny it.
-  const allowed = (socket as { readonly [ALLOWED_PATH]?: string } | undefined)?.[ALLOWED_PATH]
-  return allowed !== undefined && path?.startsWith(allowed) === true
+  const allowed = (socket as { readonly [ALLOWED_PATHS]?: Array<string> } | undefined)?.[
+    ALLOWED_PATHS
+  ]
+  return allowed?.some((prefix) => path?.startsWith(prefix)) === true
 }
 
 /** Records the paths that the client's certificate permits. Call it after the handshake. */
@@ -67,7 +69,7 @@ export const restrictByIssuer = (socket: TLSSocket, { clientCa, restricted }: Li
     parsePemCertificates(restricted.ca)
   ]
   const path = hasTrustedIssuer(socket, trusted, limited) ? "" : restricted.path
-  Object.assign(socket, { [ALLOWED_PATH]: path })
+  Object.assign(socket, { [ALLOWED_PATHS]: [path] })
 }
 
 /** The maximum number of certificates in a chain that leads to unrestricted access. */
@@ -146,8 +148,8 @@ export const makeTlsServerOptions = (
   ...(shared !== undefined && {
     ciphers: PSK_CIPHER_SUITE,
     pskCallback: (socket: object, name: string) => {
-      const { key = null, path = "" } = shared.find((one) => one.name === name) ?? {}
-      if (key !== null) Object.assign(socket, { [ALLOWED_PATH]: path })
+      const { key = null, paths = [""] } = shared.find((one) => one.name === name) ?? {}
+      if (key !== null) Object.assign(socket, { [ALLOWED_PATHS]: paths })
       return key
     }
   }),

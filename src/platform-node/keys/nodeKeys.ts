@@ -48,6 +48,14 @@ export const generateKey = (): GeneratedKey => {
 /** Generates an ephemeral key for a client that signs its requests. The key is never stored. */
 export const makeSigner = (): Signer => toSigner(generateKeyPairSync("ed25519").privateKey)
 
+/** The PKCS #8 encoding of an Ed25519 private key, up to its 32-byte seed (RFC 8410, section 7). */
+const PKCS8_PREFIX = Buffer.from("302e020100300506032b657004220420", "hex")
+
+export const deriveSigner = (seed: Uint8Array): Signer =>
+  toSigner(
+    createPrivateKey({ key: Buffer.concat([PKCS8_PREFIX, seed]), format: "der", type: "pkcs8" })
+  )
+
 /**
  * Like `createPrivateKey`, but tries twice. A corrupt TLS record on any connection leaves an error
  * in OpenSSL's queue, which makes the next call fail even for a valid key. That call clears it.

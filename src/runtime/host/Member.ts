@@ -82,6 +82,12 @@ export class Member extends Context.Service<
      * @defaultValue false
      */
     readonly development?: boolean
+    /**
+     * Set if the node's cluster reports why a peer has an unexpected key or group. The node then
+     * does not log that itself, because it is normal during a membership change.
+     * @internal
+     */
+    readonly explainsPeers?: boolean
     /** Called once the node is listening, with the handle for membership changes. */
     readonly onStart?: ((reconfigurator: Reconfigurator) => void) | undefined
     /** Overrides individual resource limits on this node. */

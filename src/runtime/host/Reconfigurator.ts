@@ -56,6 +56,8 @@ export interface Reconfigurator {
   readonly clients: () => Context.Context<never> | undefined
   /** Returns the epochs that this node knows, in ascending order. */
   readonly epochs: () => ReadonlyArray<EpochInfo>
+  /** Why the group rejects every membership change. It is absent if the members can change. */
+  readonly fixedReason?: string | undefined
 }
 
 /** The status of one epoch on one node. */

@@ -141,7 +141,7 @@ const start = Effect.fnUntraced(function* (protocols: ReadonlyArray<Protocol<any
   for (const runtime of epochs.runtimes.values()) {
     print("Info", formatStartMessage(runtime, deps), { reason: "listening" })
   }
-  const notice = transport.isSecure ? undefined : getPlaintextWarning(group, member.listen)
+  const notice = getPlaintextWarning(group, member.listen)
   if (notice !== undefined) {
     const isLocal = isLocalGroup(group.addresses.values(), member.listen)
     const reason = isLocal ? "plaintext_local" : "plaintext"
@@ -244,8 +244,9 @@ const acquireHost = Effect.fnUntraced(function* (
   // A shared host may serve other groups, so only its own scope may stop it.
   if (Option.isSome(shared)) return { ...shared.value, stopAccepting: () => {} }
   const address = member.listen ?? group.addresses.get(member.id)!
-  const { signer } = member
-  return yield* makeSharedHost({ transport, signer, address, name: `node ${member.id}`, print })
+  const { id, signer, explainsPeers } = member
+  const name = `node ${id}`
+  return yield* makeSharedHost({ transport, signer, explainsPeers, address, name, print })
 })
 
 const formatStartMessage = ({ group, log, disk }: EpochRuntime, deps: ReplicaDeps): string => {

@@ -30,10 +30,15 @@ export interface HostOptions {
   readonly transport: Transport["Service"]
   /** Signs with the host's private key. Without it, the host supports only plaintext links. */
   readonly signer?: Signer | undefined
+  /** See `Member.explainsPeers`. */
+  readonly explainsPeers?: boolean | undefined
   /** The prefix of the host's log lines. */
   readonly name: string
   readonly print: LogPrinter
 }
+
+/** The rejections of a peer that is in another epoch or cluster, whose hints blame a group file. */
+const UNEXPECTED_PEER = /^(host key|group file) mismatch/
 
 interface Tickable {
   /** Called every `tickMs`, or less often while the whole host is idle. */
@@ -64,8 +69,10 @@ export class Host {
   private woken: Array<HostedReplica> = []
   private readonly turn = new TurnScheduler(() => this.runTurn())
   private readonly ticker: Ticker
+  private readonly explainsPeers: boolean
 
-  constructor({ limits, transport, signer, name, print }: HostOptions) {
+  constructor({ limits, transport, signer, explainsPeers = false, name, print }: HostOptions) {
+    this.explainsPeers = explainsPeers
     const clock = makeClock()
     this.ticker = new Ticker(
       limits,
@@ -142,6 +149,7 @@ export class Host {
     if (goodbye === undefined || isGraceful(goodbye) || goodbye.code === "epoch_gone") return
     if (wasOpen) this.counters.linksDropped++
     else this.counters.linksRejected++
+    if (this.explainsPeers && UNEXPECTED_PEER.test(goodbye.detail)) return
     const closedBy = end.by === "peer" ? "closed by peer" : "closed locally"
     const annotations = { reason: goodbye.code, remote }
     this.reporter.log(

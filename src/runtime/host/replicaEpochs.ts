@@ -177,6 +177,11 @@ export class ReplicaEpochs implements Reconfigurator {
       )
     })
 
+  get fixedReason(): string | undefined {
+    if (!this.group.durable) return NOT_DURABLE
+    return validateReconfigurable(this.parts.protocols.map(({ spec }) => spec))?.reason
+  }
+
   readonly clients = (): Context.Context<never> | undefined => {
     const started = [...this.runtimes.values()].filter(({ node }) => !node.notReadyReason)
     // An epoch that lacks its predecessor's final state may still be canceled.
@@ -252,10 +257,7 @@ export class ReplicaEpochs implements Reconfigurator {
       (inherits ? validateHandover(previous.system, group.system) : undefined)
     if (blocked !== undefined) return fail(blocked.reason, blocked.hint)
     if (!currentGroup.durable || !group.durable || store?.supportsEpochs !== true) {
-      return fail(
-        "membership changes require a durable group",
-        'bootstrap the group with "durable": true'
-      )
+      return fail(NOT_DURABLE, 'bootstrap the group with "durable": true')
     }
     if (group.transport === "unary" || currentGroup.transport === "unary") {
       return fail('transport "unary" does not support membership changes', 'use transport "http2"')
@@ -594,4 +596,5 @@ export class ReplicaEpochs implements Reconfigurator {
   }
 }
 
+const NOT_DURABLE = "membership changes require a durable group"
 const NO_OTHER_EPOCH = "this node is no longer a member and can be stopped"

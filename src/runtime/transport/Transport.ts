@@ -184,13 +184,6 @@ export class Transport extends Context.Service<
       forwardedFor?: string
     ) => Connection
     /**
-     * Whether the transport itself encrypts every connection and authenticates both ends, even to
-     * addresses that do not request TLS. A node then logs no warning about plaintext links.
-     *
-     * @defaultValue false
-     */
-    readonly isSecure?: boolean
-    /**
      * Opens a connection to a member that is tunneled through unary calls. Absent if the transport
      * does not support unary calls.
      */

@@ -74,7 +74,7 @@ it("the deployment guide scales a cluster from 3 to 5 to 3 replicas under load",
     return new Program("sh", ["-c", script], { cwd, env })
   }
   const three = [1, 2, 3].map((self) => startAt(start!, self))
-  await eventually(() => execute("sh", ["-c", localize(begin!)], { cwd }), 100)
+  await execute("sh", ["-c", localize(begin!)], { cwd })
   await Promise.all(three.map((instance) => instance.started))
 
   let [sold, isOver] = [0, false]
@@ -95,8 +95,8 @@ it("the deployment guide scales a cluster from 3 to 5 to 3 replicas under load",
   const more = [4, 5].map((self) => startAt(join!, self))
   await Promise.all(more.map((instance) => instance.started))
   await waitForProgress()
-  await Promise.all(more.map((instance) => instance.stop("SIGTERM")))
   await execute("sh", ["-c", localize(remove!)], { cwd })
+  await Promise.all(more.map((instance) => instance.stop("SIGTERM")))
   await waitForProgress()
   isOver = true
   await Promise.all(clients)

@@ -2,7 +2,7 @@
 
 import { Console } from "node:console"
 import { OutcomeUnknownError, RejectedError } from "quorate-replicated"
-import { formatRestrictedKey } from "../../../packages/quorate-replicated/src/sharedSecret.ts"
+import { formatRestrictedKey } from "../../../src/platform-node/cluster/sharedSecret.ts"
 import { publish, serve } from "../core/workerApi.ts"
 import { makeBank, type ObservedOperation, summarize } from "./bank.ts"
 

@@ -6,8 +6,9 @@ import * as Flag from "effect/cli/Flag"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import { Group, type GroupConfig } from "quorate"
-import { Replica, ReplicaError } from "quorate/server"
+import { Group, type GroupConfig, type Protocol } from "quorate"
+import { Cluster } from "quorate/platform-node"
+import { Member, Replica, ReplicaError } from "quorate/server"
 import { parseSigner, quarantine } from "#internal/platform-node"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
 import { accessOptions, GroupLayer } from "../../../cli/shared/connect.ts"
@@ -22,10 +23,11 @@ import {
   TIMEOUT
 } from "../../../cli/shared/members.ts"
 import {
+  CLUSTER_SERVE_FLAGS,
   layerMember,
   NODE_FLAGS,
+  resolveServeFlags,
   runNode,
-  SERVE_FLAGS,
   type ServeFlags,
   withServeHelp
 } from "../../../cli/shared/serve.ts"
@@ -39,30 +41,44 @@ const TRACE = booleanFlag("trace-to-parent", "Send message events to the demo's 
   Flag.withHidden
 )
 
-/** Runs a node of the store, with its TTL ticker, until the process receives a signal. */
-const serve = (flags: ServeFlags & { readonly trace?: boolean }, group?: GroupConfig) => {
-  const { changes, onStart } = makeMembership()
-  const server = Replica.layer(ReplicatedStore, changes).pipe(
-    Layer.provide(layerMember(flags, { group, onStart })),
-    Layer.provide(flags.trace ? layerTraceToParent : Layer.empty)
-  )
-  // A leader transfers leadership before it stops, unless a parent is stopping all nodes at once.
-  const stopping = process.connected
-    ? Effect.void
-    : stepDown(flags.id).pipe(
-        Effect.catch(({ message }) =>
-          Effect.logWarning(`leadership transfer failed during shutdown: ${message}`)
+/** Runs the TTL ticker beside a node, and transfers the node's leadership before it stops. */
+const layerBackground = Layer.effectDiscard(
+  Effect.gen(function* () {
+    const { id } = yield* Member
+    // A parent process stops all nodes at once, so no successor would remain.
+    const stopping = process.connected
+      ? Effect.void
+      : stepDown(id).pipe(
+          Effect.catch(({ message }) =>
+            Effect.logWarning(`leadership transfer failed during shutdown: ${message}`)
+          )
         )
-      )
-  const background = Effect.gen(function* () {
     // The transfer reuses the node's own store client, so it need not connect during shutdown.
     yield* Effect.addFinalizer(() => stopping)
     yield* Effect.forkScoped(runTtlTicker)
   })
-  const client = Layer.provideMerge(Paxos.layer, GroupLayer)
-  const node = Layer.effectDiscard(background).pipe(Layer.provide(client), Layer.provide(server))
-  return runNode(flags, node)
+).pipe(Layer.provide(Layer.provideMerge(Paxos.layer, GroupLayer)))
+
+/** A member's ID differs from its position in the cluster once its disk has been replaced. */
+const layerStore = (...others: ReadonlyArray<Protocol<any, never>>) =>
+  Layer.merge(Replica.layer(ReplicatedStore, ...others), Layer.effect(Member, Member))
+
+/** Runs a node with a group file until the process receives a signal. */
+const serve = (flags: ServeFlags & { readonly trace?: boolean }, group?: GroupConfig) => {
+  const { changes, onStart } = makeMembership()
+  const server = layerStore(changes).pipe(
+    Layer.provide(layerMember(flags, { group, onStart })),
+    Layer.provide(flags.trace ? layerTraceToParent : Layer.empty)
+  )
+  return runNode(flags, Layer.provide(layerBackground, server))
 }
+
+const serveInCluster = Layer.launch(
+  Layer.provide(
+    layerBackground,
+    Cluster.layer(layerStore(), { name: "kv", faults: "crash", durable: true })
+  )
+)
 
 /** Adds the command that resolves a data loss to the error's hint. */
 const withRejoinHint = (failure: ReplicaError): ReplicaError => {
@@ -72,9 +88,17 @@ const withRejoinHint = (failure: ReplicaError): ReplicaError => {
   return new ReplicaError({ location, reason, hint: `${hint}; ${rejoin}`, dataLoss })
 }
 
-export const SERVE = Command.make("serve", { ...SERVE_FLAGS, trace: TRACE }, (flags) =>
-  Effect.catchTag(serve(flags), "ReplicaError", (failure) => Effect.fail(withRejoinHint(failure)))
-).pipe(withServeHelp("quorate-kv"))
+export const SERVE = Command.make(
+  "serve",
+  { ...CLUSTER_SERVE_FLAGS, trace: TRACE },
+  Effect.fnUntraced(function* ({ trace, ...options }) {
+    const flags = yield* resolveServeFlags(options)
+    if (flags === undefined) return yield* serveInCluster
+    return yield* Effect.catchTag(serve({ ...flags, trace }), "ReplicaError", (failure) =>
+      Effect.fail(withRejoinHint(failure))
+    )
+  })
+).pipe(withServeHelp("quorate-kv", { hasCluster: true }))
 
 /** Fails if the group lists a key for the member, and `--key` is not its private key. */
 const checkOwnKey = Effect.fnUntraced(function* (member: GroupConfig["nodes"][number]) {

@@ -6,9 +6,9 @@
  */
 import { join } from "node:path"
 import * as Command from "effect/cli/Command"
-import type { GroupConfig } from "quorate"
 import { Paxos } from "quorate/consensus/client"
 import {
+  AUTHENTICATION_HELP,
   Backup,
   buildRestoreWal,
   CommandError,
@@ -19,7 +19,10 @@ import {
   formatValue,
   getSystemErrorHint,
   integerFlag,
-  isLoopback,
+  makeClusterId,
+  makeSeed,
+  makeTemplate,
+  nodeClusterPorts,
   type Output,
   openDirectory,
   optional,
@@ -27,18 +30,19 @@ import {
   RECOVERY_NAME_BYTES,
   ReplyCache,
   randomBytes,
+  saveIdentity,
   stringArgument,
   stringFlag,
+  TLS_FLAGS,
   toGroupConfig,
   toHandler,
   toHex,
   withHelp,
   writeEpoch
 } from "quorate/internal"
-import { saveIdentity } from "../cluster/identity.ts"
 import type { StateInfo } from "../gen/replicated/v1/inspection_pb.ts"
 import { makeMachine } from "../stateMachine.ts"
-import { AUTHENTICATION_HELP, ENDPOINT_HELP, TLS_FLAGS } from "./dialReplica.ts"
+import { ENDPOINT_HELP } from "./dialReplica.ts"
 import { Inspector } from "./source.ts"
 
 /** The header of a backup file. */
@@ -167,22 +171,18 @@ running store.`,
   })
 )
 
-/** Creates a single-member group. The other replicas join it as they would after disk loss. */
+/** Creates a new cluster with one member, which the other replicas join with empty disks. */
 const initDataDir = (
   directory: string,
   { name, version, shapeDigest, index, timeMs, stateBytesMax }: BackupHeader,
   state: Iterable<Uint8Array>,
   address: string
 ): void => {
-  const first: GroupConfig = {
-    group: name,
-    faults: "crash",
-    f: 0,
-    durable: true,
-    ...(stateBytesMax > 0 && { stateBytesMax }),
-    ...(!isLoopback(address) && { security: "plaintext" }),
-    nodes: [{ id: 1, address }]
-  }
+  const seed = makeSeed()
+  const key = toHex(nodeClusterPorts.makeSigner(seed).publicKey)
+  const limit = stateBytesMax > 0 && { stateBytesMax }
+  const definition = { name, faults: "crash", durable: true, ...limit } as const
+  const first = { ...makeTemplate(definition, [address]), nodes: [{ id: 1, address, key }] }
   const plan = parsePlan({ ...first, epoch: 2 })
   // A snapshot contains the whole `Machine`, of which the backup holds only the service's state.
   // Encode a machine with a placeholder state, then replace the placeholder with those bytes.
@@ -206,7 +206,8 @@ const initDataDir = (
     for (const record of buildRestoreWal(installed, pieces())) append(record)
     return [installed]
   })
-  saveIdentity(openDirectory(directory), { id: 1, group: toGroupConfig(plan), hasJoined: true })
+  const identity = { cluster: makeClusterId(Date.now(), first), id: 1, seed, hasJoined: true }
+  saveIdentity(openDirectory(directory), { ...identity, group: toGroupConfig(plan) })
 }
 
 /** @throws CommandError with the file's name if `read` throws */

@@ -2,22 +2,19 @@
 import { createClient } from "@connectrpc/connect"
 import * as Command from "effect/cli/Command"
 import {
+  AUTHENTICATION_HELP,
   booleanFlag,
   CommandError,
   makeRpcTransport,
+  resolveDialTls,
   stringArgument,
+  TLS_FLAGS,
   toHandler,
   withHelp
 } from "quorate/internal"
 import { Upgrades } from "../gen/replicated/v1/upgrades_pb.ts"
 import { FINALIZE_TIMEOUT_MS } from "../upgrade.ts"
-import {
-  AUTHENTICATION_HELP,
-  checkAddress,
-  ENDPOINT_HELP,
-  resolveDialTls,
-  TLS_FLAGS
-} from "./dialReplica.ts"
+import { checkAddress, ENDPOINT_HELP } from "./dialReplica.ts"
 import { describeError } from "./source.ts"
 
 /** Exceeds the replica's own timeout, because the replica's error is more informative. */

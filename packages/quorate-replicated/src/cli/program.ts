@@ -1,12 +1,9 @@
 /** The `quorate-replicated` command and its subcommands. */
 import * as Command from "effect/cli/Command"
-import { EXIT_CODES_HELP, makeDebugCommand, withHelp } from "quorate/internal"
+import { EXIT_CODES_HELP, makeClusterCommands, makeDebugCommand, withHelp } from "quorate/internal"
 import { BACKUP, RESTORE } from "./backup.ts"
-import { BOOTSTRAP } from "./bootstrap.ts"
-import { CLIENT_KEY } from "./clientKey.ts"
 import { FINALIZE_UPGRADE } from "./finalizeUpgrade.ts"
 import { RECOVER } from "./recover.ts"
-import { REMOVE } from "./remove.ts"
 import { STATE } from "./state.ts"
 
 export const PROGRAM = Command.make("quorate-replicated").pipe(
@@ -16,10 +13,8 @@ export const PROGRAM = Command.make("quorate-replicated").pipe(
     examples: ["quorate-replicated bootstrap --help", "quorate-replicated state 10.0.0.1:7100"]
   }),
   Command.withSubcommands([
-    BOOTSTRAP,
-    REMOVE,
+    ...makeClusterCommands("quorate-replicated"),
     FINALIZE_UPGRADE,
-    CLIENT_KEY,
     STATE,
     BACKUP,
     RESTORE,

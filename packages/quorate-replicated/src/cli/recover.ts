@@ -7,18 +7,20 @@ import {
   CommandError,
   createDataDirectory,
   formatCause,
+  IDENTITY_FILE,
+  type MemberIdentity,
   openDirectory,
   QUARANTINED_EPOCHS_DIR,
   readMetadataFile,
   recoverSurvivor,
   SURVIVOR_HELP,
   type Survivor,
+  saveIdentity,
   stringFlag,
   toHandler,
   withHelp,
   withoutRepairs
 } from "quorate/internal"
-import { IDENTITY_FILE, type ReplicaIdentity, saveIdentity } from "../cluster/identity.ts"
 
 export const RECOVER = Command.make(
   "recover",
@@ -29,10 +31,10 @@ export const RECOVER = Command.make(
   },
   toHandler(({ dataDir, out, address }) => {
     const report = createDataDirectory(out, (staging) => {
-      const survivor = { ...readSurvivor(dataDir), address }
-      const { id } = survivor
-      const { group, report } = recoverSurvivor(survivor, join(staging, `${id}`))
-      saveIdentity(openDirectory(staging), { id, group, hasJoined: true })
+      const { identity, survivor } = readSurvivor(dataDir)
+      const { cluster, id, seed } = identity
+      const { group, report } = recoverSurvivor({ ...survivor, address }, join(staging, `${id}`))
+      saveIdentity(openDirectory(staging), { cluster, id, seed, group, hasJoined: true })
       return report
     })
     const next = `Start this replica with data directory ${out}`
@@ -46,25 +48,31 @@ export const RECOVER = Command.make(
   })
 )
 
-const readSurvivor = (directory: string): Survivor => {
+const readSurvivor = (directory: string): { identity: MemberIdentity; survivor: Survivor } => {
   if (basename(directory) === QUARANTINED_EPOCHS_DIR) {
     // Quarantined epochs are inside the member's WAL directory, which is named after its ID.
     const member = dirname(resolve(directory))
-    return { id: Number(basename(member)), group: readIdentity(dirname(member)).group, directory }
+    const id = Number(basename(member))
+    // The replica may have become another member since, and has then discarded the old key.
+    const identity = readIdentity(dirname(member))
+    const { group } = identity
+    const { key } = group.nodes.find((node) => node.id === identity.id)!
+    return { identity: { ...identity, id }, survivor: { id, group, key, directory } }
   }
-  const { id, group, dataLoss } = readIdentity(directory)
+  const identity = readIdentity(directory)
+  const { id, group, dataLoss } = identity
   const warning = dataLoss && `this replica was quarantined: ${dataLoss}`
-  return { id, group, directory: join(directory, `${id}`), warning }
+  return { identity, survivor: { id, group, directory: join(directory, `${id}`), warning } }
 }
 
-const readIdentity = (directory: string): ReplicaIdentity => {
+const readIdentity = (directory: string): MemberIdentity => {
   // Opening a directory would create it.
   if (!existsSync(join(directory, IDENTITY_FILE)))
     throw new CommandError(
       `${directory} contains no ${IDENTITY_FILE}: expected the data directory of a replica`
     )
   const disk = withoutRepairs(openDirectory(directory))
-  const read = readMetadataFile<ReplicaIdentity>(disk, IDENTITY_FILE)
+  const read = readMetadataFile<MemberIdentity>(disk, IDENTITY_FILE)
   if (!("reason" in read)) return read.value!
   const hint = read.dataLoss === true ? "use another member's data directory" : read.hint
   throw new CommandError(`${formatCause(read)}; ${hint}`)

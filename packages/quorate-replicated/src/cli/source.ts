@@ -10,7 +10,9 @@ import {
   formatNetworkError,
   formatSystemError,
   makeRpcTransport,
-  mayRequireTls
+  mayRequireTls,
+  resolveDialTls,
+  type TlsFlags
 } from "quorate/internal"
 import {
   type ExecutedCommand,
@@ -19,7 +21,7 @@ import {
   type StateChunk,
   type StateInfo
 } from "../gen/replicated/v1/inspection_pb.ts"
-import { checkAddress, resolveDialTls, type TlsFlags } from "./dialReplica.ts"
+import { checkAddress } from "./dialReplica.ts"
 
 export interface StateSnapshot {
   readonly info: StateInfo

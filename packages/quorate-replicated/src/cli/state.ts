@@ -6,6 +6,7 @@ import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Option from "effect/Option"
 import {
+  AUTHENTICATION_HELP,
   booleanFlag,
   CommandError,
   decodeState,
@@ -13,14 +14,15 @@ import {
   formatValue,
   getSystemErrorCode,
   type Output,
+  printKey,
   stringArgument,
+  TLS_FLAGS,
   toHandler,
   UsageError,
   withHelp
 } from "quorate/internal"
 import { Role, type StateInfo } from "../gen/replicated/v1/inspection_pb.ts"
-import { printKey } from "./clientKey.ts"
-import { AUTHENTICATION_HELP, ENDPOINT_HELP, TLS_FLAGS } from "./dialReplica.ts"
+import { ENDPOINT_HELP } from "./dialReplica.ts"
 import { toJson, toJsonLines, toRows, withSpool } from "./exportState.ts"
 import { formatJson, formatTable } from "./print.ts"
 import { Inspector } from "./source.ts"

@@ -5,8 +5,10 @@
  * commands to the leader. The client moves to the leader to save that hop, and after a failure it
  * moves to the first replica that confirms that it can reach a quorum.
  *
- * Invariant: an attempt is sent only over a connection on which `Describe` has succeeded. A replica
- * that is down, or that belongs to another service, thus never puts the outcome of a call in doubt.
+ * Invariants:
+ * - An attempt is sent only over a connection on which `Describe` has succeeded. A replica that is
+ *   down, or that belongs to another service, thus never puts the outcome of a call in doubt.
+ * - The client uses only one cluster, which its configured addresses determine on first contact.
  */
 import { type Client, type ConnectError, createClient } from "@connectrpc/connect"
 import type { Code } from "quorate"
@@ -96,6 +98,7 @@ export class Channel {
   private current: Connection | undefined
   /** The addresses of the members, as a replica last reported them. */
   private members: ReadonlyArray<string> = []
+  private cluster: string | undefined
   private followAtMs = 0
   private abandonAtMs = 0
   private isClosed = false
@@ -113,6 +116,10 @@ export class Channel {
   readonly locate = async (): Promise<Location> => (await this.connect()).location
 
   private async connect() {
+    if (this.cluster === undefined) {
+      const cluster = await this.chooseCluster()
+      this.cluster ??= cluster
+    }
     const all = new Set([...this.options.addresses, ...this.members])
     for (const [address, { sessions }] of this.connections)
       if (!all.has(address) && !sessions.connected) this.connections.delete(address)
@@ -124,18 +131,49 @@ export class Channel {
       return found
     } catch (error) {
       this.current = undefined
-      const errors: ReadonlyArray<Error> = (error as AggregateError).errors
-      const message = errors.map(({ message }, i) => `${candidates[i]}: ${message}`).join("; ")
-      // One misconfigured replica must not fail calls while the other replicas are restarting.
-      const isFinal =
-        errors.length === all.size && errors.every((it) => it instanceof RejectedError)
-      if (!isFinal) throw new Error(message)
-      throw new RejectedError(`failed to connect: ${message}`, (errors[0] as RejectedError).code)
+      throw toConnectError(
+        candidates,
+        (error as AggregateError).errors,
+        candidates.length === all.size
+      )
     }
   }
 
-  /** @throws RejectedError if the replica rejects the credential or runs a different service */
+  /**
+   * Returns the cluster of a majority of the addresses, or else the only cluster that responds. The
+   * fastest response is not enough, because its address may be stale.
+   */
+  private async chooseCluster(): Promise<string> {
+    const addresses = [...new Set(this.options.addresses)]
+    const found = new Map<string, Array<string>>()
+    const majority = Promise.withResolvers<never[]>()
+    const asked = addresses.map(async (address) => {
+      const { cluster } = await this.fetchDescription(address)
+      found.set(cluster, [...(found.get(cluster) ?? []), address])
+      if (2 * found.get(cluster)!.length > addresses.length) majority.resolve([])
+    })
+    const results = await Promise.race([majority.promise, Promise.allSettled(asked)])
+    const clusters = [...found].sort(([, a], [, b]) => b.length - a.length)
+    if (results.length === 0 || clusters.length === 1) return clusters[0]![0]
+    const errors = results.flatMap((it) => (it.status === "rejected" ? [it.reason] : []))
+    if (clusters.length === 0) throw toConnectError(addresses, errors, true)
+    const list = clusters.map(([cluster, at]) => `${cluster} at ${at.join(", ")}`).join("; ")
+    throw new Error(`"nodes" leads to different clusters: ${list}`)
+  }
+
+  /** @throws RejectedError if the replica belongs to another cluster, or as `fetchDescription` */
   private async describe(address: string) {
+    const { connection, cluster, index, position, addresses } = await this.fetchDescription(address)
+    if (cluster !== this.cluster) {
+      const problem = `wrong cluster: this client uses ${this.cluster}, but found ${cluster}`
+      throw new RejectedError(`${problem}; to use that one, connect again`, "failed_precondition")
+    }
+    this.members = addresses
+    return { connection, location: { index: Number(index), position } }
+  }
+
+  /** @throws RejectedError if the replica rejects the credential or runs a different service */
+  private async fetchDescription(address: string) {
     if (this.isClosed) throw new Error("client is closed")
     const { getTls, dial = dialHttp2 } = this.options
     const tls = getTls()
@@ -145,7 +183,7 @@ export class Channel {
       stalls: this.detectStalls(address)
     }
     this.connections.set(address, connection)
-    const { service, index, position, addresses } = await connection.client
+    const { service, ...description } = await connection.client
       .describe({}, { timeoutMs: TIMEOUT_MS })
       .catch((error: ConnectError) => {
         const hint = 'check "clientKey" or "tls"'
@@ -158,8 +196,7 @@ export class Channel {
       const problem = `wrong service: the group runs "${service}", not "${this.options.service}"`
       throw new RejectedError(`${problem}; check "nodes"`, "failed_precondition")
     }
-    this.members = addresses
-    return { connection, location: { index: Number(index), position } }
+    return { connection, ...description }
   }
 
   /** Sends an attempt once. If the promise rejects, the attempt may be executed at any time. */
@@ -169,6 +206,7 @@ export class Channel {
       ...attempt,
       ...(idempotencyKey !== undefined && { idempotencyKey }),
       sinceIndex: BigInt(attempt.sinceIndex),
+      cluster: this.cluster!,
       ...this.options.versions
     }
     try {
@@ -181,7 +219,7 @@ export class Channel {
       if (outcome.case === "rejection") return { kind: "rejected", index, failure: outcome.value }
       if (outcome.case === "unknown") return { kind: "unknown", index, message: outcome.value }
       if (outcome.case === "expired") return { kind: "expired", index }
-      return { kind: "unavailable", problem: this.leave(connection, "replica is shutting down") }
+      return { kind: "unavailable", problem: this.leave(connection, outcome.value ?? "no outcome") }
     } catch (error) {
       const problem = this.leave(connection, (error as ConnectError).rawMessage)
       // A node applies its quotas before it runs the handler.
@@ -226,7 +264,11 @@ export class Channel {
   async *openFeed(after: string | undefined, signal: AbortSignal): AsyncIterable<Change> {
     const { connection } = await this.connect()
     signal.throwIfAborted()
-    const request = { ...this.options.versions, ...(after !== undefined && { after }) }
+    const request = {
+      ...this.options.versions,
+      cluster: this.cluster!,
+      ...(after !== undefined && { after })
+    }
     const changes = connection.client.changes(request, { signal })[Symbol.asyncIterator]()
     try {
       for (;;) {
@@ -247,6 +289,18 @@ export class Channel {
     this.current = undefined
     for (const { sessions } of this.connections.values()) sessions.destroy()
   }
+}
+
+/** @param isComplete whether every known address has been tried */
+const toConnectError = (
+  addresses: ReadonlyArray<string>,
+  errors: ReadonlyArray<Error>,
+  isComplete: boolean
+): Error => {
+  const message = errors.map(({ message }, i) => `${addresses[i]}: ${message}`).join("; ")
+  // One misconfigured replica must not fail calls while the other replicas are restarting.
+  if (!isComplete || !errors.every((it) => it instanceof RejectedError)) return new Error(message)
+  return new RejectedError(`failed to connect: ${message}`, (errors[0] as RejectedError).code)
 }
 
 const getCode = ({ code }: ConnectError): Code | undefined => CODES[code - 1]

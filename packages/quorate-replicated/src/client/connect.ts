@@ -1,5 +1,12 @@
 /** Creates remote clients: validates the options and exposes the commands. */
-import { type DialTls, isLoopback, readTls, TLS_RELOAD_MS } from "quorate/internal"
+import {
+  type DialTls,
+  isLoopback,
+  parseClientKey,
+  parseNodes,
+  readTls,
+  TLS_RELOAD_MS
+} from "quorate/internal"
 import { checkInput } from "../command.ts"
 import { CommandTelemetry } from "../commandTelemetry.ts"
 import {
@@ -15,9 +22,7 @@ import type { MetricsSource } from "../metrics.ts"
 import { loadTracer } from "../openTelemetry.ts"
 import { parseStart } from "../position.ts"
 import type { CallOptions } from "../replica.ts"
-import { parseClientKey } from "../sharedSecret.ts"
 import { type ChangesOptions, type ReadOptions, raceSignal } from "../signals.ts"
-import { parseNodes } from "../startOptions.ts"
 import { findCommand, getVersions, type Program, type Versions } from "../versions.ts"
 import { Channel, type Dial } from "./channel.ts"
 import type { ConnectOptions, ServiceIdentity } from "./connectOptions.ts"

@@ -38,8 +38,10 @@ type Outcome = NonNullable<MessageInitShape<typeof ClientOutcomeSchema>["outcome
 
 export const serveClients = <State>(
   replica: ServiceReplica<State>,
-  { name: service, group, throttle }: Pick<InspectionOptions, "name" | "group" | "throttle">
+  { name: service, cluster, group, throttle }: InspectionOptions & { readonly cluster: string }
 ): Protocol<Clients, never> => {
+  // A proxy can route each request elsewhere, so every request names its cluster.
+  const foreign = `the replica belongs to another cluster, ${cluster}`
   // Clients have their own export slots, so that their resets cannot crowd out a backup.
   const resets = new Exports<Snapshot & Location>()
   const exportState = makeExporter(throttle, resets)
@@ -62,7 +64,8 @@ export const serveClients = <State>(
     if (!(await replica.catchUpWithin(ATTEMPT_TIMEOUT_MS, signal)))
       throw new Error("replica cannot reach a quorum")
     const addresses = group().nodes.map(({ address }) => address)
-    return { service, index: BigInt(replica.index), position: replica.position, addresses }
+    const { index, position } = replica
+    return { service, cluster, index: BigInt(index), position, addresses }
   }
   const follow = (after: string, reader: Versions): Stream.Stream<Change, HandlerError> =>
     Stream.fromAsyncIterable(
@@ -70,6 +73,7 @@ export const serveClients = <State>(
       toHandlerError
     )
   const changes = ({ after, ...reader }: ChangesRequest): Stream.Stream<Change, HandlerError> => {
+    if (reader.cluster !== cluster) return Stream.fail(toHandlerError(new Error(foreign)))
     if (after !== undefined) return follow(after, reader)
     if (!replica.isServing) return Stream.fail(toHandlerError(new Error(NOT_SERVING)))
     try {
@@ -95,6 +99,8 @@ export const serveClients = <State>(
   const protocol = Clients.protocol({
     describe: ({ reply }) => Effect.map(orUnavailable(describe), (it) => reply(it)),
     execute: ({ message, reply }) => {
+      if (message.cluster !== cluster)
+        return Effect.succeed(reply({ outcome: { case: "unavailable", value: foreign } }))
       const executed = orUnavailable((signal) => execute(replica, message, signal))
       return Effect.map(executed, (outcome) => {
         const other = !replica.isLeader && group().nodes.find(({ id }) => id === replica.leader)
@@ -124,7 +130,7 @@ const execute = async <State>(
   const remote = { sinceIndex: Number(command.sinceIndex), isRetry, version, oldestVersion }
   try {
     checkRequest(command)
-    if (!replica.isServing) return { case: "unavailable", value: true }
+    if (!replica.isServing) return { case: "unavailable", value: NOT_SERVING }
     if (command.isQuery) {
       const outcome = await runQuery(replica, { ...remote, name, input, traceparent }, options)
       if (outcome.failure !== undefined) return { case: "rejection", value: outcome.failure }

@@ -5,9 +5,7 @@
  * new epoch.
  */
 
-import { EpochStore, getErrorMessage, mergeEpochs, SimCrypto, SimKeys } from "quorate/internal"
-import { broadcastStep } from "../cluster/identity.ts"
-import { removeReplicas } from "../cluster/removeReplicas.ts"
+import { EpochStore, getErrorMessage, removeMembers, SimCrypto, SimKeys } from "quorate/internal"
 import type { StartOptions } from "../startOptions.ts"
 import { SimNetwork } from "./network.ts"
 import {
@@ -24,7 +22,6 @@ export const SIZE_MIN = 3
 const SPARE_MACHINES = 2
 /** Transient faults last a few seconds, so a wait of this length indicates a liveness bug. */
 const LIVENESS_TIMEOUT_MS = 120_000
-const REMOVE_RETRY_MS = 500
 
 interface ClusterOptions
   extends Pick<SimEnvironment, "scheduler" | "member" | "guard" | "onStarted" | "findSuccessor"> {
@@ -41,20 +38,22 @@ export class Cluster {
   /** The machines that the operator has taken out of service. */
   private readonly parked = new Map<SimReplica, Release>()
   private readonly groupName: string
-  private readonly keys = new SimKeys()
+  readonly environment: SimEnvironment
 
   constructor({ service, ...options }: ClusterOptions) {
     const { scheduler } = options
     this.scheduler = scheduler
     this.network = new SimNetwork(scheduler)
     this.groupName = service.definition.name
+    const keys = new SimKeys()
     const environment: SimEnvironment = {
       ...options,
       network: this.network,
-      keys: this.keys,
-      crypto: new SimCrypto(scheduler.random.fork(), this.keys),
+      keys,
+      crypto: new SimCrypto(scheduler.random.fork(), keys),
       optionsFor: (replica) => this.optionsFor(replica)
     }
+    this.environment = environment
     const length = SIZE_MIN + SPARE_MACHINES
     this.machines = Array.from({ length }, (_, i) => new SimReplica(i + 1, service, environment))
     this.members = this.machines.slice(0, SIZE_MIN)
@@ -95,7 +94,6 @@ export class Cluster {
     this.parked.set(replica, release)
   }
 
-  /** Adds a spare machine. It still has its data if it was a member before. */
   async add(replica: SimReplica): Promise<void> {
     this.members = [...this.members, replica]
     this.unpark(replica)
@@ -110,13 +108,33 @@ export class Cluster {
     await this.ready([replica])
   }
 
-  async remove(replica: SimReplica): Promise<void> {
-    this.park(replica, await replica.stop())
+  /**
+   * Removes a member, and then returns its machine to the spares with an empty disk.
+   * @param isStopped whether the replica has stopped before, which the guide advises against
+   * @param lingerMs how long its supervisor keeps restarting the removed replica
+   */
+  async remove(replica: SimReplica, { isStopped = false, lingerMs = 0 } = {}): Promise<void> {
+    const { scheduler, network } = this
+    const restart = isStopped ? await replica.stop() : undefined
     this.members = this.members.filter((member) => member !== replica)
-    await this.eventually(
-      () => `quorate-replicated remove has not removed ${replica.name}`,
-      () => this.tryToRemove(replica)
+    replica.mayFail = true
+    const call = network.caller({ process: scheduler.driver, address: "operator" })
+    const addresses = this.members.map(({ address }) => address)
+    await removeMembers({ call, addresses }, [replica.address], {
+      timeoutMs: LIVENESS_TIMEOUT_MS
+    }).catch((error) =>
+      scheduler.fail(
+        `liveness violation: ${replica.name} was not removed: ${getErrorMessage(error)}`
+      )
     )
+    if (lingerMs > 0) {
+      restart?.()
+      await scheduler.sleep(lingerMs)
+    }
+    this.park(replica, replica.cutPower())
+    if (lingerMs === 0) restart?.()
+    replica.files.wipe()
+    replica.mayFail = false
   }
 
   /** Waits until every member runs exactly one epoch, which has the intended members. */
@@ -142,25 +160,6 @@ export class Cluster {
     const store = EpochStore.open(disk, this.groupName)
     if (!(store instanceof EpochStore)) return `(${store.reason})`
     return store.live.map(({ group }) => formatAddresses(group.addresses.values())).join(" ")
-  }
-
-  private async tryToRemove({ address }: SimReplica): Promise<boolean> {
-    const { scheduler, network } = this
-    const control = network.controlPlane({ process: scheduler.driver, address: "operator" })
-    const remaining = this.members.map((member) => member.address)
-    const responses = await broadcastStep(remaining, { case: undefined }, control)
-    const active = mergeEpochs(responses).findLast(({ state }) => state === "active")
-    const addresses = active?.group.nodes.map((node) => node.address) ?? [...remaining, address]
-    // An earlier attempt may have taken effect although it reported an error.
-    if (!addresses.includes(address)) return true
-    try {
-      await removeReplicas(addresses, [address], control)
-      return true
-    } catch (error) {
-      scheduler.trace(`quorate-replicated remove: ${getErrorMessage(error)}`)
-      await scheduler.sleep(REMOVE_RETRY_MS)
-      return false
-    }
   }
 
   private optionsFor(replica: SimReplica): StartOptions {

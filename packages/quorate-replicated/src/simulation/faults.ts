@@ -12,10 +12,13 @@ import { Prng } from "quorate/internal"
 import { getDueCommands } from "../scheduled.ts"
 import { findProgram } from "../versions.ts"
 import { SIZE_MIN } from "./cluster.ts"
+import type { OtherClusters } from "./otherClusters.ts"
 import type { Release, SimReplica } from "./replica.ts"
 import { planUpgrade, UPGRADE_STEPS, type UpgradeContext } from "./upgrades.ts"
 
-type FaultContext = UpgradeContext
+interface FaultContext extends UpgradeContext {
+  readonly others: OtherClusters
+}
 type Fault = (context: FaultContext) => Promise<void>
 
 const SKIPPED_MS = [60_000, 3_600_000, 86_400_000]
@@ -57,7 +60,22 @@ const advanceTo = async (context: FaultContext, atMs: number): Promise<void> => 
   await scheduler.sleep(Math.max(0, atMs - scheduler.wallMs) + LEAD_MS / 3)
 }
 
+/** Makes a member's address lead elsewhere, and breaks the connections that have the old route. */
+const misroute = async (context: FaultContext, target: SimReplica, isForeign: boolean) => {
+  const { cluster, clients, random, log } = context
+  const replica = random.pick(cluster.members.filter((it) => it !== target))
+  log(`the address of ${replica.name} leads to ${target.name}`)
+  const { address } = replica
+  const restore = cluster.network.misroute({ address, target: target.address, isForeign })
+  replica.resetConnections()
+  await clients.burst()
+  await healLater(context, restore)
+}
+
 const TRANSIENT = {
+  alias: (context) => misroute(context, context.random.pick(context.cluster.members), false),
+  misroute: (context) => misroute(context, context.others.neighbor!, true),
+
   powerCut: crash("loses power", (replica) => replica.cutPower()),
   kill: crash("is killed", (replica) => replica.kill()),
   restart: crash("shuts down", (replica) => replica.stop()),
@@ -140,6 +158,22 @@ const OPERATIONS = {
     await cluster.replaceDisk(replica)
   },
 
+  /** A member starts with the disk of an earlier installation, and later gets its own disk back. */
+  foreignDisk: async ({ cluster, others, clients, random, log }) => {
+    const replica = random.pick(cluster.members)
+    log(`${replica.name} starts with the disk of another cluster`)
+    const restart = replica.kill()
+    const unmount = others.mountEarlierDisk(replica)
+    await cluster.scheduler.sleep(drawDurationMs(random))
+    await cluster.eventually(
+      () => "no command succeeds beside a foreign disk",
+      () => clients.probe()
+    )
+    unmount()
+    restart()
+    await cluster.ready([replica])
+  },
+
   corruption: async ({ cluster, random, log }) => {
     const replica = random.pick(cluster.members)
     log(`a bit flips at ${replica.name}: ${replica.files.corrupt() ?? "its disk is empty"}`)
@@ -155,8 +189,9 @@ const OPERATIONS = {
     const isSmallest = cluster.members.length === SIZE_MIN
     if (isSmallest || (cluster.spares.length > 0 && random.chance(400))) return grow(context)
     const replica = random.pick(cluster.members)
-    log(`${replica.name} is removed`)
-    await cluster.remove(replica)
+    const isStopped = random.chance(300)
+    log(`${replica.name} is ${isStopped ? "stopped and " : ""}removed`)
+    await cluster.remove(replica, { isStopped, lingerMs: random.pick([0, 500, 8_000]) })
   },
 
   outage: async (context) => outage(context, context.random.pick(SKIPPED_MS)),
@@ -212,6 +247,7 @@ const TRANSIENT_MIX: ReadonlyArray<TransientName> = [
 ]
 const OPERATION_MIX: ReadonlyArray<OperationName> = [
   "diskLoss",
+  "foreignDisk",
   "corruption",
   "resize",
   "resize",

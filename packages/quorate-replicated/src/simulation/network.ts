@@ -1,5 +1,5 @@
 /**
- * The network between simulated machines, which implements the transport and the control plane.
+ * The network between simulated machines, which carries links and plain RPCs.
  *
  * It behaves like TCP. Each connection delivers in order, and a partition delays packets until it
  * heals. A killed process resets its connections immediately. After a power cut, the peers see
@@ -12,21 +12,21 @@ import { ConnectError, createClient, type Transport as RpcTransport } from "@con
 import * as Effect from "effect/Effect"
 import type { Transport } from "quorate"
 import {
+  type CallNode,
+  CHANGE_METHOD,
+  ChangeRequestSchema,
   type Connection,
   type ConnectionEvents,
+  getTimeoutMs,
   type HostServices,
-  Members,
+  NO_BYTES,
   NODE_TASKS,
+  NodeStatusSchema,
   type Packet,
-  type Prng
+  type Prng,
+  STATUS_METHOD
 } from "quorate/internal"
 import type { Dial } from "../client/channel.ts"
-import {
-  BOOTSTRAP_TIMEOUT_MS,
-  type BootstrapHandler,
-  type ControlPlane,
-  MEMBERSHIP_TIMEOUT_MS
-} from "../cluster/controlPlane.ts"
 import { Clients } from "../gen/replicated/v1/clients_pb.ts"
 import { raceSignal } from "../signals.ts"
 import type { Scheduler, SimProcess } from "./scheduler.ts"
@@ -38,8 +38,15 @@ export interface Endpoint {
 }
 
 interface Listener extends Endpoint {
-  readonly host?: HostServices
-  readonly bootstrap?: BootstrapHandler
+  readonly host: HostServices
+}
+
+/** New connections to `address` reach `target`, as they do through a stale DNS entry. */
+interface Route {
+  readonly address: string
+  readonly target: string
+  /** Whether the target is in another cluster. */
+  readonly isForeign: boolean
 }
 
 export class SimNetwork {
@@ -50,6 +57,7 @@ export class SimNetwork {
   private readonly sockets = new Set<Socket>()
   private readonly poweredOff = new Set<string>()
   private readonly partitions = new Set<(from: string, to: string) => boolean>()
+  private readonly routes = new Set<Route>()
   /** Callbacks that retry the deliveries blocked by a partition or a powered-off machine. */
   private stalled: Array<() => void> = []
 
@@ -66,6 +74,16 @@ export class SimNetwork {
       this.partitions.delete(blocks)
       this.resume()
     }
+  }
+
+  /** Returns a function that restores the correct route. */
+  misroute(route: Route): () => void {
+    this.routes.add(route)
+    return () => void this.routes.delete(route)
+  }
+  private resolve(address: string, mayBeForeign = true): string {
+    const applies = (it: Route) => it.address === address && (mayBeForeign || !it.isForeign)
+    return [...this.routes].findLast(applies)?.target ?? address
   }
 
   powerOff(address: string): void {
@@ -85,7 +103,7 @@ export class SimNetwork {
     return {
       // The simulation controls the task queues of Node.js, but not `MessageChannel`.
       tasks: NODE_TASKS,
-      dial: (address, events) => this.dial(local, address, events),
+      dial: (address, events) => this.dial(local, this.resolve(address), events),
       listen: (_, host) =>
         Effect.sync(() => {
           const stopAccepting = this.listen({ ...local, host })
@@ -98,46 +116,29 @@ export class SimNetwork {
     }
   }
 
-  controlPlane(local: Endpoint): ControlPlane {
-    const { input, output, name } = Members.method.change
-    const method = `${Members.typeName}/${name}`
-    return {
-      changeMembers: (address, step) =>
-        this.request(local, address, MEMBERSHIP_TIMEOUT_MS, ({ host, bootstrap }, respond) => {
-          bootstrap?.onProbe()
-          if (host === undefined) return respond(undefined)
-          const body = toBinary(input, create(input, { step }))
-          host.unary(
-            { method, body, deadlineMs: MEMBERSHIP_TIMEOUT_MS, isSingleNode: true },
-            (reply) =>
-              respond(reply.code === undefined ? fromBinary(output, reply.body) : undefined)
-          )
-        }),
-      callBootstrap: (address, order) =>
-        this.request(local, address, BOOTSTRAP_TIMEOUT_MS, ({ bootstrap }, respond) => {
-          if (bootstrap === undefined) return respond(undefined)
-          void bootstrap.handle(order).then(({ message }) => respond(message))
-        }),
-      serveBootstrap: async (_, bootstrap) => {
-        const close = this.listen({ ...local, bootstrap })
-        return async () => close()
-      }
+  caller(local: Endpoint): CallNode {
+    return async (address, change) => {
+      const method = change ? CHANGE_METHOD : STATUS_METHOD
+      const body = change
+        ? toBinary(ChangeRequestSchema, create(ChangeRequestSchema, change))
+        : NO_BYTES
+      const call = { method, body, deadlineMs: getTimeoutMs(change) }
+      return fromBinary(NodeStatusSchema, await this.request(local, this.resolve(address), call))
     }
   }
 
   /** Connects a remote client. Any of its requests can be delayed beyond the client's retries. */
   dialer(local: Endpoint): Dial {
+    // A client whose only reachable address is misrouted at first contact cannot know any better.
+    let hasChosenCluster = false
     return (address) => {
       let session: AbortController | undefined
       const unary: RpcTransport["unary"] = async (desc, _signal, timeoutMs = 0, _header, input) => {
         const method = `${desc.parent.typeName}/${desc.name}`
         const body = toBinary(desc.input, create(desc.input, input))
-        const sent = this.request<Uint8Array>(local, address, timeoutMs, ({ host }, respond) => {
-          if (host === undefined) return respond(undefined)
-          host.unary({ method, body, deadlineMs: timeoutMs }, (reply) =>
-            respond(reply.code === undefined ? reply.body : undefined)
-          )
-        })
+        hasChosenCluster ||= desc.name !== Clients.method.describe.name
+        const target = this.resolve(address, hasChosenCluster)
+        const sent = this.request(local, target, { method, body, deadlineMs: timeoutMs })
         const reply = await raceSignal(sent, session?.signal).catch((error) => {
           throw ConnectError.from(error)
         })
@@ -179,7 +180,7 @@ export class SimNetwork {
     client.transmit(() => {
       const listener = this.listenerAt(address)
       const back = this.stream(address, local.address)
-      if (listener?.host === undefined) return back(() => client.end("connection refused"))
+      if (listener === undefined) return back(() => client.end("connection refused"))
       const { host, process } = listener
       const server = new Socket(listener, local.address, back, this.sockets)
       server.host = host
@@ -190,17 +191,16 @@ export class SimNetwork {
     return client
   }
 
-  /** Sends one request over a new connection. `serve` responds with `undefined` to reject it. */
-  private request<A>(
+  /** Sends one request over a new connection. */
+  private request(
     local: Endpoint,
     address: string,
-    timeoutMs: number,
-    serve: (listener: Listener, respond: (response: A | undefined) => void) => void
-  ): Promise<A> {
+    call: Parameters<HostServices["unary"]>[0]
+  ): Promise<Uint8Array> {
     return new Promise((resolve, reject) => {
       if (!local.process.isAlive) return
-      local.process.after(timeoutMs, () => reject(new Error(`${address}: timed out`)))
-      const respond = (response: A | undefined): void => {
+      local.process.after(call.deadlineMs, () => reject(new Error(`${address}: timed out`)))
+      const respond = (response: Uint8Array | undefined): void => {
         const settle = () =>
           response === undefined ? reject(new Error(`${address}: rejected`)) : resolve(response)
         this.stream(address, local.address)(() => local.process.dispatch(settle))
@@ -209,8 +209,12 @@ export class SimNetwork {
         if (!local.process.isAlive) return
         const listener = this.listenerAt(address)
         if (listener === undefined) return respond(undefined)
-        const { process } = listener
-        process.dispatch(() => serve(listener, (response) => process.isAlive && respond(response)))
+        const { process, host } = listener
+        process.dispatch(() =>
+          host.unary(call, ({ code, body }) => {
+            if (process.isAlive) respond(code === undefined ? body : undefined)
+          })
+        )
       }
       this.stream(local.address, address)(arrive)
     })

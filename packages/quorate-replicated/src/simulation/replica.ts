@@ -74,9 +74,9 @@ export class SimReplica {
   private exit = (): void => {}
   private holds = 0
 
-  constructor(number: number, service: AnyService, environment: SimEnvironment) {
+  constructor(number: number, service: AnyService, environment: SimEnvironment, role = "replica") {
     const { random } = environment.scheduler
-    this.name = `replica ${number}`
+    this.name = `${role} ${number}`
     this.address = `127.0.0.1:${7100 + number}`
     this.files = new SimFileSystem(random.fork())
     this.skewMs = random.below(2 * CLOCK_SKEW_MS_MAX) - CLOCK_SKEW_MS_MAX
@@ -187,7 +187,8 @@ export class SimReplica {
         crypto,
         makeKey: () => keys.signer(`client ${process.random.below(2 ** 32)}`)
       }),
-      controlPlane: () => network.controlPlane(endpoint),
+      makeCaller: () => network.caller(endpoint),
+      makeSigner: (seed) => keys.signer(seed),
       openDirectory: open,
       openDisk: ({ directory }) => {
         if (process.isAlive) this.logDirectory = directory

@@ -28,6 +28,7 @@ import { Cluster } from "./cluster.ts"
 import { injectFaults, planFaults } from "./faults.ts"
 import { withSimulatedGlobals } from "./globals.ts"
 import { formatValue, Observer } from "./observer.ts"
+import { OtherClusters } from "./otherClusters.ts"
 import type { AnyService } from "./replica.ts"
 import { Scheduler } from "./scheduler.ts"
 import { VersionObserver } from "./versionObserver.ts"
@@ -105,6 +106,9 @@ export const simulateService = async (options: ServiceSimulation): Promise<Servi
   const reach = (situation: string): void => void reached.push(situation)
 
   const main = async (): Promise<void> => {
+    const others = new OtherClusters(cluster, previous)
+    if (plan.some(({ name }) => name === "foreignDisk")) await others.runEarlierInstallation()
+    if (plan.some(({ name }) => name === "misroute")) await others.startNeighbor()
     for (const replica of cluster.members)
       scheduler.driver.after(random.below(300), () => cluster.unpark(replica))
     // Most runs wait for the bootstrap. The rest do not, so that transient faults also hit it.
@@ -112,7 +116,11 @@ export const simulateService = async (options: ServiceSimulation): Promise<Servi
     let isOver = false
     void clients.runBackground(() => isOver)
     const faults = plan.filter((_, i) => !drop?.has(i + 1))
-    await injectFaults(faults, { cluster, clients, versions, previous, current, reach }, log)
+    await injectFaults(
+      faults,
+      { cluster, others, clients, versions, previous, current, reach },
+      log
+    )
     await cluster.ready()
     await scheduler.sleep(LOAD_MS_MIN)
     isOver = true

@@ -2,8 +2,8 @@
  * Protects a state's byte arrays from the code that reads the state outside a command.
  *
  * JavaScript cannot freeze the elements of a byte array. A reader therefore sees each object or
- * array that contains byte arrays through a view, which copies a byte array on every access. A table
- * converts its values itself, so that its copies are protected too.
+ * array that contains byte arrays through a view, which copies a byte array on every access. A
+ * table converts its values itself, so that its copies are protected too.
  *
  * Invariant: no byte array that a reader can reach shares its memory with a state.
  */

@@ -10,8 +10,9 @@ import { NodeGroup } from "quorate/platform-node"
 import { WebGroup } from "quorate/platform-web"
 import { replicated } from "quorate-replicated"
 import { assert, it, onTestFinished } from "vitest"
-import { Members } from "../../../../gen/paxos/v1/members_pb.ts"
 import { Members as MembersClient } from "../../../../gen/paxos/v1/members_quorate.ts"
+import { Cluster } from "../../../../gen/quorate/v1/cluster_pb.ts"
+import { deriveKeys } from "../../../../src/platform-node/cluster/sharedSecret.ts"
 import { makeRpcTransport } from "../../../../src/platform-node/http2/controlTransport.ts"
 import type { DialTls } from "../../../../src/platform-node/http2/tls.ts"
 import { encodeState } from "../../../../src/state/stateCodec.ts"
@@ -24,7 +25,6 @@ import { SocketGroup } from "../../../../test/support/sockets/socketGroup.ts"
 import { SILENT } from "../../../../test/support/telemetry/logLines.ts"
 import { Inspection } from "../../src/gen/replicated/v1/inspection_pb.ts"
 import { Replicas } from "../../src/gen/replicated/v1/replicated_pb.ts"
-import { deriveKeys } from "../../src/sharedSecret.ts"
 
 const HOST = "127.0.0.1"
 const SECRET = "a long and unguessable secret"
@@ -69,10 +69,10 @@ const listAllowed = async (transport: Transport, headers = {}): Promise<string> 
       assert.equal(responses[0]?.outcome.case, "index")
     },
     reconfigure: async () => {
+      const client = createClient(Cluster, transport)
+      const { cluster } = await client.getStatus({}, { headers })
       const step = { case: "announce", value: "{}" } as const
-      const { error } = await createClient(Members, transport).change({ step }, { headers })
-      // An authorized caller gets only an error about the invalid group file.
-      assert.notMatch(error, /operator/)
+      assert.match((await client.change({ cluster, step }, { headers })).error, /^invalid step/)
     }
   }
   const allowed: Array<string> = []

@@ -7,7 +7,7 @@ import { once } from "node:events"
 import { type AddressInfo, connect as connectTcp, createServer } from "node:net"
 import { setFlagsFromString } from "node:v8"
 import { runInNewContext } from "node:vm"
-import { createClient } from "@connectrpc/connect"
+import { createClient, type Client as RpcClient } from "@connectrpc/connect"
 import { Schema } from "effect"
 import { Table } from "quorate"
 import { command, connect, OutcomeUnknownError, replicated } from "quorate-replicated"
@@ -50,7 +50,10 @@ const closing = <A extends { readonly close: () => Promise<void> }>(client: A): 
 /** An object that repeats its key, so that it decodes to a small value. */
 const PADDED_INPUT = Buffer.from(encodeState({ a: "x".repeat(1_040_000), b: 0 }))
 PADDED_INPUT.write("a", PADDED_INPUT.lastIndexOf("b"))
-const FIRST_VERSION = { version: 1, oldestVersion: 1 }
+/** Returns the fields with which a client of the first version identifies itself to a cluster. */
+const describeCaller = async (client: RpcClient<typeof Clients>) => {
+  return { version: 1, oldestVersion: 1, cluster: (await client.describe({})).cluster }
+}
 const range = (from: number, count: number) => Array.from({ length: count }, (_, i) => from + i)
 
 /** Takes the results of the next `count` commands from a feed. */
@@ -223,7 +226,7 @@ describe("a remote client", () => {
     onTestFinished(() => done.abort())
     await nodes[0]!.commands.add(null)
     const state = new WeakRef(nodes[0]!.state)
-    const feed = raw.changes(FIRST_VERSION, { signal: done.signal })
+    const feed = raw.changes(await describeCaller(raw), { signal: done.signal })
     const messages = feed[Symbol.asyncIterator]()
     while ((await messages.next()).value.kind !== Change_Kind.RESET);
     await eventually(async () => {
@@ -244,19 +247,20 @@ describe("a remote client", () => {
     const dial = () => makeRpcTransport(group.address(1), undefined)
     for (let reader = 0; reader < EXPORTS_MAX; reader++) {
       await nodes[0]!.commands.add(null, LONG_TIMEOUT)
-      const feed = createClient(Clients, dial()).changes(FIRST_VERSION, { signal })
+      const slow = createClient(Clients, dial())
+      const feed = slow.changes(await describeCaller(slow), { signal })
       await feed[Symbol.asyncIterator]().next()
     }
     const before = await nodes[0]!.commands.add(null, LONG_TIMEOUT)
     const raw = createClient(Clients, dial())
     const kinds = new Set<Change_Kind>()
-    for await (const { kind, data } of raw.changes(FIRST_VERSION, { signal })) {
+    for await (const { kind, data } of raw.changes(await describeCaller(raw), { signal })) {
       kinds.add(kind)
       if (kind === Change_Kind.COMMAND && decodeState(data) === before) break
     }
     expect([...kinds]).toEqual([Change_Kind.STATE_PIECE, Change_Kind.RESET, Change_Kind.COMMAND])
 
-    const idle = { ...FIRST_VERSION, after: nodes[0]!.position }
+    const idle = { ...(await describeCaller(raw)), after: nodes[0]!.position }
     for (const client of range(0, 4).map(() => createClient(Clients, dial())))
       for (const _ of range(0, FEEDS_MAX))
         client
@@ -302,7 +306,7 @@ describe("a remote client", () => {
   ])("is not trusted by the replica, which rejects invalid request %#", async (fields, message) => {
     const raw = createClient(Clients, makeRpcTransport(group.address(2), undefined))
     const { outcome } = await raw.execute({
-      ...FIRST_VERSION,
+      ...(await describeCaller(raw)),
       id: randomUUID(),
       name: "add",
       input: encodeState(null),

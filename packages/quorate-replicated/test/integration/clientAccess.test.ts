@@ -4,9 +4,10 @@ import { request as requestHttp1 } from "node:https"
 import { connect as connectTls } from "node:tls"
 import { replicated } from "quorate-replicated"
 import { describe, expect, it, onTestFinished, vi } from "vitest"
-import { Members } from "../../../../gen/paxos/v1/members_pb.ts"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_pb.ts"
+import { Cluster } from "../../../../gen/quorate/v1/cluster_pb.ts"
 import { LINK_HEADER } from "../../../../src/link/unary/unaryHeaders.ts"
+import { parseClientKey } from "../../../../src/platform-node/cluster/sharedSecret.ts"
 import { LINK_CONTENT_TYPE, LINK_PATH } from "../../../../src/platform-node/http2/frameStream.ts"
 import { splitHostPort } from "../../../../src/platform-node/http2/http2Sessions.ts"
 import { type DialTls, makeTlsDialOptions } from "../../../../src/platform-node/http2/tls.ts"
@@ -16,11 +17,9 @@ import { getTestCertificate, makeAuthority } from "../../../../test/support/netw
 import { findFreeAddress } from "../../../../test/support/network/connections.ts"
 import { makeTempDir } from "../../../../test/support/processes/program.ts"
 import { SILENT } from "../../../../test/support/telemetry/logLines.ts"
-import { Bootstrap } from "../../src/gen/replicated/v1/bootstrap_pb.ts"
 import { Inspection } from "../../src/gen/replicated/v1/inspection_pb.ts"
 import { Replicas } from "../../src/gen/replicated/v1/replicated_pb.ts"
 import { Upgrades } from "../../src/gen/replicated/v1/upgrades_pb.ts"
-import { parseClientKey } from "../../src/sharedSecret.ts"
 import { runCommand } from "../support/cli.ts"
 
 const [OLD, NEW] = ["a long and unguessable secret", "the secret that replaces it"]
@@ -51,7 +50,7 @@ const printKey = async (secret: string, ...args: ReadonlyArray<string>): Promise
 const ALLOWED_PATH = "/replicated.v1.Clients/Execute"
 /** Everything that only a replica or an operator may request. */
 const FORBIDDEN: ReadonlyArray<OutgoingHttpHeaders> = [
-  ...[Paxos, Members, Replicas, Bootstrap, Upgrades, Inspection].flatMap(({ typeName, methods }) =>
+  ...[Paxos, Cluster, Replicas, Upgrades, Inspection].flatMap(({ typeName, methods }) =>
     methods.map(({ name }) => ({ ":path": `/${typeName}/${name}` }))
   ),
   { ":path": LINK_PATH, "content-type": LINK_CONTENT_TYPE },

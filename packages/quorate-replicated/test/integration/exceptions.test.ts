@@ -100,7 +100,7 @@ it("an exception during inspection is hidden from the client", async () => {
   const { addresses, warnings } = await start(1)
   const inspection = createClient(Inspection, makeRpcTransport(addresses[0]!, undefined))
   const spies = [
-    vi.spyOn(ServiceReplica.prototype, "state", "get").mockImplementation(queryDatabase),
+    vi.spyOn(ServiceReplica.prototype, "rawState", "get").mockImplementation(queryDatabase),
     vi.spyOn(ServiceReplica.prototype, "changes").mockImplementation(async function* () {
       yield queryDatabase()
     })

@@ -3,7 +3,6 @@ import { join } from "node:path"
 import { Effect, Layer, Schema } from "effect"
 import { NodeGroup } from "quorate/platform-node"
 import { assert, describe, it, onTestFinished, vi } from "vitest"
-import { mergeEpochs } from "../../../../apps/membership.ts"
 import { makeClient } from "../../../../apps/paxos/client.ts"
 import { Paxos } from "../../../../apps/paxos/protocol.ts"
 import { encodeState } from "../../../../src/state/stateCodec.ts"
@@ -12,8 +11,6 @@ import { findFreePorts, makeTempDir } from "../../../../test/support/processes/p
 import { findExposedPaths } from "../../../../test/support/storage/filePermissions.ts"
 import { logTo } from "../../../../test/support/telemetry/logLines.ts"
 import { parseExposition } from "../../../../test/support/telemetry/prometheusParser.ts"
-import { makeHttpControlPlane } from "../../src/cluster/controlPlane.ts"
-import { broadcastStep, makeNextGroup } from "../../src/cluster/identity.ts"
 import { makeLogMachine } from "../../src/cluster/protocol.ts"
 import {
   command,
@@ -24,6 +21,7 @@ import {
 } from "../../src/index.ts"
 import { ServiceReplica } from "../../src/replica.ts"
 import { runCommand } from "../support/cli.ts"
+import { fetchGroup, sendStep, toAnnouncement } from "../support/cluster.ts"
 
 const Seat = Schema.String.check(Schema.isPattern(/^\d+[A-F]$/))
 const seats = replicated({
@@ -286,26 +284,6 @@ describe("a replicated service", () => {
     assert.strictEqual((await again.commands.book({ seat: "1D", user: "dan" })).number, 4)
   })
 
-  it("lets quorate-replicated remove drop a stopped replica, but not a running one", async () => {
-    const addresses = (await findFreePorts(3)).map((port) => `127.0.0.1:${port}`)
-    const events: Array<string> = []
-    const common = { nodes: addresses, logger: logTo([], events) }
-    const [first, second, third] = await Promise.all(
-      addresses.map((_, i) => seats.start({ ...common, id: i + 1, dataDir: makeTempDir() }))
-    )
-    onTestFinished(() => Promise.all([first!.stop(), second!.stop()]).then(() => {}))
-    const removeThird = () => runCommand(["remove", addresses[2]!, "--endpoint", addresses[0]!])
-    assert.match((await removeThird()).stderr, /still running and would rejoin the group: stop it/)
-    await third!.stop()
-    assert.strictEqual(
-      (await removeThird()).stdout,
-      `Remaining replicas: ${addresses.slice(0, 2).join(", ")}\n`
-    )
-    assert.match((await removeThird()).stderr, /unknown replica .*: expected one of/)
-    await eventually(() => assert.match(events.join("\n"), /^membership change: removed node 3 /m))
-    assert.strictEqual((await second!.commands.book({ seat: "1A", user: "ann" })).number, 1)
-  })
-
   it("admits a joining replica whose announcement was superseded", async () => {
     const addresses = (await findFreePorts(5)).map((port) => `127.0.0.1:${port}`)
     const three = addresses.slice(0, 3)
@@ -317,39 +295,13 @@ describe("a replicated service", () => {
     await Promise.all([1, 2, 3].map((self) => start(three, self)))
     const fourth = start(addresses, 4)
     await eventually(async () => {
-      const control = makeHttpControlPlane(undefined)
-      const last = mergeEpochs(await broadcastStep(three, { case: undefined }, control)).at(-1)!
-      if (last.number === 1) return false
+      const group = await fetchGroup(three[0]!)
+      if (group.epoch === 1) return false
       // Supersede the fourth replica's announcement with one for a fifth replica that never starts.
-      const nodes = [...last.group.nodes.slice(0, 3), { id: 5, address: addresses[4]! }]
-      const value = JSON.stringify(makeNextGroup(last.group, nodes, 3))
-      return broadcastStep(three, { case: "announce", value }, control)
+      const nodes = [...group.nodes.slice(0, 3), { id: 5, address: addresses[4]! }]
+      return sendStep(three, toAnnouncement(group, nodes, 3))
     })
     assert.strictEqual((await (await fourth).commands.book({ seat: "1A", user: "ann" })).number, 1)
-  })
-
-  it("cancels the join that a replica abandoned before it restarted", async () => {
-    const nodes = (await findFreePorts(3)).map((port) => `127.0.0.1:${port}`)
-    const dataDirs = nodes.map(() => makeTempDir())
-    const start = async (id: number) => {
-      const node = await seats.start({ nodes, id, dataDir: dataDirs[id - 1]! })
-      onTestFinished(() => node.stop())
-      return node
-    }
-    const [, , third] = await Promise.all([1, 2, 3].map(start))
-    await third!.stop()
-    const [peers, control] = [nodes.slice(0, 2), makeHttpControlPlane(undefined)]
-    const query = () => broadcastStep(peers, { case: undefined }, control)
-    const getStates = async () => (await query()).map(({ epochs }) => epochs.at(-1)!.state)
-    await eventually(async () => {
-      const { group } = mergeEpochs(await query())[0]!
-      const next = makeNextGroup(group, group.nodes.with(2, { id: 4, address: nodes[2]! }), 2)
-      await broadcastStep(peers, { case: "announce", value: JSON.stringify(next) }, control)
-      assert.deepEqual(await getStates(), ["announced", "announced"])
-    })
-
-    await start(3)
-    await eventually(async () => assert.deepEqual(await getStates(), ["canceled", "canceled"]))
   })
 
   it("bootstraps on one machine once all replicas have started", async () => {
@@ -360,10 +312,7 @@ describe("a replicated service", () => {
     const start = (i: number) => seats.start({ nodes, id: i + 1, dataDir: makeTempDir(), logger })
     const first = start(0)
     await eventually(() => reported.length === 1)
-    assert.match(
-      reported[0]!,
-      /will bootstrap once all replicas are running: start the other replicas$/
-    )
+    assert.match(reported[0]!, /will bootstrap once all nodes are running: start the other nodes$/)
     const third = start(2)
     await eventually(() => reported.length === 2)
     const started = await Promise.all([first, third, start(1)])
@@ -382,20 +331,16 @@ describe("a replicated service", () => {
     const start = (i: number) => seats.start({ nodes, id: i + 1, dataDir: makeTempDir(), logger })
     const first = start(0)
     await eventually(() => reported.length === 1)
-    const command = `set QUORATE_SECRET and run: npx quorate-replicated bootstrap ${addresses[0]}`
-    assert.include(reported[0], command)
-    const early = await runCommand(["bootstrap", addresses[0]!])
-    assert.match(early.stderr, /is not waiting to be bootstrapped: start every replica/)
+    const command = `npx quorate-replicated bootstrap --nodes ${addresses[0]}`
+    assert.include(reported[0], `set QUORATE_SECRET and run: ${command}`)
+    const early = await runCommand(["bootstrap", "--nodes", addresses[0]!, "--timeout", "1s"])
+    assert.match(early.stderr, /is not waiting to be bootstrapped .*: start every node/)
 
     const others = [start(1), start(2)]
-    await eventually(async () => (await runCommand(["bootstrap", addresses[1]!])).code === 0)
+    assert.strictEqual((await runCommand(["bootstrap", "--nodes", addresses[1]!])).code, 0)
     const started = await Promise.all([first, ...others])
     onTestFinished(() => Promise.all(started.map((node) => node.stop())).then(() => {}))
     assert.strictEqual((await started[0]!.commands.book({ seat: "1A", user: "ann" })).number, 1)
-    assert.match(
-      (await runCommand(["bootstrap", addresses[0]!])).stderr,
-      /so the group is already bootstrapped/
-    )
   })
 
   it.each([
@@ -549,10 +494,7 @@ describe("a replicated service", () => {
     const address = `127.0.0.1:${port}`
     const node = await seats.start({ nodes: address, dataDir: makeTempDir() })
     onTestFinished(() => node.stop())
-    const group = { group: "seats", faults: "crash", f: 0, durable: true } as const
-    const client = Paxos.layer.pipe(
-      Layer.provide(NodeGroup.layer({ ...group, nodes: [{ id: 1, address }] }))
-    )
+    const client = Layer.provide(Paxos.layer, NodeGroup.layer(await fetchGroup(address)))
     const entries = [Uint8Array.of(255), encodeState(undefined), encodeState({ parent: "" })]
     const { submit } = makeClient(makeLogMachine(() => {}))
     for (const entry of entries) {

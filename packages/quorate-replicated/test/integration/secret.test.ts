@@ -4,6 +4,7 @@ import { connect as connectHttp2 } from "node:http2"
 import { connect, getCACertificates, setDefaultCACertificates } from "node:tls"
 import { assert, it, onTestFinished, vi } from "vitest"
 import { LIMITS } from "../../../../src/base/limits.ts"
+import { deriveKeys, parseClientKey } from "../../../../src/platform-node/cluster/sharedSecret.ts"
 import { ClientSessions } from "../../../../src/platform-node/http2/clientSessions.ts"
 import { makeConnectTransport } from "../../../../src/platform-node/http2/connectTransport.ts"
 import { LINK_CONTENT_TYPE, LINK_PATH } from "../../../../src/platform-node/http2/frameStream.ts"
@@ -20,7 +21,6 @@ import {
 import { findFreePorts, makeTempDir } from "../../../../test/support/processes/program.ts"
 import { logTo } from "../../../../test/support/telemetry/logLines.ts"
 import { replicated, type StartOptions } from "../../src/index.ts"
-import { deriveKeys, parseClientKey } from "../../src/sharedSecret.ts"
 import { runCommand } from "../support/cli.ts"
 
 const [SECRET, OTHER] = ["a long and unguessable secret", "a different secret of an attacker"]
@@ -55,7 +55,7 @@ const ORDER = { requests: [{ call: "1", name: "book", input, version: 1, oldestV
 /** The requests that an attacker with network access to a replica could send. */
 const REQUESTS = [
   ["runs a command", "/replicated.v1.Replicas/Execute", "application/json", ORDER],
-  ["joins", "/paxos.v1.Members/Change", "application/json", { announce: "{}" }],
+  ["joins", "/quorate.v1.Cluster/Change", "application/json", { announce: "{}" }],
   ["poses as an instance", LINK_PATH, LINK_CONTENT_TYPE, {}],
   ["forwards a command", "/replicated.v1.Replicas/Forward", "application/json", ORDER]
 ] as const
@@ -93,12 +93,12 @@ it("replicas reject clients and peers that do not have the shared secret", async
   onTestFinished(() => void vi.unstubAllEnvs())
   const beginWith = (secret: string) => {
     vi.stubEnv("QUORATE_SECRET", secret)
-    return runCommand(["bootstrap", nodes[0]!])
+    return runCommand(["bootstrap", "--nodes", nodes[0]!])
   }
   await eventually(async () =>
-    assert.match((await beginWith("")).stderr, /failed to bootstrap .*; if .* authentication, set/)
+    assert.match((await beginWith("")).stderr, /closed the connection; if .* authentication, set/)
   )
-  assert.match((await beginWith(OTHER)).stderr, /failed to bootstrap .*: shared secret mismatch/)
+  assert.match((await beginWith(OTHER)).stderr, /: shared secret mismatch/)
   assert.match((await beginWith("short")).stderr, /QUORATE_SECRET: .* at least 16 characters/)
   await eventually(async () => (await beginWith(SECRET)).code === 0)
   const [first, , third] = await Promise.all(starting)
@@ -145,7 +145,7 @@ it("a read-only key allows inspecting the state, and nothing else", async () => 
   const first = start(1, makeTempDir(), { secret: SECRET })
   await eventually(async () =>
     assert.match(
-      (await runCommand(["bootstrap", at!])).stderr,
+      (await runCommand(["bootstrap", "--nodes", at!])).stderr,
       /permission denied: a read-only key/
     )
   )
@@ -200,7 +200,7 @@ it("a replica without a secret reports that its peers may require one", async ()
   const [first, second, third] = await Promise.all(starting)
   await third!.stop()
   const open = start(3, folders[2]!, {})
-  await reports(`${nodes[0]} closes plaintext connections; if that replica has a shared secret`)
+  await reports(`${nodes[0]} closes plaintext connections; if that node has a shared secret`)
   await reports(`TLS handshake failed: ${nodes[2]}: shared secret mismatch`)
   await Promise.all([first!.stop(), second!.stop()])
   await Promise.all([open, start(1, folders[0]!, {}), start(2, folders[1]!, {})])

@@ -2,9 +2,7 @@ import { describe, expect, it, onTestFinished } from "vitest"
 import { eventually } from "../../../../test/support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../../../../test/support/processes/program.ts"
 import { SILENT } from "../../../../test/support/telemetry/logLines.ts"
-import type { BootstrapHandler, ControlPlane } from "../../src/cluster/controlPlane.ts"
 import { type ReplicatedService, replicated, type StartOptions } from "../../src/index.ts"
-import { makeNodePlatform } from "../../src/platform.ts"
 
 const serviceNamed = (name: string) =>
   replicated({ name, state: () => ({ count: 0 }), commands: { add: (state) => ++state.count } })
@@ -27,19 +25,6 @@ const expectWait = async (options: StartOptions, pattern: RegExp, service = cart
   const reason = new Error("the caller gave up")
   abort.abort(reason)
   expect(await outcome).toBe(reason)
-}
-
-/** Returns the options of a replica that waits for one peer, which the test plays. */
-const withPeer = (peer: Partial<ControlPlane>): StartOptions => {
-  const unreachable = () => Promise.reject(new Error("connection refused"))
-  const control: ControlPlane = {
-    changeMembers: unreachable,
-    callBootstrap: unreachable,
-    serveBootstrap: async () => async () => {},
-    ...peer
-  }
-  const internal = { platform: { ...makeNodePlatform(), controlPlane: () => control } }
-  return { ...internal, nodes: "127.0.0.1:1,127.0.0.1:2", dataDir: makeTempDir(), bootstrap: false }
 }
 
 const QUORUM = /^startup is waiting for a quorum of replicas/
@@ -67,44 +52,25 @@ describe("start", () => {
       abort.abort()
       await users
     })
-    const mismatch = /^configuration mismatch: \S+ is waiting for service "users"/
+    const mismatch = /^configuration mismatch: \S+ runs "users", not "carts"/
     await expectWait({ nodes, dataDir: makeTempDir() }, mismatch)
   })
 
-  it("reports a different service that starts waiting after the first report", async () => {
-    let probes = 0
-    const callBootstrap = async () => {
-      if (++probes === 1) throw new Error("connection refused")
-      return 'service "users"'
-    }
-    await expectWait(withPeer({ callBootstrap }), /^configuration mismatch: .* service "users"/)
-  })
-
-  it("stops probing when aborted, even if other replicas keep waking it", async () => {
+  it("reports a peer that is waiting for other nodes", async () => {
+    const nodes = await addresses(3)
+    const options = (id: number) => ({ nodes: nodes.slice(0, id + 1), id, dataDir: makeTempDir() })
+    const mismatch = /^configuration mismatch: \S+ is waiting for .*; give every node the same list/
     const abort = new AbortController()
-    let handler: BootstrapHandler
-    let probes = 0
-    const options = withPeer({
-      serveBootstrap: async (_, served) => {
-        handler = served
-        return async () => {}
-      },
-      changeMembers: async () => {
-        abort.abort()
-        if (++probes < 10) handler.onProbe()
-        throw new Error("timed out")
-      }
-    })
-    const outcome = await carts.start({ ...options, signal: abort.signal }).catch((it) => it)
-    expect(outcome).toBe(abort.signal.reason)
-    expect(probes).toBe(1)
+    const other = carts.start({ ...options(2), signal: abort.signal, logger: SILENT })
+    await expectWait(options(1), mismatch).finally(() => abort.abort())
+    await expect(other).rejects.toThrow()
   })
 
   it("reports a running replica of a different service instead of joining its group", async () => {
     const nodes = await addresses(2)
     const users = await serviceNamed("users").start({ nodes: [nodes[0]!], dataDir: makeTempDir() })
     onTestFinished(() => users.stop())
-    const mismatch = /^configuration mismatch: \S+ runs service "users", not "carts"/
+    const mismatch = /^configuration mismatch: \S+ runs "users", not "carts"/
     await expectWait({ nodes, id: 2, dataDir: makeTempDir() }, mismatch)
     expect(await users.commands.add(undefined)).toBe(1)
   })

@@ -58,19 +58,21 @@ it("replicas reject a peer with an invalid certificate, and log its address", as
   const flags = ["--ca", tls.ca, "--cert", tls.cert, "--cert-key", tls.key]
   // Until the second replica responds, the error names that replica instead of the third.
   await eventually(async () => {
-    const early = await runCommand(["bootstrap", nodes[0]!, ...flags])
+    const early = await runCommand(["bootstrap", "--nodes", nodes[0]!, "--timeout", "1s", ...flags])
     assert.include(early.stderr, `${nodes[2]} is not waiting to be bootstrapped`)
   })
   assert.match(
-    (await runCommand(["bootstrap", nodes[0]!])).stderr,
-    /failed to bootstrap .*pass --ca, --cert/
+    (await runCommand(["bootstrap", "--nodes", nodes[0]!])).stderr,
+    /closed the connection; .*pass --ca, --cert/
   )
   assert.strictEqual((await get("/readyz")).status, 503)
   refused.abort()
   assert.match(await wrong, /AbortError/)
 
   const all = [...others, start(3, makeTempDir(), options)]
-  await eventually(async () => (await runCommand(["bootstrap", nodes[1]!, ...flags])).code === 0)
+  await eventually(
+    async () => (await runCommand(["bootstrap", "--nodes", nodes[1]!, ...flags])).code === 0
+  )
   const [first, , third] = await Promise.all(all)
   assert.strictEqual(await third!.commands.book({ seat: "1A", user: "ann" }), "ann")
   const seen = await runCommand(["state", nodes[1]!, "owners", "--csv", ...flags])

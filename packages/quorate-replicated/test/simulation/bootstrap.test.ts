@@ -19,7 +19,8 @@ it.each([1, 2])("replicas complete a bootstrap that only replica %i persisted", 
   let powerCuts = 0
   const main = async (): Promise<void> => {
     for (const [i, replica] of cluster.members.entries()) {
-      // The first write creates the data directory, and the second one records the bootstrap.
+      // The first write creates the data directory, the second one stores the key, and the
+      // third one records the bootstrap.
       let writes = 0
       replica.files.beforeWrite = () => {
         if (i + 1 === founder || ++writes !== 2) return

@@ -1,15 +1,15 @@
 /** Scripted membership changes of `quorate-replicated`, run on the deterministic simulator. */
 import { assert, describe, it } from "vitest"
-import { mergeEpochs } from "../../../../apps/membership.ts"
-import type { ChangeRequest, ChangeResponse } from "../../../../gen/paxos/v1/members_pb.ts"
-import type { ControlPlane } from "../../src/cluster/controlPlane.ts"
-import { broadcastStep, JOIN_JITTER_MS_MAX, makeNextGroup } from "../../src/cluster/identity.ts"
+import type { NodeStatus } from "../../../../gen/quorate/v1/cluster_pb.ts"
+import { JOIN_JITTER_MS_MAX } from "../../../../src/platform-node/cluster/changes.ts"
+import type { CallNode, Change } from "../../../../src/platform-node/cluster/service.ts"
 import { replicated } from "../../src/index.ts"
 import { Cluster } from "../../src/simulation/cluster.ts"
 import { withSimulatedGlobals } from "../../src/simulation/globals.ts"
 import type { AnyService, SimReplica } from "../../src/simulation/replica.ts"
 import { currentProcess, Scheduler } from "../../src/simulation/scheduler.ts"
 import type { InternalStartOptions } from "../../src/startOptions.ts"
+import { fetchGroup, sendStep, toAnnouncement } from "../support/cluster.ts"
 
 /** A run lasts until the old epochs have ended, so a longer `epochLingerMs` costs time. */
 const LINGER_MS = { short: 1_600, long: 4_000 }
@@ -59,22 +59,19 @@ const growToFive = async (cluster: Cluster): Promise<void> => {
   for (const replica of cluster.spares) await cluster.add(replica)
 }
 
-type Interceptor = (
-  step: ChangeRequest["step"],
-  send: () => Promise<ChangeResponse>
-) => Promise<ChangeResponse>
+type Interceptor = (step: Change["step"], send: () => Promise<NodeStatus>) => Promise<NodeStatus>
 
 /** Passes the replica's membership calls through `interceptor` from its next start. */
 const intercept = (replica: SimReplica, interceptor: Interceptor): void => {
-  const wrap = (control: ControlPlane): ControlPlane => ({
-    ...control,
-    changeMembers: (address, step) => interceptor(step, () => control.changeMembers(address, step))
-  })
+  const wrap =
+    (call: CallNode): CallNode =>
+    (address, change) =>
+      interceptor(change?.step ?? { case: undefined }, () => call(address, change))
   replica.service = {
     ...CURRENT,
     start: ({ platform, ...options }: InternalStartOptions) => {
-      const controlPlane = () => wrap(platform!.controlPlane(undefined))
-      const internal = { platform: { ...platform!, controlPlane } }
+      const makeCaller = () => wrap(platform!.makeCaller(undefined))
+      const internal = { platform: { ...platform!, makeCaller } }
       return CURRENT.start({ ...options, ...internal })
     }
   }
@@ -132,7 +129,7 @@ describe("a joining replica", () => {
       )
       cluster.park(replica, replica.kill())
     })
-    assert.match(trace, new RegExp(`withdrawing from the group .*${reason.source}`))
+    assert.match(trace, new RegExp(`withdrawing from the cluster .*${reason.source}`))
     assert.notInclude(trace, "failed to withdraw")
   })
 
@@ -141,10 +138,10 @@ describe("a joining replica", () => {
       const { scheduler, network } = cluster
       const [winner, rival] = cluster.spares
       const misled = cluster.members[2]!.address
-      const control = network.controlPlane({ process: scheduler.driver, address: rival!.address })
-      const { group } = mergeEpochs(await broadcastStep([misled], { case: undefined }, control))[0]!
-      const next = makeNextGroup(group, [...group.nodes, { id: 4, address: rival!.address }], 2)
-      await broadcastStep([misled], { case: "announce", value: JSON.stringify(next) }, control)
+      const call = network.caller({ process: scheduler.driver, address: rival!.address })
+      const group = await fetchGroup(misled, call)
+      const nodes = [...group.nodes, { id: 4, address: rival!.address }]
+      await sendStep([misled], toAnnouncement(group, nodes, 2), call)
       const heal = network.partition((from, to) => from === winner!.address && to === misled)
       await cluster.add(winner!)
       heal()
@@ -224,22 +221,40 @@ describe("a joining replica", () => {
 })
 
 describe("a replica that restarts with its old data", () => {
+  it("cancels the join that it had abandoned, even at a peer that was down", async () => {
+    await simulate(async (cluster) => {
+      const [replica, absent, present] = cluster.members as [SimReplica, SimReplica, SimReplica]
+      const call = cluster.network.caller({ process: cluster.scheduler.driver, address: "test" })
+      const restart = replica.kill()
+      const group = await fetchGroup(present.address, call)
+      const nodes = group.nodes.with(0, { id: 4, address: replica.address })
+      await sendStep([absent.address, present.address], toAnnouncement(group, nodes, 2), call)
+      const restartAbsent = absent.kill()
+      restart()
+      await cluster.ready([replica])
+      restartAbsent()
+      await cluster.ready()
+    })
+  })
+
   it.each([
     ["while the other replicas are still in its epoch", false],
     ["after the other replicas have ended its epoch", true]
-  ])("rejoins at once if it was removed, %s", async (_, hasEnded) => {
-    await simulate(
+  ])("stays out if it was removed, %s", async (_, hasEnded) => {
+    const trace = await simulate(
       async (cluster) => {
         const replica = cluster.spares[0]!
         await cluster.add(replica)
-        await cluster.remove(replica)
-        if (hasEnded) await cluster.waitUntilSettled()
-        const startMs = cluster.scheduler.nowMs
-        await cluster.add(replica)
-        assert.isBelow(cluster.scheduler.nowMs - startMs, LINGER_MS.long)
+        const restart = replica.kill()
+        const removed = cluster.remove(replica, { lingerMs: 30_000 })
+        // biome-ignore lint/nursery/noJsRestrictedProperties: this sleep uses virtual time
+        await (hasEnded ? cluster.waitUntilSettled() : cluster.scheduler.sleep(1_000))
+        restart()
+        await removed
       },
       hasEnded ? LINGER_MS.short : LINGER_MS.long
     )
+    assert.match(trace, /is no longer a member of the cluster .*empty \/data to add it again/)
   })
 
   it("rejoins and keeps its data if all other members were replaced meanwhile", async () => {
@@ -251,6 +266,6 @@ describe("a replica that restarts with its old data", () => {
       release()
       await cluster.ready()
     })
-    assert.include(trace, "replica data quarantined: every other member was replaced")
+    assert.include(trace, "data quarantined: every other member was replaced")
   })
 })

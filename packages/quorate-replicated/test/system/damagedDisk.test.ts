@@ -2,14 +2,14 @@
 import { appendFileSync, existsSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, describe, it, onTestFinished } from "vitest"
-import type { ChangeRequest } from "../../../../gen/paxos/v1/members_pb.ts"
+import type { MemberIdentity } from "../../../../src/platform-node/cluster/identity.ts"
+import type { Change } from "../../../../src/platform-node/cluster/service.ts"
 import { eventually } from "../../../../test/support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../../../../test/support/processes/program.ts"
 import { logTo } from "../../../../test/support/telemetry/logLines.ts"
-import { broadcastStep, type ReplicaIdentity } from "../../src/cluster/identity.ts"
 import { replicated } from "../../src/index.ts"
-import { makeNodePlatform } from "../../src/platform.ts"
 import { runRecover } from "../support/cli.ts"
+import { sendStep } from "../support/cluster.ts"
 
 const shop = replicated({
   name: "shop",
@@ -58,7 +58,7 @@ class Cluster {
   corruptBooking(self: number, seat: string): void {
     flip(this.log(self), (bytes) => bytes.indexOf(seat))
   }
-  place(self: number): ReplicaIdentity {
+  place(self: number): MemberIdentity {
     return JSON.parse(readFileSync(this.path(self, "identity.json"), "utf8"))
   }
   /** The id is 4 unless an announcement timed out, in which case the replica takes a higher id. */
@@ -66,14 +66,10 @@ class Cluster {
     assert.isAbove(this.place(self).id, this.nodes.length)
   }
   /** Sends a step of a membership change to some replicas, until each of them has accepted it. */
-  async order(selves: ReadonlyArray<number>, step: ChangeRequest["step"]): Promise<void> {
+  async order(selves: ReadonlyArray<number>, step: Change["step"]): Promise<void> {
     const addresses = selves.map((self) => this.nodes[self - 1]!)
     await eventually(async () => {
-      const answers = await broadcastStep(
-        addresses,
-        step,
-        makeNodePlatform().controlPlane(undefined)
-      )
+      const answers = await sendStep(addresses, step)
       assert.deepEqual(
         answers.map(({ error }) => error),
         selves.map(() => "")
@@ -104,6 +100,7 @@ const DAMAGE: Record<string, (cluster: Cluster) => void> = {
   "a flipped bit in its log": (cluster) => cluster.corruptBooking(2, "seat-3"),
   "a flipped bit in identity.json": (cluster) =>
     flip(cluster.path(2, "identity.json"), (bytes) => bytes.indexOf('"id":2') + 5),
+  "a missing identity.json": (cluster) => rmSync(cluster.path(2, "identity.json")),
   "a corrupt epochs file": (cluster) => writeFileSync(cluster.path(2, "2", "epochs"), "{"),
   "a missing log": (cluster) => rmSync(cluster.log(2))
 }
@@ -113,7 +110,7 @@ describe("a replica with a damaged disk", () => {
     const cluster = await Cluster.stopped()
     DAMAGE[name]!(cluster)
     const [first, damaged, third] = await cluster.startAll()
-    await cluster.warns(/^replica data quarantined: /)
+    await cluster.warns(/^data quarantined: /)
     cluster.assertIsNewMember(2)
     assert.isTrue(existsSync(cluster.path(2, "quarantine", "2")))
     await third!.read(() => {})
@@ -131,7 +128,7 @@ describe("a replica with a damaged disk", () => {
     // Without replica 3 there is no majority to admit a new member, and no quorum for replica 1.
     const first = cluster.start(1)
     await cluster.warns(/^log tail truncated: .*wal-0000000001: discarded \d+ /)
-    await cluster.warns(/^replica data quarantined: .* has received message/)
+    await cluster.warns(/^data quarantined: .* has received message/)
     stop.abort()
     assert.match(await stale, /abort/i)
     const { stdout } = runRecover(["--data-dir", cluster.path(2), "--out", cluster.path("out")])
@@ -139,7 +136,7 @@ describe("a replica with a damaged disk", () => {
     // With its log deleted, only the marker can make the replica report the same cause again.
     rmSync(cluster.log(2))
     const [damaged] = await Promise.all([cluster.start(2), cluster.start(3), first])
-    await cluster.warns(/^replica data quarantined: .* has received message/, 2)
+    await cluster.warns(/^data quarantined: .* has received message/, 2)
     cluster.assertIsNewMember(2)
     assert.deepEqual(damaged.state.seats, SEATS)
   })
@@ -172,7 +169,7 @@ describe("a replica with a damaged disk", () => {
     const failure = await cluster.start(1).then(() => "started", String)
     assert.match(
       failure,
-      /at byte 0: write-ahead log is corrupt.*no other replica exists.*quorate-replicated recover/
+      /at byte 0: write-ahead log is corrupt.*no other node exists.*quorate-replicated recover/
     )
     const { code, stderr } = runRecover([
       "--data-dir",
@@ -192,7 +189,7 @@ describe("a service whose disks are all damaged", () => {
     const stop = new AbortController()
     const third = cluster.start(3, undefined, stop.signal).then(() => "started", String)
     const others = Promise.all([cluster.start(1), cluster.start(2)])
-    await cluster.warns(/^replica data quarantined: /, 3)
+    await cluster.warns(/^data quarantined: /, 3)
     stop.abort()
     assert.match(await third, /abort/i)
 

@@ -2,10 +2,8 @@
  * Members that `quorate-replicated recover` left behind come back with commands that the recovered
  * group lacks. Only one group continues and no data is deleted, regardless of which member dials.
  */
-import { mkdirSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, describe, it, onTestFinished } from "vitest"
-import { encodeMetadataFile } from "../../../../src/server/wal/metadataFile.ts"
 import { eventually } from "../../../../test/support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../../../../test/support/processes/program.ts"
 import { logTo } from "../../../../test/support/telemetry/logLines.ts"
@@ -128,29 +126,4 @@ it("a copy recovered at a different address does not affect the original group",
   await copy.commands.book({ seat: "9", user: "bob" })
   for (let i = 0; i < 20; i++) await nodes[0]!.commands.book({ seat: `${i}`, user: "eve" })
   assert.strictEqual(nodes[0]!.state.seats["9"], "eve")
-})
-
-it("a replica that has been replaced does not rejoin the group", async () => {
-  const ports = await findFreePorts(4)
-  const [a, b, c, gone] = ports.map((port) => `127.0.0.1:${port}`) as [
-    string,
-    string,
-    string,
-    string
-  ]
-  const start = async (id: number, nodes: ReadonlyArray<string>, dataDir = makeTempDir()) => {
-    const one = await shop.start({ nodes, id, dataDir })
-    onTestFinished(() => one.stop())
-    return one
-  }
-  await Promise.all([1, 2, 3].map((self) => start(self, [a, b, c])))
-  // Create the data directory of a former member 3 that knows that its epoch has ended.
-  const data = makeTempDir()
-  const group = { group: "shop", nodes: [{ id: 3, address: gone }] }
-  writeFileSync(join(data, "identity.json"), encodeMetadataFile({ id: 3, group, hasJoined: true }))
-  mkdirSync(join(data, "3"))
-  const epochs = { ended: 1, digests: [], live: [], requesters: {} }
-  writeFileSync(join(data, "3", "epochs"), encodeMetadataFile(epochs))
-  const why = await start(3, [a, b, gone], data).then(() => "", String)
-  assert.match(why, /is no longer a member of the group \(members: .*\): stop this replica/)
 })

@@ -1,9 +1,9 @@
 /** A remote client in its own process, while the replicas' processes crash and freeze. */
 import { expect, it } from "vitest"
+import { formatRestrictedKey } from "../../../../../src/platform-node/cluster/sharedSecret.ts"
 import { eventually } from "../../../../../test/support/eventually.ts"
 import { runSource } from "../../../../../test/support/processes/program.ts"
 import { SocketGroup } from "../../../../../test/support/sockets/socketGroup.ts"
-import { formatRestrictedKey } from "../../../src/sharedSecret.ts"
 
 const SECRET = "a long and unguessable secret"
 const run = (role: string, options: object) =>

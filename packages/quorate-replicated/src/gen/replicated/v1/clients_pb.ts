@@ -15,7 +15,7 @@ import type { Message, UnknownEnum } from "@bufbuild/protobuf";
  * Describes the file replicated/v1/clients.proto.
  */
 export const file_replicated_v1_clients: GenFile = /*@__PURE__*/
-  fileDesc("ChtyZXBsaWNhdGVkL3YxL2NsaWVudHMucHJvdG8SDXJlcGxpY2F0ZWQudjEiUgoLRGVzY3JpcHRpb24SDwoHc2VydmljZRgBIAEoCRINCgVpbmRleBgCIAEoBBIQCghwb3NpdGlvbhgDIAEoCRIRCglhZGRyZXNzZXMYBCADKAki9wEKDUNsaWVudENvbW1hbmQSCgoCaWQYASABKAkSHAoPaWRlbXBvdGVuY3lfa2V5GAIgASgJSACIAQESDAoEbmFtZRgDIAEoCRINCgVpbnB1dBgEIAEoDBITCgtzaW5jZV9pbmRleBgFIAEoBBIQCghpc19yZXRyeRgGIAEoCBIPCgd2ZXJzaW9uGAcgASgNEhMKC3RyYWNlcGFyZW50GAggASgJEhYKDm9sZGVzdF92ZXJzaW9uGAkgASgNEhQKDGlzX3ZhbGlkYXRlZBgKIAEoCBIQCghpc19xdWVyeRgLIAEoCEISChBfaWRlbXBvdGVuY3lfa2V5IrUBCg1DbGllbnRPdXRjb21lEg0KBWluZGV4GAEgASgEEg4KBmxlYWRlchgCIAEoCRIQCgZyZXN1bHQYAyABKAxIABIrCglyZWplY3Rpb24YBCABKAsyFi5yZXBsaWNhdGVkLnYxLkZhaWx1cmVIABIRCgdleHBpcmVkGAUgASgISAASFQoLdW5hdmFpbGFibGUYBiABKAhIABIRCgd1bmtub3duGAcgASgJSABCCQoHb3V0Y29tZSJXCg5DaGFuZ2VzUmVxdWVzdBISCgVhZnRlchgBIAEoCUgAiAEBEg8KB3ZlcnNpb24YAiABKA0SFgoOb2xkZXN0X3ZlcnNpb24YAyABKA1CCAoGX2FmdGVyIqwBCgZDaGFuZ2USKAoEa2luZBgBIAEoDjIaLnJlcGxpY2F0ZWQudjEuQ2hhbmdlLktpbmQSDQoFaW5kZXgYAiABKAQSEAoIcG9zaXRpb24YAyABKAkSDwoHY29tbWFuZBgEIAEoCRIMCgRkYXRhGAUgASgMIjgKBEtpbmQSCwoHQ09NTUFORBAAEg8KC1NUQVRFX1BJRUNFEAESCQoFUkVTRVQQAhIHCgNHQVAQAzLlAQoHQ2xpZW50cxJECghEZXNjcmliZRIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoaLnJlcGxpY2F0ZWQudjEuRGVzY3JpcHRpb24iBPjjGAESSwoHRXhlY3V0ZRIcLnJlcGxpY2F0ZWQudjEuQ2xpZW50Q29tbWFuZBocLnJlcGxpY2F0ZWQudjEuQ2xpZW50T3V0Y29tZSIE+OMYARJHCgdDaGFuZ2VzEh0ucmVwbGljYXRlZC52MS5DaGFuZ2VzUmVxdWVzdBoVLnJlcGxpY2F0ZWQudjEuQ2hhbmdlIgT44xgBMAFiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_options, file_replicated_v1_replicated]);
+  fileDesc("ChtyZXBsaWNhdGVkL3YxL2NsaWVudHMucHJvdG8SDXJlcGxpY2F0ZWQudjEiYwoLRGVzY3JpcHRpb24SDwoHc2VydmljZRgBIAEoCRINCgVpbmRleBgCIAEoBBIQCghwb3NpdGlvbhgDIAEoCRIRCglhZGRyZXNzZXMYBCADKAkSDwoHY2x1c3RlchgFIAEoCSKIAgoNQ2xpZW50Q29tbWFuZBIKCgJpZBgBIAEoCRIcCg9pZGVtcG90ZW5jeV9rZXkYAiABKAlIAIgBARIMCgRuYW1lGAMgASgJEg0KBWlucHV0GAQgASgMEhMKC3NpbmNlX2luZGV4GAUgASgEEhAKCGlzX3JldHJ5GAYgASgIEg8KB3ZlcnNpb24YByABKA0SEwoLdHJhY2VwYXJlbnQYCCABKAkSFgoOb2xkZXN0X3ZlcnNpb24YCSABKA0SFAoMaXNfdmFsaWRhdGVkGAogASgIEhAKCGlzX3F1ZXJ5GAsgASgIEg8KB2NsdXN0ZXIYDCABKAlCEgoQX2lkZW1wb3RlbmN5X2tleSK1AQoNQ2xpZW50T3V0Y29tZRINCgVpbmRleBgBIAEoBBIOCgZsZWFkZXIYAiABKAkSEAoGcmVzdWx0GAMgASgMSAASKwoJcmVqZWN0aW9uGAQgASgLMhYucmVwbGljYXRlZC52MS5GYWlsdXJlSAASEQoHZXhwaXJlZBgFIAEoCEgAEhUKC3VuYXZhaWxhYmxlGAYgASgJSAASEQoHdW5rbm93bhgHIAEoCUgAQgkKB291dGNvbWUiaAoOQ2hhbmdlc1JlcXVlc3QSEgoFYWZ0ZXIYASABKAlIAIgBARIPCgd2ZXJzaW9uGAIgASgNEhYKDm9sZGVzdF92ZXJzaW9uGAMgASgNEg8KB2NsdXN0ZXIYBCABKAlCCAoGX2FmdGVyIqwBCgZDaGFuZ2USKAoEa2luZBgBIAEoDjIaLnJlcGxpY2F0ZWQudjEuQ2hhbmdlLktpbmQSDQoFaW5kZXgYAiABKAQSEAoIcG9zaXRpb24YAyABKAkSDwoHY29tbWFuZBgEIAEoCRIMCgRkYXRhGAUgASgMIjgKBEtpbmQSCwoHQ09NTUFORBAAEg8KC1NUQVRFX1BJRUNFEAESCQoFUkVTRVQQAhIHCgNHQVAQAzLlAQoHQ2xpZW50cxJECghEZXNjcmliZRIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoaLnJlcGxpY2F0ZWQudjEuRGVzY3JpcHRpb24iBPjjGAESSwoHRXhlY3V0ZRIcLnJlcGxpY2F0ZWQudjEuQ2xpZW50Q29tbWFuZBocLnJlcGxpY2F0ZWQudjEuQ2xpZW50T3V0Y29tZSIE+OMYARJHCgdDaGFuZ2VzEh0ucmVwbGljYXRlZC52MS5DaGFuZ2VzUmVxdWVzdBoVLnJlcGxpY2F0ZWQudjEuQ2hhbmdlIgT44xgBMAFiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_options, file_replicated_v1_replicated]);
 
 /**
  * @generated from message replicated.v1.Description
@@ -46,6 +46,13 @@ export type Description = Message<"replicated.v1.Description"> & {
    * @generated from field: repeated string addresses = 4;
    */
   addresses: string[];
+
+  /**
+   * The ID of the cluster, which distinguishes it from other clusters of the same service.
+   *
+   * @generated from field: string cluster = 5;
+   */
+  cluster: string;
 };
 
 /**
@@ -121,6 +128,13 @@ export type ClientCommand = Message<"replicated.v1.ClientCommand"> & {
    * @generated from field: bool is_query = 11;
    */
   isQuery: boolean;
+
+  /**
+   * The cluster that the client has chosen. A replica of another cluster rejects the request.
+   *
+   * @generated from field: string cluster = 12;
+   */
+  cluster: string;
 };
 
 /**
@@ -177,11 +191,11 @@ export type ClientOutcome = Message<"replicated.v1.ClientOutcome"> & {
     case: "expired";
   } | {
     /**
-     * This attempt changed nothing, because the replica is starting or shutting down.
+     * This attempt changed nothing, because the replica cannot serve the client, for this reason.
      *
-     * @generated from field: bool unavailable = 6;
+     * @generated from field: string unavailable = 6;
      */
-    value: boolean;
+    value: string;
     case: "unavailable";
   } | {
     /**
@@ -223,6 +237,13 @@ export type ChangesRequest = Message<"replicated.v1.ChangesRequest"> & {
    * @generated from field: uint32 oldest_version = 3;
    */
   oldestVersion: number;
+
+  /**
+   * See `ClientCommand.cluster`.
+   *
+   * @generated from field: string cluster = 4;
+   */
+  cluster: string;
 };
 
 /**

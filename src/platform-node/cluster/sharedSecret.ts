@@ -1,6 +1,14 @@
-/** Derives TLS 1.3 pre-shared keys from the secret that all replicas of a service share. */
+/**
+ * Derives TLS 1.3 pre-shared keys from the secret that all nodes of a cluster share.
+ *
+ * The secret only admits a caller. It identifies no member of a durable group, so it can be rotated
+ * without a membership change.
+ */
 import { createHash, createHmac, scryptSync } from "node:crypto"
-import type { PreSharedKey } from "quorate/internal"
+import type { LogPrinter } from "../../runtime/telemetry/operatorLog.ts"
+import type { Transport } from "../../runtime/transport/Transport.ts"
+import { type LiveTls, makeTlsReporter } from "../files/watchTls.ts"
+import type { DialTls, PreSharedKey } from "../http2/tls.ts"
 
 const CHARS_MIN = 16
 
@@ -27,12 +35,12 @@ const deriveKey = (text: string): PreSharedKey => {
     throw new TypeError(`secret is too short: expected at least ${CHARS_MIN} characters; ${hint}`)
   }
   // A recorded handshake allows an offline brute-force attack. scrypt makes each guess cost 0.1 s.
-  return toPreSharedKey(scryptSync(text, "quorate-replicated", 32))
+  return toPreSharedKey(scryptSync(text, "quorate", 32))
 }
 
 /**
  * Creates every pre-shared key. Bun and Deno silently ignore `pskCallback`, so each handshake would
- * fail as if the secrets differed, and a replica would wait for its peers indefinitely.
+ * fail as if the secrets differed, and a node would wait for its peers indefinitely.
  */
 const toPreSharedKey = (key: Uint8Array): PreSharedKey => {
   const runtime = ["Bun", "Deno"].find((name) => name.toLowerCase() in process.versions)
@@ -67,3 +75,35 @@ export const parseClientKey = (text: string): PreSharedKey => {
     ? deriveKeys(text)[0]
     : toPreSharedKey(Buffer.from(text.slice(PREFIXES[role].length), "hex"))
 }
+
+/**
+ * Returns a node's TLS settings.
+ * @param roles the prefixes of the request paths that each restricted key may call
+ * @throws TypeError as {@link deriveKeys} does
+ */
+export const makeSecretTls = (
+  secret: string,
+  roles: { readonly [Role in KeyRole]?: ReadonlyArray<string> },
+  log: { readonly name: string; readonly print: LogPrinter }
+): Required<LiveTls> => {
+  const shared = deriveKeys(secret)
+  const restricted = shared.flatMap((key) =>
+    Object.entries(roles).map(([role, paths]) => ({
+      ...deriveRestrictedKey(key, role as KeyRole),
+      paths
+    }))
+  )
+  return {
+    dial: { shared: shared[0], ...makeTlsReporter(log) },
+    listen: { shared: [...shared, ...restricted] }
+  }
+}
+
+/** TLS is not part of a cluster's group, so a cluster can be restarted with or without it. */
+export const dialWithTls = (
+  transport: Transport["Service"],
+  tls: DialTls | undefined
+): Transport["Service"] =>
+  tls === undefined
+    ? transport
+    : { ...transport, dial: (address, ...rest) => transport.dial(`https://${address}`, ...rest) }

@@ -1,0 +1,36 @@
+/** Sends steps of membership changes to replicas, as a joining replica would. */
+import { mergeEpochs } from "../../../../src/platform-node/cluster/epochViews.ts"
+import {
+  type CallNode,
+  type Change,
+  makeHttpCaller
+} from "../../../../src/platform-node/cluster/service.ts"
+import { generateKey } from "../../../../src/platform-node/keys/nodeKeys.ts"
+import { getFaultsMax } from "../../../../src/quorum/FaultModel.ts"
+import type { GroupConfig } from "../../../../src/runtime/group/Group.ts"
+
+const HTTP = makeHttpCaller(undefined)
+
+/** Returns the status of each replica after the step. */
+export const sendStep = (addresses: ReadonlyArray<string>, step?: Change["step"], call = HTTP) =>
+  Promise.all(
+    addresses.map(async (address) => {
+      const status = await call(address)
+      return step === undefined ? status : call(address, { cluster: status.cluster, step })
+    })
+  )
+
+/** Returns the group of the newest epoch that a replica knows. */
+export const fetchGroup = async (address: string, call?: CallNode): Promise<GroupConfig> =>
+  mergeEpochs(await sendStep([address], undefined, call)).at(-1)!.group
+
+/** Returns the announcement of an epoch. A node without a key gets a new one. */
+export const toAnnouncement = (
+  group: GroupConfig,
+  members: GroupConfig["nodes"],
+  epoch: number
+) => {
+  const nodes = members.map((node) => ({ key: generateKey().publicKey, ...node }))
+  const next = { ...group, nodes, f: getFaultsMax("crash", nodes.length), epoch }
+  return { case: "announce", value: JSON.stringify(next) } as const
+}

@@ -1,0 +1,311 @@
+/**
+ * Determines which member of a cluster a starting node is, and waits until it is one.
+ *
+ * | The data directory holds | The node |
+ * |---|---|
+ * | nothing | founds a cluster during a bootstrap, or joins a running one with a new key |
+ * | a member | resumes as that member |
+ * | corrupt or stale data | joins its cluster with a new key, and then moves that data aside |
+ * | a member that was removed | waits, because its machine may be about to stop permanently |
+ * | a member of an older cluster | waits while a newer cluster runs at the node's addresses |
+ *
+ * Invariants:
+ * - Only a node without data takes part in a bootstrap. A cluster whose disks are all corrupt thus
+ *   stays down, instead of starting over with an empty state.
+ * - A node never joins another cluster than its data's, and never deletes data that it cannot use.
+ */
+import { setTimeout as sleep } from "node:timers/promises"
+import * as Effect from "effect/Effect"
+import type { NodeStatus } from "../../../gen/quorate/v1/cluster_pb.ts"
+import { toHex } from "../../base/bytes.ts"
+import type { Disk } from "../../base/ports.ts"
+import { bootstrap, findConflict, findObstacle } from "./bootstrap.ts"
+import { announceJoin, ChangeRefusedError, checkChangeable, POLL_MS } from "./changes.ts"
+import {
+  type FounderKey,
+  getOwnNode,
+  hasLeft,
+  isJoining,
+  type MemberIdentity,
+  makeSeed,
+  quarantineMembers,
+  readIdentity,
+  type StoredIdentity,
+  saveIdentity
+} from "./identity.ts"
+import { describeNewerCluster } from "./monitor.ts"
+import { type ClusterView, decodeGroup, listAddresses, Peers } from "./peers.ts"
+import {
+  type Answer,
+  type Change,
+  makeStatus,
+  makeWaitingHost,
+  withClusterService
+} from "./service.ts"
+import type { ClusterSettings } from "./settings.ts"
+
+/** A shorter wait is normal and is not reported. */
+export const REPORT_AFTER_MS = 3_000
+
+/** What an attempt to run the stored member has revealed about it. */
+export interface Finding {
+  readonly dataLoss?: string | undefined
+  readonly isRemoved?: boolean
+}
+
+/** Returns peers that answer for the node's own address locally, since it may be unreachable. */
+export const makePeers = (settings: ClusterSettings, answer: Answer): Peers => {
+  const { template, address: own, tls, ports, report } = settings
+  const call = ports.makeCaller(tls?.dial)
+  return new Peers({
+    call: (address, change) => (address === own ? answer(change) : call(address, change)),
+    name: template.group,
+    faults: template.faults,
+    size: template.nodes.length,
+    report
+  })
+}
+
+export class Admission {
+  private readonly settings: ClusterSettings
+  private readonly data: Disk
+  private readonly stored: StoredIdentity
+  /** Whether the stored member can run again. */
+  private readonly isIntact: boolean
+  private readonly addresses: ReadonlyArray<string>
+  private readonly peers: Peers
+  private founderKey: FounderKey | undefined
+  /** The node's identity in a new cluster, once it has received the announcement. */
+  private founded: MemberIdentity | undefined
+  private readonly announced = Promise.withResolvers<void>()
+  private waitingFor = "the node is starting"
+
+  /** @throws if the data directory cannot be used by this node */
+  constructor(settings: ClusterSettings, data: Disk, finding: Finding) {
+    const { member, founder, dataLoss = finding.dataLoss } = readIdentity(data)
+    if (member !== undefined) checkOwner(member, settings, data.path)
+    this.settings = settings
+    this.data = data
+    this.stored = { member, dataLoss }
+    this.isIntact =
+      member !== undefined &&
+      dataLoss === undefined &&
+      finding.isRemoved !== true &&
+      !hasLeft(data, member.id)
+    this.addresses = listAddresses(settings.template.nodes)
+    this.peers = makePeers(settings, this.answer)
+    this.founderKey = founder
+  }
+
+  /** Resolves with the identity under which the node may run. The caller must persist a new one. */
+  async resolve(): Promise<MemberIdentity> {
+    const { data, stored, settings } = this
+    const { dataLoss } = stored
+    if (dataLoss !== undefined) this.reportDataLoss(dataLoss)
+    // An ordinary restart does not wait, and its peers should not find a listener without links.
+    if (this.isIntact && !this.isJoining) {
+      const outcome = await this.decide(await this.peers.survey(this.addresses))
+      if (typeof outcome !== "string") return outcome
+    }
+    const identity = await this.whileListening(() => this.wait())
+    if (dataLoss === undefined) return identity
+    // Until now, the data has stayed where `recover` can salvage it if no quorum is left.
+    const path = quarantineMembers(data, stored)
+    settings.report(`quarantined data moved: delete ${path} once member ${identity.id} is ready`)
+    return identity
+  }
+
+  private reportDataLoss(dataLoss: string): void {
+    const { program, report } = this.settings
+    const salvage = `npx ${program} recover --data-dir ${this.data.path} --out NEW`
+    if (this.addresses.length === 1)
+      throw new Error(`${dataLoss}; no other node exists, so restore a backup or run: ${salvage}`)
+    report(
+      `data quarantined: ${dataLoss}; rejoining as a new member once a quorum is running ` +
+        `(if most disks are damaged, stop the nodes and run: ${salvage})`
+    )
+  }
+
+  private async whileListening<A>(run: () => Promise<A>): Promise<A> {
+    const { address, listen = address, tls, services, ports } = this.settings
+    const host = makeWaitingHost(services, () => this.waitingFor)
+    const listener = await ports
+      .makeTransport({ listen: tls?.listen, addressHint: ADDRESS_HINT })
+      .listen(listen, withClusterService(host, this.answer))
+      .pipe(
+        Effect.mapError(({ reason, hint }) => new Error(`${listen}: ${reason}; ${hint}`)),
+        Effect.runPromise
+      )
+    try {
+      return await run()
+    } finally {
+      await Effect.runPromise(listener.close)
+    }
+  }
+
+  private async wait(): Promise<MemberIdentity> {
+    const { address, signal } = this.settings
+    const quietUntilMs = performance.now() + REPORT_AFTER_MS
+    const announced = this.announced.promise
+    for (;;) {
+      const statuses = await Promise.race([this.peers.survey(this.addresses), announced])
+      signal?.throwIfAborted()
+      const outcome = this.founded ?? (await this.decide(statuses!))
+      if (typeof outcome !== "string") return outcome
+      this.waitingFor = outcome
+      if (performance.now() > quietUntilMs) this.peers.report(address, outcome)
+      await Promise.race([sleep(POLL_MS, undefined, { signal }), announced])
+    }
+  }
+
+  /** Returns the node's identity, or else what the node is waiting for. */
+  private async decide(statuses: ReadonlyArray<NodeStatus>): Promise<MemberIdentity | string> {
+    const { peers, isIntact, isJoining, data } = this
+    const { member } = this.stored
+    const newest = peers.findNewest(statuses)
+    if (member === undefined)
+      return newest
+        ? (this.describeRemoval(newest) ?? this.join(newest))
+        : this.waitForBootstrap(statuses)
+    if (newest !== undefined && newest.cluster > member.cluster)
+      return describeNewerCluster(data.path, member, newest)
+    const view = peers.view(member.cluster, statuses)
+    // An interrupted join may have been canceled. It starts over, unless the quorum needs its vote.
+    if (isIntact && !(isJoining && view.hasQuorum)) return member
+    if (!view.hasQuorum) return this.describeWait(`a quorum of cluster ${member.cluster} must run`)
+    return this.describeRemoval(view) ?? this.join(view)
+  }
+
+  /** Returns a message if the node has been a member, and the cluster does not want it back. */
+  private describeRemoval({ active }: ClusterView): string | undefined {
+    const { address } = this.settings
+    const members = listAddresses(active!.group.nodes)
+    // `recover` leaves a cluster of one node, which the nodes with unusable data then fill up.
+    const fillsVacancy =
+      this.stored.dataLoss !== undefined && members.length < this.addresses.length
+    if (this.isEmpty || this.isJoining || fillsVacancy || members.includes(address))
+      return undefined
+    return (
+      `${address} is no longer a member of the cluster (members: ${members.join(", ")}): ` +
+      `stop this node, or empty ${this.data.path} to add it again`
+    )
+  }
+
+  private async join(view: ClusterView): Promise<MemberIdentity | string> {
+    const { address, signal } = this.settings
+    const { number, group, seen } = view.active!
+    const founder = group.nodes.find(({ key }) => key === this.getKey())
+    if (this.isEmpty && number === 1 && founder !== undefined && !seen.includes(founder.id))
+      return this.describeWait("the other founders have yet to announce the cluster")
+    try {
+      checkChangeable(view)
+    } catch (error) {
+      if (!(error instanceof ChangeRefusedError)) throw error
+      return `cannot join cluster ${view.cluster}: ${error.message}`
+    }
+    // The key is new even if the node has offered another, which an older disk may still hold.
+    const seed = makeSeed()
+    const node = { address, key: this.toPublicKey(seed) }
+    const joiner = {
+      node,
+      addresses: this.addresses,
+      formerId: this.stored.member?.id ?? 0,
+      signal
+    }
+    const joined = await announceJoin(this.peers, view, joiner)
+    if (typeof joined === "string") return this.describeWait(joined)
+    return { ...joined, cluster: view.cluster, seed, hasJoined: false }
+  }
+
+  private async waitForBootstrap(statuses: ReadonlyArray<NodeStatus>): Promise<string> {
+    const { template, address, canBootstrap, program, tls } = this.settings
+    if (statuses.some(({ founder }) => founder === undefined))
+      return this.describeWait("a quorum of the cluster must run with its data")
+    if (canBootstrap && address === this.addresses[0]) {
+      if (findObstacle(this.peers, template, statuses) === undefined)
+        await bootstrap(this.peers, template)
+    }
+    const files = tls?.dial.ca === undefined ? "" : " --ca FILE --cert FILE --cert-key FILE"
+    const secret = tls?.dial.shared === undefined ? "" : "set QUORATE_SECRET and "
+    const command = `${secret}run: npx ${program} bootstrap --nodes ${address}${files}`
+    const advice = canBootstrap
+      ? "the cluster will bootstrap once all nodes are running: start the other nodes"
+      : `if this is a new cluster, ${command}`
+    return findConflict(template, statuses) ?? this.describeWait(advice)
+  }
+
+  private describeWait(advice: string): string {
+    const contents = this.isEmpty ? "no state" : "no usable state"
+    return `waiting to join a cluster: ${this.data.path} contains ${contents}; ${advice}`
+  }
+
+  private get isJoining(): boolean {
+    return this.stored.member !== undefined && isJoining(this.stored.member)
+  }
+  private get isEmpty(): boolean {
+    return !(this.stored.member ?? this.stored.dataLoss ?? this.founded)
+  }
+  private getKey(): string {
+    const seed = (this.stored.member ?? this.founderKey)?.seed
+    return seed === undefined ? "" : this.toPublicKey(seed)
+  }
+  private toPublicKey(seed: string): string {
+    return toHex(this.settings.ports.makeSigner(seed).publicKey)
+  }
+
+  private readonly answer: Answer = async (change) => {
+    const error = (change && (await this.change(change))) ?? ""
+    const { template, address } = this.settings
+    const preparedMs = this.founderKey?.preparedMs ?? 0
+    return makeStatus({
+      name: template.group,
+      address,
+      cluster: (this.stored.member ?? this.founded)?.cluster ?? "",
+      key: this.getKey(),
+      ...(this.isEmpty && { founder: { template: JSON.stringify(template), preparedMs } }),
+      waitingFor: this.waitingFor,
+      error
+    })
+  }
+
+  /** Returns the reason for rejecting the step, if it is rejected. */
+  private async change({ cluster, step }: Change): Promise<string | undefined> {
+    if (!this.isEmpty) return this.waitingFor
+    if (step.case === "bootstrap") return bootstrap(this.peers, this.settings.template)
+    if (step.case === "announce") return this.found(cluster, step.value)
+    if (step.case !== "prepare") return this.waitingFor
+    if (this.founderKey !== undefined) return undefined
+    const founderKey = { seed: makeSeed(), preparedMs: Date.now() }
+    saveIdentity(this.data, founderKey)
+    this.founderKey = founderKey
+    return undefined
+  }
+
+  private found(cluster: string, json: string): string | undefined {
+    const group = decodeGroup(json)
+    const node = group?.nodes.find(({ key }) => key === this.getKey())
+    if (node?.address !== this.settings.address || (group!.epoch ?? 1) > 1 || cluster === "")
+      return "this node is not a founder of that cluster"
+    const { seed } = this.founderKey!
+    this.founded = { cluster, id: node.id, seed, group: group!, hasJoined: false }
+    this.announced.resolve()
+    return undefined
+  }
+}
+
+const ADDRESS_HINT = 'use a different port, or set listen: "127.0.0.1:0" to pick a free port'
+
+const checkOwner = (member: MemberIdentity, settings: ClusterSettings, path: string): void => {
+  const [name, expected] = [member.group.group, settings.template.group]
+  if (name !== expected)
+    throw new Error(
+      `data directory ${path} belongs to service "${name}": ` +
+        `use a different directory for "${expected}"`
+    )
+  const { address } = getOwnNode(member)
+  if (address !== settings.address)
+    throw new Error(
+      `data directory ${path} belongs to the node at ${address} in cluster ${member.cluster}: ` +
+        "give each node its own directory"
+    )
+}

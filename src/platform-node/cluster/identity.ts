@@ -1,0 +1,134 @@
+/**
+ * The identity of a cluster's member, which it stores in its data directory.
+ *
+ * Invariant: a member's private key exists only next to its write-ahead log (WAL). A node that has
+ * lost its disk has forgotten its votes, but it has also lost the key, so it cannot vote again.
+ */
+import { toHex } from "../../base/bytes.ts"
+import { formatIsoDate, makeDate } from "../../base/dates.ts"
+import { getErrorMessage } from "../../base/errorMessage.ts"
+import type { NodeId } from "../../base/NodeId.ts"
+import type { Disk } from "../../base/ports.ts"
+import { sha256 } from "../../base/sha256.ts"
+import { formatCause, StorageError } from "../../runtime/group/errors.ts"
+import type { GroupConfig } from "../../runtime/group/Group.ts"
+import { MANIFEST_FILE, QUARANTINED_EPOCHS_DIR } from "../../runtime/host/epochStore.ts"
+import { randomBytes } from "../../runtime/transport/clocks.ts"
+import { encodeMetadataFile, readMetadataFile } from "../../server/wal/metadataFile.ts"
+import { QUARANTINE } from "../../server/wal/scan.ts"
+
+export interface MemberIdentity {
+  /** The ID of the member's cluster. See {@link makeClusterId}. */
+  readonly cluster: string
+  readonly id: NodeId
+  /** The seed of the member's Ed25519 key, in hexadecimal. */
+  readonly seed: string
+  /** The group's configuration when the member joined. It does not reflect later changes. */
+  readonly group: GroupConfig
+  /** Whether the group has accepted this member and the member has caught up. */
+  readonly hasJoined: boolean
+  /** Why this member must never run again, once its data is known to be corrupt or stale. */
+  readonly dataLoss?: string
+}
+
+/** The key with which an empty node has offered to found a cluster. It has never voted. */
+export interface FounderKey {
+  readonly seed: string
+  readonly preparedMs: number
+}
+
+export const IDENTITY_FILE = "identity.json"
+const SEED_BYTES = 32
+
+export const makeSeed = (): string => toHex(randomBytes(SEED_BYTES))
+
+export const getOwnNode = ({ id, group }: Pick<MemberIdentity, "id" | "group">) =>
+  group.nodes.find((node) => node.id === id)!
+
+/** Returns whether the member is adding itself. A founder was listed by the operator instead. */
+export const isJoining = ({ hasJoined, group }: MemberIdentity): boolean =>
+  !hasJoined && (group.epoch ?? 1) > 1
+
+/**
+ * Returns an ID such as `20260131T093000.000Z-3f9a1c2b5d6e7f80`. It depends only on the founders,
+ * so concurrent bootstraps agree on it. The ID of a newer cluster sorts after that of an older one.
+ */
+export const makeClusterId = (createdMs: number, { nodes }: GroupConfig): string => {
+  const digest = toHex(sha256(new TextEncoder().encode(JSON.stringify(nodes))))
+  return `${formatIsoDate(makeDate(createdMs)).replaceAll(/[-:]/g, "")}-${digest.slice(0, 16)}`
+}
+
+/** Persists an identity. Call it before the node sends any message under that identity. */
+export const saveIdentity = (data: Disk, identity: MemberIdentity | FounderKey): void => {
+  try {
+    data.create(IDENTITY_FILE, encodeMetadataFile(identity))
+  } catch (cause) {
+    const problem = `failed to write ${data.path}/${IDENTITY_FILE}`
+    throw new Error(`${problem}: ${getErrorMessage(cause)}`, { cause })
+  }
+}
+
+/** The contents of a data directory. All fields are absent if it is empty. */
+export interface StoredIdentity {
+  readonly member?: MemberIdentity | undefined
+  readonly founder?: FounderKey | undefined
+  /** Why the data cannot be used, if it cannot. */
+  readonly dataLoss?: string | undefined
+}
+
+/** @throws if the directory is unreadable, or if it belongs to a node with a group file */
+export const readIdentity = (data: Disk): StoredIdentity => {
+  const file = readMetadataFile<MemberIdentity | FounderKey>(data, IDENTITY_FILE)
+  if ("reason" in file) {
+    if (file.dataLoss !== true) throw new StorageError(file)
+    return { dataLoss: formatCause(file) }
+  }
+  const { value } = file
+  if (value !== undefined && "cluster" in value) return { member: value, dataLoss: value.dataLoss }
+  if (data.list().includes(MANIFEST_FILE))
+    throw new Error(
+      `data directory ${data.path} belongs to a node with a group file: ` +
+        "start it with that file, or use an empty directory"
+    )
+  const hasLogs = listMembers(data).length > 0
+  return hasLogs ? { dataLoss: `${data.path}/${IDENTITY_FILE} is missing` } : { founder: value }
+}
+
+/** Lists the WAL directories, each of which is named after a member ID. */
+const listMembers = (data: Disk): ReadonlyArray<string> =>
+  data.list().filter((name) => /^\d+$/.test(name))
+
+/** Returns whether the member has ended its last epoch. */
+export const hasLeft = (data: Disk, id: NodeId): boolean => {
+  if (!data.list().includes(`${id}`)) return false
+  const disk = data.openDirectory!(`${id}`)
+  const file = readMetadataFile<{ live: ReadonlyArray<unknown> }>(disk, MANIFEST_FILE)
+  // The node reports a corrupt file when it starts.
+  return "value" in file && file.value?.live.length === 0
+}
+
+/** Deletes the WALs of the member IDs that this node had before `id`. */
+export const removeFormerMembers = async (data: Disk, id: NodeId): Promise<void> => {
+  for (const name of listMembers(data)) {
+    if (name === `${id}`) continue
+    // Quarantined epochs may be the only copy of some data. See docs/decisions/0038-recovery.md.
+    if (data.openDirectory!(name).list().includes(QUARANTINED_EPOCHS_DIR)) continue
+    const failure = await new Promise<string | undefined>((done) =>
+      data.removeDirectory!(name, done)
+    )
+    if (failure !== undefined) throw new Error(`failed to delete ${failure}`)
+  }
+}
+
+/** Moves corrupt or stale data aside, and returns the path of its new directory. */
+export const quarantineMembers = (data: Disk, { member, dataLoss }: StoredIdentity): string => {
+  const quarantine = data.openDirectory!(QUARANTINE)
+  if (member !== undefined) {
+    // After a crash during the move, the old member must not restart with an empty log.
+    saveIdentity(data, { ...member, dataLoss: dataLoss! })
+    // With its own copy of the old identity, the directory is valid input for `recover`.
+    saveIdentity(quarantine, member)
+  }
+  data.moveInto!(QUARANTINE, listMembers(data))
+  return quarantine.path
+}

@@ -1,0 +1,104 @@
+/**
+ * Asks the addresses to which a running member has no link what is there instead.
+ *
+ * A link detects only that a peer has the wrong key. The peer's status shows why, so that a warning
+ * can name the cause. A healthy cluster has all its links, and the monitor then makes no calls.
+ */
+import { setTimeout as sleep } from "node:timers/promises"
+import type { NodeStatus } from "../../../gen/quorate/v1/cluster_pb.ts"
+import type { GroupConfig } from "../../runtime/group/Group.ts"
+import type { EpochInfo } from "../../runtime/host/Reconfigurator.ts"
+import { getOwnNode, type MemberIdentity } from "./identity.ts"
+import { type ClusterView, isStatusOf, listAddresses, type Peers } from "./peers.ts"
+import type { ClusterSettings } from "./settings.ts"
+
+const MONITOR_MS = 1_000
+
+/** The cluster has continued without the member in this data directory. */
+export class RemovedError extends Error {
+  /**
+   * The reason to quarantine the member's data instead of deleting it. It is set when there is no
+   * proof that the current members have inherited that data.
+   */
+  readonly dataLoss: string | undefined
+
+  constructor(dataLoss?: string) {
+    super(dataLoss ?? "the cluster has removed this node")
+    this.dataLoss = dataLoss
+  }
+}
+
+/**
+ * A newer cluster runs at this node's addresses. Volumes that are left over from an earlier
+ * installation can form a quorum of their own, and clients must not find two clusters.
+ */
+export class SupersededError extends Error {}
+
+export const describeNewerCluster = (path: string, own: MemberIdentity, newer: ClusterView) =>
+  `data directory ${path} belongs to another cluster: it holds ${own.cluster}, but the newer ` +
+  `cluster ${newer.cluster} runs at ${newer.statuses.map(({ address }) => address).join(", ")}; ` +
+  "mount the right volume, or empty the directory to join the newer cluster"
+
+interface MonitoredMember {
+  readonly settings: ClusterSettings
+  readonly identity: MemberIdentity
+  readonly peers: Peers
+  /** The newest epoch that has taken effect at this node, or else the epoch that it is joining. */
+  readonly epoch: Pick<EpochInfo, "group" | "connected" | "seen">
+  readonly isStarting: boolean
+}
+
+/** @throws RemovedError while the member is starting, SupersededError, or the signal's reason */
+export const monitor = async (member: MonitoredMember, signal: AbortSignal): Promise<never> => {
+  const { settings, identity, peers } = member
+  for (; ; await sleep(MONITOR_MS, undefined, { signal, ref: false })) {
+    const { epoch, isStarting } = member
+    const { group, connected } = epoch
+    const linked = group.nodes.filter(({ id }) => id === identity.id || connected.includes(id))
+    const addresses = listAddresses([...group.nodes, ...settings.template.nodes]).filter(
+      (address) => isStarting || !listAddresses(linked).includes(address)
+    )
+    const statuses = await peers.survey(addresses)
+    signal.throwIfAborted()
+    const newest = peers.findNewest(statuses)
+    if (group.durable && newest !== undefined && newest.cluster > identity.cluster)
+      throw new SupersededError(describeNewerCluster(settings.dataDir, identity, newest))
+    if (isStarting) checkRemoval(identity, group, peers.view(identity.cluster, statuses))
+    for (const status of statuses) examine(member, status)
+  }
+}
+
+const examine = ({ settings, identity, peers, epoch }: MonitoredMember, status: NodeStatus) => {
+  const { address, cluster } = status
+  const { group, seen } = epoch
+  if (cluster !== "" && cluster !== identity.cluster) {
+    const cause = group.durable
+      ? `${settings.dataDir} holds ${identity.cluster}; check which node has the wrong volume`
+      : `this node is in ${identity.cluster}; give every node the same list of nodes`
+    peers.report(address, `${address} belongs to another cluster: ${cluster}, but ${cause}`)
+  }
+  // Complete a bootstrap whose announcement has not reached this founder.
+  const founder = status.founder && group.nodes.find((node) => isStatusOf(node, status))
+  if (founder !== undefined && (group.epoch ?? 1) === 1 && !seen.includes(founder.id))
+    void peers.send(identity.cluster, [address], { case: "announce", value: JSON.stringify(group) })
+}
+
+/**
+ * Detects that the cluster has removed a member while it was down. If a peer has already ended the
+ * member's epoch, that peer also rejects its links, and the node detects the removal by itself.
+ */
+const checkRemoval = (
+  identity: MemberIdentity,
+  { epoch = 1, nodes }: GroupConfig,
+  { epochs, active }: ClusterView
+): void => {
+  if (active === undefined || active.number <= epoch) return
+  const own = getOwnNode(identity).key
+  const hasKey = (group: GroupConfig, key = own) => group.nodes.some((node) => node.key === key)
+  const wasMember = epochs.some(({ state, group }) => state === "over" && hasKey(group))
+  if (wasMember && !hasKey(active.group)) throw new RemovedError()
+  const hasKnownPeer = nodes.some(({ key }) => key !== own && hasKey(active.group, key))
+  // The new members have never heard of this node's epoch, so they would never say that it ended.
+  if (!hasKnownPeer && epochs[0]!.number > epoch)
+    throw new RemovedError("every other member was replaced while this node was down")
+}

@@ -1,0 +1,164 @@
+/**
+ * The procedures behind the commands `bootstrap`, `status` and `remove`. They keep no state of
+ * their own, so they can be interrupted and repeated at any point.
+ */
+import { setTimeout as sleep } from "node:timers/promises"
+import type { NodeStatus } from "../../../gen/quorate/v1/cluster_pb.ts"
+import type { FaultModel } from "../../quorum/FaultModel.ts"
+import { POLL_MS, stepRemoval } from "./changes.ts"
+import { mergeEpochs } from "./epochViews.ts"
+import {
+  type ClusterView,
+  countUntrusted,
+  decodeGroup,
+  describeFailure,
+  isStatusOf,
+  listAddresses,
+  Peers
+} from "./peers.ts"
+import type { CallNode } from "./service.ts"
+
+/** How a command or a client reaches a cluster. */
+export interface Endpoints {
+  readonly call: CallNode
+  /** Any of the cluster's nodes, under any names, such as that of a forwarded port. */
+  readonly addresses: ReadonlyArray<string>
+  /** The expected name and fault model. By default, they are taken from the responses. */
+  readonly expected?: { readonly name: string; readonly faults: FaultModel } | undefined
+}
+
+/** What the nodes at the endpoints, and the members that they know of, have reported. */
+export interface Discovery {
+  readonly peers: Peers
+  /** One status per node. */
+  readonly statuses: ReadonlyArray<NodeStatus>
+  /** Why each of the other addresses has no status. */
+  readonly problems: ReadonlyMap<string, string>
+  /** The cluster that the endpoints lead to, if there is exactly one. */
+  readonly view: ClusterView | undefined
+  /** Why there is no view. */
+  readonly problem: string
+}
+
+export const discover = async ({ call, addresses, expected }: Endpoints): Promise<Discovery> => {
+  const problems = new Map<string, string>()
+  const responses = await Promise.all(
+    addresses.map((address) =>
+      call(address).catch((error) => void problems.set(address, describeFailure(address, error)))
+    )
+  )
+  const first = dedupe(responses.filter((it) => it !== undefined))
+  const valid = first.filter((it) => it.epochs.every(({ group }) => decodeGroup(group)))
+  const faults = expected?.faults ?? inferFaults(valid, addresses.length)
+  const name = expected?.name ?? findMostCommon(valid, (it) => it.name)[0] ?? ""
+  const peers = new Peers({ call, name, faults, size: addresses.length })
+  const named = valid.filter((it) => it.name === name)
+  const running = named.filter(({ epochs }) => epochs.length > 0)
+  const clusters = findMostCommon(running, (it) => it.cluster)
+  const { epochs } = peers.view(clusters[0] ?? "", named)
+  const known = epochs.filter(({ state }) => state !== "canceled" && state !== "over")
+  const members = listAddresses(known.flatMap(({ group }) => group.nodes))
+  const more = await peers.survey(members.filter((it) => !named.some((a) => a.address === it)))
+  const statuses = dedupe([...first, ...more])
+  for (const [address, problem] of peers.problems) problems.set(address, problem)
+  const view = peers.view(clusters[0] ?? "", dedupe([...named, ...more]))
+  const causes = [...first.map((it) => describeNode(it, name)), ...problems.values()].join("; ")
+  const isFound = clusters.length === 1 && view.epochs.length > 0
+  const problem =
+    clusters.length > 1 ? "the nodes belong to different clusters" : "no cluster found"
+  return {
+    peers,
+    statuses,
+    problems,
+    view: isFound ? view : undefined,
+    problem: `${problem}: ${causes}`
+  }
+}
+
+const describeNode = ({ name, address, cluster, waitingFor }: NodeStatus, expected: string) => {
+  if (name !== expected) return `${address} runs ${JSON.stringify(name)}, not "${expected}"`
+  return waitingFor === "" ? `${address} is in cluster ${cluster}` : `${address}: ${waitingFor}`
+}
+
+const dedupe = (statuses: ReadonlyArray<NodeStatus>): ReadonlyArray<NodeStatus> => [
+  ...new Map(statuses.map((it) => [`${it.address} ${it.key}`, it])).values()
+]
+
+/** Returns the values that occur most often. */
+const findMostCommon = <A>(items: ReadonlyArray<A>, getValue: (item: A) => string) => {
+  const groups = [...Map.groupBy(items, getValue)]
+  const most = Math.max(...groups.map(([, same]) => same.length))
+  return groups.filter(([, same]) => same.length === most).map(([value]) => value)
+}
+
+/** A Byzantine member could claim that its group is not Byzantine, so that it is believed alone. */
+const inferFaults = (statuses: ReadonlyArray<NodeStatus>, size: number): FaultModel => {
+  const claims = statuses.filter((it) => mergeEpochs([it])[0]?.group.faults === "crash")
+  return claims.length > countUntrusted("byzantine", size) ? "crash" : "byzantine"
+}
+
+export interface Patience {
+  readonly timeoutMs: number
+  readonly signal?: AbortSignal
+  /** Receives the reason for each retry, and may throw to give up. */
+  readonly onRetry?: (problem: string) => void
+}
+
+/** Repeats `attempt` while it returns a problem. @throws Error with the last problem on timeout */
+export const pollUntil = async <A extends object>(
+  { timeoutMs, signal, onRetry }: Patience,
+  attempt: () => Promise<A | string>
+): Promise<A> => {
+  for (const untilMs = performance.now() + timeoutMs; ; ) {
+    const outcome = await attempt()
+    if (typeof outcome !== "string") return outcome
+    if (performance.now() > untilMs) throw new Error(`timed out: ${outcome}`)
+    onRetry?.(outcome)
+    await sleep(POLL_MS, undefined, { signal })
+  }
+}
+
+/** Bootstraps a cluster unless one exists, and resolves once a quorum of it is running. */
+export const bootstrapCluster = (endpoints: Endpoints, patience: Patience): Promise<ClusterView> =>
+  pollUntil(patience, async () => {
+    const { view, statuses, problem } = await discover(endpoints)
+    if (view !== undefined) return isServing(view) ? view : describeMissing(view)
+    if (!statuses.some(({ founder }) => founder !== undefined)) return problem
+    const step = { case: "bootstrap", value: true } as const
+    const [address] = endpoints.addresses as [string]
+    const { error } = await endpoints
+      .call(address, { cluster: "", step })
+      .catch((failure) => ({ error: describeFailure(address, failure) }))
+    return error || "the founders have yet to start"
+  })
+
+/** Through a forwarded port, only one node may be reachable. If it is ready, it has a quorum. */
+const isServing = ({ active, statuses }: ClusterView): boolean =>
+  active !== undefined &&
+  statuses.filter(({ isReady }) => isReady).length >
+    countUntrusted(active.group.faults, statuses.length)
+
+const describeMissing = ({ cluster, epochs, statuses }: ClusterView): string => {
+  const { nodes } = epochs.at(-1)!.group
+  const missing = nodes.filter((node) => !statuses.some((it) => isStatusOf(node, it) && it.isReady))
+  return `cluster ${cluster} exists, but is waiting for ${listAddresses(missing).join(", ")}`
+}
+
+/** Resolves once a quorum runs a membership without these addresses. @throws ChangeRefusedError */
+export const removeMembers = (
+  endpoints: Endpoints,
+  leaving: ReadonlyArray<string>,
+  patience: Patience
+): Promise<ClusterView> => {
+  let { addresses } = endpoints
+  let cluster: string | undefined
+  return pollUntil(patience, async () => {
+    const { peers, view, problem } = await discover({ ...endpoints, addresses })
+    if (view === undefined) return problem
+    cluster ??= view.cluster
+    if (view.cluster !== cluster) return `expected cluster ${cluster}, but found ${view.cluster}`
+    // The endpoints may be among the members that leave.
+    if (view.active !== undefined) addresses = listAddresses(view.active.group.nodes)
+    return (await stepRemoval(peers, view, ({ address }) => leaving.includes(address))) ?? view
+  })
+}

@@ -1,0 +1,90 @@
+/** What a cluster's node is configured with, and the ports through which it performs I/O. */
+import type { DescService } from "@bufbuild/protobuf"
+import { fromHex } from "../../base/bytes.ts"
+import type { Disk, Signer } from "../../base/ports.ts"
+import { type FaultModel, getFaultsMax } from "../../quorum/FaultModel.ts"
+import type { GroupConfig } from "../../runtime/group/Group.ts"
+import { openDirectory } from "../files/fileDisk.ts"
+import type { LiveTls } from "../files/watchTls.ts"
+import { type HostPorts, nodeHostPorts } from "../hostPorts.ts"
+import type { DialTls } from "../http2/tls.ts"
+import { deriveSigner } from "../keys/nodeKeys.ts"
+import { type CallNode, makeHttpCaller } from "./service.ts"
+
+export interface ClusterSettings {
+  /** The group with which a new cluster starts, without keys. See {@link makeTemplate}. */
+  readonly template: GroupConfig
+  /** This node's address in the template. */
+  readonly address: string
+  /** The address to listen on, if it differs. */
+  readonly listen: string | undefined
+  readonly dataDir: string
+  /** Admits peers and operators. It is absent only on loopback addresses or a trusted network. */
+  readonly tls: Required<LiveTls> | undefined
+  /** Whether the first node bootstraps the cluster without an operator. */
+  readonly canBootstrap: boolean
+  /** The command with which operators manage the cluster, for the advice in warnings. */
+  readonly program: string
+  /** The services whose callers learn what the node is waiting for. */
+  readonly services: ReadonlyArray<DescService>
+  readonly ports: ClusterPorts
+  /** Receives warnings. */
+  readonly report: (line: string) => void
+  /** Cancels the start. */
+  readonly signal: AbortSignal | undefined
+}
+
+/** The simulator replaces these ports. It intercepts timers, clocks and randomness as globals. */
+export interface ClusterPorts extends HostPorts {
+  /** Opens a data directory without locking it, and creates the directory if it is missing. */
+  readonly openDirectory: (path: string) => Disk
+  readonly makeCaller: (tls: DialTls | undefined) => CallNode
+  /** Returns the key pair of a seed in hexadecimal. */
+  readonly makeSigner: (seed: string) => Signer
+}
+
+export const nodeClusterPorts: ClusterPorts = {
+  ...nodeHostPorts,
+  openDirectory,
+  makeCaller: makeHttpCaller,
+  makeSigner: (seed) => deriveSigner(fromHex(seed)!)
+}
+
+/** Returns a group that admits every caller, because TLS has already decided who can connect. */
+export const makeTemplate = (
+  definition: {
+    readonly name: string
+    readonly faults: FaultModel
+    readonly durable: boolean
+    readonly stateBytesMax?: number | undefined
+  },
+  addresses: ReadonlyArray<string>
+): GroupConfig => {
+  const { name, faults, durable, stateBytesMax } = definition
+  return {
+    group: name,
+    faults,
+    f: getFaultsMax(faults, addresses.length),
+    durable,
+    ...(stateBytesMax !== undefined && { stateBytesMax }),
+    clients: "any",
+    allowAnonymous: true,
+    nodes: addresses.map((address, i) => ({ id: i + 1, address }))
+  }
+}
+
+/**
+ * Parses a list of addresses, or a string that separates them with commas.
+ * @param source the name of the option or variable, for the error
+ * @throws TypeError if an address is invalid
+ */
+export const parseNodes = (
+  nodes: string | ReadonlyArray<string>,
+  source = '"nodes"'
+): ReadonlyArray<string> => {
+  const addresses = (typeof nodes === "string" ? nodes.split(",") : nodes).map((it) => it.trim())
+  const invalid = addresses.find((it) => !/^[^\s/]+:\d+$/.test(it) || !URL.canParse(`http://${it}`))
+  if (invalid !== undefined)
+    throw new TypeError(`invalid address "${invalid}" in ${source}: expected host:port`)
+  return addresses
+}

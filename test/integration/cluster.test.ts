@@ -1,0 +1,160 @@
+/** `Cluster.layer` and the commands that manage a cluster, for each kind of group. */
+import { join } from "node:path"
+import { ConfigProvider, type Effect, Layer, Logger, ManagedRuntime } from "effect"
+import type { Protocol } from "quorate"
+import { Cluster } from "quorate/platform-node"
+import { Replica } from "quorate/server"
+import { describe, expect, it, onTestFinished, vi } from "vitest"
+import { makeClient as makePaxosClient } from "../../apps/paxos/client.ts"
+import { Paxos, paxos } from "../../apps/paxos/protocol.ts"
+import { makeClient as makePbftClient } from "../../apps/pbft/client.ts"
+import { pbft } from "../../apps/pbft/protocol.ts"
+import { store } from "../../apps/pbft/store.ts"
+import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
+import { runQuorate } from "../support/cli.ts"
+import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
+import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
+
+const SECRET = "a long and unguessable secret"
+type Definition = Parameters<typeof Cluster.layer>[1]
+
+const withVariables = (variables: Record<string, string>) =>
+  ConfigProvider.layer(ConfigProvider.fromUnknown(variables))
+
+const setUp = async (protocol: Protocol<any, never>, definition: Definition, machines: number) => {
+  const addresses = (await findFreePorts(machines)).map((port) => `127.0.0.1:${port}`)
+  const root = makeTempDir()
+  const lines: Array<string> = []
+  vi.stubEnv("QUORATE_SECRET", SECRET)
+  onTestFinished(() => void vi.unstubAllEnvs())
+  const list = (size: number) => addresses.slice(0, size).join()
+  const start = (id: number, size: number, disk = "a") => {
+    const variables = {
+      QUORATE_NODES: list(size),
+      QUORATE_ID: `${id}`,
+      QUORATE_SECRET: SECRET,
+      QUORATE_DATA_DIR: join(root, `${disk}-${id}`)
+    }
+    const logger = Logger.layer([Logger.make(({ message }) => lines.push(String(message)))])
+    const runtime = ManagedRuntime.make(
+      Layer.provide(Cluster.layer(Replica.layer(protocol), definition), [
+        withVariables(variables),
+        logger
+      ])
+    )
+    onTestFinished(() => runtime.dispose())
+    const started = runtime.context()
+    started.catch(() => {})
+    return { started, stop: () => runtime.dispose() }
+  }
+  const startAll = (size: number) => Array.from({ length: size }, (_, i) => start(i + 1, size))
+  const quorate = (size: number, ...args: Array<string>) =>
+    runQuorate([...args, "--nodes", list(size)])
+  const connect = async <A, E>(client: Layer.Layer<A, E, any>, size: number) => {
+    const key = (await runQuorate(["client-key"])).stdout.trim()
+    const variables = withVariables({ QUORATE_NODES: list(size), QUORATE_CLIENT_KEY: key })
+    const layer = client.pipe(
+      Layer.provide(Cluster.layerClient(definition)),
+      Layer.provide(variables)
+    )
+    const runtime = ManagedRuntime.make(layer as Layer.Layer<A, unknown>)
+    onTestFinished(() => runtime.dispose())
+    return runtime
+  }
+  const logs = (pattern: RegExp) =>
+    eventually(() => expect(lines).toContainEqual(expect.stringMatching(pattern)))
+  return { addresses, start, startAll, quorate, connect, logs }
+}
+
+const VALUE = "seven"
+const PUT = { operation: { case: "put", value: { key: "a", value: VALUE } } } as const
+const GET = { operation: { case: "get", value: "a" } } as const
+
+describe.each([
+  {
+    faults: "crash" as const,
+    sizes: { first: 3, grown: 5, last: 1 },
+    protocol: paxos(store),
+    client: Paxos.layer as Layer.Layer<any, any, any>,
+    submit: (operation: typeof PUT | typeof GET): Effect.Effect<unknown, unknown, any> =>
+      makePaxosClient(store).submit(operation, LONG_TIMEOUT)
+  },
+  {
+    faults: "byzantine" as const,
+    sizes: { first: 4, grown: 5, last: 4 },
+    protocol: pbft(store),
+    client: Pbft.layer,
+    submit: makePbftClient(store, LONG_TIMEOUT).submit
+  }
+])("a durable $faults cluster", ({ faults, sizes: { first, grown, last }, ...program }) => {
+  const definition = { name: "store", faults, durable: true }
+
+  it("bootstraps once, replaces a disk, grows and shrinks, and keeps its state", async () => {
+    const cluster = await setUp(program.protocol, definition, grown)
+    const { addresses, start, quorate } = cluster
+    const nodes = cluster.startAll(first)
+    await cluster.logs(/contains no state; if this is a new cluster, .*npx quorate bootstrap/)
+    const attempts = await Promise.all(
+      addresses.slice(0, 2).map((at) => runQuorate(["bootstrap", "--nodes", at, "--json"]))
+    )
+    expect(attempts).toEqual(Array(2).fill(await quorate(first, "bootstrap", "--json")))
+    const { cluster: id } = JSON.parse(attempts[0]!.stdout)
+    const client = await cluster.connect(program.client, first)
+    await client.runPromise(program.submit(PUT))
+
+    await Promise.all(nodes.map(({ started }) => started))
+    await nodes[0]!.stop()
+    expect((await quorate(first, "status")).stdout).toContain(`${addresses[0]}  unreachable`)
+    nodes[0] = start(1, first, "b")
+    await nodes[0].started
+    for (let next = first + 1; next <= grown; next++) nodes.push(start(next, grown))
+    await Promise.all(nodes.map(({ started }) => started))
+    await eventually(async () => (await quorate(first, "status")).code === 0)
+    const status = JSON.parse((await quorate(first, "status", "--json")).stdout)
+    expect(status).toMatchObject({ cluster: id, nodes: Array(grown).fill({ state: "ready" }) })
+    expect(await client.runPromise(program.submit(GET))).toMatchObject({ value: VALUE })
+
+    const removal = await quorate(
+      grown,
+      "remove",
+      ...addresses.slice(last),
+      "--timeout",
+      "3m",
+      "--json"
+    )
+    expect(JSON.parse(removal.stdout).members.sort()).toEqual(addresses.slice(0, last).sort())
+    // An idle client would learn of the change only from its next poll.
+    await client.runPromise(program.submit(GET))
+    await Promise.all(nodes.slice(last).map(({ stop }) => stop()))
+    expect(await client.runPromise(program.submit(GET))).toMatchObject({ value: VALUE })
+    expect((await quorate(last, "remove", addresses[0]!)).stderr).toContain("too few members")
+  })
+})
+
+it("a cluster that is not durable needs no bootstrap, and has a fixed size", async () => {
+  const cluster = await setUp(Bracha, { name: "rb", faults: "byzantine", durable: false }, 5)
+  cluster.startAll(4)
+  await cluster.logs(/tolerates faulty members, but not a stolen secret/)
+  const client = await cluster.connect(ReliableBroadcast.layer, 4)
+  const broadcast = ReliableBroadcast.use((it) => it.broadcast({ text: "hi" }, LONG_TIMEOUT))
+  expect(await client.runPromise(broadcast)).toMatchObject({ text: "hi" })
+  expect((await cluster.quorate(4, "bootstrap")).code).toBe(0)
+  const { stderr } = await cluster.quorate(4, "remove", cluster.addresses[3]!)
+  expect(stderr).toContain("membership changes require a durable group")
+  await expect(cluster.start(5, 4).started).rejects.toThrow(
+    "first add its address to QUORATE_NODES"
+  )
+})
+
+it("an empty node reports that a cluster's protocol is not reconfigurable", async () => {
+  const { spec, ...protocol } = paxos(store)
+  const stateMachine = { ...spec.stateful!.stateMachine!, reconfigurable: false }
+  const fixed = { ...protocol, spec: { ...spec, stateful: { ...spec.stateful!, stateMachine } } }
+  const cluster = await setUp(fixed, { name: "fixed", faults: "crash", durable: true }, 2)
+  cluster.startAll(1)
+  await cluster.quorate(1, "bootstrap")
+  cluster.start(2, 2)
+  await cluster.logs(/cannot join cluster .*: .* has no "reconfigurable" state machine/)
+})

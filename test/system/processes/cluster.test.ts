@@ -1,0 +1,67 @@
+/** Follows docs/operations/clusters.md with real processes. */
+import { assert, it } from "vitest"
+import { parseCodeBlocks } from "../../docs/pages.ts"
+import { readSource } from "../../repository/sources.ts"
+import { eventually } from "../../support/eventually.ts"
+import { KV } from "../../support/processes/processGroup.ts"
+import { findFreePorts, makeTempDir, runSource } from "../../support/processes/program.ts"
+
+const PROGRAMS: Record<string, string> = {
+  quorate: "apps/cli/main.ts",
+  "quorate-kv": KV,
+  pbft: "apps/pbft/cli/main.ts",
+  broadcast: "examples/reliable-broadcast/cluster.ts"
+}
+const [NODES, SERVE, BOOTSTRAP, PUT, STATUS, ADD, REMOVE] = parseCodeBlocks(
+  readSource("docs/operations/clusters.md").text
+).flatMap(({ language, code }) => (language === "sh" ? code.trim().split("\n") : []))
+
+/** Returns a function that runs a line of the page, with local ports in place of its addresses. */
+const makeShell = async (nodes: string) => {
+  const ports = await findFreePorts(4)
+  const localize = (text: string) =>
+    text.replaceAll(/10\.0\.0\.(\d):7100/g, (_, n) => `127.0.0.1:${ports[n - 1]}`)
+  const cwd = makeTempDir()
+  const exported = {
+    QUORATE_SECRET: "a long and unguessable secret",
+    QUORATE_NODES: localize(nodes)
+  }
+  return (line: string) => {
+    const words = localize(line).replace("$QUORATE_NODES", exported.QUORATE_NODES).split(" ")
+    const variables = words.filter((word) => word.includes("=")).map((word) => word.split("="))
+    const [program, ...args] = words.slice(variables.length)
+    const env = { ...exported, ...Object.fromEntries(variables) }
+    return runSource(PROGRAMS[program!]!, args, { cwd, env })
+  }
+}
+const THREE = NODES!.split("=")[1]!
+const FOUR = `${THREE},10.0.0.4:7100`
+const serveAs = (id: number, program = "quorate-kv") =>
+  SERVE!.replaceAll("1", `${id}`).replace("quorate-kv", program)
+
+it("quorate-kv bootstraps, replaces a disk, and adds and removes a node", async () => {
+  const run = await makeShell(THREE)
+  const succeed = async (line: string) => {
+    const { code, stdout, stderr } = await run(line).ended
+    assert.strictEqual(code, 0, stdout + stderr)
+    return stdout
+  }
+  const [first] = [1, 2, 3].map((id) => run(serveAs(id)))
+  await succeed(BOOTSTRAP!)
+  await succeed(PUT!)
+  await first!.stop("SIGKILL")
+  run(SERVE!.replace("data-1", "data-new"))
+  const fourth = run(ADD!)
+  await eventually(async () => assert.lengthOf((await succeed(STATUS!)).match(/ ready/g)!, 4))
+  await succeed(REMOVE!)
+  assert.strictEqual((await fourth.stop("SIGTERM")).code, 0)
+  assert.strictEqual(await succeed("quorate-kv get greeting"), "hello\n")
+})
+
+it.each(["pbft", "broadcast"])("%s runs with the same variables and commands", async (program) => {
+  const run = await makeShell(FOUR)
+  for (const id of [1, 2, 3, 4]) run(serveAs(id, program))
+  assert.match((await run(BOOTSTRAP!).ended).stdout, /is running with these members/)
+  await eventually(async () => (await run(STATUS!).ended).code === 0)
+  if (program === "pbft") assert.strictEqual((await run("pbft status").ended).code, 0)
+})
