@@ -14,7 +14,9 @@ import {
   type Discovery,
   discover,
   type Endpoints,
+  listOthers,
   type Patience,
+  readmitMembers,
   removeMembers
 } from "../../src/platform-node/cluster/operator.ts"
 import {
@@ -35,7 +37,7 @@ import {
   type TlsFlags
 } from "./credentials.ts"
 import { CommandError, ReportedError, UsageError } from "./shared/errors.ts"
-import { booleanFlag, parseSeconds, stringArgument, stringFlag } from "./shared/flags.ts"
+import { booleanFlag, optional, parseSeconds, stringArgument, stringFlag } from "./shared/flags.ts"
 import { withHelp } from "./shared/help.ts"
 import { formatValue } from "./shared/quoting.ts"
 
@@ -147,7 +149,7 @@ const summarize = ({ view, statuses, problems, problem }: Discovery) => {
     cluster: view?.cluster,
     name: group?.group,
     epoch: group && (group.epoch ?? 1),
-    isHealthy: ready.length === group?.nodes.length,
+    isHealthy: ready.length === group?.nodes.length && nodes.every((it) => it.state !== "foreign"),
     problem: view === undefined ? problem.split(":", 1)[0] : undefined,
     nodes: nodes.sort((a, b) => a.address.localeCompare(b.address, "en", { numeric: true }))
   }
@@ -195,21 +197,52 @@ ${AUTHENTICATION_HELP}`,
     })
   )
   const leaving = stringArgument("address", "The HOST:PORT of each member to remove").pipe(
-    Argument.atLeast(1)
+    Argument.atLeast(0)
   )
-  const remove = Command.make("remove", { leaving, ...FLAGS, timeout: TIMEOUT }, (flags) =>
-    runChange(flags, (endpoints, patience) =>
-      removeMembers(endpoints, parseAddresses(flags.leaving, "the arguments"), patience)
-    )
+  const keep = optional(
+    stringFlag("keep", "HOST:PORT,...", "Remove every member that this list lacks")
+  )
+  const remove = Command.make(
+    "remove",
+    { leaving, keep, ...FLAGS, timeout: TIMEOUT },
+    Effect.fnUntraced(function* ({ leaving, keep, ...flags }) {
+      if ((keep === undefined) === (leaving.length === 0))
+        return yield* new UsageError("expected either addresses or --keep")
+      const addresses = yield* Effect.tryPromise({
+        try: async () =>
+          keep === undefined
+            ? parseAddresses(leaving, "the arguments")
+            : listOthers(toEndpoints(flags), parseAddresses(keep.split(","), "--keep")),
+        catch: (error) => new UsageError(getErrorMessage(error))
+      })
+      // An upgrade that removes nothing must work even while the cluster is down.
+      if (addresses.length === 0) return yield* Console.error("nothing to remove")
+      const { error: warn } = yield* Console.Console
+      yield* runChange(flags, (endpoints, patience) =>
+        removeMembers(endpoints, addresses, patience, (absent) => {
+          for (const address of absent)
+            warn(`warning: ${address} is not a member; check its spelling`)
+        })
+      )
+    })
   ).pipe(
     withHelp({
       summary: "Remove members from a cluster, and wait until they can be stopped.",
       details: `Remove a member before you stop it, because a stopped member still counts toward the
-size of the quorum. A removed node stays out of the cluster until its data directory is emptied.
+size of the quorum. A removed node stays out of the cluster until you readmit it.
 An address that is not a member is ignored, so the command can be repeated.
 
 ${AUTHENTICATION_HELP}`,
       examples: [`${program} remove 10.0.0.4:7100 10.0.0.5:7100 --nodes 10.0.0.1:7100`]
+    })
+  )
+  const readmit = Command.make("readmit", { ...FLAGS, timeout: TIMEOUT }, (flags) =>
+    runChange(flags, readmitMembers)
+  ).pipe(
+    withHelp({
+      summary: "Let removed nodes join again, and wait until all of --nodes are members.",
+      details: `A node with an empty disk needs no readmission.\n\n${AUTHENTICATION_HELP}`,
+      examples: [`${program} readmit --nodes 10.0.0.1:7100,10.0.0.4:7100`]
     })
   )
   const clientKey = Command.make(
@@ -224,5 +257,5 @@ nodes accept that secret. It cannot change the membership. Clients read QUORATE_
       examples: [`${program} client-key`]
     })
   )
-  return [bootstrap, status, remove, clientKey] as const
+  return [bootstrap, status, remove, readmit, clientKey] as const
 }

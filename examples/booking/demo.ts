@@ -4,12 +4,13 @@ import { setTimeout as sleep } from "node:timers/promises"
 import { fileURLToPath } from "node:url"
 
 const IDS = [1, 2, 3]
-const NODES = IDS.map((self) => `127.0.0.1:710${self}`).join(",")
+const QUORATE_NODES = IDS.map((self) => `127.0.0.1:710${self}`).join(",")
 
 const keepRunning = async (self: number): Promise<void> => {
   for (;;) {
-    const DATA_DIR = fileURLToPath(new URL(`data-${self}`, import.meta.url))
-    const env = { ...process.env, NODES, DATA_DIR, ID: `${self}`, PORT: `800${self}` }
+    const QUORATE_DATA_DIR = fileURLToPath(new URL(`data-${self}`, import.meta.url))
+    const own = { QUORATE_DATA_DIR, QUORATE_ID: `${self}`, PORT: `800${self}` }
+    const env = { ...process.env, QUORATE_NODES, ...own }
     const replica = fork(fileURLToPath(new URL("server.ts", import.meta.url)), { env })
     console.log(`started replica ${self}; to crash it, run: kill -9 ${replica.pid}`)
     const kill = () => void replica.kill()

@@ -1,13 +1,13 @@
 /**
- * Runs one replica, configured as in PORT=8001 ID=1 NODES=127.0.0.1:7101,127.0.0.1:7102,...
+ * Runs one replica, configured as in PORT=8001 QUORATE_ID=1 QUORATE_NODES=127.0.0.1:7101,...
  * Replicas on different machines must share the same QUORATE_SECRET.
  */
 import { readFileSync } from "node:fs"
 import { createServer } from "node:http"
 import { seats } from "./seats.ts"
 
-const { PORT = "8001", ID = "1", NODES, DATA_DIR = `data-${ID}` } = process.env
-const node = await seats.start({ nodes: NODES, id: ID, dataDir: DATA_DIR })
+const { HOST = "127.0.0.1", PORT = "8001", QUORATE_ID = "1", QUORATE_DATA_DIR } = process.env
+const node = await seats.start({ dataDir: QUORATE_DATA_DIR ?? `data-${QUORATE_ID}` })
 // A replica halts on a fatal error, such as a full disk. Exit so that a supervisor restarts it.
 node.stopped.catch(({ message }) => {
   console.error(message)
@@ -38,7 +38,7 @@ const server = createServer(async ({ method, url = "/" }, response) => {
       response.write(`data: ${JSON.stringify(owners)}\n\n`)
     response.end()
   } else response.writeHead(200, { "content-type": "text/html" }).end(page)
-}).listen(Number(PORT), "127.0.0.1", () => console.log(`http://127.0.0.1:${PORT}`))
+}).listen(Number(PORT), HOST, () => console.log(`http://${HOST}:${PORT}`))
 
 process.once("SIGTERM", () => {
   // Drain the requests in flight before stopping the replica, which transfers leadership.

@@ -96,7 +96,7 @@ const readNodes = Effect.gen(function* () {
  * import { Cluster, runMain } from "quorate/platform-node"
  * import { Replica } from "quorate/server"
  *
- * declare const Ledger: Protocol<never, never>
+ * declare const Ledger: Protocol<any, any>
  *
  * const definition = { name: "ledger", faults: "crash", durable: true } as const
  * runMain(Layer.launch(Cluster.layer(Replica.layer(Ledger), definition)))
@@ -131,8 +131,8 @@ const startNode = Effect.fnUntraced(function* <A, E, R>(
   const start = async (member: ClusterMember): Promise<Context.Context<A>> => {
     const failure = Promise.withResolvers<never>()
     failure.promise.catch(() => {})
-    const onHalt = (error: Error): void =>
-      member.isStarting ? failure.reject(error) : handleHalt(error, print)
+    // After a restart, a halted node rejoins, or else waits and reports why it must not.
+    const onHalt = (error: Error) => (member.isStarting ? failure.reject(error) : exitOnHalt())
     const own = Scope.forkUnsafe(scope)
     await run(
       Scope.addFinalizer(
@@ -172,13 +172,6 @@ const catchUp = async (member: ClusterMember): Promise<void> => {
   while (!member.isReady) await sleep(POLL_MS, undefined, { signal })
 }
 
-/** A removed node keeps running unready, so that its supervisor has nothing to restart. */
-const handleHalt = (error: Error, print: LogPrinter): void => {
-  if (error instanceof ReplicaError && error.removed === true) return
-  if (!(error instanceof ReplicaError)) print("Error", error.message, { reason: "halted" })
-  exitOnHalt()
-}
-
 /** The failures of `node` keep their types. The lifecycle's own are plain errors. */
 const toStartError = (error: unknown, { address }: ClusterSettings): unknown => {
   if (Object.getPrototypeOf(error ?? {}) !== Error.prototype) return error
@@ -201,7 +194,7 @@ const readSettings = Effect.fnUntraced(function* (
   if (address === undefined)
     return yield* fail(
       `invalid QUORATE_ID "${id}": QUORATE_NODES lists ${addresses.length} nodes`,
-      "to add a node, first add its address to QUORATE_NODES"
+      "to add a node, first add its address to QUORATE_NODES (in Kubernetes: helm upgrade)"
     )
   if (definition.durable && dataDir === "")
     return yield* fail("missing QUORATE_DATA_DIR", "set it to this node's own directory")
@@ -210,18 +203,18 @@ const readSettings = Effect.fnUntraced(function* (
       "missing QUORATE_SECRET: anyone who can reach these addresses could join the cluster",
       "generate it with openssl rand -hex 32, and give it to every node"
     )
-  const report = (line: string) => print("Warn", `node ${id}: ${line}`, { reason: "cluster" })
+  const report = (line: string) => print("Warn", `${address}: ${line}`, { reason: "cluster" })
   if (definition.faults === "byzantine") {
     if (addresses.length < BYZANTINE_SIZE_MIN)
       return yield* fail(
         "too few nodes for a Byzantine group",
         `list ${BYZANTINE_SIZE_MIN} or more`
       )
-    print("Info", `node ${id}: ${BYZANTINE_NOTICE}`, { reason: "cluster" })
+    print("Info", `${address}: ${BYZANTINE_NOTICE}`, { reason: "cluster" })
   }
   const roles = { client: [LINK_PATH, `/${STATUS_METHOD}`] }
   const tls = yield* tryEnvironment(() =>
-    secret === undefined ? undefined : makeSecretTls(secret, roles, { name: `node ${id}`, print })
+    secret === undefined ? undefined : makeSecretTls(secret, roles, { name: address, print })
   )
   const template = makeTemplate(definition, addresses)
   const constants = {

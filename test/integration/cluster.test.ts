@@ -99,7 +99,8 @@ describe.each([
     const attempts = await Promise.all(
       addresses.slice(0, 2).map((at) => runQuorate(["bootstrap", "--nodes", at, "--json"]))
     )
-    expect(attempts).toEqual(Array(2).fill(await quorate(first, "bootstrap", "--json")))
+    const { stdout } = await quorate(first, "bootstrap", "--json")
+    expect(attempts).toMatchObject(Array(2).fill({ code: 0, stdout }))
     const { cluster: id } = JSON.parse(attempts[0]!.stdout)
     const client = await cluster.connect(program.client, first)
     await client.runPromise(program.submit(PUT))
@@ -116,14 +117,8 @@ describe.each([
     expect(status).toMatchObject({ cluster: id, nodes: Array(grown).fill({ state: "ready" }) })
     expect(await client.runPromise(program.submit(GET))).toMatchObject({ value: VALUE })
 
-    const removal = await quorate(
-      grown,
-      "remove",
-      ...addresses.slice(last),
-      "--timeout",
-      "3m",
-      "--json"
-    )
+    const kept = addresses.slice(0, last).join(",")
+    const removal = await quorate(last, "remove", "--keep", kept, "--timeout", "3m", "--json")
     expect(JSON.parse(removal.stdout).members.sort()).toEqual(addresses.slice(0, last).sort())
     // An idle client would learn of the change only from its next poll.
     await client.runPromise(program.submit(GET))

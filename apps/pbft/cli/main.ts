@@ -1,3 +1,4 @@
+#!/usr/bin/env node
 /** The `pbft` command, which runs nodes, clients and Byzantine attackers. */
 import * as Console from "effect/Console"
 import * as Command from "effect/cli/Command"

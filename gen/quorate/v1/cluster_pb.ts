@@ -12,7 +12,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file quorate/v1/cluster.proto.
  */
 export const file_quorate_v1_cluster: GenFile = /*@__PURE__*/
-  fileDesc("ChhxdW9yYXRlL3YxL2NsdXN0ZXIucHJvdG8SCnF1b3JhdGUudjEiigEKDUNoYW5nZVJlcXVlc3QSDwoHY2x1c3RlchgBIAEoCRISCghhbm5vdW5jZRgCIAEoCUgAEhIKCGFjdGl2YXRlGAMgASgNSAASEAoGY2FuY2VsGAQgASgNSAASEwoJYm9vdHN0cmFwGAUgASgISAASEQoHcHJlcGFyZRgGIAEoCEgAQgYKBHN0ZXAi3gEKCk5vZGVTdGF0dXMSDAoEbmFtZRgBIAEoCRIPCgdhZGRyZXNzGAIgASgJEg8KB2NsdXN0ZXIYAyABKAkSCwoDa2V5GAQgASgJEiEKBmVwb2NocxgFIAMoCzIRLnF1b3JhdGUudjEuRXBvY2gSJAoHZm91bmRlchgGIAEoCzITLnF1b3JhdGUudjEuRm91bmRlchIQCghpc19yZWFkeRgHIAEoCBITCgt3YWl0aW5nX2ZvchgIIAEoCRIUCgxmaXhlZF9yZWFzb24YCSABKAkSDQoFZXJyb3IYCiABKAkiMAoHRm91bmRlchIQCgh0ZW1wbGF0ZRgBIAEoCRITCgtwcmVwYXJlZF9tcxgCIAEoASJoCgVFcG9jaBIOCgZudW1iZXIYASABKA0SDQoFc3RhdGUYAiABKAkSEQoJY29ubmVjdGVkGAMgAygNEg0KBWdyb3VwGAQgASgJEgwKBHNlZW4YBSADKA0SEAoIc3RhcnRpbmcYBiADKA0ygwEKB0NsdXN0ZXISOwoJR2V0U3RhdHVzEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhYucXVvcmF0ZS52MS5Ob2RlU3RhdHVzEjsKBkNoYW5nZRIZLnF1b3JhdGUudjEuQ2hhbmdlUmVxdWVzdBoWLnF1b3JhdGUudjEuTm9kZVN0YXR1c2IGcHJvdG8z", [file_google_protobuf_empty]);
+  fileDesc("ChhxdW9yYXRlL3YxL2NsdXN0ZXIucHJvdG8SCnF1b3JhdGUudjEinQEKDUNoYW5nZVJlcXVlc3QSDwoHY2x1c3RlchgBIAEoCRISCghhbm5vdW5jZRgCIAEoCUgAEhIKCGFjdGl2YXRlGAMgASgNSAASEAoGY2FuY2VsGAQgASgNSAASEwoJYm9vdHN0cmFwGAUgASgISAASEQoHcHJlcGFyZRgGIAEoCEgAEhEKB3JlYWRtaXQYByABKAhIAEIGCgRzdGVwIt4BCgpOb2RlU3RhdHVzEgwKBG5hbWUYASABKAkSDwoHYWRkcmVzcxgCIAEoCRIPCgdjbHVzdGVyGAMgASgJEgsKA2tleRgEIAEoCRIhCgZlcG9jaHMYBSADKAsyES5xdW9yYXRlLnYxLkVwb2NoEiQKB2ZvdW5kZXIYBiABKAsyEy5xdW9yYXRlLnYxLkZvdW5kZXISEAoIaXNfcmVhZHkYByABKAgSEwoLd2FpdGluZ19mb3IYCCABKAkSFAoMZml4ZWRfcmVhc29uGAkgASgJEg0KBWVycm9yGAogASgJIjAKB0ZvdW5kZXISEAoIdGVtcGxhdGUYASABKAkSEwoLcHJlcGFyZWRfbXMYAiABKAEiaAoFRXBvY2gSDgoGbnVtYmVyGAEgASgNEg0KBXN0YXRlGAIgASgJEhEKCWNvbm5lY3RlZBgDIAMoDRINCgVncm91cBgEIAEoCRIMCgRzZWVuGAUgAygNEhAKCHN0YXJ0aW5nGAYgAygNMoMBCgdDbHVzdGVyEjsKCUdldFN0YXR1cxIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoWLnF1b3JhdGUudjEuTm9kZVN0YXR1cxI7CgZDaGFuZ2USGS5xdW9yYXRlLnYxLkNoYW5nZVJlcXVlc3QaFi5xdW9yYXRlLnYxLk5vZGVTdGF0dXNiBnByb3RvMw", [file_google_protobuf_empty]);
 
 /**
  * @generated from message quorate.v1.ChangeRequest
@@ -68,6 +68,14 @@ export type ChangeRequest = Message<"quorate.v1.ChangeRequest"> & {
      */
     value: boolean;
     case: "prepare";
+  } | {
+    /**
+     * Allows a node that has been removed to join again, with a new key.
+     *
+     * @generated from field: bool readmit = 7;
+     */
+    value: boolean;
+    case: "readmit";
   } | { case: undefined; value?: undefined };
 };
 

@@ -56,7 +56,7 @@ import {
   raceSignal,
   type WaitOptions
 } from "./signals.ts"
-import type { InternalStartOptions, StartOptions } from "./startOptions.ts"
+import { type InternalStartOptions, type StartOptions, withEnvironment } from "./startOptions.ts"
 import { CurrentStartup, Startup } from "./startup.ts"
 import { layerSecret, layerTls, ReplicaTls } from "./tls.ts"
 import type { FinalizeOptions } from "./upgrade.ts"
@@ -371,7 +371,7 @@ export const replicated = <
     previous: previous?.program
   }
   const join = async (
-    options: StartOptions,
+    options: ReturnType<typeof withEnvironment>,
     log: Log,
     { observe }: CommandTelemetry,
     platform: Platform,
@@ -383,7 +383,10 @@ export const replicated = <
     const addresses = parseNodes(nodes)
     const address = addresses[Number(id) - 1]
     if (address === undefined)
-      throw new TypeError(`invalid id ${id}: expected an integer from 1 to ${addresses.length}`)
+      throw new TypeError(
+        `invalid id ${id}: expected an integer from 1 to ${addresses.length}; ` +
+          "to add a replica, first add its address to the nodes (in Kubernetes: helm upgrade)"
+      )
     if (tls === undefined) {
       const isLocal = isLocalGroup(addresses, listen)
       if (!isLocal && options.security !== "plaintext") throw new TypeError(INSECURE_MESSAGE)
@@ -414,11 +417,8 @@ export const replicated = <
     definition,
     program,
     start: async ({ platform = makeNodePlatform(), ...userOptions }: InternalStartOptions) => {
-      const options = { ...userOptions, listen: await resolveListenPort(userOptions.listen) }
-      if (typeof options.dataDir !== "string")
-        throw new TypeError(
-          'missing "dataDir": set it to the directory where this replica stores its state'
-        )
+      const configured = withEnvironment(userOptions, platform.environment)
+      const options = { ...configured, listen: await resolveListenPort(configured.listen) }
       checkTls(options)
       const secret = resolveSecret(options, platform)
       // Start the metrics server first, so that a replica answers health checks while it waits.

@@ -14,25 +14,26 @@ interface CommonOptions {
   /**
    * The `host:port` addresses of all replicas, as an array or a comma-separated string. Every
    * replica must list them in the same order.
-   * @defaultValue `"127.0.0.1:7100"`, which runs a single replica
+   * @defaultValue `QUORATE_NODES`, or else `"127.0.0.1:7100"`, which runs a single replica
    */
   readonly nodes?: string | ReadonlyArray<string> | undefined
   /**
    * This replica's position in `nodes`, starting at 1.
-   * @defaultValue 1
+   * @defaultValue `QUORATE_ID`, or else 1
    */
   readonly id?: string | number | undefined
   /**
    * The `host:port` address to listen on, if it differs from the address that other replicas dial,
    * as behind a proxy or in a container. A single-replica service can use port 0 to select a free
    * port.
-   * @defaultValue this replica's address in `nodes`
+   * @defaultValue `QUORATE_LISTEN`, or else this replica's address in `nodes`
    */
   readonly listen?: string | undefined
   /**
    * The directory in which this replica persists its state. Each replica needs its own directory.
+   * @defaultValue `QUORATE_DATA_DIR`, which is required if this option is not set
    */
-  readonly dataDir: string
+  readonly dataDir?: string | undefined
   /**
    * Whether replicas without any data may bootstrap a new cluster. They do so once all replicas are
    * running and none has data. If it is false, they wait until an operator runs
@@ -46,7 +47,7 @@ interface CommonOptions {
   /**
    * Serves Prometheus metrics at `/metrics` and health checks at `/healthz` and `/readyz`. Pass a
    * port on 127.0.0.1, or a `host:port` address such as `"0.0.0.0:9100"`.
-   * @defaultValue none
+   * @defaultValue `QUORATE_METRICS`, or else none
    */
   readonly metrics?: string | number | undefined
   /**
@@ -109,3 +110,17 @@ interface PlaintextStartOptions extends CommonOptions {
 
 /** The options of `start`, including the one that only the simulator sets. */
 export type InternalStartOptions = StartOptions & { readonly platform?: Platform }
+
+/**
+ * Fills in the options that the variables of a cluster set. An empty variable counts as unset.
+ * @throws TypeError if there is no data directory
+ */
+export const withEnvironment = (options: StartOptions, environment: NodeJS.ProcessEnv) => {
+  const read = (name: string) => environment[`QUORATE_${name}`] || undefined
+  const { nodes = read("NODES"), id = read("ID"), dataDir = read("DATA_DIR") } = options
+  const { listen = read("LISTEN"), metrics = read("METRICS") } = options
+  if (typeof dataDir === "string") return { ...options, nodes, id, dataDir, listen, metrics }
+  throw new TypeError(
+    'missing "dataDir": set it or QUORATE_DATA_DIR to the directory for this replica\'s state'
+  )
+}

@@ -4,7 +4,7 @@
  * 1. admission.ts waits until the node has an identity (identity.ts), which it has stored, receives
  *    in a bootstrap (bootstrap.ts) or announces to the running members (changes.ts).
  * 2. {@link ClusterMember} provides the layers that run the node, and completes its join.
- * 3. monitor.ts explains the peers that are missing.
+ * 3. monitor.ts explains the peers that are missing, and rivals.ts deals with other clusters.
  *
  * Every member counts toward the quorum, whether it runs or not. A node that has added itself and
  * then fails to start therefore removes itself again.
@@ -39,7 +39,7 @@ import {
   removeFormerMembers,
   saveIdentity
 } from "./identity.ts"
-import { monitor, RemovedError, SupersededError } from "./monitor.ts"
+import { checkPeers, monitor, RemovedError } from "./monitor.ts"
 import {
   decodeGroup,
   getQuorumSize,
@@ -47,6 +47,7 @@ import {
   type MemberConfig,
   type Peers
 } from "./peers.ts"
+import { RivalError } from "./rivals.ts"
 import { type Answer, type Change, makeStatus, withClusterService } from "./service.ts"
 import type { ClusterSettings } from "./settings.ts"
 import { dialWithTls } from "./sharedSecret.ts"
@@ -83,7 +84,7 @@ const toFinding = (error: unknown): Finding | undefined => {
   if (error instanceof RemovedError) return { isRemoved: true, dataLoss: error.dataLoss }
   const isOver =
     error instanceof JoinPreemptedError ||
-    error instanceof SupersededError ||
+    error instanceof RivalError ||
     (error instanceof ReplicaError && error.removed === true)
   return isOver ? {} : undefined
 }
@@ -182,6 +183,8 @@ export class ClusterMember {
   /** Completes the start. Call it when the node has caught up. */
   async markStarted(): Promise<void> {
     const { peers, identity, data } = this
+    // A rival may have started at the same time, since the monitor's last check.
+    await checkPeers(this)
     this.isStarting = false
     if (data === undefined) return
     void cancelAbandonedJoins(peers, identity, () => this.epoch.group, this.stopping.signal)

@@ -6,8 +6,8 @@
  * | nothing | founds a cluster during a bootstrap, or joins a running one with a new key |
  * | a member | resumes as that member |
  * | corrupt or stale data | joins its cluster with a new key, and then moves that data aside |
- * | a member that was removed | waits, because its machine may be about to stop permanently |
- * | a member of an older cluster | waits while a newer cluster runs at the node's addresses |
+ * | a member that was removed | waits to be readmitted, because its machine may be about to stop |
+ * | a member of another cluster | waits while a rival runs at the node's addresses |
  *
  * Invariants:
  * - Only a node without data takes part in a bootstrap. A cluster whose disks are all corrupt thus
@@ -19,22 +19,23 @@ import * as Effect from "effect/Effect"
 import type { NodeStatus } from "../../../gen/quorate/v1/cluster_pb.ts"
 import { toHex } from "../../base/bytes.ts"
 import type { Disk } from "../../base/ports.ts"
+import type { GroupConfig } from "../../runtime/group/Group.ts"
 import { bootstrap, findConflict, findObstacle } from "./bootstrap.ts"
 import { announceJoin, ChangeRefusedError, checkChangeable, POLL_MS } from "./changes.ts"
 import {
   type FounderKey,
   getOwnNode,
-  hasLeft,
   isJoining,
   type MemberIdentity,
   makeSeed,
   quarantineMembers,
   readIdentity,
+  readNewestGroup,
   type StoredIdentity,
   saveIdentity
 } from "./identity.ts"
-import { describeNewerCluster } from "./monitor.ts"
 import { type ClusterView, decodeGroup, listAddresses, Peers } from "./peers.ts"
+import { describeRival, findRival } from "./rivals.ts"
 import {
   type Answer,
   type Change,
@@ -69,7 +70,9 @@ export const makePeers = (settings: ClusterSettings, answer: Answer): Peers => {
 export class Admission {
   private readonly settings: ClusterSettings
   private readonly data: Disk
-  private readonly stored: StoredIdentity
+  private stored: StoredIdentity
+  /** The newest membership of the stored member, unless it has left the cluster. */
+  private readonly group: GroupConfig | undefined
   /** Whether the stored member can run again. */
   private readonly isIntact: boolean
   private readonly addresses: ReadonlyArray<string>
@@ -78,6 +81,7 @@ export class Admission {
   /** The node's identity in a new cluster, once it has received the announcement. */
   private founded: MemberIdentity | undefined
   private readonly announced = Promise.withResolvers<void>()
+  private isReadmitted = false
   private waitingFor = "the node is starting"
 
   /** @throws if the data directory cannot be used by this node */
@@ -87,11 +91,8 @@ export class Admission {
     this.settings = settings
     this.data = data
     this.stored = { member, dataLoss }
-    this.isIntact =
-      member !== undefined &&
-      dataLoss === undefined &&
-      finding.isRemoved !== true &&
-      !hasLeft(data, member.id)
+    this.group = member && readNewestGroup(data, member)
+    this.isIntact = this.group !== undefined && dataLoss === undefined && finding.isRemoved !== true
     this.addresses = listAddresses(settings.template.nodes)
     this.peers = makePeers(settings, this.answer)
     this.founderKey = founder
@@ -99,18 +100,18 @@ export class Admission {
 
   /** Resolves with the identity under which the node may run. The caller must persist a new one. */
   async resolve(): Promise<MemberIdentity> {
-    const { data, stored, settings } = this
-    const { dataLoss } = stored
+    const { data, settings } = this
+    const { dataLoss } = this.stored
     if (dataLoss !== undefined) this.reportDataLoss(dataLoss)
     // An ordinary restart does not wait, and its peers should not find a listener without links.
     if (this.isIntact && !this.isJoining) {
-      const outcome = await this.decide(await this.peers.survey(this.addresses))
+      const outcome = await this.decide(await this.survey())
       if (typeof outcome !== "string") return outcome
     }
     const identity = await this.whileListening(() => this.wait())
     if (dataLoss === undefined) return identity
     // Until now, the data has stayed where `recover` can salvage it if no quorum is left.
-    const path = quarantineMembers(data, stored)
+    const path = quarantineMembers(data, this.stored)
     settings.report(`quarantined data moved: delete ${path} once member ${identity.id} is ready`)
     return identity
   }
@@ -148,7 +149,7 @@ export class Admission {
     const quietUntilMs = performance.now() + REPORT_AFTER_MS
     const announced = this.announced.promise
     for (;;) {
-      const statuses = await Promise.race([this.peers.survey(this.addresses), announced])
+      const statuses = await Promise.race([this.survey(), announced])
       signal?.throwIfAborted()
       const outcome = this.founded ?? (await this.decide(statuses!))
       if (typeof outcome !== "string") return outcome
@@ -158,17 +159,39 @@ export class Admission {
     }
   }
 
+  /** The node's cluster may have grown beyond its list, and need the new members for a quorum. */
+  private async survey(): Promise<ReadonlyArray<NodeStatus>> {
+    const { peers, addresses, settings } = this
+    const statuses = await peers.survey(addresses)
+    const unlisted = [...new Set(statuses.map(({ cluster }) => cluster))]
+      .map((cluster) => peers.view(cluster, statuses))
+      .map(({ active, hasQuorum }) =>
+        active && !hasQuorum ? listAddresses(active.group.nodes) : []
+      )
+      .filter((members) => members.includes(settings.address))
+      .flatMap((members) => members.filter((address) => !addresses.includes(address)))
+    return [...statuses, ...(await peers.survey(unlisted))]
+  }
+
   /** Returns the node's identity, or else what the node is waiting for. */
   private async decide(statuses: ReadonlyArray<NodeStatus>): Promise<MemberIdentity | string> {
-    const { peers, isIntact, isJoining, data } = this
+    const { peers, isIntact, isJoining, addresses, data } = this
     const { member } = this.stored
-    const newest = peers.findNewest(statuses)
-    if (member === undefined)
-      return newest
-        ? (this.describeRemoval(newest) ?? this.join(newest))
-        : this.waitForBootstrap(statuses)
-    if (newest !== undefined && newest.cluster > member.cluster)
-      return describeNewerCluster(data.path, member, newest)
+    if (member === undefined) {
+      const largest = peers
+        .listRunning(statuses)
+        .toSorted((a, b) => a.statuses.length - b.statuses.length)
+        .at(-1)
+      if (largest === undefined) return this.waitForBootstrap(statuses)
+      return this.describeRemoval(largest) ?? this.join(largest)
+    }
+    const rival = findRival(peers, member, this.group ?? member.group, { addresses, statuses })
+    if (rival?.cluster !== member.rival?.cluster) {
+      this.stored = { ...this.stored, member: { ...member, rival } }
+      saveIdentity(data, this.stored.member!)
+      return this.decide(statuses)
+    }
+    if (rival !== undefined) return describeRival(data.path, member, rival)
     const view = peers.view(member.cluster, statuses)
     // An interrupted join may have been canceled. It starts over, unless the quorum needs its vote.
     if (isIntact && !(isJoining && view.hasQuorum)) return member
@@ -178,16 +201,16 @@ export class Admission {
 
   /** Returns a message if the node has been a member, and the cluster does not want it back. */
   private describeRemoval({ active }: ClusterView): string | undefined {
-    const { address } = this.settings
+    const { address, program } = this.settings
     const members = listAddresses(active!.group.nodes)
     // `recover` leaves a cluster of one node, which the nodes with unusable data then fill up.
     const fillsVacancy =
       this.stored.dataLoss !== undefined && members.length < this.addresses.length
-    if (this.isEmpty || this.isJoining || fillsVacancy || members.includes(address))
-      return undefined
+    const isWanted = this.isEmpty || this.isJoining || this.isReadmitted || fillsVacancy
+    if (isWanted || members.includes(address)) return undefined
     return (
       `${address} is no longer a member of the cluster (members: ${members.join(", ")}): ` +
-      `stop this node, or empty ${this.data.path} to add it again`
+      `stop this node, or run: npx ${program} readmit --nodes ${members[0]},${address}`
     )
   }
 
@@ -270,6 +293,7 @@ export class Admission {
 
   /** Returns the reason for rejecting the step, if it is rejected. */
   private async change({ cluster, step }: Change): Promise<string | undefined> {
+    this.isReadmitted ||= step.case === "readmit" && cluster === this.stored.member?.cluster
     if (!this.isEmpty) return this.waitingFor
     if (step.case === "bootstrap") return bootstrap(this.peers, this.settings.template)
     if (step.case === "announce") return this.found(cluster, step.value)
@@ -306,6 +330,6 @@ const checkOwner = (member: MemberIdentity, settings: ClusterSettings, path: str
   if (address !== settings.address)
     throw new Error(
       `data directory ${path} belongs to the node at ${address} in cluster ${member.cluster}: ` +
-        "give each node its own directory"
+        "give each node its own directory, or mount this node's own volume"
     )
 }

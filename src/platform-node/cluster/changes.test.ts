@@ -3,6 +3,7 @@ import { describe, expect, it } from "vitest"
 import type { GroupConfig } from "../../runtime/group/Group.ts"
 import { generateKey } from "../keys/nodeKeys.ts"
 import { ChangeRefusedError, stepRemoval } from "./changes.ts"
+import { discover } from "./operator.ts"
 import { listAddresses, Peers } from "./peers.ts"
 import { type CallNode, makeStatus } from "./service.ts"
 
@@ -60,9 +61,20 @@ describe("a view of a cluster", () => {
         at === "n1:1" ? toStatus(at, forged, cluster) : toStatus(at, activeIn(real))
       const { peers, view } = await query(call, real)
       expect(view.epochs.map(({ group }) => group)).toEqual([real])
-      expect(peers.findNewest(await peers.survey(listAddresses(real.nodes)))?.cluster).toBe("ours")
+      const running = peers.listRunning(await peers.survey(listAddresses(real.nodes)))
+      expect(running).toMatchObject([{ cluster: "ours" }])
     }
   })
+})
+
+it("discover does not count a Byzantine member twice if it claims another address", async () => {
+  const real = makeGroup(1, 4, "byzantine")
+  const forged = activeIn({ ...makeGroup(9, 1), f: 0 })
+  const claimed = ["n5:1", "n1:1"]
+  const call: CallNode = async (at) =>
+    at === "n1:1" ? toStatus(claimed.shift()!, forged) : toStatus(at, activeIn(real))
+  const { view } = await discover({ call, addresses: listAddresses(real.nodes) })
+  expect(view?.active?.group).toEqual(real)
 })
 
 describe("a removal", () => {

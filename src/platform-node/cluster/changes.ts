@@ -196,6 +196,12 @@ export const stepRemoval = async (
   const { cluster, statuses, epochs, active } = view
   if (active === undefined) return statuses.length === 0 ? "no member has responded" : BUSY
   const { group } = active
+  const isNew = (node: MemberConfig) => !group.nodes.some(({ key }) => key === node.key)
+  const isJoining = ({ state, group, connected }: EpochView) =>
+    state === "announced" &&
+    group.nodes.some((node) => isLeaving(node) && isNew(node) && connected.includes(node.id))
+  // Its canceled join would only start over, so wait until the node can be removed.
+  if (afterEpoch === 0 && epochs.some(isJoining)) return "the node is still joining"
   const nodes = group.nodes.filter((node) => !isLeaving(node))
   if (nodes.length === group.nodes.length && active.number > afterEpoch) {
     const confirmed = mergeEpochs(statuses, (reporters) => isQuorum(group, reporters))

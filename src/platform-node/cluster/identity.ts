@@ -29,6 +29,14 @@ export interface MemberIdentity {
   readonly hasJoined: boolean
   /** Why this member must never run again, once its data is known to be corrupt or stale. */
   readonly dataLoss?: string
+  /** The cluster to which this member has yielded. See rivals.ts. */
+  readonly rival?: Rival | undefined
+}
+
+export interface Rival {
+  readonly cluster: string
+  /** The addresses at which its members were running. */
+  readonly addresses: ReadonlyArray<string>
 }
 
 /** The key with which an empty node has offered to found a cluster. It has never voted. */
@@ -98,13 +106,16 @@ export const readIdentity = (data: Disk): StoredIdentity => {
 const listMembers = (data: Disk): ReadonlyArray<string> =>
   data.list().filter((name) => /^\d+$/.test(name))
 
-/** Returns whether the member has ended its last epoch. */
-export const hasLeft = (data: Disk, id: NodeId): boolean => {
-  if (!data.list().includes(`${id}`)) return false
+/** Returns the newest membership in a member's log, or `undefined` if its last epoch ended. */
+export const readNewestGroup = (
+  data: Disk,
+  { id, group }: MemberIdentity
+): GroupConfig | undefined => {
+  if (!data.list().includes(`${id}`)) return group
   const disk = data.openDirectory!(`${id}`)
-  const file = readMetadataFile<{ live: ReadonlyArray<unknown> }>(disk, MANIFEST_FILE)
+  const file = readMetadataFile<{ live: ReadonlyArray<GroupConfig> }>(disk, MANIFEST_FILE)
   // The node reports a corrupt file when it starts.
-  return "value" in file && file.value?.live.length === 0
+  return "value" in file && file.value !== undefined ? file.value.live.at(-1) : group
 }
 
 /** Deletes the WALs of the member IDs that this node had before `id`. */

@@ -9,7 +9,8 @@ import type { NodeStatus } from "../../../gen/quorate/v1/cluster_pb.ts"
 import type { GroupConfig } from "../../runtime/group/Group.ts"
 import type { EpochInfo } from "../../runtime/host/Reconfigurator.ts"
 import { getOwnNode, type MemberIdentity } from "./identity.ts"
-import { type ClusterView, isStatusOf, listAddresses, type Peers } from "./peers.ts"
+import { type ClusterView, getQuorumSize, isStatusOf, listAddresses, type Peers } from "./peers.ts"
+import { describeRival, findRival, RivalError } from "./rivals.ts"
 import type { ClusterSettings } from "./settings.ts"
 
 const MONITOR_MS = 1_000
@@ -28,17 +29,6 @@ export class RemovedError extends Error {
   }
 }
 
-/**
- * A newer cluster runs at this node's addresses. Volumes that are left over from an earlier
- * installation can form a quorum of their own, and clients must not find two clusters.
- */
-export class SupersededError extends Error {}
-
-export const describeNewerCluster = (path: string, own: MemberIdentity, newer: ClusterView) =>
-  `data directory ${path} belongs to another cluster: it holds ${own.cluster}, but the newer ` +
-  `cluster ${newer.cluster} runs at ${newer.statuses.map(({ address }) => address).join(", ")}; ` +
-  "mount the right volume, or empty the directory to join the newer cluster"
-
 interface MonitoredMember {
   readonly settings: ClusterSettings
   readonly identity: MemberIdentity
@@ -48,24 +38,35 @@ interface MonitoredMember {
   readonly isStarting: boolean
 }
 
-/** @throws RemovedError while the member is starting, SupersededError, or the signal's reason */
+/** @throws as {@link checkPeers} does, or the signal's reason */
 export const monitor = async (member: MonitoredMember, signal: AbortSignal): Promise<never> => {
-  const { settings, identity, peers } = member
-  for (; ; await sleep(MONITOR_MS, undefined, { signal, ref: false })) {
-    const { epoch, isStarting } = member
-    const { group, connected } = epoch
-    const linked = group.nodes.filter(({ id }) => id === identity.id || connected.includes(id))
-    const addresses = listAddresses([...group.nodes, ...settings.template.nodes]).filter(
-      (address) => isStarting || !listAddresses(linked).includes(address)
-    )
-    const statuses = await peers.survey(addresses)
-    signal.throwIfAborted()
-    const newest = peers.findNewest(statuses)
-    if (group.durable && newest !== undefined && newest.cluster > identity.cluster)
-      throw new SupersededError(describeNewerCluster(settings.dataDir, identity, newest))
-    if (isStarting) checkRemoval(identity, group, peers.view(identity.cluster, statuses))
-    for (const status of statuses) examine(member, status)
+  for (; ; await sleep(MONITOR_MS, undefined, { signal, ref: false })) await checkPeers(member)
+}
+
+/** @throws RemovedError or RivalError, but only while the member is starting */
+export const checkPeers = async (member: MonitoredMember): Promise<void> => {
+  const { settings, identity, peers, epoch, isStarting } = member
+  const { group, connected } = epoch
+  const linked = group.nodes.filter(({ id }) => id === identity.id || connected.includes(id))
+  const addresses = listAddresses([...group.nodes, ...settings.template.nodes]).filter(
+    (address) => isStarting || !listAddresses(linked).includes(address)
+  )
+  const statuses = await peers.survey(addresses)
+  if (member.isStarting) {
+    const rival = findRival(peers, identity, group, { addresses, statuses })
+    if (rival !== undefined) throw new RivalError(describeRival(settings.dataDir, identity, rival))
+    checkRemoval(identity, group, peers.view(identity.cluster, statuses))
   }
+  for (const status of statuses) examine(member, status)
+  const empty = group.nodes.filter((node) =>
+    statuses.some((it) => it.address === node.address && it.founder && it.key !== node.key)
+  )
+  if (group.nodes.length - empty.length >= getQuorumSize(group)) return
+  peers.report(
+    settings.address,
+    `quorum lost: ${listAddresses(empty).join(", ")} started without their data; mount their ` +
+      "volumes, or else see docs/operations/disaster-recovery.md"
+  )
 }
 
 const examine = ({ settings, identity, peers, epoch }: MonitoredMember, status: NodeStatus) => {

@@ -1,17 +1,18 @@
 /**
- * The procedures behind the commands `bootstrap`, `status` and `remove`. They keep no state of
- * their own, so they can be interrupted and repeated at any point.
+ * The procedures behind the commands `bootstrap`, `status`, `remove` and `readmit`. They keep no
+ * state, so they can be interrupted and repeated at any point.
  */
 import { setTimeout as sleep } from "node:timers/promises"
 import type { NodeStatus } from "../../../gen/quorate/v1/cluster_pb.ts"
 import type { FaultModel } from "../../quorum/FaultModel.ts"
-import { POLL_MS, stepRemoval } from "./changes.ts"
+import { checkChangeable, POLL_MS, stepRemoval } from "./changes.ts"
 import { mergeEpochs } from "./epochViews.ts"
 import {
   type ClusterView,
   countUntrusted,
   decodeGroup,
   describeFailure,
+  isServing,
   isStatusOf,
   listAddresses,
   Peers
@@ -58,10 +59,17 @@ export const discover = async ({ call, addresses, expected }: Endpoints): Promis
   const { epochs } = peers.view(clusters[0] ?? "", named)
   const known = epochs.filter(({ state }) => state !== "canceled" && state !== "over")
   const members = listAddresses(known.flatMap(({ group }) => group.nodes))
-  const more = await peers.survey(members.filter((it) => !named.some((a) => a.address === it)))
-  const statuses = dedupe([...first, ...more])
+  // An endpoint can claim any address, so a Byzantine node could otherwise be counted twice.
+  const usable = named.filter(
+    (it) => faults === "crash" || responses[addresses.indexOf(it.address)] === it
+  )
+  const more = await peers.survey(members.filter((at) => !usable.some((it) => it.address === at)))
+  const statuses = dedupe([
+    ...first.filter((it) => usable.includes(it) || !named.includes(it) || it.epochs.length === 0),
+    ...more
+  ])
   for (const [address, problem] of peers.problems) problems.set(address, problem)
-  const view = peers.view(clusters[0] ?? "", dedupe([...named, ...more]))
+  const view = peers.view(clusters[0] ?? "", [...usable, ...more])
   const causes = [...first.map((it) => describeNode(it, name)), ...problems.values()].join("; ")
   const isFound = clusters.length === 1 && view.epochs.length > 0
   const problem =
@@ -132,33 +140,64 @@ export const bootstrapCluster = (endpoints: Endpoints, patience: Patience): Prom
     return error || "the founders have yet to start"
   })
 
-/** Through a forwarded port, only one node may be reachable. If it is ready, it has a quorum. */
-const isServing = ({ active, statuses }: ClusterView): boolean =>
-  active !== undefined &&
-  statuses.filter(({ isReady }) => isReady).length >
-    countUntrusted(active.group.faults, statuses.length)
-
 const describeMissing = ({ cluster, epochs, statuses }: ClusterView): string => {
   const { nodes } = epochs.at(-1)!.group
   const missing = nodes.filter((node) => !statuses.some((it) => isStatusOf(node, it) && it.isReady))
   return `cluster ${cluster} exists, but is waiting for ${listAddresses(missing).join(", ")}`
 }
 
-/** Resolves once a quorum runs a membership without these addresses. @throws ChangeRefusedError */
+/**
+ * Resolves once a quorum runs a membership without these addresses.
+ * @param onAbsent receives the addresses that were not members to begin with
+ * @throws ChangeRefusedError
+ */
 export const removeMembers = (
   endpoints: Endpoints,
   leaving: ReadonlyArray<string>,
-  patience: Patience
+  patience: Patience,
+  onAbsent?: (addresses: ReadonlyArray<string>) => void
 ): Promise<ClusterView> => {
   let { addresses } = endpoints
   let cluster: string | undefined
   return pollUntil(patience, async () => {
     const { peers, view, problem } = await discover({ ...endpoints, addresses })
     if (view === undefined) return problem
+    const known = listAddresses((view.active ?? view.epochs.at(-1)!).group.nodes)
+    if (cluster === undefined) onAbsent?.(leaving.filter((address) => !known.includes(address)))
     cluster ??= view.cluster
     if (view.cluster !== cluster) return `expected cluster ${cluster}, but found ${view.cluster}`
     // The endpoints may be among the members that leave.
     if (view.active !== undefined) addresses = listAddresses(view.active.group.nodes)
     return (await stepRemoval(peers, view, ({ address }) => leaving.includes(address))) ?? view
   })
+}
+
+/** Lets the removed nodes among the endpoints join again, and resolves once all are members. */
+export const readmitMembers = (endpoints: Endpoints, patience: Patience): Promise<ClusterView> => {
+  // An address never returns to this list, so that a slow run cannot undo a later removal.
+  let missing = endpoints.addresses
+  return pollUntil(patience, async () => {
+    const { peers, view, statuses, problems, problem } = await discover(endpoints)
+    if (view?.active === undefined) return problem
+    const { nodes } = view.active.group
+    missing = missing.filter((address) => {
+      const status = statuses.find((it) => it.address === address)
+      return !nodes.some((node) => (status ? isStatusOf(node, status) : node.address === address))
+    })
+    if (missing.length === 0) return view
+    checkChangeable(view)
+    await peers.send(view.cluster, missing, { case: "readmit", value: true })
+    const explain = (address: string) =>
+      problems.get(address) ?? statuses.find((it) => it.address === address)?.waitingFor
+    return missing.map((address) => `${address} is not a member (${explain(address)})`).join("; ")
+  })
+}
+
+/** Lists the endpoints and the members that `kept` lacks, as far as the cluster responds. */
+export const listOthers = async (
+  endpoints: Endpoints,
+  kept: ReadonlyArray<string>
+): Promise<ReadonlyArray<string>> => {
+  const members = listAddresses((await discover(endpoints)).view?.active?.group.nodes ?? [])
+  return [...new Set([...endpoints.addresses, ...members])].filter((it) => !kept.includes(it))
 }

@@ -46,6 +46,12 @@ export const isQuorum = (members: Members, statuses: ReadonlyArray<NodeStatus>):
   members.nodes.filter((node) => statuses.some((it) => isStatusOf(node, it))).length >=
   getQuorumSize(members)
 
+/** Returns whether a correct member is ready, which implies that it has links to a quorum. */
+export const isServing = ({ active, statuses }: ClusterView): boolean =>
+  active !== undefined &&
+  statuses.filter(({ isReady }) => isReady).length >
+    countUntrusted(active.group.faults, active.group.nodes.length)
+
 /** Returns how many of `size` nodes may send false reports. */
 export const countUntrusted = (faults: FaultModel, size: number): number =>
   faults === "crash" ? 0 : getFaultsMax(faults, size)
@@ -105,10 +111,10 @@ export class Peers {
     return { cluster, statuses, epochs, active, hasQuorum }
   }
 
-  /** Returns the newest cluster of which a quorum has responded. */
-  findNewest(statuses: ReadonlyArray<NodeStatus>): ClusterView | undefined {
+  /** Returns the clusters of which a quorum has responded, from the oldest to the newest. */
+  listRunning(statuses: ReadonlyArray<NodeStatus>): ReadonlyArray<ClusterView> {
     const clusters = [...new Set(statuses.map(({ cluster }) => cluster))].sort()
-    return clusters.map((cluster) => this.view(cluster, statuses)).findLast((it) => it.hasQuorum)
+    return clusters.map((cluster) => this.view(cluster, statuses)).filter((it) => it.hasQuorum)
   }
 
   /** Reports a problem, unless it is the last one that was reported for the address. */

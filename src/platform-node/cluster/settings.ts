@@ -86,5 +86,7 @@ export const parseNodes = (
   const invalid = addresses.find((it) => !/^[^\s/]+:\d+$/.test(it) || !URL.canParse(`http://${it}`))
   if (invalid !== undefined)
     throw new TypeError(`invalid address "${invalid}" in ${source}: expected host:port`)
+  const duplicate = addresses.find((address, i) => addresses.indexOf(address) < i)
+  if (duplicate !== undefined) throw new TypeError(`duplicate address "${duplicate}" in ${source}`)
   return addresses
 }

@@ -23,10 +23,10 @@ export class ServiceCluster extends ProcessGroup {
 
   protected override getCommand(id: number, args: ReadonlyArray<string>): NodeCommand {
     const env = {
-      NODES: this.addresses.join(","),
-      ID: `${id}`,
+      QUORATE_NODES: this.addresses.join(","),
+      QUORATE_ID: `${id}`,
       PORT: `${this.httpPorts[id - 1]}`,
-      DATA_DIR: this.dataDir(id)
+      QUORATE_DATA_DIR: this.dataDir(id)
     }
     return { args, env, input: "open" }
   }

@@ -65,7 +65,7 @@ it("the deployment guide scales a cluster from 3 to 5 to 3 replicas under load",
       .replace("node server.ts", run("examples/booking/server.ts"))
       .replace("npx quorate-replicated", run("packages/quorate-replicated/src/cli/main.ts"))
       // Without `exec`, the shell would receive the signals that are meant for the replica.
-      .replace(/^NODES=/m, "exec env NODES=")
+      .replace(/^QUORATE_NODES=/m, "exec env QUORATE_NODES=")
   const cwd = makeTempDir()
   await execute("sh", ["-c", make!], { cwd })
   const startAt = (commands: string, self: number): Program => {

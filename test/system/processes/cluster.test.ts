@@ -50,8 +50,10 @@ it("quorate-kv bootstraps, replaces a disk, and adds and removes a node", async 
   await succeed(BOOTSTRAP!)
   await succeed(PUT!)
   await first!.stop("SIGKILL")
-  run(SERVE!.replace("data-1", "data-new"))
   const fourth = run(ADD!)
+  await eventually(async () => /epoch 2/.test((await run(STATUS!).ended).stdout))
+  // The quorum now needs the fourth node, which this node's list lacks.
+  run(SERVE!.replace("data-1", "data-new"))
   await eventually(async () => assert.lengthOf((await succeed(STATUS!)).match(/ ready/g)!, 4))
   await succeed(REMOVE!)
   assert.strictEqual((await fourth.stop("SIGTERM")).code, 0)

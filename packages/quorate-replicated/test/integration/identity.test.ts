@@ -78,16 +78,38 @@ it("a replica with an earlier cluster's disk neither serves nor disturbs the oth
   expect(warnings.join("\n")).not.toContain("quarantined")
 })
 
-it("leftover disks that form a quorum yield to the newer cluster at their addresses", async () => {
-  const { nodes, start, startAll, warns } = await setUp()
+it("leftover disks that form a quorum stay out, even while the cluster is down", async () => {
+  const { nodes, warnings, start, startAll, warns } = await setUp()
   await stopAll(await startAll("earlier"))
-  const leftovers = await Promise.all([2, 3].map((id) => start("earlier", id)))
-  await start("current", 1, { nodes: nodes.slice(0, 1) })
-  for (const { stopped } of leftovers) await expect(stopped).rejects.toThrow("the newer cluster")
-  await stopAll(leftovers)
-  const restarted = Promise.race([2, 3].map((id) => start("earlier", id)))
-  await warns(/^data directory \S+earlier-2 belongs to another cluster/)
-  expect(await isPending(restarted)).toBe(true)
+  const current = await start("current", 1, { nodes: nodes.slice(0, 1) })
+  for (const isUp of [true, false]) {
+    if (!isUp) await current.stop()
+    warnings.length = 0
+    const aborter = new AbortController()
+    const leftovers = [2, 3].map((id) => start("earlier", id, { signal: aborter.signal }))
+    for (const id of [2, 3])
+      await warns(new RegExp(`^data directory \\S+-${id} belongs to another`))
+    aborter.abort()
+    for (const leftover of leftovers) await expect(leftover).rejects.toThrow("aborted")
+  }
+})
+
+it("a newer cluster's volume stays out although it is a quorum by itself", async () => {
+  const { nodes, start, startAll, warns } = await setUp()
+  await stopAll(await startAll("a"))
+  await (await start("newer", 3, { nodes: nodes.slice(2), id: 1 })).stop()
+  const [first] = await Promise.all([1, 2].map((id) => start("a", id)))
+  const foreign = start("newer", 3)
+  await warns(/^data directory \S+newer-3 belongs to another cluster/)
+  expect(await first!.commands.add("a", LONG_TIMEOUT)).toBe(1)
+  expect(await isPending(foreign)).toBe(true)
+})
+
+it("the last replica with data reports that the others have lost theirs", async () => {
+  const { start, startAll, warns } = await setUp()
+  await stopAll((await startAll("a")).slice(1))
+  for (const id of [2, 3]) void start("b", id)
+  await warns(/^quorum lost: .* started without their data/)
 })
 
 it("replacing a disk produces no warning about the configuration", async () => {
@@ -103,7 +125,7 @@ it("replacing a disk produces no warning about the configuration", async () => {
   expect(warnings.filter((line) => /mismatch|wrong_group/.test(line))).toEqual([])
 })
 
-it("a cluster shrinks from three running replicas to one", async () => {
+it("a cluster shrinks from three replicas to one, and readmits one on request", async () => {
   const { nodes, start, startAll, warns } = await setUp()
   const replicas = await startAll("a")
   for (const i of [2, 1]) {
@@ -114,9 +136,10 @@ it("a cluster shrinks from three running replicas to one", async () => {
     expect((await remove()).stdout).toBe(stdout)
     await replicas[0]!.commands.add("a", LONG_TIMEOUT)
   }
-  void start("a", 3)
+  const removed = start("a", 3)
   await warns(/is no longer a member of the cluster/)
-  expect(replicas[0]!.state.items).toHaveLength(2)
+  expect((await runCommand(["readmit", "--nodes", `${nodes[0]},${nodes[2]}`])).code).toBe(0)
+  expect((await removed).state.items).toHaveLength(2)
 })
 
 it("a remote client stays with its cluster when an address leads to another", async () => {

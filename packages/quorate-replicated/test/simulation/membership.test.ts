@@ -254,7 +254,7 @@ describe("a replica that restarts with its old data", () => {
       },
       hasEnded ? LINGER_MS.short : LINGER_MS.long
     )
-    assert.match(trace, /is no longer a member of the cluster .*empty \/data to add it again/)
+    assert.match(trace, /is no longer a member of the cluster .*readmit/)
   })
 
   it("rejoins and keeps its data if all other members were replaced meanwhile", async () => {

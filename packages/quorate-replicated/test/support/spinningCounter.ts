@@ -14,8 +14,8 @@ const counter = replicated({
     loop: spin
   }
 })
-const { PORT, ID, NODES, DATA_DIR = "" } = process.env
-const node = await counter.start({ nodes: NODES, id: ID, dataDir: DATA_DIR })
+const { PORT } = process.env
+const node = await counter.start({})
 /** A spinning replica occupies a CPU core, which can slow down the other replicas' election. */
 const LONG_TIMEOUT = { timeoutMs: 300_000 }
 createServer((request, response) => {

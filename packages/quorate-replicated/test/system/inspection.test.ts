@@ -25,7 +25,7 @@ import { awaitStatus } from "../support/fakeConsensus.ts"
 const startProgram = async () => {
   const [port, own] = await findFreePorts(2)
   const address = `127.0.0.1:${own}`
-  const env = { PORT: `${port}`, NODES: address, DATA_DIR: `${makeTempDir()}/data` }
+  const env = { PORT: `${port}`, QUORATE_NODES: address, QUORATE_DATA_DIR: `${makeTempDir()}/data` }
   const program = runSource("examples/booking/server.ts", [], { env })
   await program.started
   const book = async (seat: string, user: string): Promise<void> => {

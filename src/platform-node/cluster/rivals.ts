@@ -1,0 +1,49 @@
+/**
+ * Keeps two clusters from serving at the same addresses.
+ *
+ * Volumes that are left over from an earlier installation can form a quorum of their own. Two
+ * clusters are *rivals* if one of them runs at the address of the other's member.
+ *
+ * Invariants:
+ * - A cluster that is serving never yields, so no foreign volume can stop it.
+ * - A node does not start beside a rival that is serving. If both are starting, the newer one wins.
+ * - A node that has yielded remembers it, and does not take over while its rival is merely down.
+ */
+import type { NodeStatus } from "../../../gen/quorate/v1/cluster_pb.ts"
+import type { GroupConfig } from "../../runtime/group/Group.ts"
+import type { MemberIdentity, Rival } from "./identity.ts"
+import { isServing, listAddresses, type Peers } from "./peers.ts"
+
+/**
+ * Returns the cluster to which a starting member must yield, if there is one.
+ *
+ * @param group the newest membership of the member's cluster that it knows
+ * @param statuses the responses from `addresses`, which include the member's own
+ */
+export const findRival = (
+  peers: Peers,
+  { cluster, rival }: MemberIdentity,
+  group: GroupConfig,
+  { addresses, statuses }: { addresses: ReadonlyArray<string>; statuses: ReadonlyArray<NodeStatus> }
+): Rival | undefined => {
+  if (!group.durable || isServing(peers.view(cluster, statuses))) return undefined
+  const own = listAddresses(group.nodes)
+  const running = peers.listRunning(statuses).find((other) => {
+    const overlaps = other.active!.group.nodes.some(({ address }) => own.includes(address))
+    return other.cluster !== cluster && overlaps && (isServing(other) || other.cluster > cluster)
+  })
+  if (running !== undefined)
+    return { cluster: running.cluster, addresses: running.statuses.map(({ address }) => address) }
+  const mayRemain = (address: string) =>
+    addresses.includes(address) &&
+    !statuses.some((it) => it.address === address && it.cluster !== rival!.cluster)
+  return rival?.addresses.some(mayRemain) ? rival : undefined
+}
+
+export const describeRival = (path: string, own: MemberIdentity, rival: Rival): string =>
+  `data directory ${path} belongs to another cluster: it holds ${own.cluster}, but ` +
+  `${rival.cluster} was running first at ${rival.addresses.join(", ")}; decide which of the two ` +
+  "should run here, and give the other's nodes empty directories"
+
+/** A starting node has found a rival. */
+export class RivalError extends Error {}
