@@ -1,6 +1,6 @@
 /** Compiles the library into dist. `npm pack` runs this script, and then bundles the commands. */
 import { execFileSync } from "node:child_process"
-import { globSync, readFileSync, rmSync, writeFileSync } from "node:fs"
+import { cpSync, globSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import { resolve } from "node:path"
 import manifest from "../package.json" with { type: "json" }
 
@@ -15,6 +15,7 @@ const tsc = (...args: ReadonlyArray<string>): string => {
 }
 
 rmSync("dist", { recursive: true, force: true })
+cpSync("packages/chart", "dist/chart", { recursive: true })
 // Editors read doc comments from the declarations, so the JavaScript does not repeat them.
 tsc("-p", "tsconfig.build.json", "--emitDeclarationOnly")
 tsc("-p", "tsconfig.build.json", "--declaration", "false", "--removeComments", "--noCheck")

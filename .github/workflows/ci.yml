@@ -9,7 +9,7 @@ permissions:
 jobs:
   gate:
     runs-on: ubuntu-latest
-    timeout-minutes: 60
+    timeout-minutes: 90
     # .ci/run installs Debian packages, and the tests create network namespaces.
     container:
       image: node:24-bookworm
@@ -24,6 +24,7 @@ jobs:
         with:
           go-version-file: test/support/connectConformance/go.mod
           cache-dependency-path: test/support/connectConformance/go.sum
+      - uses: mamba-org/setup-micromamba@v2
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: apt-get -qq update && apt-get -qq install -y python3-pip
       - run: .ci/run

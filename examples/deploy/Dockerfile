@@ -1,14 +1,14 @@
-# Build from the repository root: docker build --tag quorate-kv --file examples/deploy/Dockerfile .
+# Build from the repository root: docker build --tag quorate:1 --file examples/deploy/Dockerfile .
 FROM node:24-slim AS build
 WORKDIR /quorate
 COPY . .
-RUN npm ci && npm run prepack
+RUN npm ci --ignore-scripts && npx rolldown --config tools/kubernetes/rolldown.config.ts
 
 FROM node:24-slim
-# The program is bundled with its dependencies.
-COPY --from=build /quorate/dist/bin /opt/quorate-kv
+COPY --from=build /quorate/dist/image /opt/quorate
+RUN for program in quorate quorate-kv pbft; do \
+      chmod +x /opt/quorate/$program.cjs && ln -s /opt/quorate/$program.cjs /usr/local/bin/$program; \
+    done
 # Kubernetes can verify runAsNonRoot only for a numeric user ID. 1000 is the `node` user.
 USER 1000
-# The exec form delivers SIGTERM directly to Node.js, so a leader can transfer leadership before it
-# exits.
-ENTRYPOINT ["node", "/opt/quorate-kv/quorate-kv.cjs"]
+CMD ["quorate-kv", "serve"]

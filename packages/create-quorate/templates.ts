@@ -34,6 +34,7 @@ const TEMPLATES = {
       "bracha.ts",
       "bracha.test.ts",
       "server.ts",
+      "cluster.ts",
       "client.ts",
       "start.ts",
       "group.json"

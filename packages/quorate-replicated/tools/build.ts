@@ -2,7 +2,7 @@
  * Builds the package, which bundles its whole runtime. `npm pack` runs this script.
  * See docs/decisions/0078-self-contained-package.md.
  */
-import { rmSync } from "node:fs"
+import { cpSync, rmSync } from "node:fs"
 import { isBuiltin } from "node:module"
 import { join } from "node:path"
 import { build, type Plugin } from "rolldown"
@@ -34,6 +34,7 @@ const COMMON_OPTIONS = {
 }
 
 rmSync(DIST, { recursive: true, force: true })
+cpSync(join(PACKAGE, "../chart"), join(DIST, "chart"), { recursive: true })
 const input = ENTRY_POINTS.map((name) => [name, join(PACKAGE, `src/${name}.ts`)])
 const library = makePublishOptions(Object.fromEntries(input), DIST)
 await build({ ...library, ...COMMON_OPTIONS, plugins: [PORTABLE, ...library.plugins] })

@@ -270,7 +270,7 @@ export const suite = defineSuite(
       source: "Castro and Liskov, 1999, section 4.4",
       edits: { [ORDERING]: [['"batch conflicts with the NewView message"', "undefined"]] },
       violation: UNSAFE,
-      seed: 37002054
+      seed: 37002061
     },
     "pbft-proposal-below-checkpoint": {
       summary: "A backup ignores a new view's checkpoint, and accepts proposals below it",

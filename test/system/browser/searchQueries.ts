@@ -16,7 +16,7 @@ export const SEARCH_QUERIES: Readonly<Record<string, ReadonlyArray<string>>> = {
   compaction: ["concepts/durability"],
   watch: ["source/apps/paxos/", "reference/quorate-kv-cli"],
   "distributed lock": ["source/apps/paxos/", "services/idempotency"],
-  kubernetes: ["operations/deployment"],
+  kubernetes: ["operations/kubernetes"],
   "health check": ["operations/deployment"],
   prometheus: ["operations/observability", "reference/metrics"],
   opentelemetry: ["operations/observability"],

@@ -1,11 +1,7 @@
-/**
- * Runs what examples/deploy configures for Kubernetes and systemd, with the same commands, users,
- * files and host names, on simulated machines that each have their own address.
- */
+/** Follows the systemd instructions of examples/deploy, on machines in separate namespaces. */
 import { spawnSync } from "node:child_process"
 import {
   chmodSync,
-  chownSync,
   cpSync,
   mkdirSync,
   mkdtempSync,
@@ -15,35 +11,14 @@ import {
   writeFileSync
 } from "node:fs"
 import { tmpdir } from "node:os"
-import { basename, dirname, join, parse as parsePath } from "node:path"
-import * as Yaml from "effect/encoding/Yaml"
-import * as Result from "effect/Result"
+import { dirname, join, parse as parsePath } from "node:path"
 import { type OutputOptions, type RolldownOptions, rolldown } from "rolldown"
 import { afterAll, assert, beforeAll, describe, it } from "vitest"
 import quorateKv from "../../../rolldown.config.ts"
-import { compileText } from "../../repository/compile.ts"
 import { readSource } from "../../repository/sources.ts"
-import { execute, makeTempDir, Program } from "../../support/processes/program.ts"
+import { Program } from "../../support/processes/program.ts"
 
 const read = (file: string): string => readSource(`examples/deploy/${file}`).text
-const parse = (file: string): ReadonlyArray<any> => Result.getOrThrow(Yaml.parseAll(read(file)))
-
-const [service, budget, replicas] = parse("kubernetes/quorate-kv.yaml")
-const { spec: pod } = replicas.spec.template
-const [container] = pod.containers
-const [generated] = parse("kubernetes/kustomization.yaml")
-const [firstStart] = parse("first-start/kustomization.yaml")
-
-it("the Kubernetes manifests contain only known fields", async () => {
-  const text = `
-import type { StatefulSet } from "kubernetes-types/apps/v1.js"
-import type { Service } from "kubernetes-types/core/v1.js"
-import type { PodDisruptionBudget } from "kubernetes-types/policy/v1.js"
-export const service: Service = ${JSON.stringify(service)}
-export const budget: PodDisruptionBudget = ${JSON.stringify(budget)}
-export const replicas: StatefulSet = ${JSON.stringify(replicas)}`
-  assert.deepEqual(await compileText("tsconfig.json", text), [])
-})
 
 /** Creates the machines. Each has an address, a host name and an overlay of this file system. */
 const NETWORK = `set -e
@@ -101,7 +76,7 @@ class Machine {
 }
 const PATH = "/mnt:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-/** The directory of the bundled programs, which npm installs and the image contains. */
+/** The directory of the bundled programs, which npm installs. */
 const PROGRAMS = mkdtempSync(join(tmpdir(), "quorate-deploy-"))
 afterAll(() => rmSync(PROGRAMS, { recursive: true }))
 beforeAll(async () => {
@@ -141,137 +116,41 @@ const isReady = (url) => fetch(url).then(({ ok }) => ok, () => false)
 for (const url of process.argv.slice(1))
   while (!(await isReady(url))) await new Promise((again) => setTimeout(again, 20))`
 
-const withId = (text: string, id: number): string => text.replace("$(ID)", `${id}`)
-
-/** Mounts a pod's volumes in its machine: the files from `quorate keygen`, and a data disk. */
-const mount = (machine: Machine, id: number, keys: string): void => {
-  const { fsGroup } = pod.securityContext
-  const own = (path: string, mode: number): void => {
-    chownSync(machine.path(path), 0, fsGroup)
-    chmodSync(machine.path(path), mode)
-  }
-  for (const { name, mountPath, subPathExpr } of container.volumeMounts) {
-    const volume = pod.volumes.find((it: any) => it.name === name)
-    if (volume === undefined) {
-      mkdirSync(machine.path(mountPath), { recursive: true })
-      own(mountPath, 0o2775)
-      continue
-    }
-    const [{ files }] = volume.secret ? generated.secretGenerator : generated.configMapGenerator
-    for (const file of files.map((path: string) => basename(path))) {
-      if (subPathExpr !== undefined && file !== withId(subPathExpr, id)) continue
-      const path = subPathExpr === undefined ? join(mountPath, file) : mountPath
-      machine.write(path, readFileSync(join(keys, file), "utf8"))
-      own(path, volume.secret?.defaultMode ?? 0o644)
-    }
-  }
-}
-
 const isAllowed =
   spawnSync(APART[0], [...APART.slice(1), "mount", "-t", "tmpfs", "t", "/run"]).status === 0
 
 // Creating the machines requires root and support for namespaces.
 describe.runIf(isAllowed)("the deployment examples on separate machines", () => {
-  it("start replicas as Kubernetes does, and recover from a lost volume", async () => {
-    const { name, spec } = { ...replicas.metadata, ...replicas }
-    const ids = Array.from({ length: spec.replicas }, (_, i) => spec.ordinals.start + i)
-    const { all, answer } = await machines(ids.map((id) => `${name}-${id}.${spec.serviceName}`))
-    const keys = join(makeTempDir(), "keys")
-    const made = ["keygen", "--from", "examples/deploy/kubernetes/group.json", "--out", keys]
-    await execute(join(PROGRAMS, "quorate.cjs"), made)
-
-    const { fsGroup } = pod.securityContext
-    const [, user] = /^USER (.*)$/m.exec(read("Dockerfile"))!
-    const entry = JSON.parse(/^ENTRYPOINT (.*)$/m.exec(read("Dockerfile"))![1]!)
-    const [{ value: init }] = Result.getOrThrow(Yaml.parse(firstStart.patches[0].patch)) as any
-    for (const [i, machine] of all.entries()) mount(machine, ids[i]!, keys)
-    const start = (i: number, ...more: ReadonlyArray<string>) => {
-      const args = [...container.args, ...more].map((word) => withId(word, ids[i]!))
-      return all[i]!.run([...entry, ...args], `${user}:${fsGroup}`)
-    }
-    const client = (...words: ReadonlyArray<string>) =>
-      all[0]!.run([...entry, ...words], `${user}:${fsGroup}`)
-    const file = "/etc/quorate/group.json"
-
-    const running = ids.map((_, i) => start(i, init))
-    await answer(container.startupProbe.httpGet.path, running)
-    await answer(container.readinessProbe.httpGet.path, running)
-    // The pods have no client key, so a client in a pod uses the node's key.
-    const access = ["--group", file, "--key", "/run/quorate/node.pem"]
-    assert.match((await client("put", "a", "0", "--group", file).ended).stderr, /unauthorized key/)
-    assert.strictEqual((await client("put", "a", "1", ...access).ended).stdout, "ok\n")
-
-    // Follow the README's procedure for a lost volume.
-    await running[1]!.stop("SIGKILL")
-    rmSync(all[1]!.path("/var/lib/quorate/data"), { recursive: true })
-    const commands = read("README.md").split("### Recover from a lost volume")[1]!
-    const [, words] = /quorate-kv\.cjs (members replace .*)'$/m.exec(commands)!
-    cpSync(all[0]!.path(file), all[0]!.path("/tmp/group.json"))
-    chownSync(all[0]!.path("/tmp/group.json"), Number(user), fsGroup)
-    const replacing = client(...words!.split(" "))
-    await replacing.prints(/waiting for node 2/)
-    const next = readFileSync(all[0]!.path("/tmp/group.epoch-2.json"), "utf8")
-    for (const i of [2, 1]) {
-      all[i]!.write(file, next)
-      await running[i]!.stop("SIGTERM")
-      running[i] = start(i, init)
-    }
-    assert.deepInclude(await replacing.ended, {
-      code: 0,
-      stdout: "membership changed: the members are 1, 2, 3\n"
-    })
-
-    assert.strictEqual((await running[1]!.stop("SIGTERM")).code, 0)
-    running[1] = start(1)
-    await answer(container.readinessProbe.httpGet.path, running)
-    assert.strictEqual((await client("get", "a", ...access).ended).stdout, "1\n")
-  })
-
-  it("start replicas as systemd does, after a manual first start", async () => {
+  it("start replicas as systemd does, and bootstrap them", async () => {
     const { all, answer } = await machines(["one", "two", "three"])
     const unit = read("quorate-kv.service")
     const [, page] = read("README.md").split("## Deploy with systemd")
-    const [prepare, first] = [...page!.matchAll(/```sh\n(.*?)```/gs)].map(
-      ([, commands]) => commands!
+    const [prepare, bootstrap] = [...page!.matchAll(/```sh\n(.*?)```/gs)].map(([, commands]) =>
+      commands!.replaceAll(/^ +/gm, "").replace("YOUR_SECRET", "0123456789abcdef")
     )
-    const shell = (machine: Machine, commands: string) => machine.run(["sh", "-ec", commands])
-
-    const printed = all.map((machine) => shell(machine, prepare!).prints(/\b[0-9a-f]{64}\b/))
-    const keys = (await Promise.all(printed)).map(([key]) => key)
-    const group = JSON.parse(read("kubernetes/group.json"))
-    group.nodes = all.map(({ address, id }, i) => ({
-      id,
-      address: `${address}:7001`,
-      key: keys[i]
-    }))
-    for (const machine of all) {
-      machine.write("/etc/quorate/group.json", JSON.stringify(group))
-      machine.write("/etc/quorate/environment", `QUORATE_ID=${machine.id}\n`)
-      machine.write("/etc/systemd/system/quorate-kv.service", unit)
+    const shell = async (machine: Machine, commands: string): Promise<string> => {
+      const { code, stdout, stderr } = await machine.run(["sh", "-ec", commands]).ended
+      assert.strictEqual(code, 0, stderr)
+      return stdout
     }
-    const verify = "systemd-analyze verify /etc/systemd/system/quorate-kv.service"
-    const { code, stderr } = await shell(all[0]!, `! command -v systemd-analyze || ${verify}`).ended
-    assert.deepEqual({ code, stderr }, { code: 0, stderr: "" })
+    const getSetting = (name: string) => new RegExp(`^${name}=(.*)$`, "m").exec(unit)![1]!
+    const user = getSetting("User")
+    const running: Array<Program> = []
+    for (const machine of all) {
+      await shell(machine, prepare!.replace("QUORATE_ID=1", `QUORATE_ID=${machine.id}`))
+      machine.write("/etc/systemd/system/quorate-kv.service", unit)
+      await shell(machine, `install -d -o ${user} /var/lib/${getSetting("StateDirectory")}`)
+      const file = readFileSync(machine.path(getSetting("EnvironmentFile")), "utf8")
+      const command = `env ${file} ${getSetting("Environment")} ${getSetting("ExecStart")}`
+      running.push(machine.run(command.split(/\s+/), `${user}:${user}`))
+    }
+    const verify = "systemd-analyze verify /etc/systemd/system/quorate-kv.service 2>&1"
+    assert.notMatch(await shell(all[0]!, `! command -v systemd-analyze || ${verify}`), /quorate/)
 
-    const [folder, user, byHand] = first!.split(/^ *runuser -u (\S+) -- /m)
-    assert.include(unit, `\nUser=${user}\n`)
-    const start = (machine: Machine, command: string) =>
-      machine.run(command.trim().split(" "), `${user}:${user}`)
-    const made = all.map(async (machine) => {
-      assert.strictEqual((await shell(machine, folder!).ended).code, 0)
-      const replica = start(machine, byHand!.replace("--id 1", `--id ${machine.id}`))
-      await replica.started
-      await replica.stop("SIGINT")
-    })
-    await Promise.all(made)
-
-    const [, command] = /^ExecStart=(.*)$/m.exec(unit)!
-    const running = all.map((machine) =>
-      start(machine, command!.replace(/\$\{QUORATE_ID\}/, `${machine.id}`))
-    )
+    await answer("/healthz", running)
+    await shell(all[0]!, bootstrap!)
     await answer("/readyz", running)
-    const access = ["--group", "/etc/quorate/group.json", "--key", "/etc/quorate/node.pem"]
-    const put = ["quorate-kv", "put", "a", "1", ...access]
-    assert.strictEqual((await all[0]!.run(put).ended).stdout, "ok\n")
+    const put = bootstrap!.replace("quorate bootstrap", "quorate-kv put a 1")
+    assert.strictEqual(await shell(all[1]!, put), "ok\n")
   })
 })

@@ -24,7 +24,7 @@ import { startRegistry } from "../../../tools/release/registry.ts"
 import { sh } from "../../../tools/release/shell.ts"
 import { parseCodeBlocks } from "../../docs/pages.ts"
 import { checkLinks } from "../../repository/checkTidy.ts"
-import { listEntryPoints, readSource } from "../../repository/sources.ts"
+import { listEntryPoints, PATHS, readSource } from "../../repository/sources.ts"
 import { getArchives } from "../../support/processes/archives.ts"
 import { execute } from "../../support/processes/program.ts"
 
@@ -166,8 +166,11 @@ it("the package contains only the build, Quorate's protos and its top-level page
     "package.json"
   ])
   const built = files.filter((path) => path.startsWith("dist/"))
-  expect(built.filter((path) => /\.test\./.test(path) || !/\.(c?js|d\.ts)$/.test(path))).toEqual([
-    "dist/bin/THIRD_PARTY_LICENSES.txt"
+  const assets = built.filter((path) => /\.test\./.test(path) || !/\.(c?js|d\.ts)$/.test(path))
+  const chart = PATHS.filter((path) => path.startsWith("packages/chart/"))
+  expect(assets.toSorted()).toEqual([
+    "dist/bin/THIRD_PARTY_LICENSES.txt",
+    ...chart.map((path) => path.replace("packages", "dist"))
   ])
 })
 

@@ -1,0 +1,237 @@
+/**
+ * Operates the Helm chart on real kubelets, under a load whose history must be linearizable. The
+ * images come from the Dockerfiles that Quorate ships. Each step prints the load's longest pause.
+ */
+import { mkdirSync, readFileSync, writeFileSync } from "node:fs"
+import { dirname, join } from "node:path"
+import { checkLinearizability, type Model, type Operation } from "quorate/testing"
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest"
+import { bundle } from "../../../tools/lib/bundle.ts"
+import { ROOT } from "../../repository/sources.ts"
+import { eventually } from "../../support/eventually.ts"
+import { getArchives } from "../../support/processes/archives.ts"
+import { Kubernetes } from "./kubernetes.ts"
+
+const POLL_MS = 500
+const NODE_LABEL = "app.kubernetes.io/component=node"
+const NODES = `--selector ${NODE_LABEL}`
+const MODEL: Model<{ readonly store: Record<string, string>; readonly bookings: number }> = {
+  initial: { store: {}, bookings: 0 },
+  operations: {
+    write: (state, entry) => ({
+      state: { ...state, store: { ...state.store, ...entry } },
+      output: ""
+    }),
+    read: (state, key) => ({ state, output: state.store[key] ?? "" }),
+    book: ({ store, bookings }) => ({
+      state: { store, bookings: bookings + 1 },
+      output: bookings + 1
+    })
+  },
+  isRead: ({ name }) => name === "read"
+}
+
+const kubernetes = new Kubernetes()
+const images: Record<string, string> = {}
+afterAll(() => kubernetes.stop())
+
+/** Creates a project as `npm create quorate` does, and builds its Dockerfile. */
+const buildProject = async (template: string): Promise<void> => {
+  const archives = await getArchives()
+  const library = template === "service" ? "quorate-replicated" : "quorate"
+  const find = (name: string) => archives.find((path) => new RegExp(`/${name}-\\d`).test(path))!
+  const [create, own] = [find("create-quorate"), find(library)]
+  const installed = `${template}/node_modules/${library}`
+  await kubernetes.shell(
+    `tar -xf ${create}
+    node package/main.js ${template} ${template} --no-install --archives ${dirname(create)}
+    mkdir -p ${installed} && tar -xf ${own} -C ${installed} --strip-components 1`,
+    kubernetes.folder
+  )
+  images[template] = await kubernetes.buildImage(template, join(kubernetes.folder, template))
+}
+
+beforeAll(() => kubernetes.start())
+beforeAll(async () => {
+  const dockerfile = "examples/deploy/Dockerfile"
+  const flags = `--file ${dockerfile} --ignorefile ${dockerfile}.dockerignore`
+  images["apps"] = await kubernetes.buildImage("apps", ".", flags)
+  const context = join(kubernetes.folder, "load")
+  mkdirSync(context)
+  await bundle(`${ROOT}tools/kubernetes/load.ts`, join(context, "load.mjs"))
+  writeFileSync(join(context, "Dockerfile"), "FROM node:24-slim\nCOPY load.mjs /\n")
+  images["load"] = await kubernetes.buildImage("load", context)
+})
+for (const template of ["service", "protocol"]) beforeAll(() => buildProject(template))
+
+/** Creates a namespace that enforces the `restricted` level, and returns a shell for it. */
+const enterNamespace = async (name: string) => {
+  await kubernetes.createNamespace(name)
+  await kubernetes.run(
+    `kubectl label namespace ${name} pod-security.kubernetes.io/enforce=restricted`
+  )
+  const prelude = `kubectl() { command kubectl --namespace ${name} "$@"; }
+    export HELM_NAMESPACE=${name}`
+  return (command: string, cwd?: string) => kubernetes.run(`${prelude}\n${command}`, cwd)
+}
+
+it("a project from create-quorate runs on four pods, as its README says", async () => {
+  const run = await enterNamespace("protocol")
+  const project = join(kubernetes.folder, "protocol")
+  const commands = readFileSync(join(project, "README.md"), "utf8").match(/^helm .*/gm)!
+  await run(commands.join("\n").replace("IMAGE", images["protocol"]!), project)
+  expect(await run("kubectl exec my-protocol-1 -- quorate status")).toMatch(/( {2}ready\n.*){4}/s)
+  const scale =
+    "helm upgrade my-protocol node_modules/quorate/dist/chart --reuse-values --set replicas=5"
+  await expect(run(scale, project)).rejects.toThrow("has a fixed size")
+  await run("helm uninstall my-protocol")
+})
+
+it("the chart renders a PodMonitor on request, and rejects an unknown value", async () => {
+  const render = (value: string) =>
+    kubernetes.run(`helm template packages/chart --set image=a,${value}`)
+  expect(await render("podMonitor.enabled=true")).toContain("kind: PodMonitor")
+  await expect(render("replica=5")).rejects.toThrow("replica")
+})
+
+describe.each([
+  { name: "kv", image: "apps", size: 3, values: "" },
+  { name: "pbft", image: "apps", size: 4, values: "--set 'command={pbft,serve,--app,store}'" },
+  {
+    name: "seats",
+    image: "service",
+    size: 3,
+    values: "--values packages/create-quorate/files/service/values.yaml"
+  }
+])("$name", ({ name, image, size, values }) => {
+  const cli = name === "seats" ? "quorate-replicated" : "quorate"
+  let run: Awaited<ReturnType<typeof enterNamespace>>
+  const helm = (verb: string, more = "") =>
+    run(`helm ${verb} q packages/chart ${values} --set image=${images[image]} \\
+      --set replicas=${size} ${more}`)
+  const WAIT = "--wait --wait-for-jobs"
+
+  const readHistory = async (): Promise<ReadonlyArray<Operation>> =>
+    (await kubernetes.run(`kubectl logs --namespace ${name}-client load`))
+      .split("\n")
+      .flatMap((line) => (line.startsWith('{"client"') ? JSON.parse(line) : []))
+  const listSuccesses = async () =>
+    (await readHistory()).filter(({ outcome }) => outcome.kind === "ok")
+  const waitUntilHealthy = (members: number) =>
+    eventually(async () => {
+      const { nodes } = JSON.parse(await run(`kubectl exec q-1 -- ${cli} status --json`))
+      const states = nodes.filter(({ id }: { id?: number }) => id !== undefined)
+      expect(states).toHaveLength(members)
+    }, POLL_MS)
+
+  /** Runs a step, and checks that the load continues and that its history is linearizable. */
+  const step = (title: string, action: () => Promise<unknown>, members = size) =>
+    it(title, async () => {
+      const before = (await listSuccesses()).length
+      await action()
+      await waitUntilHealthy(members)
+      const after = (await listSuccesses()).length
+      await eventually(async () => (await listSuccesses()).length > after + 4, POLL_MS)
+      expect(checkLinearizability(await readHistory(), MODEL)).toEqual({ kind: "linearizable" })
+      const times = (await listSuccesses()).slice(before - 1).map(({ endedMs }) => endedMs)
+      const pauseMs = Math.max(...times.slice(1).map((time, i) => time - times[i]!))
+      console.log(`${name} ${title}: the longest pause was ${Math.round(pauseMs)} ms`)
+    })
+
+  it("installs, passes its test, and serves a client in another namespace", async () => {
+    run = await enterNamespace(name)
+    await helm("install", WAIT)
+    await run("helm test q")
+    const key = (await run(`kubectl exec q-1 -- ${cli} client-key`)).trim()
+    const nodes = await run("kubectl get configmap q --output jsonpath={.data.QUORATE_NODES}")
+    await kubernetes.createNamespace(`${name}-client`)
+    await kubernetes.run(`kubectl --namespace ${name}-client run load --restart Never \\
+        --image ${images["load"]} \\
+        --env QUORATE_NODES=${nodes} --env QUORATE_CLIENT_KEY=${key} -- node /load.mjs ${name}`)
+    await eventually(async () => (await listSuccesses()).length > 4, POLL_MS)
+  })
+
+  step("upgrades one pod at a time", async () => {
+    await helm("upgrade", "--set podAnnotations.version=two")
+    await run("kubectl rollout status statefulset/q")
+  })
+
+  const scale = (replicas: number) =>
+    helm("upgrade", `--set podAnnotations.version=two,replicas=${replicas} ${WAIT}`)
+  step("scales up", () => scale(5), 5)
+  step("scales down", async () => {
+    await scale(size)
+    await run(`kubectl wait --for delete pod/q-5 --timeout 2m`)
+  })
+  step("scales up again over a removed member's volume", () => scale(size + 1), size + 1)
+
+  step("is not harmed by kubectl scale", async () => {
+    await scale(size)
+    await run(`kubectl wait --for delete pod/q-${size + 1} --timeout 2m
+      kubectl scale statefulset q --replicas ${size + 1}`)
+    await eventually(
+      async () => expect(await run(`kubectl logs q-${size + 1}`)).toContain("helm upgrade"),
+      POLL_MS
+    )
+    // Helm owns this field, and takes it back only when it is forced to.
+    await helm("upgrade", `--set podAnnotations.version=two --force-conflicts ${WAIT}`)
+  })
+
+  step("survives the drain of a node", async () => {
+    // A drain evicts a second pod only after the first is back, which a local volume prevents.
+    const hosts = (
+      await run(`kubectl get pods ${NODES} --output jsonpath={.items[*].spec.nodeName}`)
+    ).split(" ")
+    const host = hosts.find((it) => hosts.indexOf(it) === hosts.lastIndexOf(it))
+    onTestFinished(() => run(`kubectl uncordon ${host}`).then(() => {}))
+    await run(`kubectl drain ${host} --pod-selector ${NODE_LABEL},app.kubernetes.io/instance=q`)
+    const during = (await listSuccesses()).length
+    await eventually(async () => (await listSuccesses()).length > during + 4, POLL_MS)
+    await run(`kubectl uncordon ${host}`)
+  })
+
+  step("replaces the leader's volume", async () => {
+    const metrics = await run(
+      `kubectl get --raw /api/v1/namespaces/${name}/pods/q-1:9464/proxy/metrics`
+    )
+    const leader = Number(
+      [...metrics.matchAll(/^quorate_node_leader_id\S* ([1-9]\d*)/gm)].at(-1)![1]
+    )
+    const { nodes } = JSON.parse(await run(`kubectl exec q-1 -- ${cli} status --json`))
+    const [pod] = nodes.find(({ id }: { id: number }) => id === leader).address.split(".")
+    await run(`kubectl delete pvc data-${pod} --wait=false; kubectl delete pod ${pod}`)
+  })
+
+  step("restarts after all pods are deleted", () => run(`kubectl delete pods ${NODES}`))
+
+  const uninstall = () =>
+    run(`helm uninstall q --wait; kubectl wait --for delete pods ${NODES} --timeout 2m`)
+  step("reinstalls over the retained volumes of a larger cluster", async () => {
+    await scale(size + 1)
+    await uninstall()
+    await helm("install", WAIT)
+  })
+
+  it("keeps a leftover volume out of a new cluster", async () => {
+    await kubernetes.run(`kubectl delete namespace ${name}-client --wait=false`)
+    await uninstall()
+    // The volumes after the first ones are left over, and are a quorum of the old crash cluster.
+    const fresh = name === "pbft" ? 4 : 1
+    for (let i = 1; i <= fresh; i++) await run(`kubectl delete pvc data-q-${i}`)
+    await helm("install", `--set replicas=${fresh} ${WAIT}`)
+    const grown = Math.max(size, fresh + 1)
+    await helm("upgrade", `--set replicas=${grown}`)
+    for (let i = fresh + 1; i <= grown; i++)
+      await eventually(async () => {
+        expect(await run(`kubectl logs q-${i}`)).toContain(
+          "/var/lib/quorate/data belongs to another cluster"
+        )
+      }, POLL_MS)
+    await run(`kubectl exec q-${grown} -- sh -c 'ls -d /var/lib/quorate/data/[0-9]*/*'`)
+    await waitUntilHealthy(fresh)
+    expect(await run("kubectl get statefulset q --output jsonpath={.status.readyReplicas}")).toBe(
+      `${fresh}`
+    )
+    await run("helm uninstall q")
+  })
+})

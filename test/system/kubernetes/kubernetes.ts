@@ -1,0 +1,82 @@
+/**
+ * A Kubernetes cluster for tests, and the images that they run.
+ *
+ * If `KUBECONFIG` is set, the tests use that cluster. `LOAD_IMAGE` must then name a command that
+ * receives the path of an image archive, such as `kind load image-archive`. Otherwise they start
+ * tools/kubernetes/localCluster.sh.
+ */
+import { type ChildProcess, execFile, spawn } from "node:child_process"
+import { once } from "node:events"
+import { mkdtempSync, rmSync } from "node:fs"
+import { tmpdir } from "node:os"
+import { join } from "node:path"
+import { promisify } from "node:util"
+import { ROOT } from "../../repository/sources.ts"
+
+const SCRIPT = `${ROOT}tools/kubernetes/localCluster.sh`
+const OUTPUT_BYTES_MAX = 1 << 28
+
+export class Kubernetes {
+  readonly folder = mkdtempSync(join(tmpdir(), "k8s-"))
+  private readonly env = { ...process.env, CLUSTER_DIR: join(this.folder, "cluster") }
+  private readonly namespaces: Array<string> = []
+  private local: ChildProcess | undefined
+
+  /** Runs a shell command on this machine, and returns its output. Rejects if it fails. */
+  async shell(command: string, cwd = ROOT): Promise<string> {
+    const options = { cwd, env: this.env, maxBuffer: OUTPUT_BYTES_MAX }
+    return (await promisify(execFile)("bash", ["-ec", command], options)).stdout
+  }
+
+  /** Like {@link shell}, with `kubectl` and `helm` connected to the cluster. */
+  run(command: string, cwd?: string): Promise<string> {
+    const quoted = `'${command.replaceAll("'", "'\\''")}'`
+    return this.shell(this.local ? `${SCRIPT} run bash -ec ${quoted}` : command, cwd)
+  }
+
+  async start(): Promise<void> {
+    await this.shell(`${SCRIPT} install && ${SCRIPT} base ${this.folder}/base`)
+    const base = this.shell(`container=$(${this.buildah} from scratch)
+      ${this.buildah} add "$container" ${this.folder}/base /
+      ${this.buildah} config --env PATH=/usr/local/bin:/usr/bin:/bin "$container"
+      ${this.buildah} commit --rm "$container" node:24-slim`)
+    if (process.env["KUBECONFIG"] !== undefined) return void (await base)
+    // The kernel kills the cluster if this process dies without stopping it.
+    this.local = spawn("setpriv", ["--pdeathsig", "KILL", SCRIPT, "up"], { env: this.env })
+    let errors = ""
+    this.local.stderr!.on("data", (text) => (errors += text))
+    const exited = once(this.local, "exit").then(() => Promise.reject(new Error(errors)))
+    exited.catch(() => {})
+    await Promise.all([base, Promise.race([once(this.local.stdout!, "data"), exited])])
+  }
+
+  /** Builds a Dockerfile and makes the image available on every node. Returns its name. */
+  async buildImage(name: string, context: string, flags = ""): Promise<string> {
+    const [image, archive] = [`localhost/${name}:1`, join(this.folder, `${name}.tar`)]
+    const load = this.local ? `${SCRIPT} load` : process.env["LOAD_IMAGE"]
+    if (load === undefined) throw new Error("missing LOAD_IMAGE, which KUBECONFIG requires")
+    await this.shell(`${this.buildah} build --isolation chroot --pull-never \\
+        --tag ${image} ${flags} ${context}
+      ${this.buildah} push ${image} docker-archive:${archive}:${image}
+      ${load} ${archive} && rm ${archive}`)
+    return image
+  }
+
+  /** Creates a namespace that {@link stop} deletes. */
+  async createNamespace(name: string): Promise<void> {
+    await this.run(`kubectl create namespace ${name}`)
+    this.namespaces.push(name)
+    await this.run(`kubectl --namespace ${name} wait --for create serviceaccount/default`)
+  }
+
+  private get buildah(): string {
+    return `buildah --root ${this.folder}/images --runroot ${this.folder}/run --storage-driver vfs`
+  }
+
+  async stop(): Promise<void> {
+    if (this.local?.kill("SIGKILL")) await once(this.local, "exit")
+    for (const name of this.local ? [] : this.namespaces)
+      await this.run(`kubectl delete namespace ${name} --ignore-not-found`)
+    rmSync(this.folder, { recursive: true, force: true, maxRetries: 20 })
+  }
+}
