@@ -77,6 +77,23 @@ export class Table<Value> {
   /** Incremented whenever entries may have moved, so that iterators know to seek again. */
   #layoutVersion = 0
 
+  /**
+   * Returns every mutable field, for the model checker, which cannot enumerate private ones.
+   * @internal
+   */
+  saveFields(): ReadonlyArray<unknown> {
+    const tree = [this[ROOT], this.#count, this.#ownerToken, this.#dirtyPages, this.#layoutVersion]
+    return [...tree, this.#draftHooks, this.#toView, this.#base]
+  }
+  /**
+   * Takes a result of {@link saveFields}.
+   * @internal
+   */
+  restoreFields(fields: any): void {
+    ;[this[ROOT], this.#count, this.#ownerToken, this.#dirtyPages, this.#layoutVersion] = fields
+    ;[this.#draftHooks, this.#toView, this.#base] = fields.slice(5)
+  }
+
   /** The number of entries. */
   get size(): number {
     return this.#count

@@ -3,9 +3,10 @@
  *
  * An engine cannot be deep-copied, because its closures refer to the original objects. A memento
  * instead records the shallow contents of every reachable object, and restoring it writes those
- * contents back into the same objects.
+ * contents back into the same objects. A class with private fields needs its own `ContainerOps`.
  */
 import { isDate } from "../../base/realm.ts"
+import { Table } from "../../state/Table.ts"
 
 /** The shallow contents of one object at the time of capture. */
 interface ObjectSnapshot {
@@ -94,6 +95,7 @@ const getContainerOps = (target: object): ContainerOps => {
   if (target instanceof Map) return MAP
   if (target instanceof Set) return SET
   if (target instanceof Uint8Array) return BYTES
+  if (target instanceof Table) return TABLE
   if (isDate(target)) return DATE
   return Array.isArray(target) ? LIST : FIELDS
 }
@@ -147,6 +149,12 @@ const DATE: ContainerOps = {
   contents: (it) => [it.getTime()],
   matches: (it, contents) => Object.is(it.getTime(), contents[0]),
   restore: (it, contents) => it.setTime(contents[0])
+}
+
+const TABLE: ContainerOps = {
+  contents: (it: Table<unknown>) => it.saveFields(),
+  matches: (it: Table<unknown>, contents) => LIST.matches(it.saveFields(), contents),
+  restore: (it: Table<unknown>, contents) => it.restoreFields(contents)
 }
 
 const LIST: ContainerOps = {
