@@ -85,7 +85,8 @@ it("quorate-kv serve rejects an unknown node ID before creating any file", async
 
 it("quorate-kv serve reports a missing flag in one line and exits with code 2", async () => {
   const { code, stderr } = await runSource(KV, ["serve", "--group", "group.json"]).ended
-  assert.strictEqual(stderr, "Missing required flag: --id; try --help\n")
+  const expected = "missing --id or --data-dir: pass both, or set QUORATE_NODES; try --help\n"
+  assert.strictEqual(stderr, expected)
   assert.strictEqual(code, 2)
 })
 
