@@ -144,6 +144,7 @@ const startNode = Effect.fnUntraced(function* <A, E, R>(
       const provided = Layer.provide(node, member.layer({ onHalt }))
       const services = await run(Layer.buildWithScope(provided, own), { signal: aborter.signal })
       await Promise.race([failure.promise, catchUp(member)])
+      await Promise.race([failure.promise, member.confirm()])
       await member.markStarted()
       return services
     } catch (error) {

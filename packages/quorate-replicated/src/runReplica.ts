@@ -107,6 +107,7 @@ export const runReplica = async <State>({
       replica.ready()
     )
     checkShape(replica.activeProgram, replica.machine)
+    await waitFor("the group to confirm that this replica is a member", member.confirm())
     await member.markStarted()
   } catch (error) {
     // The caller may retry with the same data directory, so every lock must be released first.

@@ -180,11 +180,17 @@ export class ClusterMember {
     if (isJoining(this.identity)) await activateJoin(this.peers, this.identity, this.signal)
   }
 
-  /** Completes the start. Call it when the node has caught up. */
+  /**
+   * Resolves if no rival has started and the node is still a member. Call it when the node has
+   * caught up. Nodes that `recover` has excluded can form a quorum before their links halt them.
+   */
+  async confirm(): Promise<void> {
+    while (await checkPeers(this)) await sleep(POLL_MS, undefined, { signal: this.signal })
+  }
+
+  /** Completes the start. Call it after {@link confirm}. */
   async markStarted(): Promise<void> {
     const { peers, identity, data } = this
-    // A rival may have started at the same time, since the monitor's last check.
-    await checkPeers(this)
     this.isStarting = false
     if (data === undefined) return
     void cancelAbandonedJoins(peers, identity, () => this.epoch.group, this.stopping.signal)

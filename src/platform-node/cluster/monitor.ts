@@ -43,8 +43,11 @@ export const monitor = async (member: MonitoredMember, signal: AbortSignal): Pro
   for (; ; await sleep(MONITOR_MS, undefined, { signal, ref: false })) await checkPeers(member)
 }
 
-/** @throws RemovedError or RivalError, but only while the member is starting */
-export const checkPeers = async (member: MonitoredMember): Promise<void> => {
+/**
+ * @returns whether the cluster runs a later epoch without the member
+ * @throws RemovedError or RivalError, but only while the member is starting
+ */
+export const checkPeers = async (member: MonitoredMember): Promise<boolean> => {
   const { settings, identity, peers, epoch, isStarting } = member
   const { group, connected } = epoch
   const linked = group.nodes.filter(({ id }) => id === identity.id || connected.includes(id))
@@ -52,21 +55,25 @@ export const checkPeers = async (member: MonitoredMember): Promise<void> => {
     (address) => isStarting || !listAddresses(linked).includes(address)
   )
   const statuses = await peers.survey(addresses)
+  const view = peers.view(identity.cluster, statuses)
   if (member.isStarting) {
     const rival = findRival(peers, identity, group, { addresses, statuses })
     if (rival !== undefined) throw new RivalError(describeRival(settings.dataDir, identity, rival))
-    checkRemoval(identity, group, peers.view(identity.cluster, statuses))
+    checkRemoval(identity, group, view)
   }
   for (const status of statuses) examine(member, status)
   const empty = group.nodes.filter((node) =>
     statuses.some((it) => it.address === node.address && it.founder && it.key !== node.key)
   )
-  if (group.nodes.length - empty.length >= getQuorumSize(group)) return
-  peers.report(
-    settings.address,
-    `quorum lost: ${listAddresses(empty).join(", ")} started without their data; mount their ` +
-      "volumes, or else see docs/operations/disaster-recovery.md"
-  )
+  if (group.nodes.length - empty.length < getQuorumSize(group))
+    peers.report(
+      settings.address,
+      `quorum lost: ${listAddresses(empty).join(", ")} started without their data; mount their ` +
+        "volumes, or else see docs/operations/disaster-recovery.md"
+    )
+  const { active } = view
+  const isLater = active !== undefined && active.number > (group.epoch ?? 1)
+  return isLater && active.group.nodes.every(({ key }) => key !== getOwnNode(identity).key)
 }
 
 const examine = ({ settings, identity, peers, epoch }: MonitoredMember, status: NodeStatus) => {
