@@ -123,7 +123,6 @@ export const GROUP_FILES: { readonly [name: string]: ShippedGroup } = {
   "examples/ben-or/group.json": { workload: benOr },
   "examples/binary-agreement/group.json": { workload: RUNS["binary-agreement"]! },
   "examples/bus/group.json": { workload: bus },
-  "examples/deploy/kubernetes/group.json": { workload: RUNS["paxos"]! },
   "examples/mysticeti/group.json": { workload: RUNS["mysticeti"]! },
   "examples/register/group.json": { workload: register },
   // `npm create quorate` copies this file into new protocol projects.
