@@ -13,7 +13,7 @@
  */
 import { assert } from "../base/assert.ts"
 import { Writer } from "../base/binary.ts"
-import { LARGE_BYTES_MIN } from "../base/buffers.ts"
+import { acquireBytes, LARGE_BYTES_MIN } from "../base/buffers.ts"
 import { sumLengths } from "../base/bytes.ts"
 import { Fifo } from "../base/fifo.ts"
 import type { Limits } from "../base/limits.ts"
@@ -208,7 +208,11 @@ export class SendQueue {
       for (const message of this.control.values()) appendMessage(this.batch, ENVELOPE_TAG, message)
       this.control.clear()
     }
-    const bytes = this.batch.take()
+    // An encrypted link returns a large batch to the pool as soon as it has sealed it.
+    const { batch } = this
+    const isLarge = batch.length >= LARGE_BYTES_MIN
+    const bytes = isLarge ? acquireBytes(batch.length) : batch.take()
+    if (isLarge) batch.copyTo(bytes, 0)
     this.beginBatch()
     return bytes
   }
