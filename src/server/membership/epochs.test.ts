@@ -865,3 +865,11 @@ it("does not reopen a canceled epoch once a stop sign has named another successo
   host.tick()
   expect(host.epochs.canceled).toEqual([PLANS[2]])
 })
+
+it("cancels an epoch although peers have ended an earlier one with another successor", () => {
+  const host = new Host(2, 0, true)
+  for (const plan of PLANS.slice(0, 3)) host.epochs.add(plan)
+  host.hear(1, "over", TWO, 2)
+  for (const peer of [3, 4]) host.epochs.handleEnded(1, peer, TWO.encodedConfig)
+  expect(host.epochs.cancel(3)).toBe(true)
+})

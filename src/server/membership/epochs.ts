@@ -223,8 +223,13 @@ export class Epochs {
 
   private canCancel(plan: EpochPlan): boolean {
     if (!this.canFollow(plan.number) || this.isTakingOver(plan)) return false
-    // A peer that has ended an epoch has moved on, possibly to the epoch that is being canceled.
-    return ![...this.live.values()].some(hasEndedElsewhere)
+    return ![...this.live.values()].some((live) => this.hasUnknownSuccessor(live))
+  }
+
+  /** Peers that have ended an epoch may be in any later one, unless a stop sign names it. */
+  private hasUnknownSuccessor(live: LiveEpoch): boolean {
+    const hasStopSign = this.ports.inheritsState && this.durableState(live) === "over"
+    return hasEndedElsewhere(live) && !hasStopSign
   }
 
   /**
@@ -381,9 +386,7 @@ export class Epochs {
       if (this.getEndpoint(live)?.awaitsState === true) this.tryBegin(live)
       if (this.ports.inheritsState && (state === "active" || state === "closing"))
         this.followStopSign(live)
-      // The peers may have moved to a canceled epoch, unless a stop sign has named the successor.
-      if (hasEndedElsewhere(live) && !(this.ports.inheritsState && state === "over"))
-        for (const plan of this.suspended.values()) this.add(plan)
+      if (this.hasUnknownSuccessor(live)) for (const plan of this.suspended.values()) this.add(plan)
       if (this.isLost(live)) this.endUpTo(live.plan.number)
       else if (state === "announced" && this.isAbandoned(live)) this.end(live, false)
       else if (state === "announced") {
