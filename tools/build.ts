@@ -30,8 +30,11 @@ const reachable = new Set(listing.split(/\r?\n/).map((path) => resolve(path)))
 for (const path of globSync("dist/**/*.d.ts")) {
   if (!reachable.has(resolve(path))) rmSync(path)
   else {
+    // The compiler indents by four spaces, and the sources by two, which makes the package smaller.
+    const text = readFileSync(path, "utf8").replaceAll(/^( {4})+/gm, (it) =>
+      it.slice(it.length / 2)
+    )
     // The compiler spells out this default type argument, which TypeScript 5.6 rejects.
-    const text = readFileSync(path, "utf8")
     writeFileSync(path, text.replaceAll("Uint8Array<ArrayBufferLike>", "Uint8Array"))
   }
 }
