@@ -210,9 +210,9 @@ export class SendQueue {
     }
     // An encrypted link returns a large batch to the pool as soon as it has sealed it.
     const { batch } = this
-    const isLarge = batch.length >= LARGE_BYTES_MIN
-    const bytes = isLarge ? acquireBytes(batch.length) : batch.take()
-    if (isLarge) batch.copyTo(bytes, 0)
+    const bytes = batch.length < LARGE_BYTES_MIN ? batch.take() : acquireBytes(batch.length)
+    // After `take`, nothing is left to copy.
+    batch.copyTo(bytes, 0)
     this.beginBatch()
     return bytes
   }

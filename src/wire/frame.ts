@@ -132,7 +132,7 @@ export const writeHeader = (
   channel: number,
   credit: number
 ): void => {
-  assert(sequence >= 1, "frame sequence number must be at least 1")
+  assert(sequence >= 1, "invalid frame sequence")
   writer.byte(TAG.sequence)
   writer.uint(sequence)
   if (channel === LINK_CHANNEL) return
