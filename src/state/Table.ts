@@ -81,17 +81,30 @@ export class Table<Value> {
    * Returns every mutable field, for the model checker, which cannot enumerate private ones.
    * @internal
    */
-  saveFields(): ReadonlyArray<unknown> {
-    const tree = [this[ROOT], this.#count, this.#ownerToken, this.#dirtyPages, this.#layoutVersion]
-    return [...tree, this.#draftHooks, this.#toView, this.#base]
+  saveFields() {
+    return [
+      this[ROOT],
+      this.#count,
+      this.#ownerToken,
+      this.#dirtyPages,
+      this.#layoutVersion,
+      this.#draftHooks,
+      this.#toView,
+      this.#base
+    ] as const
   }
-  /**
-   * Takes a result of {@link saveFields}.
-   * @internal
-   */
-  restoreFields(fields: any): void {
-    ;[this[ROOT], this.#count, this.#ownerToken, this.#dirtyPages, this.#layoutVersion] = fields
-    ;[this.#draftHooks, this.#toView, this.#base] = fields.slice(5)
+  /** @internal */
+  restoreFields(fields: ReturnType<this["saveFields"]>): void {
+    ;[
+      this[ROOT],
+      this.#count,
+      this.#ownerToken,
+      this.#dirtyPages,
+      this.#layoutVersion,
+      this.#draftHooks,
+      this.#toView,
+      this.#base
+    ] = fields
   }
 
   /** The number of entries. */

@@ -154,7 +154,7 @@ const DATE: ContainerOps = {
 const TABLE: ContainerOps = {
   contents: (it: Table<unknown>) => it.saveFields(),
   matches: (it: Table<unknown>, contents) => LIST.matches(it.saveFields(), contents),
-  restore: (it: Table<unknown>, contents) => it.restoreFields(contents)
+  restore: (it, contents) => it.restoreFields(contents)
 }
 
 const LIST: ContainerOps = {
