@@ -170,7 +170,10 @@ const copyOutput = (output: unknown): InputReader | undefined => {
   }
 }
 
-/** An interrupted execution may have mutated the output, and only a retry can await another one. */
+/**
+ * Supplies an asynchronous schema's output, which cannot be copied, to one execution. A second
+ * execution is refused: the first may have mutated the output, and it cannot await a new one.
+ */
 const readOnce = (name: string, output: unknown): InputReader => {
   const unread = [output]
   return () => {

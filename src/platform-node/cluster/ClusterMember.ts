@@ -78,7 +78,7 @@ export const startMember = async <A>(
   }
 }
 
-/** Returns `undefined` if another identity would not help. */
+/** Returns what a failed start has revealed about the identity, or `undefined` if it is fatal. */
 const toFinding = (error: unknown): Finding | undefined => {
   if (isDataLossError(error)) return { dataLoss: formatCause(error) }
   if (error instanceof RemovedError) return { isRemoved: true, dataLoss: error.dataLoss }

@@ -45,7 +45,7 @@ const TRACE = booleanFlag("trace-to-parent", "Send message events to the demo's 
 const layerBackground = Layer.effectDiscard(
   Effect.gen(function* () {
     const { id } = yield* Member
-    // A parent process stops all nodes at once, so no successor would remain.
+    // The demo, which runs nodes as child processes, stops them all at once: none could take over.
     const stopping = process.connected
       ? Effect.void
       : stepDown(id).pipe(
