@@ -1,4 +1,5 @@
 import { expect, it } from "vitest"
+import { z } from "zod"
 import { checkInput, command, type InputSchema } from "./command.ts"
 import { toError, toFailure } from "./errors.ts"
 
@@ -14,7 +15,9 @@ it("checkInput accepts an asynchronous schema", async () => {
 it("checkInput leaves a schema's exception to the leader if the call has a key", async () => {
   const broken = command({ "~standard": { validate: () => Promise.reject("down") } }, () => {})
   await expect(checkInput([broken], 1)).rejects.toBe("down")
-  await expect(checkInput([broken], 1, true)).resolves.toMatchObject({ isValidated: false })
+  await expect(checkInput([broken], 1, { idempotencyKey: "a" })).resolves.toMatchObject({
+    isValidated: false
+  })
 })
 
 it("checkInput rejects oversized input with status 413", async () => {
@@ -33,4 +36,24 @@ it.each([200, 50_000])("keeps status 400 for 500 issues of %i characters", async
     issues: length === 200 ? expect.arrayContaining(issues.slice(0, 20)) : [],
     message: expect.stringMatching(/^0: é/)
   })
+})
+
+// An unhandled rejection, which would end a replica's process, also fails the test run.
+it("leaves no rejection unhandled if an asynchronous Zod schema throws", async () => {
+  const json = z.object({ text: z.string().transform(async (text) => JSON.parse(text)) })
+  const parse = command(json, () => {})
+  await expect(checkInput([parse], { text: "{" })).rejects.toThrow(SyntaxError)
+  await expect(checkInput([parse], { text: 1 })).rejects.toThrow(/^text: .*expected string/)
+  await expect(checkInput([parse], { text: "1" })).resolves.toMatchObject({ isValidated: true })
+})
+
+it("applies the call's timeout to an asynchronous schema", async () => {
+  const stuck = command({ "~standard": { validate: () => new Promise(() => {}) } }, () => {})
+  await expect(checkInput([stuck], 1, { timeoutMs: 1 })).rejects.toThrow("timed out after 1 ms")
+})
+
+it("rejects a Buffer, which a command would receive as a Uint8Array", async () => {
+  await expect(checkInput([], { data: [Buffer.of(1)] })).rejects.toThrow(
+    "the input contains an instance of Buffer: convert it with new Uint8Array(value)"
+  )
 })

@@ -7,8 +7,14 @@ import {
   isThenable,
   NotSerializableError
 } from "quorate/internal"
-import { FIELDS_BYTES_MAX, RejectedError, type ValidationIssue } from "./errors.ts"
-import { readAll, trackReads } from "./inputFields.ts"
+import { startTimer } from "./clock.ts"
+import {
+  FIELDS_BYTES_MAX,
+  OutcomeUnknownError,
+  RejectedError,
+  type ValidationIssue
+} from "./errors.ts"
+import { findSubclass, readAll, trackReads } from "./inputFields.ts"
 
 /**
  * A validation schema from any library that implements Standard Schema, such as Zod, Valibot or
@@ -87,8 +93,40 @@ export const validate = ({ schema }: WithSchema, rawInput: unknown): unknown => 
     const message = `unknown field "${field}": remove it, or add it to the schema`
     throw makeInputError([{ path: field.split("."), message }], message)
   }
-  const checked = schema["~standard"].validate(input)
+  const checked = runSchema(schema, input)
   return isThenable(checked) ? checked.then(outputOf) : outputOf(checked)
+}
+
+/** The parts of a Zod schema that {@link runSchema} uses. Only Zod 4 has `_zod`. */
+interface ZodSchema extends InputSchema<unknown, unknown> {
+  readonly safeParseAsync?: (input: unknown) => Promise<{ data?: unknown; error?: ZodIssues }>
+  readonly _zod?: {
+    readonly run: (payload: ZodPayload, context: object) => ZodPayload | Promise<ZodPayload>
+  }
+}
+type ZodIssues = { readonly issues: ReadonlyArray<Issue> }
+type ZodPayload = { readonly value: unknown; readonly issues: Array<unknown> }
+
+/**
+ * Zod's standard `validate` first tries a synchronous run, and abandons the first promise that it
+ * meets. If a caller's input made that promise reject, the unhandled rejection would end the
+ * process. Zod's `run` awaits every promise, and still returns directly if there is none.
+ */
+const runSchema = (
+  schema: ZodSchema,
+  input: unknown
+): ValidationResult<unknown> | Promise<ValidationResult<unknown>> => {
+  if (schema.safeParseAsync === undefined) return schema["~standard"].validate(input)
+  const parse = async () => {
+    const { data, error } = await schema.safeParseAsync!(input)
+    return error ?? { value: data }
+  }
+  const run = schema._zod?.run({ value: input, issues: [] }, { async: true })
+  if (run === undefined) return parse()
+  // The issues of `run` have no messages yet, so an invalid input is validated again.
+  if (isThenable(run))
+    return run.then(({ value, issues }) => (issues.length === 0 ? { value } : parse()))
+  return run.issues.length === 0 ? { value: run.value } : schema["~standard"].validate(input)
 }
 
 const ISSUES_MAX = 100
@@ -149,37 +187,59 @@ export interface CheckedInput {
   readonly isValidated: boolean
 }
 
+/** The default timeout of a call or a read. */
+export const TIMEOUT_MS = 10_000
+
+interface CallLimits {
+  readonly idempotencyKey?: string | undefined
+  readonly timeoutMs?: number | undefined
+}
+
 /**
  * Validates and encodes a caller's input.
  *
  * @param commands the definitions of the command that the caller knows. The input must be valid for
  * one of them.
- * @param hasKey leaves a failed validation to the leader, because an earlier attempt with the same
- * idempotency key may have passed it
+ * @param call with an idempotency key, a failed validation is left to the leader, because an
+ * earlier attempt with that key may have passed it
  * @throws RejectedError if the input is invalid or too large
+ * @throws OutcomeUnknownError if an asynchronous schema takes longer than the call's timeout
  * @throws NotSerializableError if the input is not plain data
  */
 export const checkInput = async (
   commands: ReadonlyArray<object>,
   value: unknown,
-  hasKey = false
+  { idempotencyKey, timeoutMs = TIMEOUT_MS }: CallLimits = {}
 ): Promise<CheckedInput> => {
   const input = encodeInput(value)
   checkEncodedInput(input)
   for (const command of commands) {
     try {
-      if (hasSchema(command)) await validate(command, value)
+      const output = hasSchema(command) && validate(command, value)
+      if (isThenable(output)) await within(timeoutMs, output)
       return { input, isValidated: true }
     } catch (error) {
-      if (command === commands.at(-1) && !hasKey) throw error
+      if (error instanceof OutcomeUnknownError) throw error
+      if (command === commands.at(-1) && idempotencyKey === undefined) throw error
     }
   }
   return { input, isValidated: false }
 }
 
+const within = (timeoutMs: number, validation: PromiseLike<unknown>): Promise<unknown> => {
+  const { promise, reject } = Promise.withResolvers<never>()
+  const cancel = startTimer(timeoutMs, () =>
+    reject(new OutcomeUnknownError(`the input's schema timed out after ${timeoutMs} ms`))
+  )
+  return Promise.race([validation, promise]).finally(cancel)
+}
+
 const encodeInput = (input: unknown): Uint8Array => {
   try {
-    return encodeState(input)
+    const bytes = encodeState(input)
+    const subclass = findSubclass(input)
+    if (subclass === undefined) return bytes
+    throw new NotSerializableError(`$ contains ${subclass}`)
   } catch (error) {
     // The encoder's messages refer to the root value as `$`.
     throw error instanceof NotSerializableError

@@ -11,6 +11,7 @@
  */
 import { Table } from "quorate"
 import { crc32, encodeState, isPlainObject } from "quorate/internal"
+import { describeSubclass } from "./state/validState.ts"
 
 export interface TrackedInput {
   /** A deep copy of the input that records which of its fields are read. */
@@ -69,8 +70,8 @@ const findUnread = (fields: Fields, sentFields: Fields): string | undefined => {
   return undefined
 }
 
-/** Reads every field of a value, including the tracked parts of an input that it contains. */
-export const readAll = (value: unknown): void => {
+/** Reads every field of a value, including the tracked parts of an input, and returns them all. */
+export const readAll = (value: unknown): ReadonlySet<unknown> => {
   const objects = new Set([value])
   for (const object of objects) {
     if (typeof object !== "object" || object === null || ArrayBuffer.isView(object)) continue
@@ -78,6 +79,16 @@ export const readAll = (value: unknown): void => {
       for (const [, part] of object.entries()) objects.add(part)
     else for (const part of Object.values(object)) objects.add(part)
   }
+  return objects
+}
+
+/** Describes the first part of a value whose class would be lost by encoding it, if any. */
+export const findSubclass = (value: unknown): string | undefined => {
+  for (const part of readAll(value)) {
+    const subclass = describeSubclass(part)
+    if (subclass !== undefined) return subclass
+  }
+  return undefined
 }
 
 /** A function that wraps a command exposes the command as `wrapped`. */

@@ -20,6 +20,7 @@
 
 import { isThenable } from "quorate/internal"
 import type { CheckedInput } from "./command.ts"
+import { TIMEOUT_MS } from "./command.ts"
 import type { Entry } from "./entry.ts"
 import {
   type ExceptionHandler,
@@ -159,7 +160,7 @@ export interface CallOptions {
    */
   readonly signal?: AbortSignal | undefined
 }
-export const TIMEOUT_MS = 10_000
+
 /** The maximum time for which a replica that is shutting down waits for calls in flight. */
 const DRAIN_TIMEOUT_MS = 5_000
 

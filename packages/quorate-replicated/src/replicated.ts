@@ -519,7 +519,7 @@ const makeReplica = <State>(
   const makeCall: MakeCall = (name) => (input, options) =>
     telemetry.call(name, options?.signal, async (traceparent) => {
       const known = listDefinitions(replica, name)
-      const checked = checkInput(known, input, options?.idempotencyKey !== undefined)
+      const checked = checkInput(known, input, options)
       const request = await raceSignal(checked, options?.signal)
       return replica.call(name, request, { ...options, traceparent })
     })

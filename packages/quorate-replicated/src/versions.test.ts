@@ -26,3 +26,17 @@ it("a schema that stores its input in a table has not ignored that input's field
   const read = makeInputReader({ schema: { "~standard": { validate } } }, request)
   expect((read as () => Table<unknown>)().get("a")).toEqual({ n: 1 })
 })
+
+it("a command receives the Buffer that its schema has produced", () => {
+  const validate = (text: unknown) => ({ value: Buffer.from(String(text)) })
+  const request = { name: "say", input: encodeState("hi"), isValidated: true }
+  const read = makeInputReader({ schema: { "~standard": { validate } } }, request)
+  expect(String((read as () => Buffer)())).toBe("hi")
+})
+
+it("an asynchronous schema may reject at the leader what it accepted at the caller", async () => {
+  const validate = async () => ({ issues: [{ message: "name is taken" }] })
+  const request = { name: "register", input: encodeState("ann"), isValidated: true }
+  const read = await makeInputReader({ schema: { "~standard": { validate } } }, request)
+  expect(read).toThrow(expect.objectContaining({ message: "name is taken", statusCode: 400 }))
+})

@@ -11,7 +11,7 @@
 import { decodeUnpacked, encodeState, isThenable, NotSerializableError } from "quorate/internal"
 import { type CheckedInput, declaresFields, hasSchema, validate } from "./command.ts"
 import { type ErrorClasses, Refusal, RejectedError, serializeRejection } from "./errors.ts"
-import { digestSource, trackReads } from "./inputFields.ts"
+import { digestSource, findSubclass, trackReads } from "./inputFields.ts"
 import { type Box, runInBox } from "./state/draft.ts"
 import { toReaderView } from "./state/readerView.ts"
 import { describeMismatches, digestShape } from "./state/shape.ts"
@@ -143,19 +143,21 @@ export const makeInputReader = (
 ): InputReader | Promise<InputReader> => {
   if (command === undefined || !hasSchema(command)) return () => decodeUnpacked(input)
   const parse = () => validate(command, decodeUnpacked(input))
-  const invalid =
+  const failWith =
     (error: unknown): InputReader =>
     () => {
-      throw error instanceof RejectedError && isValidated
-        ? unsupportedError(`rejects the input of "${name}" (${error.message})`)
-        : error
+      throw error
     }
   try {
     const output = parse()
     if (!isThenable(output)) return copyOutput(output) ?? parse
-    return output.then((it) => copyOutput(it) ?? readOnce(name, it)).catch(invalid)
+    return output.then((it) => copyOutput(it) ?? readOnce(name, it)).catch(failWith)
   } catch (error) {
-    return invalid(error)
+    // A synchronous schema gives the same answer everywhere, unless the caller has another version.
+    const isMismatch = error instanceof RejectedError && isValidated
+    return failWith(
+      isMismatch ? unsupportedError(`rejects the input of "${name}" (${error.message})`) : error
+    )
   }
 }
 
@@ -163,6 +165,7 @@ export const makeInputReader = (
 const copyOutput = (output: unknown): InputReader | undefined => {
   try {
     const bytes = encodeState(output)
+    if (findSubclass(output) !== undefined) return undefined
     return () => decodeUnpacked(bytes)
   } catch (error) {
     if (error instanceof NotSerializableError) return undefined

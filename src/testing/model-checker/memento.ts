@@ -137,7 +137,7 @@ const SET: ContainerOps = {
 }
 
 const BYTES: ContainerOps = {
-  contents: (it: Uint8Array) => it.slice(),
+  contents: (it: Uint8Array) => new Uint8Array(it),
   matches: (it: Uint8Array, contents) => {
     for (let at = 0; at < it.length; at++) if (it[at] !== contents[at]) return false
     return true

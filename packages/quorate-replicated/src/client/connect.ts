@@ -125,10 +125,9 @@ const openClient = (
         if (call?.fencingToken !== undefined)
           throw new RejectedError("a remote client cannot use a fencing token", "permission_denied")
         const known = isQuery ? [] : listAllDefinitions(program, name)
-        const hasKey = call?.idempotencyKey !== undefined
-        const checked = checkInput(known, input, hasKey)
+        const checked = checkInput(known, input, call)
         const request = { ...(await raceSignal(checked, call?.signal)), name, isQuery }
-        if (hasKey) checkKeyFormat(call.idempotencyKey)
+        if (call?.idempotencyKey !== undefined) checkKeyFormat(call.idempotencyKey)
         return client.call(request, { ...call, traceparent })
       })
   const methods = {

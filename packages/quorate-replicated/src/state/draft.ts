@@ -33,8 +33,8 @@ import {
   hasProperty,
   LargeObject
 } from "./largeObject.ts"
-import { toReaderView } from "./readerView.ts"
-import { checkDepth, InvalidStateError, throwInvalid } from "./validState.ts"
+import { fromReaderView, toReaderView } from "./readerView.ts"
+import { checkDepth, describeSubclass, InvalidStateError, throwInvalid } from "./validState.ts"
 
 interface Draft {
   readonly base: object
@@ -112,7 +112,7 @@ export const runOnDraft = <State, Result>(
   } catch (error) {
     if ((error as Error | undefined)?.name !== "DataCloneError") throw error
     const problem = "structuredClone cannot copy a draft or a Table"
-    throw new InvalidStateError(`${problem}: use snapshot(value) instead`)
+    throw new InvalidStateError(`${problem}: snapshot(value) alone makes a deep copy`)
   } finally {
     drafts.isRevoked = true
     for (const { revoke } of drafts.values()) revoke?.()
@@ -181,7 +181,7 @@ const createTableDraft = (base: Table<unknown>, drafts: Drafts): Table<unknown> 
     const { key, decoded: entry } = cursor
     const known = entryDrafts.get(key)
     if (known !== undefined && known.entry === entry) return known.draft
-    const { value } = cursor
+    const value = fromReaderView(cursor.value)
     if (typeof value !== "object" || value === null) return value
     if (entry !== undefined && !isInState(value)) return value
     // A packed entry is decoded anew on each read, so its value is not frozen yet.
@@ -222,9 +222,9 @@ const isArrayKey = (key: PropertyKey): boolean =>
 const createArrayDraft = (base: ReadonlyArray<unknown>, drafts: Drafts): object => {
   const copy = [...base]
   const get = (target: Array<unknown>, key: PropertyKey): unknown => {
-    const value = Reflect.get(target, key)
+    const value = fromReaderView(Reflect.get(target, key))
     if (!isInState(value)) return value
-    const draft = createDraft(value, drafts)
+    const draft = createDraft(value as object, drafts)
     Reflect.set(target, key, draft)
     return draft
   }
@@ -293,7 +293,7 @@ class ObjectDraft implements Draft, ProxyHandler<object> {
     const known = this.children?.get(key)
     if (known !== undefined) return known
     const isWritten = this.written?.has(key) === true
-    const value = isWritten ? this.written!.get(key) : getProperty(this.base, key)
+    const value = isWritten ? fromReaderView(this.written!.get(key)) : getProperty(this.base, key)
     if (value === DELETED) return undefined
     if (typeof value !== "object" || value === null || !isInState(value)) return value
     const draft = createDraft(value, this.drafts, { draft: this, key })
@@ -395,8 +395,14 @@ const origins = new Map<
 const packedOrigins = new Map<unknown, Uint8Array>()
 
 /** Returns an entry's encoding if it is packed, or if the last command has only unpacked it. */
-export const getPackedBytes = (entry: Cursor<unknown>): Uint8Array | undefined =>
+const getPackedBytes = (entry: Cursor<unknown>): Uint8Array | undefined =>
   entry.bytes ?? packedOrigins.get(entry.value)
+
+/** Compares packed entries by their bytes, because each read decodes a new value. */
+export const isSameEntry = (a: Cursor<unknown>, b: Cursor<unknown>): boolean => {
+  const [aBytes, bBytes] = [getPackedBytes(a), getPackedBytes(b)]
+  return aBytes && bBytes ? bytesEqual(aBytes, bBytes) : Object.is(a.value, b.value)
+}
 
 /** Returns the changed keys if the last command derived `after` from `before`. */
 export const getChangedKeys = (
@@ -468,6 +474,8 @@ const finalizeChildren = (
   finalizeChild: (item: unknown, at: string | number) => unknown,
   path: Path
 ): object => {
+  const subclass = describeSubclass(value)
+  if (subclass !== undefined) return throwInvalid(path, subclass)
   if (value instanceof Uint8Array) return new Uint8Array(value)
   if (value instanceof Table) {
     // The application can freeze a table too, but only a state's entries have been checked.
@@ -509,7 +517,12 @@ const finalizeChildren = (
 const isShallowEqual = (a: object, b: object): boolean => {
   if (a instanceof Uint8Array) return bytesEqual(a, b as Uint8Array)
   if (a instanceof Date) return Object.is(a.getTime(), (b as Date).getTime())
-  if (a instanceof Table) return a.isCopyOf(b as Table<unknown>)
+  if (a instanceof Table) {
+    // Reading an entry that contains an array, a date or bytes has stored that entry again.
+    for (const [before, after] of a.diff(b as Table<unknown>))
+      if (before === undefined || after === undefined || !isSameEntry(before, after)) return false
+    return true
+  }
   const [left, right] = [a, b] as ReadonlyArray<ReadonlyArray<unknown>>
   return left!.length === right!.length && left!.every((item, i) => Object.is(item, right![i]))
 }

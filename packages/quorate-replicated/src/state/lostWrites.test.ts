@@ -1,6 +1,6 @@
 import { inspect } from "node:util"
 import { expect, it } from "vitest"
-import { encodeState } from "../../../../src/state/stateCodec.ts"
+import { encodeState, packPages } from "../../../../src/state/stateCodec.ts"
 import { FakeConsensus } from "../../test/support/fakeConsensus.ts"
 import { replicated, snapshot, Table } from "../index.ts"
 import { runQuery } from "../query.ts"
@@ -32,6 +32,8 @@ it.each([
   ["s.added = new Table(); s.added.base = 1", "state.added.base is a property"],
   ["s.bytes.tag = 1", "invalid byte array index"],
   ["Object.defineProperty(s.list, 'key', { value: 1 })", "invalid array index"],
+  ["s.bytes = Buffer.from('a')", "state.bytes is an instance of Buffer: convert it with new Uint8"],
+  ["s.date = new (class Day extends Date {})()", "an instance of Day: convert it with new Date"],
   ["s.table.freeze().get('a').n = 1", "a draft that has been frozen"],
   ["s.added = new Table().set('a', new Set()).freeze().copy()", "an instance of Set"]
 ])("the command %s is rejected", async (code, message) => {
@@ -102,3 +104,24 @@ it.each([
   const { failure } = await runQuery(group.replica(2).instance, request)
   expect(failure?.message).toEqual(message)
 })
+
+it.each([1, 9_000])("reading a nested table of %i entries changes nothing", (size) => {
+  const inner = new Table<object>()
+  for (let i = 0; i < size; i++) inner.set(`${i}`, { items: [1], at: new Date(0) })
+  const before = freeze({ outer: new Table<object>().set("a", { inner }), list: [inner] })
+  packPages(before.list)
+  const code = "s.outer.get('a').inner.get('0').items.length + s.list[0].get('0').at.getTime()"
+  expect(runOnDraft(before, (draft) => run(draft, code)).state).toBe(before)
+})
+
+it.each(["s.x = view; s.x", "s.list.push(view); s.list[0]", "s.table.set('a', view).get('a')"])(
+  "a command can modify a part of node.state that it has stored: %s",
+  (code) => {
+    const view = toReaderView(freeze({ bytes: Uint8Array.of(1) }))
+    const command = new Function("s", "view", `${code}.bytes[0] = 9`)
+    const { state } = runOnDraft(freeze({ list: [], table: new Table() }), (it) =>
+      command(it, view)
+    )
+    expect(inspect(state, { depth: 9 })).toContain("[ 9 ]")
+  }
+)

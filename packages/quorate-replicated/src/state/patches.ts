@@ -6,13 +6,13 @@
  */
 
 import { Table } from "quorate"
-import { bytesEqual, type Cursor } from "quorate/internal"
+import { bytesEqual } from "quorate/internal"
 import type { Patch, Path } from "../entry.ts"
 import {
   freeze,
   getChangedKeys,
-  getPackedBytes,
   getReinsertedKeys,
+  isSameEntry,
   materialize,
   runOnDraft
 } from "./draft.ts"
@@ -109,11 +109,6 @@ const diffTables = (
     else if (oldEntry === undefined || !isSameEntry(oldEntry, newEntry))
       patches.push({ set: [...path, newEntry.key], value: newEntry.value })
   }
-}
-/** Compares packed entries by their bytes, because each read decodes a new value. */
-export const isSameEntry = (a: Cursor<unknown>, b: Cursor<unknown>): boolean => {
-  const [aBytes, bBytes] = [getPackedBytes(a), getPackedBytes(b)]
-  return aBytes && bBytes ? bytesEqual(aBytes, bBytes) : Object.is(a.value, b.value)
 }
 
 const SPLICE_ITEMS_MAX = 10_000

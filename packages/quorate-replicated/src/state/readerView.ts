@@ -20,6 +20,12 @@ export const toReaderView = <Value>(value: Value): Value => {
   return getView(value as object, makeView) as Value
 }
 
+/** Returns the part of a state behind a view, so that a command that stores it can draft it. */
+export const fromReaderView = (value: unknown): unknown =>
+  typeof value === "object" && value !== null ? (parts.get(value) ?? value) : value
+
+const parts = new WeakMap<object, object>()
+
 const makeView = (part: object): object => {
   const view: object = Array.isArray(part) ? [] : Object.create(null)
   for (const key of Array.isArray(part) ? part.keys() : Object.keys(part)) {
@@ -31,5 +37,6 @@ const makeView = (part: object): object => {
   }
   // Without this method, `console.log` would print each byte array as `[Getter]`.
   const inspect = () => (Array.isArray(view) ? [...view] : copyFields(view))
+  parts.set(view, part)
   return Object.freeze(Object.defineProperty(view, INSPECT, { value: inspect }))
 }

@@ -9,7 +9,7 @@
 import { Table } from "quorate"
 import type { Cursor } from "quorate/internal"
 import { excludeFromLimit } from "../cpuLimit.ts"
-import { isSameEntry } from "./patches.ts"
+import { isSameEntry } from "./draft.ts"
 
 /**
  * The sort key of a secondary index. Numbers sort before strings, and a date sorts as its time in
