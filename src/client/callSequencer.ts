@@ -86,7 +86,8 @@ export class CallSequencer {
   /** Records the clock and the expiry watermark that a node reported in its hello. */
   handleHello(rank: number, times: PeerTimes): void {
     this.sessionClock.handleHello(rank, times)
-    this.handleWatermark(rank, times.expiryWatermarkMs)
+    // The hello can advance cluster time, which may make another node's watermark plausible.
+    for (const entry of this.sessionClock.watermarksMs.entries()) this.handleWatermark(...entry)
     // If the nodes restarted with their clocks set back, existing sessions now appear to have been
     // opened in the future. The nodes would reject their calls as `too_early`, so retire them.
     for (const queues of [this.nodeQueues, this.longPollQueues])

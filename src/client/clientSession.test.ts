@@ -245,6 +245,19 @@ describe("a session", () => {
     expect(expiryWatermarkMs + 1).toBeLessThan(START_MS + AHEAD)
   })
 
+  it("is replaced once a further hello shows that a high watermark was plausible", () => {
+    const client = new TestClient({ nodes: 4, model: "byzantine" })
+    const laterMs = START_MS + 10 * AHEAD
+    client.hello(1, laterMs + AHEAD, laterMs)
+    for (const node of [2, 3]) client.hello(node, START_MS + AHEAD - 500)
+    callGroup(client)
+    client.asked()
+    client.hello(4, START_MS + AHEAD - 500, laterMs)
+    client.asked()
+    callGroup(client)
+    expect(getSessionStartMs(client.asked()[0]!)).toBeGreaterThan(laterMs + AHEAD)
+  })
+
   it("is kept if the reported watermark is below its opening time", () => {
     const client = new TestClient().up(1, 2, 3)
     callGroup(client)

@@ -32,7 +32,7 @@ export class SessionClock {
   private readonly limits: Limits
   private readonly clusterClock: ClusterClock
   /** The highest watermark that each member has reported, even if it is implausible. */
-  private readonly watermarksMs: Array<number>
+  readonly watermarksMs: Array<number>
   private readonly isUp: (rank: number) => boolean
 
   /** @param isUp returns true if the client is connected to the member at index `rank` */

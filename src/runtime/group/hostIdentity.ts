@@ -124,7 +124,8 @@ export const checkIdentity = (
           "key that authenticated the link"
       )
     if (allowsRelay(group)) return undefined
-    return rejectIdentity(`rejected an anonymous call relayed by a member: ${ANONYMOUS_DENIED}`)
+    const reason = "rejected an anonymous call relayed by a member"
+    return rejectIdentity(`${reason}; set "allowAnonymous" to the same value in every group file`)
   }
   const key = group.keys.get(peerHello.node)
   if (key !== undefined && bytesEqual(peerKey, key)) return undefined
