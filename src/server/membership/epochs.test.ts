@@ -41,6 +41,8 @@ class Host {
   readonly checkpointed = new Set<number>()
   /** Members that have requested the snapshot, and whether they have finished fetching it. */
   readonly fetched = new Map<NodeId, boolean>()
+  /** Epochs that this host has reported as established. */
+  readonly established = new Set<number>()
   secured = true
   encoded = true
   /** The successor that the stop sign selected, in a group that runs state machines. */
@@ -94,7 +96,8 @@ class Host {
         isDrained: this.idle,
         ensureCheckpoint: () => this.secured,
         advanceEpoch: (to) => {
-          this.events.push(`${number} ${to.state}`)
+          if (to.isEstablished) this.established.add(number)
+          else this.events.push(`${number} ${to.state}`)
           if (!this.stuck && !this.stalled.has(number)) this.epochs.handleStatus(number, self, to)
         }
       }
@@ -111,6 +114,11 @@ class Host {
       next: next?.encodedConfig ?? new Uint8Array(0)
     }
     for (const node of of) this.epochs.handleStatus(number, node, status)
+  }
+  hearEstablished(number: number, ...of: Array<NodeId>): void {
+    const status = { kind: "epoch", state: "active", next: new Uint8Array(0) } as const
+    for (const node of of)
+      this.epochs.handleStatus(number, node, { ...status, isEstablished: true })
   }
   /** Advances the clock, runs three ticks and returns the events since the previous call. */
   tick(laterMs = 0): ReadonlyArray<string> {
@@ -487,7 +495,7 @@ describe("Epochs: handing off state machines", () => {
   it("staggers the next epoch's checkpoint, and thus the old epoch's deletion, by rank", () => {
     const host = inheriting(2)
     host.hear(1, "over", TWO, 1, 2, 3, 4)
-    host.hear(2, "active", undefined, 2, 3, 4, 5)
+    host.hearEstablished(2, 2, 3, 4, 5)
     expect(host.tick()).toEqual(["begin 2 after 1"])
     // Node 2 is the second of four members.
     expect(host.tick(1.25 * LINGER - 1)).toEqual([])
@@ -558,8 +566,43 @@ describe("Epochs: handing off state machines", () => {
     host.hear(1, "over", TWO, 1, 2, 3)
     host.hear(2, "active", undefined, 2)
     expect(host.tick(3 * LINGER)).toEqual(["begin 2 after 1"])
-    host.hear(2, "active", undefined, 5)
+    host.hear(2, "active", undefined, 3, 5)
+    expect(host.tick(3 * LINGER)).toEqual([])
+    // Node 3 may be faulty, so node 4 would not yet hear from f + 1 members that it may continue.
+    host.hearEstablished(2, 3)
+    expect(host.tick(3 * LINGER)).toEqual([])
+    host.hearEstablished(2, 5)
     expect(host.tick()).toEqual(["drop 1"])
+  })
+
+  it("reports an epoch as established once a correct member does", () => {
+    const host = inheriting(2)
+    host.hear(1, "over", TWO, 2)
+    host.hear(2, "active", undefined, 2)
+    host.hearEstablished(2, 3)
+    host.tick()
+    expect([...host.established]).toEqual([])
+    host.hearEstablished(2, 5)
+    host.tick()
+    expect([...host.established]).toEqual([2])
+  })
+
+  it("gives up an epoch that only one peer has ended and only one still serves", () => {
+    const host = inheriting(2)
+    host.hearEstablished(2, 5)
+    expect(host.tick(9 * LINGER)).toEqual([])
+    // Node 1 has left and node 4 is faulty, so this node can never finish epoch 1.
+    host.epochs.handleEnded(1, 3)
+    expect(host.tick()).toEqual(["set aside 1", "begin 2 after undefined"])
+  })
+
+  it("does not give up an epoch on the word of one member", () => {
+    const host = inheriting(2)
+    host.hearEstablished(2, 3)
+    host.epochs.handleEnded(1, 3)
+    // Peers also end an epoch that was canceled.
+    host.epochs.handleEnded(2, 4)
+    expect(host.tick(9 * LINGER)).toEqual([])
   })
 
   it("keeps the old epoch at a removed member until enough peers no longer need it", () => {
@@ -581,7 +624,7 @@ describe("Epochs: handing off state machines", () => {
     const host = inheriting(2)
     host.epochs.activate(2)
     host.hear(1, "over", TWO, 1, 2, 3)
-    host.hear(2, "active", undefined, 2, 5)
+    host.hearEstablished(2, 2, 3, 5)
     expect(host.tick()).toEqual(["begin 2 after 1"])
     host.epochs.add(makePlan(11, 2, 3, 4, 5))
     expect(host.tick(2 * LIMITS.callTimeoutMs)).toEqual(["open 11"])
@@ -609,7 +652,7 @@ describe("Epochs: handing off state machines", () => {
     expect(host.tick(LINGER)).toEqual(["1 closing"])
     host.hear(1, "over", TWO, 1, 2, 3, 4)
     expect(host.tick(3 * LINGER)).toEqual(["begin 2 after 1"])
-    host.hear(2, "active", undefined, 3, 4, 5)
+    host.hearEstablished(2, 3, 4, 5)
     expect(host.tick()).toEqual([])
     host.lacking.delete(2)
     expect(host.tick()).toEqual(["2 active", "drop 1"])
@@ -720,7 +763,7 @@ describe("Epochs: an old epoch that has lost its quorum", () => {
   it.each([true, false])("ends once a later epoch has an active quorum (state: %s)", (inherits) => {
     const host = restarted(inherits)
     expect(host.tick(9 * LINGER)).toEqual([])
-    host.hear(3, "active", undefined, 4)
+    host.hearEstablished(3, 3, 4)
     host.tick()
     expect(host.tick(2 * LINGER - 1)).toEqual([])
     expect(host.tick(1)).toEqual(["drop 1", "drop 2"])
@@ -736,7 +779,7 @@ describe("Epochs: an old epoch that has lost its quorum", () => {
   it("keeps its WAL until the later epoch has a checkpoint", () => {
     const host = restarted(true)
     host.secured = false
-    host.hear(3, "active", undefined, 4)
+    host.hearEstablished(3, 3, 4)
     host.tick()
     expect(host.tick(9 * LINGER)).toEqual([])
     host.secured = true

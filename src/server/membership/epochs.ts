@@ -24,6 +24,11 @@
  * Invariant: every old epoch ends. Its members may have been shut down, so ending it must never
  * depend on them: a quorum of any later epoch suffices (see `supersede`). Otherwise old epochs
  * would accumulate until `epochsMax` blocks every further membership change.
+ *
+ * Invariant: a member that lags behind a handoff can always catch up. It needs either f + 1 peers
+ * that still run the old epoch, or f + 1 peers' word that it no longer needs that epoch. In a
+ * Byzantine group, members therefore report when the next epoch is *established*, and delete the
+ * old epoch only once a quorum has done so (see `mayLeaveBehind`).
  */
 import { bytesEqual, NO_BYTES } from "../../base/bytes.ts"
 import type { Limits } from "../../base/limits.ts"
@@ -125,6 +130,13 @@ class LiveEpoch {
       if (status === undefined || !hasReached(status.state, least)) continue
       if (next === undefined || bytesEqual(status.next, next)) set.add(rank)
     }
+    return set
+  }
+
+  /** The members that have reported the epoch as established. */
+  get established(): RankSet {
+    const set = new RankSet(this.plan.system.size)
+    for (const [rank, status] of this.statuses.entries()) if (status?.isEstablished) set.add(rank)
     return set
   }
 }
@@ -374,7 +386,8 @@ export class Epochs {
   get isIdle(): boolean {
     const [live, other] = this.live.values()
     if (live === undefined || other !== undefined || this.foreign.size > 0) return false
-    const { members } = live.plan.system
+    const { members, rank } = live.plan.system
+    if (this.needsEstablishing(live) && !live.established.has(rank(this.self))) return false
     return live.ended.count === 0 && members.every((it) => this.durableState(live, it) === "active")
   }
 
@@ -407,7 +420,31 @@ export class Epochs {
         this.tryDrop(live)
       }
     }
-    for (const live of [...this.live.values()]) this.supersede(live)
+    for (const live of [...this.live.values()]) {
+      this.reportEstablished(live)
+      this.supersede(live)
+    }
+  }
+
+  /** With crash faults, one peer suffices to serve the old epoch or to report its end. */
+  private needsEstablishing({ plan }: LiveEpoch): boolean {
+    return this.ports.inheritsState && plan.number > 1 && plan.system.model === "byzantine"
+  }
+
+  /** A correct member's report is repeated, because faulty members may have shown it the quorum. */
+  private reportEstablished(live: LiveEpoch): void {
+    const { system } = live.plan
+    const own = live.statuses[system.rank(this.self)]
+    if (!this.needsEstablishing(live) || own === undefined || own.isEstablished) return
+    const begun = live.membersAt("active").unionWith(live.ended)
+    if (this.isSelfSufficient(system, begun) || system.oneCorrect.has(live.established))
+      this.getEndpoint(live)?.core.advanceEpoch({ ...own, isEstablished: true })
+  }
+
+  /** Returns true if every member of `live` can learn that it no longer needs earlier epochs. */
+  private mayLeaveBehind(live: LiveEpoch): boolean {
+    const members = live.established.unionWith(live.ended)
+    return !this.needsEstablishing(live) || live.plan.system.quorum.has(members)
   }
 
   /**
@@ -420,7 +457,7 @@ export class Epochs {
     if (!this.live.has(number) || this.durableState(live) === "announced") return
     if (live.establishedMs === undefined && this.isSelfSufficient(system, live.membersAt("active")))
       live.establishedMs = this.nowMs()
-    if (live.establishedMs === undefined) return
+    if (live.establishedMs === undefined || !this.mayLeaveBehind(live)) return
     if (this.nowMs() < live.establishedMs + 2 * this.lingerMs) return
     // Until this epoch has a checkpoint, a restart rebuilds its state from the earlier logs.
     const needsCheckpoint = this.ports.inheritsState && this.getEarlier(number).length > 0
@@ -504,7 +541,8 @@ export class Epochs {
 
   /**
    * Returns true if this node may never finish `live`, because a correct member of a later epoch
-   * has already ended `live` and so serves it no longer.
+   * has already ended `live` and so serves it no longer. One report of its end is enough if a later
+   * epoch is established.
    *
    * With state machines, this matters if the node lacks the final state. The node cannot tell
    * whether the next epoch inherited the state or was started without it by `quorate recover`.
@@ -523,7 +561,16 @@ export class Epochs {
     }
     const next = this.plans.find((plan) => plan.number > number)
     if (this.durableState(live) === "over" && !this.lacksState(live)) return false
-    return this.hasPassed(live, next)
+    const later = [...this.live.values()].filter(({ plan }) => plan.number > number)
+    return this.hasPassed(live, next) || later.some((it) => this.hasReplaced(it, live))
+  }
+
+  /** Returns true if a correct member of `later` has established it, or has ended `live`. */
+  private hasReplaced(later: LiveEpoch, { plan, ended }: LiveEpoch): boolean {
+    const { system } = later.plan
+    const established = later.established.ranks().map(system.member)
+    const members = [...established, ...ended.ranks().map(plan.system.member)]
+    return this.needsEstablishing(later) && system.isQuorum(members, system.oneCorrect)
   }
 
   /** Returns true if a correct member that also belongs to `next` has ended the given epoch. */
@@ -662,7 +709,11 @@ export class Epochs {
   private follow(live: LiveEpoch): void {
     for (const status of live.statuses) {
       if (status === undefined || !hasReached(status.state, "closing")) continue
-      if (!live.plan.system.oneCorrect.has(live.membersAt("closing", status.next))) continue
+      const naming = findMatchingRanks(live.successors, status.next)
+      if (
+        !live.plan.system.oneCorrect.has(naming.unionWith(live.membersAt("closing", status.next)))
+      )
+        continue
       if (this.moveTo(live, status.next)) return
     }
     // If operators abandoned one change and started another, the closing members may be split so
@@ -833,6 +884,7 @@ export class Epochs {
     // This node activates the successor only once it has the state there. Until then, it may still
     // need to take the state from `live`.
     if (successor !== undefined && this.durableState(successor) === "announced") return false
+    if (successor !== undefined && !this.mayLeaveBehind(successor)) return false
     const active = successor?.membersAt("active")
     // A member that has already ended the successor holds the state of an even later epoch.
     for (const rank of successor?.ended.ranks() ?? []) active!.add(rank)

@@ -62,10 +62,14 @@ export class EpochProgress {
   /** Applies a transition. Returns false, and changes nothing, if the transition is stale. */
   advance(to: EpochStatus): boolean {
     const changesSuccessor = to.state === "closing" && !bytesEqual(to.next, this.next)
-    if (hasReached(this.state, changesSuccessor ? "over" : to.state)) return false
-    this.state = to.state
-    this.next = to.next
-    this.lastStatus = to
+    const wasEstablished = this.lastStatus?.isEstablished === true
+    const isStale = hasReached(this.state, changesSuccessor ? "over" : to.state)
+    if (isStale && (wasEstablished || to.isEstablished !== true)) return false
+    const { state, next } = isStale ? this : to
+    this.state = state
+    this.next = next
+    const isEstablished = wasEstablished || to.isEstablished === true
+    this.lastStatus = { kind: "epoch", state, next, ...(isEstablished && { isEstablished }) }
     return true
   }
 }

@@ -24,6 +24,11 @@ export interface EpochStatus {
   readonly state: EpochState
   /** The encoded configuration of the next epoch, in the states `closing` and `over`. */
   readonly next: Uint8Array
+  /**
+   * Whether the sender knows that enough members have begun this epoch for it to continue without
+   * the earlier epochs. Once set, it stays set. See src/server/membership/epochs.ts.
+   */
+  readonly isEstablished?: boolean
   /** The sender's signature of the stop sign for `next`, if the protocol's requests are signed. */
   readonly signature?: Uint8Array
   /** Set by the receiver if the signature is invalid. */

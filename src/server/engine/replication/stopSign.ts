@@ -75,8 +75,9 @@ export const completeAfterEpoch = (
 const EPOCH_ENDED: FinalReply = { code: "epoch_ended", body: NO_BYTES }
 
 /** Logs a new epoch status and broadcasts it. Disconnected peers receive it when they reconnect. */
-export const advanceEpoch = (state: EpochDeps, status: EpochStatus): void => {
-  if (!state.epoch.advance(status)) return
+export const advanceEpoch = (state: EpochDeps, to: EpochStatus): void => {
+  if (!state.epoch.advance(to)) return
+  const status = state.epoch.lastStatus!
   state.outbox.log(status)
   for (const peer of state.peers) if (peer.up) sendEpochStatus(state, peer)
   state.outbox.emit({ kind: "epoch", of: state.self, status })

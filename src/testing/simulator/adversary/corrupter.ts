@@ -214,7 +214,11 @@ export class Corrupter {
         return { ...message, from, to: Math.max(from + 1, this.mutateNumber(message.to)) }
       }
       case "epoch":
-        return { ...message, state: this.random.pick(EPOCH_STATES) }
+        return {
+          ...message,
+          state: this.random.pick(EPOCH_STATES),
+          isEstablished: !message.isEstablished
+        }
       default:
         return { ...message, sequence: this.mutateNumber(message.sequence) }
     }
