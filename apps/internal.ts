@@ -65,7 +65,6 @@ export { buildRestoreWal } from "../src/server/membership/recovery.ts"
 export { ReplicaCore, type ReplicaCoreOptions } from "../src/server/replicaCore.ts"
 export { parseSegmentName } from "../src/server/wal/format.ts"
 export { encodeMetadataFile, readMetadataFile } from "../src/server/wal/metadataFile.ts"
-export { QUARANTINE } from "../src/server/wal/scan.ts"
 export {
   Histogram,
   type Metric,
@@ -163,14 +162,14 @@ export {
   createDataDirectory,
   parsePlan,
   RECOVERY_NAME_BYTES,
+  withoutRepairs,
   writeEpoch
 } from "./cli/epochDirectory.ts"
 export {
   ADDRESS_FLAG,
   recoverSurvivor,
   SURVIVOR_HELP,
-  type Survivor,
-  withoutRepairs
+  type Survivor
 } from "./cli/recoverSurvivor.ts"
 export { makeDebugCommand } from "./cli/shared/debug.ts"
 export { CommandError, UsageError } from "./cli/shared/errors.ts"

@@ -11,6 +11,7 @@ import type { Disk } from "../../src/base/ports.ts"
 import {
   createDirectory,
   FileDisk,
+  openDirectory,
   openFileDisk,
   syncDirectory
 } from "../../src/platform-node/files/fileDisk.ts"
@@ -19,11 +20,12 @@ import { GroupConfigError, StorageError } from "../../src/runtime/group/errors.t
 import { type GroupConfig, parseGroup } from "../../src/runtime/group/Group.ts"
 import { type GroupPlan, toEpochPlan } from "../../src/runtime/group/groupPlan.ts"
 import { formatOwner } from "../../src/runtime/host/epochRuntime.ts"
-import { EpochStore } from "../../src/runtime/host/epochStore.ts"
+import { EpochStore, MANIFEST_FILE } from "../../src/runtime/host/epochStore.ts"
 import { randomBytes } from "../../src/runtime/transport/clocks.ts"
 import type { WalRecord } from "../../src/server/engine/types/walRecord.ts"
 import type { AppliedIndex } from "../../src/server/membership/recovery.ts"
 import { encodeRecord } from "../../src/server/wal/recordCodec.ts"
+import { OTHER_FILES } from "../../src/server/wal/scan.ts"
 import { type StorageProblem as Problem, Wal } from "../../src/server/wal/wal.ts"
 import { STORE_ID_BYTES } from "../../src/wire/channelHello.ts"
 import { CommandError } from "./shared/errors.ts"
@@ -33,8 +35,9 @@ const STAGING = ".quorate-staging"
 
 /**
  * Creates a data directory with the files that `fill` writes. The directory may already exist if it
- * is empty, like a freshly mounted volume. A mount point cannot be replaced by a rename, so the
- * files are staged inside it. If `fill` throws, the directory is left as it was.
+ * is empty, like a freshly mounted volume, or has come from `quorate keygen`. A mount point cannot
+ * be replaced by a rename, so the files are staged inside it. If `fill` throws, the directory
+ * is left as it was.
  * @throws CommandError if the directory is not empty, or if `fill` throws
  */
 export const createDataDirectory = <A>(path: string, fill: (staging: string) => A): A => {
@@ -48,10 +51,17 @@ export const createDataDirectory = <A>(path: string, fill: (staging: string) => 
   }
 }
 
+const isUnused = (path: string): boolean => {
+  const store = EpochStore.open(withoutRepairs(openDirectory(path)), "")
+  return store instanceof EpochStore && store.isNew
+}
+
 const createStaged = <A>(path: string, fill: (staging: string) => A): A => {
   const existed = existsSync(path)
   const names = existed ? readdirSync(path) : []
-  const other = names.find((name) => name !== STAGING && name !== "lost+found")
+  const isNew = names.includes(MANIFEST_FILE) && isUnused(path)
+  const allowed = [STAGING, "lost+found", ...(isNew ? [MANIFEST_FILE, ...OTHER_FILES] : [])]
+  const other = names.find((name) => !allowed.includes(name))
   if (other !== undefined)
     throw new CommandError(
       `${path} is not empty (it contains ${other}): use a new or empty directory`
@@ -165,6 +175,16 @@ export const unwrapStorage = <A extends object>(result: A | Problem): A => {
   if ("reason" in result) throw new StorageError(result)
   return result
 }
+
+/** Disables the repairs and cleanup that opening a WAL performs, to preserve the original. */
+export const withoutRepairs = (disk: Disk): Disk =>
+  Object.assign(Object.create(disk), {
+    sync: () => {},
+    truncate: () => {},
+    remove: () => {},
+    removeDirectory: () => {},
+    moveInto: () => {}
+  })
 
 /** Makes appends synchronous. Blocking is harmless here, because no node is running. */
 const withSyncWrites = (disk: Disk): Disk =>

@@ -1,9 +1,10 @@
 /**
  * The `quorate keygen` command. It never overwrites a file, and generates one of the following:
- * - A group file, with private keys for its nodes and clients.
+ * - A group file, with private keys for its nodes and clients. A durable node's key is generated in
+ *   a new data directory.
  * - A group file for the next epoch, in which a new node replaces an old one.
  * - Threshold keys: their public parts in the group file, and a secret share for each node.
- * - A single key.
+ * - A single key, or a single data directory.
  */
 import { existsSync, mkdirSync, rmSync, writeFileSync } from "node:fs"
 import { createRequire } from "node:module"
@@ -15,17 +16,20 @@ import { getErrorMessage } from "../../src/base/errorMessage.ts"
 import { formatCount } from "../../src/base/formatCount.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import { Bls } from "../../src/bls/index.ts"
+import { writeDataDir } from "../../src/platform-node/dataDirectory.ts"
 import { readJson } from "../../src/platform-node/files/readText.ts"
 import {
   formatSystemError,
   getSystemErrorCode,
   getSystemErrorHint
 } from "../../src/platform-node/files/systemError.ts"
-import { formatKeyShare } from "../../src/platform-node/keys/keyShares.ts"
+import { formatKeyShare, getSharePath } from "../../src/platform-node/keys/keyShares.ts"
 import { CLIENT_KEY_FILE, generateKey } from "../../src/platform-node/keys/nodeKeys.ts"
-import { GroupConfigError } from "../../src/runtime/group/errors.ts"
+import { GroupConfigError, StorageError } from "../../src/runtime/group/errors.ts"
 import { type GroupConfig, type ParsedGroup, parseGroup } from "../../src/runtime/group/Group.ts"
 import { formatThresholdKeys, getThreshold } from "../../src/runtime/group/thresholdKeys.ts"
+import { MANIFEST_FILE } from "../../src/runtime/host/epochStore.ts"
+import { KEY_FILE } from "../../src/server/wal/scan.ts"
 import { type Output, toHandler } from "./command.ts"
 import { CommandError, UsageError } from "./shared/errors.ts"
 import { booleanFlag, integerFlag, optional, stringFlag } from "./shared/flags.ts"
@@ -73,6 +77,9 @@ const FLAGS = {
   ),
   "threshold-keys": booleanFlag("threshold-keys", "Deal key shares for threshold-signed phases"),
   key: optional(stringFlag("key", "FILE", "Generate one private key and print its public key")),
+  "data-dir": optional(
+    stringFlag("data-dir", "DIR", "Create one durable node's directory and print its public key")
+  ),
   json: booleanFlag("json", "Print the result as JSON")
 }
 type Options = Command.Command.Config.Infer<typeof FLAGS>
@@ -80,20 +87,26 @@ type Options = Command.Command.Config.Infer<typeof FLAGS>
 export const KEYGEN = Command.make(
   "keygen",
   FLAGS,
-  toHandler((options) =>
-    options.key === undefined ? createGroup(options) : createKey(options, options.key)
-  )
+  toHandler((options) => {
+    const { key, "data-dir": dataDir } = options
+    if (dataDir !== undefined) allowOnly(options, "data-dir", "json")
+    else if (key !== undefined) allowOnly(options, "key", "json")
+    else return createGroup(options)
+    return createKey(options, dataDir === undefined ? { file: key! } : inDataDir(dataDir))
+  })
 ).pipe(
   withHelp({
-    summary: "Generate a group file with private keys, or a single key.",
+    summary: "Generate a group file with private keys, or a single key or data directory.",
     details: `Writes these files to the output directory, and never overwrites a file:
   group.json   the group file, which every node and client needs
-  node-N.pem   node N's private key (mode 600); copy it only to that node's machine
-  node-N.share node N's key share, with --threshold-keys; keep it next to node-N.pem
+  data-N/      if the group is durable, node N's data directory, with its private key in key.pem;
+               move it to that node's machine, and keep no copy
+  node-N.pem   otherwise, node N's private key (mode 600); copy it only to that node's machine
+  *.share      with --threshold-keys, each node's key share; keep it next to its private key
   client.pem   the default client's key, or client-N.pem with --clients N
 
-In a crash-tolerant group, each node's key is also an operator key, which can change the
-membership. In a Byzantine group, add a separate key to "operators" in the group file.
+In a crash-tolerant group, each node's key is also an operator key, for administrative
+calls. In a Byzantine group, add a separate key to "operators" in the group file.
 
 --from adds keys to a group file that has none. If that file already sets "clients", no client
 key is generated. With --replace, the command instead writes the next epoch's group file, in which
@@ -106,6 +119,7 @@ membership needs its own shares, so --replace also deals new shares if the group
       "quorate keygen --from group.json --out keys",
       "quorate keygen --from group.json --threshold-keys --out keys",
       "quorate keygen --from keys/group.json --replace 2 --out next",
+      "quorate keygen --data-dir data-5",
       "quorate keygen --key ann.pem"
     ]
   })
@@ -119,10 +133,23 @@ const allowOnly = (options: Options, mode: string, ...allowed: ReadonlyArray<str
   }
 }
 
-const createKey = (options: Options, file: string): Output => {
-  allowOnly(options, "key", "json")
+/** Where a private key is written. */
+type KeyLocation = Pick<OutputFile, "file" | "dataDir">
+
+const inDataDir = (dataDir: string): KeyLocation => ({ dataDir, file: join(dataDir, KEY_FILE) })
+
+const locateNodeKey = (out: string, id: unknown, durable: unknown): KeyLocation =>
+  durable === true ? inDataDir(join(out, `data-${id}`)) : { file: join(out, `node-${id}.pem`) }
+
+const describeKey = (owner: string, { file, dataDir }: KeyLocation): string =>
+  dataDir === undefined
+    ? `${file}: private key of ${owner}\n`
+    : `${dataDir}: data directory and private key of ${owner}\n`
+
+const createKey = (options: Options, location: KeyLocation): Output => {
   const { privateKey, publicKey } = generateKey()
-  writeFiles([{ file, text: privateKey, mode: PRIVATE_MODE }])
+  writeFiles([{ ...location, text: privateKey, mode: PRIVATE_MODE }])
+  const { file } = location
   return { stdout: options.json ? formatJson({ file, publicKey }) : `${publicKey}\n` }
 }
 
@@ -145,11 +172,14 @@ const createGroup = (options: Options): Output | Promise<Output> => {
   const clients = listClients(options, rest)
   const owners = [...nodes.map(({ id }) => `node ${id}`), ...(clients ?? [])]
   const pairs = owners.map(generateKey)
-  const keys = pairs.map(({ publicKey }, i): KeyFile => {
-    const owner = owners[i]!
+  const locations = owners.map((owner, i): KeyLocation => {
+    if (i < nodes.length) return locateNodeKey(out, nodes[i]!.id, rest.durable)
     const name = owner === DEFAULT_CLIENT ? CLIENT_KEY_FILE : `${owner.replace(" ", "-")}.pem`
-    return { owner, file: join(out, name), publicKey }
+    return { file: join(out, name) }
   })
+  const keys = pairs.map(
+    ({ publicKey }, i): KeyFile => ({ owner: owners[i]!, file: locations[i]!.file, publicKey })
+  )
   const config = {
     ...rest,
     ...(options.clients === "any" && { clients: "any" }),
@@ -163,7 +193,7 @@ const createGroup = (options: Options): Output | Promise<Output> => {
     isDealing ? { ...config, thresholdKeys: undefined } : config,
     from ?? file
   )
-  const lines = keys.map(({ owner, file: keyPath }) => `${keyPath}: private key of ${owner}\n`)
+  const lines = owners.map((owner, i) => describeKey(owner, locations[i]!))
   const { faults, learners, isWeighted, totalWeight } = group.system
   const tolerated = isWeighted ? `a weight of ${faults} of ${totalWeight}` : faults
   const trust = learners
@@ -175,8 +205,9 @@ const createGroup = (options: Options): Output | Promise<Output> => {
   return writeGroup(options, {
     config,
     dealFor: isDealing ? group : undefined,
-    keys: keys.map((key, i) => ({
-      file: key.file,
+    keys: locations.map((location, i) => ({
+      ...location,
+      id: nodes[i]?.id,
       text: pairs[i]!.privateKey,
       mode: PRIVATE_MODE
     })),
@@ -190,7 +221,8 @@ interface GroupOutput {
   readonly config: object
   /** The group for which to deal threshold keys, which replace any keys in `config`. */
   readonly dealFor: ParsedGroup | undefined
-  readonly keys: ReadonlyArray<OutputFile>
+  /** The private keys, each with the ID of its node if it has one. */
+  readonly keys: ReadonlyArray<OutputFile & { readonly id?: unknown }>
   readonly json: object
   /** The text that follows the name of the group file. */
   readonly text: string
@@ -219,11 +251,10 @@ const withShares = async (
   const { publicKey, shares } = await Bls.deal(threshold, system.members).catch((error) => {
     throw new CommandError(getErrorMessage(error))
   })
-  const dealt = Array.from(shares, ([id, share]) => ({
-    id,
-    file: join(out, `node-${id}.share`),
-    ...share
-  }))
+  const dealt = Array.from(shares, ([id, share]) => {
+    const keyFile = keys.find((key) => key.id === id)?.file ?? join(out, `node-${id}.pem`)
+    return { id, file: getSharePath(keyFile), ...share }
+  })
   const publicShares = new Map(dealt.map(({ id, publicShare }) => [id, publicShare]))
   const files = dealt.map(({ file, publicShare, keyShare }) => {
     return { file, text: formatKeyShare(publicShare, keyShare), mode: PRIVATE_MODE }
@@ -277,7 +308,7 @@ const listClients = (
 const needsOperatorList = ({ faults, security, operators }: Omit<KeylessGroup, "nodes">): boolean =>
   faults === "crash" && security !== "plaintext" && operators === undefined
 
-const USAGE = "expected --group, --nodes and --out; or --from and --out; or --key"
+const USAGE = "expected --group, --nodes and --out; or --from and --out; or --key or --data-dir"
 
 /** Writes the next epoch's group file. The new node inherits the replaced node's address. */
 const replaceMember = (options: Options): Output | Promise<Output> => {
@@ -303,19 +334,20 @@ const replaceMember = (options: Options): Output | Promise<Output> => {
     epoch: group.epoch + 1,
     nodes: [...remaining, { ...lost, id, key: publicKey }]
   }
-  const key = join(out!, `node-${id}.pem`)
+  const key = locateNodeKey(out!, id, group.durable)
   return writeGroup(options, {
     config,
     dealFor: group.thresholdKeys && parseOrThrow({ ...config, thresholdKeys: undefined }, from),
-    keys: [{ file: key, text: privateKey, mode: PRIVATE_MODE }],
-    json: { keys: [{ id, file: key }] },
-    text: `node ${id} replaces node ${lost.id}\n${key}: private key of node ${id}\n`
+    keys: [{ ...key, id, text: privateKey, mode: PRIVATE_MODE }],
+    json: { keys: [{ id, file: key.file }] },
+    text: `node ${id} replaces node ${lost.id}\n${describeKey(`node ${id}`, key)}`
   })
 }
 
 /** A group file whose nodes have no keys. */
 interface KeylessGroup {
   readonly faults?: unknown
+  readonly durable?: unknown
   readonly security?: unknown
   readonly clients?: unknown
   readonly operators?: unknown
@@ -400,6 +432,8 @@ interface OutputFile {
   readonly file: string
   readonly text: string
   readonly mode: number
+  /** Set if the file is a durable node's key, which is created along with this directory. */
+  readonly dataDir?: string
 }
 
 const createOutputDir = (directory: string): void => {
@@ -411,13 +445,22 @@ const createOutputDir = (directory: string): void => {
   }
 }
 
+/** A data directory that already existed may be a mount point, so only its contents are new. */
+const listCreated = ({ file, dataDir }: OutputFile, existed: boolean): ReadonlyArray<string> =>
+  dataDir === undefined ? [file] : existed ? [file, join(dataDir, MANIFEST_FILE)] : [dataDir]
+
 /** Writes all files or none: a key without its group file is useless. */
 const writeFiles = (files: ReadonlyArray<OutputFile>): void => {
-  for (const [i, { file, text, mode }] of files.entries()) {
+  const existed = new Set(files.filter(({ dataDir }) => dataDir && existsSync(dataDir)))
+  for (const [i, { file, text, mode, dataDir }] of files.entries()) {
     try {
-      writeFileSync(file, text, { mode, flag: "wx" })
+      if (dataDir === undefined) writeFileSync(file, text, { mode, flag: "wx" })
+      else writeDataDir(dataDir, text)
     } catch (error) {
-      for (const written of files.slice(0, i)) rmSync(written.file, { force: true })
+      for (const path of files.slice(0, i).flatMap((it) => listCreated(it, existed.has(it))))
+        rmSync(path, { force: true, recursive: true })
+      if (error instanceof StorageError)
+        throw new CommandError(`${error.message}; no files were created`)
       const exists = getSystemErrorCode(error) === "EEXIST"
       const reason = exists ? "the file already exists" : formatSystemError(error)
       const hint = exists ? "; use a different path" : `; ${getSystemErrorHint(error)}`

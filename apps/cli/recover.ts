@@ -3,17 +3,21 @@
  * data directory from one surviving member's WAL, or from a backup.
  */
 
-import { writeFileSync } from "node:fs"
+import { readFileSync, writeFileSync } from "node:fs"
+import { dirname } from "node:path"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
-import { concatBytes, toHex } from "../../src/base/bytes.ts"
+import { bytesEqual, concatBytes, toHex } from "../../src/base/bytes.ts"
 import { sha256 } from "../../src/base/sha256.ts"
 import { computeStateDigest, read } from "../../src/platform-node/Backup.ts"
-import { readJson } from "../../src/platform-node/files/readText.ts"
+import { findMemberKey } from "../../src/platform-node/dataDirectory.ts"
+import { openDirectory } from "../../src/platform-node/files/fileDisk.ts"
+import { readJson, readKeyFile } from "../../src/platform-node/files/readText.ts"
 import type { GroupConfig } from "../../src/runtime/group/Group.ts"
 import { toGroupConfig } from "../../src/runtime/group/groupPlan.ts"
 import { parseLastEndedEpoch } from "../../src/server/engine/replication/stateMachine.ts"
 import { buildRestoreWal } from "../../src/server/membership/recovery.ts"
+import { KEY_FILE } from "../../src/server/wal/scan.ts"
 import { toHandler } from "./command.ts"
 import {
   createDataDirectory,
@@ -55,17 +59,23 @@ export const RECOVER = Command.make(
     summary: "Recover a group after permanent quorum loss.",
     details: `${SURVIVOR_HELP}
 
-With --backup instead of --data-dir, creates the data directory of one member of a new group. Run
-it for each member.`,
+With --backup instead of --data-dir, fills the data directory of one member of a new group. Create
+that group with "quorate keygen", and run this command for each member.`,
     examples: [
-      "quorate recover --data-dir data/2 --group group.json --id 2 --out data/new",
-      "quorate recover --backup ledger.backup --group group.json --id 1 --out data/1"
+      "quorate recover --data-dir data-2 --group group.json --id 2 --out recovered",
+      "quorate recover --backup ledger.backup --group group.json --id 1 --out data-1"
     ]
   })
 )
 
 const recover = (survivor: Survivor, staging: string, out: string): string => {
   const { group, highestId, report } = recoverSurvivor(survivor, staging)
+  if (findMemberKey(out) !== undefined)
+    throw new CommandError(`${out} belongs to a new member: use a new or empty directory`)
+  // Quarantined epochs are a subdirectory of the directory that holds the key.
+  const { directory } = survivor
+  const key = findMemberKey(directory) ?? findMemberKey(dirname(directory))
+  if (key !== undefined) openDirectory(staging).create(KEY_FILE, readFileSync(key))
   writeJson(`${out}.json`, group)
   return `${report}
 ${formatStartHint(survivor.id, out)}
@@ -90,6 +100,12 @@ const restoreBackup = (
   if (before.system.rank(id) < 0)
     throw new CommandError(
       `unknown node ${id} in group "${name}": expected one of ${before.system.members.join(", ")}`
+    )
+  const [expected, keyFile] = [before.group.keys.get(id), findMemberKey(out)]
+  if (expected !== undefined && !(keyFile && bytesEqual(readKeyFile(keyFile).publicKey, expected)))
+    throw new CommandError(
+      `${out} does not hold the key of node ${id}; ` +
+        'create a new group with "quorate keygen", and pass each of its directories to --out'
     )
   // The new epoch must be numbered above every epoch that had ended when the backup was taken.
   const epoch = Math.max(before.number, parseLastEndedEpoch([backup.state])) + 1

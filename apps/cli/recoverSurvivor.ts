@@ -22,6 +22,7 @@ import {
   parsePlan,
   RECOVERY_NAME_BYTES,
   unwrapStorage,
+  withoutRepairs,
   writeEpoch
 } from "./epochDirectory.ts"
 import { CommandError } from "./shared/errors.ts"
@@ -143,16 +144,6 @@ const planSoloEpoch = (
   const nodes = [{ ...node, ...(address && { address }), ...(key && { key }) }]
   return parsePlan({ ...config, epoch, f: 0, nodes })
 }
-
-/** Disables the repairs and cleanup that opening a WAL performs, to preserve the original. */
-export const withoutRepairs = (disk: Disk): Disk =>
-  Object.assign(Object.create(disk), {
-    sync: () => {},
-    truncate: () => {},
-    remove: () => {},
-    removeDirectory: () => {},
-    moveInto: () => {}
-  })
 
 /** Returns the latest modification time of any WAL segment, in ISO 8601 format. */
 const getLastWriteTime = (disks: ReadonlyArray<Disk>): string => {

@@ -62,7 +62,7 @@ const warnOfStalls = Effect.gen(function* () {
 const SERVE = Command.make("serve", SERVE_FLAGS, (flags) => {
   const node = Layer.effectDiscard(warnOfStalls).pipe(
     Layer.provide(Replica.layer(hetpaxos(log))),
-    Layer.provide(layerMember(flags, { watch: true }))
+    Layer.provide(layerMember(flags))
   )
   return runNode(flags, node)
 }).pipe(withServeHelp("hetpaxos"))
@@ -72,7 +72,7 @@ const LEARNER = optional(
 )
 const { submit, read } = makeClient(log)
 const asLearner = (learner: string | undefined) =>
-  Effect.provide(layerClient(HetPaxos.layer, layerGroup(learner)))
+  Effect.provide(layerClient(HetPaxos.layer, layerGroup({ learner })))
 
 const APPEND = Command.make(
   "append",

@@ -1,5 +1,5 @@
 /** Starts the Quorate nodes and clients of a benchmark. */
-import { readFileSync, writeFileSync } from "node:fs"
+import { existsSync, readFileSync, writeFileSync } from "node:fs"
 import { writeFile } from "node:fs/promises"
 import { join } from "node:path"
 import { type Context, Effect, Exit, Layer, Scope } from "effect"
@@ -7,6 +7,7 @@ import type { FaultModel, Protocol } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
 import { Replica } from "quorate/server"
 import { Attack } from "quorate/testing"
+import { writeDataDir } from "#internal/platform-node"
 import type { Client, ClusterSettings } from "./types.ts"
 
 const getKeyPath = ({ directory }: ClusterSettings, id: number): string =>
@@ -33,7 +34,7 @@ export const writeGroup = async (
   const hasKeys = security !== "plaintext"
   const keys = settings.addresses.map((_, i) => {
     const { privateKey, publicKey } = NodeGroup.generateKey()
-    if (hasKeys) writeFileSync(getKeyPath(settings, i + 1), privateKey, { mode: 0o600 })
+    writeFileSync(getKeyPath(settings, i + 1), privateKey, { mode: 0o600 })
     return hasKeys ? { key: publicKey } : {}
   })
   // A group that is too small to tolerate a fault is valid only with an explicit `f: 0`.
@@ -58,9 +59,12 @@ export const serve = async <Self>(
   { attack }: ServeOptions = {}
 ): Promise<void> => {
   const dataDir = join(settings.directory, `node-${id}`)
-  const key = settings.security === "plaintext" ? {} : { key: getKeyPath(settings, id) }
-  const options = { dataDir, init: true, ...key }
-  const member = NodeGroup.layerMember(writeGroupFile(settings, id), id, options)
+  const [file, key] = [writeGroupFile(settings, id), getKeyPath(settings, id)]
+  const { durable } = JSON.parse(readFileSync(file, "utf8"))
+  // A remote host has received only the files, so it creates its own data directory.
+  if (durable && !existsSync(dataDir)) writeDataDir(dataDir, readFileSync(key, "utf8"))
+  const options = durable ? { dataDir } : settings.security === "plaintext" ? {} : { key }
+  const member = NodeGroup.layerMember(file, id, options)
   const node = attack === undefined ? member : Layer.provideMerge(Attack.layer(attack), member)
   const replica = Replica.layer(protocol).pipe(Layer.provide(node))
   await Effect.runPromise(Layer.buildWithScope(replica, Scope.makeUnsafe()))

@@ -110,7 +110,8 @@ const measureService = async (address: string): Promise<void> => {
 const measureKv = async (address: string): Promise<void> => {
   await fillCompileCache(KV)
   const group = writeGroup("crash", address)
-  const kv = await serve(KV, ..."serve --id 1 --data-dir kv --init --group".split(" "), group)
+  NodeGroup.createDataDir("kv")
+  const kv = await serve(KV, ..."serve --id 1 --data-dir kv --group".split(" "), group)
   const fill = Effect.forEach(KEYS, (key) => submit(put(key, VALUE), OPTIONS))
   await Effect.runPromise(Effect.provide(fill, layer(group)))
   await measure("kv backup", kv, KV, "backup", "kv.backup", "--group", group)
@@ -120,9 +121,9 @@ const measureKv = async (address: string): Promise<void> => {
 const measurePbft = async (address: string): Promise<void> => {
   await fillCompileCache(PBFT)
   await run(QUORATE, "keygen", "--from", writeGroup("byzantine", address), "--out", "keys")
-  const [group, key] = ["keys/group.json", "keys/node-1.pem"] as const
+  const [group, key] = ["keys/group.json", "keys/data-1/key.pem"] as const
   const flags = ["--group", group, "--key", key]
-  const serveStore = "serve --app store --id 1 --data-dir pbft --init".split(" ")
+  const serveStore = "serve --app store --id 1 --data-dir keys/data-1".split(" ")
   const pbft = await serve(PBFT, ...serveStore, ...flags)
   await Effect.forEach(KEYS, (key) =>
     makeClient(store, OPTIONS).submit({ operation: { case: "put", value: { key, value: VALUE } } })

@@ -51,7 +51,7 @@ const cpuMs = (): number => {
 }
 
 const runNode = async (group: GroupConfig, id: number, dataDir: string): Promise<void> => {
-  const member = NodeGroup.layerMember(group, id, { dataDir, init: true })
+  const member = NodeGroup.layerMember(group, id, { dataDir })
   const replica = Replica.layer(ReplicatedStore).pipe(Layer.provide(member))
   await Effect.runPromise(Layer.buildWithScope(replica, Scope.makeUnsafe()))
   // Pauses during startup are not counted, because the node was not reachable yet.
@@ -75,7 +75,9 @@ class NodeProcess {
   private readonly args: ReadonlyArray<string>
 
   constructor(group: GroupConfig, id: number, folder: string) {
-    this.args = [NODE_FLAG, JSON.stringify(group), String(id), join(folder, `node-${id}`)]
+    const dataDir = join(folder, `node-${id}`)
+    NodeGroup.createDataDir(dataDir)
+    this.args = [NODE_FLAG, JSON.stringify(group), String(id), dataDir]
   }
   async start(): Promise<void> {
     const execArgv = ["--conditions=quorate-source", ...process.execArgv.slice(1)]

@@ -1,5 +1,5 @@
 /** Runs the PBFT ledger on four nodes in this process. One of the nodes forges its replies. */
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs"
+import { mkdtempSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { fromBinary, toBinary } from "@bufbuild/protobuf"
@@ -33,11 +33,9 @@ export const startNodes = Effect.fnUntraced(function* (addresses: ReadonlyArray<
     Effect.sync(() => mkdtempSync(join(tmpdir(), "quorate-browser-"))),
     (path) => Effect.sync(() => rmSync(path, { recursive: true }))
   )
-  const keyFile = (id: number): string => join(folder, `node-${id}.pem`)
+  const dataDir = (id: number): string => join(folder, `data-${id}`)
   const nodes = addresses.map((address, i) => {
-    const { privateKey, publicKey } = NodeGroup.generateKey()
-    writeFileSync(keyFile(i + 1), privateKey, { mode: 0o600 })
-    return { id: i + 1, address, key: publicKey }
+    return { id: i + 1, address, key: NodeGroup.createDataDir(dataDir(i + 1)) }
   })
   const group: GroupConfig = {
     group: "ledger",
@@ -48,9 +46,7 @@ export const startNodes = Effect.fnUntraced(function* (addresses: ReadonlyArray<
   }
   const startNode = ({ id }: { readonly id: number }) => {
     const member = NodeGroup.layerMember(group, id, {
-      key: keyFile(id),
-      dataDir: join(folder, `data-${id}`),
-      init: true,
+      dataDir: dataDir(id),
       // The bridge runs on this machine, and reports the address of each page.
       trustedProxies: ["127.0.0.1"]
     })

@@ -57,7 +57,8 @@ it.live("Fast Paxos fails to start if its quorums violate the Quorum Requirement
     const nodes = Group.nodes([1, 2, 3, 4, 5].map((id) => `127.0.0.1:700${id}`))
     const quorums = makeQuorums(5, 3)
     const group = { group: "fast", faults: "crash", durable: true, quorums, nodes } as const
-    const member = NodeGroup.layerMember(group, 1, { dataDir: join(folder, "1"), init: true })
+    NodeGroup.createDataDir(join(folder, "1"))
+    const member = NodeGroup.layerMember(group, 1, { dataDir: join(folder, "1") })
     const node = Replica.layer(FastPaxosNode).pipe(Layer.provide(member))
     const { message } = yield* Effect.flip(Layer.build(node))
     expect(message).toMatch(/the "fast" quorum .* the "fast" quorum .* the "classic" quorum /)

@@ -1,12 +1,11 @@
-/** Runs one node. Usage: node server.ts ID [--init], with --init on the first start only */
+/** Runs one node. Usage: node server.ts ID */
 import { Layer } from "effect"
 import { NodeGroup, runMain } from "quorate/platform-node"
 import { Replica } from "quorate/server"
 import { StorageNode } from "./node.ts"
 
-const [id, init] = process.argv.slice(2)
-const data = { dataDir: `data-${id}`, init: init === "--init" }
+const id = Number(process.argv[2])
 const Server = Replica.layer(StorageNode).pipe(
-  Layer.provide(NodeGroup.layerMember("group.json", Number(id), data))
+  Layer.provide(NodeGroup.layerMember("group.json", id, { dataDir: `data-${id}` }))
 )
 Layer.launch(Server).pipe(runMain)

@@ -22,7 +22,10 @@ import { LIMITS } from "../base/limits.ts"
 import type { Clock, Crypto } from "../base/ports.ts"
 import { encodeAnnouncementPreimage } from "../wire/signedBytes.ts"
 
-/** A member's signed statement that it listens at an address. */
+/**
+ * A member's signed statement that it listens at an address.
+ * @inline
+ */
 export interface Announcement {
   /** The address at which the member listens, as `host:port`. */
   readonly address: string

@@ -20,6 +20,7 @@ import * as Config from "effect/Config"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import * as Latch from "effect/Latch"
 import * as Layer from "effect/Layer"
 import * as Scope from "effect/Scope"
 import { toHex } from "../base/bytes.ts"
@@ -41,8 +42,15 @@ import {
   nodeClusterPorts,
   parseNodes
 } from "./cluster/settings.ts"
-import { dialWithTls, makeSecretTls, parseClientKey } from "./cluster/sharedSecret.ts"
+import {
+  deriveOperator,
+  dialWithTls,
+  findRole,
+  makeSecretTls,
+  parseClientKey
+} from "./cluster/sharedSecret.ts"
 import { exitOnHalt } from "./exitOnHalt.ts"
+import { readKeyFile } from "./files/readText.ts"
 import { LINK_PATH } from "./http2/frameStream.ts"
 import { layerPrometheus } from "./Metrics.ts"
 
@@ -218,13 +226,15 @@ const readSettings = Effect.fnUntraced(function* (
     secret === undefined ? undefined : makeSecretTls(secret, roles, { name: address, print })
   )
   const template = makeTemplate(definition, addresses)
+  const secrets = tls?.listen.shared?.filter(({ paths }) => paths === undefined) ?? [undefined]
+  const operators = new Set(secrets.map((it) => toHex(deriveOperator(it).publicKey)))
   const constants = {
     canBootstrap: false,
     program: "quorate",
     services: [],
     ports: nodeClusterPorts
   }
-  return { ...constants, template, address, listen, dataDir, tls, report, signal }
+  return { ...constants, template, address, listen, dataDir, tls, operators, report, signal }
 })
 
 const BYZANTINE_NOTICE =
@@ -247,7 +257,8 @@ const deriveIdentity = ({ template, address, tls, ports }: ClusterSettings): Mem
 }
 
 const CONNECT_TIMEOUT_MS = 10_000
-const FOLLOW_MS = 5_000
+/** A client asks for the members at the longer interval, or the shorter one if a link closes. */
+const FOLLOW_MS = { min: 250, max: 5_000 }
 
 /**
  * Provides the group and the network to the clients of a cluster, such as `Ledger.layer`.
@@ -256,29 +267,36 @@ const FOLLOW_MS = 5_000
  * Byzantine group, list all nodes, because the client believes only what f + 1 of them report. The
  * client stays with the cluster that it finds first, even if the addresses later lead to another.
  *
- * `QUORATE_CLIENT_KEY` holds the key that `quorate client-key` prints, which cannot change the
- * membership. If it is unset, the client uses `QUORATE_SECRET`.
+ * With `QUORATE_SECRET`, the client is an operator (`call.isOperator`). Give other clients
+ * `QUORATE_CLIENT_KEY` instead, which `quorate client-key` prints.
  *
  * The layer fails with `GroupConfigError` unless it finds the cluster within 10 seconds.
  *
- * @param expected the cluster's name and fault model; by default, the nodes' responses decide
+ * @param options the cluster's name and fault model, which the nodes' responses decide by default,
+ * and the path of a private key (PEM) that identifies the client in `call.clientKey`. With its own
+ * key, a client is not an operator.
  */
 export const layerClient = (
-  expected?: Pick<Definition, "name" | "faults">
+  options: Partial<Pick<Definition, "name" | "faults">> & { readonly key?: string | undefined } = {}
 ): Layer.Layer<Group | Transport, GroupConfigError> =>
   Layer.effectContext(
     Effect.gen(function* () {
       const addresses = yield* readNodes
       const key =
-        (yield* readVariable("QUORATE_CLIENT_KEY")) ?? (yield* readVariable("QUORATE_SECRET"))
+        (yield* readVariable("QUORATE_SECRET")) ?? (yield* readVariable("QUORATE_CLIENT_KEY"))
       const dial = yield* tryEnvironment(() => (key ? { shared: parseClientKey(key) } : undefined))
-      const endpoints = { call: makeHttpCaller(dial), addresses, expected }
+      const signer = yield* tryEnvironment(() => {
+        if (options.key !== undefined) return readKeyFile(options.key)
+        return findRole(key ?? "") === undefined ? deriveOperator(dial?.shared) : undefined
+      })
+      const endpoints = { call: makeHttpCaller(dial), addresses, expected: options }
       const { cluster, group } = yield* Effect.tryPromise({
         try: (signal) =>
           pollUntil({ timeoutMs: CONNECT_TIMEOUT_MS, signal }, () => findGroup(endpoints)),
         catch: (error) =>
           makeConfigError("QUORATE_NODES", getErrorMessage(error), "check with: npx quorate status")
       })
+      const linkClosed = Latch.makeUnsafe()
       const watch: Group["Service"]["watch"] = (changed) => {
         let { epoch } = group
         const poll = Effect.promise(async () => {
@@ -287,9 +305,25 @@ export const layerClient = (
           if (found.group.epoch > epoch) changed(found.group)
           epoch = Math.max(epoch, found.group.epoch)
         })
-        return Effect.forever(Effect.delay(poll, FOLLOW_MS))
+        return Effect.timeoutOption(linkClosed.await, FOLLOW_MS.max).pipe(
+          Effect.andThen(linkClosed.close),
+          Effect.andThen(poll),
+          Effect.andThen(Effect.sleep(FOLLOW_MS.min)),
+          Effect.forever
+        )
       }
-      const transport = dialWithTls(nodeClusterPorts.makeTransport({ dial }), dial)
+      const network = dialWithTls(nodeClusterPorts.makeTransport({ dial }), dial)
+      const transport: Transport["Service"] = {
+        ...network,
+        ...(signer && { makeKey: () => signer }),
+        dial: (address, events, ...rest) => {
+          const onClose: typeof events.onClose = (...args) => {
+            linkClosed.openUnsafe()
+            events.onClose(...args)
+          }
+          return network.dial(address, { ...events, onClose }, ...rest)
+        }
+      }
       return Context.make(Group, { ...group, watch }).pipe(Context.add(Transport, transport))
     })
   )

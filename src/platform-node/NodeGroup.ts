@@ -47,7 +47,7 @@ import type { Reconfigurator } from "../runtime/host/Reconfigurator.ts"
 import { makeSharedHost, SharedHost } from "../runtime/host/SharedHost.ts"
 import { makeLogPrinter } from "../runtime/telemetry/operatorLog.ts"
 import { Transport } from "../runtime/transport/Transport.ts"
-import { hasStore, openDisk } from "./dataDirectory.ts"
+import { findMemberKey, hasStore, openDisk } from "./dataDirectory.ts"
 import { type Discovery, withDiscovery } from "./discovery/discovery.ts"
 import { exitOnHalt } from "./exitOnHalt.ts"
 import { readJson, readKeyFile, tryConfig } from "./files/readText.ts"
@@ -62,7 +62,7 @@ import { findInvalidProxy } from "./http2/trustedProxies.ts"
 import { getSharePath, readKeyShares } from "./keys/keyShares.ts"
 import { CLIENT_KEY_FILE, nodeVerifier } from "./keys/nodeKeys.ts"
 
-export type { Announcement } from "../link/addressBook.ts"
+export { createDataDir } from "./dataDirectory.ts"
 export type { Discovery, DiscoveryListener, DiscoverySession } from "./discovery/discovery.ts"
 export { dnsSrv } from "./discovery/dnsSrv.ts"
 export { multicastDns } from "./discovery/mdns.ts"
@@ -278,18 +278,13 @@ const makeMemberTransport = Effect.fnUntraced(function* (
 export interface MemberOptions
   extends Pick<Member["Service"], "learner" | "onStart" | "penalties" | "allowAnonymous"> {
   /**
-   * The directory for the node's write-ahead log and snapshots. It is required in a durable group,
-   * and cannot be shared with another node.
+   * The directory with the node's private key, write-ahead log and snapshots, which a durable group
+   * requires. Create it with `quorate keygen` or {@link createDataDir}.
    */
   readonly dataDir?: string
   /**
-   * Initializes the data directory if it is missing or empty. Set it only for a member's first
-   * start: a node that replaces a lost log with an empty log can contradict its earlier votes.
-   * @defaultValue false
-   */
-  readonly init?: boolean
-  /**
-   * The path of the node's private key (PEM), which authenticated links and signed methods require.
+   * The path of the node's private key (PEM), if the group has keys and is not durable. A member of
+   * a durable group uses the key in its `dataDir`.
    */
   readonly key?: string | undefined
   /**
@@ -464,7 +459,7 @@ const HOST_OPTIONS = ["listen", "listenTls", "tls", "trustedProxies", "key"] as 
  * declare const Bracha: Protocol<ReliableBroadcast, never>
  *
  * Replica.layer(Bracha).pipe(
- *   Layer.provide(NodeGroup.layerMember("group.json", 1, { dataDir: "data/1" })),
+ *   Layer.provide(NodeGroup.layerMember("group.json", 1, { dataDir: "data-1" })),
  *   Layer.launch,
  *   runMain
  * )
@@ -476,8 +471,15 @@ export const layerMember = (
   options?: MemberOptions
 ): Layer.Layer<Group | Transport | Member, GroupConfigError | StorageError> => {
   const location = typeof group === "string" ? group : INLINE_GROUP
-  return Layer.effect(Member, makeMember(location, id, options)).pipe(
-    Layer.provideMerge(Layer.effect(Transport, makeMemberTransport(location, id, options))),
+  const withKey = Effect.flatMap(Group, (it) => withOwnKey(it, location, options))
+  return Layer.unwrap(
+    Effect.map(withKey, (resolved) =>
+      Layer.provideMerge(
+        Layer.effect(Member, makeMember(location, id, resolved)),
+        Layer.effect(Transport, makeMemberTransport(location, id, resolved))
+      )
+    )
+  ).pipe(
     Layer.provideMerge(
       Layer.effect(
         Group,
@@ -488,6 +490,21 @@ export const layerMember = (
     )
   )
 }
+
+/** Selects a durable member's key. A key that outlived the log could vote again without it. */
+const withOwnKey = Effect.fnUntraced(function* (
+  { durable, keys }: Group["Service"],
+  location: string,
+  options: MemberOptions | undefined
+) {
+  const isShared = Option.isSome(yield* Effect.serviceOption(SharedHost))
+  if (!durable || keys.size === 0 || isShared || options?.dataDir === undefined) return options
+  const key = findMemberKey(options.dataDir)
+  if (options.key === undefined || key === undefined || resolve(options.key) === resolve(key))
+    return { ...options, key }
+  const reason = `a member of a durable group must use the key in its data directory, ${key}`
+  return yield* makeConfigError(location, reason, 'omit "key" (--key)')
+})
 
 const findDefaultShare = (key: string | undefined, group: Group["Service"]): string | undefined => {
   if (key === undefined || group.thresholdKeys === undefined) return undefined
@@ -512,7 +529,6 @@ const makeMember = Effect.fnUntraced(function* (
         )
       : makeConfigError(path, `missing or invalid node ID (${id})`, `expected one of ${members}`)
   }
-  const init = options?.init === true
   const shared = Option.getOrUndefined(yield* Effect.serviceOption(SharedHost))
   const ownSigner = options?.key === undefined ? undefined : yield* readKey(options.key)
   const signer = shared?.signer ?? ownSigner
@@ -540,14 +556,14 @@ const makeMember = Effect.fnUntraced(function* (
     const reason = `workPerTick is below ${LIMITS.workPerTick}`
     return yield* makeConfigError(path, reason, "raise it, or omit it to use that default")
   }
-  const onStart = options?.watch === true ? yield* followGroupFile(path, options) : options?.onStart
+  const onStart =
+    options?.watch === true ? yield* followGroupFile(path, id, options) : options?.onStart
   const problem = penalties && validatePenalties(penalties)
   if (problem !== undefined) return yield* new GroupConfigError({ location: path, ...problem })
   const ports = yield* HostPorts
   const sharePath = options?.keyShare ?? findDefaultShare(options?.key, group)
   const common = {
     id,
-    init,
     onHalt: exitOnHalt,
     verifier: nodeVerifier,
     ...listen,
@@ -572,20 +588,27 @@ const makeMember = Effect.fnUntraced(function* (
     const reason = `missing data directory for node ${id} of durable group "${group.name}"`
     return yield* makeConfigError(path, reason, 'set "dataDir"')
   }
-  const disk = yield* openDisk(options.dataDir, init)
+  const disk = yield* openDisk(options.dataDir)
   return Member.of({ ...common, disk })
 })
 
 /** Returns an `onStart` callback that makes the node poll its group file until the scope closes. */
-const followGroupFile = Effect.fnUntraced(function* (path: string, { onStart }: MemberOptions) {
+const followGroupFile = Effect.fnUntraced(function* (
+  path: string,
+  self: NodeId,
+  { onStart }: MemberOptions
+) {
   const controller = yield* Effect.acquireRelease(
     Effect.sync(() => new AbortController()),
     (acquired) => Effect.sync(() => acquired.abort())
   )
   const print = makeLogPrinter(yield* Effect.context<never>(), {})
   return (running: Reconfigurator) => {
-    const warn = (message: string) => print("Warn", message, { reason: "group_file" })
-    void followGroup(() => readJson(path), running, controller.signal, warn)
+    void followGroup(() => readJson(path), running, {
+      self,
+      signal: controller.signal,
+      log: (level, line) => print(level, `node ${self}: ${line}`, { reason: "group_file" })
+    })
     onStart?.(running)
   }
 })

@@ -1,21 +1,68 @@
-/** Opens a node's data directory as a scoped resource. */
-import { existsSync } from "node:fs"
+/**
+ * Creates and opens the data directory of a member of a group with a group file.
+ *
+ * Invariant: a node creates a log only in a directory that was created together with its key. A
+ * node that has lost its disk has forgotten its votes, so it must never vote as that member again.
+ */
+import { existsSync, readdirSync } from "node:fs"
 import { join } from "node:path"
 import * as Effect from "effect/Effect"
 import { LIMITS } from "../base/limits.ts"
 import { StorageError } from "../runtime/group/errors.ts"
-import { MANIFEST_FILE } from "../runtime/host/epochStore.ts"
-import { describeDiskError, isStoreFile, QUARANTINE } from "../server/wal/scan.ts"
+import { EpochStore, MANIFEST_FILE } from "../runtime/host/epochStore.ts"
+import { describeDiskError, describeForeignFile, KEY_FILE } from "../server/wal/scan.ts"
+import { openDirectory } from "./files/fileDisk.ts"
 import { HostPorts } from "./hostPorts.ts"
+import { generateKey } from "./keys/nodeKeys.ts"
 
-/** Returns true if a durable node has run in the directory. */
+/**
+ * Creates the data directory of a new member of a durable group, as `quorate keygen --data-dir`
+ * does. The member's private key is generated in the directory, as `key.pem`. If the directory is
+ * ever lost, replace the member, because it has forgotten its votes.
+ *
+ * @returns the public key for the group file, as 64 hexadecimal digits
+ * @throws StorageError if the directory exists and is not empty, or cannot be written
+ * @example
+ * ```ts
+ * import { NodeGroup } from "quorate/platform-node"
+ *
+ * const node = { id: 1, address: "10.0.0.1:7001", key: NodeGroup.createDataDir("data-1") }
+ * ```
+ */
+export const createDataDir = (path: string): string => {
+  const { privateKey, publicKey } = generateKey()
+  writeDataDir(path, privateKey)
+  return publicKey
+}
+
+/** @throws as {@link createDataDir} does */
+export const writeDataDir = (path: string, privateKey: string): void => {
+  let other: string | undefined
+  try {
+    const disk = openDirectory(path)
+    other = readdirSync(path).find((name) => name !== "lost+found")
+    if (other === undefined) {
+      disk.create(KEY_FILE, new TextEncoder().encode(privateKey))
+      return EpochStore.format(disk)
+    }
+  } catch (thrown) {
+    throw new StorageError(describeDiskError(path, thrown))
+  }
+  throw new StorageError(describeForeignFile(path, other))
+}
+
+/** Returns the path of the private key in a data directory, if it has one. */
+export const findMemberKey = (dataDir: string): string | undefined =>
+  existsSync(join(dataDir, KEY_FILE)) ? join(dataDir, KEY_FILE) : undefined
+
+/** Returns true if the directory belongs to a durable node. */
 export const hasStore = (directory: string): boolean => existsSync(join(directory, MANIFEST_FILE))
 
 /** Opens and locks the directory until the scope closes. */
-export const openDisk = (directory: string, init: boolean) =>
+export const openDisk = (directory: string) =>
   Effect.acquireRelease(
     Effect.flatMap(HostPorts, (ports) => {
-      const disk = ports.openDisk({ directory, init })
+      const disk = ports.openDisk({ directory, init: false })
       return "reason" in disk ? Effect.fail(new StorageError(disk)) : Effect.succeed(disk)
     }),
     (disk) =>
@@ -27,29 +74,4 @@ export const openDisk = (directory: string, init: boolean) =>
           resume(Effect.void)
         })
       })
-  )
-
-/**
- * Moves the contents of a data directory into its subdirectory `quarantine`, which no node reads.
- * Use it before a node with corrupt or stale data joins the group's next membership (epoch) with
- * `init: true`. The node must never start with `init` in an epoch in which it has run, because it
- * could vote twice.
- *
- * Fails with `StorageError` if a node is using the directory, or if the disk rejects the move.
- * @returns the path of the subdirectory, or `undefined` if there was nothing to move
- */
-export const quarantine = (dataDir: string): Effect.Effect<string | undefined, StorageError> =>
-  Effect.scoped(
-    Effect.flatMap(openDisk(dataDir, true), (disk) =>
-      Effect.try({
-        try: () => {
-          const names = disk.list().filter((name) => isStoreFile(name) && name !== QUARANTINE)
-          if (names.length === 0) return undefined
-          const { path } = disk.openDirectory!(QUARANTINE)
-          disk.moveInto!(QUARANTINE, names)
-          return path
-        },
-        catch: (thrown) => new StorageError(describeDiskError(disk.path, thrown))
-      })
-    )
   )

@@ -1,11 +1,9 @@
 /** `#internal/platform-node`: helpers for this repository's commands, benchmarks and tests. */
 export * as Backup from "./Backup.ts"
-export { type EpochView, mergeEpochs, reportEpochs } from "./cluster/epochViews.ts"
-export { quarantine } from "./dataDirectory.ts"
+export { findMemberKey, writeDataDir } from "./dataDirectory.ts"
 export { hasInvalidUtf8, readJson } from "./files/readText.ts"
 export { formatSystemError, getSystemErrorHint } from "./files/systemError.ts"
 export { makeConnectTransport } from "./http2/connectTransport.ts"
-export { parseSigner } from "./keys/nodeKeys.ts"
 export {
   LatencyHistogram,
   LoadGenerator,

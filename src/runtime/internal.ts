@@ -14,7 +14,6 @@ export { findDisjointQuorums, makeIntersectionBudget } from "../quorum/intersect
 export { satisfiesRule, toBlockingRule } from "../quorum/quorumRule.ts"
 export { SnapshotAssembler, toDownloadParts } from "../state/blobStream.ts"
 export { getMethodId } from "../wire/messages/message.ts"
-export { getTotalWeight } from "./group/groupSchema.ts"
 export * as Batches from "./protocol/Batches.ts"
 export { decodeBatch, fitsBatch, takeBatch } from "./protocol/commandBatch.ts"
 export { checkDivergence, formatDivergence } from "./protocol/divergence.ts"

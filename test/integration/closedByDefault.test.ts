@@ -11,13 +11,11 @@ import { paxos, pbft } from "quorate/consensus"
 import { NodeGroup } from "quorate/platform-node"
 import { Replica } from "quorate/server"
 import { describe, expect, it } from "vitest"
-import { makeMembership } from "../../apps/membership.ts"
 import { submit } from "../../apps/paxos/kv/client.ts"
 import { put } from "../../apps/paxos/kv/commands.ts"
 import { store } from "../../apps/paxos/kv/store.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { ServerReflection } from "../../gen/grpc/reflection/v1/reflection_pb.ts"
-import { Members } from "../../gen/paxos/v1/members_pb.ts"
 import { Paxos as PaxosService } from "../../gen/paxos/v1/paxos_pb.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { Pbft } from "../../gen/pbft/v1/pbft_pb.ts"
@@ -43,8 +41,6 @@ const generate = async (size = 1) => {
   return { group, file: group.groupFile, config: group.config, address: group.address(1) }
 }
 
-const storeProtocols = () => [paxos(store), makeMembership().changes] as const
-
 /** Writes a key. Returns "done", or the error message. */
 const write = (group: ReturnType<typeof NodeGroup.layer>): Promise<string> =>
   submit(WRITE, LONG_TIMEOUT).pipe(
@@ -58,7 +54,7 @@ const getFailure = (call: Promise<unknown>): Promise<string> => call.then(() => 
 describe("a group that keygen made with its defaults", () => {
   it("serves a client that has client.pem next to its group file", async () => {
     const { group } = await generate()
-    await group.deploy(1, storeProtocols())
+    await group.deploy(1, paxos(store))
     const elsewhere = makeTempDir()
     const copy = (name: string) => copyFileSync(join(group.folder, name), join(elsewhere, name))
     const client = () => NodeGroup.layerFile(join(elsewhere, "group.json"))
@@ -71,7 +67,7 @@ describe("a group that keygen made with its defaults", () => {
   it("rejects a stranger on every path, without revealing the group's name", async () => {
     const { group, config, address } = await generate()
     // A node's own option must not open the group either.
-    await group.deploy(1, storeProtocols(), { allowAnonymous: true })
+    await group.deploy(1, paxos(store), { allowAnonymous: true })
     const at = { baseUrl: `http://${address}`, httpVersion: "2" } as const
     const connect = <S extends DescService>(service: S) =>
       createClient(service, createConnectTransport(at))
@@ -83,8 +79,7 @@ describe("a group that keygen made with its defaults", () => {
       plaintext: await write(NodeGroup.layer({ ...open, security: "plaintext" })),
       connect: await getFailure(connect(PaxosService).submit(operation)),
       grpc: await getFailure(createClient(PaxosService, createGrpcTransport(at)).submit(operation)),
-      phase: await getFailure(connect(PaxosService).prepare({})),
-      membership: await getFailure(connect(Members).change({}))
+      phase: await getFailure(connect(PaxosService).prepare({}))
     }
     for (const [path, rejection] of Object.entries(rejections)) {
       expect(rejection, path).toMatch(/unauthenticated/)
@@ -114,8 +109,8 @@ describe("a group that keygen made with its defaults", () => {
     const open = { ...config, group: "public", durable: false, clients: "any" } as const
     const other = Replica.layer(Bracha).pipe(Layer.provide(NodeGroup.layerMember(open, 1)))
     const host = NodeGroup.layerHost({ listen: address, key: group.keyFile(1) })
-    const member = NodeGroup.layerMember(file, 1, { init: true, dataDir: group.dataDir(1) })
-    const closed = Replica.layer(...storeProtocols()).pipe(Layer.provide(member))
+    const member = NodeGroup.layerMember(file, 1, { dataDir: group.dataDir(1) })
+    const closed = Replica.layer(paxos(store)).pipe(Layer.provide(member))
     await group.run(1, Layer.merge(closed, other).pipe(Layer.provide(host)))
     // A wrong digest must not be answered with the right one.
     for (const guess of [config, { ...config, epoch: 2 }])
@@ -127,14 +122,14 @@ describe("a group that keygen made with its defaults", () => {
   it("tells a former member that its epoch has ended, but rejects its calls", async () => {
     const { group, file } = await generate(3)
     const [data, out] = [group.dataDir(1), join(group.folder, "recovered")]
-    await group.deploy(1, storeProtocols())
+    await group.deploy(1, paxos(store))
     await group.stop(1)
     expect(
       (await runRecover(["--data-dir", data, "--out", out, "--group", file, "--id", "1"])).code
     ).toBe(0)
-    await group.deploy(1, storeProtocols(), { groupFile: `${out}.json`, dataDir: out })
+    await group.deploy(1, paxos(store), { groupFile: `${out}.json`, dataDir: out })
 
-    const former = await group.deploy(2, storeProtocols())
+    const former = await group.deploy(2, paxos(store))
     await eventually(() => former.epochs().every(({ epoch }) => epoch > 1))
     const asFormer = NodeGroup.layerFile(`${out}.json`, { key: group.keyFile(2) })
     expect(await write(asFormer)).toMatch(/unauthenticated.*unauthorized key/)

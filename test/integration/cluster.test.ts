@@ -30,12 +30,12 @@ const setUp = async (protocol: Protocol<any, never>, definition: Definition, mac
   vi.stubEnv("QUORATE_SECRET", SECRET)
   onTestFinished(() => void vi.unstubAllEnvs())
   const list = (size: number) => addresses.slice(0, size).join()
-  const start = (id: number, size: number, disk = "a") => {
+  const start = (id: number, size: number, disk = "a", dataDir = `${disk}-${id}`) => {
     const variables = {
       QUORATE_NODES: list(size),
       QUORATE_ID: `${id}`,
       QUORATE_SECRET: SECRET,
-      QUORATE_DATA_DIR: join(root, `${disk}-${id}`)
+      QUORATE_DATA_DIR: join(root, dataDir)
     }
     const logger = Logger.layer([Logger.make(({ message }) => lines.push(String(message)))])
     const runtime = ManagedRuntime.make(
@@ -120,8 +120,6 @@ describe.each([
     const kept = addresses.slice(0, last).join(",")
     const removal = await quorate(last, "remove", "--keep", kept, "--timeout", "3m", "--json")
     expect(JSON.parse(removal.stdout).members.sort()).toEqual(addresses.slice(0, last).sort())
-    // An idle client would learn of the change only from its next poll.
-    await client.runPromise(program.submit(GET))
     await Promise.all(nodes.slice(last).map(({ stop }) => stop()))
     expect(await client.runPromise(program.submit(GET))).toMatchObject({ value: VALUE })
     expect((await quorate(last, "remove", addresses[0]!)).stderr).toContain("too few members")
@@ -152,4 +150,27 @@ it("an empty node reports that a cluster's protocol is not reconfigurable", asyn
   await cluster.quorate(1, "bootstrap")
   cluster.start(2, 2)
   await cluster.logs(/cannot join cluster .*: .* has no "reconfigurable" state machine/)
+})
+
+const STORE = { name: "store", faults: "crash", durable: true } as const
+
+it("a waiting node locks its data directory", async () => {
+  const cluster = await setUp(paxos(store), STORE, 2)
+  cluster.start(1, 2)
+  await cluster.logs(/waiting to join a cluster/)
+  await expect(cluster.start(2, 2, "a", "a-1").started).rejects.toThrow(/data directory is locked/)
+})
+
+it("a leftover volume prevents a bootstrap, and is named, until it is emptied", async () => {
+  const cluster = await setUp(paxos(store), STORE, 3)
+  const old = cluster.startAll(3)
+  await cluster.quorate(3, "bootstrap")
+  await Promise.all(old.map(({ started }) => started))
+  await Promise.all(old.map(({ stop }) => stop()))
+  const [leftover] = [cluster.start(3, 3), cluster.start(1, 3, "b"), cluster.start(2, 3, "b")]
+  await cluster.logs(/started without their data, but \S+a-3 holds cluster .* empty this volume/)
+  expect((await cluster.quorate(3, "bootstrap", "--timeout", "1s")).code).toBe(1)
+  await leftover.stop()
+  cluster.start(3, 3, "b")
+  expect((await cluster.quorate(3, "bootstrap")).code).toBe(0)
 })

@@ -375,7 +375,7 @@ describe("ConnectRoutes", () => {
     const served = Array(2).fill("no error")
     const dataDir = group.dataDir(1)
     expect(await call()).toEqual(unavailable)
-    await start(group, 1, routes, { dataDir, init: true })
+    await start(group, 1, routes, { dataDir })
     expect(await call()).toEqual(served)
     await group.stop(1)
     expect(await call()).toEqual(unavailable)
@@ -409,7 +409,6 @@ describe("ConnectRoutes", () => {
       group.ids.map((id) =>
         start(group, id, [routes[id - 1]!], {
           dataDir: group.dataDir(id),
-          init: true,
           limits
         })
       )

@@ -3,7 +3,7 @@ import type { AddressInfo, Socket } from "node:net"
 import { createServer } from "node:tls"
 import { Code, createClient } from "@connectrpc/connect"
 import { describe, expect, it, onTestFinished, vi } from "vitest"
-import { Members } from "../../gen/paxos/v1/members_pb.ts"
+import { Cluster } from "../../gen/quorate/v1/cluster_pb.ts"
 import { deriveKeys } from "../../src/platform-node/cluster/sharedSecret.ts"
 import { ClientSessions } from "../../src/platform-node/http2/clientSessions.ts"
 import { makeRpcTransport } from "../../src/platform-node/http2/controlTransport.ts"
@@ -19,7 +19,7 @@ const callMisbehavingServer = async () => {
   await once(server.listen(0, "127.0.0.1"), "listening")
   const address = `127.0.0.1:${(server.address() as AddressInfo).port}`
   const abort = new AbortController()
-  const client = createClient(Members, makeRpcTransport(address, { shared: shared[0] }))
+  const client = createClient(Cluster, makeRpcTransport(address, { shared: shared[0] }))
   const failure = client.change({}, { signal: abort.signal }).catch((error) => error)
   const [socket] = (await once(server, "secureConnection")) as [Socket]
   socket.on("error", () => {}).resume()

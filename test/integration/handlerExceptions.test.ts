@@ -21,7 +21,7 @@ import { Feed } from "../support/golden/ts/feed/v1/feed_quorate.ts"
 import { Kv as KvDescriptor } from "../support/golden/ts/kv/v1/kv_pb.ts"
 import { Kv, unusedHandlers } from "../support/protocols/services.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
-import { MemoryDisk } from "../support/storage/memoryDisk.ts"
+import { makeMemberDisk } from "../support/storage/memoryDisk.ts"
 
 const SECRET = "hunter2"
 function queryDatabase(where: string): never {
@@ -132,7 +132,7 @@ it.live("a node hides its state machine's exceptions from clients and logs their
     yield* Effect.addFinalizer(() =>
       Effect.sync(() => [hostSize, stop].map((it) => it.mockRestore()))
     )
-    const member = group.member(1, { disk: new MemoryDisk({ later: setImmediate }), init: true })
+    const member = group.member(1, { disk: makeMemberDisk() })
     yield* Layer.build(
       Layer.provide(Replica.layer(paxos(broken)), [member, Logger.layer([logger])])
     )
@@ -164,7 +164,7 @@ it.live("the key-value store hides its exceptions from clients and logs their st
       })
     ]
     yield* Effect.addFinalizer(() => Effect.sync(() => spies.map((it) => it.mockRestore())))
-    const member = group.member(1, { disk: new MemoryDisk({ later: setImmediate }), init: true })
+    const member = group.member(1, { disk: makeMemberDisk() })
     yield* Layer.build(
       Layer.provide(Replica.layer(ReplicatedStore), [member, Logger.layer([logger])])
     )

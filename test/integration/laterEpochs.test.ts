@@ -7,7 +7,7 @@ import { createConnectTransport } from "@connectrpc/connect-node"
 import { Effect } from "effect"
 import { StateMachine } from "quorate"
 import { paxos } from "quorate/consensus"
-import type { NodeGroup } from "quorate/platform-node"
+import { NodeGroup } from "quorate/platform-node"
 import type { Reconfigurator } from "quorate/server"
 import { assert, it } from "vitest"
 import { put } from "../../apps/paxos/kv/commands.ts"
@@ -60,6 +60,7 @@ it("a node on a public address rejects a new epoch that omits the keys", async (
 
 it("a node logs a command's payload once, and starts a new log for the next epoch", async () => {
   const dataDir = join(makeTempDir(), "data")
+  NodeGroup.createDataDir(dataDir)
   const { address, group, reconfigurator } = await start({ security: "plaintext" }, () => ({
     dataDir
   }))

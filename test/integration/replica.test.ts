@@ -6,6 +6,7 @@ import type { Disk } from "../../src/base/ports.ts"
 import type { CallError } from "../../src/client/effect/CallError.ts"
 import * as Quorum from "../../src/quorum/Policy.ts"
 import { ReplicaError } from "../../src/runtime/group/errors.ts"
+import { EpochStore } from "../../src/runtime/host/epochStore.ts"
 import * as Replica from "../../src/runtime/host/Replica.ts"
 import { HandlerError } from "../../src/runtime/protocol/HandlerError.ts"
 import { CurrentMetrics } from "../../src/runtime/telemetry/Telemetry.ts"
@@ -13,7 +14,7 @@ import { Metrics } from "../../src/telemetry/metrics.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { Bracha, Kv, ReliableBroadcast } from "../support/protocols/services.ts"
 import { type NetworkKind, SocketGroup } from "../support/sockets/socketGroup.ts"
-import { MemoryDisk } from "../support/storage/memoryDisk.ts"
+import { MemoryDisk, makeMemberDisk } from "../support/storage/memoryDisk.ts"
 
 /** Lets a test observe when a handler starts and when it is interrupted. */
 class Ledger extends Context.Service<
@@ -185,15 +186,14 @@ describe("a durable node", () => {
     socketGroup: SocketGroup,
     disk: Disk,
     onHalt: (failure: ReplicaError) => void = () => {}
-  ) =>
-    Replica.layer(Bracha).pipe(Layer.provide(socketGroup.member(1, { disk, init: true, onHalt })))
+  ) => Replica.layer(Bracha).pipe(Layer.provide(socketGroup.member(1, { disk, onHalt })))
   const alone = { size: 1, f: 0, durable: true }
   const call = ReliableBroadcast.use((rb) => rb.broadcast({ text: "a" }, LONG_TIMEOUT))
 
   it.live("serves the same client after each restart", () =>
     Effect.gen(function* () {
       const socketGroup = yield* SocketGroup.effect({ network: "memory", ...alone })
-      const disk = new MemoryDisk({ later: setImmediate })
+      const disk = makeMemberDisk()
       yield* Effect.gen(function* () {
         for (let life = 0; life < 3; life++) {
           const reply = yield* call.pipe(Effect.provide(Layer.fresh(member(socketGroup, disk))))
@@ -213,6 +213,7 @@ describe("a durable node", () => {
         }
       }
       const disk = new SlowDisk({ later: setImmediate })
+      EpochStore.format(disk)
       yield* call.pipe(
         Effect.provide(Layer.fresh(member(socketGroup, disk))),
         Effect.provide(Layer.provide(ReliableBroadcast.layer, socketGroup.client))
@@ -236,14 +237,13 @@ describe("a durable node", () => {
     Effect.gen(function* () {
       const socketGroup = yield* SocketGroup.effect({ network: "memory", ...alone })
       const client = Layer.provide(ReliableBroadcast.layer, socketGroup.client)
-      const disk = new MemoryDisk({ later: setImmediate })
+      const disk = makeMemberDisk()
       const warnings: Array<string> = []
       const logger = Logger.make(({ logLevel, message }) => {
         if (logLevel === "Warn") warnings.push(String(message))
       })
       const scrubbed = socketGroup.member(1, {
         disk,
-        init: true,
         limits: { scrubPauseMs: 0 }
       })
       const node = Replica.layer(Bracha).pipe(Layer.provide([scrubbed, Logger.layer([logger])]))
@@ -269,6 +269,7 @@ describe("a durable node", () => {
         }
       }
       const disk = new FullDisk({ later: setImmediate })
+      EpochStore.format(disk)
       const node = member(socketGroup, disk, (failure) =>
         Deferred.doneUnsafe(halted, Exit.succeed(failure))
       )

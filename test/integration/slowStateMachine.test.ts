@@ -6,7 +6,7 @@ import * as Replica from "../../src/runtime/host/Replica.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { CommandSchema, NoteSchema, Slots } from "../support/golden/ts/slots/v1/slots_quorate.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
-import { MemoryDisk } from "../support/storage/memoryDisk.ts"
+import { makeMemberDisk } from "../support/storage/memoryDisk.ts"
 
 /** A gate that every command waits for before it is applied. */
 class Store extends Context.Service<Store, Deferred.Deferred<void>>()("test/Store") {}
@@ -64,9 +64,7 @@ it.live("P14: a node keeps voting while its state machine is blocked, then catch
     const node = (id: number, store: Deferred.Deferred<void>) =>
       Replica.layer(Log).pipe(
         Layer.provide(Layer.succeed(Store, store)),
-        Layer.provide(
-          group.member(id, { disk: new MemoryDisk({ later: setImmediate }), init: true })
-        ),
+        Layer.provide(group.member(id, { disk: makeMemberDisk() })),
         Layer.fresh
       )
     yield* Layer.build(node(1, free))
@@ -96,11 +94,11 @@ it.live("a single node reapplies its commands when it restarts", () =>
     const group = yield* SocketGroup.effect({ network: "memory", size: 1, f: 0, durable: true })
     const free = yield* Deferred.make<void>()
     yield* Deferred.succeed(free, undefined)
-    const disk = new MemoryDisk({ later: setImmediate })
+    const disk = makeMemberDisk()
     for (const slot of [1, 2]) {
       const node = Replica.layer(Log).pipe(
         Layer.provide(Layer.succeed(Store, free)),
-        Layer.provide(group.member(1, { disk, init: slot === 1 })),
+        Layer.provide(group.member(1, { disk })),
         Layer.fresh
       )
       yield* Effect.gen(function* () {

@@ -29,7 +29,7 @@ const deal = async (group: SocketGroup, name: string, change: Partial<GroupConfi
   const install = (id: number): void => {
     const share = join(out, `node-${id}.share`)
     expect(statSync(share).mode & 0o777).toBe(0o600)
-    appendFileSync(join(group.folder, `node-${id}.share`), readFileSync(share), { mode: 0o600 })
+    appendFileSync(join(group.dataDir(id), "key.share"), readFileSync(share), { mode: 0o600 })
   }
   return { config, install }
 }
@@ -39,7 +39,7 @@ it("a group tosses a verifiable coin, across a restart and a change of keys", as
   await expect(group.deploy(1, CoinNode)).rejects.toThrow(/has no "thresholdKeys"; deal keys/)
   const first = await deal(group, "first")
   group.update(first.config)
-  await expect(group.deploy(1, CoinNode)).rejects.toThrow(/has no key share for epoch 1; put/)
+  await expect(group.deploy(1, CoinNode)).rejects.toThrow(/has no key share for epoch 1; append/)
   group.ids.forEach(first.install)
   await expect(group.deploy(1, CoinNode)).rejects.toThrow(/provide Bls.layer from "quorate\/bls"/)
 
@@ -47,9 +47,7 @@ it("a group tosses a verifiable coin, across a restart and a change of keys", as
   const nodes = new Map<number, Reconfigurator>()
   const start = (id: number) => {
     const member = NodeGroup.layerMember(group.groupFile, id, {
-      key: group.keyFile(id),
       dataDir: group.dataDir(id),
-      init: !nodes.has(id),
       onStart: (node) => nodes.set(id, node)
     })
     return group.run(
@@ -67,7 +65,7 @@ it("a group tosses a verifiable coin, across a restart and a change of keys", as
       )
     )
   }
-  const shareFile = join(group.folder, "node-1.share")
+  const shareFile = join(group.dataDir(1), "key.share")
   const intact = readFileSync(shareFile, "utf8")
   const corrupt = intact.replace(/.\n$/, (end) => (end === "0\n" ? "1\n" : "0\n"))
   // The share of a later epoch must also be rejected now, before the node depends on it.

@@ -12,7 +12,7 @@ import { Bracha, Kv, ReliableBroadcast } from "../support/protocols/services.ts"
 import { Proofs } from "../support/protocols/signedProtocol.ts"
 import { startSigning } from "../support/sockets/signedGroup.ts"
 import { type NetworkKind, SocketGroup } from "../support/sockets/socketGroup.ts"
-import { MemoryDisk } from "../support/storage/memoryDisk.ts"
+import { makeMemberDisk } from "../support/storage/memoryDisk.ts"
 
 const NODES = [1, 2, 3, 4]
 const SERVICE = "rb.v1.ReliableBroadcast"
@@ -188,8 +188,8 @@ describe("tracing a replicated log", () => {
           durable: true
         })
         for (const id of [1, 2, 3]) {
-          const disk = new MemoryDisk({ later: (run) => setImmediate(run) })
-          const node = Replica.layer(Log).pipe(Layer.provide(member(id, { disk, init: true })))
+          const disk = makeMemberDisk()
+          const node = Replica.layer(Log).pipe(Layer.provide(member(id, { disk })))
           yield* Layer.build(Layer.fresh(node))
         }
         yield* Slots.use((it) => it.submit({ text: "a" })).pipe(

@@ -7,11 +7,12 @@ import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { type Layer, ManagedRuntime } from "effect"
 import type { NodeId } from "../../src/base/NodeId.ts"
+import { createDataDir, findMemberKey } from "../../src/platform-node/dataDirectory.ts"
 import { generateKey } from "../../src/platform-node/keys/nodeKeys.ts"
 import type { GroupConfig } from "../../src/runtime/group/Group.ts"
 import { findFreeAddresses } from "../../tools/lib/freePorts.ts"
 
-/** Writes `group.json` and a key `node-ID.pem` for each address to `folder`. */
+/** Writes `group.json` and a key or data directory for each address to `folder`. */
 export type KeyGenerator = (folder: string, addresses: ReadonlyArray<string>) => unknown
 
 /** Every field of the group file is an option too. The default is a non-durable crash group. */
@@ -51,11 +52,10 @@ export class GroupFiles {
       keys(this.folder, this.addresses)
       this.config = JSON.parse(readFileSync(this.groupFile, "utf8"))
     } else {
-      const nodes = this.ids.map((id) => ({
-        id,
-        address: this.address(id),
-        ...(keys && { key: this.makeKey(id) })
-      }))
+      const nodes = this.ids.map((id) => {
+        const key = fields.durable ? this.createDataDir(id) : keys && this.makeKey(id)
+        return { id, address: this.address(id), ...(keys && key && { key }) }
+      })
       this.config = { group: "demo", faults: "crash", durable: false, nodes }
     }
     this.update(fields)
@@ -76,12 +76,19 @@ export class GroupFiles {
 
   /** Returns the path of the private key of a node, or of a client with the given name. */
   keyFile(owner: NodeId | string): string {
-    return join(this.folder, typeof owner === "number" ? `node-${owner}.pem` : `${owner}.pem`)
+    if (typeof owner === "string") return join(this.folder, `${owner}.pem`)
+    return findMemberKey(this.dataDir(owner)) ?? join(this.folder, `node-${owner}.pem`)
   }
 
-  /** Returns the path of a node's private key, or `undefined` if the node has no key. */
+  /** Returns the path of a node's private key, or `undefined` if the group lists no keys. */
   protected findKeyFile(id: NodeId): string | undefined {
-    return existsSync(this.keyFile(id)) ? this.keyFile(id) : undefined
+    const hasKey = this.config.nodes[0]!.key !== undefined && existsSync(this.keyFile(id))
+    return hasKey ? this.keyFile(id) : undefined
+  }
+
+  /** Creates the data directory of a new member, and returns its public key. */
+  createDataDir(id: NodeId): string {
+    return createDataDir(this.dataDir(id))
   }
 
   /** Generates a key pair, writes the private key to `keyFile`, and returns the public key. */

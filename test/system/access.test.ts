@@ -14,7 +14,7 @@ import {
   type Interceptor
 } from "@connectrpc/connect"
 import { createConnectTransport } from "@connectrpc/connect-node"
-import { Effect, Layer, ManagedRuntime, Stream } from "effect"
+import { Effect, Layer, ManagedRuntime } from "effect"
 import {
   type Group,
   type GroupConfig,
@@ -30,11 +30,10 @@ import { WebGroup } from "quorate/platform-web"
 import { Replica } from "quorate/server"
 import { assert, expect, it, onTestFinished } from "vitest"
 import { WebSocket } from "ws"
-import { makeMembership } from "../../apps/membership.ts"
+import { Storage as AdminService } from "../../examples/storage/gen/storage/v1/storage_pb.ts"
+import { Storage as Admin } from "../../examples/storage/gen/storage/v1/storage_quorate.ts"
 import { HetPaxos as HetPaxosService } from "../../gen/hetpaxos/v1/hetpaxos_pb.ts"
 import { HetPaxos } from "../../gen/hetpaxos/v1/hetpaxos_quorate.ts"
-import { type ChangeRequest, Members as MembersService } from "../../gen/paxos/v1/members_pb.ts"
-import { Members } from "../../gen/paxos/v1/members_quorate.ts"
 import { Paxos as PaxosService } from "../../gen/paxos/v1/paxos_pb.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { AmountSchema, SumSchema } from "../../gen/pbft/v1/normal_pb.ts"
@@ -54,10 +53,21 @@ const sum: StateMachine.StateMachine<{ sum: number }, typeof AmountSchema, typeo
   read: ({ sum }) => ({ sum })
 }
 
-/** An invalid group file, which is distinctive enough to be found in recorded traffic. */
-const PROPOSAL = '{"group": "a confidential proposal"}'
+/** A request that is distinctive enough to be found in recorded traffic. */
+const PROPOSAL = "a confidential proposal"
 
-type Action = "read" | "write" | "reconfigure"
+const unused = () => ({ kind: "wait" }) as const
+/** Serves one method that only operators may call. */
+const admin = Admin.protocol({
+  read: ({ call, reply }) => reply({ value: call.isOperator === true ? "ok" : "not an operator" }),
+  get: unused,
+  write: unused,
+  notify: unused,
+  notifyAll: unused,
+  proxyRead: unused
+})
+
+type Action = "read" | "write" | "administer"
 type Try = () => Promise<unknown>
 type Tries = Readonly<Record<Action, Try>>
 /** Creates an in-process client on the given links. Each action throws if it is denied. */
@@ -65,23 +75,16 @@ const clientWith =
   <S>(service: Layer.Layer<S, never, Group | Transport>, calls: Calls<S>) =>
   (links: Layer.Layer<Group | Transport, unknown>): Tries => {
     const runtime = ManagedRuntime.make(
-      Layer.merge(service, Members.layer).pipe(Layer.provide(links))
+      Layer.merge(service, Admin.layer).pipe(Layer.provide(links))
     )
     onTestFinished(() => runtime.dispose())
-    const announce = Members.use((members) =>
-      members.change(
-        { step: { case: "announce", value: PROPOSAL } },
-        { ...LONG_TIMEOUT, policy: Quorum.first() }
-      )
+    const administer = Admin.use((it) =>
+      it.read({ key: PROPOSAL }, { ...LONG_TIMEOUT, policy: Quorum.first() })
     )
     return {
       read: () => runtime.runPromise(calls.read({}, LONG_TIMEOUT)),
       write: () => runtime.runPromise(calls.submit({ amount: 1 }, LONG_TIMEOUT)),
-      reconfigure: async () => {
-        const { error } = await runtime.runPromise(announce)
-        // An operator passes authorization, and gets only an error about the invalid group file.
-        assert.notMatch(error, /operator/)
-      }
+      administer: async () => assert.equal((await runtime.runPromise(administer)).value, "ok")
     }
   }
 interface Calls<S> {
@@ -137,24 +140,23 @@ const start = async (
     clients: allowAnonymous === true ? "any" : [group.makeKey("listed")],
     ...(allowAnonymous && { allowAnonymous })
   })
-  const routes = [protocol, Members].map((it) => ConnectRoutes.make(it))
+  const routes = [protocol, Admin].map((it) => ConnectRoutes.make(it))
   const nodes = group.ids.map((id) => {
-    const { changes, onStart } = makeMembership()
-    const options = { key: group.keyFile(id), dataDir: group.dataDir(id), init: true, onStart }
+    const options = { dataDir: group.dataDir(id), watch: true }
     const member = NodeGroup.layerMember(group.groupFile, id, options)
     const mounts = id === 1 && allowAnonymous === "mounted" ? routes.map(({ layer }) => layer) : []
-    const node = Replica.layer(...([protocol, changes] as Array<Protocol<any, never>>))
+    const node = Replica.layer(...([protocol, admin] as Array<Protocol<any, never>>))
     return group.run(id, Layer.provide(node, [member, ...mounts]))
   })
   await Promise.all(nodes)
-  const keyOf = (name: string) => group.keyFile(name)
+  const keyOf = (name: number | string) => group.keyFile(name)
   return { group, routes, file: group.groupFile, address: group.address(1), keyOf }
 }
 type Started = Awaited<ReturnType<typeof start>>
 
 /** Returns the links of a client with the named key, or with a new and therefore unlisted key. */
-const linksAs = ({ file, keyOf }: Started, name?: string) =>
-  NodeGroup.layerFile(file, { key: name && keyOf(name) })
+const linksAs = ({ file, keyOf }: Started, name?: number | string) =>
+  NodeGroup.layerFile(file, { key: name === undefined ? name : keyOf(name) })
 
 /** Returns the same for a browser client, which connects through a new bridge. */
 const webLinksAs = async ({ group, keyOf }: Started, name?: string, bridge?: BridgeOptions) => {
@@ -183,17 +185,13 @@ const makeStandardClient = (transport: ConnectTransport, service: DescService): 
   const calls = createClient(service, transport) as unknown as Readonly<
     Record<"submit" | "read", (it: object) => Promise<unknown>>
   >
-  const members = createClient(MembersService, transport)
+  const { read } = createClient(AdminService, transport)
   return {
     read: () => calls.read(StateMachine.encodeOperation(sum, {})),
     write: () => calls.submit(StateMachine.encodeOperation(sum, { amount: 1 })),
-    reconfigure: async () => {
-      const headers = { "quorate-single-node": "true" }
-      const { error } = await members.change(
-        { step: { case: "announce", value: "{}" } },
-        { headers }
-      )
-      assert.notMatch(error, /operator/)
+    administer: async () => {
+      const { value } = await read({}, { headers: { "quorate-single-node": "true" } })
+      assert.equal(value, "ok")
     }
   }
 }
@@ -212,19 +210,6 @@ const listAllowed = async (tries: Readonly<Record<string, Try>>): Promise<string
     })
   )
   return results.flat().join(", ") || "nothing"
-}
-
-/** Connects a client and returns a function that sends one step of a membership change. */
-const connected = async (file: string, key: string) => {
-  const links = NodeGroup.layerFile(file, { key })
-  const runtime = ManagedRuntime.make(Layer.provideMerge(Members.layer, links))
-  onTestFinished(() => runtime.dispose())
-  const { change } = await runtime.runPromise(Members)
-  return async (step: ChangeRequest["step"]) => {
-    const replies = change.replies({ step }, { timeout: 2_000 })
-    const all = await runtime.runPromise(Stream.runCollect(replies))
-    return [...all].map(({ message }) => message)
-  }
 }
 
 /** Returns a cell on which several variants of a caller must agree. */
@@ -267,7 +252,7 @@ const listAllowedForPage = async ({ group, address }: Started, service: DescServ
   for (const [version, send] of Object.entries(senders)) {
     const simple = { origin, "content-type": "text/plain" }
     const preflight = { origin, "access-control-request-method": "POST" }
-    for (const path of [read!, write!, `/${MembersService.typeName}/Change`]) {
+    for (const path of [read!, write!, `/${AdminService.typeName}/Read`]) {
       const responses = {
         GET: await send("GET", path + query, { origin }),
         POST: await send("POST", path, simple),
@@ -313,7 +298,7 @@ const listAllowedForBridge = async (started: Started, { client }: Kind): Promise
       })
     }
   const victim = client(await webLinksAs(started, "operator", { wrapDial }))
-  assert.equal(await listAllowed(victim), "read, write, reconfigure")
+  assert.equal(await listAllowed(victim), "read, write, administer")
   const before = await victim.read()
   const canRead = Buffer.concat(frames).includes(PROPOSAL)
 
@@ -376,7 +361,7 @@ it.each(KINDS)("$kind enforces the access table in SECURITY.md", async (kind) =>
     ),
     "A listed client": await listAllowed(client(linksAs(closed, "listed"))),
     "An operator": await listAllowed(client(linksAs(closed, "operator"))),
-    "A member or replica": await listAllowed(client(linksAs(closed, "node-2"))),
+    "A member or replica": await listAllowed(client(linksAs(closed, 2))),
     'Any client with a key, if the file has `"clients": "any"`': await agree([
       listAllowed(client(linksAs(open))),
       listAllowed(client(await webLinksAs(open)))
@@ -412,23 +397,10 @@ it("only operators can back up the state, which may contain restricted data", as
   await expect(first).rejects.toThrow(/only "operators" .* may back up/)
 })
 
-it("a former operator cannot reconfigure a group that has removed their key", async () => {
-  const { file, keyOf } = await start(KINDS[0], true)
-  const group = JSON.parse(readFileSync(file, "utf8"))
-  const olga = await connected(file, keyOf("operator"))
-  const former = await connected(file, keyOf("operator"))
-  await olga({ case: undefined })
-  // The former operator's client knows only the first epoch.
-  await former({ case: undefined })
-  const next = { ...group, epoch: 2, operators: [NodeGroup.generateKey().publicKey] }
-  await olga({ case: "announce", value: JSON.stringify(next) })
-  await olga({ case: "activate", value: 2 })
-  await eventually(async () => {
-    const answers = await olga({ case: undefined })
-    assert.isTrue(answers.every(({ epochs }) => epochs.at(-1)!.state === "active"))
-  })
-  const back = { ...group, epoch: 3 }
-  const answers = await former({ case: "announce", value: JSON.stringify(back) })
-  assert.isAbove(answers.length, 0)
-  for (const { error } of answers) assert.match(error, /is not an operator/)
+it("a former operator loses their rights once a new epoch has removed their key", async () => {
+  const started = await start(KINDS[0], true)
+  const former = KINDS[0].client(linksAs(started, "operator"))
+  assert.equal(await listAllowed(former), "read, write, administer")
+  started.group.update({ epoch: 2, operators: [] })
+  await eventually(async () => (await listAllowed(former)) === "read, write")
 })

@@ -13,6 +13,7 @@ import { put } from "../../apps/paxos/kv/commands.ts"
 import { store } from "../../apps/paxos/kv/store.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { fromHex } from "../../src/base/bytes.ts"
+import type { Announcement } from "../../src/link/addressBook.ts"
 import {
   decodeAnnouncements,
   encodeAnnouncement,
@@ -35,7 +36,7 @@ interface Source {
 /** A broadcast network that replays every announcement ever made, along with forgeries of it. */
 const fakeAnnouncer = (): Source => {
   const listeners = new Set<NodeGroup.DiscoveryListener>()
-  const history: Array<NodeGroup.Announcement> = []
+  const history: Array<Announcement> = []
   const broadcast = (): void => {
     for (const { onAnnounced } of listeners)
       for (const it of history) {

@@ -44,7 +44,7 @@ it("Prometheus has data for every alert and panel, and alerts on quorum loss", a
   const cluster = await PaxosCluster.make()
   enableTls(cluster.groupFile)
   const { cert, key } = authority.issue()
-  const flags = ["--init", "--ca", authority.file, "--cert", cert, "--cert-key", key]
+  const flags = ["--ca", authority.file, "--cert", cert, "--cert-key", key]
   const ports = await findFreePorts(3)
   await Promise.all(
     cluster.ids.map((id) => cluster.start(id, ...flags, "--metrics", `127.0.0.1:${ports[id - 1]}`))

@@ -39,6 +39,7 @@ const groups = (ports: ReadonlyArray<number>, transport = "http2"): Place => {
   writeFileSync(join(folder, "kv.json"), JSON.stringify(kvs))
   for (const [i, { privateKey }] of keys.entries()) {
     writeFileSync(join(folder, `host-${i}.pem`), privateKey, { mode: 0o600 })
+    NodeGroup.createDataDir(join(folder, `data-${i}`))
   }
   return { folder, ports, keys }
 }
@@ -53,7 +54,7 @@ const makeHostLayer = ({ folder, ports }: Place, host: number) =>
 const process = (place: Place, host: number) => {
   const { folder } = place
   const dataDir = join(folder, `data-${host}`)
-  const member = { dataDir, init: true }
+  const member = { dataDir }
   return Layer.mergeAll(
     Replica.layer(Bracha).pipe(
       Layer.provide(NodeGroup.layerMember(join(folder, "rb.json"), host + 1))

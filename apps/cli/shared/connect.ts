@@ -22,7 +22,7 @@ const KeyFile = GlobalFlag.Setting("key")({
     stringFlag(
       "key",
       "FILE",
-      "The private key (default for clients: client.pem next to the group file)"
+      "The client's private key (default: client.pem next to the group file)"
     )
   )
 })
@@ -49,14 +49,15 @@ export const accessOptions = Effect.gen(function* () {
   }
 })
 
-/** Connects to the group's members as a client that trusts the quorums of `learner`. */
-export const layerGroup = Effect.fnUntraced(function* (learner: string | undefined) {
-  if (yield* isCluster) return Cluster.layerClient()
-  return NodeGroup.layerFile(yield* GroupFile, { ...(yield* accessOptions), learner })
+/** Connects to the group's members as a client, with `options` in place of the flags. */
+export const layerGroup = Effect.fnUntraced(function* (options: NodeGroup.FileOptions) {
+  const access = { ...(yield* accessOptions), ...options }
+  if (yield* isCluster) return Cluster.layerClient({ key: access.key })
+  return NodeGroup.layerFile(yield* GroupFile, access)
 }, Layer.unwrap)
 
 /** Connects to the group's members as a client. All clients of a command share its links. */
-export const GroupLayer = layerGroup(undefined)
+export const GroupLayer = layerGroup({})
 
 /** Exits when standard output is closed, as in `… | head -1`. */
 export const exitOnBrokenPipe = Effect.sync(() => {

@@ -4,16 +4,16 @@ import type * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import { type GroupConfig, Telemetry } from "quorate"
+import { Telemetry } from "quorate"
 import { Metrics, NodeGroup } from "quorate/platform-node"
 import { accessOptions, GroupFile, isCluster } from "./connect.ts"
 import { tryCommand, UsageError } from "./errors.ts"
-import { booleanFlag, optional, stringFlag } from "./flags.ts"
+import { optional, stringFlag } from "./flags.ts"
 import { withHelp } from "./help.ts"
 
-export const NODE_FLAGS = {
+export const SERVE_FLAGS = {
   id: Flag.Int("id").pipe(Flag.withMetavar("N"), Flag.withDescription("This node's ID")),
-  dataDir: stringFlag("data-dir", "DIR", "This node's data directory"),
+  dataDir: stringFlag("data-dir", "DIR", 'This node\'s data directory, from "quorate keygen"'),
   metrics: optional(
     stringFlag(
       "metrics",
@@ -35,18 +35,13 @@ export const NODE_FLAGS = {
     )
   )
 }
-
-export const SERVE_FLAGS = {
-  ...NODE_FLAGS,
-  init: booleanFlag("init", "Create the data directory on the node's first start")
-}
 export type ServeFlags = Command.Command.Config.Infer<typeof SERVE_FLAGS>
 
 /** The flags of a node that can also run in a cluster, where it needs none of them. */
 export const CLUSTER_SERVE_FLAGS = {
   ...SERVE_FLAGS,
-  id: optional(NODE_FLAGS.id),
-  dataDir: optional(NODE_FLAGS.dataDir)
+  id: optional(SERVE_FLAGS.id),
+  dataDir: optional(SERVE_FLAGS.dataDir)
 }
 export type ClusterServeFlags = Command.Command.Config.Infer<typeof CLUSTER_SERVE_FLAGS>
 
@@ -73,28 +68,19 @@ export const withServeHelp = (program: string, { hasCluster = false } = {}) =>
   withHelp({
     summary: "Run one node.",
     details: `${hasCluster ? CLUSTER_HELP : ""}Set QUORATE_LOG=json for structured logs.`,
-    examples: [
-      `${program} serve --group group.json --id 1 --key node-1.pem --data-dir data/1 --init`
-    ]
+    examples: [`${program} serve --group group.json --id 1 --data-dir data-1`]
   })
 
-interface MemberOptions extends Pick<NodeGroup.MemberOptions, "onStart" | "watch"> {
-  /** Replaces the group file that `--group` names. */
-  readonly group?: GroupConfig | undefined
-}
-
-/** Provides the group, the listener, the key and the data directory that a replica needs. */
-export const layerMember = Effect.fnUntraced(function* (
-  { id, dataDir, init, listen, clientCa }: ServeFlags,
-  { group, ...options }: MemberOptions
-) {
+/** Provides what a replica needs. The node changes the membership when its group file changes. */
+export const layerMember = Effect.fnUntraced(function* (flags: ServeFlags) {
+  const { id, dataDir, listen, clientCa } = flags
   const access = yield* accessOptions
   const { cert, key } = access.tls ?? {}
   // The cast is safe because `NodeGroup` reports a missing certificate or key.
   const files = { cert, key, clientCa } as NodeGroup.MemberOptions["listenTls"]
   const listenTls = (cert ?? key ?? clientCa) === undefined ? undefined : files
-  const member = { ...access, ...options, dataDir, init, listen, listenTls }
-  return NodeGroup.layerMember(group ?? (yield* GroupFile), id, member)
+  const member = { ...access, dataDir, listen, listenTls, watch: true }
+  return NodeGroup.layerMember(yield* GroupFile, id, member)
 }, Layer.unwrap)
 
 /** Runs a node until the process receives a signal, or its parent closes the IPC channel. */

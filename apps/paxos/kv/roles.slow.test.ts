@@ -1,5 +1,4 @@
 import { create } from "@bufbuild/protobuf"
-import { Effect } from "effect"
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import {
@@ -16,7 +15,6 @@ import { CommandSchema, Result_Outcome, ResultSchema } from "../../../gen/paxos/
 import { LIMITS } from "../../../src/base/limits.ts"
 import { decodeState, encodeState } from "../../../src/state/stateCodec.ts"
 import { formatCanonical } from "../../../src/testing/linearizability/formatValue.ts"
-import { makeMembership } from "../../membership.ts"
 import { initialState, type State } from "./state.ts"
 
 const { DENIED, OK } = Result_Outcome
@@ -128,26 +126,6 @@ describe("roles", () => {
       error
     )
   })
-})
-
-it("only operators can change membership, even if the group file lists none", async () => {
-  const { changes, onStart } = makeMembership()
-  const canceled: Array<number> = []
-  const cancel = (epoch: number) => Effect.sync(() => void canceled.push(epoch))
-  onStart({ epochs: () => [], cancel } as never)
-  const change = changes.spec.methods[0]!.handler as (context: object) => unknown
-  const step = { case: "cancel", value: 2 }
-  const ask = async (isOperator: boolean | undefined) => {
-    const call = { clientKey: ANN.clientKey, isOperator }
-    const reply = ({ error }: { readonly error: string }) => error
-    const result = change({ message: { step }, call, reply })
-    return Effect.isEffect(result) ? Effect.runPromise(result as Effect.Effect<string>) : result
-  }
-  expect(await ask(undefined)).toMatch(/^permission denied: client (aa){32} is not an operator/)
-  expect(await ask(false)).toMatch(/is not an operator/)
-  expect(canceled).toEqual([])
-  expect(await ask(true)).toBe("")
-  expect(canceled).toEqual([2])
 })
 
 /** Includes keys that are prefixes of other keys, and keys that are invalid UTF-8. */

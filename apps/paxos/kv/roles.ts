@@ -10,7 +10,6 @@ import type {
   Range,
   Role as RoleMessage
 } from "../../../gen/paxos/v1/store_pb.ts"
-import { formatClient, formatNotOperator } from "../../membership.ts"
 import { fromLatin1, PREFIX_BYTES_MAX, toLatin1 } from "./commands.ts"
 
 /** The maximum number of roles, and of entries in the audit log. */
@@ -65,6 +64,19 @@ export const checkAccess = (
 }
 
 const ROLE_OPERATIONS: ReadonlySet<string | undefined> = new Set(["grant", "revoke", "roles"])
+
+const formatClient = (clientKey: Uint8Array): string =>
+  clientKey.length === 0
+    ? "an unauthenticated client"
+    : `client ${Buffer.from(clientKey).toString("hex")}`
+
+const formatNotOperator = (clientKey: Uint8Array): string => {
+  const hint =
+    clientKey.length > 0
+      ? 'use a key that the group file lists in "operators", or the secret of a cluster'
+      : 'set "security": "encrypted" and "operators" in each group file'
+  return `permission denied: ${formatClient(clientKey)} is not an operator; ${hint}`
+}
 
 const formatDenial = ({ clientKey }: StateMachine.Caller, { write, from, to }: KeySpan): string => {
   const access = write ? "write" : "read"

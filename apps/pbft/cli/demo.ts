@@ -50,10 +50,8 @@ class LocalCluster {
 
   async start(id: number, attack?: string): Promise<void> {
     const command = attack === undefined ? ["serve"] : ["attack", "--strategy", attack]
-    const args = [
-      ...["--group", this.group, "--key", join(this.dir, `node-${id}.pem`)],
-      ...["--data-dir", join(this.dir, `data-${id}`), "--init", "--events", this.events(id)]
-    ]
+    const dataDir = join(this.dir, `data-${id}`)
+    const args = ["--group", this.group, "--data-dir", dataDir, "--events", this.events(id)]
     const node = new NodeProcess(id, [MAIN, ...command, ...args], { QUORATE_LOG: "json" })
     this.running.set(id, node)
     if (attack === undefined) {

@@ -8,7 +8,6 @@ import { ACCESS_FLAGS, layerClient } from "../../cli/shared/connect.ts"
 import { failIfInterrupted } from "../../cli/shared/errors.ts"
 import { stringFlag } from "../../cli/shared/flags.ts"
 import { withHelp } from "../../cli/shared/help.ts"
-import { MembersClient, makeMembersCommand, ServeCommand } from "../../cli/shared/members.ts"
 import { EXIT_CODES_HELP, runCli } from "../../cli/shared/run.ts"
 import { backup } from "../backup.ts"
 import { Pbft } from "../protocol.ts"
@@ -58,10 +57,6 @@ const BACKUP = Command.make(
   })
 )
 
-const MEMBERS = makeMembersCommand("pbft").pipe(
-  Command.provideSync(ServeCommand, "npm run --silent pbft -- serve --key FILE")
-)
-
 Command.make("pbft").pipe(
   withHelp({
     summary: "Run PBFT, in which 3f + 1 nodes tolerate f Byzantine nodes.",
@@ -73,7 +68,6 @@ Command.make("pbft").pipe(
     Command.provide(SHELL, PbftClient),
     Command.provide(STATUS, PbftClient),
     Command.provide(BACKUP, PbftClient),
-    Command.provide(MEMBERS, MembersClient),
     ATTACK
   ]),
   Command.withGlobalFlags(ACCESS_FLAGS),

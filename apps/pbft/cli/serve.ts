@@ -5,7 +5,6 @@ import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import type { Protocol } from "quorate"
 import { Cluster } from "quorate/platform-node"
 import { Replica } from "quorate/server"
 import type { Attack } from "quorate/testing"
@@ -19,7 +18,6 @@ import {
   runNode,
   withServeHelp
 } from "../../cli/shared/serve.ts"
-import { makeMembership } from "../../membership.ts"
 import { ledger } from "../ledger.ts"
 import { pbft } from "../protocol.ts"
 import { store } from "../store.ts"
@@ -37,16 +35,13 @@ const serve = Effect.fnUntraced(function* (
   attack?: AttackLayer
 ) {
   const protocol = app === "store" ? pbft(store) : pbft(ledger)
-  const layerReplica = (...others: ReadonlyArray<Protocol<any, never>>) =>
-    Layer.provide(Replica.layer(protocol, ...others), attack ?? Layer.empty)
+  const replica = Layer.provide(Replica.layer(protocol), attack ?? Layer.empty)
   const flags = yield* resolveServeFlags(options)
   if (flags === undefined) {
     const definition = { name: app, faults: "byzantine", durable: true } as const
-    return yield* Layer.launch(Cluster.layer(layerReplica(), definition))
+    return yield* Layer.launch(Cluster.layer(replica, definition))
   }
-  const { changes, onStart } = makeMembership()
-  const member = layerMember(flags, { onStart, watch: true })
-  return yield* runNode(flags, Layer.provide(layerReplica(changes), member))
+  return yield* runNode(flags, Layer.provide(replica, layerMember(flags)))
 })
 type AttackLayer = ReturnType<typeof Attack.layer>
 
@@ -81,6 +76,6 @@ export const ATTACK = Command.make(
 ).pipe(
   withHelp({
     summary: "Run a Byzantine node that attacks its group.",
-    examples: ["pbft attack --strategy equivocate --id 1 --key node-1.pem --data-dir data/1"]
+    examples: ["pbft attack --strategy equivocate --id 1 --data-dir data-1"]
   })
 )

@@ -11,13 +11,17 @@
  *
  * See docs/decisions/0090-cluster-lifecycle.md.
  */
-import { join } from "node:path"
 import { setTimeout as sleep } from "node:timers/promises"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { getErrorMessage } from "../../base/errorMessage.ts"
 import type { Disk } from "../../base/ports.ts"
-import { formatCause, isDataLossError, ReplicaError } from "../../runtime/group/errors.ts"
+import {
+  formatCause,
+  isDataLossError,
+  ReplicaError,
+  StorageError
+} from "../../runtime/group/errors.ts"
 import { Member } from "../../runtime/host/Member.ts"
 import type { Reconfigurator } from "../../runtime/host/Reconfigurator.ts"
 import { type HostServices, Transport } from "../../runtime/transport/Transport.ts"
@@ -36,6 +40,7 @@ import {
   getOwnNode,
   isJoining,
   type MemberIdentity,
+  prepareLog,
   removeFormerMembers,
   saveIdentity
 } from "./identity.ts"
@@ -67,14 +72,26 @@ export const startMember = async <A>(
 ): Promise<A> => {
   const data = settings.ports.openDirectory(settings.dataDir)
   for (let finding: Finding | undefined = {}; ; ) {
-    const identity = await new Admission(settings, data, finding).resolve()
-    if (!identity.hasJoined) saveIdentity(data, identity)
+    const identity = await admit(settings, data, finding)
     try {
       return await start(new ClusterMember(settings, identity, data))
     } catch (error) {
       finding = toFinding(error)
       if (finding === undefined) throw error
     }
+  }
+}
+
+/** Locks the directory until it holds the node's identity. From then on, the log has a lock. */
+const admit = async (settings: ClusterSettings, data: Disk, finding: Finding) => {
+  const unlock = settings.ports.lockDirectory(data.path)
+  if (typeof unlock !== "function") throw new StorageError(unlock)
+  try {
+    const identity = await new Admission(settings, data, finding).resolve()
+    if (!identity.hasJoined) saveIdentity(data, identity)
+    return identity
+  } finally {
+    unlock()
   }
 }
 
@@ -135,9 +152,9 @@ export class ClusterMember {
 
   /** Provides what `Replica.layer` requires. */
   layer(hooks: MemberHooks): ReturnType<typeof layerMember> {
-    const { id, group, seed, hasJoined } = this.identity
-    const { listen, ports } = this.settings
-    const store = this.data && { dataDir: join(this.data.path, `${id}`), init: !hasJoined }
+    const { id, group, seed } = this.identity
+    const { listen, ports, operators } = this.settings
+    const store = this.data && { dataDir: prepareLog(this.data, this.identity) }
     const onHalt = (failure: Error): void => {
       if (this.stopping.signal.aborted) return
       this.recordDataLoss(failure)
@@ -152,6 +169,7 @@ export class ClusterMember {
     const member = Effect.map(Member, (it) => ({
       ...it,
       ...overrides,
+      operators,
       signer: ports.makeSigner(seed)
     }))
     return Layer.merge(

@@ -54,7 +54,8 @@ export const findObstacle = (
   const occupied = statuses.find(({ founder }) => founder === undefined)
   if (occupied !== undefined) {
     const data = occupied.cluster === "" ? "damaged data" : `data of cluster ${occupied.cluster}`
-    return `${occupied.address} is not empty: it has ${data}; start that cluster's other nodes`
+    const hint = "start that cluster's other nodes, or empty that node's volume to start afresh"
+    return `${occupied.address} is not empty: it has ${data}; ${hint}`
   }
   const missing = template.nodes.find((node) => !statuses.some((it) => it.address === node.address))
   if (missing === undefined) return undefined

@@ -4,6 +4,7 @@
  * Invariant: a member's private key exists only next to its write-ahead log (WAL). A node that has
  * lost its disk has forgotten its votes, but it has also lost the key, so it cannot vote again.
  */
+import { join } from "node:path"
 import { toHex } from "../../base/bytes.ts"
 import { formatIsoDate, makeDate } from "../../base/dates.ts"
 import { getErrorMessage } from "../../base/errorMessage.ts"
@@ -12,10 +13,9 @@ import type { Disk } from "../../base/ports.ts"
 import { sha256 } from "../../base/sha256.ts"
 import { formatCause, StorageError } from "../../runtime/group/errors.ts"
 import type { GroupConfig } from "../../runtime/group/Group.ts"
-import { MANIFEST_FILE, QUARANTINED_EPOCHS_DIR } from "../../runtime/host/epochStore.ts"
+import { EpochStore, MANIFEST_FILE, QUARANTINED_EPOCHS_DIR } from "../../runtime/host/epochStore.ts"
 import { randomBytes } from "../../runtime/transport/clocks.ts"
 import { encodeMetadataFile, readMetadataFile } from "../../server/wal/metadataFile.ts"
-import { QUARANTINE } from "../../server/wal/scan.ts"
 
 export interface MemberIdentity {
   /** The ID of the member's cluster. See {@link makeClusterId}. */
@@ -46,6 +46,8 @@ export interface FounderKey {
 }
 
 export const IDENTITY_FILE = "identity.json"
+/** The subdirectory that receives corrupt data. No node ever reads it. */
+const QUARANTINE = "quarantine"
 const SEED_BYTES = 32
 
 export const makeSeed = (): string => toHex(randomBytes(SEED_BYTES))
@@ -113,9 +115,18 @@ export const readNewestGroup = (
 ): GroupConfig | undefined => {
   if (!data.list().includes(`${id}`)) return group
   const disk = data.openDirectory!(`${id}`)
-  const file = readMetadataFile<{ live: ReadonlyArray<GroupConfig> }>(disk, MANIFEST_FILE)
+  const file = readMetadataFile<{ live: Array<GroupConfig>; ended: number }>(disk, MANIFEST_FILE)
   // The node reports a corrupt file when it starts.
-  return "value" in file && file.value !== undefined ? file.value.live.at(-1) : group
+  if (!("value" in file) || file.value === undefined) return group
+  const { live, ended } = file.value
+  return live.at(-1) ?? (ended > 0 ? undefined : group)
+}
+
+/** Returns the path of a member's WAL directory, which it creates if the member has never run. */
+export const prepareLog = (data: Disk, { id, hasJoined }: MemberIdentity): string => {
+  const disk = hasJoined ? undefined : data.openDirectory!(`${id}`)
+  if (disk !== undefined && !disk.list().includes(MANIFEST_FILE)) EpochStore.format(disk)
+  return join(data.path, `${id}`)
 }
 
 /** Deletes the WALs of the member IDs that this node had before `id`. */

@@ -68,8 +68,9 @@ export const checkPeers = async (member: MonitoredMember): Promise<boolean> => {
   if (group.nodes.length - empty.length < getQuorumSize(group))
     peers.report(
       settings.address,
-      `quorum lost: ${listAddresses(empty).join(", ")} started without their data; mount their ` +
-        "volumes, or else see docs/operations/disaster-recovery.md"
+      `quorum lost: ${listAddresses(empty).join(", ")} started without their data, but ` +
+        `${settings.dataDir} holds cluster ${identity.cluster}; mount their volumes, see ` +
+        "docs/operations/disaster-recovery.md, or empty this volume to bootstrap a new cluster"
     )
   const { active } = view
   const isLater = active !== undefined && active.number > (group.epoch ?? 1)

@@ -25,7 +25,7 @@ export interface Endpoints {
   /** Any of the cluster's nodes, under any names, such as that of a forwarded port. */
   readonly addresses: ReadonlyArray<string>
   /** The expected name and fault model. By default, they are taken from the responses. */
-  readonly expected?: { readonly name: string; readonly faults: FaultModel } | undefined
+  readonly expected?: { readonly name?: string; readonly faults?: FaultModel } | undefined
 }
 
 /** What the nodes at the endpoints, and the members that they know of, have reported. */

@@ -4,6 +4,7 @@ import { fromHex } from "../../base/bytes.ts"
 import type { Disk, Signer } from "../../base/ports.ts"
 import { type FaultModel, getFaultsMax } from "../../quorum/FaultModel.ts"
 import type { GroupConfig } from "../../runtime/group/Group.ts"
+import { lockDirectory } from "../files/directoryLock.ts"
 import { openDirectory } from "../files/fileDisk.ts"
 import type { LiveTls } from "../files/watchTls.ts"
 import { type HostPorts, nodeHostPorts } from "../hostPorts.ts"
@@ -21,6 +22,8 @@ export interface ClusterSettings {
   readonly dataDir: string
   /** Admits peers and operators. It is absent only on loopback addresses or a trusted network. */
   readonly tls: Required<LiveTls> | undefined
+  /** The public keys of the clients whose calls have `isOperator` set. */
+  readonly operators?: ReadonlySet<string>
   /** Whether the first node bootstraps the cluster without an operator. */
   readonly canBootstrap: boolean
   /** The command with which operators manage the cluster, for the advice in warnings. */
@@ -38,6 +41,8 @@ export interface ClusterSettings {
 export interface ClusterPorts extends HostPorts {
   /** Opens a data directory without locking it, and creates the directory if it is missing. */
   readonly openDirectory: (path: string) => Disk
+  /** Returns the function that unlocks the directory, or the reason why it cannot be locked. */
+  readonly lockDirectory: typeof lockDirectory
   readonly makeCaller: (tls: DialTls | undefined) => CallNode
   /** Returns the key pair of a seed in hexadecimal. */
   readonly makeSigner: (seed: string) => Signer
@@ -46,6 +51,7 @@ export interface ClusterPorts extends HostPorts {
 export const nodeClusterPorts: ClusterPorts = {
   ...nodeHostPorts,
   openDirectory,
+  lockDirectory,
   makeCaller: makeHttpCaller,
   makeSigner: (seed) => deriveSigner(fromHex(seed)!)
 }

@@ -5,10 +5,12 @@
  * without a membership change.
  */
 import { createHash, createHmac, scryptSync } from "node:crypto"
+import type { Signer } from "../../base/ports.ts"
 import type { LogPrinter } from "../../runtime/telemetry/operatorLog.ts"
 import type { Transport } from "../../runtime/transport/Transport.ts"
 import { type LiveTls, makeTlsReporter } from "../files/watchTls.ts"
 import type { DialTls, PreSharedKey } from "../http2/tls.ts"
+import { deriveSigner } from "../keys/nodeKeys.ts"
 
 const CHARS_MIN = 16
 
@@ -63,6 +65,14 @@ export const findRole = (text: string): KeyRole | undefined =>
 /** Derives a restricted key, which reveals neither the full-access key nor another role's key. */
 export const deriveRestrictedKey = ({ key }: PreSharedKey, role: KeyRole): PreSharedKey =>
   toPreSharedKey(createHmac("sha256", key).update(role).digest())
+
+/** Derives the key with which the holders of a secret, or anyone if there is none, make calls. */
+export const deriveOperator = (secret: PreSharedKey | undefined): Signer =>
+  deriveSigner(
+    createHmac("sha256", secret?.key ?? "")
+      .update("operator")
+      .digest()
+  )
 
 /** Returns a restricted key in text form, to give to a user. @throws TypeError if invalid */
 export const formatRestrictedKey = (secret: string, role: KeyRole): string =>

@@ -42,12 +42,11 @@ const activates = async (
     activate: () => Effect.sync(() => void (isActivated = true))
   } as Partial<Reconfigurator> as Reconfigurator
   const over = new AbortController()
-  const following = followGroup(
-    () => readJson(path),
-    reconfigurator,
-    over.signal,
-    () => {}
-  )
+  const following = followGroup(() => readJson(path), reconfigurator, {
+    self: 1,
+    signal: over.signal,
+    log: () => {}
+  })
   await eventually(() => polls > 1)
   over.abort()
   await following

@@ -7,6 +7,7 @@ import { setTimeout as sleep } from "node:timers/promises"
 import * as Effect from "effect/Effect"
 import { bytesEqual } from "../../base/bytes.ts"
 import { getErrorMessage } from "../../base/errorMessage.ts"
+import type { NodeId } from "../../base/NodeId.ts"
 import { GroupConfigError, makeConfigError } from "../../runtime/group/errors.ts"
 import type { Group, GroupConfig } from "../../runtime/group/Group.ts"
 import { toEpochPlan } from "../../runtime/group/groupPlan.ts"
@@ -71,21 +72,23 @@ const MISSING_MEMBER_MS = 10_000
 /**
  * Polls a node's group file, announces the next epoch as soon as the file describes it, and
  * activates that epoch once its members are connected. Each operator therefore only has to replace
- * the file. If an epoch was announced by other means, such as a CLI command, and the file does not
- * describe it, this function does not activate it.
- * @param warn receives one line for each new error, such as an invalid file
+ * the file. An epoch that the file does not describe is never activated.
+ * @param log receives each new step of a change, and each new error, such as an invalid file
  */
 export const followGroup = async (
   readFile: () => unknown,
-  reconfigurator: Reconfigurator,
-  signal: AbortSignal,
-  warn: (message: string) => void
+  node: Reconfigurator,
+  { self, signal, log }: Follower
 ): Promise<void> => {
   let announcedMs = 0
-  let lastWarning = ""
+  let lastLine = ""
+  const report: Follower["log"] = (level, line) => {
+    if (line !== lastLine) log(level, line)
+    lastLine = line
+  }
   while (!signal.aborted) {
     await sleep(MEMBER_POLL_MS, undefined, { ref: false })
-    const epochs = reconfigurator.epochs()
+    const epochs = node.epochs()
     const last = epochs.at(-1)
     if (last === undefined || signal.aborted) return
     try {
@@ -94,32 +97,51 @@ export const followGroup = async (
       const isWaiting = epoch === last.epoch && last.state === "announced"
       if (epoch <= last.epoch && !isWaiting) continue
       // This fails if a different membership has been announced with the same epoch number.
-      await Effect.runPromise(reconfigurator.announce(next))
+      await Effect.runPromise(node.announce(next))
       if (!isWaiting) announcedMs = performance.now()
-      else if (canActivate(epochs, last, performance.now() > announcedMs + MISSING_MEMBER_MS))
-        await Effect.runPromise(Effect.ignore(reconfigurator.activate(epoch)))
+      const hasTimedOut = performance.now() > announcedMs + MISSING_MEMBER_MS
+      if (!isWaiting) continue
+      const missing = listMissing(epochs, last, self, hasTimedOut)
+      if (missing.length === 0) {
+        await Effect.runPromise(node.activate(epoch))
+        report("Info", `membership change in progress: epoch ${epoch} is waiting for the state`)
+      } else if (hasTimedOut && last.group.nodes.some(({ id }) => id === self))
+        report("Warn", describeMissing(epoch, missing))
     } catch (error) {
-      const message = getErrorMessage(error)
-      if (message !== lastWarning) warn(message)
-      lastWarning = message
+      report("Warn", getErrorMessage(error))
     }
   }
 }
 
+interface Follower {
+  readonly self: NodeId
+  readonly signal: AbortSignal
+  readonly log: (level: "Info" | "Warn", line: string) => void
+}
+
 /**
- * Returns true if all members are connected. After the timeout, members whose entries are unchanged
- * may be missing, so that a crashed member cannot block the change. A new or moved member must
- * always be connected, or else the group could replace a healthy member with an address at which
- * nothing is running.
+ * Lists the members that must connect before the epoch is activated. After the timeout, members
+ * whose entries are unchanged may be missing, so that a crashed member cannot block the change. A
+ * new or moved member must always be connected, or else the group could replace a healthy member
+ * with an address at which nothing is running.
  */
-const canActivate = (
+const listMissing = (
   epochs: ReadonlyArray<EpochInfo>,
   { connected, group }: EpochInfo,
+  self: NodeId,
   hasTimedOut: boolean
-): boolean => {
-  const allConnected = connected.length + 1 >= group.nodes.length
-  const activeNodes = epochs.findLast(({ state }) => state === "active")?.group.nodes ?? []
-  const isConnectedOrUnchanged = ({ id, address }: GroupConfig["nodes"][number]) =>
-    connected.includes(id) || activeNodes.some((node) => node.id === id && node.address === address)
-  return allConnected || (hasTimedOut && group.nodes.every(isConnectedOrUnchanged))
+): GroupConfig["nodes"] => {
+  const active = epochs.findLast(({ state }) => state === "active")?.group.nodes ?? []
+  return group.nodes.filter(
+    ({ id, address }) =>
+      id !== self &&
+      !connected.includes(id) &&
+      !(hasTimedOut && active.some((node) => node.id === id && node.address === address))
+  )
+}
+
+const describeMissing = (epoch: number, missing: GroupConfig["nodes"]): string => {
+  const nodes = missing.map(({ id, address }) => `node ${id} at ${address}`).join(", ")
+  const hint = 'start each with the new group file, or correct the file and raise "epoch" again'
+  return `membership change blocked: epoch ${epoch} has no link to ${nodes}; ${hint}`
 }

@@ -26,7 +26,7 @@ type GeneratedKey = {
 }
 
 /**
- * Generates an Ed25519 key pair for a member or a client.
+ * Generates an Ed25519 key pair for a client, a shared host or a node that is not durable.
  *
  * @example
  * ```ts

@@ -41,12 +41,6 @@ export class Member extends Context.Service<
     /** The storage for the node's write-ahead log. A durable group requires it. */
     readonly disk: Disk | undefined
     /**
-     * Whether to create an empty write-ahead log if none exists. Enable it only for a member that
-     * has never run. A member that replaces a lost log with an empty log may contradict its earlier
-     * messages, which violates safety.
-     */
-    readonly init: boolean
-    /**
      * The learner in the group file whose quorums this node uses. It is ignored if one quorum
      * system can safely serve all learners; see `QuorumSystem.merged`.
      *
@@ -64,6 +58,11 @@ export class Member extends Context.Service<
      * to a group that restricts its `clients`, so `true` does not override `"mounted"`.
      */
     readonly allowAnonymous?: boolean | undefined
+    /**
+     * Replaces the group's `operators`. A cluster derives them from its secret, which can change.
+     * @internal
+     */
+    readonly operators?: ReadonlySet<string> | undefined
     /** Signs with the node's private key. Encrypted links and signed methods require it. */
     readonly signer?: Signer | undefined
     /** Verifies the signatures of other nodes and of clients. Signed methods require it. */

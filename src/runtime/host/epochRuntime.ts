@@ -313,6 +313,7 @@ export class EpochRuntime {
     if (threshold !== undefined && "reason" in threshold)
       throw new ReplicaError({ location, ...threshold })
     const scope = { digest, epoch: 0 }
+    const access = { ...group, operators: member.operators ?? group.operators }
     const listed = requesters === "any" ? undefined : new Set(requesters)
     const isListed = listed && ((key: Uint8Array) => listed.has(toHex(key)))
     const keyring = signer && verifier && { scope, keys, signer, verifier, isListed, threshold }
@@ -329,7 +330,7 @@ export class EpochRuntime {
         keyring,
         makeCore,
         penalties: toPenaltyOptions(member.penalties ?? {}, group.security !== "plaintext"),
-        getCaller: (name) => getCaller(group, name, signer?.publicKey),
+        getCaller: (name) => getCaller(access, name, signer?.publicKey),
         ports: {
           ...ports,
           run: (token, effect, about) =>

@@ -102,6 +102,15 @@ export class EpochStore {
     this.manifest = manifest
   }
 
+  /**
+   * Prepares a directory for a member that has never run, by writing an empty manifest.
+   *
+   * @throws Error if the disk fails
+   */
+  static format(disk: Disk): void {
+    new EpochStore(disk, "", NO_EPOCHS).write(NO_EPOCHS)
+  }
+
   /** Reads the manifest and finishes any deletions that a crash interrupted. */
   static open(disk: Disk, group: string, view?: View): EpochStore | StorageProblem {
     const location = `${disk.path}/${MANIFEST_FILE}`
@@ -125,6 +134,12 @@ export class EpochStore {
     }
   }
 
+  /** Whether {@link format} has prepared the directory, and no epoch has run in it since. */
+  get isNew(): boolean {
+    const { live, canceled, digests } = this.manifest
+    const isEmpty = live.length + canceled.length + digests.length === 0
+    return isEmpty && this.disk.list().includes(MANIFEST_FILE)
+  }
   get ended(): number {
     return this.manifest.ended
   }
@@ -346,12 +361,12 @@ const toGroupJson = ({ group }: GroupPlan): unknown =>
   JSON.parse(new TextDecoder().decode(toEpochPlan(group).encodedConfig))
 const getEpochDir = (number: number): string => `epoch-${number}`
 
-/** Returns `undefined` if the file lists an epoch that is not valid for `group`. */
 const digestAccess = ({ group: { clients, operators } }: GroupPlan): string => {
   const lists = [clients === "any" ? clients : [...clients].sort(), [...(operators ?? [])].sort()]
   return toHex(sha256(new TextEncoder().encode(JSON.stringify(lists))))
 }
 
+/** Returns `undefined` if the file lists an epoch that is not valid for `group`. */
 const parseManifest = (file: EpochsFile, group: string, view?: View): EpochManifest | undefined => {
   const plan = (config: unknown) =>
     decodePlan(new TextEncoder().encode(JSON.stringify(config)), group, view)

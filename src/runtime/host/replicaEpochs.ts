@@ -76,7 +76,7 @@ export class ReplicaEpochs implements Reconfigurator {
     this.store = store
     this.self = parts.member.id
     this.location = `node ${this.self} of group "${group.name}"`
-    this.excludedMembers = new ExcludedMembers(store?.recovered, (line) => this.warnExcluded(line))
+    this.excludedMembers = new ExcludedMembers(store?.recovered, (line) => this.warn(line))
     const ports: EpochPorts = {
       clock: makeClock(),
       inheritsState: inheritsState(parts.protocols.map(({ spec }) => spec)),
@@ -140,7 +140,7 @@ export class ReplicaEpochs implements Reconfigurator {
         if (problem !== undefined) return yield* problem
         if (this.core.plans.some(({ number }) => number === plan.number)) return
         this.core.announce(plan)
-        this.report(`membership change announced: epoch ${plan.number}`, "epoch_progress")
+        this.warn(`membership change announced: epoch ${plan.number}`, "epoch_progress")
       }.bind(this)
     )
 
@@ -237,6 +237,9 @@ export class ReplicaEpochs implements Reconfigurator {
     const nextEpochHint = `set "epoch": ${last + 1} for the next change`
     if (existing !== undefined && !bytesEqual(existing.encodedConfig, encodedConfig))
       return fail("a different configuration was already announced for this epoch", nextEpochHint)
+    // Epoch numbers have 32 bits, and one mistaken announcement must not use them up.
+    if (number > last + EPOCH_STEP_MAX)
+      return fail(`epoch number is more than ${EPOCH_STEP_MAX} above the last`, nextEpochHint)
     const isKnown = this.core.plans.some((it) => it.number === number)
     if (!isKnown && number <= last)
       return fail("epoch was canceled or superseded by another membership change", nextEpochHint)
@@ -376,9 +379,10 @@ export class ReplicaEpochs implements Reconfigurator {
     const isInManifest = store?.live.some((live) => live.number === number) === true
     // Creating an empty WAL is safe only if this node has never voted in the epoch. That holds for
     // an epoch that is announced while the node is running. At startup, it holds for an epoch that
-    // is missing from the manifest, provided that either the operator set `init` or an earlier
-    // epoch has opened, which shows that the data directory was not lost.
-    const init = !this.starting || (!isInManifest && (parts.member.init || this.runtimes.size > 0))
+    // is missing from the manifest, provided that either the data directory is new or an earlier
+    // epoch has opened, which shows that the directory was not lost.
+    const isIntact = store?.isNew === true || this.runtimes.size > 0
+    const init = !this.starting || (!isInManifest && isIntact)
     const runtime = yield* EpochRuntime.open({
       deps: parts,
       requesters: store?.getRequesters(plan) ?? listRequesters(group),
@@ -420,13 +424,14 @@ export class ReplicaEpochs implements Reconfigurator {
     this.runtimes.delete(number)
     runtime?.end({ code: "not_ready", detail: `epoch ${number} was canceled on this node` })
     if (runtime !== undefined) Effect.runFork(runtime.stopHandlers)
-    this.report(`membership change canceled: epoch ${number}`, "epoch_progress")
+    this.warn(`membership change canceled: epoch ${number}`, "epoch_progress")
   }
 
   private handleStatus(number: number, member: NodeId, status: EpochStatus): void {
+    const before = this.core.getState(number)
     this.core.handleStatus(number, member, status)
-    if (member === this.self)
-      this.report(`epoch state changed: epoch ${number} is ${status.state}`, "epoch_progress")
+    if (member === this.self && status.state !== before)
+      this.warn(`epoch state changed: epoch ${number} is ${status.state}`, "epoch_progress")
   }
 
   private getDisk(number: number, store: EpochStore) {
@@ -450,7 +455,7 @@ export class ReplicaEpochs implements Reconfigurator {
     const failed = (failure: string | undefined) => failure && this.report(failure)
     const ended = this.finish(number, (plan) => store?.end(plan, failed))
     if (ended === undefined) return
-    this.report(
+    this.warn(
       this.runtimes.size > 0
         ? `epoch ended: epoch ${number}`
         : `epoch ended: epoch ${number}; ${NO_OTHER_EPOCH}`,
@@ -477,13 +482,13 @@ export class ReplicaEpochs implements Reconfigurator {
       `data quarantined: epoch ${number} has ended (${cause}) while this ` +
       `node was at index ${ended.node.applied}`
     const line = `${summary}; its data was moved to ${directory}, for the recover command`
-    this.warnExcluded(line)
+    this.warn(line)
     this.notifyLeft(line)
   }
 
-  private report(message: string, reason: "epoch" | "epoch_progress" = "epoch"): void {
+  private report(message: string): void {
     const { parts, group, self } = this
-    const annotations = { reason, group: group.name, node: self }
+    const annotations = { reason: "epoch", group: group.name, node: self }
     parts.sharedHost.host.reporter.log(
       `group ${group.name}: ${message}`,
       annotations,
@@ -506,10 +511,10 @@ export class ReplicaEpochs implements Reconfigurator {
     else member.onHalt?.(failure)
   }
 
-  /** Logs a warning about possibly lost writes, which the rate limit must never suppress. */
-  private warnExcluded(line: string): void {
+  /** Bypasses the rate limit, for possibly lost writes and for the steps that operators await. */
+  private warn(line: string, reason: "epoch" | "epoch_progress" = "epoch"): void {
     const { parts, group, self } = this
-    const annotations = { reason: "epoch", group: group.name, node: self }
+    const annotations = { reason, group: group.name, node: self }
     parts.sharedHost.host.warn(`group ${group.name}: ${line}`, annotations)
   }
 
@@ -596,5 +601,6 @@ export class ReplicaEpochs implements Reconfigurator {
   }
 }
 
+const EPOCH_STEP_MAX = 1_000
 const NOT_DURABLE = "membership changes require a durable group"
 const NO_OTHER_EPOCH = "this node is no longer a member and can be stopped"

@@ -38,7 +38,7 @@ export const resolveThresholdKeyring = (
   if (keys === undefined) return fail('the group file has no "thresholdKeys"', DEAL_HINT)
   const keyShare = member.keyShares?.get(toHex(keys.publicShares.get(member.id)!))
   if (keyShare === undefined) {
-    const hint = `put node-${member.id}.share from quorate keygen next to its key file, and restart`
+    const hint = 'append its share from "quorate keygen" to the .share file beside its key'
     return fail(`this node has no key share for epoch ${epoch}`, hint)
   }
   if (scheme !== undefined) return { keys, keyShare, scheme }
@@ -70,7 +70,7 @@ export const checkKeyShares = Effect.fnUntraced(function* (setup: ReplicaSetup) 
     return yield* new ReplicaError({
       location: `node ${member.id}`,
       reason: `corrupt key share: the secret does not match the public share ${prefix}...`,
-      hint: `restore node-${member.id}.share, or deal new keys for the next epoch`
+      hint: "restore the .share file, or deal new keys for the next epoch"
     })
   }
 })
@@ -87,10 +87,13 @@ export const validateMember = (
     const members = group.system.members.join(", ")
     return fail("unknown node ID", `expected one of ${members}`)
   }
+  const keyHint = group.durable
+    ? 'list the nodes\' keys in the group file, and use the data directory from "quorate keygen"'
+    : `set "key" to the path of this node's key file`
   if (group.security !== "plaintext") {
     if (member.signer === undefined) {
       const reason = `missing private key, which ${group.security} links require`
-      return fail(reason, `set "key" to the path of this node's key file`)
+      return fail(reason, keyHint)
     }
     if (transport.crypto === undefined) {
       return fail(
@@ -127,7 +130,7 @@ export const validateMember = (
   ) {
     return fail(
       `${signedMethod.fullName} requires signatures, but this node has no private key`,
-      `set "key" to the path of this node's key file`
+      keyHint
     )
   }
   const protocolWithLanes = protocols.find(

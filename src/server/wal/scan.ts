@@ -97,21 +97,21 @@ const RESTORE_HINT =
   "do not delete any files; restore the data directory to its exact latest " +
   "state (an older backup lacks messages that this node has sent) or replace " +
   "this node with a member that has a new ID"
-const INIT_HINT = "start with init only if this node has never run before"
+const REPLACE_HINT = "if the data is lost, replace this node with a new member"
 
 /** Describes a data directory that is missing or has no segments, when `init` is not set. */
 export const describeMissingStore = (location: string): StorageProblem => ({
   location,
   reason: "data directory is empty or missing",
-  hint: `check the path and that the disk is mounted; ${INIT_HINT}`,
+  hint: `check the path and the mount; "quorate keygen" creates a new member's; ${REPLACE_HINT}`,
   dataLoss: true
 })
 
-/** Describes a store whose first segment header was not yet durable when the node crashed. */
+/** Describes a store whose first segment header is torn, when `init` is not set. */
 export const describeUnfinishedStore = (location: string): StorageProblem => ({
   location,
-  reason: "data directory holds no data because a crash interrupted its initialization",
-  hint: INIT_HINT,
+  reason: "data directory holds only the torn start of a log",
+  hint: REPLACE_HINT,
   dataLoss: true
 })
 
@@ -172,15 +172,15 @@ export const describeReadError = (location: string, thrown: unknown): StoragePro
   dataLoss: isDataLoss(thrown)
 })
 
-/** The subdirectory of a data directory that receives corrupt data. No node ever reads it. */
-export const QUARANTINE = "quarantine"
+/** The private key of a member of a group with a group file. */
+export const KEY_FILE = "key.pem"
+/** The files that a directory may hold before it has a log. A new file system has `lost+found`. */
+export const OTHER_FILES: ReadonlyArray<string> = [KEY_FILE, "key.share", "lost+found"]
 
 /** Matches this store's files, an interrupted `create`, other epochs, and quarantined data. */
-const STORE_FILE_PATTERN =
-  /^(wal-\d{10}(\.tmp)?|epochs(\.tmp)?|epoch-\d+|quarantined-epochs|quarantine)$/
-export const isStoreFile = (name: string): boolean => STORE_FILE_PATTERN.test(name)
-/** `lost+found` is allowed because a newly created file system contains it. */
-const isForeign = (name: string): boolean => !isStoreFile(name) && name !== "lost+found"
+const STORE_FILE_PATTERN = /^(wal-\d{10}(\.tmp)?|epochs(\.tmp)?|epoch-\d+|quarantined-epochs)$/
+const isStoreFile = (name: string): boolean => STORE_FILE_PATTERN.test(name)
+const isForeign = (name: string): boolean => !isStoreFile(name) && !OTHER_FILES.includes(name)
 
 /** Returns the name of an unrelated file in the data directory, if there is one. */
 export const findForeignFile = (disk: Disk): string | StorageProblem | undefined => {

@@ -277,7 +277,7 @@ describe("Wal.open", () => {
   it("rejects a missing or empty data directory without init", () => {
     const refused = expectProblem(tryOpenWal(new SteppedDisk()))
     expect(refused.reason).toBe("data directory is empty or missing")
-    expect(refused.hint).toContain("init only if this node has never run")
+    expect(refused.hint).toContain("replace this node with a new member")
     const disk = new SteppedDisk()
     const log = openWal(disk, { init: true })
     expect([log.wasCreated, log.storeId, log.repairWarning]).toEqual([true, STORE_ID, undefined])
@@ -333,7 +333,7 @@ describe("Wal.open", () => {
       expect(disk.list()).toEqual([name, "zebra"])
     }
   })
-  it.each(["wal-0000000001.tmp", "epochs", "epochs.tmp", "epoch-12", "quarantine", "lost+found"])(
+  it.each(["wal-0000000001.tmp", "epochs", "epochs.tmp", "epoch-12", "key.pem", "lost+found"])(
     "initializes a directory that contains only %s",
     (name) => {
       const disk = new SteppedDisk(new Map([[name, makeRecord(1)]]))
@@ -356,9 +356,7 @@ describe("Wal.open", () => {
       const zeros = header.slice().fill(0, cut)
       for (const torn of [header.slice(0, cut), zeros].slice(0, cut < HEADER - 3 ? 2 : 1)) {
         const disk = new SteppedDisk(new Map([["wal-0000000001", torn]]))
-        expect(expectProblem(tryOpenWal(disk)).reason).toContain(
-          "a crash interrupted its initialization"
-        )
+        expect(expectProblem(tryOpenWal(disk)).reason).toContain("the torn start of a log")
         let log: Wal | undefined
         const hits = recordMarks(() => (log = openWal(disk, { init: true })))
         expect([log!.wasCreated, hits.get("log: initialization was interrupted")]).toEqual([

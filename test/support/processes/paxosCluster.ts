@@ -14,7 +14,6 @@ import { KV, type NodeCommand, ProcessGroup, type ProcessGroupOptions } from "./
 /** The call deadline, which outlasts any outage in these tests. */
 const CALL_MS_MAX = 300_000
 
-/** Pass `--init` to `start` or `startAll` to create the data directories. */
 export class PaxosCluster extends ProcessGroup {
   static override make(options: ProcessGroupOptions = {}): Promise<PaxosCluster> {
     const config = typeof options.keys === "function" ? {} : { group: "paxos-kv", durable: true }

@@ -15,7 +15,7 @@ export const writePbftGroup = keygenWith("--group", "pbft", "--durable")
 /** Runs calls as one client, which has its own key. */
 export type Client = <A, E>(calls: Effect.Effect<A, E, Pbft>) => Promise<A>
 
-/** Node 1 is the initial primary. A replica initializes its data directory on its first start. */
+/** Node 1 is the initial primary. */
 export class PbftCluster extends ProcessGroup {
   private watcher: Client | undefined
 
@@ -33,8 +33,7 @@ export class PbftCluster extends ProcessGroup {
 
   protected override getCommand(id: number, flags: ReadonlyArray<string>): NodeCommand {
     const command = flags.includes("--strategy") ? "attack" : "serve"
-    const init = this.programs.has(id) ? [] : ["--init"]
-    return { args: [command, ...this.getNodeFlags(id, flags), ...init] }
+    return { args: [command, ...this.getNodeFlags(id, flags)] }
   }
 
   protected override waitUntilReady(program: Program): Promise<string> {

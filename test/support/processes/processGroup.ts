@@ -17,6 +17,7 @@ import { join } from "node:path"
 import { pathToFileURL } from "node:url"
 import type { Limits } from "../../../src/base/limits.ts"
 import type { NodeId } from "../../../src/base/NodeId.ts"
+import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
 import { ROOT } from "../../repository/sources.ts"
 import { GroupFiles, type GroupOptions } from "../groupFiles.ts"
 import { type Program, type ProgramOptions, runSource } from "./program.ts"
@@ -68,9 +69,7 @@ export class ProcessGroup extends GroupFiles {
   /** Returns the flags that identify a node to our CLIs. `--group` overrides the group file. */
   protected getNodeFlags(id: NodeId, flags: ReadonlyArray<string>): ReadonlyArray<string> {
     const group = flags.includes("--group") ? [] : ["--group", this.groupFile]
-    const keyFile = this.findKeyFile(id)
-    const key = keyFile === undefined ? [] : ["--key", keyFile]
-    return [...group, "--id", `${id}`, "--data-dir", this.dataDir(id), ...key, ...flags]
+    return [...group, "--id", `${id}`, "--data-dir", this.dataDir(id), ...flags]
   }
 
   /** Waits until a node is ready, and returns the line of output that says so. */
@@ -107,6 +106,17 @@ export class ProcessGroup extends GroupFiles {
 
   killAll(): Promise<void> {
     return this.kill(...this.programs.keys())
+  }
+
+  /**
+   * Replaces the group file with that of the next epoch, which the nodes of our CLIs watch.
+   * @returns the pattern of the line that a member logs once it runs that epoch
+   */
+  changeMembers(removed: ReadonlyArray<NodeId>, ...added: GroupConfig["nodes"]): RegExp {
+    const { epoch = 1, nodes } = this.config
+    const staying = nodes.filter(({ id }) => !removed.includes(id))
+    this.update({ epoch: epoch + 1, nodes: [...staying, ...added] })
+    return new RegExp(`epoch state changed: epoch ${epoch + 1} is active`)
   }
 
   /** Deletes the data directory of a node that is not running. */

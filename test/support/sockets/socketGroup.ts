@@ -36,7 +36,7 @@ import type { Protocol } from "../../../src/runtime/protocol/protocol.ts"
 import { Transport } from "../../../src/runtime/transport/Transport.ts"
 import { STOPPING } from "../../../src/server/endpoint.ts"
 import { GroupFiles, type GroupOptions } from "../groupFiles.ts"
-import { MemoryDisk } from "../storage/memoryDisk.ts"
+import { type MemoryDisk, makeMemberDisk } from "../storage/memoryDisk.ts"
 import { type NetworkOptions, TestNetwork } from "./testNetwork.ts"
 
 export type { NetworkKind } from "./testNetwork.ts"
@@ -85,7 +85,6 @@ export class SocketGroup extends GroupFiles {
     Effect.sync(() => this.layerWith(this.network.makeTransport("client")))
   )
   private readonly scopes = new Map<NodeId, Scope.Closeable>()
-  private readonly deployed = new Set<NodeId>()
   private readonly clients: Array<GroupClient> = []
 
   private constructor(network: TestNetwork) {
@@ -127,7 +126,7 @@ export class SocketGroup extends GroupFiles {
     const { limits } = this.network
     return Layer.merge(
       this.layerWith(wrapTransport(this.network.makeTransport(id))),
-      Layer.succeed(Member, { id, disk: undefined, init: false, limits, ...keys, ...overrides })
+      Layer.succeed(Member, { id, disk: undefined, limits, ...keys, ...overrides })
     )
   }
 
@@ -147,13 +146,12 @@ export class SocketGroup extends GroupFiles {
     protocol: AnyProtocol,
     { syncDisk = setImmediate, ...overrides }: StartOptions = {}
   ): Promise<RunningNode> {
-    const init = !this.disks.has(id)
-    if (init) this.disks.set(id, new MemoryDisk({ later: syncDisk }))
+    if (!this.disks.has(id)) this.disks.set(id, makeMemberDisk(syncDisk))
     const { promise, resolve: onStart } = Promise.withResolvers<Reconfigurator>()
     const onHalt = (failure: Error): never => {
       throw failure
     }
-    const defaults = { disk: this.disks.get(id), init, onStart, onHalt }
+    const defaults = { disk: this.disks.get(id), onStart, onHalt }
     const printed: Array<string> = []
     // The node gets its own host, because only a host that is created here can have other limits.
     const host = Layer.effect(
@@ -186,10 +184,7 @@ export class SocketGroup extends GroupFiles {
     return node
   }
 
-  /**
-   * Starts a node from the group's files, on the production transport. The node initializes its
-   * data directory on its first start.
-   */
+  /** Starts a node from the group's files, on the production transport. */
   async deploy(
     id: NodeId,
     protocols: AnyProtocol | ReadonlyArray<AnyProtocol>,
@@ -198,8 +193,7 @@ export class SocketGroup extends GroupFiles {
     const { promise, resolve } = Promise.withResolvers<Reconfigurator>()
     const member = NodeGroup.layerMember(groupFile, id, {
       dataDir: this.dataDir(id),
-      init: !this.deployed.has(id),
-      key: this.findKeyFile(id),
+      key: this.config.durable ? undefined : this.findKeyFile(id),
       ...options,
       onStart: (reconfigurator) => {
         options.onStart?.(reconfigurator)
@@ -207,7 +201,6 @@ export class SocketGroup extends GroupFiles {
       }
     })
     await this.run(id, Layer.provide(replicaLayer(protocols), member))
-    this.deployed.add(id)
     return await promise
   }
 

@@ -2,6 +2,14 @@
 import { assert } from "../../../src/base/assert.ts"
 import { ByteAccumulator } from "../../../src/base/byteAccumulator.ts"
 import type { Disk, DiskFailure } from "../../../src/base/ports.ts"
+import { EpochStore } from "../../../src/runtime/host/epochStore.ts"
+
+/** Returns the disk of a member that has never run. */
+export const makeMemberDisk = (later: (run: () => void) => void = setImmediate): MemoryDisk => {
+  const disk = new MemoryDisk({ later })
+  EpochStore.format(disk)
+  return disk
+}
 
 export class MemoryDisk implements Disk {
   readonly path: string

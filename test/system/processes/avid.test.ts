@@ -9,7 +9,7 @@ const [keygen, server, client] = readScripts(EXAMPLE)
 it("AVID disperses 500 kB among four processes, and again after one is killed", async () => {
   const run = await makeTerminal(EXAMPLE)
   expect(await run(keygen!).ended).toMatchObject({ code: 0 })
-  const nodes = [1, 2, 3, 4].map((id) => run(server!.replace(" N ", ` ${id} `)))
+  const nodes = [1, 2, 3, 4].map((id) => run(server!.replace(/N$/m, `${id}`)))
   await waitUntilListening(nodes)
   const success = { code: 0, stdout: expect.stringContaining("reconstructed all 500000 bytes") }
   expect(await run(client!).ended).toMatchObject(success)

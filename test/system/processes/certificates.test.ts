@@ -33,7 +33,7 @@ const secureCluster = async () => {
   const nodes = enableTls(cluster.groupFile)
   const start = (id: number, certificate: Certificate, ...more: ReadonlyArray<string>) => {
     const flags = ["--client-ca", authority.file, ...makeTlsFlags(certificate)]
-    return cluster.start(id, "--init", ...flags, ...more)
+    return cluster.start(id, ...flags, ...more)
   }
   return { cluster, start, ports: nodes.map(({ address }) => Number(address.split(":")[1])) }
 }
@@ -123,21 +123,19 @@ it("quorate-kv uses TLS for a member that joins a TLS cluster", async () => {
   const certificate = authority.issue()
   await Promise.all(cluster.ids.map((id) => start(id, certificate)))
   const [port] = await findFreePorts(1)
+  cluster.config = JSON.parse(readFileSync(cluster.groupFile, "utf8"))
+  cluster.createDataDir(4)
+  const active = cluster.changeMembers([3], { id: 4, address: `127.0.0.1:${port}`, tls: true })
+  assert.include(await start(4, certificate), `https://127.0.0.1:${port}`)
+  await cluster.program(4).prints(active)
   // These environment variables replace the TLS flags.
   const env = {
     QUORATE_CA: authority.file,
     QUORATE_CERT: certificate.cert,
     QUORATE_CERT_KEY: certificate.key
   }
-  const args = ["members", "replace", "3", `4=127.0.0.1:${port}`, "--group", cluster.groupFile]
-  const command = runSource(KV, args, { env })
-  const [, file] = await command.prints(/waiting for node 4; .* --group (\S+)/)
-  assert.include(await start(4, certificate, "--group", file!), `https://127.0.0.1:${port}`)
-  const { code, stdout } = await command.ended
-  assert.deepEqual(
-    [code, stdout],
-    [0, "membership changed: the members are 1, 2, 4; you can now stop node 3\n"]
-  )
+  const put = runSource(KV, ["put", "a", "1", "--group", cluster.groupFile], { env })
+  assert.strictEqual((await put.ended).stdout, "ok\n")
 })
 
 it("the pbft CLI accepts the same TLS flags as quorate-kv", async () => {
@@ -150,15 +148,8 @@ it("the pbft CLI accepts the same TLS flags as quorate-kv", async () => {
   const pbft = (args: ReadonlyArray<string>, input?: string) =>
     runSource("apps/pbft/cli/main.ts", [...args, ...flags], input === undefined ? {} : { input })
   const nodes = [1, 2, 3, 4].map((id) => {
-    const own = [
-      "--id",
-      `${id}`,
-      "--key",
-      join(folder, `node-${id}.pem`),
-      "--data-dir",
-      join(folder, `${id}`)
-    ]
-    return pbft(["serve", ...own, "--init", "--client-ca", authority.file])
+    const own = ["--id", `${id}`, "--data-dir", join(folder, `data-${id}`)]
+    return pbft(["serve", ...own, "--client-ca", authority.file])
   })
   await Promise.all(nodes.map((node) => node.prints(/node \d: group pbft, address https:/m)))
   const { stdout, stderr } = await pbft(["shell"], "open ann\n").ended
@@ -171,7 +162,7 @@ it("a node without TLS ignores SIGHUP unless its terminal was closed", async () 
   const cluster = await PaxosCluster.make({ size: 1 })
   const group: GroupConfig = JSON.parse(readFileSync(cluster.groupFile, "utf8"))
   writeFileSync(cluster.groupFile, JSON.stringify({ ...group, f: 0 }))
-  await cluster.start(1, "--init")
+  await cluster.start(1)
   cluster.program(1).child.kill("SIGHUP")
   assert.strictEqual(await cluster.client().execute("put a 1"), "ok")
   assert.strictEqual((await cluster.program(1).stop("SIGTERM")).code, 0)

@@ -45,8 +45,7 @@ it.each([
       "--id",
       `${id + 1}`,
       "--data-dir",
-      `${id + 1}`,
-      "--init"
+      `data-${id + 1}`
     ]
     servers.push(runAhead(aheadMs, KV, args, { cwd }))
   }

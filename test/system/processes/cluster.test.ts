@@ -67,3 +67,21 @@ it.each(["pbft", "broadcast"])("%s runs with the same variables and commands", a
   await eventually(async () => (await run(STATUS!).ended).code === 0)
   if (program === "pbft") assert.strictEqual((await run("pbft status").ended).code, 0)
 })
+
+it("the holders of the secret are operators, who can grant roles to other clients", async () => {
+  const run = await makeShell(THREE)
+  for (const id of [1, 2, 3]) run(serveAs(id))
+  await run(BOOTSTRAP!).ended
+  const output = async (line: string) => {
+    const { stdout, stderr } = await run(line).ended
+    return (stdout + stderr).trim()
+  }
+  const ann = await output("quorate keygen --key ann.pem")
+  const key = await output("quorate client-key")
+  const client = `QUORATE_SECRET= QUORATE_CLIENT_KEY=${key} quorate-kv`
+  assert.match(await output(`${client} roles grant ${ann} write`), /is not an operator/)
+  assert.match(await output(`quorate-kv roles grant ${ann} write a/`), /access control enabled/)
+  assert.strictEqual(await output(`${client} put a/1 x --key ann.pem`), "ok")
+  assert.match(await output(`${client} put b/1 x --key ann.pem`), /permission denied/)
+  assert.match(await output(`${client} get a/1`), /permission denied/)
+})

@@ -74,10 +74,7 @@ describe.runIf(isAllowed)("quorate-kv --discover", () => {
     // The machine is unplugged first, so that the peers' connections are never reset.
     await execute("ip", ["link", "set", "port1", "down"], { within: inside })
     await one.stop("SIGKILL")
-    kv(
-      4,
-      serve(1).filter((word) => word !== "--init")
-    )
+    kv(4, serve(1))
     await three.prints(/member discovered: node 1 at 10\.0\.0\.4:7001/)
     await two.stop("SIGKILL")
     await client(["put", "--discover", "size", "large"], /^/)

@@ -1,6 +1,6 @@
 /** Changes the membership of running groups on real hosts while a client makes calls. */
 
-import { writeFileSync } from "node:fs"
+import { rmSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Exit, Fiber, Layer, Scope } from "effect"
@@ -14,7 +14,7 @@ import * as Replica from "../../../src/runtime/host/Replica.ts"
 import type { Protocol } from "../../../src/runtime/protocol/protocol.ts"
 import type { EpochState } from "../../../src/wire/messages/epochStatus.ts"
 import { eventually } from "../../support/eventually.ts"
-import { findFreePorts, makeTempDir, runSource } from "../../support/processes/program.ts"
+import { findFreePorts, makeTempDir } from "../../support/processes/program.ts"
 import { ReliableBroadcast } from "../../support/protocols/services.ts"
 
 const EPOCHS = [
@@ -31,21 +31,18 @@ interface Place {
 
 const place = Effect.promise(async (): Promise<Place> => {
   const ports = await findFreePorts(7)
-  const keys = ports.map(() => NodeGroup.generateKey())
   const folder = makeTempDir()
+  const keys = ports.map((_, i) => NodeGroup.createDataDir(join(folder, `data-${i + 1}`)))
   const files = EPOCHS.map((members, i): GroupConfig => {
     const nodes = members.map((id) => ({
       id,
       address: `127.0.0.1:${ports[id - 1]}`,
-      key: keys[id - 1]!.publicKey
+      key: keys[id - 1]!
     }))
     const shape = { group: "rb", epoch: i + 1, faults: "byzantine", durable: true } as const
     return { ...shape, clients: "any", nodes }
   })
   for (const file of files) writeFileSync(getEpochFile(folder, file.epoch!), JSON.stringify(file))
-  for (const [i, { privateKey }] of keys.entries()) {
-    writeFileSync(join(folder, `${i + 1}.pem`), privateKey, { mode: 0o600 })
-  }
   return { folder, files }
 })
 const getEpochFile = (folder: string, epoch: number): string => join(folder, `epoch-${epoch}.json`)
@@ -80,8 +77,7 @@ const node = (
     let reconfigurator: Reconfigurator | undefined
     const options = {
       dataDir: join(folder, `data-${id}`),
-      init: true,
-      key: join(folder, `${id}.pem`),
+      key: join(folder, `data-${id}`, "key.pem"),
       onStart: (it: Reconfigurator) => (reconfigurator = it)
     }
     const member = NodeGroup.layerMember(getEpochFile(folder, epoch), id, options)
@@ -210,6 +206,7 @@ describe("reconfiguration", () => {
       const wrong: ReadonlyArray<readonly [object, string]> = [
         [{ group: "other" }, 'configuration is for a different group, "other"'],
         [{ epoch: 0 }, "invalid epoch 0"],
+        [{ epoch: 2 ** 32 - 1 }, 'more than 1000 above the last; set "epoch": 2'],
         [{ epoch: 1 }, "a different configuration was already announced for this epoch"],
         [{ durable: false }, "membership changes require a durable group"],
         [{ transport: "unary" }, 'transport "unary" does not support membership changes']
@@ -233,6 +230,7 @@ describe("reconfiguration", () => {
       Effect.gen(function* () {
         const at = yield* place
         writeFileSync(getEpochFile(at.folder, 2), JSON.stringify({ ...at.files[1]!, ...change }))
+        if ("durable" in change) rmSync(join(at.folder, "data-5", "epochs"))
         const failure = yield* Effect.flip(node(at, 5, 2))
         assert.include(
           String(failure),
@@ -300,25 +298,3 @@ describe("reconfiguration", () => {
     }).pipe(Effect.scoped)
   )
 })
-
-it.live("the reconfigurable example announces and activates an epoch on signals", () =>
-  Effect.promise(async () => {
-    const folder = makeTempDir()
-    const nodes = [{ id: 1, address: `127.0.0.1:${(await findFreePorts(1))[0]}` }]
-    const shape = { group: "rb", faults: "byzantine", f: 0, durable: true, nodes }
-    writeFileSync(getEpochFile(folder, 1), JSON.stringify(shape))
-    writeFileSync(join(folder, "next.json"), JSON.stringify({ ...shape, epoch: 2 }))
-    const args = ["epoch-1.json", "1", "data", "next.json"]
-    const program = runSource("examples/reliable-broadcast/reconfigurable.ts", args, {
-      cwd: folder
-    })
-    await program.prints(/node 1: group rb, address/)
-    program.child.kill("SIGUSR2")
-    await program.prints(/epoch 2: cannot activate an epoch that has not been announced/)
-    program.child.kill("SIGHUP")
-    await program.prints(/membership change announced: epoch 2/)
-    program.child.kill("SIGUSR2")
-    await program.prints(/epoch state changed: epoch 2 is active/)
-    await program.prints(/epoch state changed: epoch 1 is closing/)
-  })
-)

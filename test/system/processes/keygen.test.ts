@@ -102,6 +102,20 @@ describe("quorate keygen --group", () => {
     })
   })
 
+  it("creates no data directory if one of them is in use", () => {
+    const make = (...flags: Array<string>) => runKeygen([...flags, "--json"])
+    const { publicKey } = JSON.parse(make("--data-dir", join(out, "data-3")).stdout)
+    mkdirSync(join(out, "data-1"))
+    const { stderr } = make("--group=a", "--nodes=4", "--durable", "--out", out)
+    expect(stderr).toMatch(
+      /data-3: cannot initialize the data directory: .*; no files were created/
+    )
+    const files = ["data-1", "data-3", "data-3/epochs", "data-3/key.pem"]
+    expect(readdirSync(out, { recursive: true }).sort()).toEqual(files)
+    expect(readPublicKey(join(out, "data-3/key.pem"))).toBe(publicKey)
+    expect(mode(join(out, "data-3/key.pem"))).toBe(0o600)
+  })
+
   it("creates no files if one of them already exists", () => {
     mkdirSync(out)
     const taken = join(out, "node-3.pem")
@@ -164,7 +178,7 @@ describe("quorate keygen --from", () => {
     expect([code, stdout]).toEqual([0, expect.stringContaining(" 4 nodes with learners red, ")])
     const made = JSON.parse(readFileSync(join(out, "group.json"), "utf8"))
     const nodes = config.nodes.map((node) => {
-      return { ...node, key: readPublicKey(join(out, `node-${node.id}.pem`)) }
+      return { ...node, key: readPublicKey(join(out, `data-${node.id}/key.pem`)) }
     })
     expect(made).toEqual({ ...config, clients: [readPublicKey(join(out, "client.pem"))], nodes })
     expect(readGroup(out).keys.size).toBe(4)
@@ -213,7 +227,7 @@ describe("quorate keygen --from", () => {
       stdout: expect.stringContaining("replaces node 2")
     })
     const made = JSON.parse(readFileSync(join(next, "group.json"), "utf8"))
-    const key = readPublicKey(join(next, "node-8.pem"))
+    const key = readPublicKey(join(next, "data-8/key.pem"))
     expect(made.epoch).toBe(3)
     expect(made.nodes.at(-1)).toEqual({ id: 8, address: "10.0.0.2:7001", tls: false, key })
     expect(JSON.stringify(made.learners)).toBe(JSON.stringify(config.learners).replaceAll("2", "8"))

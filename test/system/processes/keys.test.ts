@@ -19,29 +19,12 @@ it("a group created by quorate keygen serves only its listed clients", async () 
   const made = await runSource("apps/cli/main.ts", keygen).ended
   assert.strictEqual(made.code, 0, made.stderr)
 
-  const start = (id: number, key: ReadonlyArray<string>, ...init: ReadonlyArray<string>) => {
-    const data = join(out, `data-${id}`)
-    const options = [
-      "serve",
-      "--group",
-      group,
-      "--id",
-      String(id),
-      "--data-dir",
-      data,
-      ...key,
-      ...init
-    ]
-    return runSource(KV, options)
-  }
+  const start = (id: number) =>
+    runSource(KV, ["serve", "--group", group, `--id=${id}`, "--data-dir", join(out, `data-${id}`)])
   const run = (input: string, ...key: ReadonlyArray<string>) =>
     runSource(KV, ["shell", "--group", group, ...key], { input }).ended
 
-  const keyless = await start(1, [], "--init").ended
-  assert.strictEqual(keyless.code, 1)
-  assert.match(keyless.stderr, /missing private key, which encrypted links require; set "key"/)
-
-  const servers = ids.map((id) => start(id, keyOf(`node-${id}`), "--init"))
+  const servers = ids.map(start)
   await Promise.all(servers.map((server) => server.prints(/node \d: group store, /m)))
   const put = await run("put a 1\n", ...keyOf("client-1"))
   assert.strictEqual(put.code, 0, put.stderr)
@@ -50,7 +33,7 @@ it("a group created by quorate keygen serves only its listed clients", async () 
   assert.match(refused.stdout + refused.stderr, /unauthenticated/)
 
   await servers[0]!.stop("SIGKILL")
-  servers[0] = start(1, keyOf("node-1"))
+  servers[0] = start(1)
   await servers[0].prints(/node 1: group store, /m)
   const { stdout } = await run("get a\n", ...keyOf("client-1"))
   assert.match(stdout, /^1$/m)

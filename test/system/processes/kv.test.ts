@@ -11,7 +11,7 @@ import { isAlive, type Program, runSource } from "../../support/processes/progra
 
 const startCluster = async () => {
   const cluster = await PaxosCluster.make()
-  await cluster.startAll("--init")
+  await cluster.startAll()
   const start = (...args: ReadonlyArray<string>): Program =>
     runSource(KV, [...args, "--group", cluster.groupFile])
   /** Returns the exit code and the output. */

@@ -9,8 +9,8 @@ const [keygen, server, client] = readScripts(EXAMPLE)
 it("Mysticeti keeps counting while one process after another is killed and restarted", async () => {
   const run = await makeTerminal(EXAMPLE)
   expect(await run(keygen!).ended).toMatchObject({ code: 0 })
-  const start = (id: number, flag: string) => run(server!.replace(" N --init", ` ${id} ${flag}`))
-  const nodes = [1, 2, 3, 4].map((id) => start(id, "--init"))
+  const start = (id: number) => run(server!.replace(/N$/m, `${id}`))
+  const nodes = [1, 2, 3, 4].map(start)
   await waitUntilListening(nodes)
   const expectSum = async (sum: number) => {
     const stdout = expect.stringContaining(`the sum is ${sum}`)
@@ -19,7 +19,7 @@ it("Mysticeti keeps counting while one process after another is killed and resta
   await expectSum(111)
   await nodes[1]!.stop("SIGKILL")
   await expectSum(222)
-  await waitUntilListening([start(2, "")])
+  await waitUntilListening([start(2)])
   // From now on, every quorum includes the restarted node.
   await nodes[2]!.stop("SIGKILL")
   await expectSum(333)

@@ -47,7 +47,7 @@ const killLeaderAmidProposals = async (cluster: PaxosCluster): Promise<void> => 
 it("acknowledged writes survive and execute once across repeated full crashes", async () => {
   const random = new Prng(SEED)
   const cluster = await PaxosCluster.make()
-  await cluster.startAll("--init")
+  await cluster.startAll()
   const writers = await Writers.start(() => cluster.client())
   for (let round = 1; round <= ROUNDS; round++) {
     await writers.more(random.below(400))

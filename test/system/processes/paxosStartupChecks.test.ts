@@ -67,7 +67,7 @@ it.each([
 ])("quorate-kv serve rejects a group file with %s", async (_, group, line) => {
   const folder = makeTempDir()
   writeFileSync(join(folder, "group.json"), JSON.stringify(group))
-  const args = ["serve", "--group", "group.json", "--id", "1", "--data-dir", "data", "--init"]
+  const args = ["serve", "--group", "group.json", "--id", "1", "--data-dir", "data"]
   const program = runSource(KV, args, { cwd: folder })
   assert.strictEqual(await getRejection(program), `group.json: ${line}`)
   assert.deepEqual(readdirSync(folder), ["group.json"])
@@ -75,12 +75,12 @@ it.each([
 
 it("quorate-kv serve rejects an unknown node ID before creating any file", async () => {
   const cluster = await PaxosCluster.make()
-  const line = await getRejection(cluster.run(4, "--init"))
+  const line = await getRejection(cluster.run(4))
   assert.strictEqual(
     line,
     `${cluster.groupFile}: unknown node 4 in group "paxos-kv"; expected one of 1, 2, 3`
   )
-  assert.deepEqual(readdirSync(cluster.folder), ["group.json"])
+  assert.notInclude(readdirSync(cluster.folder), "data-4")
 })
 
 it("quorate-kv serve reports a missing flag in one line and exits with code 2", async () => {
@@ -93,15 +93,15 @@ it("quorate-kv serve reports a missing flag in one line and exits with code 2", 
 it("quorate-kv serve rejects an uninitialized or locked data directory", async () => {
   const cluster = await PaxosCluster.make()
   const data = cluster.dataDir(1)
-  const empty =
-    `${data}: data directory is empty or missing; check the path and that the disk is ` +
-    "mounted; start with init only if this node has never run before"
-  assert.strictEqual(await getRejection(cluster.run(1)), empty)
-  assert.deepEqual(readdirSync(cluster.folder), ["group.json"])
+  const empty = /data-1: data directory is empty or missing; check the path and the mount; /
+  cluster.loseDisk(1)
+  assert.match(await getRejection(cluster.run(1)), empty)
+  assert.notInclude(readdirSync(cluster.folder), "data-1")
   mkdirSync(data)
-  assert.strictEqual(await getRejection(cluster.run(1)), empty)
+  assert.match(await getRejection(cluster.run(1)), empty)
   assert.deepEqual(readdirSync(data), [])
-  assert.match(await cluster.start(1, "--init"), /\(created\)$/)
+  cluster.createDataDir(1)
+  assert.match(await cluster.start(1), /\(created\)$/)
   const twice = await getRejection(cluster.run(1))
   assert.match(twice, /is locked by process \d+; stop that process first, or give each node /)
   const args = ["serve", "--group", cluster.groupFile, "--id", "1", "--data-dir", data]
@@ -116,7 +116,8 @@ it("quorate-kv serve rejects an uninitialized or locked data directory", async (
 it.runIf(canRun(MOUNTING))("quorate-kv serve reports a full disk as ENOSPC", async () => {
   const cluster = await PaxosCluster.make()
   const disk = makeTempDir()
-  const fill = 'mount -t tmpfs -o size=64k tmpfs "$0" && { cat /dev/zero > "$0/fill"; exec "$@"; }'
+  const mount = `mount -t tmpfs -o size=64k tmpfs "$0" && cp -r ${cluster.dataDir(1)} "$0/data"`
+  const fill = `${mount} && { cat /dev/zero > "$0/fill"; exec "$@"; }`
   const args = [
     "serve",
     "--group",
@@ -124,8 +125,7 @@ it.runIf(canRun(MOUNTING))("quorate-kv serve reports a full disk as ENOSPC", asy
     "--id",
     "1",
     "--data-dir",
-    join(disk, "data"),
-    "--init"
+    join(disk, "data")
   ]
   const within = [...MOUNTING, "sh", "-c", `${fill} 2>&1`, disk]
   const { stdout } = await runSource(KV, args, { within }).ended
@@ -134,7 +134,7 @@ it.runIf(canRun(MOUNTING))("quorate-kv serve reports a full disk as ENOSPC", asy
 
 it("quorate-kv serve fails when its port is in use", async () => {
   const cluster = await PaxosCluster.make()
-  await cluster.start(1, "--init")
+  await cluster.start(1)
   const args = [
     "serve",
     "--group",
@@ -142,9 +142,9 @@ it("quorate-kv serve fails when its port is in use", async () => {
     "--id",
     "1",
     "--data-dir",
-    join(cluster.folder, "more")
+    cluster.dataDir(2)
   ]
-  const line = await getRejection(runSource(KV, [...args, "--init"]))
+  const line = await getRejection(runSource(KV, args))
   assert.match(
     line,
     /^node 1, address 127\.0\.0\.1:\d+: address already in use; stop the process .*, or /
@@ -153,7 +153,7 @@ it("quorate-kv serve fails when its port is in use", async () => {
 
 it("quorate-kv serve rejects another node's data directory and names its owner", async () => {
   const cluster = await PaxosCluster.make()
-  await cluster.start(3, "--init")
+  await cluster.start(3)
   await cluster.program(3).stop("SIGTERM")
   cpSync(cluster.dataDir(3), cluster.dataDir(2), { recursive: true })
   const wrong =
@@ -161,7 +161,6 @@ it("quorate-kv serve rejects another node's data directory and names its owner",
     "not to node 2 of " +
     'group "paxos-kv"; use the data directory of node 2 of group "paxos-kv"'
   assert.strictEqual(await getRejection(cluster.run(2)), wrong)
-  assert.strictEqual(await getRejection(cluster.run(2, "--init")), wrong)
   assert.match(await cluster.start(3), /node 3: group paxos-kv, /)
 })
 
@@ -176,7 +175,7 @@ it("a node with an empty or stale data directory halts until the latest is resto
     const client = cluster.client()
     for (const value of values) assert.strictEqual(await client.execute(`put a ${value}`), "ok")
   }
-  await cluster.startAll("--init")
+  await cluster.startAll()
   await cluster.kill(1)
   cpSync(stale, backup, { recursive: true })
   await write(0, 1, 2)
@@ -189,7 +188,9 @@ it("a node with an empty or stale data directory halts until the latest is resto
   renameSync(stale, newest)
   cpSync(backup, stale, { recursive: true })
   rmSync(empty, { recursive: true })
-  for (const program of [cluster.run(1), cluster.run(3, "--init")]) {
+  // Without keys, only the peers can tell that this directory is not the original one.
+  cluster.createDataDir(3)
+  for (const program of [cluster.run(1), cluster.run(3)]) {
     const { code, stderr } = await program.ended
     assert.strictEqual(code, 1)
     assert.match(stderr, /halted: data directory is empty or stale: node \d has received message /)
@@ -208,7 +209,7 @@ it("a node with an empty or stale data directory halts until the latest is resto
 /** Runs commands on a cluster and stops it. Returns the cluster and node 3's only WAL segment. */
 const writtenStore = async (): Promise<{ cluster: PaxosCluster; segment: string }> => {
   const cluster = await PaxosCluster.make()
-  await cluster.startAll("--init")
+  await cluster.startAll()
   const client = cluster.client()
   for (let i = 1; i <= 20; i++) assert.strictEqual(await client.execute(`put a ${i}`), "ok")
   assert.deepEqual(await client.everywhere("get a"), ["20", "20", "20"])
@@ -220,7 +221,7 @@ const writtenStore = async (): Promise<{ cluster: PaxosCluster; segment: string 
     assert.isBelow(performance.now() - startMs, 2_000)
   }
   const data = cluster.dataDir(3)
-  assert.deepEqual(readdirSync(data), ["epochs", "lock", "wal-0000000001"])
+  assert.deepEqual(readdirSync(data), ["epochs", "key.pem", "lock", "wal-0000000001"])
   return { cluster, segment: join(data, "wal-0000000001") }
 }
 

@@ -25,7 +25,7 @@ const logBytes = (cluster: PaxosCluster, id: number): number => {
 
 it("a replica serves the fetched state after a state transfer and after a restart", async () => {
   const cluster = await PaxosCluster.make({ limits: SMALL_LOGS })
-  await cluster.startAll("--init")
+  await cluster.startAll()
   await cluster.kill(3)
   const client = cluster.client()
   for (let i = 0; i < VALUES; i++) {

@@ -51,20 +51,20 @@ it("an empty PBFT replica catches up by state transfer under load", async () => 
   assert.isAbove(installed[0]!, WINDOW)
 })
 
-const SERVE = "serve --group group.json --data-dir data --init --id"
+const SERVE = "serve --group group.json --id"
 
 it.each([
   ["frob", /^Unknown subcommand "frob" for "pbft"; try --help$/],
   [
-    `${SERVE} 5 --key node-1.pem`,
+    `${SERVE} 5 --data-dir data-1`,
     /group\.json: unknown node 5 in group "pbft"; expected one of 1, 2, /
   ],
   [
-    `${SERVE} 1 --key node-2.pem`,
-    /node-2\.pem: key mismatch: .* key is \w+, .*; use node 1's key /
+    `${SERVE} 1 --data-dir data-2`,
+    /data-2\/key\.pem: key mismatch: .* key is \w+, .*; use node 1's key /
   ],
   [
-    `${SERVE} 1 --key node-1.pem --app toString`,
+    `${SERVE} 1 --data-dir data-1 --app toString`,
     /--app: "toString"\. Expected: "ledger" \| "store"/
   ],
   [

@@ -23,8 +23,8 @@ const contents = (folder: string): ReadonlyArray<readonly [string, string]> =>
     .map((name) => [name, readFileSync(join(folder, name), "latin1")])
 
 it("quorate recover rebuilds a store from one replica, losing only writes it missed", async () => {
-  const cluster = await PaxosCluster.make()
-  await cluster.startAll("--init")
+  const cluster = await PaxosCluster.make({ keys: true, clients: "any" })
+  await cluster.startAll()
   const clients = ["a", "b", "c"].map((key) => ({ key, count: 0, ...cluster.client() }))
   // All replicas acknowledge each write, including the replica that will survive.
   const load = clients.map(async (client) => {
@@ -77,10 +77,12 @@ it("quorate recover rebuilds a store from one replica, losing only writes it mis
   assert.match(watch.stderr, /the history was compacted or the store was restored/)
 
   const [port] = await findFreePorts(1)
-  const add = runSource(KV, ["members", "add", `4=127.0.0.1:${port}`, "--group", group])
-  const [, next] = await add.prints(/--group (\S+)/)
-  const newcomer = serve("--group", next!, "--id", "4", "--data-dir", cluster.dataDir(4), "--init")
-  assert.strictEqual((await add.ended).stdout, "membership changed: the members are 2, 4\n")
+  const solo = JSON.parse(readFileSync(group, "utf8"))
+  const added = { id: 4, address: `127.0.0.1:${port}`, key: cluster.createDataDir(4) }
+  const nodes = [...solo.nodes, added]
+  writeFileSync(group, JSON.stringify({ ...solo, epoch: solo.epoch + 1, nodes }))
+  const newcomer = serve("--group", group, "--id", "4", "--data-dir", cluster.dataDir(4))
+  await newcomer.prints(/epoch 3 is active/)
   const old = cluster.run(1)
   await old.prints(/data quarantined: epoch 1 has ended .* was recovered from index .* moved to /)
   await survivor.prints(/excluded member reconnected: node 1 was removed by disaster recovery/)
@@ -169,15 +171,26 @@ it("quorate recover restores a ledger from a backup taken with a Byzantine repli
   await calls("transfer ann bob 70")
   await cluster.killAll()
 
-  for (const id of [1, 2, 3, 4]) {
-    const out = `${cluster.dataDir(id)}-new`
-    const member = ["--group", cluster.groupFile, `--id=${id}`]
-    const made = await recover("--backup", file, "--out", out, ...member)
+  const restore = (id: number) =>
+    recover(
+      "--backup",
+      file,
+      "--out",
+      cluster.dataDir(id),
+      "--group",
+      cluster.groupFile,
+      `--id=${id}`
+    )
+  assert.match((await restore(1)).stderr, /is not empty/)
+  for (const id of cluster.ids) cluster.loseDisk(id)
+  assert.match((await restore(1)).stderr, /does not hold the key of node 1; create a new group/)
+  const nodes = cluster.config.nodes.map((it) => ({ ...it, key: cluster.createDataDir(it.id) }))
+  cluster.update({ nodes })
+  for (const id of cluster.ids) {
+    const made = await restore(id)
     assert.strictEqual(made.code, 0, made.stderr)
-    rmSync(cluster.dataDir(id), { recursive: true })
-    renameSync(out, cluster.dataDir(id))
   }
-  renameSync(`${cluster.dataDir(1)}-new.json`, cluster.groupFile)
+  renameSync(`${cluster.dataDir(1)}.json`, cluster.groupFile)
   await cluster.startAll()
   // The transfer after the backup is lost. The earlier balances and their owners' keys remain.
   assert.strictEqual(

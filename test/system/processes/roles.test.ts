@@ -21,7 +21,7 @@ it("quorate-kv enforces roles that operators grant and revoke at runtime", async
   cluster.update({ operators: [olga] })
 
   const keyOf = (name: string) => ["--group", file, "--key", cluster.keyFile(name)]
-  await cluster.startAll("--init")
+  await cluster.startAll()
   const servers = cluster.ids.map((id) => cluster.program(id))
 
   /** Runs a command with the named key, and returns its exit code and output. */
@@ -31,8 +31,7 @@ it("quorate-kv enforces roles that operators grant and revoke at runtime", async
   }
   // Until a role is granted, any client may read and write, but only operators may administer.
   assert.strictEqual(await run("ann", "put", "b/1", "secret"), "0 ok")
-  const noOperator = new RegExp(`^1 .*${ann} is not an operator; add its key to "operators"`)
-  assert.match(await run("ann", "members", "remove", "3"), noOperator)
+  const noOperator = new RegExp(`^1 .*${ann} is not an operator; use a key that .* "operators"`)
   assert.match(await run("ann", "roles", "grant", ann, "write"), noOperator)
   assert.match(
     await run("ann", "move-leader", "2"),
@@ -72,13 +71,12 @@ it("quorate-kv enforces roles that operators grant and revoke at runtime", async
   assert.strictEqual(await run("olga", "roles", "revoke", ann, "write", "a/"), "0")
   assert.match((await watch.ended).stderr, /may not read keys starting at "a\/"/)
 
-  assert.strictEqual(await run("olga", "roles", "grant", oleg, "operator"), "0")
+  // A new epoch changes the operators without a restart.
+  cluster.update({ epoch: 2, operators: [olga, oleg] })
+  for (const server of servers) await server.prints(/epoch 2 is active/)
   assert.strictEqual(await run("oleg", "roles", "grant", "everyone", "read"), "0")
   assert.strictEqual(await run("ann", "get", "b/1"), "0 secret")
-  assert.strictEqual(
-    await run("oleg", "roles", "list"),
-    `0 ${[olga, oleg].sort().join(" operator\n")} operator\neveryone read`
-  )
+  assert.strictEqual(await run("oleg", "roles", "list"), "0 everyone read")
   const log = (await run("oleg", "roles", "log")).split("\n").map((line) => line.split("Z ")[1])
   assert.deepEqual(log, [
     `${olga} grant ${ann} write a/`,
@@ -86,6 +84,4 @@ it("quorate-kv enforces roles that operators grant and revoke at runtime", async
     `${oleg} grant everyone read`
   ])
   for (const server of servers) assert.strictEqual((await server.stop("SIGTERM")).code, 0)
-  const { stdout } = await servers[0]!.ended
-  assert.match(stdout, new RegExp(`membership change requested by client ${olga}`))
 }, 300_000)

@@ -79,12 +79,12 @@ it("a node exits cleanly on SIGTERM despite open connections and closed output",
 
 it("a node exits with code 130 on SIGINT and releases its data directory", async () => {
   const { folder } = await ProcessGroup.make({ durable: true })
-  const args = ["serve", "--group", "group.json", "--id", "2", "--data-dir", "data"]
-  const first = runSource(KV, [...args, "--init"], { cwd: folder })
-  assert.include(await first.started, `store ${join(folder, "data")} (created)`)
+  const args = ["serve", "--group", "group.json", "--id", "2", "--data-dir", "data-2"]
+  const first = runSource(KV, args, { cwd: folder })
+  assert.include(await first.started, `store ${join(folder, "data-2")} (created)`)
   assert.strictEqual((await stopped(first, "SIGINT")).code, 130)
   const second = runSource(KV, args, { cwd: folder })
-  assert.match(await second.started, /store \S+data$/)
+  assert.match(await second.started, /store \S+data-2$/)
   assert.strictEqual((await stopped(second, "SIGTERM")).code, 0)
 })
 

@@ -1,8 +1,9 @@
 /** Programs report an invalid file, directory or port on one line and exit with code 1. */
 
-import { mkdirSync, readdirSync, readFileSync, realpathSync, writeFileSync } from "node:fs"
+import { readdirSync, readFileSync, realpathSync, writeFileSync } from "node:fs"
 import { createServer } from "node:net"
 import { join } from "node:path"
+import { NodeGroup } from "quorate/platform-node"
 import { assert, it, onTestFinished } from "vitest"
 import { BYZANTINE } from "../../support/groupFiles.ts"
 import { CLIENT, KV, ProcessGroup, SERVER } from "../../support/processes/processGroup.ts"
@@ -97,7 +98,7 @@ it("a server reports a durable group without a data directory", async () => {
 
 it("quorate-kv reports a group that is not durable", async () => {
   const { folder } = await ProcessGroup.make()
-  const line = await getRejection(KV, paxosArgs("data", "--init"), folder)
+  const line = await getRejection(KV, paxosArgs("data"), folder)
   assert.match(
     line,
     /^node 1 of group "demo": paxos\.v1\.\w+ declares lanes, .*; set "durable": true/
@@ -108,32 +109,28 @@ it("quorate-kv reports a data directory that was never initialized", async () =>
   const { folder } = await ProcessGroup.make({ durable: true })
   const line = await getRejection(KV, paxosArgs("data"), folder)
   assert.include(line, join(folder, "data"))
-  assert.include(line, "init")
+  assert.include(line, "quorate keygen")
 })
 
 it("quorate-kv reports a data directory path that is a file", async () => {
   const { folder } = await ProcessGroup.make({ durable: true })
   writeFileSync(join(folder, "data"), "")
-  const line = await getRejection(KV, paxosArgs("data", "--init"), folder)
+  const line = await getRejection(KV, paxosArgs("data"), folder)
   assert.match(line, /data: the data directory path is not a directory; /)
 })
 
-it("quorate-kv refuses to initialize a directory that contains unrelated files", async () => {
+it("quorate-kv leaves a directory of unrelated files untouched", async () => {
   const { folder } = await ProcessGroup.make({ durable: true })
-  const line = await getRejection(KV, paxosArgs(".", "--init"), folder)
-  assert.include(
-    line,
-    `${folder}: cannot initialize the data directory: it contains an unrelated file, ` +
-      `group.json; use an empty`
-  )
-  assert.deepEqual(readdirSync(folder), ["group.json"])
+  const files = readdirSync(folder)
+  assert.include(await getRejection(KV, paxosArgs("."), folder), "is empty or missing")
+  assert.deepEqual(readdirSync(folder), files)
 })
 
 it("quorate-kv reports a data directory with a corrupt log", async () => {
   const { folder } = await ProcessGroup.make({ durable: true })
   const data = join(folder, "data")
-  mkdirSync(data)
-  const first = runSource(KV, paxosArgs("data", "--init"), { cwd: folder })
+  NodeGroup.createDataDir(data)
+  const first = runSource(KV, paxosArgs("data"), { cwd: folder })
   const name = /store (\S+)/.exec(await first.started)![1]!
   assert.strictEqual(name, data)
   first.child.kill("SIGTERM")

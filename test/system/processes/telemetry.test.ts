@@ -48,7 +48,7 @@ it.live("environment variables enable JSON logs and tracing", () =>
 
 it("a node logs the cause of slow calls, while they wait and after they recover", async () => {
   const cluster = await PaxosCluster.make()
-  await cluster.startAll("--init")
+  await cluster.startAll()
   const client = cluster.client()
   await client.everywhere("put a 1")
   const others = [2, 3].map((id) => cluster.program(id).child)
@@ -67,9 +67,9 @@ it("quorate debug prints what a bug report needs, but no application data", asyn
   const cluster = await PaxosCluster.make()
   const [port] = await findFreePorts(1)
   await Promise.all([
-    cluster.start(1, "--init", "--metrics", `0.0.0.0:${port}`),
-    cluster.start(2, "--init"),
-    cluster.start(3, "--init")
+    cluster.start(1, "--metrics", `0.0.0.0:${port}`),
+    cluster.start(2),
+    cluster.start(3)
   ])
   await cluster.client().everywhere("put secret-key secret-value")
   const { code, stdout, stderr } = await runSource(KV, ["debug", `${port}`]).ended

@@ -12,7 +12,7 @@ import type { GroupConfig, QuorumRule } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
 import type { Session } from "../core/clients.ts"
 import { Network } from "../core/network.ts"
-import { getMemberArgs, makeSourceCommand, Process, spawnCommand } from "../core/process.ts"
+import { makeSourceCommand, Process, spawnCommand } from "../core/process.ts"
 import type { Run } from "../core/run.ts"
 import { Target } from "../core/target.ts"
 import type { Protocol, Status } from "./protocols.ts"
@@ -146,6 +146,6 @@ export class Cluster extends Target {
 
   private commandOf(id: number, attack?: string): ReadonlyArray<string> {
     const command = this.protocol.command(this.keyPath("group.json"), attack)
-    return [...command, "--key", this.keyPath(`node-${id}.pem`), ...getMemberArgs(this.run, id)]
+    return [...command, "--id", `${id}`, "--data-dir", this.keyPath(`data-${id}`)]
   }
 }

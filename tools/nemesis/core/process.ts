@@ -1,6 +1,6 @@
 /** A supervised child process that faults can kill, pause and restart. */
 import { type ChildProcess, spawn, spawnSync } from "node:child_process"
-import { appendFileSync, existsSync } from "node:fs"
+import { appendFileSync } from "node:fs"
 import { join } from "node:path"
 import { fileURLToPath } from "node:url"
 import type { Run } from "./run.ts"
@@ -20,12 +20,6 @@ export const makeSourceCommand = (path: string, ...args: ReadonlyArray<string>) 
   resolveRepoPath(path),
   ...args
 ]
-
-/** Returns the arguments that give a `serve` command its node ID and data directory. */
-export const getMemberArgs = (run: Run, id: number): ReadonlyArray<string> => {
-  const dataDir = join(run.dir, `data-${id}`)
-  return ["--id", `${id}`, "--data-dir", dataDir, ...(existsSync(dataDir) ? [] : ["--init"])]
-}
 
 export interface ProcessOptions {
   /** The node's ID. Default: 0, which stands for clients and commands. */

@@ -39,7 +39,7 @@ const writeGroup = async (run: Run) => {
   const nodes = (await findFreePorts(4)).map((port, rank) => ({
     id: rank + 1,
     address: `127.0.0.1:${port}`,
-    key: writeKey(`node-${rank + 1}`)
+    key: NodeGroup.createDataDir(join(run.dir, `data-${rank + 1}`))
   }))
   const clients = ["client", "hostile"].map(writeKey)
   const file = run.writeJson("group.json", { ...PBFT.group(4), nodes, clients })

@@ -122,11 +122,10 @@ const attackAsClient = async ({ setup, signature, ignoresReplies, ...call }: Cli
 }
 
 const startNode = (makeCore = (options: ReplicaCoreOptions) => new ReplicaCore(options)) => {
-  const files = { key: `node-${id}.pem`, dataDir: `data-${id}`, init: true }
   const member = Layer.effect(
     Member,
     Effect.map(Member, (member) => Member.of({ ...member, makeCore }))
-  ).pipe(Layer.provideMerge(NodeGroup.layerMember(groupFile, id, files)))
+  ).pipe(Layer.provideMerge(NodeGroup.layerMember(groupFile, id, { dataDir: `data-${id}` })))
   return ManagedRuntime.make(Layer.provide(Replica.layer(pbft(store)), member)).context()
 }
 

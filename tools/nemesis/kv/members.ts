@@ -1,25 +1,27 @@
-/** Drives `quorate-kv members` as an operator would. */
+/** Changes the members of a group as its operators would, by replacing the group file. */
+import { readFileSync, renameSync, writeFileSync } from "node:fs"
+import type { GroupConfig } from "quorate"
 import type { Process } from "../core/process.ts"
-import type { Run } from "../core/run.ts"
 
-const START_PROMPT = /waiting for node .* --group (\S+)/
-const RETRY_PROMPT = /try again after (\d+) seconds/
+type Nodes = GroupConfig["nodes"]
 
 /**
- * Runs a membership command until it succeeds.
- * @param startNode starts the new or moved node when the command asks for it
+ * Writes the next epoch's group file, and waits until that epoch is active.
+ * @param getNode starts the new or moved node, or else returns a node that stays
  */
 export const changeMembers = async (
-  run: Run,
-  spawnCommand: () => Process,
-  startNode?: (groupFile: string) => Promise<void>
+  groupFile: string,
+  change: (nodes: Nodes) => Nodes,
+  getNode: () => Process | Promise<Process>
 ): Promise<void> => {
-  const command = spawnCommand()
-  const prompt = await command.waitForOutput(START_PROMPT).catch(() => undefined)
-  const retry = prompt === undefined ? RETRY_PROMPT.exec(command.output) : null
-  if (retry !== null) {
-    await run.sleep(1_000 * Number(retry[1]))
-    return changeMembers(run, spawnCommand, startNode)
-  }
-  await Promise.all([command.succeeded(), prompt && startNode?.(prompt[1]!)])
+  const group: GroupConfig = JSON.parse(readFileSync(groupFile, "utf8"))
+  const epoch = (group.epoch ?? 1) + 1
+  writeFileSync(
+    `${groupFile}.next`,
+    JSON.stringify({ ...group, epoch, nodes: change(group.nodes) })
+  )
+  renameSync(`${groupFile}.next`, groupFile)
+  const node = await getNode()
+  const line = `epoch ${epoch} is active`
+  if (!node.output.includes(line)) await node.waitForOutput(new RegExp(line))
 }

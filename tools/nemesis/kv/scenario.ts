@@ -3,7 +3,9 @@
  * next fault does not wait for the group to recover from the previous fault.
  */
 import { writeFileSync } from "node:fs"
+import { join } from "node:path"
 import * as Effect from "effect/Effect"
+import { NodeGroup } from "quorate/platform-node"
 import { layer as layerClient } from "../../../apps/paxos/kv/layer.ts"
 import { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
 import { type Session, tolerateFailure } from "../core/clients.ts"
@@ -11,7 +13,7 @@ import * as faults from "../core/faults.ts"
 import { findMapAnomaly } from "../core/keys.ts"
 import { Network } from "../core/network.ts"
 import { choice, file, flag, integer, type ValuesOf } from "../core/options.ts"
-import { getMemberArgs, makeSourceCommand, Process, spawnCommand } from "../core/process.ts"
+import { makeSourceCommand, Process } from "../core/process.ts"
 import type { Run, Scenario } from "../core/run.ts"
 import { type Faults, injectRandomFaults, makeRandomFaultOptions, Target } from "../core/target.ts"
 import { changeMembers } from "./members.ts"
@@ -36,7 +38,7 @@ const WATCH_MS_MAX = 30_000
 
 class Store extends Target {
   readonly network: Network
-  /** The group file with the real addresses, which `quorate-kv members` keeps up to date. */
+  /** The group file with the real addresses, which the nodes watch. */
   private readonly groupFile: string
   /** The group file with the addresses of the clients' proxies. */
   private readonly clientFile: string
@@ -55,7 +57,7 @@ class Store extends Target {
     }
     this.groupFile = writeGroup("group.json", (id) => network.addresses[id - 1]!)
     this.clientFile = writeGroup("client.json", (id) => network.clientAddressOf(id))
-    this.nodes = ids.map((id) => this.makeNode(id, this.groupFile))
+    this.nodes = ids.map((id) => this.makeNode(id))
   }
 
   connect(client: number): Session<Paxos> {
@@ -69,16 +71,18 @@ class Store extends Target {
   }
 
   async replace(old: Process): Promise<void> {
-    const { run, network, groupFile } = this
     const id = ++this.lastId
-    const args = ["replace", `${old.id}`, `${id}=${network.addresses[id - 1]}`]
-    const command = makeSourceCommand(KV, "members", ...args, "--group", groupFile)
-    const startNode = (epochFile: string): Promise<void> => {
-      const node = this.makeNode(id, epochFile)
-      this.nodes = [...this.nodes.filter((it) => it !== old), node]
-      return node.start()
-    }
-    await changeMembers(run, () => spawnCommand(run, command), startNode)
+    const added = { id, address: this.network.addresses[id - 1]! }
+    await changeMembers(
+      this.groupFile,
+      (nodes) => [...nodes.filter((it) => it.id !== old.id), added],
+      async () => {
+        const node = this.makeNode(id)
+        this.nodes = [...this.nodes.filter((it) => it !== old), node]
+        await node.start()
+        return node
+      }
+    )
     await old.kill()
   }
 
@@ -94,14 +98,25 @@ class Store extends Target {
     )
   }
 
-  private makeNode(id: number, groupFile: string): Process {
-    const { run, network, mutant } = this
+  private makeNode(id: number): Process {
+    const { run, network, mutant, groupFile } = this
+    const dataDir = join(run.dir, `data-${id}`)
+    NodeGroup.createDataDir(dataDir)
     const env = network.envOf(id)
     const NODE_OPTIONS = `${env.NODE_OPTIONS} --import=${PRELOAD}`
     return new Process(run, {
       id,
       command: () =>
-        makeSourceCommand(KV, "serve", "--group", groupFile, ...getMemberArgs(run, id)),
+        makeSourceCommand(
+          KV,
+          "serve",
+          "--group",
+          groupFile,
+          "--id",
+          `${id}`,
+          "--data-dir",
+          dataDir
+        ),
       env: { ...env, NODE_OPTIONS, NEMESIS_MUTANT: mutant },
       ipc: true
     })

@@ -61,12 +61,13 @@ class Operator {
     return this.spawn(`${issue} ${extensions} -keyout ${name}.key -out ${name}.pem`).succeeded()
   }
 
-  serve(id: number, flags = "--group group.json"): Promise<void> {
+  async serve(id: number): Promise<Process> {
     const tls = `--client-ca ca.pem --cert node-${id}.pem --cert-key node-${id}.key`
-    const line = `quorate-kv serve --id ${id} --data-dir data-${id} ${tls} ${flags}`
+    const line = `quorate-kv serve --id ${id} --data-dir data-${id} ${tls} --group group.json`
     const node = new Process(this.run, { id, command: () => this.parse(line), env: TLS_ENV })
     this.nodes.set(id, node)
-    return node.start()
+    await node.start()
+    return node
   }
 
   async stop(id: number, signal: "SIGTERM" | "SIGKILL" = "SIGTERM"): Promise<void> {
@@ -74,25 +75,35 @@ class Operator {
     this.nodes.delete(id)
   }
 
-  members(args: string, startNode?: (groupFile: string) => Promise<void>): Promise<void> {
-    const line = `quorate-kv members ${args} --group group.json`
-    return changeMembers(this.run, () => this.spawn(line), startNode)
+  /** Changes the group file, so that it lacks the node `removed` and lists the node `added`. */
+  change(removed: number | undefined, added: { id: number; address: string } | undefined) {
+    return changeMembers(
+      join(this.run.dir, "group.json"),
+      (nodes) => [
+        ...nodes.filter(({ id }) => id !== removed),
+        ...(added ? [{ ...added, tls: true }] : [])
+      ],
+      () => (added === undefined ? this.nodes.get(1)! : this.serve(added.id))
+    )
   }
 
-  /** Runs a `members` subcommand that introduces a new node, and starts that node. */
-  async join(subcommand: string, id: number): Promise<void> {
-    await this.issueCertificate(`node-${id}`)
-    await this.members(`${subcommand} ${id}=${this.addresses[id - 1]}`, (groupFile) =>
-      this.serve(id, `--group ${groupFile} --init`)
-    )
+  async join(id: number, replaced?: number): Promise<void> {
+    await this.provision(id)
+    await this.change(replaced, { id, address: this.addresses[id - 1]! })
+  }
+
+  private provision(id: number): Promise<void> {
+    NodeGroup.createDataDir(join(this.run.dir, `data-${id}`))
+    return this.issueCertificate(`node-${id}`)
   }
 
   async bootstrap(): Promise<void> {
     await this.spawn(`${OPENSSL} -days 3650 -subj /CN=ca -keyout ca.key -out ca.pem`).succeeded()
     const nodes = [1, 2, 3].map((id) => ({ id, address: this.addresses[id - 1], tls: true }))
     this.run.writeJson("group.json", { group: "nemesis", faults: "crash", durable: true, nodes })
-    for (const name of ["client", "node-1", "node-2", "node-3"]) await this.issueCertificate(name)
-    await Promise.all(nodes.map(({ id }) => this.serve(id, "--group group.json --init")))
+    await this.issueCertificate("client")
+    for (const { id } of nodes) await this.provision(id)
+    await Promise.all(nodes.map(({ id }) => this.serve(id)))
   }
 
   private parse(line: string): ReadonlyArray<string> {
@@ -105,12 +116,12 @@ class Operator {
 /** The tasks must run in this order, because each one expects the members that the last left. */
 const TASKS: { readonly [name: string]: (operator: Operator) => Promise<void> } = {
   "add-members": async (operator) => {
-    for (const id of [4, 5]) await operator.join("add", id)
+    for (const id of [4, 5]) await operator.join(id)
   },
   "replace-lost-disk": async (operator) => {
     await operator.stop(2, "SIGKILL")
     rmSync(join(operator.run.dir, "data-2"), { recursive: true })
-    await operator.join("replace 2", 6)
+    await operator.join(6, 2)
   },
   "renew-certificates": async (operator) => {
     for (const [id, node] of operator.nodes) {
@@ -129,16 +140,15 @@ const TASKS: { readonly [name: string]: (operator: Operator) => Promise<void> } 
       await operator.run.until("all nodes to respond", async () => (await status()) === 0)
     }
   },
-  "change-address": (operator) =>
-    operator.members(`update 3=${operator.addresses.at(-1)}`, async (groupFile) => {
-      await operator.stop(3)
-      await operator.serve(3, `--group ${groupFile}`)
-    }),
+  "change-address": async (operator) => {
+    await operator.stop(3)
+    await operator.change(3, { id: 3, address: operator.addresses.at(-1)! })
+  },
   backup: (operator) =>
     operator.spawn("quorate-kv backup store.backup --group group.json").succeeded(),
   "remove-members": async (operator) => {
     for (const id of [4, 5]) {
-      await operator.members(`remove ${id}`)
+      await operator.change(id, undefined)
       await operator.stop(id)
     }
   }

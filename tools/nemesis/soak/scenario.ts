@@ -6,7 +6,6 @@
  * report the call as lost instead. Memory must stay flat, and no table (an internal collection,
  * such as the pending calls) may exceed its limit.
  */
-import { writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { NodeGroup } from "quorate/platform-node"
 import { Network } from "../core/network.ts"
@@ -40,7 +39,8 @@ type Options = ValuesOf<typeof OPTIONS>
 /** Starts the nodes, and then the client, which immediately begins its calls. */
 const startWorkers = async (run: Run, network: Network, options: Options) => {
   const { calls, inflight, interrupt, transport, security, durable } = options
-  const keys = network.addresses.map(() => NodeGroup.generateKey())
+  const dataDirOf = (id: number): string => join(run.dir, `data-${id}`)
+  const keys = network.addresses.map((_, i) => NodeGroup.createDataDir(dataDirOf(i + 1)))
   const isEncrypted = security !== "plaintext"
   const groupFile = run.writeJson("group.json", {
     group: "soak",
@@ -50,7 +50,7 @@ const startWorkers = async (run: Run, network: Network, options: Options) => {
     clients: "any",
     transport,
     nodes: network.addresses.map((address, i) => {
-      return { id: i + 1, address, ...(isEncrypted && { key: keys[i]!.publicKey }) }
+      return { id: i + 1, address, ...(isEncrypted && { key: keys[i]! }) }
     })
   })
   const start = async (id: number, role: Settings["role"]): Promise<SoakWorker> => {
@@ -64,11 +64,10 @@ const startWorkers = async (run: Run, network: Network, options: Options) => {
     return worker
   }
   const nodes = await Promise.all(
-    keys.map(({ privateKey }, i) => {
+    keys.map((_, i) => {
       const id = i + 1
-      const key = isEncrypted ? join(run.dir, `node-${id}.pem`) : undefined
-      if (key !== undefined) writeFileSync(key, privateKey, { mode: 0o600 })
-      const dataDir = durable ? join(run.dir, `data-${id}`) : undefined
+      const key = isEncrypted ? join(dataDirOf(id), "key.pem") : undefined
+      const dataDir = durable ? dataDirOf(id) : undefined
       return start(id, { kind: "node", id, key, dataDir })
     })
   )

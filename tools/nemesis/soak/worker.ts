@@ -102,7 +102,7 @@ const handlers = {
 }
 
 const runNode = ({ id, key, dataDir }: NodeRole) => {
-  const options = { ...(key && { key }), ...(dataDir && { dataDir, init: true }) }
+  const options = { ...(key && { key }), ...(dataDir && { dataDir }) }
   const layer = Replica.layer(makeSoakProtocol(tracker)).pipe(
     Layer.provide(NodeGroup.layerMember(groupFile, id, options))
   )

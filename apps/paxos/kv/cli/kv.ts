@@ -1,12 +1,10 @@
 /** Assembles the `quorate-kv` command from its subcommands. */
 
 import * as Command from "effect/cli/Command"
-import * as Layer from "effect/Layer"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
 import { ACCESS_FLAGS, layerClient } from "../../../cli/shared/connect.ts"
 import { makeDebugCommand } from "../../../cli/shared/debug.ts"
 import { withHelp } from "../../../cli/shared/help.ts"
-import { MembersClient, makeMembersCommand } from "../../../cli/shared/members.ts"
 import { EXIT_CODES_HELP, runCli } from "../../../cli/shared/run.ts"
 import { BACKUP, RESTORE } from "./backup.ts"
 import { DEMO } from "./demo.ts"
@@ -14,7 +12,7 @@ import { BINARY_HINT, OUTPUT_FLAGS } from "./encoding.ts"
 import { HOLD, LOCK } from "./lock.ts"
 import { GET, RANGE, WATCH } from "./readCommands.ts"
 import { ROLES } from "./roles.ts"
-import { REJOIN, SERVE } from "./serve.ts"
+import { SERVE } from "./serve.ts"
 import { SHELL } from "./shell.ts"
 import { STATUS } from "./status.ts"
 import { MOVE_LEADER } from "./transferLeadership.ts"
@@ -40,13 +38,11 @@ export const KV = Command.make("quorate-kv").pipe(
     Command.provide(HOLD, Client),
     Command.provide(STATUS, Client),
     Command.provide(MOVE_LEADER, Client),
-    Command.provide(makeMembersCommand("quorate-kv"), MembersClient),
-    Command.provide(ROLES, Layer.merge(Client, MembersClient)),
+    Command.provide(ROLES, Client),
     Command.provide(BACKUP, Client),
     Command.provide(RESTORE, Client),
     Command.provide(SHELL, Client),
     SERVE,
-    REJOIN,
     makeDebugCommand("quorate-kv"),
     DEMO
   ]),

@@ -4,6 +4,7 @@ import type { ChildProcess } from "node:child_process"
 import { mkdirSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import * as Effect from "effect/Effect"
+import { NodeGroup } from "quorate/platform-node"
 import { findFreePorts, NodeProcess } from "../../../cli/shared/nodeProcess.ts"
 import { makeLocalGroup } from "./localGroup.ts"
 
@@ -64,7 +65,9 @@ const writeGroup = async (folder: string, count: number): Promise<string> => {
 }
 
 const spawnNode = (groupFile: string, folder: string, id: number): NodeProcess => {
-  const flags = ["--group", groupFile, "--data-dir", join(folder, `node-${id}`), "--init"]
+  const dataDir = join(folder, `node-${id}`)
+  NodeGroup.createDataDir(dataDir)
+  const flags = ["--group", groupFile, "--data-dir", dataDir]
   return new NodeProcess(id, [process.argv[1]!, "serve", ...flags, "--trace-to-parent"])
 }
 

@@ -8,15 +8,14 @@ import type { Role } from "../../../../gen/paxos/v1/store_pb.ts"
 import { makeUsageError, ReportedError } from "../../../cli/shared/errors.ts"
 import { stringArgument } from "../../../cli/shared/flags.ts"
 import { withHelp } from "../../../cli/shared/help.ts"
-import { currentMembers, reconfigure } from "../../../cli/shared/members.ts"
 import { submit } from "../client.ts"
 import { makeCommand, type OperationInit } from "../commands.ts"
 import { formatEscaped, parseBytes } from "./encoding.ts"
 import { explainNoQuorum } from "./noQuorum.ts"
 
 const CLIENT = stringArgument("CLIENT", 'A client public key, or "everyone"')
-const PERMISSION = Argument.Literals("PERMISSION", ["read", "write", "operator"]).pipe(
-  Argument.withDescription("The permission: read, write (includes read) or operator (full access)")
+const PERMISSION = Argument.Literals("PERMISSION", ["read", "write"]).pipe(
+  Argument.withDescription("The permission: read, or write, which includes read")
 )
 const PREFIX = Argument.String("PREFIX").pipe(
   Argument.withDefault(""),
@@ -26,7 +25,7 @@ const ROLE = { client: CLIENT, right: PERMISSION, prefix: PREFIX }
 
 interface RoleArgs {
   readonly client: string
-  readonly right: "read" | "write" | "operator"
+  readonly right: "read" | "write"
   readonly prefix: string
 }
 const EVERYONE = "everyone"
@@ -51,30 +50,6 @@ const submitRoleChanges = (...operations: ReadonlyArray<OperationInit>) =>
     submit(makeCommand({ case: "roles", value: {} }, ...operations)),
     ({ responses }) => responses[0]!
   ).pipe(explainNoQuorum)
-
-/**
- * Adds or removes an operator. Operators are listed in the group file, so this runs a membership
- * change that keeps the same members.
- *
- * @returns false if there was nothing to change
- */
-const changeOperators = Effect.fnUntraced(function* ({ client, prefix }: RoleArgs, adds: boolean) {
-  if (!PUBLIC_KEY_PATTERN.test(client))
-    return yield* makeUsageError(
-      `invalid operator "${client}": expected a public key of 64 hexadecimal digits`
-    )
-  if (prefix !== "")
-    return yield* makeUsageError(
-      `unexpected prefix "${prefix}": an operator has access to all keys`
-    )
-  const { known, newest } = yield* currentMembers
-  const { operators = [] } = newest.group
-  const key = client.toLowerCase()
-  if (operators.includes(key) === adds) return false
-  const next = adds ? [...operators, key].sort() : operators.filter((one) => one !== key)
-  yield* reconfigure(known, { ...newest.group, operators: next })
-  return true
-})
 
 const toHex = (key: Uint8Array): string => Buffer.from(key).toString("hex")
 
@@ -101,7 +76,6 @@ const GRANT = Command.make(
   "grant",
   ROLE,
   Effect.fnUntraced(function* (args) {
-    if (args.right === "operator") return void (yield* changeOperators(args, true))
     const before = yield* submitRoleChanges({ case: "grant", value: yield* parseRole(args) })
     yield* warnIfUnlisted(args.client)
     if (before.roleChanges.length > 0) return
@@ -118,7 +92,7 @@ const REVOKE = Command.make(
   "revoke",
   ROLE,
   Effect.fnUntraced(function* (args) {
-    if (yield* args.right === "operator" ? changeOperators(args, false) : revoke(args)) return
+    if (yield* revoke(args)) return
     yield* Console.error(
       `role not found: ${args.client} ${args.right}; run "roles list" to see all roles`
     )
@@ -141,8 +115,6 @@ const revoke = Effect.fnUntraced(function* (args: RoleArgs) {
 const LIST = Command.make("list", {}, () =>
   Effect.gen(function* () {
     const { roles } = yield* submitRoleChanges()
-    const { operators = [] } = (yield* currentMembers).newest.group
-    for (const key of operators) yield* Console.log(`${key} operator`)
     for (const role of roles) yield* Console.log(yield* formatRole(role))
   })
 ).pipe(

@@ -190,6 +190,7 @@ export class SimReplica {
       makeCaller: () => network.caller(endpoint),
       makeSigner: (seed) => keys.signer(seed),
       openDirectory: open,
+      lockDirectory: () => () => {},
       openDisk: ({ directory }) => {
         if (process.isAlive) this.logDirectory = directory
         return open(directory)

@@ -10,7 +10,7 @@ import { NodeGroup } from "quorate/platform-node"
 import { WebGroup } from "quorate/platform-web"
 import { replicated } from "quorate-replicated"
 import { assert, it, onTestFinished } from "vitest"
-import { Members as MembersClient } from "../../../../gen/paxos/v1/members_quorate.ts"
+import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
 import { Cluster } from "../../../../gen/quorate/v1/cluster_pb.ts"
 import { deriveKeys } from "../../../../src/platform-node/cluster/sharedSecret.ts"
 import { makeRpcTransport } from "../../../../src/platform-node/http2/controlTransport.ts"
@@ -68,7 +68,7 @@ const listAllowed = async (transport: Transport, headers = {}): Promise<string> 
       )
       assert.equal(responses[0]?.outcome.case, "index")
     },
-    reconfigure: async () => {
+    administer: async () => {
       const client = createClient(Cluster, transport)
       const { cluster } = await client.getStatus({}, { headers })
       const step = { case: "announce", value: "{}" } as const
@@ -98,11 +98,11 @@ const listAllowedOverLink = (
     ...transport,
     dial: (address, events, key) => transport.dial(address, { ...events, ...observers }, key)
   }))
-  const client = MembersClient.layer.pipe(
+  const client = Paxos.layer.pipe(
     Layer.provide(Layer.effect(LinkTransport, observed)),
     Layer.provide(links)
   )
-  const call = MembersClient.use((members) => members.change({}, LONG_TIMEOUT))
+  const call = Paxos.use((paxos) => paxos.status({}, LONG_TIMEOUT))
   return Effect.raceFirst(
     Effect.promise(() => promise),
     call.pipe(Effect.as("call"), Effect.provide(client))
@@ -132,7 +132,7 @@ const listAllowedForProxy = async (port: number, tls: DialTls, countNotes: () =>
   await once(proxy, "listening")
   const connectThroughProxy = () =>
     makeRpcTransport(`${HOST}:${(proxy.address() as AddressInfo).port}`, tls)
-  assert.equal(await listAllowed(connectThroughProxy()), "read, write, reconfigure")
+  assert.equal(await listAllowed(connectThroughProxy()), "read, write, administer")
   if (Buffer.concat(recorded.flat()).includes(NOTE)) return "read"
   const before = countNotes()
   // Each replay must end with the replica closing the connection.

@@ -1,9 +1,7 @@
-/** Tests how `members list` merges the members' reports. */
 import { create } from "@bufbuild/protobuf"
 import { assert, it } from "vitest"
-import { mergeEpochs } from "#internal/platform-node"
-import { ChangeResponseSchema } from "../gen/paxos/v1/members_pb.ts"
-import { isMajority } from "./membership.ts"
+import { NodeStatusSchema } from "../../../gen/quorate/v1/cluster_pb.ts"
+import { mergeEpochs } from "./epochViews.ts"
 
 const epoch = (number: number, state: string, group = "old", connected = [1]) => ({
   number,
@@ -11,8 +9,7 @@ const epoch = (number: number, state: string, group = "old", connected = [1]) =>
   connected,
   group: JSON.stringify({ group })
 })
-const report = (...epochs: Array<ReturnType<typeof epoch>>) =>
-  create(ChangeResponseSchema, { epochs })
+const report = (...epochs: Array<ReturnType<typeof epoch>>) => create(NodeStatusSchema, { epochs })
 const isTwo = (reporters: ReadonlyArray<unknown>) => reporters.length >= 2
 const summarize = (known: ReturnType<typeof mergeEpochs>) =>
   known.map(({ number, state, group, connected }) => [number, state, group.group, connected])
@@ -40,9 +37,4 @@ it("mergeEpochs ignores a single Byzantine member, even if it repeats its report
   const byzantine = report(forged, forged, epoch(1, "over", "mine", [4, 4]))
   const answers = [byzantine, report(epoch(1, "active")), report(epoch(1, "active"))]
   assert.deepStrictEqual(summarize(mergeEpochs(answers, isTwo)), [[1, "active", "old", [1]]])
-})
-
-it("isMajority weighs the members that have replied, and ignores other nodes", () => {
-  const nodes = [{ id: 1, weight: 3 }, { id: 2 }, { id: 3 }]
-  assert.deepStrictEqual([isMajority(nodes, [1]), isMajority(nodes, [2, 3, 4])], [true, false])
 })
