@@ -80,7 +80,10 @@ describe("roles", () => {
   it("can be changed only by operators, and each change is recorded in an audit log", () => {
     const state = initialState()
     for (const [by, why] of [
-      [ANN, /^permission denied: client (aa){32} is not an operator; add its key to "operators"/],
+      [
+        ANN,
+        /^permission denied: client (aa){32} is not an operator; use a key that .* "operators"/
+      ],
       [
         NOBODY,
         /^permission denied: an unauthenticated .*; set "security": "encrypted" and "operators"/

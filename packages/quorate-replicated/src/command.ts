@@ -7,14 +7,9 @@ import {
   isThenable,
   NotSerializableError
 } from "quorate/internal"
-import { startTimer } from "./clock.ts"
-import {
-  FIELDS_BYTES_MAX,
-  OutcomeUnknownError,
-  RejectedError,
-  type ValidationIssue
-} from "./errors.ts"
+import { FIELDS_BYTES_MAX, RejectedError, type ValidationIssue } from "./errors.ts"
 import { findSubclass, readAll, trackReads } from "./inputFields.ts"
+import { InvalidStateError } from "./state/validState.ts"
 
 /**
  * A validation schema from any library that implements Standard Schema, such as Zod, Valibot or
@@ -78,57 +73,30 @@ type WithSchema = { readonly schema: InputSchema<unknown, unknown> }
 export const hasSchema = (command: object): command is WithSchema => "schema" in command
 
 /**
- * Returns the schema's output, or a promise of it if the schema is asynchronous.
+ * Returns the schema's output. A schema must be synchronous, like its command: waiting for it would
+ * reorder calls, and let the caller and the leader reach different verdicts.
  *
  * @throws RejectedError with `issues` if the schema rejects the input or ignores one of its fields
  */
 export const validate = ({ schema }: WithSchema, rawInput: unknown): unknown => {
   const { input, unread } = trackReads(rawInput)
-  const outputOf = (checked: ValidationResult<unknown>): unknown => {
-    if (checked.issues !== undefined)
-      throw makeInputError(checked.issues.slice(0, ISSUES_MAX).map(normalizeIssue))
-    readAll(checked.value)
-    const field = unread()
-    if (field === undefined) return checked.value
-    const message = `unknown field "${field}": remove it, or add it to the schema`
-    throw makeInputError([{ path: field.split("."), message }], message)
+  const checked = schema["~standard"].validate(input)
+  if (isThenable(checked)) {
+    checked.then(undefined, () => {})
+    throw new InvalidStateError(NOT_SYNCHRONOUS)
   }
-  const checked = runSchema(schema, input)
-  return isThenable(checked) ? checked.then(outputOf) : outputOf(checked)
+  if (checked.issues !== undefined)
+    throw makeInputError(checked.issues.slice(0, ISSUES_MAX).map(normalizeIssue))
+  readAll(checked.value)
+  const field = unread()
+  if (field === undefined) return checked.value
+  const message = `unknown field "${field}": remove it, or add it to the schema`
+  throw makeInputError([{ path: field.split("."), message }], message)
 }
 
-/** The parts of a Zod schema that {@link runSchema} uses. Only Zod 4 has `_zod`. */
-interface ZodSchema extends InputSchema<unknown, unknown> {
-  readonly safeParseAsync?: (input: unknown) => Promise<{ data?: unknown; error?: ZodIssues }>
-  readonly _zod?: {
-    readonly run: (payload: ZodPayload, context: object) => ZodPayload | Promise<ZodPayload>
-  }
-}
-type ZodIssues = { readonly issues: ReadonlyArray<Issue> }
-type ZodPayload = { readonly value: unknown; readonly issues: Array<unknown> }
-
-/**
- * Zod's standard `validate` first tries a synchronous run, and abandons the first promise that it
- * meets. If a caller's input made that promise reject, the unhandled rejection would end the
- * process. Zod's `run` awaits every promise, and still returns directly if there is none.
- */
-const runSchema = (
-  schema: ZodSchema,
-  input: unknown
-): ValidationResult<unknown> | Promise<ValidationResult<unknown>> => {
-  if (schema.safeParseAsync === undefined) return schema["~standard"].validate(input)
-  const parse = async () => {
-    const { data, error } = await schema.safeParseAsync!(input)
-    return error ?? { value: data }
-  }
-  const run = schema._zod?.run({ value: input, issues: [] }, { async: true })
-  if (run === undefined) return parse()
-  // The issues of `run` have no messages yet, so an invalid input is validated again.
-  if (isThenable(run))
-    return run.then(({ value, issues }) => (issues.length === 0 ? { value } : parse()))
-  return run.issues.length === 0 ? { value: run.value } : schema["~standard"].validate(input)
-}
-
+const NOT_SYNCHRONOUS =
+  "schema returned a promise: schemas must be synchronous and must not throw; " +
+  "make asynchronous checks before the call"
 const ISSUES_MAX = 100
 
 /** Creates the error for input that violates a command's schema. */
@@ -145,16 +113,13 @@ const makeInputError = (
 /**
  * Returns whether the command's schema rejects or drops unknown fields. If such a schema accepts an
  * input, it declares all of the input's fields. Standard Schema has no introspection, so this
- * function validates a copy of the input that has one extra field. An asynchronous schema is
- * assumed to reject it.
+ * function validates a copy of the input that has one extra field.
  */
 export const declaresFields = (command: object, input: Uint8Array): boolean => {
   if (!hasSchema(command)) return false
   try {
-    const output = validate(command, { ...(decodeState(input) as object), "(unknown)": true })
-    if (!isThenable(output)) return false
-    output.catch(() => {})
-    return true
+    validate(command, { ...(decodeState(input) as object), "(unknown)": true })
+    return false
   } catch {
     return true
   }
@@ -187,51 +152,32 @@ export interface CheckedInput {
   readonly isValidated: boolean
 }
 
-/** The default timeout of a call or a read. */
-export const TIMEOUT_MS = 10_000
-
-interface CallLimits {
-  readonly idempotencyKey?: string | undefined
-  readonly timeoutMs?: number | undefined
-}
-
 /**
  * Validates and encodes a caller's input.
  *
  * @param commands the definitions of the command that the caller knows. The input must be valid for
  * one of them.
- * @param call with an idempotency key, a failed validation is left to the leader, because an
- * earlier attempt with that key may have passed it
+ * @param hasKey leaves a failed validation to the leader, because an earlier attempt with the same
+ * idempotency key may have passed it
  * @throws RejectedError if the input is invalid or too large
- * @throws OutcomeUnknownError if an asynchronous schema takes longer than the call's timeout
  * @throws NotSerializableError if the input is not plain data
  */
-export const checkInput = async (
+export const checkInput = (
   commands: ReadonlyArray<object>,
   value: unknown,
-  { idempotencyKey, timeoutMs = TIMEOUT_MS }: CallLimits = {}
-): Promise<CheckedInput> => {
+  hasKey = false
+): CheckedInput => {
   const input = encodeInput(value)
   checkEncodedInput(input)
   for (const command of commands) {
     try {
-      const output = hasSchema(command) && validate(command, value)
-      if (isThenable(output)) await within(timeoutMs, output)
+      if (hasSchema(command)) validate(command, value)
       return { input, isValidated: true }
     } catch (error) {
-      if (error instanceof OutcomeUnknownError) throw error
-      if (command === commands.at(-1) && idempotencyKey === undefined) throw error
+      if (command === commands.at(-1) && !hasKey) throw error
     }
   }
   return { input, isValidated: false }
-}
-
-const within = (timeoutMs: number, validation: PromiseLike<unknown>): Promise<unknown> => {
-  const { promise, reject } = Promise.withResolvers<never>()
-  const cancel = startTimer(timeoutMs, () =>
-    reject(new OutcomeUnknownError(`the input's schema timed out after ${timeoutMs} ms`))
-  )
-  return Promise.race([validation, promise]).finally(cancel)
 }
 
 const encodeInput = (input: unknown): Uint8Array => {

@@ -7,6 +7,7 @@
  */
 import type { Code } from "quorate"
 import { decodeState, encodeState, HTTP_STATUS } from "quorate/internal"
+import { findSubclass } from "./inputFields.ts"
 
 /**
  * The error for a call that was rejected and did not change the state. Throw it from a command to
@@ -225,6 +226,8 @@ export const toFailure = (error: Error, classes: ErrorClasses = {}): Failure => 
   if (!Number.isInteger(statusCode) || statusCode < 100 || statusCode > 599)
     throw new TypeError(`invalid status code ${statusCode}: expected an integer from 100 to 599`)
   const own = Object.entries(error).filter(([key]) => !NOT_FIELDS.has(key))
+  const subclass = findSubclass(own)
+  if (subclass !== undefined) throw new TypeError(`the error's data contains ${subclass}`)
   const fields = own.length > 0 ? encodeState(Object.fromEntries(own)) : undefined
   if (fields !== undefined && fields.length > FIELDS_BYTES_MAX) {
     const problem = `error data is too large: ${fields.length} bytes (limit: ${FIELDS_BYTES_MAX})`

@@ -101,16 +101,16 @@ describe("a group whose replicas run the same code", () => {
 describe("checkInput", () => {
   const send = storing({ to: Schema.String, data: Schema.Unknown })
 
-  it("rejects a field that the schema drops", async () => {
-    await expect(checkInput([send], { to: "ann", data: 1, cc: "bob" })).rejects.toMatchObject({
-      statusCode: 400,
-      message: expect.stringContaining('unknown field "cc"')
-    })
+  it("rejects a field that the schema drops", () => {
+    const message = expect.stringContaining('unknown field "cc"')
+    expect(() => checkInput([send], { to: "ann", data: 1, cc: "bob" })).toThrow(
+      expect.objectContaining({ statusCode: 400, message })
+    )
   })
 
-  it("accepts undefined fields, and fields that the schema passes through", async () => {
+  it("accepts undefined fields, and fields that the schema passes through", () => {
     const input = { to: "ann", data: { any: [{ thing: 1 }] }, cc: undefined }
-    expect((await checkInput([send], input)).input).toEqual(encodeState(input))
+    expect(checkInput([send], input).input).toEqual(encodeState(input))
   })
 })
 

@@ -11,7 +11,7 @@
  */
 import { Table } from "quorate"
 import { crc32, encodeState, isPlainObject } from "quorate/internal"
-import { describeSubclass } from "./state/validState.ts"
+import { describeSubclass } from "./state/frozen.ts"
 
 export interface TrackedInput {
   /** A deep copy of the input that records which of its fields are read. */

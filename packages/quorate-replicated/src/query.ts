@@ -37,7 +37,7 @@ export const runQuery = async <State>(
     replica.checkVersion()
     checkCaller(request, version)
     const query = getQuery(program, name)
-    const readInput = await makeInputReader(query, { ...request, isValidated: false })
+    const readInput = makeInputReader(query, { ...request, isValidated: false })
     const run = () => {
       const { box, result } = runInBox(before, (draft) =>
         invoke(program, query, draft, readInput())

@@ -18,9 +18,7 @@
  *   rejection or another use of the call's key, or the call has no key and has not been sent.
  */
 
-import { isThenable } from "quorate/internal"
 import type { CheckedInput } from "./command.ts"
-import { TIMEOUT_MS } from "./command.ts"
 import type { Entry } from "./entry.ts"
 import {
   type ExceptionHandler,
@@ -160,7 +158,7 @@ export interface CallOptions {
    */
   readonly signal?: AbortSignal | undefined
 }
-
+export const TIMEOUT_MS = 10_000
 /** The maximum time for which a replica that is shutting down waits for calls in flight. */
 const DRAIN_TIMEOUT_MS = 5_000
 
@@ -496,8 +494,7 @@ export class ServiceReplica<State> {
   /** Executes a local or forwarded request, provided that this replica is the leader. */
   async executeAsLeader(request: CommandRequest): Promise<Outcome> {
     const program = this.activeProgram
-    const validating = makeInputReader(findCommand(program, request.name), request)
-    const readInput = isThenable(validating) ? await validating : validating
+    const readInput = makeInputReader(findCommand(program, request.name), request)
     if (!this.hasActiveTerm && !(await this.canLead())) return { kind: "notLeader" }
     const known = this.getKnownOutcome(request)
     if (known !== undefined) return known

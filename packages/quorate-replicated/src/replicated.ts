@@ -49,13 +49,7 @@ import { runQuery } from "./query.ts"
 import type { CallOptions } from "./replica.ts"
 import type { RunningReplica } from "./runReplica.ts"
 import { guardScheduled, hasSchedules, runScheduler } from "./scheduled.ts"
-import {
-  anySignal,
-  type ChangesOptions,
-  type ReadOptions,
-  raceSignal,
-  type WaitOptions
-} from "./signals.ts"
+import { anySignal, type ChangesOptions, type ReadOptions, type WaitOptions } from "./signals.ts"
 import { type InternalStartOptions, type StartOptions, withEnvironment } from "./startOptions.ts"
 import { CurrentStartup, Startup } from "./startup.ts"
 import { layerSecret, layerTls, ReplicaTls } from "./tls.ts"
@@ -519,13 +513,12 @@ const makeReplica = <State>(
   const makeCall: MakeCall = (name) => (input, options) =>
     telemetry.call(name, options?.signal, async (traceparent) => {
       const known = listDefinitions(replica, name)
-      const checked = checkInput(known, input, options)
-      const request = await raceSignal(checked, options?.signal)
+      const request = checkInput(known, input, options?.idempotencyKey !== undefined)
       return replica.call(name, request, { ...options, traceparent })
     })
   const makeQuery: MakeCall = (name) => (value, options) =>
     telemetry.call(name, options?.signal, async (traceparent) => {
-      const { input } = await checkInput([], value)
+      const { input } = checkInput([], value)
       const request = { ...getVersions(program), name, input, traceparent }
       const outcome = await runQuery(replica, request, options)
       if (outcome.failure !== undefined) throw toError(outcome.failure, program.errors)

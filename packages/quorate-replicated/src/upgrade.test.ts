@@ -174,7 +174,7 @@ it("accepts an input that lacks a new required field, but only until finalizatio
   const previous = replicated(withFields({ by: Schema.Int }))
   const next = { version: 2, previous, migrate: (old: First) => old }
   const { program } = replicated({ ...withFields({ by: Schema.Int, at: Schema.Int }), ...next })
-  const check = (activeProgram: Program<First>) =>
+  const check = async (activeProgram: Program<First>) =>
     checkInput(listDefinitions({ program, activeProgram }, "add"), { by: 1 })
   expect(await awaitStatus(check(previous.program))).toBe("ok")
   expect(await awaitStatus(check(program))).toBe(400)

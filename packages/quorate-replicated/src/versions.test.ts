@@ -12,14 +12,6 @@ it("a schema may convert its input to an instance, which each execution receives
   expect(read()).toEqual(new URL("https://a.example/"))
 })
 
-it("an asynchronous schema may produce an instance, which no two executions share", async () => {
-  const validate = async (url: unknown) => ({ value: new URL(String(url)) })
-  const request = { name: "visit", input: encodeState("https://a.example/"), isValidated: true }
-  const read = await makeInputReader({ schema: { "~standard": { validate } } }, request)
-  expect(read()).toEqual(new URL("https://a.example/"))
-  expect(read).toThrow("retry the call")
-})
-
 it("a schema that stores its input in a table has not ignored that input's fields", () => {
   const validate = (row: unknown) => ({ value: new Table().set("a", row) })
   const request = { name: "add", input: encodeState({ n: 1 }), isValidated: true }
@@ -32,11 +24,4 @@ it("a command receives the Buffer that its schema has produced", () => {
   const request = { name: "say", input: encodeState("hi"), isValidated: true }
   const read = makeInputReader({ schema: { "~standard": { validate } } }, request)
   expect(String((read as () => Buffer)())).toBe("hi")
-})
-
-it("an asynchronous schema may reject at the leader what it accepted at the caller", async () => {
-  const validate = async () => ({ issues: [{ message: "name is taken" }] })
-  const request = { name: "register", input: encodeState("ann"), isValidated: true }
-  const read = await makeInputReader({ schema: { "~standard": { validate } } }, request)
-  expect(read).toThrow(expect.objectContaining({ message: "name is taken", statusCode: 400 }))
 })

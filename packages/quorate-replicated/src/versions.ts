@@ -8,7 +8,7 @@
  * know, and any caller whose types do not describe its results.
  */
 
-import { decodeUnpacked, encodeState, isThenable, NotSerializableError } from "quorate/internal"
+import { decodeUnpacked, encodeState, NotSerializableError } from "quorate/internal"
 import { type CheckedInput, declaresFields, hasSchema, validate } from "./command.ts"
 import { type ErrorClasses, Refusal, RejectedError, serializeRejection } from "./errors.ts"
 import { digestSource, findSubclass, trackReads } from "./inputFields.ts"
@@ -132,32 +132,21 @@ export const invoke = <State>(
 /** Returns a function that decodes a fresh copy of the input, or throws if it is invalid. */
 type InputReader = () => unknown
 
-/**
- * Validates an input with this replica's own schema, which can differ from the caller's. The result
- * is a promise only if the schema is asynchronous. Always returning a promise would delay validated
- * calls, and calls without a schema could then overtake them.
- */
+/** Validates an input with this replica's own schema, which can differ from the caller's. */
 export const makeInputReader = (
   command: object | undefined,
   { name, input, isValidated }: CheckedInput & { readonly name: string }
-): InputReader | Promise<InputReader> => {
+): InputReader => {
   if (command === undefined || !hasSchema(command)) return () => decodeUnpacked(input)
   const parse = () => validate(command, decodeUnpacked(input))
-  const failWith =
-    (error: unknown): InputReader =>
-    () => {
-      throw error
-    }
   try {
-    const output = parse()
-    if (!isThenable(output)) return copyOutput(output) ?? parse
-    return output.then((it) => copyOutput(it) ?? readOnce(name, it)).catch(failWith)
+    return copyOutput(parse()) ?? parse
   } catch (error) {
-    // A synchronous schema gives the same answer everywhere, unless the caller has another version.
-    const isMismatch = error instanceof RejectedError && isValidated
-    return failWith(
-      isMismatch ? unsupportedError(`rejects the input of "${name}" (${error.message})`) : error
-    )
+    return () => {
+      throw error instanceof RejectedError && isValidated
+        ? unsupportedError(`rejects the input of "${name}" (${error.message})`)
+        : error
+    }
   }
 }
 
@@ -170,18 +159,6 @@ const copyOutput = (output: unknown): InputReader | undefined => {
   } catch (error) {
     if (error instanceof NotSerializableError) return undefined
     throw error
-  }
-}
-
-/**
- * Supplies an asynchronous schema's output, which cannot be copied, to one execution. A second
- * execution is refused: the first may have mutated the output, and it cannot await a new one.
- */
-const readOnce = (name: string, output: unknown): InputReader => {
-  const unread = [output]
-  return () => {
-    if (unread.length > 0) return unread.pop()
-    throw new Refusal(`"${name}" was interrupted on an overloaded replica: retry the call`, 503)
   }
 }
 

@@ -22,7 +22,7 @@ import type { MetricsSource } from "../metrics.ts"
 import { loadTracer } from "../openTelemetry.ts"
 import { parseStart } from "../position.ts"
 import type { CallOptions } from "../replica.ts"
-import { type ChangesOptions, type ReadOptions, raceSignal } from "../signals.ts"
+import type { ChangesOptions, ReadOptions } from "../signals.ts"
 import { findCommand, getVersions, type Program, type Versions } from "../versions.ts"
 import { Channel, type Dial } from "./channel.ts"
 import type { ConnectOptions, ServiceIdentity } from "./connectOptions.ts"
@@ -125,9 +125,9 @@ const openClient = (
         if (call?.fencingToken !== undefined)
           throw new RejectedError("a remote client cannot use a fencing token", "permission_denied")
         const known = isQuery ? [] : listAllDefinitions(program, name)
-        const checked = checkInput(known, input, call)
-        const request = { ...(await raceSignal(checked, call?.signal)), name, isQuery }
-        if (call?.idempotencyKey !== undefined) checkKeyFormat(call.idempotencyKey)
+        const hasKey = call?.idempotencyKey !== undefined
+        const request = { ...checkInput(known, input, hasKey), name, isQuery }
+        if (hasKey) checkKeyFormat(call.idempotencyKey)
         return client.call(request, { ...call, traceparent })
       })
   const methods = {

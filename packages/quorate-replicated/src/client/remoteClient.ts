@@ -17,7 +17,6 @@ import { randomUUID } from "node:crypto"
 import { setTimeout as sleep } from "node:timers/promises"
 import { concatAll, decodeState, getErrorMessage, LIMITS } from "quorate/internal"
 import { pause, startTimer } from "../clock.ts"
-import { TIMEOUT_MS } from "../command.ts"
 import {
   type ErrorClasses,
   makeUnknownError,
@@ -27,7 +26,7 @@ import {
   toRefusalError
 } from "../errors.ts"
 import { Change_Kind as Kind } from "../gen/replicated/v1/clients_pb.ts"
-import type { CallOptions, ChangeEvent } from "../replica.ts"
+import { type CallOptions, type ChangeEvent, TIMEOUT_MS } from "../replica.ts"
 import { anySignal, makeCancelable, raceSignal, shareNextCall } from "../signals.ts"
 import type { Attempt, Channel, Location } from "./channel.ts"
 

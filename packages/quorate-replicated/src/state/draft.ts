@@ -24,7 +24,15 @@ import {
   isThenable
 } from "quorate/internal"
 import type { Path } from "../entry.ts"
-import { freezeDate, holdsBytes, isInState, markHoldsBytes, markInState } from "./frozen.ts"
+import {
+  describeSubclass,
+  freezeDate,
+  fromReaderView,
+  holdsBytes,
+  isInState,
+  markHoldsBytes,
+  markInState
+} from "./frozen.ts"
 import {
   applyWrites,
   DELETED,
@@ -33,8 +41,8 @@ import {
   hasProperty,
   LargeObject
 } from "./largeObject.ts"
-import { fromReaderView, toReaderView } from "./readerView.ts"
-import { checkDepth, describeSubclass, InvalidStateError, throwInvalid } from "./validState.ts"
+import { toReaderView } from "./readerView.ts"
+import { checkDepth, InvalidStateError, throwInvalid } from "./validState.ts"
 
 interface Draft {
   readonly base: object
@@ -112,7 +120,7 @@ export const runOnDraft = <State, Result>(
   } catch (error) {
     if ((error as Error | undefined)?.name !== "DataCloneError") throw error
     const problem = "structuredClone cannot copy a draft or a Table"
-    throw new InvalidStateError(`${problem}: snapshot(value) alone makes a deep copy`)
+    throw new InvalidStateError(`${problem}: use snapshot(value) alone, which copies deeply`)
   } finally {
     drafts.isRevoked = true
     for (const { revoke } of drafts.values()) revoke?.()

@@ -4,6 +4,7 @@
  * The mark is a private field. A `WeakSet` would be simpler, but once it has held a million
  * objects, the first insertion after a garbage collection pauses the process for seconds.
  */
+import { isDate } from "quorate/internal"
 
 /** Returns the object itself, so that a class can add a private field to it. */
 class Passthrough {
@@ -46,6 +47,20 @@ export const holdsBytes = (value: unknown): boolean =>
 
 export const { getView, markHoldsBytes } = Marked
 
+class View extends Passthrough {
+  #part: object | undefined
+
+  static markView(view: object, part: object): void {
+    new View(view).#part = part
+  }
+  /** Returns the part of a state behind a view, so that a command that stores it can draft it. */
+  static fromReaderView(value: unknown): unknown {
+    return typeof value === "object" && value !== null && #part in value ? value.#part : value
+  }
+}
+
+export const { fromReaderView, markView } = View
+
 const throwFrozenDate = (): never => {
   throw new TypeError(
     "cannot modify a frozen Date: copy it with new Date(date), and store the copy in a command"
@@ -70,4 +85,14 @@ export const freezeDate = (date: Date): Date => {
   const copy: Date = Object.setPrototypeOf(new Date(date), FROZEN_DATE_PROTOTYPE)
   markInState(copy)
   return Object.freeze(copy)
+}
+
+/**
+ * Describes an instance of a subclass of `Uint8Array` or `Date`. Only its contents could be stored,
+ * and code that relied on its methods, such as `Buffer`'s `toString`, would silently misbehave.
+ */
+export const describeSubclass = (value: unknown): string | undefined => {
+  const base = value instanceof Uint8Array ? "Uint8Array" : isDate(value) ? "Date" : undefined
+  const name = base && Object.getPrototypeOf(value)?.constructor?.name
+  return name === base ? undefined : `an instance of ${name}: convert it with new ${base}(value)`
 }

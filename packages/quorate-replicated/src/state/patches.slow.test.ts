@@ -231,7 +231,7 @@ describe("a draft", () => {
   })
 
   it("does not share byte arrays with the state or the caller, even inside tables", () => {
-    const bytes = Buffer.from([1, 2])
+    const bytes = Uint8Array.of(1, 2)
     const photos = new Table<{ photo: Uint8Array }>().set("a", { photo: bytes })
     const state = freeze({ bytes, table: new Table<Uint8Array>().set("a", bytes), photos })
     runOnDraft(state, (draft) => {

@@ -9,7 +9,7 @@
  */
 import { Table } from "quorate"
 import { copyFields, INSPECT } from "quorate/internal"
-import { getView, holdsBytes } from "./frozen.ts"
+import { getView, holdsBytes, markView } from "./frozen.ts"
 import { getProperty, LargeObject } from "./largeObject.ts"
 
 /** Returns a frozen state, or a part of it, in the form that application code may read. */
@@ -19,12 +19,6 @@ export const toReaderView = <Value>(value: Value): Value => {
   // Readers compare the parts of states by identity, so an unchanged part keeps its view.
   return getView(value as object, makeView) as Value
 }
-
-/** Returns the part of a state behind a view, so that a command that stores it can draft it. */
-export const fromReaderView = (value: unknown): unknown =>
-  typeof value === "object" && value !== null ? (parts.get(value) ?? value) : value
-
-const parts = new WeakMap<object, object>()
 
 const makeView = (part: object): object => {
   const view: object = Array.isArray(part) ? [] : Object.create(null)
@@ -37,6 +31,6 @@ const makeView = (part: object): object => {
   }
   // Without this method, `console.log` would print each byte array as `[Getter]`.
   const inspect = () => (Array.isArray(view) ? [...view] : copyFields(view))
-  parts.set(view, part)
+  markView(view, part)
   return Object.freeze(Object.defineProperty(view, INSPECT, { value: inspect }))
 }

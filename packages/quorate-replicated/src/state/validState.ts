@@ -83,13 +83,3 @@ export const checkChanges = (
     }
   }
 }
-
-/**
- * Describes an instance of a subclass of `Uint8Array` or `Date`. Only its contents could be stored,
- * and code that relied on its methods, such as `Buffer`'s `toString`, would silently misbehave.
- */
-export const describeSubclass = (value: unknown): string | undefined => {
-  const base = value instanceof Uint8Array ? "Uint8Array" : isDate(value) ? "Date" : undefined
-  const name = base && Object.getPrototypeOf(value)?.constructor?.name
-  return name === base ? undefined : `an instance of ${name}: convert it with new ${base}(value)`
-}

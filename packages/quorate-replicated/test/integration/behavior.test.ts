@@ -6,9 +6,8 @@ import { randomUUID } from "node:crypto"
 import { getEventListeners } from "node:events"
 import { Schema } from "effect"
 import { command, RejectedError, replicated } from "quorate-replicated"
-import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest"
+import { afterAll, beforeAll, describe, expect, it } from "vitest"
 import { eventually, LONG_TIMEOUT } from "../../../../test/support/eventually.ts"
-import { makeTempDir } from "../../../../test/support/processes/program.ts"
 import { SocketGroup } from "../../../../test/support/sockets/socketGroup.ts"
 import { SILENT } from "../../../../test/support/telemetry/logLines.ts"
 
@@ -335,15 +334,4 @@ describe.each(REPLICAS)("a wait at %s", (_, getNode) => {
     controller.abort()
     expect(await ended).toBeUndefined()
   })
-})
-
-it("a call stops waiting for an asynchronous schema when its signal aborts", async () => {
-  const stuck = command({ "~standard": { validate: () => new Promise<never>(() => {}) } }, () => {})
-  const service = replicated({ name: "stuck", state: () => ({}), commands: { stuck } })
-  const node = await service.start({ listen: "127.0.0.1:0", dataDir: makeTempDir() })
-  onTestFinished(node.stop)
-  const controller = new AbortController()
-  const pending = getError(node.commands.stuck(null, { signal: controller.signal }))
-  controller.abort()
-  expect(await pending).toBe(controller.signal.reason)
 })
