@@ -208,7 +208,12 @@ export const getErrorCode = (call: PendingCall, system: QuorumSystem): ErrorCode
 export const hasEpochEnded = (call: PendingCall, system: QuorumSystem): boolean => {
   // A multiparty call needs the votes of a quorum, and any two quorums share a correct member. Once
   // a quorum has rejected the call, no other quorum can therefore execute it.
-  if (call.multiparty) return system.quorum.has(findRejecting(call, system))
+  // A rejection with a detail comes from a stopped state machine, whose history all members share.
+  if (call.multiparty)
+    return (
+      system.quorum.has(findRejecting(call, system)) ||
+      system.oneCorrect.has(findFailedWith(call, system, ["epoch_ended"], true))
+    )
   if (call.spec.readOnly !== true) return false
   return system.oneCorrect.has(findFailedWith(call, system, ["epoch_ended", "epoch_gone"]))
 }
@@ -265,12 +270,14 @@ export const findEvicted = (call: PendingCall, system: QuorumSystem): RankSet | 
 const findFailedWith = (
   call: PendingCall,
   system: QuorumSystem,
-  codes: ReadonlyArray<ErrorCode>
+  codes: ReadonlyArray<ErrorCode>,
+  needsDetail?: boolean
 ): RankSet => {
   const nodes = new RankSet(system.size)
   for (const [slot, state] of call.states.entries()) {
-    if (state !== FAILED || !codes.includes(call.failures![slot]!.code)) continue
-    nodes.add(call.targets.ranks[slot]!)
+    if (state !== FAILED) continue
+    const { code, detail } = call.failures![slot]!
+    if (codes.includes(code) && (detail || !needsDetail)) nodes.add(call.targets.ranks[slot]!)
   }
   return nodes
 }

@@ -145,6 +145,20 @@ describe("a client in a closing epoch", () => {
 })
 
 describe("a call whose epoch is over", () => {
+  it("is retried once f + 1 stopped state machines have rejected it", () => {
+    const client = new Client()
+    client.call()
+    const { session, index } = client.asked[0]!.it
+    const reject = (node: NodeId) => {
+      const error = { code: "epoch_ended", detail: "stopped", body: TWO.encodedConfig } as const
+      client.epochs.onReply(1, node, { kind: "reply", session, index, ...error })
+      client.up(TWO)
+      return client.asked.some(({ number }) => number === 2)
+    }
+    expect(reject(1)).toBe(false)
+    expect(reject(2)).toBe(true)
+  })
+
   it("is retried in the next epoch and completes once if a quorum rejects it", () => {
     const client = new Client()
     client.call()

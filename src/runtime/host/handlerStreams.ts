@@ -211,7 +211,7 @@ class OpenStream {
 const STREAM_LOST = Effect.fail(
   new HandlerError({
     code: "unavailable",
-    detail: "stream no longer exists: the node restarted or the stream was idle for too long"
+    detail: "stream no longer exists: it was idle or the node restarted"
   })
 )
 

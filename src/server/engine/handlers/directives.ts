@@ -245,7 +245,7 @@ export const toFailureReply = ({ code, detail, details = [] }: Failure): FinalRe
   if (!CODES.includes(code))
     throw new InvalidStepError(`failed the call with invalid error code "${code}"`)
   if (typeof detail !== "string")
-    throw new InvalidStepError("failed the call with a detail that is not a string")
+    throw new InvalidStepError("failed the call with a non-string detail")
   const status = encodeStatus({ code, details: details.map(encodeDetail) })
   if (status.length > LIMITS.metadataBytesMax) {
     throw new InvalidStepError(

@@ -66,13 +66,15 @@ export const completeAfterEpoch = (
   call: CallRef
 ): FinalReply => {
   const machine = state.machines.get(method.protocol.id)
-  const reply = machine?.replyCache.getReply(call) ?? EPOCH_ENDED
+  const reply = machine?.replyCache.getReply(call) ?? (machine?.isStopped ? STOPPED : EPOCH_ENDED)
   const durability = getDurability(method)
   // The reply need not be logged, because the state machine gives the same reply after a restart.
   state.completeCall(call, reply, machine && durability === "logged" ? "decided" : durability)
   return reply
 }
 const EPOCH_ENDED: FinalReply = { code: "epoch_ended", body: NO_BYTES }
+/** The detail tells the client that no other member can execute the call either. */
+const STOPPED: FinalReply = { ...EPOCH_ENDED, detail: "the state machine has stopped" }
 
 /** Logs a new epoch status and broadcasts it. Disconnected peers receive it when they reconnect. */
 export const advanceEpoch = (state: EpochDeps, to: EpochStatus): void => {
