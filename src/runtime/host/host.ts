@@ -45,6 +45,8 @@ interface Tickable {
   readonly tick: () => void
   /** Whether no work is waiting for the next tick. */
   readonly isIdle: boolean
+  /** Whether the membership is changing, so that peers may have other keys or group files. */
+  readonly isChanging?: boolean
 }
 
 /** The interface through which a host drives a node. */
@@ -149,11 +151,14 @@ export class Host {
     if (goodbye === undefined || isGraceful(goodbye) || goodbye.code === "epoch_gone") return
     if (wasOpen) this.counters.linksDropped++
     else this.counters.linksRejected++
-    if (this.explainsPeers && UNEXPECTED_PEER.test(goodbye.detail)) return
+    const isUnexpectedPeer = UNEXPECTED_PEER.test(goodbye.detail)
+    if (isUnexpectedPeer && this.explainsPeers) return
+    const isChanging = isUnexpectedPeer && [...this.tickables].some((it) => it.isChanging)
+    const note = isChanging ? " (this is normal for up to two minutes in a membership change)" : ""
     const closedBy = end.by === "peer" ? "closed by peer" : "closed locally"
     const annotations = { reason: goodbye.code, remote }
     this.reporter.log(
-      `link ${closedBy}: ${remote}: ${end.text}`,
+      `link ${closedBy}: ${remote}: ${end.text}${note}`,
       annotations,
       `${closedBy}: ${end.text}`
     )

@@ -596,6 +596,15 @@ describe("Epochs: handing off state machines", () => {
     expect(host.tick()).toEqual(["set aside 1", "begin 2 after undefined"])
   })
 
+  it("does not quarantine the epoch of a new member that has never had the state", () => {
+    const host = new Host(5, 0, true)
+    host.lacking.add(2)
+    host.epochs.announce(TWO)
+    host.tick()
+    for (const member of [3, 4]) host.epochs.handleEnded(2, member, PLANS[2]!.encodedConfig)
+    expect(host.tick()).toEqual(["drop 2"])
+  })
+
   it("does not give up an epoch on the word of one member", () => {
     const host = inheriting(2)
     host.hearEstablished(2, 3)

@@ -382,6 +382,11 @@ export class Epochs {
     )
   }
 
+  /** Whether this host takes part in a change, or has yet to end the epoch before it. */
+  get isChanging(): boolean {
+    return this.plans.length > 1 || this.newest === undefined
+  }
+
   /** Whether no reconfiguration is in progress, in which case {@link tick} has nothing to do. */
   get isIdle(): boolean {
     const [live, other] = this.live.values()
@@ -846,9 +851,10 @@ export class Epochs {
     return this.ports.getEndpoint(next.number)?.core.ensureCheckpoint() === true
   }
 
-  /** Quarantines every epoch up to `last`, since an epoch's state may be in an earlier WAL. */
+  /** Ends every epoch up to `last`, and quarantines those that have had a state here. */
   private endUpTo(last: number): void {
-    for (const live of this.getEarlier(last + 1)) this.end(live, true)
+    for (const live of this.getEarlier(last + 1))
+      this.end(live, this.durableState(live) !== "announced")
   }
 
   private end(live: LiveEpoch, shouldQuarantine: boolean): void {
