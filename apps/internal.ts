@@ -49,10 +49,10 @@ export { toCallError } from "../src/client/effect/CallError.ts"
 export { getFaultsMax } from "../src/quorum/FaultModel.ts"
 export * as Policy from "../src/quorum/Policy.ts"
 export { getCallPort } from "../src/runtime/client/callFunctions.ts"
-export { formatCause, isDataLossError } from "../src/runtime/group/errors.ts"
+export { isDataLossError } from "../src/runtime/group/errors.ts"
 export { toGroupConfig } from "../src/runtime/group/groupPlan.ts"
 export { isLocalGroup, isLoopback } from "../src/runtime/group/linkPolicy.ts"
-export { EpochStore, QUARANTINED_EPOCHS_DIR } from "../src/runtime/host/epochStore.ts"
+export { EpochStore } from "../src/runtime/host/epochStore.ts"
 export { getCodec } from "../src/runtime/protocol/codec.ts"
 export { getMethods, type MethodInfo } from "../src/runtime/protocol/methodOptions.ts"
 export { CurrentMetrics } from "../src/runtime/telemetry/metricsRegistry.ts"
@@ -64,7 +64,7 @@ export { ReplyCache } from "../src/server/engine/replication/replyCache.ts"
 export { buildRestoreWal } from "../src/server/membership/recovery.ts"
 export { ReplicaCore, type ReplicaCoreOptions } from "../src/server/replicaCore.ts"
 export { parseSegmentName } from "../src/server/wal/format.ts"
-export { encodeMetadataFile, readMetadataFile } from "../src/server/wal/metadataFile.ts"
+export { encodeMetadataFile } from "../src/server/wal/metadataFile.ts"
 export {
   Histogram,
   type Metric,
@@ -115,8 +115,6 @@ export {
 export { REPORT_AFTER_MS } from "../src/platform-node/cluster/admission.ts"
 export { type ClusterMember, startMember } from "../src/platform-node/cluster/ClusterMember.ts"
 export {
-  IDENTITY_FILE,
-  type MemberIdentity,
   makeClusterId,
   makeSeed,
   saveIdentity
@@ -162,15 +160,10 @@ export {
   createDataDirectory,
   parsePlan,
   RECOVERY_NAME_BYTES,
-  withoutRepairs,
   writeEpoch
 } from "./cli/epochDirectory.ts"
-export {
-  ADDRESS_FLAG,
-  recoverSurvivor,
-  SURVIVOR_HELP,
-  type Survivor
-} from "./cli/recoverSurvivor.ts"
+export { recoverMember } from "./cli/recoverMember.ts"
+export { ADDRESS_FLAG, SURVIVOR_HELP } from "./cli/recoverSurvivor.ts"
 export { makeDebugCommand } from "./cli/shared/debug.ts"
 export { CommandError, UsageError } from "./cli/shared/errors.ts"
 export {

@@ -25,6 +25,7 @@ import {
   RECOVERY_NAME_BYTES,
   writeEpoch
 } from "./epochDirectory.ts"
+import { recoverMember } from "./recoverMember.ts"
 import { ADDRESS_FLAG, recoverSurvivor, SURVIVOR_HELP, type Survivor } from "./recoverSurvivor.ts"
 import { CommandError, UsageError } from "./shared/errors.ts"
 import { optional, stringFlag } from "./shared/flags.ts"
@@ -39,13 +40,21 @@ export const RECOVER = Command.make(
     out: stringFlag("out", "DIR", "The data directory to create").pipe(
       Flag.map((path) => path.replace(/(?<=.)\/+$/, ""))
     ),
-    group: stringFlag("group", "FILE", "The group file"),
-    id: Flag.Int("id").pipe(Flag.withMetavar("N"), Flag.withDescription("The member's node ID")),
+    group: optional(stringFlag("group", "FILE", "The group file; omit it for a cluster")),
+    id: optional(
+      Flag.Int("id").pipe(
+        Flag.withMetavar("N"),
+        Flag.withDescription("With --group, the member's node ID")
+      )
+    ),
     address: ADDRESS_FLAG
   },
   toHandler(({ dataDir, backup, out, group: file, id, address }) => {
     if ((dataDir === undefined) === (backup === undefined))
       throw new UsageError("expected either --data-dir or --backup")
+    if (dataDir !== undefined && file === undefined && id === undefined)
+      return recoverMember({ dataDir, out, address })
+    if (file === undefined || id === undefined) throw new UsageError("expected --group and --id")
     const stdout = createDataDirectory(out, (staging) => {
       const member = { id, group: readJson(file) as GroupConfig }
       return dataDir === undefined
@@ -62,6 +71,7 @@ export const RECOVER = Command.make(
 With --backup instead of --data-dir, fills the data directory of one member of a new group. Create
 that group with "quorate keygen", and run this command for each member.`,
     examples: [
+      "quorate recover --data-dir data-2 --out recovered",
       "quorate recover --data-dir data-2 --group group.json --id 2 --out recovered",
       "quorate recover --backup ledger.backup --group group.json --id 1 --out data-1"
     ]

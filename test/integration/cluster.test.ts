@@ -65,7 +65,7 @@ const setUp = async (protocol: Protocol<any, never>, definition: Definition, mac
   }
   const logs = (pattern: RegExp) =>
     eventually(() => expect(lines).toContainEqual(expect.stringMatching(pattern)))
-  return { addresses, start, startAll, quorate, connect, logs }
+  return { root, addresses, start, startAll, quorate, connect, logs }
 }
 
 const VALUE = "seven"
@@ -173,4 +173,39 @@ it("a leftover volume prevents a bootstrap, and is named, until it is emptied", 
   await leftover.stop()
   cluster.start(3, 3, "b")
   expect((await cluster.quorate(3, "bootstrap")).code).toBe(0)
+})
+
+it("a leftover volume that is a quorum by itself does not take over during a restart", async () => {
+  const cluster = await setUp(paxos(store), STORE, 3)
+  for (const [size, disk] of [
+    [1, "old"],
+    [3, "new"]
+  ] as const) {
+    const nodes = Array.from({ length: size }, (_, i) => cluster.start(i + 1, size, disk))
+    await cluster.quorate(size, "bootstrap")
+    await Promise.all(nodes.map(({ started }) => started))
+    await Promise.all(nodes.map(({ stop }) => stop()))
+  }
+  cluster.start(1, 3, "old")
+  await cluster.logs(/old-1 holds .*, whose list of nodes has grown: start the new nodes/)
+  const second = cluster.start(2, 3, "new")
+  await cluster.logs(/old-1 may belong to another cluster/)
+  await Promise.all([second.started, cluster.start(3, 3, "new").started])
+  await cluster.logs(/old-1 belongs to another cluster/)
+})
+
+it("quorate recover rebuilds a cluster from one node, which the others then join", async () => {
+  const cluster = await setUp(paxos(store), STORE, 3)
+  const old = cluster.startAll(3)
+  await cluster.quorate(3, "bootstrap")
+  await Promise.all(old.map(({ started }) => started))
+  await old[2]!.stop()
+  const { submit } = makePaxosClient(store)
+  await (await cluster.connect(Paxos.layer, 3)).runPromise(submit(PUT, LONG_TIMEOUT))
+  await Promise.all(old.map(({ stop }) => stop()))
+  const [from, to] = [join(cluster.root, "a-2"), join(cluster.root, "b-2")]
+  expect(await runQuorate(["recover", "--data-dir", from, "--out", to])).toMatchObject({ code: 0 })
+  for (const id of [2, 1, 3]) await cluster.start(id, 3, "b").started
+  const client = await cluster.connect(Paxos.layer, 3)
+  expect(await client.runPromise(submit(GET, LONG_TIMEOUT))).toMatchObject({ value: VALUE })
 })

@@ -212,8 +212,9 @@ export class ClusterMember {
     this.isStarting = false
     if (data === undefined) return
     void cancelAbandonedJoins(peers, identity, () => this.epoch.group, this.stopping.signal)
-    if (identity.hasJoined) return
-    saveIdentity(data, { ...identity, hasJoined: true })
+    const addresses = listAddresses(this.settings.template.nodes)
+    if (identity.hasJoined && `${identity.addresses}` === `${addresses}`) return
+    saveIdentity(data, { ...identity, addresses, hasJoined: true })
     await removeFormerMembers(data, identity.id)
   }
 

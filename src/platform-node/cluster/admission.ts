@@ -35,7 +35,7 @@ import {
   saveIdentity
 } from "./identity.ts"
 import { type ClusterView, decodeGroup, listAddresses, Peers } from "./peers.ts"
-import { describeRival, findRival } from "./rivals.ts"
+import { describeContest, describeRival, findRival } from "./rivals.ts"
 import {
   type Answer,
   type Change,
@@ -185,13 +185,16 @@ export class Admission {
       if (largest === undefined) return this.waitForBootstrap(statuses)
       return this.describeRemoval(largest) ?? this.join(largest)
     }
-    const rival = findRival(peers, member, this.group ?? member.group, { addresses, statuses })
+    const group = this.group ?? member.group
+    const rival = findRival(peers, member, group, { addresses, statuses })
     if (rival?.cluster !== member.rival?.cluster) {
       this.stored = { ...this.stored, member: { ...member, rival } }
       saveIdentity(data, this.stored.member!)
       return this.decide(statuses)
     }
     if (rival !== undefined) return describeRival(data.path, member, rival)
+    const contest = describeContest(peers, member, group, { addresses, statuses })
+    if (contest !== undefined) return `data directory ${data.path} ${contest}`
     const view = peers.view(member.cluster, statuses)
     // An interrupted join may have been canceled. It starts over, unless the quorum needs its vote.
     if (isIntact && !(isJoining && view.hasQuorum)) return member
@@ -287,6 +290,7 @@ export class Admission {
       key: this.getKey(),
       ...(this.isEmpty && { founder: { template: JSON.stringify(template), preparedMs } }),
       waitingFor: this.waitingFor,
+      yieldedTo: this.stored.member?.rival?.cluster ?? "",
       error
     })
   }

@@ -7,6 +7,7 @@
  * Invariants:
  * - A cluster that is serving never yields, so no foreign volume can stop it.
  * - A node does not start beside a rival that is serving. If both are starting, the newer one wins.
+ * - A small cluster does not start merely because it is quicker than a larger one at its addresses.
  * - A node that has yielded remembers it, and does not take over while its rival is merely down.
  */
 import type { NodeStatus } from "../../../gen/quorate/v1/cluster_pb.ts"
@@ -14,17 +15,22 @@ import type { GroupConfig } from "../../runtime/group/Group.ts"
 import type { MemberIdentity, Rival } from "./identity.ts"
 import { isServing, listAddresses, type Peers } from "./peers.ts"
 
+interface Survey {
+  readonly addresses: ReadonlyArray<string>
+  /** The responses from `addresses`, which include the member's own. */
+  readonly statuses: ReadonlyArray<NodeStatus>
+}
+
 /**
  * Returns the cluster to which a starting member must yield, if there is one.
  *
  * @param group the newest membership of the member's cluster that it knows
- * @param statuses the responses from `addresses`, which include the member's own
  */
 export const findRival = (
   peers: Peers,
   { cluster, rival }: MemberIdentity,
   group: GroupConfig,
-  { addresses, statuses }: { addresses: ReadonlyArray<string>; statuses: ReadonlyArray<NodeStatus> }
+  { addresses, statuses }: Survey
 ): Rival | undefined => {
   if (!group.durable || isServing(peers.view(cluster, statuses))) return undefined
   const own = listAddresses(group.nodes)
@@ -38,6 +44,34 @@ export const findRival = (
     addresses.includes(address) &&
     !statuses.some((it) => it.address === address && it.cluster !== rival!.cluster)
   return rival?.addresses.some(mayRemain) ? rival : undefined
+}
+
+/**
+ * Explains why a starting member must wait for a rival that has no quorum yet, if it must.
+ *
+ * A leftover volume can be a quorum by itself, and would win any race with the members of a newer
+ * cluster. It therefore waits while it does not outnumber them. If its list of nodes has grown, it
+ * also waits to hear from a majority of the list, because the new addresses may hold that cluster.
+ */
+export const describeContest = (
+  peers: Peers,
+  member: MemberIdentity,
+  group: GroupConfig,
+  { addresses, statuses }: Survey
+): string | undefined => {
+  const { cluster, addresses: known = addresses } = member
+  if (isServing(peers.view(cluster, statuses))) return undefined
+  const newer = statuses.filter((it) => it.cluster > cluster && it.yieldedTo !== cluster)
+  const hasGrown = addresses.some((address) => !known.includes(address))
+  const lacksMajority = hasGrown && 2 * (statuses.length - newer.length) <= addresses.length
+  if (!lacksMajority && newer.length < group.nodes.length) return undefined
+  if (newer.length === 0)
+    return `holds ${cluster}, whose list of nodes has grown: start the new nodes`
+  const others = newer.map(({ address }) => address).join(", ")
+  return (
+    `may belong to another cluster: it holds ${cluster}, but there is newer data at ${others}; ` +
+    "decide which should run here, and give the other's nodes empty directories"
+  )
 }
 
 export const describeRival = (path: string, own: MemberIdentity, rival: Rival): string =>

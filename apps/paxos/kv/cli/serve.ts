@@ -1,13 +1,15 @@
 /** `quorate-kv serve`, which runs one node as a process. */
+import * as ConfigProvider from "effect/ConfigProvider"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
+import { Group } from "quorate"
 import { Cluster } from "quorate/platform-node"
 import { Member, Replica } from "quorate/server"
 import { findMemberKey } from "#internal/platform-node"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
-import { GroupLayer, layerGroup } from "../../../cli/shared/connect.ts"
+import { layerGroup } from "../../../cli/shared/connect.ts"
 import { booleanFlag } from "../../../cli/shared/flags.ts"
 import {
   CLUSTER_SERVE_FLAGS,
@@ -44,10 +46,22 @@ const layerBackground = Layer.effectDiscard(
 ).pipe(Layer.provide(Paxos.layer))
 
 /** A member's ID differs from its position in the cluster once its disk has been replaced. */
-const layerStore = Layer.merge(Replica.layer(ReplicatedStore), Layer.effect(Member, Member))
+const layerStore = Layer.mergeAll(
+  Replica.layer(ReplicatedStore),
+  Layer.effect(Member, Member),
+  Layer.effect(Group, Group)
+)
+
+/** The node's client asks only that node, because another address may hold another cluster. */
+const layerOwnAddress = Layer.unwrap(
+  Effect.gen(function* () {
+    const variables = { QUORATE_NODES: (yield* Group).addresses.get((yield* Member).id) }
+    return ConfigProvider.layerAdd(ConfigProvider.fromUnknown(variables), { asPrimary: true })
+  })
+)
 
 const serveInCluster = layerBackground.pipe(
-  Layer.provide(GroupLayer),
+  Layer.provide(Layer.provide(Cluster.layerClient(), layerOwnAddress)),
   Layer.provide(Cluster.layer(layerStore, { name: "kv", faults: "crash", durable: true })),
   Layer.launch
 )
