@@ -175,23 +175,24 @@ it("a leftover volume prevents a bootstrap, and is named, until it is emptied", 
   expect((await cluster.quorate(3, "bootstrap")).code).toBe(0)
 })
 
-it("a leftover volume that is a quorum by itself does not take over during a restart", async () => {
+it.each([
+  ["an older", [1, 3]],
+  ["a newer", [3, 1]]
+])("%s volume that is a quorum by itself does not take over in a restart", async (_, sizes) => {
   const cluster = await setUp(paxos(store), STORE, 3)
-  for (const [size, disk] of [
-    [1, "old"],
-    [3, "new"]
-  ] as const) {
+  for (const size of sizes) {
+    const disk = size === 1 ? "lone" : "own"
     const nodes = Array.from({ length: size }, (_, i) => cluster.start(i + 1, size, disk))
     await cluster.quorate(size, "bootstrap")
     await Promise.all(nodes.map(({ started }) => started))
     await Promise.all(nodes.map(({ stop }) => stop()))
   }
-  cluster.start(1, 3, "old")
-  await cluster.logs(/old-1 holds .*, whose list of nodes has grown: start the new nodes/)
-  const second = cluster.start(2, 3, "new")
-  await cluster.logs(/old-1 may belong to another cluster/)
-  await Promise.all([second.started, cluster.start(3, 3, "new").started])
-  await cluster.logs(/old-1 belongs to another cluster/)
+  cluster.start(1, 3, "lone")
+  await cluster.logs(/lone-1 holds .*, whose list of nodes has grown: start the new nodes/)
+  const second = cluster.start(2, 3, "own")
+  await cluster.logs(/lone-1 may belong to another cluster/)
+  await Promise.all([second.started, cluster.start(3, 3, "own").started])
+  await cluster.logs(/lone-1 belongs to another cluster/)
 })
 
 it("quorate recover rebuilds a cluster from one node, which the others then join", async () => {

@@ -49,9 +49,9 @@ export const findRival = (
 /**
  * Explains why a starting member must wait for a rival that has no quorum yet, if it must.
  *
- * A leftover volume can be a quorum by itself, and would win any race with the members of a newer
- * cluster. It therefore waits while it does not outnumber them. If its list of nodes has grown, it
- * also waits to hear from a majority of the list, because the new addresses may hold that cluster.
+ * A foreign volume can be a quorum by itself, and would win any race with a larger cluster. A
+ * member that sees another cluster's data therefore needs a majority of the addresses on its side.
+ * So does a small cluster whose list has grown, because the new addresses may still be starting.
  */
 export const describeContest = (
   peers: Peers,
@@ -61,17 +61,20 @@ export const describeContest = (
 ): string | undefined => {
   const { cluster, addresses: known = addresses } = member
   if (isServing(peers.view(cluster, statuses))) return undefined
-  const newer = statuses.filter((it) => it.cluster > cluster && it.yieldedTo !== cluster)
-  const hasGrown = addresses.some((address) => !known.includes(address))
-  const lacksMajority = hasGrown && 2 * (statuses.length - newer.length) <= addresses.length
-  if (!lacksMajority && newer.length < group.nodes.length) return undefined
-  if (newer.length === 0)
-    return `holds ${cluster}, whose list of nodes has grown: start the new nodes`
-  const others = newer.map(({ address }) => address).join(", ")
-  return (
-    `may belong to another cluster: it holds ${cluster}, but there is newer data at ${others}; ` +
-    "decide which should run here, and give the other's nodes empty directories"
+  const foreign = statuses.filter(
+    (it) => it.cluster !== "" && it.cluster !== cluster && it.yieldedTo !== cluster
   )
+  const isMinority = (count: number): boolean => 2 * count <= addresses.length
+  if (!isMinority(statuses.length - foreign.length)) return undefined
+  if (foreign.length > 0)
+    return (
+      `may belong to another cluster: it holds ${cluster}, unlike ` +
+      `${foreign.map(({ address }) => address).join(", ")}; start the other nodes, or decide ` +
+      "which cluster should run here and give the other's nodes empty directories"
+    )
+  const hasGrown = addresses.some((address) => !known.includes(address))
+  if (!hasGrown || !isMinority(group.nodes.length)) return undefined
+  return `holds ${cluster}, whose list of nodes has grown: start the new nodes`
 }
 
 export const describeRival = (path: string, own: MemberIdentity, rival: Rival): string =>
