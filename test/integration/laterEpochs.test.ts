@@ -7,7 +7,7 @@ import { createConnectTransport } from "@connectrpc/connect-node"
 import { Effect } from "effect"
 import { StateMachine } from "quorate"
 import { paxos } from "quorate/consensus"
-import { NodeGroup } from "quorate/platform-node"
+import type { NodeGroup } from "quorate/platform-node"
 import type { Reconfigurator } from "quorate/server"
 import { assert, it } from "vitest"
 import { put } from "../../apps/paxos/kv/commands.ts"
@@ -15,7 +15,6 @@ import { store } from "../../apps/paxos/kv/store.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_pb.ts"
 import type { ReplicaEpochs } from "../../src/runtime/host/replicaEpochs.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
-import { makeTempDir } from "../support/processes/program.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 /** Starts a single-node group. */
@@ -59,11 +58,8 @@ it("a node on a public address rejects a new epoch that omits the keys", async (
 })
 
 it("a node logs a command's payload once, and starts a new log for the next epoch", async () => {
-  const dataDir = join(makeTempDir(), "data")
-  NodeGroup.createDataDir(dataDir)
-  const { address, group, reconfigurator } = await start({ security: "plaintext" }, () => ({
-    dataDir
-  }))
+  const { node, address, group, reconfigurator } = await start({ security: "plaintext" })
+  const dataDir = node.dataDir(1)
   const transport = createConnectTransport({ baseUrl: `http://${address}`, httpVersion: "2" })
   const value = "a value of some length".repeat(10)
   const { submit } = createClient(Paxos, transport)

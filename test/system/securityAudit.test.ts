@@ -40,7 +40,7 @@ describe("a group under attack", () => {
     expect(await attack(OPERATOR, OPEN)).toEqual({
       write: says(`${NO_KEY} write "app/x"`),
       read: says(`${NO_KEY} read "app/x"`),
-      grant: says("permission denied: an unauthenticated client cannot be an operator"),
+      grant: says("permission denied: an unauthenticated client is not an operator"),
       stored: "done",
       roles: 1
     })

@@ -90,9 +90,9 @@ const makeHost = (
   const { options, limits, epochs, byzantine } = parts
   const random = parts.random.fork()
   // A node without a disk starts by estimating the time from its peers' clocks. If the correct
-  // clocks are far apart, nodes reject different sessions, and a faulty node can then stall a call.
-  // A Byzantine group without disks therefore assumes a small skew (docs/concepts/limitations.md).
-  const needsSyncedClocks = options.durable === false && options.model === "byzantine"
+  // clocks are far apart, Byzantine peers that report false times can then stall the group, so
+  // runs that have Byzantine nodes but no disks keep the skew small.
+  const needsSyncedClocks = options.durable === false && byzantine.size > 0
   const skewMs = needsSyncedClocks ? random.below(200) : drawSkewMs(random)
   const previous = byzantine.has(node) ? undefined : options.previous
   const upgrade =
