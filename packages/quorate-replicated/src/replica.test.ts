@@ -128,3 +128,10 @@ it("a stopped replica cannot rule out an earlier attempt of a call with a key", 
   const keyed = replica.call("book", INPUT, { idempotencyKey: "a" })
   await expect(keyed).rejects.toBeInstanceOf(OutcomeUnknownError)
 })
+
+it("a halted replica cannot rule out a call that it has forwarded", async () => {
+  const replica = makeReplica({ leader: () => 2, forward: () => new Promise(() => {}) })
+  const call = replica.call("book", INPUT, {}, "1")
+  replica.close(new RejectedError("the state has a newer version", 503))
+  await expect(call).rejects.toBeInstanceOf(OutcomeUnknownError)
+})

@@ -426,7 +426,14 @@ export class ServiceReplica<State> {
   /** Fails all calls in flight, and rejects later calls. */
   close(reason: Error): void {
     this.closed ??= reason
-    for (const abortCall of this.pendingCalls) abortCall(reason)
+    // The leader may still execute these calls, so the reason must not pass for their rejection.
+    const interruption =
+      reason instanceof OutcomeUnknownError
+        ? reason
+        : new OutcomeUnknownError(
+            `replica has halted, but the command may execute: ${reason.message}`
+          )
+    for (const abortCall of this.pendingCalls) abortCall(interruption)
     for (const { reject } of this.indexWaiters.splice(0)) reject(reason)
     for (const call of this.outcomeListeners.keys()) this.settle(call, { kind: "notLeader" })
     this.applyWaiters.resolve()
