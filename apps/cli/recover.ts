@@ -4,7 +4,7 @@
  */
 
 import { readFileSync, writeFileSync } from "node:fs"
-import { dirname } from "node:path"
+import { basename, dirname } from "node:path"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import { bytesEqual, concatBytes, toHex } from "../../src/base/bytes.ts"
@@ -15,6 +15,7 @@ import { openDirectory } from "../../src/platform-node/files/fileDisk.ts"
 import { readJson, readKeyFile } from "../../src/platform-node/files/readText.ts"
 import type { GroupConfig } from "../../src/runtime/group/Group.ts"
 import { toGroupConfig } from "../../src/runtime/group/groupPlan.ts"
+import { QUARANTINED_EPOCHS_DIR } from "../../src/runtime/host/epochStore.ts"
 import { parseLastEndedEpoch } from "../../src/server/engine/replication/stateMachine.ts"
 import { buildRestoreWal } from "../../src/server/membership/recovery.ts"
 import { KEY_FILE } from "../../src/server/wal/scan.ts"
@@ -82,9 +83,10 @@ const recover = (survivor: Survivor, staging: string, out: string): string => {
   const { group, highestId, report } = recoverSurvivor(survivor, staging)
   if (findMemberKey(out) !== undefined)
     throw new CommandError(`${out} belongs to a new member: use a new or empty directory`)
-  // Quarantined epochs are a subdirectory of the directory that holds the key.
+  // The key of quarantined epochs is one level up, in the member's data directory.
   const { directory } = survivor
-  const key = findMemberKey(directory) ?? findMemberKey(dirname(directory))
+  const isQuarantined = basename(directory) === QUARANTINED_EPOCHS_DIR
+  const key = findMemberKey(isQuarantined ? dirname(directory) : directory)
   if (key !== undefined) openDirectory(staging).create(KEY_FILE, readFileSync(key))
   writeJson(`${out}.json`, group)
   return `${report}
