@@ -29,7 +29,7 @@ export interface MemberIdentity {
   readonly hasJoined: boolean
   /** Why this member must never run again, once its data is known to be corrupt or stale. */
   readonly dataLoss?: string
-  /** The list of nodes with which this member last started. See rivals.ts. */
+  /** The configured addresses at the last start, from which rivals.ts detects new addresses. */
   readonly addresses?: ReadonlyArray<string>
   /** The cluster to which this member has yielded. See rivals.ts. */
   readonly rival?: Rival | undefined

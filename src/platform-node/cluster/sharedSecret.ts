@@ -66,7 +66,7 @@ export const findRole = (text: string): KeyRole | undefined =>
 export const deriveRestrictedKey = ({ key }: PreSharedKey, role: KeyRole): PreSharedKey =>
   toPreSharedKey(createHmac("sha256", key).update(role).digest())
 
-/** Derives the key with which the holders of a secret, or anyone if there is none, make calls. */
+/** Derives the operators' signing key from the secret. Without a secret, anyone can derive it. */
 export const deriveOperator = (secret: PreSharedKey | undefined): Signer =>
   deriveSigner(
     createHmac("sha256", secret?.key ?? "")

@@ -570,7 +570,7 @@ export class Epochs {
     return this.hasPassed(live, next) || later.some((it) => this.hasReplaced(it, live))
   }
 
-  /** Returns true if a correct member of `later` has established it, or has ended `live`. */
+  /** Returns true if a correct member vouches that `later` no longer needs the earlier epoch. */
   private hasReplaced(later: LiveEpoch, { plan, ended }: LiveEpoch): boolean {
     const { system } = later.plan
     const established = later.established.ranks().map(system.member)
