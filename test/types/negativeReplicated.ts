@@ -3,7 +3,7 @@
 import { Schema } from "effect"
 import { command, type Replica, replicated, type StartOptions } from "quorate-replicated"
 import { checkReplicated } from "quorate-replicated/testing"
-import type { InputSchema as Standard } from "../../packages/quorate-replicated/src/command.ts"
+import type { InputSchema as Standard } from "../../packages/quorate-replicated/src/runSchema.ts"
 import { is } from "./assertions.ts"
 
 const Order = Schema.toStandardSchemaV1(Schema.Struct({ seat: Schema.String }))

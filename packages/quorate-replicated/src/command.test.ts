@@ -1,4 +1,6 @@
-import { expect, it } from "vitest"
+import { describe, expect, it } from "vitest"
+import { z } from "zod"
+import { z as z3 } from "zod/v3"
 import { checkInput, command } from "./command.ts"
 import { toError, toFailure } from "./errors.ts"
 
@@ -8,6 +10,30 @@ const check = async (...args: Parameters<typeof checkInput>) => checkInput(...ar
 it("checkInput rejects an asynchronous schema", async () => {
   const slow = command({ "~standard": { validate: () => Promise.reject("down") } }, () => {})
   await expect(check([slow], 1)).rejects.toThrow("schemas must be synchronous")
+})
+
+describe.each([
+  ["Zod 3", z3 as unknown as typeof z],
+  ["Zod 4", z]
+])("with %s, checkInput", (_, zod) => {
+  const fail = async () => {
+    await undefined
+    throw new Error("down")
+  }
+
+  it.each([
+    ["refinement", zod.number().refine(fail).refine(fail)],
+    ["transform", zod.number().transform(fail)],
+    ["union", zod.union([zod.number().superRefine(fail), zod.number().transform(fail)])]
+  ])("rejects an asynchronous %s that throws", async (_, schema) => {
+    const slow = command(schema as z.ZodType, () => {})
+    await expect(check([slow], 1)).rejects.toThrow("schemas must be synchronous")
+  })
+
+  it("passes on the exception of a synchronous transform", async () => {
+    const json = zod.string().transform((text) => JSON.parse(text))
+    await expect(check([command(json, () => {})], "{")).rejects.toThrow(SyntaxError)
+  })
 })
 
 it("checkInput leaves a schema's exception to the leader if the call has a key", async () => {

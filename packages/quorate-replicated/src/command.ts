@@ -1,38 +1,9 @@
 /** Validates the input of commands against their schemas and the size limit. */
 
-import {
-  decodeState,
-  decodeUnpacked,
-  encodeState,
-  isThenable,
-  NotSerializableError
-} from "quorate/internal"
+import { decodeState, decodeUnpacked, encodeState, NotSerializableError } from "quorate/internal"
 import { FIELDS_BYTES_MAX, RejectedError, type ValidationIssue } from "./errors.ts"
 import { findSubclass, readAll, trackReads } from "./inputFields.ts"
-import { InvalidStateError } from "./state/validState.ts"
-
-/**
- * A validation schema from any library that implements Standard Schema, such as Zod, Valibot or
- * Effect.
- *
- * @source Standard Schema, version 1: https://standardschema.dev
- */
-export interface InputSchema<Input, Output> {
-  /** The Standard Schema interface, which the schema library implements. */
-  readonly "~standard": {
-    readonly validate: (
-      value: unknown
-    ) => ValidationResult<Output> | Promise<ValidationResult<Output>>
-    readonly types?: { readonly input: Input; readonly output: Output } | undefined
-  }
-}
-type ValidationResult<Output> =
-  | { readonly value: Output; readonly issues?: undefined }
-  | { readonly issues: ReadonlyArray<Issue> }
-interface Issue {
-  readonly message: string
-  readonly path?: ReadonlyArray<PropertyKey | { readonly key: PropertyKey }> | undefined
-}
+import { type InputSchema, type Issue, runSchema } from "./runSchema.ts"
 
 /** A command with an input schema, which {@link command} returns. */
 export type CheckedCommand<State, Input, Output, Result> = {
@@ -73,18 +44,12 @@ type WithSchema = { readonly schema: InputSchema<unknown, unknown> }
 export const hasSchema = (command: object): command is WithSchema => "schema" in command
 
 /**
- * Returns the schema's output. A schema must be synchronous, like its command: waiting for it would
- * reorder calls, and let the caller and the leader reach different verdicts.
- *
+ * Returns the schema's output.
  * @throws RejectedError with `issues` if the schema rejects the input or ignores one of its fields
  */
 export const validate = ({ schema }: WithSchema, rawInput: unknown): unknown => {
   const { input, unread } = trackReads(rawInput)
-  const checked = schema["~standard"].validate(input)
-  if (isThenable(checked)) {
-    checked.then(undefined, () => {})
-    throw new InvalidStateError(NOT_SYNCHRONOUS)
-  }
+  const checked = runSchema(schema, input)
   if (checked.issues !== undefined)
     throw makeInputError(checked.issues.slice(0, ISSUES_MAX).map(normalizeIssue))
   readAll(checked.value)
@@ -94,9 +59,6 @@ export const validate = ({ schema }: WithSchema, rawInput: unknown): unknown => 
   throw makeInputError([{ path: field.split("."), message }], message)
 }
 
-const NOT_SYNCHRONOUS =
-  "schema returned a promise: schemas must be synchronous and must not throw; " +
-  "make asynchronous checks before the call"
 const ISSUES_MAX = 100
 
 /** Creates the error for input that violates a command's schema. */

@@ -1,6 +1,7 @@
 /** How replicas and remote clients expose the commands of a service. */
-import type { InputSchema } from "./command.ts"
+
 import type { CallOptions } from "./replica.ts"
+import type { InputSchema } from "./runSchema.ts"
 
 /** A caller may omit the input if the command declares none or accepts `undefined`. */
 type Method<Input, Result, Options> = undefined extends Input
