@@ -195,6 +195,22 @@ it.each([
   await cluster.logs(/lone-1 belongs to another cluster/)
 })
 
+it("a foreign volume at a new address does not keep a quorum from restarting", async () => {
+  const cluster = await setUp(paxos(store), STORE, 5)
+  for (const [size, disk] of [
+    [5, "foreign"],
+    [3, "own"]
+  ] as const) {
+    const nodes = Array.from({ length: size }, (_, i) => cluster.start(i + 1, size, disk))
+    await cluster.quorate(size, "bootstrap")
+    await Promise.all(nodes.map(({ started }) => started))
+    await Promise.all(nodes.map(({ stop }) => stop()))
+  }
+  cluster.start(5, 5, "foreign")
+  await cluster.logs(/foreign-5/)
+  await Promise.all([1, 2].map((id) => cluster.start(id, 5, "own").started))
+})
+
 it("quorate recover rebuilds a cluster from one node, which the others then join", async () => {
   const cluster = await setUp(paxos(store), STORE, 3)
   const old = cluster.startAll(3)

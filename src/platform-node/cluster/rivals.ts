@@ -52,6 +52,7 @@ export const findRival = (
  * A foreign volume can be a quorum by itself, and would win any race with a larger cluster. A
  * member that sees another cluster's data therefore needs a majority of the addresses on its side.
  * So does a small cluster whose list has grown, because the new addresses may still be starting.
+ * A cluster whose members have most of the addresses is not small, and ignores the other addresses.
  */
 export const describeContest = (
   peers: Peers,
@@ -61,10 +62,13 @@ export const describeContest = (
 ): string | undefined => {
   const { cluster, addresses: known = addresses } = member
   if (isServing(peers.view(cluster, statuses))) return undefined
+  const isMinority = (count: number): boolean => 2 * count <= addresses.length
+  const own = listAddresses(group.nodes)
   const foreign = statuses.filter(
     (it) => it.cluster !== "" && it.cluster !== cluster && it.yieldedTo !== cluster
   )
-  const isMinority = (count: number): boolean => 2 * count <= addresses.length
+  const isDisplaced = foreign.some(({ address }) => own.includes(address))
+  if (!isMinority(group.nodes.length) && !isDisplaced) return undefined
   if (!isMinority(statuses.length - foreign.length)) return undefined
   if (foreign.length > 0)
     return (
@@ -73,7 +77,7 @@ export const describeContest = (
       "which cluster should run here and give the other's nodes empty directories"
     )
   const hasGrown = addresses.some((address) => !known.includes(address))
-  if (!hasGrown || !isMinority(group.nodes.length)) return undefined
+  if (!hasGrown) return undefined
   return `holds ${cluster}, whose list of nodes has grown: start the new nodes`
 }
 
