@@ -1,8 +1,9 @@
+import { Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import { z } from "zod"
 import { z as z3 } from "zod/v3"
 import { checkInput, command } from "./command.ts"
-import { toError, toFailure } from "./errors.ts"
+import { RejectedError, toError, toFailure } from "./errors.ts"
 
 const check = async (...args: Parameters<typeof checkInput>) => checkInput(...args)
 
@@ -24,6 +25,8 @@ describe.each([
   it.each([
     ["refinement", zod.number().refine(fail).refine(fail)],
     ["transform", zod.number().transform(fail)],
+    ["preprocessor", zod.preprocess(fail, zod.number())],
+    ["fallback", zod.string().catch(fail as never)],
     ["union", zod.union([zod.number().superRefine(fail), zod.number().transform(fail)])]
   ])("rejects an asynchronous %s that throws", async (_, schema) => {
     const slow = command(schema as z.ZodType, () => {})
@@ -34,6 +37,13 @@ describe.each([
     const json = zod.string().transform((text) => JSON.parse(text))
     await expect(check([command(json, () => {})], "{")).rejects.toThrow(SyntaxError)
   })
+})
+
+it("checkInput does not report the exception of an Effect schema as an issue", async () => {
+  const json = Schema.String.check(Schema.makeFilter((text) => JSON.parse(text) !== null))
+  const parse = command(Schema.toStandardSchemaV1(json), () => {})
+  await expect(check([parse], "null")).rejects.toBeInstanceOf(RejectedError)
+  await expect(check([parse], "{")).rejects.not.toBeInstanceOf(RejectedError)
 })
 
 it("checkInput leaves a schema's exception to the leader if the call has a key", async () => {

@@ -32,46 +32,48 @@ export interface Issue {
   readonly path?: ReadonlyArray<PropertyKey | { readonly key: PropertyKey }> | undefined
 }
 
+type AnySchema = InputSchema<unknown, unknown>
 interface ZodSchema {
   safeParse(input: unknown): { data?: unknown; error?: { issues: ReadonlyArray<Issue> } }
-}
-
-/** @throws InvalidStateError if the schema is asynchronous, or else whatever the schema throws */
-export const runSchema = (
-  schema: InputSchema<unknown, unknown>,
-  input: unknown
-): ValidationResult<unknown> => {
-  const standard = schema["~standard"]
-  if (standard.vendor === "zod" && "safeParse" in schema) return runZod(schema as ZodSchema, input)
-  const result = standard.validate(input)
-  if (isThenable(result)) throw refusePromises([result])
-  return result
 }
 
 /** Browsers have no such hook, and an unhandled rejection does not end a page. */
 const promiseHooks = globalThis.process?.getBuiltinModule?.("node:v8").promiseHooks
 
 /**
- * Zod's Standard Schema interface turns every exception into a promise. Both of its interfaces
- * abandon the promise of an asynchronous check, which only a hook can then reach.
+ * Schema libraries abandon the promises of asynchronous callbacks, or mistake them for a passed
+ * check. Only a hook can reach those promises.
+ *
+ * @throws InvalidStateError if the schema creates a promise, or else whatever the schema throws
  */
-const runZod = (schema: ZodSchema, input: unknown): ValidationResult<unknown> => {
+export const runSchema = (schema: AnySchema, input: unknown): ValidationResult<unknown> => {
   const promises: Array<PromiseLike<unknown>> = []
   const stop = promiseHooks?.onInit((promise) => promises.push(promise))
   try {
-    const { data, error } = schema.safeParse(input)
-    return error === undefined ? { value: data } : { issues: error.issues }
+    const result = parse(schema, input)
+    if (isThenable(result)) promises.push(result)
+    else if (promises.length === 0) return result
   } catch (error) {
-    throw promises.length > 0 ? refusePromises([...promises]) : error
+    if (promises.length === 0) throw error
   } finally {
     stop?.()
   }
-}
-
-const refusePromises = (promises: ReadonlyArray<PromiseLike<unknown>>): Error => {
   for (const promise of promises) promise.then(undefined, () => {})
-  return new InvalidStateError(
-    "schema returned a promise: schemas must be synchronous; " +
+  throw new InvalidStateError(
+    "schema created a promise: schemas must be synchronous; " +
       "make asynchronous checks before the call"
   )
+}
+
+/** Restores an exception that Zod turns into a promise, or Effect into an issue with no path. */
+const parse = (schema: AnySchema, input: unknown) => {
+  const standard = schema["~standard"]
+  if (standard.vendor === "zod" && "safeParse" in schema) {
+    const { data, error } = (schema as ZodSchema).safeParse(input)
+    return error === undefined ? { value: data } : { issues: error.issues }
+  }
+  const result = standard.validate(input)
+  const issue = standard.vendor === "effect" && "issues" in result ? result.issues?.[0] : undefined
+  if (issue !== undefined && issue.path === undefined) throw new Error(issue.message)
+  return result
 }
