@@ -29,7 +29,9 @@ const setUp = async (protocol: Protocol<any, never>, definition: Definition, mac
   const lines: Array<string> = []
   vi.stubEnv("QUORATE_SECRET", SECRET)
   onTestFinished(() => void vi.unstubAllEnvs())
-  const list = (size: number) => addresses.slice(0, size).join()
+  // A negative size selects the last addresses.
+  const list = (size: number) =>
+    (size < 0 ? addresses.slice(size) : addresses.slice(0, size)).join()
   const start = (id: number, size: number, disk = "a", dataDir = `${disk}-${id}`) => {
     const variables = {
       QUORATE_NODES: list(size),
@@ -195,20 +197,33 @@ it.each([
   await cluster.logs(/lone-1 belongs to another cluster/)
 })
 
-it("a foreign volume at a new address does not keep a quorum from restarting", async () => {
-  const cluster = await setUp(paxos(store), STORE, 5)
-  for (const [size, disk] of [
-    [5, "foreign"],
-    [3, "own"]
-  ] as const) {
-    const nodes = Array.from({ length: size }, (_, i) => cluster.start(i + 1, size, disk))
-    await cluster.quorate(size, "bootstrap")
-    await Promise.all(nodes.map(({ started }) => started))
-    await Promise.all(nodes.map(({ stop }) => stop()))
+describe("two of three members, whose list has grown to five,", () => {
+  const restart = async (foreignSize: number) => {
+    const cluster = await setUp(paxos(store), STORE, 5)
+    for (const size of [-foreignSize, 3]) {
+      const disk = size < 0 ? "foreign" : "own"
+      const nodes = Array.from({ length: Math.abs(size) }, (_, i) =>
+        cluster.start(i + 1, size, disk)
+      )
+      await cluster.quorate(size, "bootstrap")
+      await Promise.all(nodes.map(({ started }) => started))
+      await Promise.all(nodes.map(({ stop }) => stop()))
+    }
+    cluster.start(5, 5, "foreign", `foreign-${foreignSize}`)
+    await eventually(async () => {
+      const { stdout } = await cluster.quorate(5, "status", "--json")
+      expect(JSON.parse(stdout).nodes[4]).not.toMatchObject({ state: "unreachable" })
+    })
+    return { ...cluster, members: [1, 2].map((id) => cluster.start(id, 5, "own").started) }
   }
-  cluster.start(5, 5, "foreign")
-  await cluster.logs(/foreign-5/)
-  await Promise.all([1, 2].map((id) => cluster.start(id, 5, "own").started))
+
+  it("start beside the volume of a smaller cluster", async () => {
+    await Promise.all((await restart(1)).members)
+  })
+
+  it("wait beside the volume of a larger cluster", async () => {
+    await (await restart(5)).logs(/own-1 may belong to another cluster/)
+  })
 })
 
 it("quorate recover rebuilds a cluster from one node, which the others then join", async () => {

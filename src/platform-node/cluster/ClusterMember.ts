@@ -269,6 +269,8 @@ export class ClusterMember {
       address: this.settings.address,
       cluster: identity.cluster,
       key: getOwnNode(identity).key!,
+      size: (node?.epochs().findLast(({ state }) => state === "active") ?? identity).group.nodes
+        .length,
       epochs: node === undefined ? [] : reportEpochs(node),
       isReady: this.isReady && !this.isStarting,
       fixedReason: node?.fixedReason ?? "",

@@ -290,6 +290,7 @@ export class Admission {
       key: this.getKey(),
       ...(this.isEmpty && { founder: { template: JSON.stringify(template), preparedMs } }),
       waitingFor: this.waitingFor,
+      size: (this.group ?? this.stored.member?.group)?.nodes.length ?? 0,
       yieldedTo: this.stored.member?.rival?.cluster ?? "",
       error
     })

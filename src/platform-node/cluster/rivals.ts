@@ -52,7 +52,7 @@ export const findRival = (
  * A foreign volume can be a quorum by itself, and would win any race with a larger cluster. A
  * member that sees another cluster's data therefore needs a majority of the addresses on its side.
  * So does a small cluster whose list has grown, because the new addresses may still be starting.
- * A cluster whose members have most of the addresses is not small, and ignores the other addresses.
+ * A cluster whose members have most of the addresses ignores a smaller one at the other addresses.
  */
 export const describeContest = (
   peers: Peers,
@@ -67,8 +67,8 @@ export const describeContest = (
   const foreign = statuses.filter(
     (it) => it.cluster !== "" && it.cluster !== cluster && it.yieldedTo !== cluster
   )
-  const isDisplaced = foreign.some(({ address }) => own.includes(address))
-  if (!isMinority(group.nodes.length) && !isDisplaced) return undefined
+  const isContested = foreign.some((it) => own.includes(it.address) || it.size >= own.length)
+  if (!isMinority(own.length) && !isContested) return undefined
   if (!isMinority(statuses.length - foreign.length)) return undefined
   if (foreign.length > 0)
     return (
