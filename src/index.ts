@@ -55,7 +55,6 @@ export type { QuorumRule } from "./quorum/quorumRule.ts"
 export type { VoteValue } from "./quorum/tally.ts"
 export type { Vote } from "./quorum/Vote.ts"
 export { Group, type GroupConfig, GroupConfigError } from "./runtime/group/Group.ts"
-export { rejectWeights } from "./runtime/group/requirements.ts"
 export type {
   CallerIdentity,
   CallIdentity,

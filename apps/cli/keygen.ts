@@ -25,12 +25,16 @@ import {
 } from "../../src/platform-node/files/systemError.ts"
 import { formatKeyShare, getSharePath } from "../../src/platform-node/keys/keyShares.ts"
 import { CLIENT_KEY_FILE, generateKey } from "../../src/platform-node/keys/nodeKeys.ts"
+import type { FaultModel } from "../../src/quorum/FaultModel.ts"
 import { GroupConfigError, StorageError } from "../../src/runtime/group/errors.ts"
 import { type GroupConfig, type ParsedGroup, parseGroup } from "../../src/runtime/group/Group.ts"
+import { deriveGroup, requiresDisk, validateGroup } from "../../src/runtime/group/requirements.ts"
 import { formatThresholdKeys, getThreshold } from "../../src/runtime/group/thresholdKeys.ts"
 import { MANIFEST_FILE } from "../../src/runtime/host/epochStore.ts"
+import { findThresholdPhase, type ProtocolSpec } from "../../src/server/engine/types/protocol.ts"
 import { KEY_FILE } from "../../src/server/wal/scan.ts"
 import { type Output, toHandler } from "./command.ts"
+import { loadProtocol } from "./loadProtocol.ts"
 import { CommandError, UsageError } from "./shared/errors.ts"
 import { booleanFlag, integerFlag, optional, stringFlag } from "./shared/flags.ts"
 import { withHelp } from "./shared/help.ts"
@@ -40,6 +44,9 @@ const countFlag = (name: string, min: number, description: string) =>
 
 const FLAGS = {
   group: optional(stringFlag("group", "NAME", "The name of the new group")),
+  protocol: optional(
+    stringFlag("protocol", "FILE[#EXPORT]", "Derive the group from a protocol's requirements")
+  ),
   nodes: countFlag("nodes", 1, "The number of nodes"),
   out: optional(stringFlag("out", "DIR", "The output directory")),
   faults: optional(
@@ -91,7 +98,8 @@ export const KEYGEN = Command.make(
     const { key, "data-dir": dataDir } = options
     if (dataDir !== undefined) allowOnly(options, "data-dir", "json")
     else if (key !== undefined) allowOnly(options, "key", "json")
-    else return createGroup(options)
+    else if (options.protocol === undefined) return createGroup(options)
+    else return loadProtocol(options.protocol).then((spec) => createGroupFor(options, spec))
     return createKey(options, dataDir === undefined ? { file: key! } : inDataDir(dataDir))
   })
 ).pipe(
@@ -108,6 +116,10 @@ export const KEYGEN = Command.make(
 In a crash-tolerant group, each node's key is also an operator key, for administrative
 calls. In a Byzantine group, add a separate key to "operators" in the group file.
 
+--protocol imports a module that exports a protocol, and chooses the fault model, f, durability
+and threshold keys that the protocol requires. By default, the group is the smallest that
+tolerates a fault. With --from, it checks that file instead.
+
 --from adds keys to a group file that has none. If that file already sets "clients", no client
 key is generated. With --replace, the command instead writes the next epoch's group file, in which
 a new node replaces a node that has lost its disk or its key.
@@ -116,6 +128,7 @@ If the nodes in the --from file already have keys, --threshold-keys deals only n
 membership needs its own shares, so --replace also deals new shares if the group has any.`,
     examples: [
       "quorate keygen --group bank --nodes 4 --durable --out keys",
+      "quorate keygen --group bank --protocol src/protocol.ts --out keys",
       "quorate keygen --from group.json --out keys",
       "quorate keygen --from group.json --threshold-keys --out keys",
       "quorate keygen --from keys/group.json --replace 2 --out next",
@@ -159,14 +172,38 @@ interface KeyFile {
   readonly publicKey: string
 }
 
-const createGroup = (options: Options): Output | Promise<Output> => {
+/** Fills in the flags that the protocol's requirements determine. */
+const createGroupFor = (given: Options, spec: ProtocolSpec): Output | Promise<Output> => {
+  const isDealing = given["threshold-keys"] || findThresholdPhase([spec]) !== undefined
+  const options = { ...given, protocol: undefined, "threshold-keys": isDealing }
+  if (options.replace !== undefined)
+    throw new UsageError("--replace cannot be combined with --protocol")
+  if (options.from !== undefined) return createGroup(options, spec)
+  const chosen = {
+    model: options.faults as FaultModel | undefined,
+    nodes: options.nodes ?? options.address?.length,
+    f: options.f
+  }
+  const { model, nodes, f } = deriveGroup(spec, chosen, "byzantine")
+  const durable = options.durable || requiresDisk(spec)
+  return createGroup({ ...options, faults: model, nodes, f, durable }, spec)
+}
+
+const checkRequirements = (spec: ProtocolSpec, { system, durable }: ParsedGroup): void => {
+  const problem = validateGroup([spec], system)
+  if (problem !== undefined) throw new CommandError(`${problem.reason}; ${problem.hint}`)
+  if (!durable && requiresDisk(spec))
+    throw new CommandError(`${spec.name} requires a durable group; set "durable": true`)
+}
+
+const createGroup = (options: Options, spec?: ProtocolSpec): Output | Promise<Output> => {
   const { out, from } = options
   if (out === undefined) throw new UsageError(USAGE)
   const file = join(out, "group.json")
   if (options.replace !== undefined) return replaceMember(options)
   const isDealing = options["threshold-keys"]
   if (isDealing && from !== undefined && hasNodeKeys(readGroupFile(from)))
-    return redeal(options, from)
+    return redeal(options, from, spec)
   const { nodes, ...rest } =
     from === undefined ? makeKeylessGroup(options) : readKeylessGroup(options, from)
   const clients = listClients(options, rest)
@@ -193,6 +230,7 @@ const createGroup = (options: Options): Output | Promise<Output> => {
     isDealing ? { ...config, thresholdKeys: undefined } : config,
     from ?? file
   )
+  if (spec !== undefined) checkRequirements(spec, group)
   const lines = owners.map((owner, i) => describeKey(owner, locations[i]!))
   const { faults, learners, isWeighted, totalWeight } = group.system
   const tolerated = isWeighted ? `a weight of ${faults} of ${totalWeight}` : faults
@@ -272,10 +310,11 @@ const withShares = async (
 }
 
 /** Deals threshold keys for a group whose nodes keep their private keys. */
-const redeal = (options: Options, from: string): Output | Promise<Output> => {
+const redeal = (options: Options, from: string, spec?: ProtocolSpec): Output | Promise<Output> => {
   allowOnly(options, "from", "out", "json", "threshold-keys")
   const config = { ...(readGroupFile(from) as object), thresholdKeys: undefined }
   const dealFor = parseOrThrow(config, from)
+  if (spec !== undefined) checkRequirements(spec, dealFor)
   return writeGroup(options, { config, dealFor, keys: [], json: {}, text: "new threshold keys\n" })
 }
 

@@ -1,5 +1,5 @@
 /** Reads the learner graph of a group from its file, and decides whether a node may run it. */
-import { type GroupProblem, type QuorumRule, type QuorumSystem, rejectWeights } from "quorate"
+import type { GroupProblem, QuorumRule, QuorumSystem } from "quorate"
 import { findProblem } from "./describe.ts"
 import {
   ACCEPTORS_MAX,
@@ -58,7 +58,7 @@ export const buildGraph = (system: QuorumSystem): LearnerGraph => {
  */
 export const checkGroup = (system: QuorumSystem): GroupProblem | undefined => {
   try {
-    return rejectWeights(system, "Heterogeneous Paxos") ?? findProblem(buildGraph(system))
+    return findProblem(buildGraph(system))
   } catch (error) {
     if (error instanceof LearnerGraphError) return error
     throw error

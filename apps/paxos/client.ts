@@ -69,7 +69,7 @@ export const makeClient = <Op extends DescMessage, Res extends DescMessage>(
   const readEach = (operation: MessageInitShape<Op>, options?: CallOptions) => {
     const query = { ...StateMachine.encodeOperation(stateMachine, operation), latest: true }
     return Paxos.use((paxos) =>
-      paxos.read(query, { ...options, policy: Quorum.named("elect") })
+      paxos.read(query, { ...options, policy: Quorum.named("elect", "quorum") })
     ).pipe(
       Effect.map((votes) =>
         votes.map(({ message }) => StateMachine.decodeResult(stateMachine, message))

@@ -325,7 +325,7 @@ export const preVoteReply: On<"preVoteReply"> = {
     if (message.stepsDown) return update.transferBallot(message.promised)
     if (number !== state.pendingPreVote) return []
     if (!message.granted) return update.progress({ ...state.progress, isPreVoteRejected: true })
-    if (!votes.agreed(system.named("elect"))) return []
+    if (!votes.agreed(context.quorums.elect)) return []
     // Since it sent the request, this node may have made progress or promised another candidate.
     if (!hasLeaderTimedOut(state, system)) return []
     return prepareAbove(Math.max(...votes.matching.map(({ message: m }) => m.promised)), context)

@@ -139,7 +139,7 @@ export const accept: On<"accept"> = {
  */
 export const getVoteRecipients = (self: NodeId, leader: NodeId, system: QuorumSystem) => {
   if (self === leader) return "all"
-  const quorum = system.named("accept")
+  const quorum = system.named("accept", system.quorum)
   const recipients = system.members.filter(
     (node) => node === self || node === leader || !system.isQuorum([leader, node], quorum)
   )

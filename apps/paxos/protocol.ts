@@ -70,6 +70,9 @@ export const makePaxosParts = <State, Op extends DescMessage, Res extends DescMe
     // A chosen slot is already durable on a quorum, so results need not wait for a local fsync.
     stateMachine: { ...Replication.toSpec(stateMachine), sendBeforeSync: true },
     timers: { tick, catchUp, requestTransfer, raiseBallot, dispute },
+    requires: { faults: "crash" },
+    // A group file can replace the majorities with flexible quorums.
+    quorums: { elect: "quorum", accept: "quorum" },
     intersecting: [["elect", "accept"]],
     // Report no leader (0) once progress has stalled. A leader that has lost its quorum cannot
     // commit anything, but `getLeader` returns that leader until this node sees a higher ballot.

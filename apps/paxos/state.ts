@@ -76,6 +76,7 @@ interface Declarations {
   readonly volatile: Volatile
   readonly record: typeof RecordSchema
   readonly lanes: "slots" | "ballots" | "preVotes" | "preVoteReplies" | "replicas"
+  readonly quorums: "elect" | "accept"
   readonly timers: "tick" | "catchUp" | "requestTransfer" | "raiseBallot" | "dispute"
   readonly command: typeof CommandSchema
   readonly query: Replication.Query

@@ -91,6 +91,7 @@ export const pbft = <State, Op extends DescMessage, Res extends DescMessage>(
       evolve,
       lookup,
       shouldFetch: ({ state, index, name }) => isInNewView(state, index, name),
+      requires: { faults: "byzantine" },
       checkGroup,
       lanes: {
         slots: { window: WINDOW, rounds: "latest", manualWatermark: true },

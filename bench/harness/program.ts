@@ -8,6 +8,7 @@ import { pathToFileURL } from "node:url"
 import { Effect } from "effect"
 import type { FaultModel, Protocol } from "quorate"
 import { type Attack, Simulation } from "quorate/testing"
+import { deriveGroup } from "../../src/runtime/group/requirements.ts"
 import { connect, type ServiceKey, serve, writeGroup } from "./quorate.ts"
 import type { ClusterBench, Measurement, Settings } from "./types.ts"
 
@@ -19,8 +20,8 @@ export interface Program<Self> {
   /** The generated service class. */
   readonly service: ServiceKey<Self, any>
   readonly protocol: BySettings<Protocol<Self, never>>
-  /** The group's fault model. */
-  readonly faults: FaultModel
+  /** The group's fault model. Defaults to the model that the protocol requires, or else crash. */
+  readonly faults?: FaultModel
   /** Whether nodes use a write-ahead log. Defaults to true. */
   readonly durable?: boolean
   /** The operation to measure, which the client runs repeatedly. */
@@ -40,7 +41,11 @@ const resolveSetting = <A extends object>(given: BySettings<A>, settings: Settin
   typeof given === "function" ? given(settings) : given
 
 export const makeBench = <Self>(description: string, program: Program<Self>): ClusterBench => {
-  const { service, protocol, faults, durable = true, call, attack, setup = Effect.void } = program
+  const { service, protocol, durable = true, call, attack, setup = Effect.void } = program
+  const smallest = deriveGroup(typeof protocol === "function" ? {} : protocol.spec, {
+    model: program.faults
+  })
+  const faults = smallest.model
   const isByzantine = faults !== "crash"
   return {
     kind: "cluster",
@@ -48,10 +53,14 @@ export const makeBench = <Self>(description: string, program: Program<Self>): Cl
     transports: ["http2", "tcp"],
     security: isByzantine ? ["encrypted"] : ["plaintext", "encrypted"],
     faults: attack === undefined ? ["crash", "pause"] : ["crash", "pause", "byzantine"],
-    nodes: isByzantine ? 4 : 3,
+    nodes: smallest.nodes,
     inflight: 64,
     payloadBytes: 16,
-    prepare: (settings) => writeGroup(settings, { faults, durable }),
+    prepare: (settings) => {
+      const { spec } = resolveSetting(protocol, settings)
+      const { f } = deriveGroup(spec, { model: faults, nodes: settings.nodes })
+      return writeGroup(settings, { faults, durable, f })
+    },
     node: (settings, id) => {
       const isAttacking = settings.fault === "byzantine" && id === 1
       return serve(
@@ -99,7 +108,7 @@ const measureSimulated = async <Self>(
         seconds,
         warmupSeconds,
         costUs: COST_US,
-        model: program.faults,
+        ...(program.faults && { model: program.faults }),
         ...(ratePerSec !== undefined && { ratePerSec }),
         ...(sites && { sites, site: sites.names[sites.client]! }),
         ...(settings.fault && { faults: [{ node: 1, afterSeconds: seconds / 3, ...attack }] })
@@ -131,7 +140,7 @@ export const loadProgram = async (file: string): Promise<ClusterBench> => {
       next(name, SHARED_PACKAGES.test(name) ? { ...context, parentURL: import.meta.url } : context)
   })
   const { default: program = {} } = await import(pathToFileURL(resolve(file)).href)
-  const lacking = ["service", "protocol", "faults", "call"].filter((it) => !(it in program))
+  const lacking = ["service", "protocol", "call"].filter((it) => !(it in program))
   if (lacking.length === 0) return makeBench(file, program)
   throw new Error(
     `invalid default export in ${file}: missing ${lacking.join(", ")} ` +

@@ -28,7 +28,7 @@ const writeGroupFile = ({ directory, addresses }: ClusterSettings, id: number): 
 
 export const writeGroup = async (
   settings: ClusterSettings,
-  { faults, durable }: { readonly faults: FaultModel; readonly durable: boolean }
+  { faults, durable, f }: { faults: FaultModel; durable: boolean; f?: number | undefined }
 ): Promise<void> => {
   const { security } = settings
   const hasKeys = security !== "plaintext"
@@ -41,7 +41,7 @@ export const writeGroup = async (
   const isTooSmall = keys.length < (faults === "crash" ? 3 : 4)
   const { transport } = settings
   const config = { group: "bench", faults, durable, security, clients: "any", transport }
-  const shape = { ...config, ...(isTooSmall && { f: 0 }) }
+  const shape = { ...config, f: isTooSmall ? 0 : f }
   const nodes = keys.map((key, i) => ({ id: i + 1, ...key }))
   await writeFile(join(settings.directory, GROUP_FILE), JSON.stringify({ ...shape, nodes }))
 }

@@ -2,25 +2,23 @@
  * Erasure-coded reliable broadcast. The member with the lowest ID is the dealer.
  * @source Cachin and Tessaro, Asynchronous verifiable information dispersal, SRDS 2005
  */
-import { type GroupProblem, type QuorumSystem, rejectWeights } from "quorate"
+import type { GroupProblem, QuorumSystem } from "quorate"
 import { getThreshold, isConsistent, isFragmentOf, reconstruct, toFragments } from "./fragments.ts"
 import { Avid } from "./gen/avid/v1/avid_quorate.ts"
 import { HASH_BYTES } from "./merkle.ts"
 import { SHARDS_MAX } from "./reedSolomon.ts"
 
-/** Each node holds one fragment, so every quorum must contain enough correct nodes to decode. */
-const checkGroup = (system: QuorumSystem): GroupProblem | undefined => {
-  if (system.model !== "byzantine")
-    return { reason: "AVID requires Byzantine quorums", hint: 'set "faults" to "byzantine"' }
-  if (system.learners !== undefined)
-    return { reason: "AVID does not support learners", hint: "remove the learners" }
-  if (system.size > SHARDS_MAX)
-    return { reason: `AVID supports at most ${SHARDS_MAX} nodes`, hint: "use a smaller group" }
-  return rejectWeights(system, "AVID")
-}
+const checkGroup = ({ size }: QuorumSystem): GroupProblem | undefined =>
+  size > SHARDS_MAX
+    ? { reason: `AVID supports at most ${SHARDS_MAX} nodes`, hint: "use a smaller group" }
+    : undefined
 
 export const AvidNode = Avid.protocol(
-  { checkGroup },
+  {
+    // Each node holds one fragment, so every quorum must contain enough correct nodes to decode.
+    requires: { faults: "byzantine", nodesMin: (f) => 3 * f + 1, unweighted: true },
+    checkGroup
+  },
   {
     disperse: ({ message, self, system, forward, wait }) => {
       if (self !== system.member(0)) return wait

@@ -46,6 +46,8 @@ export const FastPaxosNode = FastPaxos.protocol(
       }
     },
     lanes: { decision: { rounds: "latest" } },
+    requires: { faults: "crash" },
+    quorums: { classic: "quorum", fast: ({ n }) => Math.ceil((3 * n) / 4) },
     // The Quorum Requirement, which ensures that at most one value satisfies Observation 4.
     intersecting: [
       ["classic", "classic"],
@@ -84,11 +86,11 @@ export const FastPaxosNode = FastPaxos.protocol(
       ...lane,
       agreeOn: ({ vote }) => (vote ? [vote.round, vote.text] : "no vote"),
       heard: {
-        classic: ({ votes, round, system, calls, forward, wait }) => {
+        classic: ({ votes, round, quorums, calls, forward, wait }) => {
           const text =
             pick(
               votes.all.map(({ message }) => message.vote),
-              (text) => votes.for([FAST, text]).canAgree(system.named("fast"))
+              (text) => votes.for([FAST, text]).canAgree(quorums.fast)
             ) ?? calls.oldest?.message.text
           return text === undefined ? wait : forward.accept({ round, text })
         }
@@ -106,8 +108,8 @@ export const FastPaxosNode = FastPaxos.protocol(
       ...lane,
       agreeOn: (m) => m.text,
       agreed: {
-        classic: ({ votes, round, system, calls, persist, reply, wait }) =>
-          round === FAST && !votes.agreed(system.named("fast"))
+        classic: ({ votes, round, quorums, calls, persist, reply, wait }) =>
+          round === FAST && !votes.agreed(quorums.fast)
             ? wait
             : [
                 persist.chosen(votes.value),
@@ -117,13 +119,13 @@ export const FastPaxosNode = FastPaxos.protocol(
       heard: {
         // Coordinated recovery: a phase 2b message of the fast round also serves as a phase 1b
         // message for the next round, so that round's coordinator can start with phase 2a.
-        classic: ({ votes, round, self, system, forward, wait }) => {
+        classic: ({ votes, round, self, system, quorums, forward, wait }) => {
           const next = FAST + 1
           if (round !== FAST || self !== Ballot.getLeader(next, system)) return []
           if (votes.count === votes.all.length) return wait
           const text = pick(
             votes.all.map(({ message }) => message),
-            (text) => votes.for(text).canAgree(system.named("fast"))
+            (text) => votes.for(text).canAgree(quorums.fast)
           )
           return forward.accept({ round: next, text: text! })
         }

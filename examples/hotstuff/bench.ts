@@ -6,7 +6,6 @@ import { HotStuffNode } from "./hotstuff.ts"
 export default {
   service: HotStuff,
   protocol: HotStuffNode,
-  faults: "byzantine",
   call: HotStuff.use((hotStuff) => hotStuff.submit({ amount: 1 })),
   attack: equivocating
 }

@@ -206,6 +206,7 @@ const blocks = {
 
 export const HotStuffNode = HotStuff.protocol(
   {
+    requires: { faults: "byzantine" },
     state: (): State => ({
       view: 0,
       voted: GENESIS,

@@ -7,7 +7,6 @@ import { mysticeti } from "./mysticeti.ts"
 export default {
   service: Mysticeti,
   protocol: mysticeti(counter),
-  faults: "byzantine",
   call: add(1),
   attack: equivocating
 }

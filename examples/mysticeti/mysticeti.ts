@@ -320,6 +320,7 @@ export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
   const { depth, timeoutMs } = settings
   return Mysticeti.protocol(
     {
+      requires: { faults: "byzantine" },
       state: ({ system }): State => ({
         depth: depth + getFaultyRoundsMax(system),
         dag: new Map(),

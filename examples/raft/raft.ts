@@ -49,6 +49,7 @@ const terms = { lane: "terms", index: () => 1, round: (m: { term: number }) => m
 
 export const RaftNode = Raft.protocol(
   {
+    requires: { faults: "crash" },
     state: (): State => ({ currentTerm: 0, votedFor: 0, log: new Map(), last: 0 }),
     volatile: (): Volatile => ({ role: FOLLOWER, appended: 0 }),
     record: RecordSchema,

@@ -7,7 +7,6 @@ import { simplex } from "./simplex.ts"
 export default {
   service: Simplex,
   protocol: simplex(counter),
-  faults: "byzantine",
   call: add(1),
   attack: equivocating
 }

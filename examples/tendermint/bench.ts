@@ -6,7 +6,6 @@ import { TendermintNode } from "./tendermint.ts"
 export default {
   service: Tendermint,
   protocol: TendermintNode,
-  faults: "byzantine",
   call: Tendermint.use((tendermint) => tendermint.submit({ amount: 1 })),
   attack: equivocating
 }

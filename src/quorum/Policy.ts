@@ -123,10 +123,15 @@ export const quorum = <R>(): Policy<R, ReadonlyArray<Vote<R>>, "replies"> =>
 
 /**
  * Waits for a quorum that the group file defines under `name`, and returns its replies sorted by
- * node ID. Falls back to {@link quorum} if the name is not defined.
+ * node ID. If the name is not defined, the call fails with `invalid_argument`.
+ *
+ * @param fallback pass `"quorum"` to use the standard quorum if the name is not defined
  */
-export const named = <R>(name: string): Policy<R, ReadonlyArray<Vote<R>>, "replies"> =>
-  collect((system) => system.named(name))
+export const named = <R>(
+  name: string,
+  fallback?: "quorum"
+): Policy<R, ReadonlyArray<Vote<R>>, "replies"> =>
+  collect((system) => system.named(name, fallback && system.quorum))
 
 /**
  * Creates a pair of policies for read quorums and write quorums, without defining them in the group

@@ -113,9 +113,12 @@ export interface QuorumSystem {
   readonly all: Quorum
   /**
    * Returns the quorum that the group file defines under this name, in `quorums` or `learners`.
-   * Falls back to {@link quorum} if the name is not defined.
+   * Handlers read the quorums that their protocol declares from `quorums` instead.
+   *
+   * @param fallback the result if the group file does not define the name
+   * @throws RangeError if the name is not defined and there is no `fallback`
    */
-  readonly named: (name: string) => Quorum
+  readonly named: (name: string, fallback?: Quorum) => Quorum
   /** The custom quorum rules from the group file's `quorums`. */
   readonly rules: QuorumRules
   /** Returns a member's index in {@link members}, or -1 if the node is not a member. */
@@ -212,7 +215,11 @@ export const makeQuorumSystem = (
       },
       ...view,
       all: makeThresholdQuorum("all", size, size),
-      named: (name: string) => named.get(name) ?? view.quorum,
+      named: (name: string, fallback?: Quorum) => {
+        const quorum = named.get(name) ?? fallback
+        if (quorum !== undefined) return quorum
+        throw new RangeError(`unknown quorum "${name}": add it to "quorums" in the group file`)
+      },
       member: (rank: number) => {
         const node = sorted[rank]
         assert(node !== undefined, "rank must be an integer below the group size")
@@ -296,32 +303,41 @@ const getNamedRules = ({
 
 /** Returns the standard quorum, followed by every named quorum and learner quorum. */
 export const listQuorums = (system: QuorumSystem): ReadonlyArray<Quorum> => {
-  return [system.quorum, ...Array.from(getNamedRules(system).keys(), system.named)]
+  return [system.quorum, ...Array.from(getNamedRules(system).keys(), (name) => system.named(name))]
 }
 
 /**
  * Checks that the named quorums always have a common member, which must be a correct member in a
  * Byzantine group. Returns `undefined` if they do. Otherwise, returns an error message that shows a
  * counterexample or states that the rules are too complex to check.
+ *
+ * @param sizes the weights that quorums without a rule need. Any other name is the standard quorum.
  */
 export const checkIntersection = (
   system: QuorumSystem,
-  names: ReadonlyArray<string>
+  names: ReadonlyArray<string>,
+  sizes?: ReadonlyMap<string, number>
 ): string | undefined => {
   const { members, model, faults, totalWeight, isWeighted, rules, learners, learner } = system
   const weights = isWeighted ? members.map(system.weightOf) : undefined
-  const defaultRule = learners
-    ? getQuorumRule(learners, learner)
-    : { needed: getQuorumSize(model, totalWeight, faults), of: members, weights }
   const namedRules = getNamedRules({ rules, learners })
-  // Two standard quorums intersect by construction, and a search over many weights could be slow.
-  if (isWeighted && names.length <= 2 && !names.some((name) => namedRules.has(name)))
-    return undefined
-  const ruleOf = (name: string) => namedRules.get(name) ?? defaultRule
+  const ruleOf = (name: string) =>
+    namedRules.get(name) ??
+    (learners
+      ? getQuorumRule(learners, learner)
+      : {
+          needed: sizes?.get(name) ?? getQuorumSize(model, totalWeight, faults),
+          of: members,
+          weights
+        })
   const common =
     learners === undefined
       ? { needed: getOneCorrectSize(model, totalWeight, faults), of: members, weights }
       : getOneCorrectRule(learners, learner)
+  // Large enough thresholds always intersect, and a search over many weights could be slow.
+  const excluded = names.reduce((sum, name) => sum + totalWeight - ruleOf(name).needed, 0)
+  const areThresholds = !learners && !names.some((name) => namedRules.has(name))
+  if (areThresholds && totalWeight - excluded >= common.needed) return undefined
   const counterexample = findDisjointQuorums(members, names.map(ruleOf), common)
   if (counterexample === undefined) return undefined
   if (counterexample === "unknown")

@@ -53,7 +53,7 @@ describe("a weighted quorum system", () => {
       const system = makeSystem(weights, model, { some: { needed: 1 + (pick % of.length), of } })
       const { isQuorum, oneCorrect, named } = system
       const [standard, some] = ["default", "some"].map((name) =>
-        listSubsets(of).filter((set) => isQuorum(set, named(name)))
+        listSubsets(of).filter((set) => isQuorum(set, named(name, system.quorum)))
       )
       const holds = standard!.every((a) =>
         some!.every((b) => isQuorum(intersect(a, b), oneCorrect))

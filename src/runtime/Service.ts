@@ -43,7 +43,7 @@ import type {
   Unary
 } from "./protocol/method.ts"
 import type { Protocol } from "./protocol/protocol.ts"
-import type { HookContext, Stateful, StatefulContext } from "./protocol/stateful.ts"
+import type { HookContext, QuorumsContext, Stateful, StatefulContext } from "./protocol/stateful.ts"
 import * as internal from "./serviceClass.ts"
 import type { Transport } from "./transport/Transport.ts"
 
@@ -153,6 +153,7 @@ interface ProtocolFactory<Self, M> {
     Q = never,
     Del extends DescMessage = never,
     Vol extends object = never,
+    N extends string = never,
     P0 extends Value = Value,
     P1 extends Value = Value,
     P2 extends Value = Value,
@@ -167,14 +168,15 @@ interface ProtocolFactory<Self, M> {
     P11 extends Value = Value
   >(
     this: ExhaustiveHandlers<M, A>,
-    stateful: Stateful<M, State, Rec, L, T, Cmd, App, R, Q, Del, Vol>,
+    stateful: Stateful<M, State, Rec, L, T, Cmd, App, R, Q, Del, Vol, N>,
     handlers: Handlers<
       M,
-      StatefulContext<M, State, Rec, L, T, Cmd, Q, Vol>,
+      StatefulContext<M, State, Rec, L, T, Cmd, Q, Vol> & QuorumsContext<N>,
       L,
       StateMachineInputs<MessageInitShape<Cmd>, MessageInitShape<Del>>,
       A,
-      Projections<M, [P0, P1, P2, P3, P4, P5, P6, P7, P8, P9, P10, P11]>
+      Projections<M, [P0, P1, P2, P3, P4, P5, P6, P7, P8, P9, P10, P11]>,
+      NoInfer<N>
     > &
       AgreeOn<M, Projections<M, [P0, P1, P2, P3, P4, P5, P6, P7, P8, P9, P10, P11]>> &
       LaneKeys<M, L>
@@ -273,7 +275,10 @@ export interface Declaration {
   readonly command: DescMessage
   /** The query type of the state machine's `read` function, or `never` if there is none. */
   readonly query: unknown
+  /** The union of the names in `quorums`, if the protocol declares any. */
+  readonly quorums?: string
 }
+type QuorumsOf<D> = D extends { readonly quorums: infer N extends string } ? N : never
 type VolatileOf<D> = D extends { readonly volatile: infer Vol } ? Vol : never
 /**
  * The type of a handler that is defined outside the call to `protocol`, such as in its own file.
@@ -294,11 +299,13 @@ export type HandlerOf<Self, D extends Declaration, K extends keyof MethodsOf<Sel
     MessageInitShape<D["command"]>,
     D["query"],
     VolatileOf<D>
-  >,
+  > &
+    QuorumsContext<QuorumsOf<D>>,
   D["lanes"],
   StateMachineInputs<MessageInitShape<D["command"]>, never>,
   K extends KeyOf<MethodsOf<Self>, "stream"> ? StreamResult<MethodsOf<Self>, K> : Step,
-  Value
+  Value,
+  QuorumsOf<D>
 > &
   (MethodsOf<Self>[K] extends { readonly call: "phase" }
     ? { readonly lane: D["lanes"]; readonly index: (message: Input<MethodsOf<Self>, K>) => number }
@@ -322,6 +329,7 @@ export type HookOf<Self, D extends Declaration, Event = unknown> = (
     D["query"],
     VolatileOf<D>
   > &
+    QuorumsContext<QuorumsOf<D>> &
     Event
 ) => Step
 

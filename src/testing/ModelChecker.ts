@@ -12,6 +12,7 @@ import type { Scope } from "effect/Scope"
 import { formatCount } from "../base/formatCount.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { QuorumRules } from "../quorum/QuorumSystem.ts"
+import { deriveGroup } from "../runtime/group/requirements.ts"
 import type { InputInit, KeyOf } from "../runtime/protocol/method.ts"
 import type { Protocol } from "../runtime/protocol/protocol.ts"
 import type { MethodsOf } from "../runtime/Service.ts"
@@ -72,7 +73,8 @@ export interface Options<Self, R = never, M = MethodsOf<Self>> extends LearnerOp
   readonly byzantineClient?: boolean
   /**
    * The IDs of the Byzantine nodes. Setting it, even to `[]`, selects the Byzantine fault model.
-   * @defaultValue none: the group tolerates crash faults only, unless it has `learners`
+   * @defaultValue none: the group has the fault model that the protocol requires. If the protocol
+   * allows either, the group tolerates crash faults only, unless it has `learners`.
    */
   readonly byzantine?: ReadonlyArray<NodeId>
   /**
@@ -341,9 +343,9 @@ const prepare = <Self, R>(
     const { timers = clock.steps === 0 ? 1 : 0 } = options
     const { weights, quorums, learners, agree, allowStalls } = options
     const { statesMax = 20_000_000 } = options
-    const model = byzantine === undefined && learners === undefined ? "crash" : "byzantine"
-    const group = { model, weights, quorums, learners, agree, allowStalls } as const
-    const system = buildInitialSystem(spec, group, nodes)
+    const { model } = deriveGroup(spec, { model: (byzantine ?? learners) && "byzantine" })
+    const group = { spec, model, weights, quorums, learners, agree, allowStalls }
+    const system = buildInitialSystem(group, nodes)
     const ids = system.members
     const identities = new Identities(spec, ids)
     const calls = makeCalls(spec, options, identities)

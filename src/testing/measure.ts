@@ -15,6 +15,7 @@ import { CallTable } from "../client/callTable.ts"
 import type { CallSpec } from "../client/callTypes.ts"
 import type { FaultModel } from "../quorum/FaultModel.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
+import { deriveGroup } from "../runtime/group/requirements.ts"
 import type { Attack } from "../runtime/host/Attack.ts"
 import { makeAttackPorts } from "../runtime/host/attackPorts.ts"
 import type { Protocol } from "../runtime/protocol/protocol.ts"
@@ -92,7 +93,7 @@ export interface MeasureOptions extends Pick<Options<never>, "f" | "quorums" | "
   readonly nodes: number
   /**
    * The fault model, which determines the quorum sizes.
-   * @defaultValue "crash"
+   * @defaultValue the model that the protocol requires, or else "crash"
    */
   readonly model?: FaultModel
   /** The CPU costs of each node, in microseconds. */
@@ -259,14 +260,14 @@ class MeasuredGroup {
   readonly work = { messages: 0, timedMessages: 0, busyMs: 0 }
 
   constructor(spec: ProtocolSpec, options: MeasureOptions, services: Context.Context<never>) {
-    const { nodes, model = "crash", sites, faults = [] } = options
+    const { nodes, sites, faults = [] } = options
     if (sites !== undefined) checkSites(sites)
     checkFaults(faults, nodes)
     this.uplinks = makeUplinks(sites)
     this.options = options
     this.limits = { ...LIMITS, ...options.limits }
     const { time, random, limits } = this
-    this.system = buildInitialSystem(spec, { ...options, model }, nodes)
+    this.system = buildInitialSystem({ ...options, ...deriveGroup(spec, options), spec }, nodes)
     const ids = this.system.members
     const nowMs = this.clock.nowMs
     this.effectServices = makeProgramServices(random, nowMs, (run, delayMs = 0) => {

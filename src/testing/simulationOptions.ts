@@ -21,8 +21,7 @@ import type {
 type CallName<M> = KeyOf<M, "multiparty"> | KeyOf<M, "unary">
 
 /**
- * The group, workload and faults of a simulation. Set either `nodes` or `group`, and at least one
- * of `calls` and `clients`.
+ * The group, workload and faults of a simulation. Set at least one of `calls` and `clients`.
  *
  * @typeParam Self the generated service class
  * @typeParam R the Effect services that `clients` require
@@ -30,7 +29,10 @@ type CallName<M> = KeyOf<M, "multiparty"> | KeyOf<M, "unary">
 export interface Options<Self, R = never, M = MethodsOf<Self>>
   extends LearnerOptions,
     Pick<SimulateOptions, "allowBlocking" | "sites" | "windows" | "highIndexes" | "weights"> {
-  /** The number of nodes. Required unless `group` is set. */
+  /**
+   * The number of nodes.
+   * @defaultValue the fewest with which the protocol tolerates `f` faults, or else one fault
+   */
   readonly nodes?: number
   /**
    * The path or the contents of a group file, so that you can simulate the file that you deploy.
@@ -87,12 +89,13 @@ export interface Options<Self, R = never, M = MethodsOf<Self>>
    * The number of Byzantine nodes, their IDs, or a description of their behavior. By default they
    * collude, equivocate and send mutated messages. Setting this option, even to 0, selects the
    * Byzantine fault model. With `faults: "none"`, only nodes that are listed by ID are Byzantine.
-   * @defaultValue none: the group tolerates crash faults only, unless it has `learners`
+   * @defaultValue `f` if the protocol requires Byzantine faults. Otherwise, the group tolerates
+   * crash faults only, unless it has `learners`.
    */
   readonly byzantine?: number | ReadonlyArray<NodeId> | ByzantineOptions<Self>
   /**
    * The number of faulty nodes that the group tolerates, like `f` in a group file.
-   * @defaultValue the maximum for the number of nodes and the fault model
+   * @defaultValue the most that the protocol tolerates with this number of nodes
    */
   readonly f?: number
   /** Named quorum rules, in the same form as `quorums` in a group file. */

@@ -2,6 +2,8 @@
 import * as Context from "effect/Context"
 import type * as Effect from "effect/Effect"
 import { LIMITS } from "../base/limits.ts"
+import { getFaultsMax } from "../quorum/FaultModel.ts"
+import { deriveGroup } from "../runtime/group/requirements.ts"
 import type { Protocol } from "../runtime/protocol/protocol.ts"
 import type { ProtocolSpec } from "../server/engine/types/protocol.ts"
 import type { ByzantineOptions, Options } from "./simulationOptions.ts"
@@ -17,7 +19,7 @@ export const toSimulateOptions = <Self, R, RC>(
   context: Context.Context<never>
 ): Omit<SimulateOptions, "seed"> => {
   const { spec } = protocol
-  const { nodes = 0, byzantine, clients = [], calls, faults = "all", epochs = 1 } = options
+  const { byzantine, clients = [], calls, faults = "all", epochs = 1 } = options
   const { durable = true, leader, transport = "envelopes", limits, f, quorums } = options
   const { learners, agree, allowBlocking, mayLag = false, sites, windows } = options
   const isByzantine = byzantine !== undefined || learners !== undefined
@@ -28,7 +30,8 @@ export const toSimulateOptions = <Self, R, RC>(
       : (scripted.nodes ?? 1)
   const programs = toPrograms(protocol, clients, context)
   const file = readFileOptions(options)
-  const tolerated = file?.model === "byzantine" ? Math.min(file.f ?? 0, file.nodes) : undefined
+  const derived = deriveGroup(spec, { ...options, model: isByzantine ? "byzantine" : undefined })
+  const { model, nodes, f: tolerated = learners ? 0 : getFaultsMax(model, nodes) } = file ?? derived
   return {
     spec,
     nodes,
@@ -41,8 +44,8 @@ export const toSimulateOptions = <Self, R, RC>(
     leader,
     programs,
     crash: true,
-    byzantine: faulty ?? tolerated ?? 0,
-    model: isByzantine ? "byzantine" : "crash",
+    byzantine: faulty ?? (model === "byzantine" ? Math.min(tolerated, nodes) : 0),
+    model,
     learners,
     agree,
     allowStalls: options.allowStalls,
@@ -76,12 +79,9 @@ const FILE_OPTIONS = [
   "allowStalls"
 ] as const
 
-/** @throws RangeError unless either `group` or `nodes`, but not both, describes the group */
+/** @throws RangeError if both `group` and another option describe the group */
 const readFileOptions = <Self, RC>(options: Options<Self, RC>): GroupOptions | undefined => {
-  if (options.group === undefined) {
-    if (options.nodes === undefined) throw new RangeError("missing option: set `nodes` or `group`")
-    return undefined
-  }
+  if (options.group === undefined) return undefined
   const conflict = FILE_OPTIONS.find((name) => options[name] !== undefined)
   if (conflict !== undefined)
     throw new RangeError(

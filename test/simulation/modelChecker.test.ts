@@ -86,7 +86,7 @@ it.effect("ModelChecker finds that Paxos decides twice if a node accepts below i
 
 /** Each node replies with the text that a fast quorum has echoed. */
 const Quick = ReliableBroadcast.protocol(
-  { intersecting: [["fast", "fast"]] },
+  { quorums: { fast: "quorum" }, intersecting: [["fast", "fast"]] },
   {
     broadcast: ({ message, forward }) => forward.echo(message),
     echo: {

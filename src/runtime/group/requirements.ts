@@ -1,9 +1,16 @@
 /**
- * Checks a group against the requirements that its protocols declare. Starting a node, changing the
- * membership, the simulator and the model checker all use this function, so they accept the same
- * groups.
+ * Derives a group from the requirements that its protocols declare, or checks it against them.
+ * Nodes, membership changes, the simulator, the model checker, `quorate keygen` and the benchmarks
+ * all use this module, so they accept the same groups.
  */
-import { checkIntersection, listQuorums, type QuorumSystem } from "../../quorum/QuorumSystem.ts"
+import { type FaultModel, getBlockingSize, getMembersMin } from "../../quorum/FaultModel.ts"
+import {
+  checkIntersection,
+  listQuorums,
+  type QuorumSystem,
+  sumWeights
+} from "../../quorum/QuorumSystem.ts"
+import { computeSizes, getFaultsTolerated } from "../../quorum/requirements.ts"
 import {
   findThresholdPhase,
   type GroupProblem,
@@ -15,25 +22,37 @@ import { getThreshold } from "./thresholdKeys.ts"
 /** The fix for quorums that may not intersect. */
 export const INTERSECTION_HINT = 'increase "needed" for one of these quorums in the group file'
 
+/** The settings of a group that a user has chosen. */
+interface Chosen {
+  readonly model?: FaultModel | undefined
+  readonly nodes?: number | undefined
+  readonly weights?: ReadonlyArray<number> | undefined
+  readonly f?: number | undefined
+}
+
 /**
- * Rejects a group whose members have weights. Use it as, or call it from, the `checkGroup` option
- * of a protocol that depends on the number of members, for example because of an erasure code.
+ * Completes a group's settings. By default, it is the smallest group that tolerates a fault. `f` is
+ * absent if the fault model determines it. The result must still pass {@link validateGroup}.
  *
- * @param subject names what cannot support weights, for the error message
- * @example
- * ```ts
- * import { type QuorumSystem, rejectWeights } from "quorate"
- *
- * export const checkGroup = (system: QuorumSystem) => rejectWeights(system, "erasure coding")
- * ```
+ * @param fallback the fault model if neither the user nor the protocol has chosen one
  */
-export const rejectWeights = (
-  system: QuorumSystem,
-  subject = "the protocol"
-): GroupProblem | undefined =>
-  system.isWeighted
-    ? { reason: `${subject} does not support weights`, hint: "remove the weights of the nodes" }
-    : undefined
+export const deriveGroup = (
+  spec: Pick<ProtocolSpec, "stateful">,
+  chosen: Chosen,
+  fallback: FaultModel = "crash"
+) => {
+  const { requires = {} } = spec.stateful ?? {}
+  const { model = requires.faults ?? fallback, weights } = chosen
+  const { nodesMin = (f: number) => getMembersMin(model, f) } = requires
+  const { nodes = weights?.length ?? nodesMin(chosen.f ?? 1) } = chosen
+  // A group that tolerates nothing is rejected, unless the user has asked for it.
+  const tolerated =
+    requires.nodesMin && Math.max(1, getFaultsTolerated(requires, model, sum(weights ?? [nodes])))
+  return { model, nodes, f: chosen.f ?? tolerated }
+}
+
+export const requiresDisk = ({ stateful }: ProtocolSpec): boolean =>
+  stateful?.requires?.durable === true || Object.keys(stateful?.lanes ?? {}).length > 0
 
 /** Returns the first requirement that the group violates. */
 export const validateGroup = (
@@ -42,19 +61,68 @@ export const validateGroup = (
 ): GroupProblem | undefined => {
   const threshold = findThresholdPhase(specs) && getThreshold(system)
   if (typeof threshold === "object") return threshold
-  for (const { stateful, methods } of specs) {
+  for (const spec of specs) {
+    const { stateful, methods } = spec
     const carrier = methods.find(({ call }) => call === "multiparty")
+    const problem = checkFaults(spec, system) ?? checkQuorums(spec, system)
+    if (problem !== undefined) return problem
     if (system.model === "byzantine" && stateful?.stateMachine?.reconfigurable && !carrier?.signed)
       return {
         reason: `${carrier?.fullName} is not signed, so one faulty member could end the epoch`,
         hint: 'set the signed option on the method, or "reconfigurable: false" on the state machine'
       }
-    for (const names of stateful?.intersecting ?? []) {
-      const reason = checkIntersection(system, names)
-      if (reason !== undefined) return { reason, hint: INTERSECTION_HINT }
+    const custom = stateful?.checkGroup?.(system)
+    if (custom !== undefined) return custom
+  }
+  return undefined
+}
+
+const checkFaults = (
+  { name, stateful: { requires = {} } = {} }: ProtocolSpec,
+  { model, faults: f, totalWeight: n, isWeighted, learners }: QuorumSystem
+): GroupProblem | undefined => {
+  const { faults = model, nodesMin, unweighted } = requires
+  if (faults !== model)
+    return { reason: `${name} is designed for ${faults} faults`, hint: `set "faults": "${faults}"` }
+  if (unweighted === true && isWeighted)
+    return { reason: `${name} does not support weights`, hint: "remove the weights of the nodes" }
+  if (nodesMin === undefined) return undefined
+  if (learners !== undefined) return rejectLearners(name)
+  if (nodesMin(f) <= n) return undefined
+  const needed = isWeighted ? `a total weight of ${nodesMin(f)}` : `${nodesMin(f)} nodes`
+  return {
+    reason: `${name} needs ${needed} for f = ${f}, but the group has ${n}`,
+    hint: `add nodes or set "f": ${getFaultsTolerated(requires, model, n)}`
+  }
+}
+
+const rejectLearners = (name: string): GroupProblem => ({
+  reason: `${name} declares its thresholds in terms of f, so it does not support learners`,
+  hint: 'use "f" instead'
+})
+
+const checkQuorums = (
+  { name, stateful: { quorums = {}, intersecting = [] } = {} }: ProtocolSpec,
+  system: QuorumSystem
+): GroupProblem | undefined => {
+  const sizes = computeSizes(system, quorums)
+  if (sizes.size > 0 && system.learners !== undefined) return rejectLearners(name)
+  const n = system.totalWeight
+  for (const [quorum, size] of sizes) {
+    if (Number.isInteger(size) && size >= 1 && size <= n) continue
+    return {
+      reason: `quorum "${quorum}" of ${name} has invalid size ${size}: expected 1 to ${n}`,
+      hint: "correct its formula, or declare requires.nodesMin"
     }
-    const problem = stateful?.checkGroup?.(system)
-    if (problem !== undefined) return problem
+  }
+  for (const names of intersecting) {
+    const unknown = names.find((it) => it !== "quorum" && !Object.hasOwn(quorums, it))
+    if (unknown !== undefined)
+      return { reason: `unknown quorum "${unknown}" in ${name}`, hint: 'declare it in "quorums"' }
+    const reason = checkIntersection(system, names, sizes)
+    if (reason === undefined) continue
+    const hasRule = names.some((it) => Object.hasOwn(system.rules, it))
+    return { reason, hint: hasRule ? INTERSECTION_HINT : `${name} cannot run with this n and f` }
   }
   return undefined
 }
@@ -87,13 +155,24 @@ export const validateReconfigurable = (
  * stay might be unable to complete.
  */
 export const validateHandover = (
+  specs: ReadonlyArray<ProtocolSpec>,
   previous: QuorumSystem,
   next: QuorumSystem
 ): GroupProblem | undefined => {
   const staying = next.members.filter((member) => previous.rank(member) >= 0)
   const added = next.members.filter((member) => previous.rank(member) < 0)
   const hint = "change fewer members at a time, and change weights in a separate epoch"
-  if (listQuorums(next).some((quorum) => next.isQuorum(added, quorum))) {
+  const sizeMin = Math.min(
+    ...specs.flatMap(({ stateful }) => [...computeSizes(next, stateful?.quorums).values()])
+  )
+  // An old epoch ends once a standard quorum has the state, so the rest must not form any quorum.
+  if (sizeMin < getBlockingSize(next.model, next.totalWeight, next.faults))
+    return {
+      reason: `a declared quorum of size ${sizeMin} could consist of members without the state`,
+      hint: 'define that quorum under "quorums" in the group file'
+    }
+  const isNewQuorum = listQuorums(next).some((quorum) => next.isQuorum(added, quorum))
+  if (isNewQuorum || sumWeights(next, added) >= sizeMin) {
     const count = `${added.length} of ${next.size}`
     return { reason: `too many new members: ${count} could form a quorum without the state`, hint }
   }

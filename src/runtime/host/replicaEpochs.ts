@@ -257,7 +257,7 @@ export class ReplicaEpochs implements Reconfigurator {
     const previous = this.core.plans.findLast((it) => this.core.isTakingOver(it)) ?? group
     const blocked =
       validateReconfigurable(specs) ??
-      (inherits ? validateHandover(previous.system, group.system) : undefined)
+      (inherits ? validateHandover(specs, previous.system, group.system) : undefined)
     if (blocked !== undefined) return fail(blocked.reason, blocked.hint)
     if (!currentGroup.durable || !group.durable || store?.supportsEpochs !== true) {
       return fail(NOT_DURABLE, 'bootstrap the group with "durable": true')

@@ -7,7 +7,7 @@ import { findThresholdPhase, type GroupProblem } from "../../server/engine/types
 import type { ThresholdKeyring } from "../../wire/signedBytes.ts"
 import { ReplicaError } from "../group/errors.ts"
 import type { Group } from "../group/Group.ts"
-import { INTERSECTION_HINT, validateGroup } from "../group/requirements.ts"
+import { INTERSECTION_HINT, requiresDisk, validateGroup } from "../group/requirements.ts"
 import { DEAL_HINT } from "../group/thresholdKeys.ts"
 import type { Protocol } from "../protocol/protocol.ts"
 import type { Transport } from "../transport/Transport.ts"
@@ -133,21 +133,15 @@ export const validateMember = (
       keyHint
     )
   }
-  const protocolWithLanes = protocols.find(
-    ({ spec }) => Object.keys(spec.stateful?.lanes ?? {}).length > 0
-  )
-  if (!group.durable && protocolWithLanes !== undefined) {
-    return fail(
-      `${protocolWithLanes.spec.name} declares lanes, which require a durable group`,
-      'set "durable": true in the group file'
-    )
-  }
+  const specs = protocols.map(({ spec }) => spec)
+  const durable = specs.find(requiresDisk)
+  if (!group.durable && durable !== undefined)
+    return fail(`${durable.name} requires a durable group`, 'set "durable": true in the group file')
   const { system } = group
   const intersectionProblem = Object.keys(system.learners?.named ?? {})
     .map((name) => checkIntersection(system.forLearner(name), [name, name]))
     .find((reason) => reason !== undefined)
   if (intersectionProblem !== undefined) return fail(intersectionProblem, INTERSECTION_HINT)
-  const specs = protocols.map(({ spec }) => spec)
   const problem = validateGroup(specs, system) ?? resolveThresholdKeyring(setup, group)
   return problem !== undefined && "reason" in problem
     ? fail(problem.reason, problem.hint)

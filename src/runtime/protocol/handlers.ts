@@ -107,17 +107,26 @@ type VotesRule<M, K extends keyof M, S, L extends string, E, A, P> = (
  * The definition of a phase: its handlers (`each`, `agreed` and `heard`), and the options that
  * control how its messages are validated and tallied.
  */
-export interface PhaseRules<M, K extends keyof M, S, L extends string, E, A, P>
-  extends PhaseSpec<
+export interface PhaseRules<
+  M,
+  K extends keyof M,
+  S,
+  L extends string,
+  E,
+  A,
+  P,
+  N extends string = never
+> extends PhaseSpec<
     Received<M, K>,
     P,
     NoInfer<L>,
     MessageRule<M, K, S, L, E, A, P>,
-    VotesRule<M, K, S, L, E, A, P>
+    VotesRule<M, K, S, L, E, A, P>,
+    N
   > {}
 /** A phase definition, or a function as shorthand for `{ each }`. */
-type PhaseHandler<M, K extends keyof M, S, L extends string, E, A, P> =
-  | PhaseRules<M, K, S, L, E, A, P>
+type PhaseHandler<M, K extends keyof M, S, L extends string, E, A, P, N extends string> =
+  | PhaseRules<M, K, S, L, E, A, P, N>
   | MessageRule<M, K, S, L, E, A, P>
 
 /**
@@ -144,10 +153,19 @@ export type AgreeOn<M, P> = {
  * shorthand for `{ each }`. For any other method, it is a function of the context. To annotate a
  * handler that is defined separately, use `Service.HandlerOf`.
  */
-export type Handler<M, K extends keyof M, S, L extends string, E, A, P> = M[K] extends {
+export type Handler<
+  M,
+  K extends keyof M,
+  S,
+  L extends string,
+  E,
+  A,
+  P,
+  N extends string
+> = M[K] extends {
   readonly call: "phase"
 }
-  ? PhaseHandler<M, K, S, L, E, A, P>
+  ? PhaseHandler<M, K, S, L, E, A, P, N>
   : M[K] extends { readonly call: "oneway" }
     ? (context: OneWayContext<M, K> & S & AppliesOf<E>) => A
     : M[K] extends { readonly call: "unary" }
@@ -177,10 +195,11 @@ export type ExhaustiveHandlers<M, A> = [Exclude<keyof M, keyof A>] extends [neve
  * @typeParam E the argument types of `apply` and `deliver`
  * @typeParam A the return type of each handler
  * @typeParam P the return type of each phase's `agreeOn`
+ * @typeParam N the names of the protocol's own quorums
  */
-export type Handlers<M, S, L extends string, E, A, P> = {
+export type Handlers<M, S, L extends string, E, A, P, N extends string = never> = {
   readonly [K in keyof A]: K extends keyof M
-    ? Handler<M, K, S, L, E, A[K], K extends keyof P ? P[K] : Value>
+    ? Handler<M, K, S, L, E, A[K], K extends keyof P ? P[K] : Value, N>
     : UnknownMethod<K>
 }
 

@@ -3,6 +3,7 @@
 import type { DescMessage, Message, MessageInitShape, MessageShape } from "@bufbuild/protobuf"
 import type * as Effect from "effect/Effect"
 import type { NodeId } from "../../base/NodeId.ts"
+import type { Quorum } from "../../quorum/quorumPredicate.ts"
 import type { Directives } from "../../server/engine/handlers/directives.ts"
 import type { Directive, ReadOptions, Step } from "../../server/engine/types/directive.ts"
 import type * as Spec from "../../server/engine/types/protocol.ts"
@@ -65,7 +66,8 @@ export interface Stateful<
   R,
   Q,
   Del extends DescMessage,
-  Vol = never
+  Vol = never,
+  N extends string = never
 > extends Spec.Declarations<
     Rec,
     State,
@@ -79,11 +81,13 @@ export interface Stateful<
       NoInfer<Cmd>,
       NoInfer<Q>,
       NoInfer<Vol>
-    >,
+    > &
+      QuorumsContext<NoInfer<N>>,
     Step,
     L,
     T,
-    Vol
+    Vol,
+    N
   > {
   /**
    * Applies a persisted record to the durable state, in place. It must be deterministic, because a
@@ -214,6 +218,13 @@ export type StatefulContext<
   ([L] extends [never] ? {} : HasLanes<M, L>) &
   ([T] extends [never] ? {} : HasTimers<T>) &
   ([Cmd] extends [never] ? {} : HasStateMachine<Q>)
+/** The context property that the `quorums` declaration adds. */
+export type QuorumsContext<N extends string> = [N] extends [never]
+  ? unknown
+  : {
+      /** The protocol's own quorums, by name. */
+      readonly quorums: { readonly [Name in N]: Quorum }
+    }
 /** The durable and volatile fields, which handlers read through one object. */
 type Combined<State, Vol> = [Vol] extends [never]
   ? State

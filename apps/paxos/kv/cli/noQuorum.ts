@@ -16,7 +16,9 @@ export const describeNoQuorum = (
 ): string | undefined => {
   const ranks = nodes.filter(({ isUp }) => isUp).map(({ node }) => system.rank(node))
   const reachable = RankSet.of(system.size, ranks)
-  const missing = ["accept", "elect"].map(system.named).find((quorum) => !quorum.has(reachable))
+  const missing = ["accept", "elect"]
+    .map((name) => system.named(name, system.quorum))
+    .find((quorum) => !quorum.has(reachable))
   if (missing === undefined) return undefined
   // A quorum rule such as "one node in each zone" can fail with any number of nodes.
   const needed =

@@ -89,6 +89,7 @@ export interface Protocol extends ProtocolState {
 export interface SharedContext {
   readonly self: NodeId
   readonly system: QuorumSystem
+  readonly quorums: { readonly [name: string]: Quorum }
   proof: unknown
 }
 

@@ -8,6 +8,7 @@ import { LANE_GROWTH_MAX, type Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import type { Quorum } from "../../../quorum/quorumPredicate.ts"
+import { resolveQuorums } from "../../../quorum/requirements.ts"
 import { encodeState } from "../../../state/stateCodec.ts"
 import { COUNT_MAX, LANE_NAME, type LaneKey } from "../../../wire/messages/laneKey.ts"
 import { getMethodId, type MethodId } from "../../../wire/messages/message.ts"
@@ -154,6 +155,7 @@ export class Registry {
       ...(records && { persist: makePersistCases(records) }),
       update: makeUpdateFields(Object.keys(volatile ?? {})),
       ...node,
+      quorums: resolveQuorums(node.system, stateful.quorums),
       clock,
       random,
       isConnected,
@@ -285,7 +287,7 @@ export class Registry {
         ...rule,
         number: this.rules++,
         bit: 1 << position,
-        quorum: resolveQuorum(this.node.system, quorum, spec.fullName, protocol.spec)
+        quorum: resolveQuorum(protocol.shared, quorum, spec.fullName)
       })),
       isThreshold,
       phaseSpec,
@@ -313,23 +315,19 @@ export class Registry {
   }
 }
 
-/**
- * Resolves the name of a built-in quorum or of a quorum from the group file. `system.named` would
- * silently map a misspelled name to the default quorum, so the protocol must declare custom names.
- */
-const resolveQuorum = (
-  system: QuorumSystem,
-  name: string,
-  method: string,
-  { stateful }: ProtocolSpec
-): Quorum => {
+/** Resolves the name of a built-in quorum or of one that the protocol declares. */
+const resolveQuorum = ({ system, quorums }: Protocol["shared"], name: string, method: string) => {
   const { quorum, oneCorrect, blocking, all } = system
-  const builtIn: { readonly [name: string]: Quorum } = { quorum, oneCorrect, blocking, all }
-  if (Object.hasOwn(builtIn, name)) return builtIn[name]!
-  if (stateful?.intersecting?.flat().includes(name) === true) return system.named(name)
-  const known = Object.keys(builtIn).join(", ")
+  const known: { readonly [name: string]: Quorum } = {
+    ...quorums,
+    quorum,
+    oneCorrect,
+    blocking,
+    all
+  }
+  if (Object.hasOwn(known, name)) return known[name]!
   throw new ProtocolDefinitionError(
-    `unknown quorum "${name}" in ${method}; expected ${known} or a name listed in "intersecting"`
+    `unknown quorum "${name}" in ${method}; expected one of ${Object.keys(known).join(", ")}`
   )
 }
 

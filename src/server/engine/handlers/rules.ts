@@ -24,7 +24,7 @@ export const getRules = (handler: AnyHandler): ReadonlyArray<Rule> => {
     const rules = phaseSpec[trigger] ?? []
     const byQuorum = isByQuorum(rules) ? rules : { quorum: rules }
     return Object.entries(byQuorum).flatMap(([quorum, handlers]) =>
-      [handlers].flat().map((run) => ({ trigger, quorum, run }))
+      [handlers ?? []].flat().map((run) => ({ trigger, quorum, run }))
     )
   })
 }
@@ -45,7 +45,7 @@ export const wrapRules = (
         : Object.fromEntries(
             Object.entries(rules).map(([name, handlers]) => [
               name,
-              wrapped(handlers, `${rule} ${name}`)
+              wrapped(handlers!, `${rule} ${name}`)
             ])
           )) as T
   if (typeof handler === "function") return wrapped(handler, "each")

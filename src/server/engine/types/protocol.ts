@@ -7,6 +7,7 @@
 import type { NodeId } from "../../../base/NodeId.ts"
 import { tryOrUndefined } from "../../../base/tryOrUndefined.ts"
 import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
+import type { QuorumSize, Requirements } from "../../../quorum/requirements.ts"
 import type { VoteValue } from "../../../quorum/tally.ts"
 import type { CallKind } from "../../../wire/messages/message.ts"
 import type { Proof, SignedMessage } from "../../../wire/messages/signedMessage.ts"
@@ -41,9 +42,9 @@ export type HandlerFunction = (context: any) => unknown
 export type Rules<Run = HandlerFunction> = Run | ReadonlyArray<Run>
 /**
  * Quorum functions, optionally keyed by the quorum that triggers them: `quorum`, `oneCorrect`,
- * `blocking`, `all` or a name that `system.named` accepts.
+ * `blocking`, `all` or a name from the protocol's `quorums`.
  */
-export type RulesByQuorum<Run = HandlerFunction> =
+export type RulesByQuorum<Run = HandlerFunction, N extends string = string> =
   | Rules<Run>
   | ({
       /** Runs once a majority has voted, or 2f + 1 of 3f + 1 members in a Byzantine group. */
@@ -57,14 +58,17 @@ export type RulesByQuorum<Run = HandlerFunction> =
       readonly blocking?: Rules<Run>
       /** Runs once every member has voted. */
       readonly all?: Rules<Run>
-    } & { readonly [named: string]: Rules<Run> })
+      /** Not a quorum. It keeps a mistyped function or array from matching this object type. */
+      readonly length?: never
+    } & { readonly [Name in N]?: Rules<Run> })
 /** A phase's handlers and options. `Part` is the return type of `agreeOn`. */
 export interface PhaseSpec<
   Message = any,
   Part = VoteValue,
   L extends string = string,
   UponMessage = HandlerFunction,
-  UponVotes = HandlerFunction
+  UponVotes = HandlerFunction,
+  N extends string = string
 > {
   /**
    * The lane that this phase belongs to. Required if the protocol declares lanes. In a protocol
@@ -134,15 +138,15 @@ export interface PhaseSpec<
   /**
    * A quorum function that runs once for each value that a quorum has voted for in a round. A plain
    * function uses `system.quorum`. For other thresholds, pass an object that is keyed by quorum
-   * name, such as `{ oneCorrect: amplify, quorum: decide }`. A name from the group file must also
-   * appear in the protocol's `intersecting` option.
+   * name, such as `{ oneCorrect: amplify, quorum: decide }`. The names in the protocol's
+   * `quorums` are also valid.
    */
-  readonly agreed?: RulesByQuorum<UponVotes>
+  readonly agreed?: RulesByQuorum<UponVotes, N>
   /**
    * A quorum function that runs once per round when a quorum has voted, whether or not the votes
    * match. It accepts the same forms as `agreed`.
    */
-  readonly heard?: RulesByQuorum<UponVotes>
+  readonly heard?: RulesByQuorum<UponVotes, N>
   /**
    * Returns the messages that this message references, for protocols whose messages form a chain or
    * a DAG. A bare digest (`Proof.digestOf`) refers to the same index, and `{ index, digest }` to
@@ -377,7 +381,8 @@ export interface Declarations<
   Result = unknown,
   L extends string = string,
   T extends string = string,
-  Volatile = object
+  Volatile = object,
+  N extends string = string
 > extends Hooks<Context, Result> {
   /**
    * Returns the initial durable state, which must be plain data. Handlers change it only through
@@ -465,14 +470,25 @@ export interface Declarations<
     readonly [learner: string]: number
   }
   /**
-   * Lists of two or more quorum names (as passed to `system.named`) that must intersect, such as
-   * `[["elect", "accept"]]`. In a Byzantine group, the intersection must contain a correct member.
-   * A node refuses to start if the group file violates a requirement.
+   * The groups in which the protocol can run. A node refuses to start in any other group. The
+   * simulator, the model checker and `quorate keygen --protocol` derive a group from it.
    */
-  readonly intersecting?: ReadonlyArray<readonly [string, string, ...ReadonlyArray<string>]>
+  readonly requires?: Requirements
   /**
-   * Rejects groups in which the protocol cannot run: returns the problem and its fix, or
-   * `undefined` to accept the group. Quorate calls it before it starts a node or a simulation,
+   * The protocol's own quorums, such as `{ large: ({ n, f }) => n - f }`. Their names are valid keys
+   * of `agreed` and `heard`, and handlers read them from `quorums`. A rule of the same name in the
+   * group file replaces the declared size.
+   */
+  readonly quorums?: { readonly [Name in N]: QuorumSize }
+  /**
+   * Lists of two or more quorums that must intersect, such as `[["elect", "accept"]]`. In a
+   * Byzantine group, the intersection must contain a correct member. A node refuses to start if
+   * its group violates a requirement.
+   */
+  readonly intersecting?: ReadonlyArray<ReadonlyArray<NoInfer<N> | "quorum">>
+  /**
+   * Rejects groups for a reason that `requires` cannot express. Returns the problem and its fix,
+   * or `undefined` to accept the group. Quorate calls it before it starts a node or a simulation,
    * and before it accepts a membership change. It must be pure, so that all nodes decide alike.
    */
   readonly checkGroup?: (system: QuorumSystem) => GroupProblem | undefined

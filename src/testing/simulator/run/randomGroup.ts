@@ -18,7 +18,12 @@ import {
 import { applyGroupLimits } from "../../../runtime/group/groupLimits.ts"
 import { decode, LearnerFields } from "../../../runtime/group/groupSchema.ts"
 import { parseLearners } from "../../../runtime/group/parseQuorums.ts"
-import { validateGroup, validateReconfigurable } from "../../../runtime/group/requirements.ts"
+import {
+  deriveGroup,
+  requiresDisk,
+  validateGroup,
+  validateReconfigurable
+} from "../../../runtime/group/requirements.ts"
 import { inheritsState, type ProtocolSpec } from "../../../server/engine/types/protocol.ts"
 import { isStanding } from "../../../server/engine/voting/lanes.ts"
 import { FAULT_KINDS, type Strategies } from "../adversary/strategies.ts"
@@ -33,7 +38,7 @@ const EXTRA_MEMBERS = 3
 
 type QuorumOptions = Pick<
   SimulateOptions,
-  "group" | "model" | "f" | "weights" | "quorums" | keyof LearnerOptions
+  "spec" | "group" | "model" | "f" | "weights" | "quorums" | keyof LearnerOptions
 >
 
 /**
@@ -46,8 +51,9 @@ export const buildQuorumSystem = (
   members: ReadonlyArray<NodeId>
 ): QuorumSystem => {
   if (options.group !== undefined) return options.group.system
-  const { model, f, weights = [1], quorums, learners, agree, allowStalls } = options
+  const { spec, model, weights = [1], quorums, learners, agree, allowStalls } = options
   const getWeight = (node: NodeId) => weights[node - 1] ?? Math.min(...weights)
+  const { f } = deriveGroup(spec, { model, f: options.f, weights: members.map(getWeight) })
   const location = "the simulation"
   const config = {
     faults: model,
@@ -80,9 +86,8 @@ export const checkOptions = (options: SimulateOptions): void => {
     faulty <= nodes,
     `invalid byzantine ${faulty}: the group has only ${formatCount(nodes, "node")}`
   )
-  const lanes = Object.keys(spec.stateful?.lanes ?? {}).length > 0
-  if (durable === false && lanes)
-    throw new RangeError(`invalid durable false: ${spec.name} has lanes, which require a disk`)
+  if (durable === false && requiresDisk(spec))
+    throw new RangeError(`invalid durable false: ${spec.name} requires a durable group`)
   const fixed = epochs > 1 ? validateReconfigurable([spec]) : undefined
   if (fixed !== undefined) throw new RangeError(`invalid epochs ${epochs}: ${fixed.reason}`)
   if (epochs > 1 && durable === false)
@@ -94,7 +99,7 @@ export const checkOptions = (options: SimulateOptions): void => {
       `invalid epochs ${epochs}: a group file fixes the members; use "nodes" instead of "group"`
     )
   if (options.recovery !== undefined) checkRecovery(options.recovery, choices)
-  buildInitialSystem(spec, options, nodes)
+  buildInitialSystem(options, nodes)
 }
 
 const checkRecovery = (bound: RecoveryBound, choices: SimulateOptions["choices"]): void => {
@@ -112,12 +117,8 @@ const checkRecovery = (bound: RecoveryBound, choices: SimulateOptions["choices"]
  *
  * @throws RangeError if the protocol rejects that quorum system
  */
-export const buildInitialSystem = (
-  spec: ProtocolSpec,
-  options: QuorumOptions,
-  nodes: number
-): QuorumSystem => {
-  const { weights, learners } = options
+export const buildInitialSystem = (options: QuorumOptions, nodes: number): QuorumSystem => {
+  const { spec, weights, learners } = options
   if (weights !== undefined) checkWeights(weights, nodes)
   if (weights !== undefined && learners !== undefined)
     throw new RangeError("conflicting options: a group with `learners` cannot have `weights`")
@@ -127,7 +128,7 @@ export const buildInitialSystem = (
   )
   const problem = validateGroup([spec], system)
   if (problem !== undefined)
-    throw new RangeError(`invalid quorums: ${problem.reason}; ${problem.hint}`)
+    throw new RangeError(`invalid group: ${problem.reason}; ${problem.hint}`)
   return system
 }
 
@@ -216,7 +217,7 @@ export const drawFaulty = (
   epochs: ReadonlyArray<ReadonlyArray<NodeId>>,
   losesDisks: boolean
 ): { readonly byzantineNodes: ReadonlySet<NodeId>; readonly losingDisk: ReadonlyArray<NodeId> } => {
-  const { byzantine, model, f, durable = true, leader, faults, recovery, seed } = options
+  const { spec, byzantine, model, f, durable = true, leader, faults, recovery, seed } = options
   const first = epochs[0]!
   const named = typeof byzantine === "number" ? [] : byzantine
   let order =
@@ -233,7 +234,7 @@ export const drawFaulty = (
   }
   const faultBudget = isWeighted
     ? named.length + order.length
-    : makeQuorumSystem(first, model, f).faults
+    : makeQuorumSystem(first, model, deriveGroup(spec, { model, f, nodes: first.length }).f).faults
   // The recovery check can crash a correct leader only if the budget is not used up, so one run in
   // three reserves a fault for it.
   const reserved = recovery !== undefined && faultBudget > 0 && seed % 3 === 0 ? 1 : 0

@@ -45,6 +45,7 @@ import { RankSet } from "../../../base/rankSet.ts"
 import { isError } from "../../../base/realm.ts"
 import { getBlockingSize } from "../../../quorum/FaultModel.ts"
 import { type QuorumSystem, sumWeights } from "../../../quorum/QuorumSystem.ts"
+import { resolveQuorums } from "../../../quorum/requirements.ts"
 import { inheritsState } from "../../../server/engine/types/protocol.ts"
 import { History } from "../../History.ts"
 import type { EpochOptions } from "../../invariants/checkEpochs.ts"
@@ -581,7 +582,7 @@ class Simulator {
     if (system.learners !== undefined) return this.getTrust(system, failed).mustProgress(client)
     const running = system.members.filter((node) => !failed.has(node))
     const set = RankSet.of(system.size, running.map(system.rank))
-    const named = (spec.stateful?.intersecting ?? []).flat().map(system.named)
+    const named = Object.values(resolveQuorums(system, spec.stateful?.quorums))
     return sumWeights(system, failed) <= system.faults && named.every((quorum) => quorum.has(set))
   }
 
