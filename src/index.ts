@@ -92,6 +92,8 @@ export * as Sequential from "./runtime/protocol/Sequential.ts"
  */
 export * as StateMachine from "./runtime/protocol/StateMachine.ts"
 export type { ReadOnly } from "./runtime/protocol/stateful.ts"
+export { subprotocol } from "./runtime/protocol/subprotocol.ts"
+export type { Subprotocol } from "./runtime/protocol/subprotocolTypes.ts"
 /**
  * The types behind generated service classes, and the types of their handlers and clients.
  *

@@ -5,6 +5,7 @@ import {
   type EventOf,
   formatActorName,
   formatMessageName,
+  formatMethod,
   formatMs,
   getInstanceKey,
   toLocalName
@@ -117,6 +118,7 @@ const findContent = ({ events }: Run, { sent, arrived }: Message): Json | undefi
       other.from === event.at &&
       other.method === event.method &&
       other.round === event.round &&
+      other.key === event.key &&
       getInstanceKey(other) === name
   )
   return (deliveredCopy as EventOf<"received"> | undefined)?.content
@@ -154,14 +156,13 @@ const describeEffect = (run: Run, event: LoggedEvent): ReadonlyArray<string> => 
   switch (event.kind) {
     case "handled": {
       const directives = event.directives.join(", ") || "wait"
-      const name = toLocalName(event.method ?? "")
+      const name = formatMethod(event)
       if (event.author === undefined) return [`${name} returns ${directives}`]
       return [`counts the ${name} vote from node ${event.author} and returns ${directives}`]
     }
     case "logged":
       return [
-        `sends ${toLocalName(event.method ?? "")} in ` +
-          identifyInstance(run, getInstanceKey(event) ?? "")
+        `sends ${formatMethod(event)} in ${identifyInstance(run, getInstanceKey(event) ?? "")}`
       ]
     case "decided":
     case "final":

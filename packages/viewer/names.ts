@@ -19,8 +19,9 @@ export const getInstanceKey = (event: LoggedEvent): string | undefined =>
 export const formatCall = ({ client, name, method }: Call): string =>
   `${name} (${toLocalName(method)}) from ${formatActorName(client)}`
 
-export const formatMessageName = ({
-  message,
-  method
-}: EventOf<"sent"> | EventOf<"received">): string =>
-  method === undefined || message === "reply" ? message : toLocalName(method)
+/** Names a method or a phase, with the key of its instance if it belongs to a subprotocol. */
+export const formatMethod = ({ method = "", key }: { method?: string; key?: string }): string =>
+  `${toLocalName(method)}${key === undefined ? "" : `[${key}]`}`
+
+export const formatMessageName = (event: EventOf<"sent"> | EventOf<"received">): string =>
+  event.method === undefined || event.message === "reply" ? event.message : formatMethod(event)

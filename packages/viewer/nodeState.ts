@@ -90,10 +90,11 @@ export const computeReplicaView = (
 const countVote = (
   votes: Map<string, Map<string, Votes>>,
   instance: string,
-  { author, method = "", round = 0, value }: EventOf<"handled">
+  { author, method: name = "", key: instanceKey, round = 0, value }: EventOf<"handled">
 ): void => {
   const counted = votes.get(instance) ?? new Map<string, Votes>()
   votes.set(instance, counted)
+  const method = instanceKey === undefined ? name : `${name}[${instanceKey}]`
   const key = `${method} ${round} ${JSON.stringify(value)}`
   const matching = counted.get(key)
   if (matching === undefined) counted.set(key, { phase: method, round, value, authors: [author!] })

@@ -147,7 +147,7 @@ const toMessageKey = (
   // A node may not know a client's name, but the session identifies the client anyway.
   const name = (place: ParticipantId): ParticipantId =>
     typeof place === "string" && lane !== "" ? "client" : place
-  return [name(from), name(to), message, lane, index, method, round, sequence].join(" ")
+  return [name(from), name(to), message, lane, index, method, round, event.key, sequence].join(" ")
 }
 
 const findCalls = (events: ReadonlyArray<LoggedEvent>): Pick<Run, "calls" | "callNames"> => {

@@ -36,6 +36,7 @@ import type {
 import type {
   Input,
   KeyOf,
+  MethodsOf,
   Multiparty,
   OneWay,
   Phase,
@@ -43,7 +44,12 @@ import type {
   Unary
 } from "./protocol/method.ts"
 import type { Protocol } from "./protocol/protocol.ts"
-import type { HookContext, QuorumsContext, Stateful, StatefulContext } from "./protocol/stateful.ts"
+import type {
+  DeclaredContext,
+  HookContext,
+  Stateful,
+  StatefulContext
+} from "./protocol/stateful.ts"
 import * as internal from "./serviceClass.ts"
 import type { Transport } from "./transport/Transport.ts"
 
@@ -83,7 +89,7 @@ export type {
   VotesContext
 } from "./protocol/context.ts"
 export type { PhaseRules } from "./protocol/handlers.ts"
-export type { Multiparty, OneWay, Phase, Streaming, Unary } from "./protocol/method.ts"
+export type { MethodsOf, Multiparty, OneWay, Phase, Streaming, Unary } from "./protocol/method.ts"
 export type {
   Delivery,
   EvolveOf,
@@ -95,6 +101,8 @@ export type {
   HookContext,
   Stateful
 } from "./protocol/stateful.ts"
+
+import type { Subprotocols } from "./protocol/subprotocolTypes.ts"
 
 /**
  * The type of a service's `protocol` function, which creates a {@link Protocol} from one handler
@@ -154,6 +162,8 @@ interface ProtocolFactory<Self, M> {
     Del extends DescMessage = never,
     Vol extends object = never,
     N extends string = never,
+    Params extends object = never,
+    Subs extends Subprotocols = never,
     P0 extends Value = Value,
     P1 extends Value = Value,
     P2 extends Value = Value,
@@ -168,19 +178,22 @@ interface ProtocolFactory<Self, M> {
     P11 extends Value = Value
   >(
     this: ExhaustiveHandlers<M, A>,
-    stateful: Stateful<M, State, Rec, L, T, Cmd, App, R, Q, Del, Vol, N>,
+    stateful: Stateful<M, State, Rec, L, T, Cmd, App, R, Q, Del, Vol, N, Params, Subs>,
     handlers: Handlers<
       M,
-      StatefulContext<M, State, Rec, L, T, Cmd, Q, Vol> & QuorumsContext<N>,
+      StatefulContext<M, State, Rec, L, T, Cmd, Q, Vol> & DeclaredContext<N, Params, Subs>,
       L,
       StateMachineInputs<MessageInitShape<Cmd>, MessageInitShape<Del>>,
       A,
       Projections<M, [P0, P1, P2, P3, P4, P5, P6, P7, P8, P9, P10, P11]>,
-      NoInfer<N>
+      NoInfer<N>,
+      NoInfer<Params>,
+      NoInfer<Subs>
     > &
       AgreeOn<M, Projections<M, [P0, P1, P2, P3, P4, P5, P6, P7, P8, P9, P10, P11]>> &
       LaneKeys<M, L>
-  ): Protocol<Self, Requirements<A>[keyof A] | Exclude<R, Scope>>
+  ): Protocol<Self, Requirements<A>[keyof A] | Exclude<R, Scope>> &
+    ([Params] extends [never] ? unknown : { readonly "~quorate/Parameters": Params })
 }
 
 /**
@@ -249,13 +262,6 @@ export interface Named<Self, Name extends string> {
   /** The service's methods. This property exists only at the type level. */
   readonly "~quorate/Service": { readonly methods: MethodsOf<Self> }
 }
-/** Extracts the method map from a service class, for use as the `M` parameter of other types. */
-export type MethodsOf<Self> = Self extends {
-  readonly "~quorate/Service": { readonly methods: infer M }
-}
-  ? M
-  : never
-
 /**
  * A type-level summary of a stateful protocol's declarations. Write it once and pass it to
  * {@link HandlerOf} and {@link HookOf} to split a protocol across files.
@@ -277,8 +283,18 @@ export interface Declaration {
   readonly query: unknown
   /** The union of the names in `quorums`, if the protocol declares any. */
   readonly quorums?: string
+  /** The type of `parameters`, if the protocol declares any. */
+  readonly parameters?: object
+  /** The type of `subprotocols`, if the protocol declares any. */
+  readonly subprotocols?: Subprotocols
 }
 type QuorumsOf<D> = D extends { readonly quorums: infer N extends string } ? N : never
+type ParametersOf<D> = D extends { readonly parameters: infer Params } ? Params : never
+type DeclaredContextOf<D> = DeclaredContext<
+  QuorumsOf<D>,
+  ParametersOf<D>,
+  D extends { readonly subprotocols: infer Subs extends Subprotocols } ? Subs : never
+>
 type VolatileOf<D> = D extends { readonly volatile: infer Vol } ? Vol : never
 /**
  * The type of a handler that is defined outside the call to `protocol`, such as in its own file.
@@ -300,12 +316,13 @@ export type HandlerOf<Self, D extends Declaration, K extends keyof MethodsOf<Sel
     D["query"],
     VolatileOf<D>
   > &
-    QuorumsContext<QuorumsOf<D>>,
+    DeclaredContextOf<D>,
   D["lanes"],
   StateMachineInputs<MessageInitShape<D["command"]>, never>,
   K extends KeyOf<MethodsOf<Self>, "stream"> ? StreamResult<MethodsOf<Self>, K> : Step,
   Value,
-  QuorumsOf<D>
+  QuorumsOf<D>,
+  ParametersOf<D>
 > &
   (MethodsOf<Self>[K] extends { readonly call: "phase" }
     ? { readonly lane: D["lanes"]; readonly index: (message: Input<MethodsOf<Self>, K>) => number }
@@ -329,7 +346,7 @@ export type HookOf<Self, D extends Declaration, Event = unknown> = (
     D["query"],
     VolatileOf<D>
   > &
-    QuorumsContext<QuorumsOf<D>> &
+    DeclaredContextOf<D> &
     Event
 ) => Step
 

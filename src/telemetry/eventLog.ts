@@ -28,6 +28,8 @@ export interface EventDetails {
   readonly method?: string
   /** The round (ballot or view) of a phase message. */
   readonly round?: number
+  /** The key of a subprotocol's instance, such as `epoch=7, proposer=2`. */
+  readonly key?: string
   /** A phase message's position among all the phase messages of its sender. */
   readonly sequence?: number
   /** The error code of a failed reply. */

@@ -7,9 +7,11 @@
  */
 import type { NodeId } from "../base/NodeId.ts"
 import type { CallObserver, CallStatus } from "../client/callTypes.ts"
+import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { Input } from "../server/engine/types/input.ts"
 import type { Output } from "../server/engine/types/output.ts"
 import type { Codec, MethodSpec, ProtocolSpec } from "../server/engine/types/protocol.ts"
+import { describeRound } from "../server/engine/types/protocol.ts"
 import type { WalEntry } from "../server/engine/types/walRecord.ts"
 import { formatLane, type LaneKey } from "../wire/messages/laneKey.ts"
 import { getMethodId, type Message, type MethodId, type Reply } from "../wire/messages/message.ts"
@@ -113,16 +115,19 @@ export class ReplicaEventRecorder {
   /** The protocols whose state has changed since it was last recorded. */
   private readonly changed = new Set<string>()
   private readonly formatClient: (key: string) => string
+  readonly system: QuorumSystem
   private lastCounters: Counts = {}
 
   /** @param options.clientName derives a client's name from its key ({@link formatClientName}) */
   constructor(
     options: RecorderOptions & {
       readonly protocols: ReadonlyArray<ProtocolSpec>
+      readonly system: QuorumSystem
       readonly clientName?: (key: string) => string
     }
   ) {
     this.recorder = new EventRecorder(options)
+    this.system = options.system
     this.formatClient = options.clientName ?? formatClientName
     for (const { name, methods } of options.protocols) {
       this.changed.add(name)
@@ -186,7 +191,7 @@ export class ReplicaEventRecorder {
       kind: "sent",
       to,
       message: message.kind,
-      ...this.recorder.describe(message)
+      ...this.describe(message)
     })
   }
 
@@ -199,6 +204,13 @@ export class ReplicaEventRecorder {
       message: reply.kind,
       ...details
     })
+  }
+
+  private describe(message: Message): EventDetails {
+    const details = this.recorder.describe(message)
+    if (message.kind !== "phase") return details
+    const { nested } = this.methods.get(message.method) ?? {}
+    return { ...details, ...describeRound(nested, message, this.system) }
   }
 
   handled(event: Extract<EventBody, { kind: "handled" | "hook" | "timer" }>): void {
@@ -221,13 +233,12 @@ export class ReplicaEventRecorder {
   private recordReceived(from: ParticipantId, message: Message): void {
     const input = "method" in message ? this.methods.get(message.method)?.input : undefined
     const content = "body" in message ? decodeContent(input, message) : {}
-    const details = { ...this.recorder.describe(message), ...content }
+    const details = { ...this.describe(message), ...content }
     this.recorder.record({ kind: "received", from, message: message.kind, ...details })
   }
 
   private recordEntry(entry: WalEntry): void {
-    if (entry.kind === "phase")
-      this.recorder.record({ kind: "logged", ...this.recorder.describe(entry) })
+    if (entry.kind === "phase") this.recorder.record({ kind: "logged", ...this.describe(entry) })
     else if (entry.kind === "decided") {
       this.recorder.record({
         kind: "decided",

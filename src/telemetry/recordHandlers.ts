@@ -4,7 +4,12 @@
  */
 
 import { wrapHandlers } from "../server/engine/handlers/wrapHandlers.ts"
-import type { AnyHandler, MethodSpec, ProtocolSpec } from "../server/engine/types/protocol.ts"
+import {
+  describeRound,
+  getPhaseSpec,
+  type MethodSpec,
+  type ProtocolSpec
+} from "../server/engine/types/protocol.ts"
 import { decodeLane } from "../wire/messages/laneKey.ts"
 import type { EventDetails } from "./eventLog.ts"
 import type { ReplicaEventRecorder } from "./eventRecorders.ts"
@@ -51,26 +56,24 @@ interface Context {
 
 const describeInvocation = (
   eventLog: ReplicaEventRecorder,
-  { call: kind, fullName: method, handler }: MethodSpec,
+  spec: MethodSpec,
   { call, index, round, author, message, votes }: Context
 ): EventDetails & { readonly author?: number; readonly value?: Json } => {
-  const lane = kind === "phase" ? getLane(handler) : undefined
+  const { fullName: method, nested } = spec
+  const { lane } = getPhaseSpec(spec)
   const voteAuthor = author ?? votes?.author
   return {
     ...(lane !== undefined && { lane }),
     ...(lane === undefined && call && eventLog.getPosition(decodeLane(call.session), call.index)),
     ...(index !== undefined && { index }),
     method,
-    ...(round !== undefined && { round }),
+    ...(round !== undefined && describeRound(nested, { index: index!, round }, eventLog.system)),
     ...(voteAuthor !== undefined && {
       author: voteAuthor,
       value: toBoundedJson(votes === undefined || author !== undefined ? message : votes.value)
     })
   }
 }
-
-const getLane = (handler: AnyHandler): string | undefined =>
-  typeof handler === "function" ? undefined : handler.lane
 
 const listDirectives = (result: unknown): { readonly directives: ReadonlyArray<string> } => {
   const list: ReadonlyArray<unknown> = Array.isArray(result) ? result : [result]

@@ -3,6 +3,7 @@
 import { describe, expect, it } from "vitest"
 import { makeProtocol } from "../../test/support/stepped/jsonProtocol.ts"
 import { LIMITS, type Limits } from "../base/limits.ts"
+import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { Output } from "../server/engine/types/output.ts"
 import { RELEASED } from "../server/engine/types/protocol.ts"
 import type { WalEntry } from "../server/engine/types/walRecord.ts"
@@ -55,6 +56,7 @@ const traces = (limits: Partial<Limits> = {}) => {
   const it = new ReplicaTracer({
     limits: { ...LIMITS, ...limits },
     protocols: [protocol],
+    system: makeQuorumSystem([1, 2, 3], "crash"),
     port: {
       nowMs: () => clock.nowMs,
       begin: (parent) => {

@@ -13,9 +13,15 @@
 import type { ErrorCode } from "../base/errorCode.ts"
 import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
+import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { Input } from "../server/engine/types/input.ts"
 import type { Output } from "../server/engine/types/output.ts"
-import { type ProtocolSpec, RELEASED } from "../server/engine/types/protocol.ts"
+import {
+  describeRound,
+  type MethodSpec,
+  type ProtocolSpec,
+  RELEASED
+} from "../server/engine/types/protocol.ts"
 import type { WalEntry } from "../server/engine/types/walRecord.ts"
 import { isSession, type LaneKey } from "../wire/messages/laneKey.ts"
 import {
@@ -34,6 +40,8 @@ export interface TraceEvent {
   /** The phase of a phase message, as "package.Service/Method". Absent for other events. */
   readonly method?: string
   readonly round?: number
+  /** The key of a subprotocol's instance. */
+  readonly key?: string
   /** The author of a received message, and the trace context that the message carried. */
   readonly from?: NodeId
   readonly trace?: Uint8Array
@@ -101,8 +109,9 @@ export class CallTrace {
 
 export class ReplicaTracer {
   private readonly limits: Limits
+  private readonly system: QuorumSystem
   private readonly port: TracePort
-  private readonly names = new Map<MethodId, string>()
+  private readonly methods = new Map<MethodId, MethodSpec>()
   private readonly lanes = new Map<LaneKey, Map<number, CallTrace>>()
   private readonly open = new Set<CallTrace>()
   /** The calls whose handler is running an Effect, by the engine's ID for that Effect. */
@@ -116,12 +125,14 @@ export class ReplicaTracer {
   constructor(options: {
     readonly limits: Limits
     readonly protocols: ReadonlyArray<ProtocolSpec>
+    readonly system: QuorumSystem
     readonly port: TracePort
   }) {
+    this.system = options.system
     this.limits = options.limits
     this.port = options.port
     for (const { methods } of options.protocols) {
-      for (const { fullName } of methods) this.names.set(getMethodId(fullName), fullName)
+      for (const method of methods) this.methods.set(getMethodId(method.fullName), method)
     }
   }
 
@@ -185,7 +196,7 @@ export class ReplicaTracer {
   }
 
   private handleRequest({ session: lane, index, method: id }: Request, parent: Uint8Array): void {
-    const method = this.names.get(id)
+    const method = this.methods.get(id)?.fullName
     if (method === undefined) return
     const traced = this.findTrace({ lane, index }) ?? this.begin({ lane, index }, method, parent)
     if (traced === undefined) return
@@ -198,13 +209,25 @@ export class ReplicaTracer {
   }
 
   private handleMessage(from: NodeId, message: PhaseMessage, trace: Uint8Array): void {
-    const method = this.names.get(message.method)
+    const method = this.methods.get(message.method)?.fullName
     if (method === undefined) return
     const traced = this.findTrace(message) ?? this.begin(message, method, trace)
     if (traced === undefined) return
-    const { lane, index, round, author = from } = message
-    this.addEvent(traced, { kind: "received", from: author, trace, method, round, lane, index })
-    if (isSession(lane)) this.current = traced
+    const { author = from } = message
+    this.addEvent(traced, {
+      kind: "received",
+      from: author,
+      trace,
+      method,
+      ...this.locate(message)
+    })
+    if (isSession(message.lane)) this.current = traced
+  }
+
+  private locate(message: PhaseMessage) {
+    const { lane, index, method } = message
+    const { nested } = this.methods.get(method)!
+    return { lane, index, ...describeRound(nested, message, this.system) }
   }
 
   private handleEntry(entry: WalEntry): void {
@@ -221,11 +244,10 @@ export class ReplicaTracer {
   }
 
   private handlePhaseEntry(message: PhaseMessage): void {
-    const { lane, index, round } = message
     const traced = this.findTrace(message) ?? this.adopt(message)
-    const method = this.names.get(message.method)
+    const method = this.methods.get(message.method)?.fullName
     if (traced === undefined || method === undefined) return
-    this.addEvent(traced, { kind: "logged", method, round, lane, index })
+    this.addEvent(traced, { kind: "logged", method, ...this.locate(message) })
   }
 
   /** Links an instance to the current call, whose handler has just created a message in it. */

@@ -378,7 +378,7 @@ const prepare = <Self, R>(
       space,
       search,
       rules,
-      texts: new TraceFormatter(spec, identities, space.events)
+      texts: new TraceFormatter(spec, system, identities, space.events)
     }
   })
 

@@ -19,7 +19,9 @@ it.each([
     .handler as PhaseSpec
   const isAccepted = (timeMs: number): boolean => {
     const message = toProposal({ requests: [], timeMs })
-    return system.members.some((author) => isValid!({ message, author, system }))
+    return system.members.some((author) =>
+      isValid!({ message, author, system, bodyBytesMax: 1024, parameters: undefined })
+    )
   }
   const timestamps = [1e12, Number.NaN, Number.POSITIVE_INFINITY, Number.NEGATIVE_INFINITY]
   expect(timestamps.filter(isAccepted)).toEqual([1e12])

@@ -58,14 +58,6 @@ const CASES: ReadonlyArray<Case> = [
     expected: ["6: S.P forwards to unknown phase A; available phases: P"]
   },
   {
-    why: "MULTIPARTY without phases",
-    methods: [rpc("A", "MULTIPARTY")],
-    expected: [
-      "6: S.A is MULTIPARTY, but S has no PHASE method; " +
-        "add a PHASE method or change the call type to QUORUM"
-    ]
-  },
-  {
     why: "forwards on other call types",
     methods: [
       rpc("A", "QUORUM", ["P"]),

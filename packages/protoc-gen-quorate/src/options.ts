@@ -110,10 +110,6 @@ export const readService = (service: DescService, problems: Diagnostics): Readon
       const problem = `sets on_cancel but has call type ${kind.toUpperCase()}`
       problems.add(desc, `${problem}; remove the option, which applies only to MULTIPARTY methods`)
     }
-    if (kind === "multiparty" && phases.length === 0) {
-      const problem = `is MULTIPARTY, but ${service.name} has no PHASE method`
-      problems.add(desc, `${problem}; add a PHASE method or change the call type to QUORUM`)
-    }
     const streams = desc.methodKind !== "unary"
     return {
       kind,

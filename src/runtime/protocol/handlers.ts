@@ -8,7 +8,7 @@ import type { Scope } from "effect/Scope"
 import type * as Stream from "effect/Stream"
 import type { VoteValue } from "../../quorum/tally.ts"
 import type { Step } from "../../server/engine/types/directive.ts"
-import type { PhaseSpec } from "../../server/engine/types/protocol.ts"
+import type { PhaseSpec, Rules } from "../../server/engine/types/protocol.ts"
 import type {
   CallContext,
   CallPhaseContext,
@@ -25,6 +25,7 @@ import type {
 } from "./context.ts"
 import type { HandlerError } from "./HandlerError.ts"
 import type { KeyOf, OutputInit, Received } from "./method.ts"
+import type { HasOutput, Subprotocols } from "./subprotocolTypes.ts"
 
 /**
  * The return type of a handler for a client's call or message: directives, or an Effect that
@@ -115,18 +116,20 @@ export interface PhaseRules<
   E,
   A,
   P,
-  N extends string = never
+  N extends string = never,
+  Params = never
 > extends PhaseSpec<
     Received<M, K>,
     P,
     NoInfer<L>,
     MessageRule<M, K, S, L, E, A, P>,
     VotesRule<M, K, S, L, E, A, P>,
-    N
+    N,
+    Params
   > {}
 /** A phase definition, or a function as shorthand for `{ each }`. */
-type PhaseHandler<M, K extends keyof M, S, L extends string, E, A, P, N extends string> =
-  | PhaseRules<M, K, S, L, E, A, P, N>
+type PhaseHandler<M, K extends keyof M, S, L extends string, E, A, P, N extends string, Params> =
+  | PhaseRules<M, K, S, L, E, A, P, N, Params>
   | MessageRule<M, K, S, L, E, A, P>
 
 /**
@@ -161,11 +164,12 @@ export type Handler<
   E,
   A,
   P,
-  N extends string
+  N extends string,
+  Params
 > = M[K] extends {
   readonly call: "phase"
 }
-  ? PhaseHandler<M, K, S, L, E, A, P, N>
+  ? PhaseHandler<M, K, S, L, E, A, P, N, Params>
   : M[K] extends { readonly call: "oneway" }
     ? (context: OneWayContext<M, K> & S & AppliesOf<E>) => A
     : M[K] extends { readonly call: "unary" }
@@ -175,6 +179,27 @@ export type Handler<
         : (context: CallContext<M, K> & S & AppliesOf<E>) => A
 /** A streaming handler has no directives. It can read the state, which may change while it runs. */
 type StreamState<S> = Pick<S, keyof S & ("state" | "offeredSnapshot")>
+
+/** Adds a phase that stands for a subprotocol's output, and may lead to any other method. */
+type WithOutput<M> = M & {
+  readonly "~output": {
+    readonly forwards: KeyOf<M, "phase">
+    readonly replies: KeyOf<M, "multiparty">
+  }
+}
+type OutputRule<
+  M extends { readonly "~output": unknown },
+  S,
+  L extends string,
+  E,
+  Sub extends Subprotocols[string],
+  A
+> = (
+  context: Omit<VotesContext<M, "~output", never>, "votes"> &
+    HasOutput<Sub> &
+    PhaseScope<M, "~output", L, E> &
+    S
+) => A
 
 type UnknownMethod<K> = `"${K & string}" is not a method of this service`
 /**
@@ -196,11 +221,25 @@ export type ExhaustiveHandlers<M, A> = [Exclude<keyof M, keyof A>] extends [neve
  * @typeParam A the return type of each handler
  * @typeParam P the return type of each phase's `agreeOn`
  * @typeParam N the names of the protocol's own quorums
+ * @typeParam Params the protocol's parameters
+ * @typeParam Subs the subprotocols, whose handlers are optional
  */
-export type Handlers<M, S, L extends string, E, A, P, N extends string = never> = {
+export type Handlers<
+  M,
+  S,
+  L extends string,
+  E,
+  A,
+  P,
+  N extends string = never,
+  Params = never,
+  Subs extends Subprotocols = never
+> = {
   readonly [K in keyof A]: K extends keyof M
-    ? Handler<M, K, S, L, E, A[K], K extends keyof P ? P[K] : Value, N>
-    : UnknownMethod<K>
+    ? Handler<M, K, S, L, E, A[K], K extends keyof P ? P[K] : Value, N, Params>
+    : K extends ([Subs] extends [never] ? never : keyof Subs)
+      ? Rules<OutputRule<WithOutput<M>, S, L, E, Subs[K], A[K]>>
+      : UnknownMethod<K>
 }
 
 // The context of a phase's `agreed` handler depends on the return type of that phase's `agreeOn`.

@@ -103,3 +103,10 @@ export interface ServiceOf<M> {
   /** Carries the method types. Do not instantiate the class. */
   new (_: never): { readonly "~quorate/Service": { readonly methods: M } }
 }
+
+/** Extracts the method map from a service class, for use as the `M` parameter of other types. */
+export type MethodsOf<Self> = Self extends {
+  readonly "~quorate/Service": { readonly methods: infer M }
+}
+  ? M
+  : never

@@ -45,3 +45,9 @@ export interface Protocol<in out Self, out R> {
    */
   readonly spec: ProtocolSpec
 }
+
+/** Adds the type of its `parameters` to a protocol that declares them. */
+export type Parameterized<Params> = {
+  /** Carries the type. This property exists only at the type level. */
+  readonly "~quorate/Parameters": Params
+}

@@ -18,6 +18,7 @@ import type {
   PendingCalls
 } from "./context.ts"
 import type { Input, InputInit, KeyOf, OutputInit } from "./method.ts"
+import type { HasSubprotocols, Subprotocols } from "./subprotocolTypes.ts"
 import type { OnlyVerified, Verified } from "./verified.ts"
 
 /**
@@ -67,7 +68,9 @@ export interface Stateful<
   Q,
   Del extends DescMessage,
   Vol = never,
-  N extends string = never
+  N extends string = never,
+  Params = never,
+  Subs extends Subprotocols = never
 > extends Spec.Declarations<
     Rec,
     State,
@@ -82,12 +85,13 @@ export interface Stateful<
       NoInfer<Q>,
       NoInfer<Vol>
     > &
-      QuorumsContext<NoInfer<N>>,
+      DeclaredContext<NoInfer<N>, NoInfer<Params>, NoInfer<Subs>>,
     Step,
     L,
     T,
     Vol,
-    N
+    N,
+    Params
   > {
   /**
    * Applies a persisted record to the durable state, in place. It must be deterministic, because a
@@ -105,6 +109,12 @@ export interface Stateful<
    * without ordering them.
    */
   readonly deliver?: Deliver<Del>
+  /**
+   * The protocols that run inside this protocol, by name. Create each with `subprotocol`. A handler
+   * of the same name, or an array of handlers, runs for each output, and again after a restart. The
+   * protocol inherits the requirements of its subprotocols.
+   */
+  readonly subprotocols?: Subs
 }
 
 /**
@@ -218,13 +228,22 @@ export type StatefulContext<
   ([L] extends [never] ? {} : HasLanes<M, L>) &
   ([T] extends [never] ? {} : HasTimers<T>) &
   ([Cmd] extends [never] ? {} : HasStateMachine<Q>)
-/** The context property that the `quorums` declaration adds. */
-export type QuorumsContext<N extends string> = [N] extends [never]
+/** The context properties that the `quorums`, `parameters` and `subprotocols` declarations add. */
+export type DeclaredContext<N extends string, Params, Subs extends Subprotocols> = ([N] extends [
+  never
+]
   ? unknown
   : {
       /** The protocol's own quorums, by name. */
       readonly quorums: { readonly [Name in N]: Quorum }
-    }
+    }) &
+  ([Params] extends [never]
+    ? unknown
+    : {
+        /** The protocol's parameters, some of which its parent may have replaced. */
+        readonly parameters: Params
+      }) &
+  ([Subs] extends [never] ? unknown : HasSubprotocols<Subs>)
 /** The durable and volatile fields, which handlers read through one object. */
 type Combined<State, Vol> = [Vol] extends [never]
   ? State

@@ -78,12 +78,13 @@ export const observeNode = (
   }
 ): ObservedNode => {
   const { group, self, protocols, limits } = node
-  const { name, epoch } = group
+  const { name, epoch, system } = group
   const replicaMetrics = metrics && new ReplicaMetrics({ protocols, nowMs: getPreciseMs })
   const events =
-    eventLog && new ReplicaEventRecorder({ events: eventLog, at: self, nowMs: wallMs, protocols })
+    eventLog &&
+    new ReplicaEventRecorder({ events: eventLog, at: self, nowMs: wallMs, protocols, system })
   const traces =
-    tracer && new ReplicaTracer({ limits, protocols, port: makeTracePort(tracer, self) })
+    tracer && new ReplicaTracer({ limits, protocols, system, port: makeTracePort(tracer, self) })
   const labels = { group: name, node: String(self), ...(epoch > 1 && { epoch: String(epoch) }) }
   return {
     protocols: events ? protocols.map((spec) => recordHandlers(spec, events)) : protocols,

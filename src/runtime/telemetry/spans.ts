@@ -199,7 +199,7 @@ const groupByPhase = (events: CallTrace["events"]): ReadonlyArray<ReadonlyArray<
   for (const event of events) {
     const { method, lane, index, round } = event
     if (method === undefined) continue
-    const key = `${method} ${lane} ${index} ${round}`
+    const key = `${method} ${lane} ${index} ${round} ${event.key}`
     const known = phases.get(key)
     if (known === undefined) phases.set(key, [{ ...event, method }])
     else known.push({ ...event, method })
@@ -215,7 +215,7 @@ const emitPhaseSpan = (
   doneMs: number,
   node: NodeId
 ): void => {
-  const { atMs: startMs, method, round, lane = "", index } = messages[0]!
+  const { atMs: startMs, method, round, key, lane = "", index } = messages[0]!
   const links = messages.flatMap(({ trace, from }) =>
     trace === undefined
       ? []
@@ -225,6 +225,7 @@ const emitPhaseSpan = (
   span.attribute("quorate.node", node)
   span.attribute("quorate.round", round)
   span.attribute("quorate.instance", `${formatLane(lane)}/${index}`)
+  if (key !== undefined) span.attribute("quorate.key", key)
   span.attribute("quorate.messages", messages.length)
   let endMs = startMs
   for (const { kind, atMs, from } of messages) {

@@ -25,6 +25,7 @@
  * - fingerprint.ts: the state that the model checker compares
  * - types/: inputs, outputs, directives, WAL records and protocol definitions
  * - handlers/: the registry of a node's protocols, and what handlers receive and return
+ * - subprotocols/: merges a protocol and its children into one definition, before the node starts
  *
  * calls/
  * - calls.ts: admits requests, runs their handlers, and handles retries and cancellation
@@ -139,7 +140,7 @@ import { type Gauges, RELEASED } from "./types/protocol.ts"
 import type { Snapshot } from "./types/snapshot.ts"
 import type { WalRecord } from "./types/walRecord.ts"
 import { requestParents } from "./voting/dependencies.ts"
-import { getOwnVotes, runForVotes, runHook, runHookOrTimer, runWaiting } from "./voting/steps.ts"
+import { getOwnVotes, runForVotes, runHook, runTimer, runWaiting } from "./voting/steps.ts"
 import { storeCombined } from "./voting/thresholdVotes.ts"
 
 /** One node's protocol state machine for one epoch. */
@@ -396,9 +397,7 @@ const handleInput = (state: EngineState, input: Input): void => {
     case "retryReads":
       return retryReads(state)
     case "timer":
-      return state.timers.fireNow(input.name, (timer, argument) =>
-        runHookOrTimer(state, timer, { argument })
-      )
+      return state.timers.fireNow(input.name, (timer) => runTimer(state, timer))
     case "turnEnd":
       return endTurn(state, false)
     case "tick":
@@ -473,11 +472,11 @@ const endTurn = (state: EngineState, tick: boolean): void => {
   advanceStopSign(state)
   endUnexecutable(state)
   for (const { calls } of state.handlers.protocols.values()) calls.sample(state.atMs)
-  state.timers.fire(state.atMs, (timer, argument) => {
+  state.timers.fire(state.atMs, (timer) => {
     // A state machine that has applied the stop sign makes no further progress. If its protocol's
     // timers ran, they would mistake that for a failed leader.
-    const { id } = timer.protocol
-    if (state.machines.get(id)?.isStopped !== true) runHookOrTimer(state, timer, { argument })
+    const { id } = timer.method.protocol
+    if (state.machines.get(id)?.isStopped !== true) runTimer(state, timer)
   })
   runWaiting(state)
   if (state.activeProtocols.size > 0) {

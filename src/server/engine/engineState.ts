@@ -178,6 +178,9 @@ export class EngineState {
       recentSnapshot: (protocol, least) =>
         this.machines.get(protocol)!.recentSnapshot(least, this.atMs),
       offeredSnapshot: (protocol) => this.machines.get(protocol)!.offer,
+      getSent: (phase, { lane, index, round }) =>
+        this.lane(lane)?.open.get(index)?.getSent(phase, round, this.rank),
+      isFinished: ({ lane, index }) => this.isFinished(lane, index),
       hasSeen: (protocol, session, index) => this.hasSeen(protocol, { session, index })
     })
     this.lanes = this.handlers.lanes

@@ -23,7 +23,8 @@ const describeProtocol = ({ name, methods, stateful }: ProtocolSpec): Part => [
     .map((m): Part => {
       const { rounds = 1, perNode = false } = typeof m.handler === "function" ? {} : m.handler
       const signed = m.isThreshold === true ? "threshold" : m.signed === true
-      return [m.fullName, m.call, signed, [...m.forwards].sort(), rounds, perNode]
+      const nested = m.nested === undefined ? [] : [m.nested.keys, m.nested.rounds]
+      return [m.fullName, m.call, signed, [...m.forwards].sort(), rounds, perNode, ...nested]
     })
     .sort(compareByName),
   Object.entries(stateful?.lanes ?? {})

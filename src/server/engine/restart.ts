@@ -170,7 +170,7 @@ const replayMessage = (state: EngineState, envelope: PhaseMessage): void => {
   if (lane.isFinished(index)) return
   const instance = lane.instance(index)
   const { rank } = state
-  const voteSet = instance.voteSet(method.number, round, rank, state)
+  const voteSet = instance.voteSet(method, round, rank, state)
   if (voteSet === undefined) return
   if (lane instanceof ProtocolLane) lane.lastUsed = Math.max(lane.lastUsed, index)
   voteSet.sent = [...voteSet.sent, envelope]

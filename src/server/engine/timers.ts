@@ -4,31 +4,44 @@
  * The engine has no clock. It exposes the earliest deadline to the host, which ends a turn at that
  * time, and the due timers then fire.
  *
- * Invariant: each timer has at most one deadline, and fires at most once per turn.
+ * Invariants:
+ * - Each timer has at most one deadline, and fires at most once per turn.
+ * - A subprotocol's timer is discarded at the end of the turn in which its instance ends.
  */
+import { formatLane } from "../../wire/messages/laneKey.ts"
 import type { Method } from "./handlers/method.ts"
+import type { Instance } from "./voting/lanes.ts"
 
-interface PendingTimer {
-  readonly dueMs: number
+export interface ArmedTimer {
+  readonly method: Method
+  readonly ms: number
   readonly argument: unknown
+  /** For a subprotocol's timer, its key and the parent's instance that contains it. */
+  readonly owner?: { readonly instance: Instance; readonly key: ReadonlyArray<string> } | undefined
+}
+
+const getName = ({ method: { spec }, owner }: ArmedTimer): string => {
+  if (owner === undefined) return spec.fullName
+  const { lane, index } = owner.instance
+  return `${spec.fullName}[${owner.key.join(", ")}] in ${formatLane(lane.key)}/${index}`
 }
 
 /** The armed timers of all protocols. Timers do not survive a restart. */
 export class Timers {
-  private readonly pending = new Map<Method, PendingTimer>()
-  /** The delay and argument with which each timer was last armed. */
-  private readonly last = new Map<Method, { readonly ms: number; readonly argument: unknown }>()
+  private readonly pending = new Map<string, { timer: ArmedTimer; dueMs: number }>()
+  /** How each timer without an owner was last armed. */
+  private readonly last = new Map<Method, ArmedTimer>()
 
-  /** Arms a timer to fire `ms` after `atMs`, replacing any earlier deadline. */
-  set(timer: Method, atMs: number, ms: number, argument?: unknown): void {
-    this.pending.set(timer, { dueMs: atMs + ms, argument })
-    this.last.set(timer, { ms, argument })
+  /** Arms a timer to fire `timer.ms` after `atMs`, replacing any earlier deadline. */
+  set(timer: ArmedTimer, atMs: number): void {
+    this.pending.set(getName(timer), { timer, dueMs: atMs + timer.ms })
+    if (timer.owner === undefined) this.last.set(timer.method, timer)
   }
 
   /** Rearms a timer whose handler threw, with the longer of its previous delay and `msMin`. */
-  restart(timer: Method, atMs: number, msMin: number): void {
-    const last = this.last.get(timer)
-    if (last !== undefined) this.set(timer, atMs, Math.max(last.ms, msMin), last.argument)
+  restart(method: Method, atMs: number, msMin: number): void {
+    const last = this.last.get(method)
+    if (last !== undefined) this.set({ ...last, ms: Math.max(last.ms, msMin) }, atMs)
   }
 
   /** The deadline of the earliest timer. */
@@ -42,32 +55,30 @@ export class Timers {
 
   /** The deadline of each armed timer, by name. */
   get all(): ReadonlyMap<string, number> {
-    return new Map([...this.pending].map(([{ spec }, { dueMs }]) => [spec.fullName, dueMs]))
+    return new Map([...this.pending].map(([name, { dueMs }]) => [name, dueMs]))
   }
 
   /** The pending timers and their arguments, for `computeFingerprint`. */
   get fingerprint(): ReadonlyArray<unknown> {
-    return [...this.pending].map(([{ spec }, { argument }]) => [spec.fullName, argument])
+    return [...this.pending].map(([name, { timer }]) => [name, timer.argument])
   }
 
   /** Fires an armed timer regardless of its deadline. */
-  fireNow(name: string, fired: (timer: Method, argument: unknown) => void): void {
-    for (const [timer, { argument }] of this.pending) {
-      if (timer.spec.fullName !== name) continue
-      this.pending.delete(timer)
-      return fired(timer, argument)
-    }
+  fireNow(name: string, fired: (timer: ArmedTimer) => void): void {
+    const armed = this.pending.get(name)
+    if (this.pending.delete(name)) fired(armed!.timer)
   }
 
   /** Fires the due timers in deadline order. A timer that is armed meanwhile does not fire yet. */
-  fire(atMs: number, fired: (timer: Method, argument: unknown) => void): void {
-    const { dueMs: next } = this
-    if (next === undefined || next > atMs) return
-    const due = [...this.pending].filter(([, { dueMs }]) => dueMs <= atMs)
-    for (const [timer, armed] of due.sort(([, a], [, b]) => a.dueMs - b.dueMs)) {
-      if (this.pending.get(timer) !== armed) continue
-      this.pending.delete(timer)
-      fired(timer, armed.argument)
+  fire(atMs: number, fired: (timer: ArmedTimer) => void): void {
+    let isAnyDue = false
+    for (const { timer, dueMs } of this.pending.values()) {
+      if (timer.owner?.instance.ended === true) this.pending.delete(getName(timer))
+      else isAnyDue ||= dueMs <= atMs
     }
+    if (!isAnyDue) return
+    const due = [...this.pending].filter(([, { dueMs }]) => dueMs <= atMs)
+    for (const [name, armed] of due.sort(([, a], [, b]) => a.dueMs - b.dueMs))
+      if (this.pending.get(name) === armed) this.fireNow(name, fired)
   }
 }

@@ -33,6 +33,7 @@ import {
   makeStopSignJob,
   makeThresholdJob
 } from "../../wire/signedBytes.ts"
+import type { Position } from "../engine/types/directive.ts"
 import { getInputBytes, type IncomingInput, type Route } from "../engine/types/input.ts"
 import { collectProofs } from "../engine/types/nestedProofs.ts"
 import { fitsMethod, type MethodSpec } from "../engine/types/protocol.ts"
@@ -276,7 +277,13 @@ export class BatchVerifier {
       return NO_JOBS
     const outer = method.signed === true ? this.ownJobs(method, input) : NO_JOBS
     if (outer === undefined || method.proofs === undefined) return outer
-    const nested = this.nestedJobs(method, message.body)
+    // The engine rejects any other kind of message for a phase.
+    if (method.nested !== undefined && message.kind !== "phase") return outer
+    const nested = this.nestedJobs(
+      method,
+      message.body,
+      message.kind === "phase" ? message : undefined
+    )
     return nested && (outer.length === 0 ? nested : [...outer, ...nested])
   }
 
@@ -298,7 +305,11 @@ export class BatchVerifier {
   }
 
   /** Returns the jobs that verify the proofs nested in the message. */
-  private nestedJobs(method: MethodSpec, body: Uint8Array): ReadonlyArray<VerifyJob> | undefined {
+  private nestedJobs(
+    method: MethodSpec,
+    body: Uint8Array,
+    at: Position | undefined
+  ): ReadonlyArray<VerifyJob> | undefined {
     let message: object
     try {
       message = method.input.decode(body)
@@ -306,20 +317,22 @@ export class BatchVerifier {
       // The engine counts it as malformed.
       return NO_JOBS
     }
-    return this.proofJobs(method, message)
+    return this.proofJobs(method, message, false, at)
   }
 
   private proofJobs(
     method: Pick<MethodSpec, "proofs">,
     message: object,
-    isShallow = false
+    isShallow = false,
+    at?: Position
   ): ReadonlyArray<VerifyJob> | undefined {
     const { limits, methods } = this.options
     const proofs = collectProofs(
       (id) => (isShallow ? undefined : methods.get(id)),
       method,
       message,
-      limits.signaturesPerMessageMax
+      limits.signaturesPerMessageMax,
+      at
     )
     if (proofs === undefined) return undefined
     const jobs: Array<VerifyJob> = []

@@ -14,12 +14,13 @@ const getGrowth = (lane: LaneSpec | undefined, limit: LaneSpec["grows"]): number
 export const toGroupShape = (spec: ProtocolSpec, members: number): GroupShape => {
   const lanes = spec.stateful?.lanes ?? {}
   let [rows, rules] = [0, 1]
-  for (const { call, handler } of spec.methods) {
+  for (const { call, handler, nested } of spec.methods) {
     if (call !== "phase") continue
     const { lane = "", rounds = 1 } = typeof handler === "function" ? {} : handler
     rules = Math.max(rules, getRules(handler).length)
-    const retainedRounds = lanes[lane]?.rounds ?? rounds
-    rows += retainedRounds === "latest" ? 1 : retainedRounds * getGrowth(lanes[lane], "rounds")
+    const retained = nested?.rounds ?? lanes[lane]?.rounds ?? rounds
+    const copies = nested?.listKeys(members).length ?? getGrowth(lanes[lane], "rounds")
+    rows += copies * (retained === "latest" ? 1 : retained)
   }
   const laneInstances = Object.values(lanes).reduce(
     (sum, lane) => sum + (lane.window ?? 1) * getGrowth(lane, "window"),

@@ -1,6 +1,9 @@
 import { bytesEqual } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import {
+  countLatest,
+  describeRound,
+  formatPhase,
   isPerNode,
   type MethodSpec,
   sendsBeforeSync,
@@ -32,8 +35,6 @@ export class PhaseMessageChecker {
   private readonly run: PhaseMessageContext
   private readonly durable: boolean
   private readonly phases: ReadonlyMap<MethodId, MethodSpec>
-  /** The lanes that keep only the latest round, in which a node's rounds must never decrease. */
-  private readonly latestOnly: ReadonlySet<LaneKey>
   private readonly loggedMessages: ValuesByPosition = new Map()
   private readonly sentMessages: ValuesByPosition = new Map()
   /**
@@ -42,7 +43,7 @@ export class PhaseMessageChecker {
    */
   private readonly messages = new Map<NodeId, Array<PhaseMessage>>()
   private readonly loggedMs = new Map<PhaseMessage, number>()
-  /** Each author's latest message per phase and instance, for the lanes in `latestOnly`. */
+  /** Each author's latest message per phase and instance, if only the latest round counts. */
   private readonly latest = new Map<string, PhaseMessage>()
   /** Durable messages, by lane and index. */
   private readonly byInstance = new Map<
@@ -59,16 +60,12 @@ export class PhaseMessageChecker {
     this.run = run
     this.durable = durable
     this.phases = new Map(spec.methods.map((method) => [getMethodId(method.fullName), method]))
-    const lanes = Object.entries(spec.stateful?.lanes ?? {})
-    this.latestOnly = new Set(
-      lanes.flatMap(([name, { rounds }]) => (rounds === "latest" ? name : []))
-    )
   }
 
   onLogged(node: NodeId, message: PhaseMessage): void {
     this.recordValue(this.loggedMessages, node, message, "logged")
     const messages = this.add(node, message)
-    if (this.latestOnly.has(message.lane)) this.checkRound(node, message)
+    this.checkRound(node, message)
     const instanceKey = `${message.lane}/${message.index}`
     const sent = this.byInstance.get(instanceKey)
     if (sent === undefined) this.byInstance.set(instanceKey, [{ node, message }])
@@ -88,8 +85,16 @@ export class PhaseMessageChecker {
     return messages
   }
 
+  /** Identifies the messages whose rounds must never decrease, because only the latest counts. */
+  private toLatestKey(node: NodeId, { method, lane, index, round }: PhaseMessage) {
+    const phase = this.phases.get(method)
+    const keys = phase === undefined ? 0 : countLatest(phase, this.run.options.spec)
+    return keys === 0 ? undefined : `${node} ${method}/${round % keys}/${index}/${lane}`
+  }
+
   private checkRound(node: NodeId, message: PhaseMessage): void {
-    const key = `${node} ${message.method}/${message.index}/${message.lane}`
+    const key = this.toLatestKey(node, message)
+    if (key === undefined) return
     const previous = this.latest.get(key)
     this.latest.set(key, message)
     if (previous === undefined || previous.round <= message.round) return
@@ -100,8 +105,7 @@ export class PhaseMessageChecker {
 
   /** Returns true if the author, `node`, has since replaced `message` in a higher round. */
   isSuperseded(node: NodeId, message: PhaseMessage): boolean {
-    if (!this.latestOnly.has(message.lane)) return false
-    const latest = this.latest.get(`${node} ${message.method}/${message.index}/${message.lane}`)
+    const latest = this.latest.get(this.toLatestKey(node, message) ?? "")
     return latest !== undefined && latest.round > message.round
   }
 
@@ -243,8 +247,12 @@ export class PhaseMessageChecker {
     return a.to.some((node) => b.to!.includes(node))
   }
 
-  private formatMessage({ lane, index, method, round }: PhaseMessage): string {
-    const phase = this.phases.get(method)?.name ?? `0x${method.toString(16)}`
+  private formatMessage(message: PhaseMessage): string {
+    const { lane, index, method } = message
+    const { system } = this.run.options
+    const spec = this.phases.get(method)
+    const { round } = describeRound(spec?.nested, message, system!)
+    const phase = spec ? formatPhase(spec, message, system!) : `0x${method.toString(16)}`
     return `phase ${phase} of round ${round} in ${this.run.formatInstance(lane, index)}`
   }
 }

@@ -1,6 +1,7 @@
 /** The options of the invariant checkers, and the facts about a run that they share. */
 import type { NodeId } from "../../base/NodeId.ts"
 import type { FaultModel } from "../../quorum/FaultModel.ts"
+import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import type { ProtocolSpec } from "../../server/engine/types/protocol.ts"
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
 import type { CallFormatter, CallKey } from "./callKey.ts"
@@ -32,6 +33,8 @@ export interface CheckersOptions {
   readonly unreachableMax?: number
   readonly durable: boolean
   readonly members: number
+  /** Needed to name the instances of subprotocols. */
+  readonly system?: QuorumSystem
   /** Defaults to the number of members. */
   readonly totalWeight?: number
   /** Defaults to a weight of 1 for every member. */

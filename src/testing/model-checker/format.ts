@@ -1,7 +1,10 @@
 /** Formats the events and values of the model checker for counterexamples and the stepper. */
 
 import { toHex } from "../../base/bytes.ts"
+import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
+import type { Position } from "../../server/engine/types/directive.ts"
 import {
+  formatPhase,
   type MethodSpec,
   type ProtocolSpec,
   tryDecode
@@ -27,10 +30,17 @@ const BYTES_SHOWN = 4
 
 export class TraceFormatter {
   private readonly spec: ProtocolSpec
+  private readonly system: QuorumSystem
   private readonly identities: Identities
   private readonly events: EventTable
 
-  constructor(spec: ProtocolSpec, identities: Identities, events: EventTable) {
+  constructor(
+    spec: ProtocolSpec,
+    system: QuorumSystem,
+    identities: Identities,
+    events: EventTable
+  ) {
+    this.system = system
     this.spec = spec
     this.identities = identities
     this.events = events
@@ -77,7 +87,7 @@ export class TraceFormatter {
       }
       case "phase": {
         const { lane, index, method, body } = event.message
-        return `${this.formatMessage(method, body)} (${this.formatInstance(lane, index)})`
+        return `${this.formatMessage(method, body, event.message)} (${this.formatInstance(lane, index)})`
       }
     }
   }
@@ -112,12 +122,12 @@ export class TraceFormatter {
     })
   }
 
-  private formatMessage(id: MethodId, body: Uint8Array): string {
+  private formatMessage(id: MethodId, body: Uint8Array, at?: Position): string {
     const method = this.findMethod(id)
     const message = method && tryDecode(method.input, body)
     return message === undefined
       ? "malformed message"
-      : `${method!.name} ${this.formatValue(message)}`
+      : `${at ? formatPhase(method!, at, this.system) : method!.name} ${this.formatValue(message)}`
   }
 
   /** Names a protocol instance: a client's call, or a slot of a lane such as a replicated log. */

@@ -205,7 +205,7 @@ const makeExplorer = <M>(
     property: (...state) =>
       bindProperty(calls, property)(...state) ?? makeAgreementProperty(calls)(...state),
     atQuiescence: () => undefined,
-    formatter: new TraceFormatter(spec, identities, space.events),
+    formatter: new TraceFormatter(spec, system, identities, space.events),
     columns: listColumns(space, system.members, true)
   })
   return { exploration, spec }

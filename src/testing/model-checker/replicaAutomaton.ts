@@ -142,14 +142,14 @@ export class ReplicaAutomaton extends Automaton {
     const { lane, index, method, round, body } = event.message
     if (state.isFinished(lane, index)) return true
     const instance = state.lane(lane)?.open.get(index)
-    const { number: phase, isReferable } = state.handlers.byId.get(method)!
+    const phase = state.handlers.byId.get(method)!
     const rank = state.system.rank(event.from)
     if (instance?.isStaleRound(phase, round, rank) === true) return true
-    const vote = instance?.getTally(phase, round)?.getVote(rank)
+    const vote = instance?.getTally(phase.number, round)?.getVote(rank)
     if (vote === undefined) return false
     // A conflicting value is never counted. It matters only if it reveals that a correct author
     // has equivocated, or if other messages can reference it.
-    return bytesEqual(vote.body, body) || !(isCorrect(event.from) || isReferable)
+    return bytesEqual(vote.body, body) || !(isCorrect(event.from) || phase.isReferable)
   }
 
   /** Restores the engine to a state. The engine is shared, so the next call invalidates it. */

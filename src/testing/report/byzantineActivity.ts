@@ -36,11 +36,11 @@ export const listMulticasts = (
     const { from, message, method = "", round, content, at } = event
     if (message !== "request" && message !== "phase") continue
     const instance = `${event.lane}/${event.index}`
-    const key = `${from} ${instance} ${method} ${round}`
+    const key = `${from} ${instance} ${method} ${round} ${event.key}`
     const isRequest = message === "request"
     const multicast = multicasts.get(key) ?? { from, instance, isRequest, receivers: new Map() }
     multicasts.set(key, multicast)
-    const value = `${names.get(method)} ${formatShort(content)}`
+    const value = `${names.get(method)}${event.key === undefined ? "" : `[${event.key}]`} ${formatShort(content)}`
     multicast.receivers.set(value, (multicast.receivers.get(value) ?? new Set()).add(at))
   }
   return [...multicasts.values()]

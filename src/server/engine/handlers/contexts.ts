@@ -333,8 +333,8 @@ class VotesView {
   }
   get highestRound(): (quorum: Quorum) => number {
     this.waits.trackVotesRead()
-    const { instance, method } = this.received
-    return (quorum) => instance.highestRound(method.number, quorum, method.shared.system.size)
+    const { instance, method, round } = this.received
+    return (quorum) => instance.highestRound(method, round, quorum, method.shared.system.size)
   }
   get for(): (value: unknown) => unknown {
     const { tally, received } = this

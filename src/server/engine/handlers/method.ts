@@ -52,6 +52,8 @@ export interface Method {
   readonly isReferable: boolean
   /** The exclusive upper bound on round numbers. */
   readonly rounds: number
+  /** See `countLatest`. */
+  readonly latestKeys: number
   /** Whether the phase belongs to a lane whose instances never finish. */
   readonly isStanding: boolean
   readonly shared: SharedContext
@@ -89,7 +91,9 @@ export interface Protocol extends ProtocolState {
 export interface SharedContext {
   readonly self: NodeId
   readonly system: QuorumSystem
-  readonly quorums: { readonly [name: string]: Quorum }
+  readonly bodyBytesMax: number
+  readonly quorums?: { readonly [name: string]: Quorum }
+  readonly parameters?: unknown
   proof: unknown
 }
 

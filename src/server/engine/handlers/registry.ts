@@ -15,14 +15,18 @@ import { getMethodId, type MethodId } from "../../../wire/messages/message.ts"
 import type { ProofVerifier } from "../../../wire/messages/signedMessage.ts"
 import { PendingCalls } from "../calls/pendingCalls.ts"
 import { findStateConflict, makeProtocolState } from "../protocolState.ts"
+import type { Position } from "../types/directive.ts"
 import {
   type Codec,
+  countLatest,
   type HandlerFunction,
   HOOKS,
   type HookName,
+  type Instances,
   isReferable,
   type LaneSpec,
   type MethodSpec,
+  type Nesting,
   type PhaseSpec,
   type ProtocolSpec
 } from "../types/protocol.ts"
@@ -34,7 +38,7 @@ import {
   PHASES_MAX,
   ProtocolLane
 } from "../voting/lanes.ts"
-import { CALLS, LANES, type ReadSet, WaitingRules } from "../voting/waits.ts"
+import { CALLS, LANES, LOCAL_MESSAGES, type ReadSet, WaitingRules } from "../voting/waits.ts"
 import { makeMissingProof, PendingCallsView, reserveContextFields } from "./contexts.ts"
 import {
   DIRECTIVES,
@@ -75,6 +79,9 @@ export interface EngineAccess {
   readonly offeredSnapshot: (protocol: MethodId) => Snapshot | undefined
   /** Returns true if this node has accepted the call, whether it is pending or has finished. */
   readonly hasSeen: (protocol: MethodId, session: LaneKey, index: number) => boolean
+  /** Returns the message that this node has sent at a position of an open instance. */
+  readonly getSent: (phase: Method, at: Position) => object | undefined
+  readonly isFinished: Instances["isFinished"]
   /** Returns true for this node, and for a member to which it has a link. */
   readonly isConnected: (node: NodeId) => boolean
   /** The cluster time, and the time since the engine booted. */
@@ -149,13 +156,23 @@ export class Registry {
     const { engine, node } = this
     const { clock, random, isConnected } = engine
     const hasSeen = (session: LaneKey, index: number) => engine.hasSeen(id, session, index)
+    const instances: Instances = {
+      getLocal: (phase, at) => {
+        waits.trackRead(LOCAL_MESSAGES)
+        return engine.getSent(methods.get(phase)!, at)
+      },
+      isFinished: engine.isFinished
+    }
     const { records } = stateful
     const shared = {
       ...DIRECTIVES,
       ...(records && { persist: makePersistCases(records) }),
       update: makeUpdateFields(Object.keys(volatile ?? {})),
       ...node,
-      quorums: resolveQuorums(node.system, stateful.quorums),
+      // Every context is a copy of this object, so it has only the fields that the protocol uses.
+      ...(stateful.quorums && { quorums: resolveQuorums(node.system, stateful.quorums) }),
+      ...(stateful.parameters && { parameters: stateful.parameters(node) }),
+      ...(spec.methods.some(({ nested }) => nested) && { instances }),
       clock,
       random,
       isConnected,
@@ -237,7 +254,7 @@ export class Registry {
         `unknown lane "${phaseSpec.lane}" in ${spec.fullName}; declare it in "lanes"`
       )
     }
-    if (phaseSpec.lane !== undefined && phaseSpec.index === undefined) {
+    if (phaseSpec.lane !== undefined && (phaseSpec.index ?? spec.nested) === undefined) {
       throw new ProtocolDefinitionError(
         `missing "index" for ${spec.fullName}, which uses lane "${phaseSpec.lane}"`
       )
@@ -248,10 +265,11 @@ export class Registry {
         `${spec.fullName} cannot set "rounds" because it uses a lane; ${hint}`
       )
     }
-    if (!isInRange(phaseSpec.rounds ?? 1, this.limits.roundsMax)) {
+    const { rounds = 1 } = spec.nested ?? phaseSpec
+    if (rounds !== "latest" && !isInRange(rounds, this.limits.roundsMax)) {
       throw new ProtocolDefinitionError(
         `invalid "rounds" for ${spec.fullName}: expected 1 to ` +
-          `${this.limits.roundsMax}, got ${phaseSpec.rounds}`
+          `${this.limits.roundsMax}, got ${rounds}`
       )
     }
     // A signature does not cover the recipient, so two parts would be evidence of equivocation.
@@ -292,7 +310,8 @@ export class Registry {
       isThreshold,
       phaseSpec,
       isReferable: isReferable(spec, protocol.spec),
-      rounds: lane === undefined ? (phaseSpec.rounds ?? 1) : getRoundsMax(lane),
+      rounds: getRoundsMax(spec.nested ?? lane ?? phaseSpec),
+      latestKeys: countLatest(spec, protocol.spec),
       isStanding: lane !== undefined && isStanding(lane),
       shared,
       sign: this.sign
@@ -301,7 +320,7 @@ export class Registry {
 
   /** Compiles a hook or a timer as a method that cannot be called and may forward to any phase. */
   private makeHook(protocol: Protocol, name: string, handler: HandlerFunction): Method {
-    const phases = protocol.spec.methods.filter(({ call }) => call === "phase")
+    const phases = protocol.spec.methods.filter(({ call, nested }) => call === "phase" && !nested)
     return this.makeMethod(protocol, {
       name,
       fullName: `${protocol.spec.name} ${name}`,
@@ -336,8 +355,8 @@ const throwNoMethod = (): never => {
 }
 const NO_MESSAGE: Codec = { decode: throwNoMethod, encode: throwNoMethod }
 
-const getRoundsMax = ({ rounds = 1, grows }: LaneSpec): number =>
-  rounds === "latest" ? COUNT_MAX : rounds * (grows === "rounds" ? LANE_GROWTH_MAX : 1)
+const getRoundsMax = ({ rounds = 1, grows, keys = 1 }: LaneSpec & Partial<Nesting>): number =>
+  rounds === "latest" ? COUNT_MAX : keys * rounds * (grows === "rounds" ? LANE_GROWTH_MAX : 1)
 
 const checkLane = (description: string, lane: LaneSpec, limits: Limits): void => {
   if (lane.grows === "rounds" && lane.rounds === "latest") {

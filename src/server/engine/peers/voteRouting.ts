@@ -78,7 +78,7 @@ export const acceptVote = (
   envelope: PhaseMessage
 ): void => {
   if (instance.ended) return state.outbox.count("late_message")
-  if (!instance.lane.acceptsRound(envelope.round)) {
+  if (method.spec.nested === undefined && !instance.lane.acceptsRound(envelope.round)) {
     instance.lane.dropIndex(rank, instance.index)
     return state.outbox.count("above_window")
   }

@@ -21,6 +21,13 @@ export interface CallId {
   readonly method: string
 }
 
+/** Where a phase message counts as a vote. `lane` is a lane's name or a session's key. */
+export interface Position {
+  readonly lane: string
+  readonly index: number
+  readonly round: number
+}
+
 /** Options for the `apply` directive. */
 export interface ApplyOptions {
   /**
@@ -110,6 +117,7 @@ export type Target = "all" | "others" | NodeId | ReadonlyArray<NodeId>
  * | `apply(command)` | Decides an index, and executes its command in log order. |
  * | `read(query)` | Replies from the state machine without deciding an index. |
  * | `deliver(message)` | Passes a message to the local program and ends the instance. |
+ * | `start.NAME(key, input)` | Gives an instance of a subprotocol its input. |
  * | `setLowWatermark(lane, index)` | Discards the instances below an index. |
  * | `offer`, `fetch`, `install` | Transfer a snapshot to a lagging node. |
  * | `countVotes(proof)` | Counts relayed signed messages as votes. |
@@ -134,6 +142,8 @@ export type Directive =
       readonly method: string
       readonly message: object
       readonly to: Target
+      /** @internal For a subprotocol's phase, any position in the instance that sends it. */
+      readonly at?: Position
     }
   /**
    * Replies to `call`, which defaults to the instance's call. After a tentative reply, the call
@@ -185,6 +195,8 @@ export type Directive =
       readonly timer: string
       readonly ms: number
       readonly argument?: unknown
+      /** @internal Names the instance of a subprotocol, each of which has its own timers. */
+      readonly key?: ReadonlyArray<string>
     }
   | { readonly kind: "halt"; readonly reason: string }
   | { readonly kind: "countVotes"; readonly proof: SignedMessage | Certificate }

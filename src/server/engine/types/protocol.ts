@@ -13,7 +13,7 @@ import type { CallKind } from "../../../wire/messages/message.ts"
 import type { Proof, SignedMessage } from "../../../wire/messages/signedMessage.ts"
 import type { StateDigest } from "../replication/stateDigests.ts"
 import type { CallView } from "./batch.ts"
-import type { CallId, Step } from "./directive.ts"
+import type { CallId, Position, Step } from "./directive.ts"
 import type { SnapshotMetadata } from "./snapshot.ts"
 
 /** Encodes and decodes one message type. `decode` throws if the bytes are malformed. */
@@ -61,6 +61,29 @@ export type RulesByQuorum<Run = HandlerFunction, N extends string = string> =
       /** Not a quorum. It keeps a mistyped function or array from matching this object type. */
       readonly length?: never
     } & { readonly [Name in N]?: Rules<Run> })
+/**
+ * What is the same on every node of a group.
+ * @inline
+ */
+export interface GroupView<Params = unknown> {
+  /** The group's members and quorums. */
+  readonly system: QuorumSystem
+  /** The maximum size of any encoded message, in bytes. */
+  readonly bodyBytesMax: number
+  /** The protocol's `parameters`. */
+  readonly parameters: Params
+}
+
+export const makeGroupView = (
+  { stateful }: ProtocolSpec,
+  system: QuorumSystem,
+  bodyBytesMax: number
+): GroupView => ({
+  system,
+  bodyBytesMax,
+  parameters: stateful?.parameters?.({ system, bodyBytesMax })
+})
+
 /** A phase's handlers and options. `Part` is the return type of `agreeOn`. */
 export interface PhaseSpec<
   Message = any,
@@ -68,7 +91,8 @@ export interface PhaseSpec<
   L extends string = string,
   UponMessage = HandlerFunction,
   UponVotes = HandlerFunction,
-  N extends string = string
+  N extends string = string,
+  Params = any
 > {
   /**
    * The lane that this phase belongs to. Required if the protocol declares lanes. In a protocol
@@ -113,16 +137,17 @@ export interface PhaseSpec<
   /**
    * Validates a message before it is counted. If the function returns false or throws, the node
    * drops the message and reports its author as faulty. It must therefore be a pure function of its
-   * argument.
+   * first argument. The second argument is for Quorate's own use.
    */
-  readonly isValid?: (received: {
-    /** The decoded message. */
-    readonly message: Message
-    /** The member that sent the message. */
-    readonly author: NodeId
-    /** The group's members and quorums. */
-    readonly system: QuorumSystem
-  }) => boolean
+  readonly isValid?: (
+    received: GroupView<Params> & {
+      /** The decoded message. */
+      readonly message: Message
+      /** The member that sent the message. */
+      readonly author: NodeId
+    },
+    at?: Position
+  ) => boolean
   /**
    * Returns the part of a message that votes must agree on. Results are compared by value, and the
    * result is available as `votes.value`.
@@ -228,8 +253,75 @@ export interface MethodSpec {
   /** Combines the decoded replies of a quorum for a standard client. See `Replica.combine`. */
   readonly combine?: (replies: ReadonlyArray<{ from: number; message: any }>) => object
   /** Returns the proofs in a decoded input, for verification. Absent if the type has no proofs. */
-  readonly proofs?: (message: object) => ReadonlyArray<Proof>
+  readonly proofs?: (message: object, at?: Position) => ReadonlyArray<Proof>
+  /** Present if the method is a phase of a subprotocol. */
+  readonly nested?: Nesting
 }
+
+/** How the instances of a subprotocol share a phase. A round is `ownRound * keys + key`. */
+export interface Nesting {
+  readonly keys: number
+  /** The number of rounds of each instance, as in {@link LaneSpec.rounds}. */
+  readonly rounds: number | "latest"
+  /** Whether a node sends the phase's messages only to itself, as an input or an output. */
+  readonly isLocal: boolean
+  /** See {@link locate}. */
+  readonly locate: (message: object, at: Position) => Position
+  /** Returns the keys that are valid in a group of this size. */
+  readonly listKeys: (size: number) => ReadonlyArray<number>
+  /** Returns the fields of the key at a position, such as `["epoch=7", "proposer=2"]`. */
+  readonly formatKey: (at: Omit<Position, "lane">, system: QuorumSystem) => ReadonlyArray<string>
+}
+
+/** The context's `instances`, through which a protocol with subprotocols reads their progress. */
+export interface Instances {
+  /** Returns this node's message in a local phase, unless the instance has finished. */
+  readonly getLocal: (phase: string, at: Position) => object | undefined
+  readonly isFinished: (at: Position) => boolean
+}
+
+/** Returns a phase's options. A bare handler and a method that clients call have none. */
+export const getPhaseSpec = ({ handler }: Pick<MethodSpec, "handler">): PhaseSpec =>
+  typeof handler === "object" ? handler : {}
+
+/**
+ * Returns the position at which a phase message must count.
+ *
+ * @param at supplies what the message does not: the call, and the instance of a subprotocol
+ * @throws whatever the phase's `index` and `round` throw
+ */
+export const locate = (method: MethodSpec, message: object, at: Position): Position => {
+  if (method.nested !== undefined) return method.nested.locate(message, at)
+  const { lane = at.lane, index, round } = getPhaseSpec(method)
+  return { lane, index: index?.(message) ?? at.index, round: round?.(message) ?? 0 }
+}
+
+/**
+ * Returns the number of instances that each keep only an author's latest round in this phase, or 0
+ * if all rounds count.
+ */
+export const countLatest = (method: MethodSpec, { stateful }: ProtocolSpec): number => {
+  const { rounds, keys = 1 }: Partial<Nesting> =
+    method.nested ?? stateful?.lanes?.[getPhaseSpec(method).lane ?? ""] ?? {}
+  return rounds === "latest" ? keys : 0
+}
+
+/** Names a phase, as in `echo` or `rbc.echo[proposer=2]`. */
+export const formatPhase = (
+  { name, nested }: MethodSpec,
+  at: Omit<Position, "lane">,
+  system: QuorumSystem
+): string => (nested === undefined ? name : `${name}[${describeRound(nested, at, system).key}]`)
+
+/** Separates a subprotocol's key from its own round, for reports and diagrams. */
+export const describeRound = (
+  nested: Nesting | undefined,
+  at: Omit<Position, "lane">,
+  system: QuorumSystem
+): { readonly round: number; readonly key?: string } =>
+  nested === undefined
+    ? { round: at.round }
+    : { round: Math.floor(at.round / nested.keys), key: nested.formatKey(at, system).join(", ") }
 
 /** Returns true if other messages may reference the method's messages as parents. */
 export const isReferable = ({ signed, handler }: MethodSpec, { methods }: ProtocolSpec): boolean =>
@@ -382,7 +474,8 @@ export interface Declarations<
   L extends string = string,
   T extends string = string,
   Volatile = object,
-  N extends string = string
+  N extends string = string,
+  Params = object
 > extends Hooks<Context, Result> {
   /**
    * Returns the initial durable state, which must be plain data. Handlers change it only through
@@ -469,6 +562,11 @@ export interface Declarations<
   readonly learnerIndexes?: (node: { readonly state: View }) => {
     readonly [learner: string]: number
   }
+  /**
+   * Returns settings that a parent protocol can replace for each instance, such as the dealer of a
+   * broadcast. Handlers and `isValid` read them from `parameters`. The function must be pure.
+   */
+  readonly parameters?: (group: Omit<GroupView, "parameters">) => Params
   /**
    * The groups in which the protocol can run. A node refuses to start in any other group. The
    * simulator, the model checker and `quorate keygen --protocol` derive a group from it.

@@ -101,7 +101,7 @@ export const deferIfOrphan = (state: OrphanDeps, received: ReceivedVote): boolea
   // The lane's window and rounds already bound the counted votes, provided that superseded votes
   // are removed. Only the quota for the other messages is therefore enforced.
   const quota = isCounted ? rank : rank + system.size
-  if (instance.lane.isLatestOnly) orphans.purge(quota, isObsolete)
+  if (method.latestKeys > 0) orphans.purge(quota, isObsolete)
   const message = { received, parents, key, attempts: 0, retryAtMs: atMs + limits.tickMs }
   orphans.add({ ...slot, rank: quota, bytes: envelope.body.length, message })
   if (!isCounted) state.outbox.count("second_value_dropped", orphans.evictOverflow(quota).length)

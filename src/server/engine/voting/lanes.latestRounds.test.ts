@@ -79,9 +79,10 @@ describe("a lane that keeps only the latest round", () => {
   it.each([2 ** 32, 2 ** 43, 2 ** 52 - 2])("keeps phases and rounds apart at round %i", (round) => {
     const instance = new ProtocolLane("views", { rounds: "latest" }).instance(1)
     const node = { self: 1, rank: 0, sent: new SentLog(), system: { size: 3 } }
-    instance.voteSet(0, round + 1, 0, node)
-    instance.voteSet(1, round, 1, node)
-    instance.voteSet(0, round, 1, node)
+    const phase = (number: number) => ({ number, latestKeys: 1, spec: { input: {} as never } })
+    instance.voteSet(phase(0), round + 1, 0, node)
+    instance.voteSet(phase(1), round, 1, node)
+    instance.voteSet(phase(0), round, 1, node)
     expect(instance.votes.map(({ phase }) => phase)).toEqual([0, 1, 0])
   })
 

@@ -15,7 +15,7 @@
 
 import { assert } from "../../../base/assert.ts"
 import { bytesEqual } from "../../../base/bytes.ts"
-import { LANE_GROWTH_MAX } from "../../../base/limits.ts"
+import { LANE_GROWTH_MAX, LIMITS } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import { RankSet } from "../../../base/rankSet.ts"
 import { RingMap } from "../../../base/ringMap.ts"
@@ -133,11 +133,11 @@ export class Instance<Call extends InstanceCall = InstanceCall> {
   /**
    * Returns the vote set in which the author `rank` votes, creating it if necessary. In a lane with
    * `rounds: "latest"`, this also removes the author's vote from a lower round.
-   * @param phase the phase's number on this node
    * @returns `undefined` if the author's vote in a higher round supersedes this round
    */
-  voteSet(phase: number, round: number, rank: number, node: LocalMember): VoteSet | undefined {
-    if (this.lane.isLatestOnly && !this.advance(phase, round, rank, node)) return undefined
+  voteSet(method: Phase, round: number, rank: number, node: LocalMember): VoteSet | undefined {
+    if (method.latestKeys > 0 && !this.advance(method, round, rank, node)) return undefined
+    const { number: phase } = method
     const key = toVoteKey(phase, round)
     let voteSet = this.voteSets.get(key)
     if (voteSet === undefined) {
@@ -149,8 +149,15 @@ export class Instance<Call extends InstanceCall = InstanceCall> {
   }
 
   /** Returns true if only the latest round counts and the author has voted in a higher round. */
-  isStaleRound(phase: number, round: number, rank: number): boolean {
-    return this.lane.isLatestOnly && round < (this.latest.get(rank * PHASES_MAX + phase) ?? 0)
+  isStaleRound(phase: Phase, round: number, rank: number): boolean {
+    return phase.latestKeys > 0 && round < (this.latest.get(toAuthorKey(phase, round, rank)) ?? 0)
+  }
+
+  /** Returns this node's own message in a phase and round, even before it has been counted. */
+  getSent({ number, spec }: Phase, round: number, rank: number): object | undefined {
+    const voteSet = this.voteSets.get(toVoteKey(number, round))
+    const sent = voteSet?.sent[0]
+    return sent && (voteSet.tally.getVote(rank)?.message ?? spec.input.decode(sent.body))
   }
 
   /** The votes of a phase and round, if there are any. */
@@ -183,13 +190,14 @@ export class Instance<Call extends InstanceCall = InstanceCall> {
   /**
    * Returns the highest round r such that a quorum has voted in round r or higher in this phase.
    * Returns 0 if there is no such round, or if the lane does not use `rounds: "latest"`.
-   * @param phase the phase's number on this node
+   * @param current any round of the same instance of a subprotocol
    */
-  highestRound(phase: number, quorum: Quorum, members: number): number {
-    const authors = [...this.latest].filter(([author]) => author % PHASES_MAX === phase)
-    const rounds = authors.map(
-      ([author, round]) => [Math.floor(author / PHASES_MAX), round] as const
-    )
+  highestRound(phase: Phase, current: number, quorum: Quorum, members: number): number {
+    const rounds: Array<[number, number]> = []
+    for (let rank = 0; rank < members && phase.latestKeys > 0; rank++) {
+      const round = this.latest.get(toAuthorKey(phase, current, rank))
+      if (round !== undefined) rounds.push([rank, round])
+    }
     return getQuorumValue(quorum, members, rounds) ?? 0
   }
 
@@ -226,14 +234,14 @@ export class Instance<Call extends InstanceCall = InstanceCall> {
   }
 
   /** Moves an author to `round` and removes its older vote. Returns false if `round` is stale. */
-  private advance(phase: number, round: number, rank: number, node: LocalMember): boolean {
-    const author = rank * PHASES_MAX + phase
+  private advance(phase: Phase, round: number, rank: number, node: LocalMember): boolean {
+    const author = toAuthorKey(phase, round, rank)
     const previousRound = this.latest.get(author) ?? round
     if (round < previousRound) return false
     if (this.latest === NO_ROUNDS) this.latest = new Map()
     this.latest.set(author, round)
     if (round === previousRound) return true
-    const key = toVoteKey(phase, previousRound)
+    const key = toVoteKey(phase.number, previousRound)
     // The vote set is absent if no vote has counted, for example because `agreeOn` threw.
     const voteSet = this.voteSets.get(key)
     voteSet?.tally.remove(rank)
@@ -260,6 +268,19 @@ export interface LocalMember {
 /** The maximum number of phases on one node. Keys use it as the radix for the phase number. */
 export const PHASES_MAX = 1024
 
+/** What an instance needs to know about a phase. */
+interface Phase {
+  /** The phase's number on this node. */
+  readonly number: number
+  /** See `countLatest`. */
+  readonly latestKeys: number
+  readonly spec: { readonly input: Codec }
+}
+
+/** Identifies the votes of one author that supersede each other. */
+const toAuthorKey = ({ number, latestKeys }: Phase, round: number, rank: number): number =>
+  ((round % latestKeys) * LIMITS.membersMax + rank) * PHASES_MAX + number
+
 /** Identifies a vote set within its instance. Numbers are faster, but exact only up to 2^53. */
 type VoteKey = number | string
 const toVoteKey = (phase: number, round: number): VoteKey =>
@@ -282,8 +303,6 @@ export interface Range {
 export abstract class Lane<Call extends InstanceCall = InstanceCall> {
   readonly key: LaneKey
   readonly window: number
-  /** In each phase, only the message of an author's highest round counts. */
-  readonly isLatestOnly: boolean
   readonly open: RingMap<Instance<Call>>
   /** By peer rank, the range of indexes whose messages were dropped and must be requested again. */
   protected readonly dropped = new Map<number, { low: number; high: number }>()
@@ -292,10 +311,9 @@ export abstract class Lane<Call extends InstanceCall = InstanceCall> {
   /** The start of the window. In a session, the lowest unfinished index from `ackedBelow` on. */
   lowWatermark = 1
 
-  constructor(key: LaneKey, window: number, isLatestOnly = false) {
+  constructor(key: LaneKey, window: number) {
     this.key = key
     this.window = window
-    this.isLatestOnly = isLatestOnly
     this.open = new RingMap(window)
   }
 
@@ -435,7 +453,7 @@ export class ProtocolLane extends Lane {
 
   constructor(key: LaneKey, spec: LaneSpec) {
     const { window = 1, rounds = 1, grows } = spec
-    super(key, window, rounds === "latest")
+    super(key, window)
     this.grows = grows
     this.rounds = this.declaredRounds = rounds === "latest" ? Number.POSITIVE_INFINITY : rounds
     this.isStanding = isStanding(spec)

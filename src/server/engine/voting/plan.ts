@@ -196,15 +196,16 @@ const planDirective = (
       return void actions.push(() => raiseLowWatermark(state, mark))
     }
     case "setTimer": {
-      const { timer: name, ms, argument } = directive
-      const timer = protocol.timers.get(name)
-      if (timer === undefined)
+      const { timer: name, ms, argument, key } = directive
+      const method = protocol.timers.get(name)
+      if (method === undefined)
         throw new InvalidStepError(`set timer "${name}", which is not declared in "timers"`)
       if (!(Number.isFinite(ms) && ms >= 0))
         throw new InvalidStepError(
           `set timer "${name}" with invalid delay ${ms}: expected 0 or more milliseconds`
         )
-      return void actions.push(() => state.timers.set(timer, state.atMs, ms, argument))
+      const owner = key && { instance: invocation.instance!, key }
+      return void actions.push(() => state.timers.set({ method, ms, argument, owner }, state.atMs))
     }
     case "halt":
       return void actions.push(() => state.outbox.halt(directive.reason))

@@ -35,7 +35,7 @@ import {
 } from "../handlers/method.ts"
 import type { Outbox } from "../outbox.ts"
 import { isAddressedTo } from "../peers/peers.ts"
-import type { Timers } from "../timers.ts"
+import type { ArmedTimer, Timers } from "../timers.ts"
 import type { Step } from "../types/directive.ts"
 import type { HookName } from "../types/protocol.ts"
 import type { CallCompleter } from "../types/reply.ts"
@@ -124,7 +124,7 @@ export const getOwnVotes = (state: StepDeps): ReadonlyArray<ReceivedVote> => {
     instance.sentMessages().flatMap((envelope) => {
       const { round } = envelope
       const method = handlers.byId.get(envelope.method)!
-      const voteSet = instance.voteSet(method.number, round, rank, state)
+      const voteSet = instance.voteSet(method, round, rank, state)
       const message = voteSet?.tally.getVote(rank)?.message
       return voteSet !== undefined && message !== undefined && isAddressedTo(envelope, self)
         ? [{ method, instance, voteSet, round, rank, message, envelope }]
@@ -222,8 +222,7 @@ const countDueVotes = (state: StepDeps): void => {
     const { method, instance, voteSet, round, rank } = next
     if (instance.ended || state.outbox.halted) continue
     // Skip a vote that its author has since superseded with a vote in a higher round.
-    if (!next.isDetached && instance.voteSet(method.number, round, rank, state) !== voteSet)
-      continue
+    if (!next.isDetached && instance.voteSet(method, round, rank, state) !== voteSet) continue
     if (due === undefined) {
       const group = voteSet.tally.groups.find(({ voters }) => voters.has(rank))
       if (group !== undefined) runUnlessOrphan(state, next, group)
@@ -266,7 +265,9 @@ export const runHook = (
   event: object = {}
 ): void => {
   const hook = hooks.get(name)
-  if (hook !== undefined) runHookOrTimer(state, hook, event)
+  if (hook === undefined || state.outbox.halted) return
+  const invocation = { method: hook, instance: undefined, call: undefined }
+  invoke(state, invocation, makeHookContext(hook, event))
 }
 
 /** Runs a hook of the protocol that declares the lane. */
@@ -280,10 +281,11 @@ export const runLaneHook = (
     if (lane in protocol.lanes) runHook(state, protocol, name, { lane, ...event })
 }
 
-/** @param method a hook or a timer */
-export const runHookOrTimer = (state: StepDeps, method: Method, event: object): void => {
-  if (state.outbox.halted) return
-  invoke(state, { method, instance: undefined, call: undefined }, makeHookContext(method, event))
+export const runTimer = (state: StepDeps, { method, argument, owner }: ArmedTimer): void => {
+  const instance = owner?.instance
+  if (state.outbox.halted || instance?.ended === true) return
+  const context = makeHookContext(method, { argument })
+  invoke(state, { method, instance, call: undefined }, context)
 }
 
 /** Executes the step that a handler returned. If any directive is invalid, none is executed. */

@@ -48,7 +48,7 @@ export const storeCombined = (
   if (instance === undefined || group === undefined) return []
   group.thresholdSignature = signature
   const { rank, vote } = group.votes()[0]!
-  const voteSet = instance.voteSet(method.number, round, rank, state)!
+  const voteSet = instance.voteSet(method, round, rank, state)!
   const { message, envelope } = vote
   return [{ method, instance, voteSet, round, rank, message, envelope: envelope! }]
 }

@@ -43,7 +43,7 @@ import { fitsMethod, type StateMachineSpec } from "../types/protocol.ts"
 import type { CallRef } from "../types/reply.ts"
 import type { DeliveredEntry, WatermarkEntry } from "../types/walRecord.ts"
 import { type Lane, ProtocolLane } from "./lanes.ts"
-import { decodeMessage, type OutgoingVote } from "./votes.ts"
+import { decodeMessage, type OutgoingVote, toReceived } from "./votes.ts"
 
 export interface ValidationDeps extends StateMachines {
   readonly self: NodeId
@@ -78,7 +78,8 @@ export const planForward = (
 ): OutgoingVote => {
   const { method: name } = directive
   const method = from.protocol.methods.get(name)
-  if (method === undefined || !from.spec.forwards.includes(name)) {
+  const nested = method?.spec.nested
+  if (method === undefined || !(nested ? directive.at : from.spec.forwards.includes(name))) {
     throw new InvalidStepError(`forwarded to ${name}, which is not listed in its forwards option`)
   }
   const body = checkBodySize(state, method.spec.input.encode(directive.message))
@@ -89,9 +90,10 @@ export const planForward = (
     )
   }
   const message = decodeMessage(method, instance, received?.round ?? 0, body)
+  const at = nested?.locate(message, directive.at!)
   const specOf = (id: MethodId) => state.handlers.byId.get(id)?.spec
   const { signaturesPerMessageMax } = state.limits
-  if (collectProofs(specOf, method.spec, message, signaturesPerMessageMax) === undefined) {
+  if (collectProofs(specOf, method.spec, message, signaturesPerMessageMax, at) === undefined) {
     throw new InvalidStepError(
       `forwarded a message with too many signatures (limit: ${signaturesPerMessageMax})`
     )
@@ -104,8 +106,9 @@ export const planForward = (
       `forwarded to ${name} outside a client call; declare a "lane" for that phase`
     )
   }
-  const index = phaseSpec.lane === undefined ? instance!.index : phaseSpec.index!(message)
-  const round = phaseSpec.round?.(message) ?? 0
+  const index =
+    phaseSpec.lane === undefined ? instance!.index : (at?.index ?? phaseSpec.index!(message))
+  const round = at?.round ?? phaseSpec.round?.(message) ?? 0
   if (!Number.isSafeInteger(index) || index < 1) {
     throw new InvalidStepError(
       `forwarded to ${name} with invalid index ${index}: expected an integer of at least 1`
@@ -119,12 +122,14 @@ export const planForward = (
   }
   if (!(Number.isInteger(round) && round >= 0 && round < method.rounds)) {
     throw new InvalidStepError(
-      `forwarded to ${name} with invalid round ${round}: expected an ` +
-        `integer from 0 to ${method.rounds - 1}`
+      `forwarded to ${name} with invalid round ${nested ? Math.floor(round / nested.keys) : round}: ` +
+        `expected an integer from 0 to ${Math.floor(method.rounds / (nested?.keys ?? 1)) - 1}`
     )
   }
-  const { self, system } = state
-  if (phaseSpec.isValid?.({ message, author: self, system }) === false) {
+  const { isValid } = phaseSpec
+  if (
+    isValid?.(toReceived(method, message, state.self), { lane: lane.key, index, round }) === false
+  ) {
     throw new InvalidStepError(
       `forwarded a message to ${name} that fails the phase's "isValid" check`
     )

@@ -34,6 +34,7 @@ import {
   type VoteSet
 } from "./lanes.ts"
 import { SMALL_VOTE_BYTES } from "./voteBudget.ts"
+import { LOCAL_MESSAGES } from "./waits.ts"
 
 /** What validating and counting a vote needs. */
 export interface TallyDeps extends LocalMember {
@@ -61,6 +62,7 @@ export const matchesPhase = (
   message: VotePosition & Pick<PhaseMessage, "body">
 ): boolean =>
   method.call === "phase" &&
+  method.spec.nested?.isLocal !== true &&
   fitsMethod(method.spec, message.body) &&
   (method.phaseSpec.lane === undefined
     ? isSession(message.lane)
@@ -111,14 +113,20 @@ export const parseVote = (
   try {
     message = decodeMessage(method, instance, round, body)
     if (!keyMatches(method, message, envelope)) return "key_mismatch"
-    if (isValid?.({ message, author, system }) === false) return "malformed"
+    if (isValid?.(toReceived(method, message, author), envelope) === false) return "malformed"
     if (parents !== undefined && !hasValidParents(method, message, instance)) return "malformed"
   } catch {
     return "malformed"
   }
-  const voteSet = detached ?? instance.voteSet(method.number, round, rank, state)
+  const voteSet = detached ?? instance.voteSet(method, round, rank, state)
   if (voteSet === undefined) return "old_round"
   return { method, instance, voteSet, round, rank, message, envelope }
+}
+
+/** Returns the argument of a phase's `isValid`. */
+export const toReceived = ({ shared }: Method, message: object, author: NodeId) => {
+  const { system, bodyBytesMax, parameters } = shared
+  return { message, author, system, bodyBytesMax, parameters }
 }
 
 /** Charges a vote in a client's call to its author, and returns the message to retain. */
@@ -132,8 +140,10 @@ const chargeVote = (
   const { lane } = instance
   const { round, body } = envelope
   if (!(lane instanceof Session)) return envelope
-  const bytes = tryMeasure(spec.input, body)
-  if (bytes === undefined) return "malformed"
+  const size = tryMeasure(spec.input, body)
+  if (size === undefined) return "malformed"
+  // Subprotocols multiply the positions in a call, so even their small votes are charged.
+  const bytes = spec.nested === undefined ? size : size + SMALL_VOTE_BYTES + 1
   // An author's second vote is not retained, and unsigned votes that are equal share their memory.
   const isFree =
     bytes <= SMALL_VOTE_BYTES ||
@@ -165,13 +175,11 @@ const hasValidParents = (method: Method, message: object, { index: own }: Instan
   )
 
 /** Returns true if the message's index and round match its envelope, which selects the tally. */
-const keyMatches = (
-  { phaseSpec }: Method,
-  message: object,
-  { index, round }: VotePosition
-): boolean =>
-  (phaseSpec.lane === undefined || phaseSpec.index!(message) === index) &&
-  (phaseSpec.round?.(message) ?? 0) === round
+const keyMatches = ({ spec, phaseSpec }: Method, message: object, at: VotePosition): boolean =>
+  spec.nested === undefined
+    ? (phaseSpec.lane === undefined || phaseSpec.index!(message) === at.index) &&
+      (phaseSpec.round?.(message) ?? 0) === at.round
+    : spec.nested.locate(message, at).round === at.round
 
 /** Adds a vote to its tally. Returns the votes for its value, or `undefined` if it was rejected. */
 export const countVote = (
@@ -252,7 +260,8 @@ export const countSignedVote = (state: VoteDeps, signed: SignedFields): void => 
   if (rank === state.rank) return
   const lane = state.lane(signed.lane)
   const instance = lane && getVotableInstance(lane, signed.index)
-  if (rank < 0 || instance?.lane.acceptsRound(signed.round) !== true)
+  const round = method.spec.nested === undefined ? signed.round : 0
+  if (rank < 0 || instance?.lane.acceptsRound(round) !== true)
     return state.outbox.count("proof_dropped")
   const envelope: PhaseMessage = { ...signed, kind: "phase", sequence: 0, ackedBelow: 0 }
   const vote = parseVote(state, method, instance, rank, envelope)
@@ -284,10 +293,15 @@ export const recordMessage = (state: VoteDeps, outgoing: OutgoingVote): void => 
   if (lane === undefined || lane.isFinished(index)) return state.outbox.count("late_forward")
   const { rank } = state
   const instance = lane.instance(index)
-  const voteSet = instance.voteSet(method.number, round, rank, state)
+  const voteSet = instance.voteSet(method, round, rank, state)
   if (voteSet === undefined) return state.outbox.count("old_round")
   if (lane instanceof ProtocolLane) lane.lastUsed = Math.max(lane.lastUsed, index)
   const first = voteSet.sent[0]
+  if (method.spec.nested?.isLocal === true) {
+    // Only a subprotocol's first input and first output count.
+    if (first !== undefined) return
+    method.protocol.waits.markChanged(LOCAL_MESSAGES)
+  }
   const conflict = first && findConflict(method, voteSet.sent, outgoing)
   if (conflict !== undefined) {
     reportConflict(state, method, conflict, outgoing)

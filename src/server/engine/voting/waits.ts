@@ -78,6 +78,8 @@ export const LANES = 1
 /** The read-set bit for the protocol's pending calls. */
 export const CALLS = 2
 const VOTES = 4
+/** Stands for the inputs and outputs of all subprotocols, as if they were one field. */
+export const LOCAL_MESSAGES = "~local"
 /** The bit position of the first state field. Fields are assigned positions on first access. */
 const FIRST_FIELD_POSITION = 3
 /**
@@ -191,6 +193,11 @@ export class WaitingRules<
       this.dirty |= this.getFieldMask(field)
       return delete state[field]
     }
+  }
+
+  /** Records that the running handler depends on a field for which {@link markChanged} is called. */
+  trackRead(field: string): void {
+    this.currentReads.bits |= this.getFieldMask(field)
   }
 
   /** Records that the running handler depends on the votes of its instance. */

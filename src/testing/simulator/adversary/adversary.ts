@@ -93,6 +93,7 @@ export class Adversary {
         new Coalition({
           members: system.members.filter((node) => byzantine.has(node)),
           system: system.merged() ?? system,
+          bodyBytesMax: parts.limits.bodyBytesMax,
           epoch: number,
           log: this.log,
           ...{ spec, network, proofs, behaviors, formatInstance }

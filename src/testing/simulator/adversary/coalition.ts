@@ -22,8 +22,16 @@ import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
 import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import { wrapHandlers } from "../../../server/engine/handlers/wrapHandlers.ts"
-import type { Directive } from "../../../server/engine/types/directive.ts"
-import type { MethodSpec, ProtocolSpec } from "../../../server/engine/types/protocol.ts"
+import type { Directive, Position } from "../../../server/engine/types/directive.ts"
+import {
+  describeRound,
+  formatPhase,
+  getPhaseSpec,
+  locate,
+  type MethodSpec,
+  makeGroupView,
+  type ProtocolSpec
+} from "../../../server/engine/types/protocol.ts"
 import { isStanding } from "../../../server/engine/voting/lanes.ts"
 import { encodeMessage } from "../../../wire/envelope.ts"
 import { getMethodId, type MethodId, type PhaseMessage } from "../../../wire/messages/message.ts"
@@ -32,17 +40,21 @@ import type { Network } from "../network/simNetwork.ts"
 import type { SimProofs } from "../replica/simProofs.ts"
 import type { Behavior } from "./behaviors.ts"
 import type { FaultLog } from "./faultLog.ts"
-import { getCodec, getOptions, isMutation, MessageMutator, type Mutant } from "./messageMutator.ts"
+import { getCodec, isMutation, MessageMutator, type Mutant } from "./messageMutator.ts"
 import { formatMessage, type InstanceFormatter } from "./protocolObserver.ts"
 import type { Tactic } from "./strategies.ts"
 
 /** The probability of another mutation in one phase and round, which often undoes the first. */
 const AGAIN_PER_MILLE = 250
 
+/** Only the message of a subprotocol needs to be told its instance. */
+const ANYWHERE: Position = { lane: "", index: 0, round: 0 }
+
 export interface CoalitionOptions {
   readonly members: ReadonlyArray<NodeId>
   readonly spec: ProtocolSpec
   readonly system: QuorumSystem
+  readonly bodyBytesMax: number
   readonly epoch: number
   readonly network: Pick<Network, "send">
   readonly proofs: SimProofs | undefined
@@ -96,7 +108,9 @@ export class Coalition {
   constructor(options: CoalitionOptions) {
     this.options = options
     this.methods = new Map(options.spec.methods.map((it) => [getMethodId(it.fullName), it]))
-    this.mutator = new MessageMutator(options.system)
+    this.mutator = new MessageMutator(
+      makeGroupView(options.spec, options.system, options.bodyBytesMax)
+    )
   }
 
   /** Makes a member's handlers mutate some of their messages and replies. */
@@ -109,7 +123,8 @@ export class Coalition {
         const method = spec.methods.find(({ name }) => name === (directive.method ?? called))
         if (method === undefined || (method.call === "phase") !== (directive.kind === "forward"))
           return [directive]
-        return this.falsify(member, method, directive.message).map((message) => ({
+        const at = (directive.kind === "forward" && directive.at) || ANYWHERE
+        return this.falsify(member, method, directive.message, at).map((message) => ({
           ...directive,
           message
         }))
@@ -119,19 +134,26 @@ export class Coalition {
   }
 
   /** Returns the messages that a member sends instead of `message`. */
-  private falsify(member: NodeId, method: MethodSpec, message: object): ReadonlyArray<object> {
+  private falsify(
+    member: NodeId,
+    method: MethodSpec,
+    message: object,
+    at: Position
+  ): ReadonlyArray<object> {
     const { behaviors, system, log } = this.options
     const hasMutations = behaviors.some((it) => it.method === method.name && isMutation(it.tactic))
     if (this.isSilent || !hasMutations) return [message]
     const original = getCodec(method).encode(message)
     if (method.call !== "phase") this.mutator.remember(method, original)
-    const round = getOptions(method).round?.(method.input.decode(original))
+    const hasRounds = (method.nested?.rounds ?? 1) !== 1 || getPhaseSpec(method).round !== undefined
+    const own = hasRounds ? locate(method, method.input.decode(original), at) : undefined
+    const round = own && describeRound(method.nested, own, system).round
     const what =
       method.call !== "phase"
         ? `a reply to ${method.name}`
-        : `${method.name}${round ? ` of round ${round}` : ""}`
+        : `${formatPhase(method, at, system)}${round ? ` of round ${round}` : ""}`
     if (round !== undefined && [0, 1].includes(round - this.forkRound)) return [message]
-    const result = this.mutate(member, method, original, this.mutatedRounds.has(what))
+    const result = this.mutate(member, method, original, at, this.mutatedRounds.has(what))
     if (result === undefined) return [message]
     const { mutant, tactic, random, position } = result
     if (round) this.mutatedRounds.add(what)
@@ -149,13 +171,19 @@ export class Coalition {
   }
 
   /** Returns the mutant of the first behavior that applies to a message, with that behavior. */
-  private mutate(member: NodeId, method: MethodSpec, body: Uint8Array, isAgain = false) {
+  private mutate(
+    member: NodeId,
+    method: MethodSpec,
+    body: Uint8Array,
+    at: Position,
+    isAgain = false
+  ) {
     for (const behavior of this.options.behaviors) {
       const { tactic, random, perMille, isForProposals } = behavior
       if (behavior.method !== method.name || !isMutation(tactic)) continue
       if (isForProposals && this.votes.has(method)) continue
       if (!random.chance(isAgain ? AGAIN_PER_MILLE : perMille)) continue
-      const mutant = this.mutator.mutate(tactic, method, member, body, random)
+      const mutant = this.mutator.mutate(tactic, method, member, body, random, at)
       if (mutant !== undefined) return { ...behavior, mutant }
     }
     return undefined
@@ -207,10 +235,13 @@ export class Coalition {
       const recipients = audience.filter(
         (to) => !this.received.has(`${member} ${to} ${toPosition(message)}`)
       )
-      if (recipients.length === 0 || !this.mutator.isValid(method, member, message.body)) continue
+      if (recipients.length === 0 || !this.mutator.isValid(method, member, message.body, message))
+        continue
       if (this.rounds.get(toRound(message)) === undefined) this.keepSecret(message)
       // A rival proposal is harmful if the protocol does not check who may propose.
-      const rival = this.votes.has(method) ? undefined : this.mutate(member, method, message.body)
+      const rival = this.votes.has(method)
+        ? undefined
+        : this.mutate(member, method, message.body, message)
       const mutant = rival?.mutant.isMoved === false ? rival.mutant : undefined
       const body = mutant?.body ?? message.body
       const change = mutant === undefined ? "" : ` with ${mutant.change}`
@@ -276,7 +307,8 @@ export class Coalition {
         method,
         from,
         body,
-        random
+        random,
+        message
       )
       this.substitutes.set(at, mutant?.isMoved ? undefined : mutant)
     }
@@ -290,8 +322,8 @@ export class Coalition {
     return substitute?.body
   }
 
-  private format({ name }: MethodSpec, message: PhaseMessage): string {
-    return formatMessage(name, message, this.options.formatInstance)
+  private format(method: MethodSpec, message: PhaseMessage): string {
+    return formatMessage(method, message, this.options.system, this.options.formatInstance)
   }
 
   private find(tactic: Tactic, method?: MethodSpec): Behavior | undefined {

@@ -8,10 +8,13 @@
 import { bytesEqual, NO_BYTES } from "../../../base/bytes.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
-import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
+import type { Position } from "../../../server/engine/types/directive.ts"
 import {
   type Codec,
   fitsMethod,
+  type GroupView,
+  getPhaseSpec,
+  locate,
   type MethodSpec,
   type PhaseSpec
 } from "../../../server/engine/types/protocol.ts"
@@ -52,22 +55,18 @@ const EARLIER_MAX = 8
 const FORK_DEPTH_MAX = 5
 const ATTEMPTS_MAX = 12
 
-/** Returns a phase's options. A bare handler and a method that clients call have none. */
-export const getOptions = ({ handler }: MethodSpec): PhaseSpec =>
-  typeof handler === "object" ? handler : {}
-
 /** Returns the codec of what a node sends: a phase's messages, or a method's replies. */
 export const getCodec = ({ call, input, output }: MethodSpec): Codec =>
   call === "phase" ? input : output
 
 export class MessageMutator {
-  private readonly system: QuorumSystem
+  private readonly group: GroupView
   /** Encoded messages by method, and nested messages by type. The newest come last. */
   private readonly bodies = new Map<string, Array<Uint8Array>>()
   private readonly nested = new Map<string, Array<Message>>()
 
-  constructor(system: QuorumSystem) {
-    this.system = system
+  constructor(group: GroupView) {
+    this.group = group
   }
 
   /** Keeps a message from which later mutations take values. */
@@ -80,12 +79,11 @@ export class MessageMutator {
   }
 
   /** Returns true unless the phase's `isValid` rejects the message from this author. */
-  isValid(method: MethodSpec, author: NodeId, body: Uint8Array): boolean {
-    const { isValid } = getOptions(method)
-    const { system } = this
+  isValid(method: MethodSpec, author: NodeId, body: Uint8Array, at: Position): boolean {
+    const { isValid } = getPhaseSpec(method)
     if (!fitsMethod(method, body)) return false
     try {
-      return isValid?.({ message: method.input.decode(body), author, system }) !== false
+      return isValid?.({ ...this.group, message: method.input.decode(body), author }, at) !== false
     } catch {
       return false
     }
@@ -97,10 +95,10 @@ export class MessageMutator {
     method: MethodSpec,
     author: NodeId,
     body: Uint8Array,
-    random: Prng
+    random: Prng,
+    at: Position
   ): Mutant | undefined {
     const codec = getCodec(method)
-    const { index, round } = getOptions(method)
     const original = codec.decode(body)
     const isFork = random.chance(600)
     for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
@@ -109,9 +107,10 @@ export class MessageMutator {
         const change = this.change(mutation, method, changed, random, isFork)
         if (change === undefined) continue
         const bytes = codec.encode(changed)
-        if (bytesEqual(bytes, body) || !this.isValid(method, author, bytes)) continue
+        if (bytesEqual(bytes, body) || !this.isValid(method, author, bytes, at)) continue
         const message = codec.decode(bytes)
-        const isMoved = [index, round].some((get) => get?.(message) !== get?.(original))
+        const [from, to] = [locate(method, original, at), locate(method, message, at)]
+        const isMoved = from.index !== to.index || from.round !== to.round
         return { body: bytes, message, isMoved, change }
       } catch {
         // A number is out of range, or `index` or `round` needs a field that is now missing.
@@ -132,7 +131,7 @@ export class MessageMutator {
     if (mutation === "trim") return trim(message, random)
     if (mutation === "splice") return splice(message, random, this.nested)
     const bodies = this.bodies.get(method.name) ?? []
-    const { index, round } = getOptions(method)
+    const { index, round } = getPhaseSpec(method)
     const decode = (body = NO_BYTES) => getCodec(method).decode(body) as Message
     // In a lane with rounds, a new leader may go back to an earlier index, which forks the log.
     if (isFork && index !== undefined && round !== undefined) {

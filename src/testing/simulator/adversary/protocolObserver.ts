@@ -4,9 +4,15 @@
  * handlers, directives, lanes, rounds and the `leader` function.
  */
 import type { NodeId } from "../../../base/NodeId.ts"
+import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import { type HandlerInfo, wrapHandlers } from "../../../server/engine/handlers/wrapHandlers.ts"
 import type { CallId, Directive } from "../../../server/engine/types/directive.ts"
-import type { ProtocolSpec } from "../../../server/engine/types/protocol.ts"
+import {
+  describeRound,
+  formatPhase,
+  type MethodSpec,
+  type ProtocolSpec
+} from "../../../server/engine/types/protocol.ts"
 import { decodeLane, isSession, type LaneKey } from "../../../wire/messages/laneKey.ts"
 import { getMethodId, type MethodId, type PhaseMessage } from "../../../wire/messages/message.ts"
 import type { Coverage } from "../run/coverage.ts"
@@ -41,10 +47,15 @@ export type InstanceFormatter = (lane: LaneKey, index: number) => string
 
 /** Identifies a message among those of its sender, as in "commit of round 3 in slots/7". */
 export const formatMessage = (
-  phase: string,
-  { lane, index, round }: PhaseMessage,
+  phase: MethodSpec,
+  message: PhaseMessage,
+  system: QuorumSystem,
   formatInstance: InstanceFormatter
-): string => `${phase}${round > 0 ? ` of round ${round}` : ""} in ${formatInstance(lane, index)}`
+): string => {
+  const { round } = describeRound(phase.nested, message, system)
+  const name = `${formatPhase(phase, message, system)}${round > 0 ? ` of round ${round}` : ""}`
+  return `${name} in ${formatInstance(message.lane, message.index)}`
+}
 
 /** Names a handler by its path in the protocol's source, as in `commit.agreed.quorum`. */
 const formatHandler = (info: HandlerInfo): string => {
@@ -60,7 +71,7 @@ export class ProtocolObserver {
   /** The names of the events other than {@link DECIDED} that the protocol can have. */
   private readonly names: ReadonlyArray<string>
   onEvent: ((event: ProtocolEvent) => void) | undefined
-  private readonly phases: ReadonlyMap<MethodId, string>
+  private readonly phases: ReadonlyMap<MethodId, MethodSpec>
   /** The nodes that have taken each step, by the step's name and position. */
   private readonly steps = new Map<string, Array<NodeId>>()
   /** The most recent steps, such as "sent commit", each counted once for the whole group. */
@@ -79,8 +90,10 @@ export class ProtocolObserver {
 
   constructor(spec: ProtocolSpec, formatInstance: InstanceFormatter) {
     this.formatInstance = formatInstance
-    this.phases = new Map(spec.methods.map(({ fullName, name }) => [getMethodId(fullName), name]))
-    this.names = spec.methods.flatMap(({ call, name }) => (call === "phase" ? `sent ${name}` : []))
+    this.phases = new Map(spec.methods.map((it) => [getMethodId(it.fullName), it]))
+    this.names = spec.methods.flatMap(({ call, name, nested }) =>
+      call === "phase" && !nested?.isLocal ? `sent ${name}` : []
+    )
     this.hasLeader = spec.stateful?.leader !== undefined
   }
 
@@ -147,14 +160,17 @@ export class ProtocolObserver {
   }
 
   /** Observes a phase message, which may be a retransmission or a copy for another recipient. */
-  onSent(node: NodeId, message: PhaseMessage): void {
+  onSent(node: NodeId, message: PhaseMessage, system: QuorumSystem): void {
     const { method, lane, index, round } = message
     const phase = this.phases.get(method)!
     const describe = (nth: string) =>
-      `sent the ${nth} ${formatMessage(phase, message, this.formatInstance)}`
+      `sent the ${nth} ${formatMessage(phase, message, system, this.formatInstance)}`
     const name = isSession(lane) ? "calls" : lane
-    this.highestRounds[name] = Math.max(this.highestRounds[name] ?? 0, round)
-    this.emit(`sent ${phase}`, `${lane}/${index} ${round}`, node, describe, message.to)
+    this.highestRounds[name] = Math.max(
+      this.highestRounds[name] ?? 0,
+      Math.floor(round / (phase.nested?.keys ?? 1))
+    )
+    this.emit(`sent ${phase.name}`, `${lane}/${index} ${round}`, node, describe, message.to)
   }
 
   /** Observes the result of the protocol's `leader` function, which is 0 during an election. */

@@ -1,5 +1,6 @@
 /** Records node and client events in the run's event log, with virtual timestamps. */
 import type { NodeId } from "../../../base/NodeId.ts"
+import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import type { ProtocolSpec } from "../../../server/engine/types/protocol.ts"
 import { ReplicaObservers } from "../../../server/observers.ts"
 import type { ReplicaCoreOptions } from "../../../server/replicaCore.ts"
@@ -11,7 +12,8 @@ import type { World } from "../network/world.ts"
 export const observeNode = (
   { events: eventLog, time }: World,
   node: NodeId,
-  spec: ProtocolSpec
+  spec: ProtocolSpec,
+  system: QuorumSystem
 ): Pick<ReplicaCoreOptions, "protocols" | "observers"> => {
   if (eventLog === undefined) return { protocols: [spec] }
   const nowMs = (): number => time.nowMs
@@ -20,6 +22,7 @@ export const observeNode = (
     at: node,
     nowMs,
     protocols: [spec],
+    system,
     clientName: (key) => formatClientName(Number.parseInt(key.slice(0, 8), 16))
   })
   return {

@@ -190,7 +190,7 @@ export class SimProofs {
       // The corrupter has already corrupted the body.
       return outer
     }
-    const proofs = method.proofs(message)
+    const proofs = method.proofs(message, outer)
     if (proofs.length === 0) return outer
     this.forge(node, random.pick(proofs), random, scope)
     const { wire: _, ...rest } = outer

@@ -241,7 +241,7 @@ export class SimReplica {
     return new ReplicaEndpoint({
       self: this.node,
       system: decorate.system?.(system, this.node) ?? system,
-      ...observeNode(world, this.node, checkers.wrap(spec, this.node)),
+      ...observeNode(world, this.node, checkers.wrap(spec, this.node), system),
       limits,
       wal,
       isEffect,
@@ -366,7 +366,7 @@ export class SimReplica {
       sendToPeer: (peer, message) => {
         // Sequence number 0 marks a message that the node only relays.
         if (message.kind === "phase" && message.sequence > 0) {
-          observer?.onSent(this.node, message)
+          observer?.onSent(this.node, message, this.options.system)
           coalition?.onSent(this.node, peer, message)
         }
         if (corrupter === undefined) {

@@ -285,6 +285,7 @@ class Simulator {
       sentLogBytesMax,
       trust,
       members: members.length,
+      system,
       totalWeight: system.totalWeight,
       weightOf: system.weightOf,
       correct: members.filter(
