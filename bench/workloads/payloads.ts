@@ -3,15 +3,15 @@
  * The consensus protocols send small replies, so that only the ordering of requests is measured.
  */
 import { StateMachine } from "quorate"
+import { AvidNode } from "../../apps/blocks/avid.ts"
 import { store } from "../../apps/pbft/store.ts"
-import { AvidNode } from "../../examples/avid/avid.ts"
-import { Avid } from "../../examples/avid/gen/avid/v1/avid_quorate.ts"
 import { HotStuff } from "../../examples/hotstuff/gen/hotstuff/v1/hotstuff_quorate.ts"
 import { HotStuffNode } from "../../examples/hotstuff/hotstuff.ts"
 import { Mysticeti } from "../../examples/mysticeti/gen/mysticeti/v1/mysticeti_quorate.ts"
 import { mysticeti as makeMysticeti } from "../../examples/mysticeti/mysticeti.ts"
 import { Simplex } from "../../examples/simplex/gen/simplex/v1/simplex_quorate.ts"
 import { simplex as makeSimplex } from "../../examples/simplex/simplex.ts"
+import { Avid } from "../../gen/avid/v1/avid_quorate.ts"
 import { makeBench } from "../harness/program.ts"
 import type { Settings } from "../harness/types.ts"
 

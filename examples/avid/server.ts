@@ -1,8 +1,8 @@
 /** Runs one node. Usage: node server.ts ID */
 import { Layer } from "effect"
+import { AvidNode } from "quorate/blocks"
 import { NodeGroup, runMain } from "quorate/platform-node"
 import { Replica } from "quorate/server"
-import { AvidNode } from "./avid.ts"
 
 const id = Number(process.argv[2])
 const Server = Replica.layer(AvidNode).pipe(

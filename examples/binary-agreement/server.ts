@@ -1,9 +1,9 @@
 /** Runs one node. Usage: node server.ts ID */
 import { Layer } from "effect"
+import { AgreementNode } from "quorate/blocks"
 import { Bls } from "quorate/bls"
 import { NodeGroup, runMain } from "quorate/platform-node"
 import { Replica } from "quorate/server"
-import { AgreementNode } from "./agreement.ts"
 
 const id = Number(process.argv[2])
 const Server = Replica.layer(AgreementNode).pipe(

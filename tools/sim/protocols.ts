@@ -10,14 +10,14 @@ import {
   type SimulateOptions,
   toPrograms
 } from "#internal/testing"
+import { AgreementNode } from "../../apps/blocks/agreement.ts"
+import { AvidNode } from "../../apps/blocks/avid.ts"
 import { log } from "../../apps/hetpaxos/log.ts"
 import { hetpaxos as hetpaxosOf } from "../../apps/hetpaxos/protocol.ts"
 import { compareAndSet, del, get, put } from "../../apps/paxos/kv/commands.ts"
 import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
-import { AvidNode } from "../../examples/avid/avid.ts"
-import { AgreementNode } from "../../examples/binary-agreement/agreement.ts"
 import { CounterNode } from "../../examples/counter/counter.ts"
 import { HotStuffNode } from "../../examples/hotstuff/hotstuff.ts"
 import { counter } from "../../examples/mysticeti/counter.ts"

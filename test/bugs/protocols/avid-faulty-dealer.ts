@@ -1,10 +1,10 @@
 /** AVID with a Byzantine dealer. Calls may block, so only agreement and totality must hold. */
-import { AvidNode } from "../../../examples/avid/avid.ts"
+import { AvidNode } from "../../../apps/blocks/avid.ts"
 import { defineSuite } from "../bug.ts"
 import { dealInconsistently } from "../counterexamples/avid.ts"
 import { values } from "./avid.ts"
 
-const AVID = "examples/avid/avid.ts"
+const AVID = "apps/blocks/avid.ts"
 
 export const suite = defineSuite(
   {

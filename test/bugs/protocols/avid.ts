@@ -1,10 +1,10 @@
 /** AVID with a correct dealer, whose calls must complete. See also avid-faulty-dealer.ts. */
-import { AvidNode } from "../../../examples/avid/avid.ts"
-import { isEqual } from "../../../examples/avid/merkle.ts"
+import { AvidNode } from "../../../apps/blocks/avid.ts"
+import { isEqual } from "../../../apps/blocks/merkle.ts"
 import { defineSuite } from "../bug.ts"
 
-const AVID = "examples/avid/avid.ts"
-const FRAGMENTS = "examples/avid/fragments.ts"
+const AVID = "apps/blocks/avid.ts"
+const FRAGMENTS = "apps/blocks/fragments.ts"
 /** An invalid fragment or value can prevent delivery, or corrupt it at some nodes or at all. */
 const ANY_GUARANTEE = /agreement|validity|conflicting|liveness|totality|replied/
 

@@ -1,9 +1,9 @@
 import type { Verdict } from "quorate/testing"
-import { AgreementNode } from "../../../examples/binary-agreement/agreement.ts"
+import { AgreementNode } from "../../../apps/blocks/agreement.ts"
 import { defineSuite } from "../bug.ts"
 import { revealCoinEarly, steerAgainstCoin } from "../counterexamples/binary-agreement.ts"
 
-const AGREEMENT = "examples/binary-agreement/agreement.ts"
+const AGREEMENT = "apps/blocks/agreement.ts"
 const NODES = [1, 2, 3, 4]
 const STALL = /liveness|totality/
 

@@ -1,8 +1,8 @@
 import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Simulation } from "quorate/testing"
-import { AvidNode } from "../../../examples/avid/avid.ts"
-import { InconsistentDealer } from "../../../examples/avid/faulty.ts"
+import { AvidNode } from "../../../apps/blocks/avid.ts"
+import { InconsistentDealer } from "../../../apps/blocks/faultyDealers.ts"
 import { mutateHandlers } from "../../support/protocols/mutateHandlers.ts"
 
 const options = {

@@ -3,8 +3,8 @@
  * @source Cachin and Tessaro, Asynchronous verifiable information dispersal, SRDS 2005
  */
 import type { GroupProblem, QuorumSystem } from "quorate"
+import { Avid } from "../../gen/avid/v1/avid_quorate.ts"
 import { getThreshold, isConsistent, isFragmentOf, reconstruct, toFragments } from "./fragments.ts"
-import { Avid } from "./gen/avid/v1/avid_quorate.ts"
 import { HASH_BYTES } from "./merkle.ts"
 import { SHARDS_MAX } from "./reedSolomon.ts"
 

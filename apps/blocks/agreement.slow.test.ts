@@ -1,8 +1,7 @@
 import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
+import { AgreementNode, BinaryAgreement } from "quorate/blocks"
 import { Simulation } from "quorate/testing"
-import { AgreementNode } from "./agreement.ts"
-import { BinaryAgreement } from "./gen/agreement/v1/agreement_quorate.ts"
 
 const group = { nodes: 4, byzantine: [4], runs: 4 }
 

@@ -1,6 +1,6 @@
 /** Converts between a value and its fragments: erasure-coded shards with Merkle proofs. */
 import type { NodeId, QuorumSystem, Vote } from "quorate"
-import type { Fragment } from "./gen/avid/v1/avid_quorate.ts"
+import type { Fragment } from "../../gen/avid/v1/avid_quorate.ts"
 import { commit, isEqual, verify } from "./merkle.ts"
 import { decode, encode, getShardBytes } from "./reedSolomon.ts"
 

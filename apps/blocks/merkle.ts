@@ -1,6 +1,6 @@
 /** A Merkle tree, whose root commits to the contents and the position of each fragment. */
 import { createHash } from "node:crypto"
-import type { Fragment } from "./gen/avid/v1/avid_quorate.ts"
+import type { Fragment } from "../../gen/avid/v1/avid_quorate.ts"
 
 type ProvenLeaf = Pick<Fragment, "root" | "data" | "path">
 

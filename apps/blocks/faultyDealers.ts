@@ -1,7 +1,7 @@
 /** Byzantine dealers, whose fragments all have valid Merkle proofs. */
 import type { QuorumSystem } from "quorate"
+import { Avid } from "quorate/blocks"
 import { toFragments } from "./fragments.ts"
-import { Avid } from "./gen/avid/v1/avid_quorate.ts"
 import { commit } from "./merkle.ts"
 
 type Deal = (value: Uint8Array, system: QuorumSystem) => ReturnType<typeof toFragments>

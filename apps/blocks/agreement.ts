@@ -5,7 +5,7 @@
  * @source MacBrough, Cobalt: BFT governance in open networks, 2018, for `conf` and `term`
  */
 import type { NodeId, Service } from "quorate"
-import { BinaryAgreement } from "./gen/agreement/v1/agreement_quorate.ts"
+import { BinaryAgreement } from "../../gen/agreement/v1/agreement_quorate.ts"
 
 type Context = Pick<
   Service.VotesContext<Service.MethodsOf<BinaryAgreement>, "aux", boolean>,

@@ -1,8 +1,8 @@
 import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
+import { AvidNode } from "quorate/blocks"
 import { Simulation } from "quorate/testing"
-import { AvidNode } from "./avid.ts"
-import { EquivocatingDealer } from "./faulty.ts"
+import { EquivocatingDealer } from "./faultyDealers.ts"
 import { isEqual } from "./merkle.ts"
 
 const values = ["a value that spans several fragments", "another value", ""].map((text) => ({
