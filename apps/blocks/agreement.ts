@@ -1,9 +1,3 @@
-/**
- * Asynchronous Byzantine agreement on one bit. It needs neither a leader nor timeouts, and a common
- * coin makes it decide in a constant expected number of rounds.
- * @source Mostéfaoui, Moumen and Raynal, Signature-free asynchronous Byzantine consensus, PODC 2014
- * @source MacBrough, Cobalt: BFT governance in open networks, 2018, for `conf` and `term`
- */
 import type { NodeId, Service } from "quorate"
 import { BinaryAgreement } from "../../gen/agreement/v1/agreement_quorate.ts"
 
@@ -48,6 +42,14 @@ const getConfirmedValues = (context: Context, round: number): Array<boolean> | u
   return collectValues(context, round, votes)
 }
 
+/**
+ * Asynchronous Byzantine agreement on one bit. It needs neither a leader nor timeouts, and a common
+ * coin makes it decide in a constant expected number of rounds. A node's input is yes if its own
+ * ID is in the list `yes`. The group needs threshold keys.
+ *
+ * @source Mostéfaoui, Moumen and Raynal, Signature-free asynchronous Byzantine consensus, PODC 2014
+ * @source MacBrough, Cobalt: BFT governance in open networks, 2018, for `conf` and `term`
+ */
 export const AgreementNode = BinaryAgreement.protocol({
   agree: ({ message, self, forward }) =>
     forward.bval({ round: 0, yes: message.yes.includes(self) }),

@@ -6,8 +6,11 @@ import { decode, encode, getShardBytes } from "./reedSolomon.ts"
 
 type Echoes = ReadonlyArray<Vote<Fragment>>
 
-/** The largest value that fits in a request or a reply, which are limited to 1 MiB. */
-const VALUE_BYTES_MAX = 1_048_572
+/** The parts of a handler's context that limit a value. */
+interface Group {
+  readonly system: QuorumSystem
+  readonly parameters: { readonly valueBytesMax: number }
+}
 
 /**
  * Returns the number of fragments that reconstruct a value, which is f + 1 for 3f + 1 nodes. Every
@@ -20,8 +23,12 @@ export const toFragments = (value: Uint8Array, system: QuorumSystem) =>
   commit(encode(value, getThreshold(system), system.size))
 
 /** Returns true if the fragment's Merkle proof places it at `owner`'s position under its root. */
-export const isFragmentOf = (owner: NodeId, fragment: Fragment, system: QuorumSystem): boolean =>
-  fragment.data.length <= getShardBytes(VALUE_BYTES_MAX, getThreshold(system)) &&
+export const isFragmentOf = (
+  owner: NodeId,
+  fragment: Fragment,
+  { system, parameters }: Group
+): boolean =>
+  fragment.data.length <= getShardBytes(parameters.valueBytesMax, getThreshold(system)) &&
   verify(fragment, system.rank(owner), system.size)
 
 /** Decodes the value from at least `getThreshold(system)` echoes that have the same root. */
@@ -35,8 +42,8 @@ export const reconstruct = (echoes: Echoes, system: QuorumSystem): Uint8Array =>
  * Returns true if all fragments under the echoes' root, including those that this node has not
  * received, encode the same value. Otherwise, different subsets could decode to different values.
  */
-export const isConsistent = (echoes: Echoes, system: QuorumSystem): boolean => {
+export const isConsistent = (echoes: Echoes, { system, parameters }: Group): boolean => {
   const value = reconstruct(echoes, system)
-  if (value.length > VALUE_BYTES_MAX) return false
+  if (value.length > parameters.valueBytesMax) return false
   return isEqual(toFragments(value, system)[0]!.root, echoes[0]!.message.root)
 }

@@ -14,5 +14,9 @@
  */
 export { BinaryAgreement } from "../../gen/agreement/v1/agreement_quorate.ts"
 export { Avid } from "../../gen/avid/v1/avid_quorate.ts"
+export { Coin } from "../../gen/coin/v1/coin_quorate.ts"
+export { CommonSubset } from "../../gen/subset/v1/subset_quorate.ts"
 export { AgreementNode } from "./agreement.ts"
 export { AvidNode } from "./avid.ts"
+export { CoinNode } from "./coin.ts"
+export { CommonSubsetNode } from "./commonSubset.ts"

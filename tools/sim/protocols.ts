@@ -12,6 +12,7 @@ import {
 } from "#internal/testing"
 import { AgreementNode } from "../../apps/blocks/agreement.ts"
 import { AvidNode } from "../../apps/blocks/avid.ts"
+import { CommonSubsetNode } from "../../apps/blocks/commonSubset.ts"
 import { log } from "../../apps/hetpaxos/log.ts"
 import { hetpaxos as hetpaxosOf } from "../../apps/hetpaxos/protocol.ts"
 import { compareAndSet, del, get, put } from "../../apps/paxos/kv/commands.ts"
@@ -257,6 +258,13 @@ export const RUNS: typeof PROTOCOLS = {
     guarantees,
     nodes: 4,
     calls: { agree: [{ yes: [1, 2] }, { yes: [2, 3, 4, 5] }, { yes: [] }] }
+  },
+  "common-subset": {
+    spec: CommonSubsetNode.spec,
+    model: "byzantine",
+    guarantees,
+    nodes: 4,
+    calls: { propose: [0, 5, 100].map((length) => ({ data: new Uint8Array(length).fill(length) })) }
   },
   raft: {
     spec: RaftNode.spec,

@@ -16,7 +16,7 @@ export const suite = defineSuite(
     "avid-no-reencoding": {
       summary: "A node sends `ready` without checking that the fragments encode one value",
       source: "HoneyBadgerBFT#65",
-      edits: { [AVID]: [["isConsistent(votes.matching, system)", "true"]] },
+      edits: { [AVID]: [["isConsistent(votes.matching, group)", "true"]] },
       violation: /agreement/,
       counterexamples: { "a script": dealInconsistently }
     },

@@ -30,7 +30,7 @@ export const suite = defineSuite(
     "avid-unchecked-proof": {
       summary: "A node counts an echo without verifying its Merkle proof",
       source: "erlang-hbbft#9",
-      edits: { [AVID]: [["isFragmentOf(author, message, system)", "true"]] },
+      edits: { [AVID]: [["isFragmentOf(author, message, group)", "true"]] },
       violation: ANY_GUARANTEE,
       seed: 20000002
     },
@@ -51,7 +51,7 @@ export const suite = defineSuite(
     "avid-unchecked-dealer": {
       summary: "A node echoes a fragment from a node that is not the dealer",
       source: "hbbft, commit babbd2f",
-      edits: { [AVID]: [["author === system.member(0)", "true"]] },
+      edits: { [AVID]: [["author === parameters.dealer", "true"]] },
       violation: ANY_GUARANTEE,
       seed: 20000149
     },
