@@ -20,6 +20,7 @@ import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedSt
 import { pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
 import { CounterNode } from "../../examples/counter/counter.ts"
+import { honeyBadger } from "../../examples/honey-badger/honeyBadger.ts"
 import { HotStuffNode } from "../../examples/hotstuff/hotstuff.ts"
 import { counter } from "../../examples/mysticeti/counter.ts"
 import { mysticeti } from "../../examples/mysticeti/mysticeti.ts"
@@ -265,6 +266,18 @@ export const RUNS: typeof PROTOCOLS = {
     guarantees,
     nodes: 4,
     calls: { propose: [0, 5, 100].map((length) => ({ data: new Uint8Array(length).fill(length) })) }
+  },
+  "honey-badger": {
+    // Frequent checkpoints make a few calls exercise garbage collection and state transfer.
+    spec: honeyBadger(simplexCounter, { checkpointInterval: 2 }).spec,
+    startsAtOne: true,
+    model: "byzantine",
+    // A node that fell behind installs a snapshot.
+    guarantees: { totality: false, quorums: true },
+    nodes: 4,
+    calls: { submit: amounts.map(({ amount }) => toAddition(amount)) },
+    // An epoch's output includes every node's batch.
+    limits: { bodyBytesMax: 1_048_576 }
   },
   raft: {
     spec: RaftNode.spec,
