@@ -15,7 +15,11 @@ const rbc = subprotocol(AvidNode, {
     valueBytesMax: Math.floor(bodyBytesMax / system.size) - OVERHEAD_BYTES
   })
 })
-const aba = subprotocol(AgreementNode, { call: "agree", key: { proposer: "member" } })
+const aba = subprotocol(AgreementNode, {
+  call: "agree",
+  key: { proposer: "member" },
+  parameters: () => ({ fixedCoins: [true, false] })
+})
 
 /**
  * Asynchronous common subset. Once n - f correct nodes have proposed a value, every correct node

@@ -56,7 +56,7 @@ export interface BinaryAgreementMethods {
    *
    * @generated from rpc agreement.v1.BinaryAgreement.Conf
    */
-  readonly conf: Service.Phase<RoundValues, "toss", "agree">;
+  readonly conf: Service.Phase<RoundValues, "toss" | "bval" | "term", "agree">;
   /**
    * The sender's share of a round's coin, which is this message's signature.
    *
