@@ -15,6 +15,7 @@
 import { LIMITS } from "../../../base/limits.ts"
 import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import {
+  COUNT_MAX,
   decodeLane,
   encodeLane,
   type LaneKey,
@@ -177,7 +178,7 @@ export class Embedding {
     const isPossible =
       decodeLane(proof.lane) === lane &&
       this.hasIndex({ lane, index: proof.index }) &&
-      Number.isInteger(proof.round)
+      isBelow(proof.round, COUNT_MAX / this.span)
     if (!isPossible) return { ...proof, method: 0 }
     const method = getMethodId(this.toFullName(phase))
     return { ...proof, ...this.toParent(at, proof), lane: encodeLane(at.lane), method }

@@ -284,7 +284,7 @@ export const runLaneHook = (
 export const runTimer = (state: StepDeps, { method, argument, owner }: ArmedTimer): void => {
   const instance = owner?.instance
   if (state.outbox.halted || instance?.ended === true) return
-  const context = makeHookContext(method, { argument })
+  const context = makeHookContext(method, { argument, key: owner?.key })
   invoke(state, { method, instance, call: undefined }, context)
 }
 

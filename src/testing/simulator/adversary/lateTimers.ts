@@ -41,7 +41,7 @@ export class LateTimers {
       if (info.kind !== "timer") return run
       return (context) =>
         this.rules.some((postpones) => postpones(node))
-          ? DIRECTIVES.setTimer(info.name, RETRY_MS, context.argument)
+          ? { ...DIRECTIVES.setTimer(info.name, RETRY_MS, context.argument), key: context.key }
           : run(context)
     })
   }
