@@ -1,14 +1,26 @@
-/** Replicates the Simplex example's counter. */
+/** A replicated counter, whose operations and results are plain integers. */
+import { Int32ValueSchema } from "@bufbuild/protobuf/wkt"
 import { Effect } from "effect"
 import { StateMachine } from "quorate"
-import { counter, toAddition } from "../simplex/counter.ts"
 import { HoneyBadger } from "./gen/honeybadger/v1/honeybadger_quorate.ts"
 import { honeyBadger } from "./honeyBadger.ts"
 
+type Integer = typeof Int32ValueSchema
+
+export const counter: StateMachine.StateMachine<{ value: number }, Integer, Integer> = {
+  operation: Int32ValueSchema,
+  result: Int32ValueSchema,
+  initial: () => ({ value: 0 }),
+  apply: (state, { value }) => ({ value: (state.value = (state.value + value) | 0) }),
+  read: (state) => state
+}
+
 export const CounterNode = honeyBadger(counter)
 
-/** Adds `amount` to the replicated counter, and returns the new sum. */
-export const add = (amount: number) =>
-  HoneyBadger.use(({ submit }) => submit(toAddition(amount))).pipe(
-    Effect.map((result) => StateMachine.decodeResult(counter, result).sum)
+export const toAddition = (value: number) => StateMachine.encodeOperation(counter, { value })
+
+/** Adds `value` to the replicated counter, and returns the new sum. */
+export const add = (value: number) =>
+  HoneyBadger.use(({ submit }) => submit(toAddition(value))).pipe(
+    Effect.map((result) => StateMachine.decodeResult(counter, result).value)
   )

@@ -20,6 +20,7 @@ import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedSt
 import { pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
 import { CounterNode } from "../../examples/counter/counter.ts"
+import * as Badger from "../../examples/honey-badger/counter.ts"
 import { honeyBadger } from "../../examples/honey-badger/honeyBadger.ts"
 import { HotStuffNode } from "../../examples/hotstuff/hotstuff.ts"
 import { counter } from "../../examples/mysticeti/counter.ts"
@@ -269,13 +270,13 @@ export const RUNS: typeof PROTOCOLS = {
   },
   "honey-badger": {
     // Frequent checkpoints make a few calls exercise garbage collection and state transfer.
-    spec: honeyBadger(simplexCounter, { checkpointInterval: 2 }).spec,
+    spec: honeyBadger(Badger.counter, { checkpointInterval: 2 }).spec,
     startsAtOne: true,
     model: "byzantine",
     // A node that fell behind installs a snapshot.
     guarantees: { totality: false, quorums: true },
     nodes: 4,
-    calls: { submit: amounts.map(({ amount }) => toAddition(amount)) },
+    calls: { submit: amounts.map(({ amount }) => Badger.toAddition(amount)) },
     // An epoch's output includes every node's batch.
     limits: { bodyBytesMax: 1_048_576 }
   },

@@ -1,0 +1,27 @@
+import { CounterNode, toAddition } from "../../../examples/honey-badger/counter.ts"
+import { defineSuite } from "../bug.ts"
+
+const SUBSET = "apps/blocks/commonSubset.ts"
+
+export const suite = defineSuite(
+  {
+    protocol: CounterNode,
+    options: { mayLag: true, calls: { submit: [1, 10, -3].map(toAddition) } }
+  },
+  {
+    "honey-badger-skip-missing": {
+      summary: "The common subset omits a chosen proposal whose broadcast has not finished",
+      source: "Miller et al., 2016, figure 4, the last rule",
+      edits: { [SUBSET]: [["proposals.length < chosen.length ? wait : ", ""]] },
+      violation: /agreement|conflicting|durability/,
+      seed: 1
+    },
+    "honey-badger-no-rejection": {
+      summary: "A node never votes against a proposal that has not arrived",
+      source: "Miller et al., 2016, figure 4, the third rule",
+      edits: { [SUBSET]: [["!system.isQuorum(chosen, quorums.enough)", "true"]] },
+      violation: /liveness|totality/,
+      seed: 1
+    }
+  }
+)
