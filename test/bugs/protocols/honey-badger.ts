@@ -14,14 +14,14 @@ export const suite = defineSuite(
       source: "Miller et al., 2016, figure 4, the last rule",
       edits: { [SUBSET]: [["proposals.length < chosen.length ? wait : ", ""]] },
       violation: /agreement|conflicting|durability/,
-      seed: 1
+      seed: 20000001
     },
     "honey-badger-no-rejection": {
       summary: "A node never votes against a proposal that has not arrived",
       source: "Miller et al., 2016, figure 4, the third rule",
       edits: { [SUBSET]: [["!system.isQuorum(chosen, quorums.enough)", "true"]] },
       violation: /liveness|totality/,
-      seed: 1
+      seed: 20000002
     }
   }
 )
