@@ -13,7 +13,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file coin/v1/coin.proto.
  */
 export const file_coin_v1_coin: GenFile = /*@__PURE__*/
-  fileDesc("ChJjb2luL3YxL2NvaW4ucHJvdG8SB2NvaW4udjEiGAoHT3V0Y29tZRINCgV2YWx1ZRgBIAEoDDKNAQoEQ29pbhI2CgRUb3NzEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhAuY29pbi52MS5PdXRjb21lIgT44xgFEk0KBVNoYXJlEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhT44xgGguQYBG5vbmWI5BgBoOQYAWIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_options]);
+  fileDesc("ChJjb2luL3YxL2NvaW4ucHJvdG8SB2NvaW4udjEiGAoHT3V0Y29tZRINCgV2YWx1ZRgBIAEoDDKRAQoEQ29pbhI2CgRUb3NzEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhAuY29pbi52MS5PdXRjb21lIgT44xgFElEKBVNoYXJlEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihj44xgGguQYBG5vbmWI5BgBoOQYAajkGEBiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_options]);
 
 /**
  * The result of a toss.

@@ -51,6 +51,7 @@ it.each<[StatefulSpec, "crash" | "byzantine", Weights, RegExp]>([
   [{ quorums: { q: ({ n }) => n / 2 } }, "crash", ones(3), /"q" of P has invalid size 1.5/],
   [{ quorums: { q: ({ n }) => n + 1 } }, "crash", ones(3), /invalid size 4/],
   [{ quorums: { q: () => 1 }, intersecting: [["q", "quorum"]] }, "crash", ones(3), /do not inter/],
+  [{ quorums: { "child.all": () => 1 } }, "crash", ones(3), /redefines the standard quorum "all"/],
   [{ intersecting: [["typo", "quorum"]] }, "crash", ones(3), /unknown quorum "typo"/]
 ])("validateGroup checks declaration %#", (stateful, model, weights, expected) => {
   const problem = validateGroup([toSpec(stateful)], toSystem(model, weights))
@@ -72,4 +73,14 @@ it("QuorumSystem.named throws for an unknown name, unless it has a fallback", ()
   const system = toSystem("crash", ones(3))
   expect(() => system.named("typo")).toThrow('unknown quorum "typo"')
   expect(system.named("typo", system.all)).toBe(system.all)
+})
+
+it("validateGroup rejects a rule that lacks the name of its subprotocol", () => {
+  const check = (name: string) =>
+    validateGroup(
+      [toSpec({ quorums: { "child.accept": "quorum" } })],
+      makeQuorumSystem([1, 2, 3], "crash", 1, { [name]: { needed: 3, of: [1, 2, 3] } })
+    )
+  expect(check("accept")?.hint).toBe('rename it to "child.accept"')
+  expect(check("child.accept")).toBeUndefined()
 })

@@ -101,10 +101,22 @@ const rejectLearners = (name: string): GroupProblem => ({
   hint: 'use "f" instead'
 })
 
+const STANDARD_QUORUMS = ["quorum", "oneCorrect", "blocking", "all"]
+
 const checkQuorums = (
   { name, stateful: { quorums = {}, intersecting = [] } = {} }: ProtocolSpec,
   system: QuorumSystem
 ): GroupProblem | undefined => {
+  for (const quorum of Object.keys(quorums)) {
+    const own = quorum.slice(quorum.lastIndexOf(".") + 1)
+    if (STANDARD_QUORUMS.includes(own))
+      return { reason: `${name} redefines the standard quorum "${own}"`, hint: "use another name" }
+    if (Object.hasOwn(system.rules, own) && !Object.hasOwn(quorums, own))
+      return {
+        reason: `quorum "${own}" of the group file does not apply to a subprotocol of ${name}`,
+        hint: `rename it to "${quorum}"`
+      }
+  }
   const sizes = computeSizes(system, quorums)
   if (sizes.size > 0 && system.learners !== undefined) return rejectLearners(name)
   const n = system.totalWeight

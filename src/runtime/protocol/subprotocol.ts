@@ -11,7 +11,7 @@ import type { HasProofOf, Subprotocol } from "./subprotocolTypes.ts"
  * Options for {@link subprotocol}.
  * @inline
  */
-interface SubprotocolOptions<Call, Fields, Params, Outer> {
+interface SubprotocolOptions<Call, Fields, Replaced, Outer> {
   /** The `MULTIPARTY` method whose request is an instance's input, and whose reply its output. */
   readonly call: Call
   /**
@@ -31,7 +31,7 @@ interface SubprotocolOptions<Call, Fields, Params, Outer> {
         /** The instance's key. */
         readonly key: { readonly [Field in keyof Fields]: number }
       }
-  ) => Partial<NoInfer<Params>>
+  ) => Replaced
 }
 
 /**
@@ -67,10 +67,11 @@ export const subprotocol = <
   Call extends KeyOf<MethodsOf<Self>, "multiparty"> & string,
   const Fields extends KeyFields,
   Params = {},
-  Outer = unknown
+  Outer = unknown,
+  Replaced extends Partial<Params> & { [Name in Exclude<keyof Replaced, keyof Params>]: never } = {}
 >(
   protocol: Protocol<Self, never> & Partial<Parameterized<Params>>,
-  options: SubprotocolOptions<Call, Fields, Params, Outer>
+  options: SubprotocolOptions<Call, Fields, Replaced, Outer>
 ): Subprotocol<
   { readonly [Field in keyof Fields]: number },
   Extract<Input<MethodsOf<Self>, Call>, Message>,

@@ -12,7 +12,7 @@
  */
 
 import { assert } from "../../base/assert.ts"
-import { concatBytes, NO_BYTES, toBigEndian } from "../../base/bytes.ts"
+import { concatBytes, encodeAscii, NO_BYTES, toBigEndian } from "../../base/bytes.ts"
 import type { ErrorCode } from "../../base/errorCode.ts"
 import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
@@ -39,6 +39,7 @@ import type {
   ReceivedVote,
   ResultHandler
 } from "./handlers/method.ts"
+import type { EngineAccess } from "./handlers/registry.ts"
 import { Registry, type RegistryOptions } from "./handlers/registry.ts"
 import { Outbox } from "./outbox.ts"
 import { type MessageRef, PeerProgress } from "./peers/peerProgress.ts"
@@ -319,14 +320,16 @@ export class EngineState {
 const makeRandom = (
   state: { readonly running: Instance | undefined },
   secret = (): Uint8Array => NO_BYTES
-): ((label: number) => number) => {
+): EngineAccess["random"] => {
   let seed: Uint8Array | undefined
-  return (label) => {
+  return (label, scope = "") => {
     seed ??= secret()
     const { lane, index } = state.running ?? {}
     const laneBytes = lane === undefined ? NO_BYTES : encodeLane(lane.key)
     const name = concatBytes(laneBytes, toBigEndian(index ?? 0, 8), toBigEndian(label, 8))
-    return readBigEndian(sha256(concatBytes(seed, name)).subarray(0, 6)) / 2 ** 48
+    return (
+      readBigEndian(sha256(concatBytes(seed, name, encodeAscii(scope))).subarray(0, 6)) / 2 ** 48
+    )
   }
 }
 

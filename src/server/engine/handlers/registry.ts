@@ -86,8 +86,11 @@ export interface EngineAccess {
   readonly isConnected: (node: NodeId) => boolean
   /** The cluster time, and the time since the engine booted. */
   readonly clock: { readonly nowMs: number; readonly uptimeMs: number }
-  /** Returns a pseudorandom number in [0, 1) that other nodes cannot predict. */
-  readonly random: (label: number) => number
+  /**
+   * Returns a pseudorandom number in [0, 1) that other nodes cannot predict.
+   * @param scope names the instance of a subprotocol
+   */
+  readonly random: (label: number, scope?: string) => number
 }
 
 export interface RegistryOptions {

@@ -28,7 +28,7 @@ import {
   type MethodSpec,
   type ProtocolSpec
 } from "../types/protocol.ts"
-import { ChildState } from "./childStates.ts"
+import { ChildState, START } from "./childStates.ts"
 import { CHILD_CALL, CHILD_SESSION, type Embedding, type Key, type Signed } from "./embedding.ts"
 
 export interface Child {
@@ -43,6 +43,22 @@ export interface Child {
 
 /** The timer that runs a child's `onTurnEnd` hook. A timer's name is otherwise an identifier. */
 export const TURN_END = "turn end"
+
+/** Gives a child that has an `onStart` hook the field that {@link makeStartRules} needs. */
+export const withStartField = (spec: ProtocolSpec): ProtocolSpec => {
+  const { onStart, volatile } = spec.stateful ?? {}
+  if (onStart === undefined) return spec
+  const withField: typeof volatile = (node) => ({ ...volatile?.(node), [START]: false })
+  return { ...spec, stateful: { ...spec.stateful, volatile: withField } }
+}
+
+/** Returns the rules that must precede all others, so that `onStart` runs first in each instance. */
+export const makeStartRules = (child: Child): ReadonlyArray<HandlerFunction> => {
+  const { onStart } = child.spec.stateful ?? {}
+  if (onStart === undefined) return []
+  const start: HandlerFunction = (context) => [context.update[START](true), onStart(context)].flat()
+  return [wrapHandler(child, START, start)]
+}
 
 /** The argument of a child's timer. */
 export interface TimerArgument {
@@ -69,7 +85,7 @@ export const makeLocalMessage = (
 /**
  * Converts one of the child's handlers into a handler of the parent.
  *
- * @param method the handler's method, or else the name of its timer
+ * @param method the handler's method, or else the name of its timer or hook
  */
 export const wrapHandler = (
   child: Child,
@@ -78,26 +94,29 @@ export const wrapHandler = (
 ): HandlerFunction => {
   const { name, spec, entry, embedding } = child
   const { records, lanes = {}, onTurnEnd } = spec.stateful ?? {}
-  const isTimer = typeof method === "string"
+  const isHook = typeof method === "string"
   const phases = spec.methods.flatMap(({ call, name }) => (call === "phase" ? name : []))
   const directives = {
-    forward: makeForward(isTimer ? phases : method.forwards),
-    reply: makeReply(isTimer || method === entry ? [entry.name] : method.replies),
+    forward: makeForward(isHook ? phases : method.forwards),
+    reply: makeReply(isHook || method === entry ? [entry.name] : method.replies),
     persist: records ? makePersistCases(records) : DIRECTIVES.persist
   }
   const hasLanes = Object.keys(lanes).length > 0
   return (parent) => {
-    const position = isTimer ? parent.argument.at : getPosition(parent, embedding.lane)
+    const position =
+      isHook && method !== START ? parent.argument.at : getPosition(parent, embedding.lane)
     const at = embedding.toParent(position, CHILD_CALL)
-    // A reply ends an instance that belongs to a call. Lanes outlive their calls.
-    if (!hasLanes && parent.instances.getLocal(name, at) !== undefined) return []
+    // A reply ends the call, and with it the whole instance, unless that has lanes.
+    if ((!hasLanes || method === entry) && parent.instances.getLocal(name, at) !== undefined)
+      return []
     const state = new ChildState(name, spec.stateful ?? {}, parent, at)
+    if (method === START && state.volatile![START] === true) return []
     const step = run({
       ...parent,
       ...directives,
       ...describeInstance(child, parent, at, method === entry),
-      ...(isTimer
-        ? { argument: parent.argument.argument }
+      ...(isHook
+        ? { argument: parent.argument?.argument }
         : method.call === "phase" && describeVotes(child, method, parent, position)),
       state: state.view,
       update: makeUpdateFields(Object.keys(state.volatile ?? {}))
@@ -148,7 +167,7 @@ const describeInstance = (child: Child, parent: any, at: Position, isEntry: bool
     lanes: mapValues(lanes, ({ window = 1 }) => makeFixedLane(window)),
     quorums: mapValues(quorums, (_, quorum) => parent.quorums[`${name}.${quorum}`]),
     parameters: child.getParameters(parent, at, embedding.getKey(at, parent.system)!),
-    random: (label: number) => parent.random(label * embedding.span + at.round),
+    random: (label: number, scope = "") => parent.random(label, `/${name} ${at.round}${scope}`),
     verifier: (proofs: ReadonlyArray<Proof>, isShallow?: boolean) =>
       parent.verifier(toParentProofs(embedding, at, proofs), isShallow)
   }
@@ -221,7 +240,11 @@ const translate = (
       }
     }
     case "reply": {
-      if (directive.tentative === true || directive.method !== entry.name) return []
+      const { tentative, method, call } = directive
+      const isOwnCall =
+        call === undefined ||
+        (decodeLane(call.session) === CHILD_SESSION && call.index === CHILD_CALL.index)
+      if (tentative === true || method !== entry.name || !isOwnCall) return []
       const output = entry.output.decode(entry.output.encode(directive.message))
       exportProofs(output, (proof) => embedding.toParentProof(at, proof))
       return makeLocalMessage(name, output, at, parent.self)

@@ -11,10 +11,13 @@ import { DIRECTIVES } from "../handlers/directives.ts"
 import { ProtocolDefinitionError } from "../handlers/registry.ts"
 import type { Directive, Position } from "../types/directive.ts"
 import type { Instances, StatefulSpec } from "../types/protocol.ts"
-import { isPlainObject } from "../voting/waits.ts"
+import { type Fields, isPlainObject } from "../voting/waits.ts"
 
 const DURABLE = "~children"
 const VOLATILE = "~volatileChildren"
+
+/** The name of the `onStart` hook, and of the hidden volatile field that is set once it has run. */
+export const START = "~started"
 
 /** The states by the position of the instance's input. */
 type States = Map<string, { readonly at: Position; readonly state: any }>
@@ -84,7 +87,7 @@ export class ChildState {
   private readonly id: string
   private readonly durable: unknown
   /** Includes the updates of the current step. */
-  volatile: object | undefined
+  volatile: Fields | undefined
 
   constructor(child: string, spec: StatefulSpec, parent: ParentContext, at: Position) {
     this.child = child
@@ -98,8 +101,10 @@ export class ChildState {
 
   /** What the child's handlers read. */
   get view(): unknown {
-    const { durable, volatile } = this
-    return volatile === undefined ? durable : { ...(durable as object), ...volatile }
+    const { [START]: _, ...volatile } = this.volatile ?? {}
+    return Object.keys(volatile).length === 0
+      ? this.durable
+      : { ...(this.durable as object), ...volatile }
   }
 
   persist(record: object): Directive {

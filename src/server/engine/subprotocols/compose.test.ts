@@ -6,6 +6,7 @@ import { makeQuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import { encodeLane } from "../../../wire/messages/laneKey.ts"
 import { getMethodId } from "../../../wire/messages/message.ts"
 import type { HandlerFunction, ProtocolSpec, StatefulSpec } from "../types/protocol.ts"
+import { isReferable } from "../types/protocol.ts"
 import { compose, type SubprotocolSpec } from "./compose.ts"
 import { CHILD_SESSION, Embedding } from "./embedding.ts"
 
@@ -117,6 +118,61 @@ describe("an instance of a subprotocol", () => {
     expect(nodes.answers()).toEqual([`1: [${inner},${inner}]`])
   })
 
+  it("runs onStart before its first handler, even without an input", () => {
+    const spec = makeProtocol(
+      "greeter",
+      {
+        greet: ["multiparty", ({ forward }) => forward.hello({})],
+        hello: ["phase", ({ state, reply }) => reply({ starts: state.starts })]
+      },
+      {
+        volatile: () => ({ starts: 0 }),
+        onStart: ({ state, update }) => update.starts(state.starts + 1)
+      }
+    )
+    const go: HandlerFunction = ({ self, start }) => (self === 1 ? start.child({}, {}) : [])
+    const nodes = run(makeParent({ spec, key: {} }, go), 2)
+    expect(nodes.answers()).toEqual(['1: {"starts":1}', '2: {"starts":1}'])
+  })
+
+  it("outputs only the reply to its own call, for the first of two inputs in one step", () => {
+    const other = { session: new Uint8Array(22).fill(1), index: 1, method: "ask" }
+    const ask: HandlerFunction = ({ message, reply }) => [
+      reply({}, { call: other }),
+      reply(message)
+    ]
+    const spec = makeProtocol("echo", { ask: ["multiparty", ask] })
+    const go: HandlerFunction = ({ start }) => [1, 2].map((n) => start.child({}, { n }))
+    expect(run(makeParent({ spec, key: {} }, go)).answers()).toEqual(['1: {"n":1}'])
+  })
+
+  it("does not handle its input again after it has replied", () => {
+    const ask: HandlerFunction = ({ persist, reply }) => [persist({}), reply({})]
+    const stateful = { record: jsonCodec, lanes: { own: { rounds: "latest" } } } as const
+    const spec = makeProtocol("once", { ask: ["multiparty", ask] }, stateful)
+    const nodes = run(
+      makeParent(
+        { spec, key: {} },
+        ({ start }) => start.child({}, {}),
+        () => []
+      )
+    )
+    nodes.restart(1)
+    expect(nodes.logEntries(1).filter(({ kind }) => kind === "stored")).toHaveLength(1)
+  })
+
+  it("draws other random numbers than its parent and its siblings", () => {
+    const drawn = new Set<number>()
+    const draw: HandlerFunction = ({ random }) => {
+      drawn.add(random(0))
+      return []
+    }
+    const spec = makeProtocol("dice", { roll: ["multiparty", draw] })
+    const go: HandlerFunction = (context) => [draw(context), startTickers(context)].flat()
+    run(makeParent({ spec, key: { slot: 2 } }, go))
+    expect(drawn.size).toBe(3)
+  })
+
   it.each([{ slot: 2 }, { slot: -1 }, { slot: 0.5 }, {}])("cannot have the key %j", (key) => {
     const nodes = run(makeParent(tickers, ({ start }) => start.child(key, {})))
     expect(nodes.reports(1).join()).toContain("invalid key for child")
@@ -152,6 +208,29 @@ describe("compose", () => {
     [{ requires: { faults: "crash" } }, {}, { requires: { faults: "byzantine" } }, "requires crash"]
   ])("rejects definition %#", (child, key, parent, problem) => {
     expect(() => withChild(child, key, parent)).toThrow(problem)
+  })
+
+  it("keeps a child's signed messages from being the parents of its parent's messages", () => {
+    const block = { lane: "dag", index: () => 1, parents: () => [], each: () => [] }
+    const parent = makeProtocol(
+      "parent",
+      { block: ["phase", block] },
+      { lanes: { dag: { window: 1 } } }
+    )
+    const spec = makeProtocol("signed", {
+      ask: ["multiparty", () => []],
+      vote: ["phase", () => []]
+    })
+    const signed = {
+      ...spec,
+      methods: spec.methods.map((it) => ({ ...it, signed: it.call === "phase" }))
+    }
+    const composed = compose(
+      parent,
+      { child: { spec: signed, call: "ask", key: { at: { lane: "dag" } } } },
+      {}
+    )
+    expect(composed.methods.filter((it) => isReferable(it, composed))).toEqual([])
   })
 
   it("gives the parent its child's requirements", () => {

@@ -18,7 +18,7 @@ import { LIMITS } from "../../../base/limits.ts"
 import type { Requirements } from "../../../quorum/requirements.ts"
 import { InvalidStepError } from "../handlers/directives.ts"
 import { ProtocolDefinitionError } from "../handlers/registry.ts"
-import { wrapRules } from "../handlers/rules.ts"
+import { getRules, wrapRules } from "../handlers/rules.ts"
 import { wrapHandlers } from "../handlers/wrapHandlers.ts"
 import type { Position } from "../types/directive.ts"
 import {
@@ -38,8 +38,10 @@ import {
   type Child,
   getPosition,
   makeLocalMessage,
+  makeStartRules,
   TURN_END,
   toParentProofs,
+  withStartField,
   wrapHandler
 } from "./child.ts"
 import { addChildStates } from "./childStates.ts"
@@ -78,7 +80,8 @@ export const compose = (
       throw new InvalidStepError(`passed a value to proofOf that is not in "subprotocols"`)
     }
   for (const [name, subprotocol] of Object.entries(subprotocols)) {
-    const { spec, key: fields, parameters: override } = subprotocol
+    const { key: fields, parameters: override } = subprotocol
+    const spec = withStartField(subprotocol.spec)
     const problem = bySpec.has(subprotocol)
       ? "it is listed twice; call subprotocol() once for each name"
       : findProblem(parent, name, subprotocol)
@@ -245,11 +248,11 @@ const embedMethods = (parent: ProtocolSpec, child: Child): ReadonlyArray<MethodS
     handler: { ...inLane(child), ...handler },
     nested: makeNesting(child, method === entry ? undefined : method)
   })
-  const { onStart = [] } = spec.stateful ?? {}
-  const starts = [onStart, entry.handler as HandlerFunction].flat()
-  const { proofs: _, ...input } = toPhase(entry, {
-    each: starts.map((run) => wrapHandler(child, entry, run))
-  })
+  const each = [
+    ...makeStartRules(child),
+    wrapHandler(child, entry, entry.handler as HandlerFunction)
+  ]
+  const { proofs: _, ...input } = toPhase(entry, { each: each.length > 1 ? each : each[0]! })
   const phases = spec.methods.filter(({ call }) => call === "phase")
   return [
     input,
@@ -277,10 +280,19 @@ const embedHandler = (child: Child, phase: MethodSpec): PhaseSpec => {
     typeof rules === "function" || Array.isArray(rules)
       ? rules
       : mapKeys(rules, (quorum) => (Object.hasOwn(quorums, quorum) ? `${name}.${quorum}` : quorum))
-  return {
+  // Rules run in order, but a threshold-signed phase has only "agreed" rules for one quorum.
+  const starts = makeStartRules(child)
+  const rules = {
     ...rest,
     ...(agreed && { agreed: qualify(agreed) }),
-    ...(heard && { heard: qualify(heard) }),
+    ...(heard && { heard: qualify(heard) })
+  }
+  const first = phase.isThreshold
+    ? { agreed: [...starts, ...getRules(rules).map(({ run }) => run)] }
+    : { each: [...starts, ...[rest.each ?? []].flat()] }
+  return {
+    ...rules,
+    ...(starts.length > 0 && first),
     isValid: (received, position) => {
       const at = position!
       const key = embedding.getKey(at, received.system)
@@ -313,7 +325,9 @@ const addDeclarations = (parent: StatefulSpec, child: Child): StatefulSpec => {
     quorums: { ...parent.quorums, ...mapKeys(quorums, qualify) },
     intersecting: [
       ...(parent.intersecting ?? []),
-      ...intersecting.map((names) => names.map((it) => (it === "quorum" ? it : qualify(it))))
+      ...intersecting.map(
+        (names) => names.map((it) => (it === "quorum" ? it : qualify(it))) as [string, string]
+      )
     ],
     checkGroup: (system) => parent.checkGroup?.(system) ?? checkGroup?.(system)
   }

@@ -324,7 +324,11 @@ export const describeRound = (
     : { round: Math.floor(at.round / nested.keys), key: nested.formatKey(at, system).join(", ") }
 
 /** Returns true if other messages may reference the method's messages as parents. */
-export const isReferable = ({ signed, handler }: MethodSpec, { methods }: ProtocolSpec): boolean =>
+export const isReferable = (
+  { signed, handler, nested }: MethodSpec,
+  { methods }: ProtocolSpec
+): boolean =>
+  nested === undefined &&
   typeof handler === "object" &&
   (handler.digest !== undefined || (signed === true && [handler.each ?? []].flat().length > 0)) &&
   methods.some(
@@ -575,7 +579,7 @@ export interface Declarations<
   /**
    * The protocol's own quorums, such as `{ large: ({ n, f }) => n - f }`. Their names are valid keys
    * of `agreed` and `heard`, and handlers read them from `quorums`. A rule of the same name in the
-   * group file replaces the declared size.
+   * group file replaces the declared size. In a subprotocol, that name is `SUBPROTOCOL.NAME`.
    */
   readonly quorums?: { readonly [Name in N]: QuorumSize }
   /**
@@ -583,7 +587,7 @@ export interface Declarations<
    * Byzantine group, the intersection must contain a correct member. A node refuses to start if
    * its group violates a requirement.
    */
-  readonly intersecting?: ReadonlyArray<ReadonlyArray<NoInfer<N> | "quorum">>
+  readonly intersecting?: ReadonlyArray<AtLeastTwo<NoInfer<N> | "quorum">>
   /**
    * Rejects groups for a reason that `requires` cannot express. Returns the problem and its fix,
    * or `undefined` to accept the group. Quorate calls it before it starts a node or a simulation,
@@ -591,6 +595,9 @@ export interface Declarations<
    */
   readonly checkGroup?: (system: QuorumSystem) => GroupProblem | undefined
 }
+
+/** @inline */
+export type AtLeastTwo<A> = readonly [A, A, ...ReadonlyArray<A>]
 
 /**
  * The reason why a protocol's `checkGroup` rejects a group. Errors show both fields on one line.

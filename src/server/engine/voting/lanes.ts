@@ -119,7 +119,7 @@ export class Instance<Call extends InstanceCall = InstanceCall> {
   votesCounted = 0
   /** The ranks of the members whose messages caused a handler to throw. */
   throwingRanks: RankSet | undefined = undefined
-  charges: Array<VoteCharge> | undefined = undefined
+  charges: Map<string, VoteCharge> | undefined = undefined
   /** Allocated lazily, because a call that is ordered in a protocol lane has no votes itself. */
   private voteSets: Map<VoteKey, VoteSet> = NO_VOTES
   /** The highest round of each author by phase, in a lane with `rounds: "latest"`. */

@@ -90,7 +90,7 @@ class Plan {
       )
         continue
       const phase = state.handlers.byId.get(method)!
-      if (!isConflict(phase, earlier, outgoing)) continue
+      if (phase.spec.nested?.isLocal === true || !isConflict(phase, earlier, outgoing)) continue
       const hint = getConflictHint(earlier, outgoing)
       throw new InvalidStepError(
         `forwarded two different values to ${phase.spec.name} in the same round; ${hint}`

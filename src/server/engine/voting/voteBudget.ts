@@ -53,14 +53,16 @@ export class VoteBudget {
   /** Charges a member's vote to its instance, once. Returns false if the vote must be dropped. */
   charge(session: Session, instance: Instance, vote: Omit<VoteCharge, "client">): boolean {
     const { rank, phase, round } = vote
-    const isSame = (it: VoteCharge) => it.rank === rank && it.phase === phase && it.round === round
-    if (instance.charges?.some((it) => isSame(it) && it.bytes >= vote.bytes)) return true
+    const position = `${rank} ${phase} ${round}`
+    const earlier = instance.charges?.get(position)
+    if (earlier !== undefined && earlier.bytes >= vote.bytes) return true
     const account = this.accounts.get(rank) ?? makeAccount()
     this.accounts.set(rank, account)
     if (this.hasRoom(account, session, 1)) {
       const charge = { ...vote, client: session.client.name }
-      instance.charges ??= []
-      instance.charges.push(charge)
+      instance.charges ??= new Map()
+      instance.charges.set(position, charge)
+      if (earlier !== undefined) this.add(earlier, -1)
       this.add(charge, 1)
       return true
     }
@@ -74,7 +76,9 @@ export class VoteBudget {
   }
 
   release({ charges }: Instance): void {
-    if (charges !== undefined) for (const charge of charges.splice(0)) this.add(charge, -1)
+    if (charges === undefined) return
+    for (const charge of charges.values()) this.add(charge, -1)
+    charges.clear()
   }
 
   forget(session: Session): void {
