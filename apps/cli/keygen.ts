@@ -179,6 +179,7 @@ const createGroupFor = (given: Options, spec: ProtocolSpec): Output | Promise<Ou
   if (options.replace !== undefined)
     throw new UsageError("--replace cannot be combined with --protocol")
   if (options.from !== undefined) return createGroup(options, spec)
+  if (options.group === undefined) throw new UsageError("--protocol requires --group or --from")
   const chosen = {
     model: options.faults as FaultModel | undefined,
     nodes: options.nodes ?? options.address?.length,

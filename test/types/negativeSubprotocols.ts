@@ -6,6 +6,15 @@ import { ReliableBroadcast } from "../support/protocols/services.ts"
 const key = { proposer: "member" } as const
 const rbc = subprotocol(AvidNode, { call: "disperse", key })
 
+subprotocol(AvidNode, {
+  call: "disperse",
+  key,
+  parameters: ({ key }, parent: { max: number }) => ({
+    dealer: key.proposer,
+    valueBytesMax: parent.max
+  })
+})
+
 // @ts-expect-error only a MULTIPARTY method is an input
 subprotocol(AvidNode, { call: "echo", key })
 // @ts-expect-error a misspelled parameter would keep its default

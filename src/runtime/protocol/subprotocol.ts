@@ -15,22 +15,23 @@ interface SubprotocolOptions<Call, Fields, Replaced, Outer> {
   /** The `MULTIPARTY` method whose request is an instance's input, and whose reply its output. */
   readonly call: Call
   /**
-   * The fields that identify an instance, such as `{ epoch: { lane: "epochs" }, proposer: "member" }`.
-   * If the parent declares lanes, exactly one field is an index in one of them. Otherwise, each of
-   * the parent's calls has its own instances.
+   * The fields that identify an instance, such as `{ proposer: "member" }`, or `{}` for a single
+   * instance. If the parent declares lanes, exactly one field is an index in one of them, as in
+   * `{ epoch: { lane: "epochs" } }`. Otherwise, each of the parent's calls has its own instances.
    */
   readonly key: Fields
   /**
    * Replaces some of the protocol's `parameters` for one instance, such as a broadcast's dealer. It
-   * must be pure, so that all nodes agree on the result. Its `parameters` argument has the parent's
-   * parameters, whose type you must annotate.
+   * must be pure, so that all nodes agree on the result. Its second argument is the parent's
+   * own parameters, whose type you must annotate.
    */
   readonly parameters?: (
-    instance: GroupView<Outer> &
+    instance: Omit<GroupView, "parameters"> &
       HasProofOf & {
         /** The instance's key. */
         readonly key: { readonly [Field in keyof Fields]: number }
-      }
+      },
+    parent: Outer
   ) => Replaced
 }
 

@@ -161,6 +161,24 @@ describe("an instance of a subprotocol", () => {
     expect(nodes.logEntries(1).filter(({ kind }) => kind === "stored")).toHaveLength(1)
   })
 
+  it("receives its default parameters, its key and its parent's parameters", () => {
+    const ask: HandlerFunction = ({ parameters, reply }) => reply(parameters)
+    const spec = makeProtocol(
+      "p",
+      { ask: ["multiparty", ask] },
+      { parameters: () => ({ a: 1, b: 1 }) }
+    )
+    const child = {
+      spec,
+      key: { slot: 3 },
+      parameters: (it: any, parent: any) => ({ b: it.key.slot * parent.c })
+    }
+    const parent = makeParent(child, ({ start }) => start.child({ slot: 2 }, {}), undefined, {
+      parameters: () => ({ c: 5 })
+    })
+    expect(run(parent).answers()).toEqual(['1: {"slot":2,"a":1,"b":10}'])
+  })
+
   it("draws other random numbers than its parent and its siblings", () => {
     const drawn = new Set<number>()
     const draw: HandlerFunction = ({ random }) => {

@@ -52,7 +52,7 @@ export interface SubprotocolSpec {
   readonly spec: ProtocolSpec
   readonly call: string
   readonly key: KeyFields
-  readonly parameters?: ((context: any) => object) | undefined
+  readonly parameters?: ((instance: any, parent: any) => object) | undefined
 }
 export interface Subprotocols {
   readonly [name: string]: SubprotocolSpec
@@ -98,7 +98,7 @@ export const compose = (
         const { system, bodyBytesMax, parameters } = group
         return {
           ...spec.stateful?.parameters?.({ system, bodyBytesMax }),
-          ...override?.({ key, system, bodyBytesMax, parameters, proofOf: makeProofOf(group, at) })
+          ...override?.({ key, system, bodyBytesMax, proofOf: makeProofOf(group, at) }, parameters)
         }
       }
     })
