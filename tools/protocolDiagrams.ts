@@ -20,6 +20,7 @@ import { BenOr } from "../examples/ben-or/gen/benor/v1/benor_quorate.ts"
 import { FastPaxosNode } from "../examples/fast-paxos/fastPaxos.ts"
 import { FastPaxos } from "../examples/fast-paxos/gen/fastpaxos/v1/fastpaxos_quorate.ts"
 import hotstuff from "../examples/hotstuff/bench.ts"
+import minimmit from "../examples/minimmit/bench.ts"
 import mysticeti from "../examples/mysticeti/bench.ts"
 import { Raft } from "../examples/raft/gen/raft/v1/raft_quorate.ts"
 import { RaftNode } from "../examples/raft/raft.ts"
@@ -73,6 +74,7 @@ const RUNS: { readonly [page: string]: Run } = {
   tendermint: [tendermint.protocol, tendermint.call, BYZANTINE],
   hotstuff: [hotstuff.protocol, hotstuff.call, BYZANTINE],
   simplex: [simplex.protocol, simplex.call, BYZANTINE],
+  minimmit: [minimmit.protocol, minimmit.call, { nodes: 6, byzantine: 0 }],
   mysticeti: [mysticeti.protocol, mysticeti.call, BYZANTINE],
   hetpaxos: [hetpaxos(log), makeHetPaxosClient(log).submit(append), BYZANTINE]
 }

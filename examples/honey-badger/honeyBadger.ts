@@ -9,7 +9,6 @@ import { create, type DescMessage } from "@bufbuild/protobuf"
 import { Proof, type Service, type StateMachine, subprotocol } from "quorate"
 import { CommonSubsetNode } from "quorate/blocks"
 import { Batches, Replication } from "quorate/consensus"
-import { makeCheckpoints, type Offered } from "../simplex/checkpoints.ts"
 import { BatchSchema, HoneyBadger, RecordSchema } from "./gen/honeybadger/v1/honeybadger_quorate.ts"
 
 export interface HoneyBadgerOptions {
@@ -26,7 +25,7 @@ type Calls = Service.PendingCalls<Service.MethodsOf<HoneyBadger>>
 const OVERHEAD_BYTES = 32
 
 const acs = subprotocol(CommonSubsetNode, { call: "propose", key: { epoch: { lane: "epochs" } } })
-const checkpoints = makeCheckpoints("epochs")
+const checkpoints = Batches.makeCheckpoints("epochs")
 
 /** Returns the limits of one node's batch. All batches of an epoch must fit in one message. */
 const getRoom = ({ system, bodyBytesMax }: Context, batchMax: number) => ({
@@ -67,7 +66,7 @@ export const honeyBadger = <App, Op extends DescMessage, Res extends DescMessage
     {
       subprotocols: { acs },
       state: () => ({ compacted: 0 }),
-      volatile: (): { offered: Offered } => ({ offered: undefined }),
+      volatile: (): { offered: Batches.Offered } => ({ offered: undefined }),
       record: RecordSchema,
       lanes: {
         epochs: { window: 2 * checkpointInterval, manualWatermark: true },

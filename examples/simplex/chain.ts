@@ -122,14 +122,3 @@ export const getFinalChain = (
   if (parent === finalized || finalized === compacted) return chain
   throw new Error(`agreement violated: finalized view ${tip} skips finalized view ${finalized}`)
 }
-
-const toCallKey = ({ session, index }: Proof.SignedRequest): string => `${toKey(session)}${index}`
-
-/** Yields the calls that none of the blocks contains. */
-export function* excludeProposed<Call extends { readonly proof: Proof.SignedRequest }>(
-  calls: Iterable<Call>,
-  blocks: Iterable<Block>
-): Generator<Call> {
-  const proposed = new Set([...blocks].flatMap(({ requests }) => requests.map(toCallKey)))
-  for (const call of calls) if (!proposed.has(toCallKey(call.proof))) yield call
-}

@@ -79,7 +79,6 @@ describe("the `group` option of Simulation", () => {
     expect(() => simulate({ ...optionsOf({ group, epochs: 2 }), seed: 1 })).toThrow(
       /^invalid epochs 2: /
     )
-    expect(() => optionsOf({})).toThrow(/set `nodes` or `group`/)
   })
 
   it("rejects membership changes that a node would reject, with the same error", () => {

@@ -23,6 +23,7 @@ import { CounterNode } from "../../examples/counter/counter.ts"
 import * as Badger from "../../examples/honey-badger/counter.ts"
 import { honeyBadger } from "../../examples/honey-badger/honeyBadger.ts"
 import { HotStuffNode } from "../../examples/hotstuff/hotstuff.ts"
+import { minimmit } from "../../examples/minimmit/minimmit.ts"
 import { counter } from "../../examples/mysticeti/counter.ts"
 import { mysticeti } from "../../examples/mysticeti/mysticeti.ts"
 import { RaftNode } from "../../examples/raft/raft.ts"
@@ -202,6 +203,19 @@ const avid: SimulatedProtocol = {
   calls: { disperse: [0, 5, 100].map((length) => ({ data: new Uint8Array(length).fill(length) })) }
 }
 
+const simplexCounterRun: SimulatedProtocol = {
+  // Frequent checkpoints make a few calls exercise garbage collection and state transfer.
+  spec: simplex(simplexCounter, { checkpointInterval: 4 }).spec,
+  startsAtOne: true,
+  model: "byzantine",
+  // A node that fell behind installs a snapshot, and a block also decides its ancestors.
+  guarantees: { totality: false, quorums: false },
+  nodes: 4,
+  calls: { submit: amounts.map(({ amount }) => toAddition(amount)) },
+  // Notarizations include certificates.
+  limits: { bodyBytesMax: 1_048_576 }
+}
+
 const RECONFIGURATION = { epochs: 3, decommissions: true }
 
 /** A rolling upgrade in which a client uses new fields too early. */
@@ -242,17 +256,11 @@ export const RUNS: typeof PROTOCOLS = {
     // Proposals include certificates.
     limits: { bodyBytesMax: 1_048_576 }
   },
-  simplex: {
-    // Frequent checkpoints make a few calls exercise garbage collection and state transfer.
-    spec: simplex(simplexCounter, { checkpointInterval: 4 }).spec,
-    startsAtOne: true,
-    model: "byzantine",
-    // A node that fell behind installs a snapshot, and a block also decides its ancestors.
-    guarantees: { totality: false, quorums: false },
-    nodes: 4,
-    calls: { submit: amounts.map(({ amount }) => toAddition(amount)) },
-    // Notarizations include certificates.
-    limits: { bodyBytesMax: 1_048_576 }
+  simplex: simplexCounterRun,
+  minimmit: {
+    ...simplexCounterRun,
+    spec: minimmit(simplexCounter, { checkpointInterval: 4 }).spec,
+    nodes: 6
   },
   "binary-agreement": {
     spec: AgreementNode.spec,

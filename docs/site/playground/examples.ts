@@ -125,7 +125,6 @@ export const PROTOCOLS: ReadonlyArray<Example> = [
       "proto/simplex/v1/simplex.proto",
       "simplex.test.ts",
       "chain.ts",
-      "checkpoints.ts",
       "counter.ts"
     ),
     bug: [["const mayFinalize = state.timedOut < view", "const mayFinalize = true"]],

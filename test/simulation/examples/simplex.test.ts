@@ -12,13 +12,13 @@ const observe = (
   spy: (context: any, step: any) => void,
   options: Partial<SimulateOptions>
 ) => {
-  const spec = mutateHandlers(group.spec, names, (context, run) => {
+  const spec = mutateHandlers(options.spec ?? group.spec, names, (context, run) => {
     const step = run(context)
     spy(context, step)
     return step
   })
   const choices = encodeCalls(spec, calls)
-  const { failure } = simulate({ ...group, ...FAULT_FREE, spec, choices, ...options })
+  const { failure } = simulate({ ...group, ...FAULT_FREE, choices, ...options, spec })
   expect(failure).toBeUndefined()
 }
 
@@ -33,35 +33,6 @@ describe("Simplex", () => {
     const requests = [...decided.values()].flat().map(({ call }) => `${call.session}/${call.index}`)
     expect(requests.length).toBeGreaterThan(8)
     expect(requests).toEqual([...new Set(requests)])
-  })
-
-  it("discards old views, and a node that missed them catches up by state transfer", () => {
-    const nodes = new Map<number, any>()
-    const installed = new Set<number>()
-    const record = ({ self, state, lanes, index }: any) => {
-      if (index !== undefined) installed.add(self)
-      const size = state.blocks.size + state.notarized.size + state.nullified.size
-      nodes.set(self, { applied: lanes.views.applied, size })
-    }
-    observe(["onTurnEnd", "onSnapshotInstalled"], record, {
-      clients: 2,
-      callsPerClient: 12,
-      // A small limit makes the other nodes delete the messages that node 4 has missed.
-      limits: { bodyBytesMax: 4_096, sentLogBytesMax: 8_192 },
-      scriptMs: 20_000,
-      script: ({ world: { time }, nodes }) => {
-        time.after(100, () => nodes[3]!.crash())
-        time.after(15_000, () => nodes[3]!.boot())
-      }
-    })
-    expect([...installed]).toEqual([4])
-    const { applied } = nodes.get(1)
-    expect(applied).toBeGreaterThan(12)
-    for (const node of nodes.values()) {
-      expect(node.applied).toBe(applied)
-      // The checkpoint interval is 4, and each view has a block and an outcome.
-      expect(node.size).toBeLessThanOrEqual(2 * 4)
-    }
   })
 
   it.each([
@@ -106,5 +77,43 @@ describe("Simplex", () => {
     const weighted = { nodes: 5, weights: [40, 30, 10, 10, 10], byzantine: [3, 4, 5] }
     observe(["onTurnEnd"], record, { ...weighted, clients: 2, callsPerClient: 3 })
     expect(applied).toBeGreaterThan(2)
+  })
+})
+
+// The checkpoint interval is 4. Minimmit also keeps the checkpoint's own view.
+describe.each([
+  { name: "simplex", viewsMax: 4 },
+  { name: "minimmit", viewsMax: 5 }
+])("$name", ({ name, viewsMax }) => {
+  it("discards old views, and a node that missed them catches up by state transfer", () => {
+    const { spec, nodes: size } = RUNS[name]!
+    const nodes = new Map<number, any>()
+    const installed = new Set<number>()
+    const record = ({ self, state, lanes, index }: any) => {
+      if (index !== undefined) installed.add(self)
+      const size = state.blocks.size + state.notarized.size + state.nullified.size
+      nodes.set(self, { applied: lanes.views.applied, size })
+    }
+    observe(["onTurnEnd", "onSnapshotInstalled"], record, {
+      spec,
+      nodes: size,
+      clients: 2,
+      callsPerClient: 12,
+      // A small limit makes the other nodes delete the messages that node 4 has missed.
+      limits: { bodyBytesMax: 4_096, sentLogBytesMax: 8_192 },
+      scriptMs: 20_000,
+      script: ({ world: { time }, nodes }) => {
+        time.after(100, () => nodes[3]!.crash())
+        time.after(15_000, () => nodes[3]!.boot())
+      }
+    })
+    expect([...installed]).toEqual([4])
+    const { applied } = nodes.get(1)
+    expect(applied).toBeGreaterThan(12)
+    for (const node of nodes.values()) {
+      expect(node.applied).toBe(applied)
+      // Each view has a block and an outcome.
+      expect(node.size).toBeLessThanOrEqual(2 * viewsMax)
+    }
   })
 })

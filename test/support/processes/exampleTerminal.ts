@@ -1,5 +1,5 @@
 /** Runs the commands of an example's README as a reader would. */
-import { mkdirSync, symlinkSync } from "node:fs"
+import { globSync, mkdirSync, symlinkSync } from "node:fs"
 import { join } from "node:path"
 import { parseCodeBlocks } from "../../docs/pages.ts"
 import { ROOT, readSource } from "../../repository/sources.ts"
@@ -12,15 +12,22 @@ export const readScripts = (example: string): ReadonlyArray<string> =>
     .filter(({ language }) => language === "sh")
     .map(({ code }) => code)
 
-/** Returns a function that runs a script in a copy of the repository whose ports are free. */
-export const makeTerminal = async (example: string) => {
-  const { nodes, ...settings } = JSON.parse(readSource(`${example}/group.json`).text)
-  const { folder } = await ProcessGroup.make({ ...settings, size: nodes.length })
+/**
+ * Returns a function that runs a script in a copy of the repository whose ports are free.
+ * @param size the number of nodes, if the example has no group file. `keygen` then receives free
+ * addresses, because its default ports may be in use.
+ */
+export const makeTerminal = async (example: string, size?: number) => {
+  const { nodes, ...settings } = size ? {} : JSON.parse(readSource(`${example}/group.json`).text)
+  const { folder, addresses } = await ProcessGroup.make({ ...settings, size: size ?? nodes.length })
   mkdirSync(join(folder, example), { recursive: true })
   symlinkSync(join(folder, "group.json"), join(folder, example, "group.json"))
-  const programs = [`${example}/server.ts`, `${example}/client.ts`]
+  const programs = globSync(`${example}/*.ts`, { cwd: ROOT })
   for (const path of ["package.json", "node_modules", "apps", ...programs])
     symlinkSync(join(ROOT, path), join(folder, path))
-  return (script: string) =>
-    new Program("sh", ["-c", script.replace(/^node /m, "exec node ")], { cwd: folder })
+  const flags = size ? addresses.map((address) => ` --address ${address}`).join("") : ""
+  return (script: string) => {
+    const command = script.replace(/^node /m, "exec node ").replace(" keygen", `$&${flags}`)
+    return new Program("sh", ["-c", command], { cwd: folder })
+  }
 }

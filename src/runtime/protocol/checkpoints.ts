@@ -1,26 +1,44 @@
+/** Checkpoints, garbage collection and state transfer for Byzantine protocols. */
+import type { Directive } from "../../server/engine/types/directive.ts"
+import type { Snapshot, SnapshotMetadata } from "../../server/engine/types/snapshot.ts"
+import type { ReadOnly } from "./stateful.ts"
+
 /**
- * Checkpoints, garbage collection and state transfer for a Byzantine protocol with a state machine.
- *
- * The protocol passes `snapshot: true` to `apply` at the same indexes on every node, and declares:
- *
- * - the lane `checkpoints: { rounds: "latest" }` and the volatile field `offered`
- * - a phase `Checkpoint`, whose message has the fields `slot`, `digest` and `length`
- * - a record and a state field `compacted`, whose reducer discards everything up to that index
+ * Takes a snapshot, offers it for state transfer and broadcasts its digest. Use it as the
+ * `onSnapshotInstalled` hook of a protocol whose `checkpoint` phase has the fields `slot`, `digest`
+ * and `length`.
  */
-import type { Directive, ReadOnly, Service } from "quorate"
-import { Batches } from "quorate/consensus"
+export const announceCheckpoint = ({
+  snapshot,
+  offer,
+  forward
+}: CheckpointContext): ReadonlyArray<Directive> => {
+  const checkpoint = snapshot()
+  const { index: slot, digest, length } = checkpoint
+  return [offer(checkpoint), forward.checkpoint({ slot, digest, length })]
+}
+interface CheckpointContext {
+  readonly snapshot: () => Snapshot
+  readonly offer: (snapshot: Snapshot) => Directive
+  readonly forward: {
+    readonly checkpoint: (state: {
+      readonly slot: number
+      readonly digest: Uint8Array
+      readonly length: number
+    }) => Directive
+  }
+}
 
 /** A node that is behind a checkpoint fetches the snapshot after this long without progress. */
 const CATCH_UP_MS = 250
 
 /** The latest snapshot that a correct node has announced, and the nodes that hold it. */
-export type Offered = (Service.SnapshotMetadata & { from: Array<number> }) | undefined
+export type Offered = (SnapshotMetadata & { from: Array<number> }) | undefined
 
-type Announcer = Parameters<typeof Batches.announceCheckpoint>[0]
-type Announcement = Parameters<Announcer["forward"]["checkpoint"]>[0]
+type Announcement = Parameters<CheckpointContext["forward"]["checkpoint"]>[0]
 
 /** The parts of a handler's context that this module uses. */
-interface Context<Lane extends string> extends Announcer {
+interface Context<Lane extends string> extends CheckpointContext {
   readonly state: ReadOnly<{ compacted: number; offered: Offered }>
   readonly lanes: { readonly [name in Lane]: { readonly applied: number } }
   readonly persist: { readonly compacted: (index: number) => Directive }
@@ -36,8 +54,16 @@ interface Votes {
 }
 
 /**
- * Returns the snapshot hooks, the `catchUp` timer and the `checkpoint` phase.
+ * Returns the handlers with which a protocol discards old indexes once a quorum has a snapshot, and
+ * with which a lagging node fetches that snapshot. The protocol passes `snapshot: true` to `apply`
+ * at the same indexes on every node, and declares:
+ * - the `hooks`, and `catchUp` as a timer
+ * - `phase` as the handler of a phase `Checkpoint`, with the fields `slot`, `digest` and `length`
+ * - the lane `checkpoints: { rounds: "latest" }`, and a volatile field `offered` ({@link Offered})
+ * - a record and a state field `compacted`, whose reducer discards everything up to that index
+ *
  * @param lane the state machine's lane, which must set `manualWatermark`
+ * @source Castro and Liskov, Practical Byzantine Fault Tolerance, OSDI 1999, section 4.3
  */
 export const makeCheckpoints = <Lane extends string>(lane: Lane) => {
   /** Discards the indexes up to `index`. The node must keep everything above the low watermark. */
@@ -47,11 +73,11 @@ export const makeCheckpoints = <Lane extends string>(lane: Lane) => {
   ]
   return {
     hooks: {
-      onSnapshotTaken: ({ index, digest, length, forward }: Announcer & Service.SnapshotMetadata) =>
+      onSnapshotTaken: ({ index, digest, length, forward }: CheckpointContext & SnapshotMetadata) =>
         forward.checkpoint({ slot: index, digest, length }),
       onSnapshotInstalled: (context: Context<Lane> & { readonly index: number }) => [
         ...compact(context, context.index),
-        ...Batches.announceCheckpoint(context)
+        ...announceCheckpoint(context)
       ]
     },
     catchUp: ({ state: { offered }, lanes, fetch, setTimer }: Context<Lane>, before: number) => {

@@ -1,0 +1,26 @@
+/** A replicated counter, whose operations and results are plain integers. */
+import { Int32ValueSchema } from "@bufbuild/protobuf/wkt"
+import { Effect } from "effect"
+import { StateMachine } from "quorate"
+import { Minimmit } from "./gen/minimmit/v1/minimmit_quorate.ts"
+import { minimmit } from "./minimmit.ts"
+
+type Integer = typeof Int32ValueSchema
+
+export const counter: StateMachine.StateMachine<{ value: number }, Integer, Integer> = {
+  operation: Int32ValueSchema,
+  result: Int32ValueSchema,
+  initial: () => ({ value: 0 }),
+  apply: (state, { value }) => ({ value: (state.value = (state.value + value) | 0) }),
+  read: (state) => state
+}
+
+export const CounterNode = minimmit(counter)
+
+export const toAddition = (value: number) => StateMachine.encodeOperation(counter, { value })
+
+/** Adds `value` to the replicated counter, and returns the new sum. */
+export const add = (value: number) =>
+  Minimmit.use(({ submit }) => submit(toAddition(value))).pipe(
+    Effect.map((result) => StateMachine.decodeResult(counter, result).value)
+  )

@@ -1,0 +1,9 @@
+/** Runs one node. Usage: node server.ts ID */
+import { Layer } from "effect"
+import { NodeGroup, runMain } from "quorate/platform-node"
+import { Replica } from "quorate/server"
+import { CounterNode } from "./counter.ts"
+
+const id = Number(process.argv[2])
+const Member = NodeGroup.layerMember("group.json", id, { dataDir: `data-${id}` })
+Replica.layer(CounterNode).pipe(Layer.provide(Member), Layer.launch, runMain)
