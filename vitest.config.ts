@@ -12,7 +12,9 @@ const QUICK = [
   API_REPORT
 ]
 const SLOW = "{apps,bench,packages,src,tools}/**/*.slow.test.ts"
-const INTEGRATION = ["{examples,test,packages/*/test}/**/*.test.ts", SLOW]
+/** The tests of a project template, whose file names cannot follow this repository's rules. */
+const TEMPLATE = "apps/reliable-broadcast/*.test.ts"
+const INTEGRATION = ["{examples,test,packages/*/test}/**/*.test.ts", SLOW, TEMPLATE]
 const SYSTEM = "{,packages/*/}test/system/**/*.test.ts"
 const BUNDLE_PROGRAMS = "test/support/processes/bundlePrograms.setup.ts"
 const NOT_SOURCES = ["**/node_modules/**", "packages/*/dist/**"]
@@ -55,7 +57,12 @@ export default defineConfig({
     projects: [
       {
         extends: true,
-        test: { name: "quick", include: QUICK, exclude: [SLOW, ...NOT_SOURCES], isolate: false }
+        test: {
+          name: "quick",
+          include: QUICK,
+          exclude: [SLOW, TEMPLATE, ...NOT_SOURCES],
+          isolate: false
+        }
       },
       {
         extends: true,

@@ -1,10 +1,10 @@
 version: v2
 inputs:
-  - directory: examples/reliable-broadcast/proto
+  - directory: apps/reliable-broadcast/proto
 plugins:
   - local: protoc-gen-es
-    out: examples/reliable-broadcast/gen
+    out: apps/reliable-broadcast/gen
     opt: [target=ts, import_extension=ts, erasable_syntax=true, "map_imports=quorate/v1/:quorate/gen"]
   - local: protoc-gen-quorate
-    out: examples/reliable-broadcast/gen
+    out: apps/reliable-broadcast/gen
     opt: [target=ts, import_extension=ts]

@@ -1,6 +1,6 @@
 /** Benchmarks reliable broadcast, in which nodes run two all-to-all phases before they reply. */
-import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
-import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
+import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { makeBench } from "../harness/program.ts"
 import type { ClusterBench } from "../harness/types.ts"
 

@@ -1,6 +1,6 @@
 /**
  * Writes the project templates to `dist` when npm packs this package. The source files are copied
- * from the repository's examples, and dependencies are pinned to the versions that it tests with.
+ * from the repository, and dependencies are pinned to the versions that it tests with.
  */
 import { cpSync, rmSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
@@ -21,14 +21,14 @@ const GENERATE = "node copyProtos.js && buf generate"
 
 const TEMPLATES = {
   service: {
-    example: "booking",
+    source: "examples/booking",
     files: ["seats.ts", "booking.test.ts", "server.ts", "page.html", "demo.ts"],
     scripts: { start: "node demo.ts", test: "tsc && vitest run" },
     dependencies: ["quorate-replicated"],
     tools: []
   },
   protocol: {
-    example: "reliable-broadcast",
+    source: "apps/reliable-broadcast",
     files: [
       "proto",
       "bracha.ts",
@@ -56,12 +56,12 @@ const TEMPLATES = {
 }
 
 rmSync(resolvePath("dist"), { recursive: true, force: true })
-for (const [kind, { example, files, scripts, dependencies, tools }] of Object.entries(TEMPLATES)) {
+for (const [kind, { source, files, scripts, dependencies, tools }] of Object.entries(TEMPLATES)) {
   const recursive = true
   for (const directory of ["common", kind])
     cpSync(resolvePath("files", directory), resolvePath("dist", kind), { recursive })
   for (const file of files)
-    cpSync(resolvePath("../../examples", example, file), resolvePath("dist", kind, file), {
+    cpSync(resolvePath("../..", source, file), resolvePath("dist", kind, file), {
       recursive
     })
   const project = {

@@ -1,8 +1,8 @@
 /** Tests how a service client submits calls to the call table and shares links. */
 import { assert, describe, it } from "@effect/vitest"
 import { Duration, Effect, Layer, Stream } from "effect"
-import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { Kv, type KvClient } from "../../test/support/golden/ts/kv/v1/kv_quorate.ts"
+import { ReliableBroadcast } from "../../test/support/protocols/services.ts"
 import type { CallPort, CallSpec } from "../client/callTypes.ts"
 import type { CallError } from "../client/effect/CallError.ts"
 import * as Quorum from "../quorum/Policy.ts"

@@ -106,7 +106,7 @@ const listExamples = ({ path, text }: Source): ReadonlyArray<Example> =>
 /** Returns one line per error. */
 const checkExamples = async (examples: ReadonlyArray<Example>): Promise<ReadonlyArray<string>> => {
   const projects = PATHS.flatMap(
-    (path) => /^(examples\/[^/]+)\/buf\.gen\.yaml$/.exec(path)?.[1] ?? []
+    (path) => /^((?:apps|examples)\/[^/]+)\/buf\.gen\.yaml$/.exec(path)?.[1] ?? []
   )
   const files = new Map(examples.map(({ name, code = "" }) => [name, code]))
   const errors = await compileFiles("tsconfig.json", files, {

@@ -7,7 +7,7 @@ import { Effect, Layer } from "effect"
 import { ConnectRoutes, NodeGroup } from "quorate/platform-node"
 import { Replica } from "quorate/server"
 import { expect, it } from "vitest"
-import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { findFreeAddress } from "../support/network/connections.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
 

@@ -14,7 +14,7 @@ it("a protocol project resolves options.proto when its workspace hoists quorate"
   symlinkSync(ROOT, join(workspace, "node_modules/quorate"))
   const cwd = join(workspace, "packages/votes")
   cpSync(join(ROOT, "packages/create-quorate/files/protocol"), cwd, { recursive: true })
-  cpSync(join(ROOT, "examples/reliable-broadcast/proto"), join(cwd, "proto"), { recursive: true })
+  cpSync(join(ROOT, "apps/reliable-broadcast/proto"), join(cwd, "proto"), { recursive: true })
   writeFileSync(join(cwd, "package.json"), '{ "type": "module" }')
 
   await execute(process.execPath, ["copyProtos.js"], { cwd })

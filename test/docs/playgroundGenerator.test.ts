@@ -7,7 +7,7 @@ import { PATHS, readSource } from "../repository/sources.ts"
 const code = (text: string): string => text.replace(/^ *(\/\/|\/?\*).*\n/gm, "")
 
 /** The Fastify example imports protovalidate's schema, which the playground does not support. */
-const PROTO = /^(examples\/(?!fastify\/)[^/]+|test\/support\/golden)\/proto\/(?!kv\/v1\/kv)/
+const PROTO = /^((apps|examples)\/(?!fastify\/)[^/]+|test\/support\/golden)\/proto\/(?!kv\/v1\/kv)/
 
 it.each(PATHS.filter((path) => PROTO.test(path)))("output matches Buf's for %s", (path) => {
   const [project, protoPath] = path.split(/\/(?=proto\/)/) as [string, string]
@@ -20,7 +20,7 @@ it.each(PATHS.filter((path) => PROTO.test(path)))("output matches Buf's for %s",
 })
 
 describe("the playground's generator", () => {
-  const { text } = readSource("examples/reliable-broadcast/proto/rb/v1/broadcast.proto")
+  const { text } = readSource("apps/reliable-broadcast/proto/rb/v1/broadcast.proto")
   it.each([
     ["string text = 1;", "string text 1;", /line 28/],
     ["returns (Delivery)", "returns (Parcel)", /unknown type Parcel.*line 11/],

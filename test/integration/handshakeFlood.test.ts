@@ -1,7 +1,7 @@
 /** An unauthenticated connection cannot exhaust a node's CPU with handshakes. */
 
 import { expect, it } from "vitest"
-import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { keygenWith } from "../support/cli.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
 import { floodHandshakes } from "../system/attacks/handshakeFlood.ts"

@@ -2,7 +2,7 @@
 import { randomBytes } from "node:crypto"
 import { Effect } from "effect"
 import { assert, describe, it, onTestFinished } from "vitest"
-import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { toHex } from "../../src/base/bytes.ts"
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
 import type { Signer } from "../../src/base/ports.ts"

@@ -1,5 +1,5 @@
 import { assert, it } from "vitest"
-import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { eventually } from "../support/eventually.ts"
 import { BYZANTINE } from "../support/groupFiles.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"

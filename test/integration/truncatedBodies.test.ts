@@ -2,7 +2,7 @@
 import { type ClientHttp2Stream, connect } from "node:http2"
 import { Effect } from "effect"
 import { assert, it, onTestFinished } from "vitest"
-import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
 import type { UnaryCall } from "../../src/runtime/transport/Transport.ts"
 import { FaultProxy } from "../../tools/lib/faultProxy.ts"

@@ -3,7 +3,7 @@
 import { connect } from "node:http2"
 import { Effect, Layer } from "effect"
 import { describe, expect, it, onTestFinished, vi } from "vitest"
-import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { Quorum } from "../../src/index.ts"
 import { NodeGroup } from "../../src/platform-node/index.ts"
 import { keygenWith } from "../support/cli.ts"

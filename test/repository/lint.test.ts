@@ -98,6 +98,7 @@ describe("Biome", () => {
       importFolder("examples/bus", "src/runtime"),
       importFolder("examples/bus", "apps/paxos"),
       importFolder("examples/bus", "examples/raft"),
+      importFolder("apps/reliable-broadcast", "apps/blocks"),
       ["examples/bus/*.ts", 'import "#internal/runtime"'],
       ["src/runtime/*.ts", 'import "node:http2"'],
       ["src/server/*.test.ts", 'import "../../apps/index.ts"'],

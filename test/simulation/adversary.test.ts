@@ -16,9 +16,9 @@ import {
   TRIGGERED_STRATEGIES,
   toSimulateOptions
 } from "#internal/testing"
+import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
+import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { checkAgreement } from "../../examples/mistakes/singleValue.ts"
-import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
-import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { DecreeNode } from "../../examples/single-decree/decree.ts"
 import { DIRECTIVES } from "../../src/server/engine/handlers/directives.ts"
 import { ProtocolObserver } from "../../src/testing/simulator/adversary/protocolObserver.ts"

@@ -1,7 +1,7 @@
 /** Tests the simulator's adversaries: Byzantine nodes, twins and rogue clients. */
 import { describe, expect, it } from "vitest"
 import { encodeCalls, type SimulateOptions, simulate } from "#internal/testing"
-import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { Prng } from "../../src/base/prng.ts"
 import { ATTACKS, Corrupter } from "../../src/testing/simulator/adversary/corrupter.ts"
 import { garble } from "../../src/testing/simulator/adversary/forgedMessages.ts"

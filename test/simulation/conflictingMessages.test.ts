@@ -2,7 +2,7 @@
 import { describe, expect, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { ModelChecker, Simulation } from "quorate/testing"
-import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import type { LaneSpec, PhaseSpec } from "../../src/server/engine/types/protocol.ts"
 
 /** Each node answers each other node's echo with a message that names the recipient. */

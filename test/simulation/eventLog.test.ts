@@ -7,8 +7,8 @@ import {
   type SimulateOptions,
   simulate
 } from "#internal/testing"
+import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { CounterNode } from "../../examples/counter/counter.ts"
-import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 
 const OPTIONS: SimulateOptions = {
   spec: Bracha.spec,

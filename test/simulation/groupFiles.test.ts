@@ -4,8 +4,8 @@ import { Context, Effect } from "effect"
 import type { GroupConfig } from "quorate"
 import { Simulation } from "quorate/testing"
 import { simulate, toSimulateOptions } from "#internal/testing"
+import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { RegisterNode } from "../../examples/register/node.ts"
-import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { GROUP_FILES } from "../../tools/sim/groupFiles.ts"
 import { runSeeds } from "../../tools/sim/seeds.ts"
 import { PATHS, readSource } from "../repository/sources.ts"
@@ -62,7 +62,7 @@ describe("the `group` option of Simulation", () => {
 
   it.effect("reads a file by its path", () =>
     Effect.gen(function* () {
-      const group = "examples/reliable-broadcast/group.json"
+      const group = "apps/reliable-broadcast/group.json"
       const { completed } = yield* Simulation.check(Bracha, { group, calls, runs: 2 })
       expect(completed).toBeGreaterThan(0)
     })

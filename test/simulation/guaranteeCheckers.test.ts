@@ -8,7 +8,7 @@ import {
   type SimulationRun,
   simulate
 } from "#internal/testing"
-import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import { DIRECTIVES } from "../../src/server/engine/handlers/directives.ts"
 import { getRules } from "../../src/server/engine/handlers/rules.ts"

@@ -10,7 +10,7 @@ import {
 } from "#internal/testing"
 import { put } from "../../apps/paxos/kv/commands.ts"
 import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
-import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import type { NodeId } from "../../src/base/NodeId.ts"
 import type { Engine } from "../../src/server/engine/engine.ts"
 import type { SimReplica } from "../../src/testing/simulator/replica/simReplica.ts"

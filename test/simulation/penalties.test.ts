@@ -10,7 +10,7 @@ import {
   type SimulationRun,
   simulate
 } from "#internal/testing"
-import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import type { Limits } from "../../src/base/limits.ts"
 import type { PenaltyPolicy } from "../../src/server/penalties.ts"
 import { makeClientChannels } from "../../src/testing/simulator/network/endpoints.ts"

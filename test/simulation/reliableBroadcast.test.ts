@@ -7,8 +7,8 @@ import {
   type SimulateOptions,
   simulate
 } from "#internal/testing"
-import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
-import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
+import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { Simulation } from "../../src/testing/index.ts"
 import { scaleSeeds } from "../support/seeds.ts"
 import {

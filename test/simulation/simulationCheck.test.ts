@@ -5,9 +5,9 @@ import { join } from "node:path"
 import { expect, it } from "@effect/vitest"
 import { Cause, Effect } from "effect"
 import { Simulation } from "quorate/testing"
+import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
+import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { RegisterNode } from "../../examples/register/node.ts"
-import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
-import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 
 const calls = { broadcast: [{ text: "a" }, { text: "b" }] }
 const message = <E extends { readonly message: string }, R>(check: Effect.Effect<unknown, E, R>) =>
@@ -47,7 +47,7 @@ it.effect("Simulation.check rejects an unknown fault", () =>
 it.effect("Simulation.check counts the nodes without a disk that finish a call unasked", () =>
   Simulation.check(
     Bracha,
-    { group: "examples/reliable-broadcast/group.json", runs: 10, calls },
+    { group: "apps/reliable-broadcast/group.json", runs: 10, calls },
     (run) => [run.replied("broadcast", 3), run.totality("broadcast")]
   )
 )

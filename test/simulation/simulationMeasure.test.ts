@@ -9,9 +9,9 @@ import { ATTACKS } from "../../apps/pbft/cli/attacks.ts"
 import { makeClient } from "../../apps/pbft/client.ts"
 import { pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
+import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
+import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { readSites } from "../../bench/harness/sites.ts"
-import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
-import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { Simulation } from "../../src/testing/index.ts"
 
 const world = readSites("bench/world.json")

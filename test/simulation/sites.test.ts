@@ -1,7 +1,7 @@
 /** Simulates groups whose nodes are spread over several sites. */
 import { it } from "@effect/vitest"
 import { expect } from "vitest"
-import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { Simulation } from "../../src/testing/index.ts"
 
 const sites = {

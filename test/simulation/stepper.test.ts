@@ -4,10 +4,10 @@ import { Cause, Effect, Exit } from "effect"
 import { ModelChecker, operation, Simulation } from "quorate/testing"
 import { put } from "../../apps/paxos/kv/commands.ts"
 import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
+import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
+import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { RegisterNode } from "../../examples/register/node.ts"
 import { write } from "../../examples/register/register.ts"
-import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
-import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 
 const textAt = (url: string) => Effect.promise(async () => (await fetch(url)).text())
 /** Returns the number of steps that a stepper URL replays. */

@@ -7,7 +7,7 @@ import { hetpaxos } from "../../apps/hetpaxos/protocol.ts"
 import { makeClient } from "../../apps/pbft/client.ts"
 import { pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
-import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { RUNS } from "../../tools/sim/protocols.ts"
 import { drawWeights } from "../../tools/sim/weights.ts"
 

@@ -210,7 +210,7 @@ it.live("the twoGroups example runs a node of each group in one process", () =>
       writeFileSync(join(folder, `${group}.json`), text)
     }
     const args = [address]
-    const program = runSource("examples/reliable-broadcast/twoGroups.ts", args, { cwd: folder })
+    const program = runSource("apps/reliable-broadcast/twoGroups.ts", args, { cwd: folder })
     await program.prints(/node 1: group news/)
     await program.prints(/node 3: group sports/)
   })

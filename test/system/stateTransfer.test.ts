@@ -3,7 +3,7 @@
 import { assert, describe, it } from "vitest"
 import { put as putOf } from "../../apps/paxos/kv/commands.ts"
 import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
-import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
 import type { Channel } from "../../src/link/channel.ts"
 import * as Policy from "../../src/quorum/Policy.ts"

@@ -28,7 +28,9 @@ const formatResults = (): string => {
 
 /** The examples, except for those that depend on the repository or on `quorate-replicated`. */
 const listExamples = (): ReadonlyArray<string> => {
-  const files = PATHS.filter((path) => /^examples\/.*(?<!\.test)\.(ts|json)$/.test(path))
+  const files = PATHS.filter((path) =>
+    /^(examples|apps\/reliable-broadcast)\/.*(?<!\.test)\.(ts|json)$/.test(path)
+  )
   const isStandalone = (paths: ReadonlyArray<string>) =>
     paths.every(
       (path) => !/"(\.\.\/\.\.\/(apps|src)|quorate-replicated)/.test(readSource(path).text)

@@ -126,7 +126,7 @@ export const GROUP_FILES: { readonly [name: string]: ShippedGroup } = {
   "examples/mysticeti/group.json": { workload: RUNS["mysticeti"]! },
   "examples/register/group.json": { workload: register },
   // `npm create quorate` copies this file into new protocol projects.
-  "examples/reliable-broadcast/group.json": { workload: RUNS["reliable-broadcast"]! },
+  "apps/reliable-broadcast/group.json": { workload: RUNS["reliable-broadcast"]! },
   "examples/simplex/group.json": { workload: RUNS["simplex"]! },
   "examples/storage/group.json": { workload: storage },
   "examples/tendermint/group.json": { workload: RUNS["tendermint"]! },

@@ -21,7 +21,9 @@ const toExamplePaths = (folder: string, ...names: ReadonlyArray<string>): Readon
   names.map((name) => `examples/${folder}/${name}`)
 
 const broadcast = (...tests: ReadonlyArray<string>) =>
-  toExamplePaths("reliable-broadcast", "bracha.ts", "proto/rb/v1/broadcast.proto", ...tests)
+  ["bracha.ts", "proto/rb/v1/broadcast.proto", ...tests].map(
+    (name) => `apps/reliable-broadcast/${name}`
+  )
 
 const fromPaper = (protocol: string, ...others: ReadonlyArray<string>) =>
   toExamplePaths(

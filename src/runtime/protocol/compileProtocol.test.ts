@@ -8,7 +8,6 @@ import {
   toBinary
 } from "@bufbuild/protobuf"
 import { assert, describe, it } from "@effect/vitest"
-import { ReliableBroadcast as rb } from "../../../examples/reliable-broadcast/gen/rb/v1/broadcast_pb.ts"
 import {
   Decree as decree,
   ProposalSchema,
@@ -26,6 +25,7 @@ import {
   NoteSchema,
   Slots as slots
 } from "../../../test/support/golden/ts/slots/v1/slots_pb.ts"
+import { broadcastDescriptor as rb } from "../../../test/support/protocols/services.ts"
 import {
   type EngineAccess,
   ProtocolDefinitionError,

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
+import { Bracha } from "../../../test/support/protocols/services.ts"
 import { bracha } from "../../../test/support/stepped/jsonProtocol.ts"
 import { toHex } from "../../base/bytes.ts"
 import { sha256 } from "../../base/sha256.ts"

@@ -1,7 +1,7 @@
 /** The work that a group does after a restart does not grow with the length of its logs. */
 import { describe, expect, it } from "vitest"
 import { RaftNode } from "../../../examples/raft/raft.ts"
-import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
+import { Bracha } from "../../../test/support/protocols/services.ts"
 import { SteppedGroup } from "../../../test/support/stepped/steppedGroup.ts"
 
 const CALLS = 400

@@ -5,7 +5,7 @@
 
 import { describe, expect, it } from "vitest"
 import { encodeCalls, type SimulateOptions, simulate } from "#internal/testing"
-import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
+import { Bracha } from "../../../apps/reliable-broadcast/bracha.ts"
 import type { Engine } from "../../../src/server/engine/engine.ts"
 import { wrapHandlers } from "../../../src/server/engine/handlers/wrapHandlers.ts"
 import type { ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"

@@ -4,7 +4,7 @@ import { describe, expect, it } from "vitest"
 import { encodeCalls, type SimulateOptions, simulate } from "#internal/testing"
 import { put } from "../../../apps/paxos/kv/commands.ts"
 import { encodeCommand, ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
-import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
+import { Bracha } from "../../../apps/reliable-broadcast/bracha.ts"
 import { makeProtocol } from "../../support/stepped/jsonProtocol.ts"
 
 /** A protocol in which each node replies with its clock and a random number. */

@@ -6,8 +6,8 @@
  */
 
 import { encodeCalls } from "#internal/testing"
+import { Bracha } from "../../../apps/reliable-broadcast/bracha.ts"
 import { CounterNode } from "../../../examples/counter/counter.ts"
-import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
 import type { Prng } from "../../../src/base/prng.ts"
 import type { ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
 import type { ConnectionFaults, StreamFaults } from "../../../tools/lib/faultProxy.ts"

@@ -13,7 +13,7 @@ import { describe, expect, it } from "@effect/vitest"
 import { Effect } from "effect"
 import type { GroupConfig } from "quorate"
 import { ModelChecker } from "quorate/testing"
-import { ReliableBroadcast } from "../../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+import { ReliableBroadcast } from "../../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 
 const { learners, agree }: GroupConfig = JSON.parse(
   readFileSync("test/support/stallingPayments.json", "utf8")

@@ -7,7 +7,7 @@ import {
   type SimulationRun,
   simulate
 } from "#internal/testing"
-import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
+import { Bracha } from "../../../apps/reliable-broadcast/bracha.ts"
 import type { Limits } from "../../../src/base/limits.ts"
 import type { Output } from "../../../src/server/engine/types/output.ts"
 import type { ReplicaPorts } from "../../../src/server/ports.ts"

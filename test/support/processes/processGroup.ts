@@ -22,8 +22,8 @@ import { ROOT } from "../../repository/sources.ts"
 import { GroupFiles, type GroupOptions } from "../groupFiles.ts"
 import { type Program, type ProgramOptions, runSource } from "./program.ts"
 
-export const SERVER = "examples/reliable-broadcast/server.ts"
-export const CLIENT = "examples/reliable-broadcast/client.ts"
+export const SERVER = "apps/reliable-broadcast/server.ts"
+export const CLIENT = "apps/reliable-broadcast/client.ts"
 /** The entry point of `quorate-kv`. */
 export const KV = "apps/paxos/kv/cli/main.ts"
 

@@ -1,6 +1,6 @@
 /** Broadcasts with bugs, for tests of the failure report and of its diagram. */
 import type { NodeId, Vote } from "quorate"
-import { ReliableBroadcast } from "../../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+import { ReliableBroadcast } from "../../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 
 /** Lets a buggy protocol vote only once, so that its bug is not reported as a conflict instead. */
 export const hasVoted = (self: NodeId, { all }: { all: ReadonlyArray<Vote<unknown>> }): boolean =>

@@ -1,10 +1,11 @@
 /** Test protocols: reliable broadcast, and a service with every kind of method. */
 import { Effect } from "effect"
-import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
-import * as Rb from "../../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+import { Bracha } from "../../../apps/reliable-broadcast/bracha.ts"
+import * as Rb from "../../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { HandlerError } from "../../../src/runtime/protocol/HandlerError.ts"
 import { Kv } from "../golden/ts/kv/v1/kv_quorate.ts"
 
+export { ReliableBroadcast as broadcastDescriptor } from "../../../apps/reliable-broadcast/gen/rb/v1/broadcast_pb.ts"
 export const ReliableBroadcast = Rb.ReliableBroadcast
 export { Bracha, Kv }
 

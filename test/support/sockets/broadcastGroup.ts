@@ -2,8 +2,8 @@
 
 import { Layer, ManagedRuntime } from "effect"
 import { onTestFinished } from "vitest"
-import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
-import { ReliableBroadcast } from "../../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+import { Bracha } from "../../../apps/reliable-broadcast/bracha.ts"
+import { ReliableBroadcast } from "../../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { Quorum } from "../../../src/index.ts"
 import { NodeGroup } from "../../../src/platform-node/index.ts"
 import { BYZANTINE } from "../groupFiles.ts"

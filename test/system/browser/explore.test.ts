@@ -2,12 +2,12 @@
 import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { ModelChecker } from "quorate/testing"
-import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
+import { Bracha } from "../../../apps/reliable-broadcast/bracha.ts"
 import { openUrl } from "../../support/browser.ts"
 import { runSource } from "../../support/processes/program.ts"
 
 it("the explorer delivers messages one at a time, and can step back", async () => {
-  const program = runSource("examples/reliable-broadcast/explore.ts", [])
+  const program = runSource("apps/reliable-broadcast/explore.ts", [])
   const [url] = await program.prints(/http:\S+/)
   const page = await openUrl(url)
   const node = (id: number) => page.getByRole("region", { name: `node ${id}` })

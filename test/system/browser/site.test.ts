@@ -235,7 +235,7 @@ const readDiagram = async (page: Page): Promise<string> => {
     .replaceAll("&quot;", '"')
 }
 
-const example = (file: string): string => readSource(`examples/reliable-broadcast/${file}`).text
+const example = (file: string): string => readSource(`apps/reliable-broadcast/${file}`).text
 
 describe("the playground", () => {
   it("type-checks and draws every example, and finds its bug", async () => {

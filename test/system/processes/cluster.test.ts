@@ -10,7 +10,7 @@ const PROGRAMS: Record<string, string> = {
   quorate: "apps/cli/main.ts",
   "quorate-kv": KV,
   pbft: "apps/pbft/cli/main.ts",
-  broadcast: "examples/reliable-broadcast/cluster.ts"
+  broadcast: "apps/reliable-broadcast/cluster.ts"
 }
 const [NODES, SERVE, BOOTSTRAP, PUT, STATUS, ADD, REMOVE] = parseCodeBlocks(
   readSource("docs/operations/clusters.md").text

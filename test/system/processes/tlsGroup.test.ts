@@ -13,7 +13,7 @@ import {
   DeliverySchema,
   MessageSchema,
   ReliableBroadcast
-} from "../../../examples/reliable-broadcast/gen/rb/v1/broadcast_pb.ts"
+} from "../../../apps/reliable-broadcast/gen/rb/v1/broadcast_pb.ts"
 import { NodeGroup } from "../../../src/platform-node/index.ts"
 import { eventually } from "../../support/eventually.ts"
 import { getTestCertificate, makeAuthority } from "../../support/network/certificates.ts"
@@ -100,7 +100,7 @@ it("the secureServer example terminates TLS and serves a client", async () => {
   writeFileSync(join(folder, "ca.pem"), authority.pem)
   writeFileSync(join(folder, "node.pem"), certificate.pem.cert)
   writeFileSync(join(folder, "node.key"), certificate.pem.key, { mode: 0o600 })
-  const server = runSource("examples/reliable-broadcast/secureServer.ts", ["1"], { cwd: folder })
+  const server = runSource("apps/reliable-broadcast/secureServer.ts", ["1"], { cwd: folder })
   assert.include(
     await server.started,
     `node 1: group one, address https://127.0.0.1:${port}, store none`

@@ -8,7 +8,7 @@ import {
   DeliverySchema,
   MessageSchema,
   ReliableBroadcast
-} from "../../../examples/reliable-broadcast/gen/rb/v1/broadcast_pb.ts"
+} from "../../../apps/reliable-broadcast/gen/rb/v1/broadcast_pb.ts"
 import { makeAuthority } from "../../support/network/certificates.ts"
 import { PROXIES, type ProxyName, StockProxy } from "../../support/network/reverseProxies.ts"
 import { startBroadcastGroup } from "../../support/sockets/broadcastGroup.ts"

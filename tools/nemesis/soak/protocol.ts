@@ -2,7 +2,7 @@
 import {
   MessageSchema,
   ReliableBroadcast
-} from "../../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+} from "../../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 
 export { ReliableBroadcast }
 

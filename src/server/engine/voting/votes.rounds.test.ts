@@ -1,6 +1,6 @@
 /** Tests phases that run several rounds within one call. */
 import { expect, it } from "@effect/vitest"
-import { ReliableBroadcast } from "../../../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+import { ReliableBroadcast } from "../../../../test/support/protocols/services.ts"
 import { bracha } from "../../../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
 import { Simulation } from "../../../testing/index.ts"
