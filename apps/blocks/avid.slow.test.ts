@@ -2,8 +2,8 @@ import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { AvidNode } from "quorate/blocks"
 import { Simulation } from "quorate/testing"
+import { bytesEqual } from "#internal/runtime"
 import { EquivocatingDealer } from "./faultyDealers.ts"
-import { isEqual } from "./merkle.ts"
 
 const values = ["a value that spans several fragments", "another value", ""].map((text) => ({
   data: new TextEncoder().encode(text)
@@ -19,7 +19,7 @@ it.effect.each([
     run.replied("disperse", group.nodes - group.byzantine.length),
     run
       .replies("disperse")
-      .every(({ message }) => values.some(({ data }) => isEqual(data, message.data)))
+      .every(({ message }) => values.some(({ data }) => bytesEqual(data, message.data)))
       ? { holds: true }
       : { holds: false, reason: "validity: a node delivered a value that no client sent" }
   ])

@@ -1,6 +1,6 @@
 /** Byzantine dealers, whose fragments all have valid Merkle proofs. */
 import type { QuorumSystem } from "quorate"
-import { Avid } from "quorate/blocks"
+import { Avid } from "../../gen/avid/v1/avid_quorate.ts"
 import { toFragments } from "./fragments.ts"
 import { commit } from "./merkle.ts"
 

@@ -1,5 +1,5 @@
 /** A Merkle tree, whose root commits to the contents and the position of each fragment. */
-import { createHash } from "node:crypto"
+import { bytesEqual, sha256Parts } from "#internal/runtime"
 import type { Fragment } from "../../gen/avid/v1/avid_quorate.ts"
 
 type ProvenLeaf = Pick<Fragment, "root" | "data" | "path">
@@ -31,15 +31,10 @@ export const verify = ({ root, data, path }: ProvenLeaf, position: number, count
       (position >> height) % 2 === 0 ? hashPair(own, sibling) : hashPair(sibling, own),
     hashLeaf(data)
   )
-  return isEqual(computed, root)
+  return bytesEqual(computed, root)
 }
 
-export const isEqual = (a: Uint8Array, b: Uint8Array): boolean => Buffer.compare(a, b) === 0
-
 // As in RFC 6962, the prefixes prevent an inner node from being passed off as a leaf.
-const hashLeaf = (data: Uint8Array): Uint8Array => hash(Uint8Array.of(0), data)
+const hashLeaf = (data: Uint8Array): Uint8Array => sha256Parts(Uint8Array.of(0), data)
 const hashPair = (left: Uint8Array, right: Uint8Array): Uint8Array =>
-  hash(Uint8Array.of(1), left, right)
-
-const hash = (...parts: ReadonlyArray<Uint8Array>): Uint8Array =>
-  Uint8Array.from(parts.reduce((state, part) => state.update(part), createHash("sha256")).digest())
+  sha256Parts(Uint8Array.of(1), left, right)

@@ -5,9 +5,14 @@
  * Invariant: both implementations return the same results, so their presence affects only speed.
  */
 
+interface NativeHasher {
+  update(bytes: Uint8Array): NativeHasher
+  digest(): Uint8Array
+}
 interface Builtins {
   readonly "node:crypto": {
     readonly hash?: (algorithm: "sha256", bytes: Uint8Array, encoding: "latin1") => string
+    readonly createHash?: (algorithm: "sha256") => NativeHasher
   }
   readonly "node:zlib": { readonly crc32?: (bytes: Uint8Array, seed: number) => number }
   readonly "node:buffer": {
@@ -30,7 +35,9 @@ interface Host {
 // biome-ignore lint/style/noRestrictedGlobals: the lookup cannot affect any result
 const host = (globalThis as unknown as Host).process
 
-export const nativeHash = host?.getBuiltinModule?.("node:crypto")?.hash
+const nativeCrypto = host?.getBuiltinModule?.("node:crypto")
+export const nativeHash = nativeCrypto?.hash
+export const nativeCreateHash = nativeCrypto?.createHash
 export const nativeCrc32 = host?.getBuiltinModule?.("node:zlib")?.crc32
 export const NativeBuffer = host?.getBuiltinModule?.("node:buffer")?.Buffer
 

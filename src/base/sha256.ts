@@ -1,5 +1,7 @@
 import { sha256 as portableSha256 } from "@noble/hashes/sha2.js"
-import { nativeHash } from "./native.ts"
+import { LARGE_BYTES_MIN } from "./buffers.ts"
+import { concatAll, sumLengths } from "./bytes.ts"
+import { nativeCreateHash, nativeHash } from "./native.ts"
 
 /** Returns the 32-byte SHA-256 digest, using the native implementation if the host has one. */
 export const sha256 = (bytes: Uint8Array): Uint8Array => {
@@ -9,4 +11,13 @@ export const sha256 = (bytes: Uint8Array): Uint8Array => {
   const digest = new Uint8Array(text.length)
   for (let i = 0; i < digest.length; i++) digest[i] = text.charCodeAt(i)
   return digest
+}
+
+/** Returns the digest of the concatenated parts. On Node.js, it does not copy large inputs. */
+export const sha256Parts = (...parts: ReadonlyArray<Uint8Array>): Uint8Array => {
+  if (nativeCreateHash === undefined || sumLengths(parts) < LARGE_BYTES_MIN)
+    return sha256(concatAll(parts))
+  const hasher = nativeCreateHash("sha256")
+  for (const part of parts) hasher.update(part)
+  return new Uint8Array(hasher.digest())
 }

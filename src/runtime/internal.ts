@@ -6,9 +6,10 @@
  * protocols, however, so a protocol that imported from it would create an import cycle.
  */
 
-export { encodeAscii } from "../base/bytes.ts"
+export { bytesEqual, encodeAscii } from "../base/bytes.ts"
 export { formatCount } from "../base/formatCount.ts"
 export { RankSet } from "../base/rankSet.ts"
+export { sha256Parts } from "../base/sha256.ts"
 export { VERSION } from "../base/version.ts"
 export { findDisjointQuorums, makeIntersectionBudget } from "../quorum/intersection.ts"
 export { satisfiesRule, toBlockingRule } from "../quorum/quorumRule.ts"

@@ -1,6 +1,7 @@
 /** AVID with a correct dealer, whose calls must complete. See also avid-faulty-dealer.ts. */
+
+import { bytesEqual } from "#internal/runtime"
 import { AvidNode } from "../../../apps/blocks/avid.ts"
-import { isEqual } from "../../../apps/blocks/merkle.ts"
 import { defineSuite } from "../bug.ts"
 
 const AVID = "apps/blocks/avid.ts"
@@ -21,7 +22,7 @@ export const suite = defineSuite(
       run.replied("disperse", 3),
       run
         .replies("disperse")
-        .every(({ message }) => values.some(({ data }) => isEqual(data, message.data)))
+        .every(({ message }) => values.some(({ data }) => bytesEqual(data, message.data)))
         ? { holds: true }
         : { holds: false, reason: "validity: a node delivered a value that no client sent" }
     ]
