@@ -35,6 +35,11 @@ it("optional peer dependencies and Node.js modules load only where they are need
   expect(listImporters(/^mcl-wasm$/)).toEqual(["quorate/bls"])
   const needNode = listImporters(/^node:/)
   expect(needNode).toContain("quorate/consensus")
-  for (const name of ["quorate", "quorate/platform-web", "quorate/consensus/client"])
+  for (const name of [
+    "quorate",
+    "quorate/platform-web",
+    "quorate/consensus/client",
+    "quorate/blocks"
+  ])
     expect(needNode).not.toContain(name)
 })
