@@ -7,6 +7,7 @@ import type { Declarations } from "./playground/editor.ts"
 
 const ENTRY_POINTS = [
   "quorate",
+  "quorate/blocks",
   "quorate/consensus",
   "quorate/testing",
   "quorate/gen/quorate/v1/application_pb.js",
