@@ -62,7 +62,7 @@ class Branch {
 }
 
 /** The last path that was hashed, which may be forged. Consecutive messages share most of it. */
-const lastPath = Array.from({ length: HEIGHT_MAX }, () => new Branch())
+const lastPath = /* @__PURE__ */ Array.from({ length: HEIGHT_MAX }, () => new Branch())
 /** The scratch branch that `buildMerkleBatch` uses to hash inner nodes. */
 const builder = new Branch()
 

@@ -87,11 +87,11 @@ export interface ThresholdKeyring {
 }
 
 /** No tag is a prefix of another tag, so no signature is valid for two kinds of message. */
-const PHASE_MESSAGE = encodeAscii("quorate-phase-message/1")
-const THRESHOLD_MESSAGE = encodeAscii("quorate-threshold-message/1")
-const REQUEST = encodeAscii("quorate-request/1")
-const STOP_SIGN = encodeAscii("quorate-stop-sign/1")
-const ANNOUNCEMENT = encodeAscii("quorate-announcement/1")
+const PHASE_MESSAGE = /* @__PURE__ */ encodeAscii("quorate-phase-message/1")
+const THRESHOLD_MESSAGE = /* @__PURE__ */ encodeAscii("quorate-threshold-message/1")
+const REQUEST = /* @__PURE__ */ encodeAscii("quorate-request/1")
+const STOP_SIGN = /* @__PURE__ */ encodeAscii("quorate-stop-sign/1")
+const ANNOUNCEMENT = /* @__PURE__ */ encodeAscii("quorate-announcement/1")
 
 /**
  * Returns the bytes that a member signs to announce its address. They omit the epoch, because a
@@ -164,7 +164,7 @@ export const computeSessionDigest = (
   return digest.subarray(0, SESSION_DIGEST_BYTES)
 }
 
-const ANONYMOUS_CLIENTS = encodeAscii("quorate-anonymous-clients/1")
+const ANONYMOUS_CLIENTS = /* @__PURE__ */ encodeAscii("quorate-anonymous-clients/1")
 
 /**
  * Derives the client key under which a member makes calls on behalf of standard gRPC and Connect

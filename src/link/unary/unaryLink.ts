@@ -286,4 +286,4 @@ const makeErrorReply = (code: ErrorCode, detail: string): LinkReply => ({
   code,
   detail
 })
-const CLOSED_REPLY = makeErrorReply("not_ready", "link is closed; reconnect")
+const CLOSED_REPLY = /* @__PURE__ */ makeErrorReply("not_ready", "link is closed; reconnect")
