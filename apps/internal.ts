@@ -68,12 +68,12 @@ export { encodeMetadataFile } from "../src/server/wal/metadataFile.ts"
 export {
   Histogram,
   type Metric,
-  Metrics,
   makeCounter,
   mergeMetrics,
   toSamples
 } from "../src/telemetry/metrics.ts"
 export { formatPrometheus, listSeries } from "../src/telemetry/prometheusText.ts"
+export { Metrics } from "../src/telemetry/registry.ts"
 
 // Files and connections on Node.js
 

@@ -3,8 +3,8 @@ import { isIP } from "node:net"
 import { cpus, release, totalmem, type } from "node:os"
 import { VERSION } from "../base/version.ts"
 import { recentLines } from "../runtime/telemetry/operatorLog.ts"
-import type { Metrics } from "../telemetry/metrics.ts"
 import { formatPrometheus } from "../telemetry/prometheusText.ts"
+import type { Metrics } from "../telemetry/registry.ts"
 
 /** Formats the versions, machine details, group configurations, recent log lines and metrics. */
 export const formatDebugReport = (metrics: Metrics): string => {

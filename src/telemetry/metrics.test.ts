@@ -1,7 +1,8 @@
 import { describe, expect, it } from "vitest"
 import { parseExposition } from "../../test/support/telemetry/prometheusParser.ts"
-import { Histogram, type Metric, Metrics, mergeMetrics } from "./metrics.ts"
+import { Histogram, type Metric, mergeMetrics } from "./metrics.ts"
 import { formatPrometheus } from "./prometheusText.ts"
+import { Metrics } from "./registry.ts"
 
 const counter = (value: number, labels = {}): Metric => ({
   name: "a_total",

@@ -1,12 +1,12 @@
 /**
- * The metric types, and the registry that collects them. Nodes and clients only increment plain
- * counters, and labeled samples are built when a monitoring system reads the registry.
+ * The metric types. Nodes and clients only increment plain counters, and labeled samples are built
+ * when a monitoring system reads the registry.
  *
  * This file is the starting point for src/telemetry, which observes nodes and clients without doing
  * any I/O. src/runtime/telemetry connects it to Effect. The directory has four parts:
  *
- * - Metrics. replicaMetrics.ts, clientMetrics.ts and diskLatency.ts produce them, and
- *   prometheusText.ts formats them.
+ * - Metrics. replicaMetrics.ts, clientMetrics.ts and diskLatency.ts produce them, registry.ts
+ *   collects them, and prometheusText.ts formats them.
  * - Health. replicaMonitor.ts samples a node periodically, and reports leader changes, unreachable
  *   peers and the causes of slow calls.
  * - Traces. replicaTraces.ts gathers the events of each traced call, which become spans.
@@ -161,64 +161,4 @@ const pickEarlier = (a: Sample, b: Sample): Sample => (a.value < b.value ? a : b
 const addHistograms = (a: HistogramSample, b: HistogramSample): HistogramSample => {
   assert(a.bounds.length === b.bounds.length, "merged histograms must have the same bounds")
   return { ...a, counts: a.counts.map((n, i) => n + b.counts[i]!), sum: a.sum + b.sum }
-}
-
-/**
- * A node that runs in this process. During a membership change, the process runs one node for the
- * old membership and another for the new membership, and both have the same name.
- */
-export interface RunningNode {
-  /** The node's name, for status messages. */
-  readonly name: string
-  /** Returns true if the node can reach a quorum and has caught up with it. */
-  readonly isReady: () => boolean
-  /** Describes the progress of the node's startup. Absent once the node has started. */
-  readonly startupStatus?: () => string
-  /** The node's group as plain data, without secrets. `nodes` contains each member's address. */
-  readonly config: { readonly nodes: { readonly [id: string]: string } }
-}
-
-/**
- * A registry for the metrics of a process. Nodes and clients register themselves while they run,
- * and values are collected on demand. Enable it with `Telemetry.layerMetrics`.
- */
-export class Metrics {
-  private readonly sources = new Set<() => ReadonlyArray<Metric>>()
-  /** The nodes that are currently registered, which readiness checks inspect. */
-  readonly nodes = new Set<RunningNode>()
-
-  /**
-   * Registers a source of metrics, which {@link read} calls on each collection.
-   *
-   * @param node a node to include in readiness checks
-   * @returns a function that unregisters the source and the node
-   */
-  add(source: () => ReadonlyArray<Metric>, node?: RunningNode): () => void {
-    this.sources.add(source)
-    if (node !== undefined) this.nodes.add(node)
-    return () => {
-      this.sources.delete(source)
-      if (node !== undefined) this.nodes.delete(node)
-    }
-  }
-
-  /**
-   * Returns the reason why the process is not ready to serve calls, or `undefined` if it is ready.
-   */
-  getNotReadyReason(): string | undefined {
-    if (this.nodes.size === 0) return "no node is running in this process yet"
-    for (const { name, startupStatus } of this.nodes)
-      if (startupStatus !== undefined) return `${name} ${startupStatus()}`
-    const byName = Map.groupBy(this.nodes, ({ name }) => name)
-    const [unready] = [...byName].find(([, all]) => !all.some((it) => it.isReady())) ?? []
-    return unready && `${unready} cannot reach a quorum or is catching up`
-  }
-
-  /**
-   * Collects the current metrics from all sources, sorted by name. Samples with the same name and
-   * labels are summed, except for timestamps, of which the earliest is kept.
-   */
-  read(): ReadonlyArray<Metric> {
-    return mergeMetrics([...this.sources].flatMap((source) => source()))
-  }
 }

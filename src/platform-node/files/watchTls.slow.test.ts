@@ -5,7 +5,7 @@ import { Clock, Effect } from "effect"
 import { TestClock } from "effect/testing"
 import { openTls, TLS_RELOAD_MS } from "../../../src/platform-node/files/watchTls.ts"
 import { CurrentMetrics } from "../../../src/runtime/telemetry/Telemetry.ts"
-import { Metrics } from "../../../src/telemetry/metrics.ts"
+import { Metrics } from "../../../src/telemetry/registry.ts"
 import { type Certificate, makeAuthority } from "../../../test/support/network/certificates.ts"
 
 const authority = makeAuthority()

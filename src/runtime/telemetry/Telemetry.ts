@@ -5,7 +5,8 @@ import * as Layer from "effect/Layer"
 import * as Queue from "effect/Queue"
 import * as Stream from "effect/Stream"
 import type { EventLog, LoggedEvent } from "../../telemetry/eventLog.ts"
-import { Metrics } from "../../telemetry/metrics.ts"
+import { ClientEventRecorder, formatClientName } from "../../telemetry/eventRecorders.ts"
+import { Metrics } from "../../telemetry/registry.ts"
 import { formatDuration, toMillis } from "../duration.ts"
 import { EffectMetricCopies } from "./effectMetrics.ts"
 import { CurrentMetrics, layerExporter } from "./metricsRegistry.ts"
@@ -21,7 +22,11 @@ export { CurrentMetrics, Metrics }
 
 /** Records the events of nodes and clients that are built with this layer in `eventLog`. */
 export const layerEventLog = (eventLog: EventLog): Layer.Layer<never> =>
-  Layer.succeed(CurrentEventLog, eventLog)
+  Layer.succeed(CurrentEventLog, {
+    log: eventLog,
+    recordClient: (key, nowMs) =>
+      new ClientEventRecorder({ events: eventLog, at: formatClientName(key), nowMs })
+  })
 
 /**
  * Registers the metrics of nodes and clients that are built with this layer in `metrics`, so that

@@ -7,15 +7,10 @@ import type { CallTable } from "../../client/callTable.ts"
 import type { CallObserver } from "../../client/callTypes.ts"
 import type { ProtocolSpec } from "../../server/engine/types/protocol.ts"
 import { ReplicaObservers } from "../../server/observers.ts"
-import { ClientMetrics } from "../../telemetry/clientMetrics.ts"
-import type { EventLog } from "../../telemetry/eventLog.ts"
-import {
-  ClientEventRecorder,
-  formatClientName,
-  ReplicaEventRecorder
-} from "../../telemetry/eventRecorders.ts"
-import type { Metrics } from "../../telemetry/metrics.ts"
+import type { ClientMetrics } from "../../telemetry/clientMetrics.ts"
+import { type ClientEventRecorder, ReplicaEventRecorder } from "../../telemetry/eventRecorders.ts"
 import { recordHandlers } from "../../telemetry/recordHandlers.ts"
+import type { Metrics } from "../../telemetry/registry.ts"
 import {
   collectHostMetrics,
   collectStateMetrics,
@@ -27,12 +22,12 @@ import { ReplicaTracer } from "../../telemetry/replicaTraces.ts"
 import type { Group } from "../group/Group.ts"
 import { toEpochPlan, toGroupConfig } from "../group/groupPlan.ts"
 import { CurrentMetrics } from "./metricsRegistry.ts"
-import { CurrentEventLog, SampleRate } from "./references.ts"
+import { CurrentEventLog, type EventRecording, SampleRate } from "./references.ts"
 import { getExportingTracer, makeTracePort } from "./spans.ts"
 
 /** The observers that the context provides. */
 export interface Observers {
-  readonly events: EventLog | undefined
+  readonly events: EventRecording | undefined
   readonly metrics: Metrics | undefined
   readonly tracer: Tracer.Tracer | undefined
   readonly sampleRate: number
@@ -69,7 +64,7 @@ export interface ObservedNode {
 type ObservedHost = HostStats & { readonly group: Group["Service"] }
 
 export const observeNode = (
-  { events: eventLog, metrics, tracer }: Observers,
+  { events: recording, metrics, tracer }: Observers,
   node: {
     readonly group: Group["Service"]
     readonly limits: Limits
@@ -81,8 +76,8 @@ export const observeNode = (
   const { name, epoch, system } = group
   const replicaMetrics = metrics && new ReplicaMetrics({ protocols, nowMs: getPreciseMs })
   const events =
-    eventLog &&
-    new ReplicaEventRecorder({ events: eventLog, at: self, nowMs: wallMs, protocols, system })
+    recording &&
+    new ReplicaEventRecorder({ events: recording.log, at: self, nowMs: wallMs, protocols, system })
   const traces =
     tracer && new ReplicaTracer({ limits, protocols, system, port: makeTracePort(tracer, self) })
   const labels = { group: name, node: String(self), ...(epoch > 1 && { epoch: String(epoch) }) }
@@ -125,13 +120,11 @@ export interface ObservedClient {
 
 /** @param client.key the client's public key, in hexadecimal */
 export const observeClient = (
-  { events: eventLog, metrics }: Observers,
+  { events: recording, metrics }: Observers,
   client: { readonly group: string; readonly key: string }
 ): ObservedClient => {
-  const events =
-    eventLog &&
-    new ClientEventRecorder({ events: eventLog, at: formatClientName(client.key), nowMs: wallMs })
-  const clientMetrics = metrics && new ClientMetrics(getPreciseMs)
+  const events = recording?.recordClient(client.key, wallMs)
+  const clientMetrics = metrics?.makeClientMetrics(getPreciseMs)
   const labels = { group: client.group }
   return {
     events,

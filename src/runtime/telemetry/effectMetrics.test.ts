@@ -1,7 +1,8 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Layer, Logger, Metric } from "effect"
 import { TestClock } from "effect/testing"
-import { Histogram, Metrics, makeCounter, makeGauge } from "../../telemetry/metrics.ts"
+import { Histogram, makeCounter, makeGauge } from "../../telemetry/metrics.ts"
+import { Metrics } from "../../telemetry/registry.ts"
 import { layerEffectMetrics, layerMetrics } from "./Telemetry.ts"
 
 const copying = (metrics: Metrics) =>

@@ -2,7 +2,7 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import { Metrics } from "../../telemetry/metrics.ts"
+import { Metrics } from "../../telemetry/registry.ts"
 
 /**
  * The context reference for the registry in which nodes and clients register their metrics. Set it
@@ -15,9 +15,9 @@ export const CurrentMetrics = Context.Reference<Metrics | undefined>("quorate/Te
 })
 
 /** Effect memoizes this layer, so exporters that are merged side by side share one registry. */
-const layerRegistry = Layer.effect(
+const layerRegistry = /* @__PURE__ */ Layer.effect(
   CurrentMetrics,
-  Effect.map(CurrentMetrics, (metrics) => metrics ?? new Metrics())
+  /* @__PURE__ */ Effect.map(CurrentMetrics, (metrics) => metrics ?? new Metrics())
 )
 
 /** Creates a layer that enables metrics and starts an exporter for them. */
