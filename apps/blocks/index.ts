@@ -33,6 +33,14 @@ export { CommonSubsetNode } from "./commonSubset.ts"
  * runs as a subprotocol, each node's input is the text that the node received from the sender. To
  * broadcast from a node without such a phase in the parent, use {@link AvidNode}.
  *
+ * @example
+ * ```ts
+ * import { Bracha } from "quorate/blocks"
+ * import { Replica } from "quorate/server"
+ *
+ * const node = Replica.layer(Bracha)
+ * ```
+ *
  * @source Bracha, Asynchronous Byzantine agreement protocols, Information and Computation, 1987
  */
 export const Bracha: typeof TemplateBracha = TemplateBracha

@@ -72,6 +72,7 @@ const MOST_USED: { readonly [entry: string]: ReadonlyArray<string> } = {
   "quorate-replicated/testing": ["checkReplicated"],
   "quorate/consensus": ["hetpaxos", "paxos", "pbft"],
   "quorate/consensus/client": ["makePaxosClient", "makePbftClient"],
+  "quorate/blocks": ["Bracha"],
   "quorate/kv": ["layer"],
   "quorate/testing": [
     "Attack.equivocate",
