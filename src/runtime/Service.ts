@@ -44,12 +44,7 @@ import type {
   Unary
 } from "./protocol/method.ts"
 import type { Protocol } from "./protocol/protocol.ts"
-import type {
-  DeclaredContext,
-  HookContext,
-  Stateful,
-  StatefulContext
-} from "./protocol/stateful.ts"
+import type { HookContext, Stateful, StatefulContext } from "./protocol/stateful.ts"
 import * as internal from "./serviceClass.ts"
 import type { Transport } from "./transport/Transport.ts"
 
@@ -181,7 +176,7 @@ interface ProtocolFactory<Self, M> {
     stateful: Stateful<M, State, Rec, L, T, Cmd, App, R, Q, Del, Vol, N, Params, Subs>,
     handlers: Handlers<
       M,
-      StatefulContext<M, State, Rec, L, T, Cmd, Q, Vol> & DeclaredContext<N, Params, Subs>,
+      StatefulContext<M, State, Rec, L, T, Cmd, Q, Vol, N, Params, Subs>,
       L,
       StateMachineInputs<MessageInitShape<Cmd>, MessageInitShape<Del>>,
       A,
@@ -290,11 +285,9 @@ export interface Declaration {
 }
 type QuorumsOf<D> = D extends { readonly quorums: infer N extends string } ? N : never
 type ParametersOf<D> = D extends { readonly parameters: infer Params } ? Params : never
-type DeclaredContextOf<D> = DeclaredContext<
-  QuorumsOf<D>,
-  ParametersOf<D>,
-  D extends { readonly subprotocols: infer Subs extends Subprotocols } ? Subs : never
->
+type SubprotocolsOf<D> = D extends { readonly subprotocols: infer Subs extends Subprotocols }
+  ? Subs
+  : never
 type VolatileOf<D> = D extends { readonly volatile: infer Vol } ? Vol : never
 /**
  * The type of a handler that is defined outside the call to `protocol`, such as in its own file.
@@ -314,9 +307,11 @@ export type HandlerOf<Self, D extends Declaration, K extends keyof MethodsOf<Sel
     D["timers"],
     MessageInitShape<D["command"]>,
     D["query"],
-    VolatileOf<D>
-  > &
-    DeclaredContextOf<D>,
+    VolatileOf<D>,
+    QuorumsOf<D>,
+    ParametersOf<D>,
+    SubprotocolsOf<D>
+  >,
   D["lanes"],
   StateMachineInputs<MessageInitShape<D["command"]>, never>,
   K extends KeyOf<MethodsOf<Self>, "stream"> ? StreamResult<MethodsOf<Self>, K> : Step,
@@ -344,9 +339,11 @@ export type HookOf<Self, D extends Declaration, Event = unknown> = (
     D["timers"],
     D["command"],
     D["query"],
-    VolatileOf<D>
+    VolatileOf<D>,
+    QuorumsOf<D>,
+    ParametersOf<D>,
+    SubprotocolsOf<D>
   > &
-    DeclaredContextOf<D> &
     Event
 ) => Step
 

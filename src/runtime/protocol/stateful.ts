@@ -83,9 +83,11 @@ export interface Stateful<
       NoInfer<T>,
       NoInfer<Cmd>,
       NoInfer<Q>,
-      NoInfer<Vol>
-    > &
-      DeclaredContext<NoInfer<N>, NoInfer<Params>, NoInfer<Subs>>,
+      NoInfer<Vol>,
+      NoInfer<N>,
+      NoInfer<Params>,
+      NoInfer<Subs>
+    >,
     Step,
     L,
     T,
@@ -138,9 +140,12 @@ export type HookContext<
   T extends string,
   Cmd extends DescMessage,
   Q,
-  Vol = never
+  Vol = never,
+  N extends string = never,
+  Params = never,
+  Subs extends Subprotocols = never
 > = BaseContext &
-  StatefulContext<M, State, Rec, L, T, Cmd, Q, Vol> &
+  StatefulContext<M, State, Rec, L, T, Cmd, Q, Vol, N, Params, Subs> &
   ([Cmd] extends [never] ? unknown : HasApplyDirective<MessageInitShape<Cmd>>) & {
     /**
      * Sends a message in any phase, by default to all members: `forward.PHASE(message, { to })`.
@@ -222,16 +227,18 @@ export type StatefulContext<
   T extends string,
   Cmd,
   Q,
-  Vol = never
+  Vol = never,
+  N extends string = never,
+  Params = never,
+  Subs extends Subprotocols = never
 > = HasState<Combined<State, Vol>, Rec, L> &
   ([Vol] extends [never] ? {} : HasVolatile<Vol>) &
   ([L] extends [never] ? {} : HasLanes<M, L>) &
   ([T] extends [never] ? {} : HasTimers<T>) &
-  ([Cmd] extends [never] ? {} : HasStateMachine<Q>)
+  ([Cmd] extends [never] ? {} : HasStateMachine<Q>) &
+  DeclaredContext<N, Params, Subs>
 /** The context properties that the `quorums`, `parameters` and `subprotocols` declarations add. */
-export type DeclaredContext<N extends string, Params, Subs extends Subprotocols> = ([N] extends [
-  never
-]
+type DeclaredContext<N extends string, Params, Subs extends Subprotocols> = ([N] extends [never]
   ? unknown
   : {
       /** The protocol's own quorums, by name. */
