@@ -6,8 +6,11 @@ import * as Exit from "effect/Exit"
 import { DELAY_MS_MAX, formatDuration, toMillis } from "../runtime/duration.ts"
 import { LoadGenerator, type LoopOptions, type Measurement } from "./loadGenerator.ts"
 
-/** The load and the duration of a benchmark. */
-export interface BenchmarkOptions extends Partial<Omit<LoopOptions, "warmupSeconds">> {
+/**
+ * The load and the duration of a benchmark.
+ * @inline
+ */
+interface BenchmarkOptions extends Partial<Omit<LoopOptions, "warmupSeconds">> {
   /**
    * The minimum duration of the warm-up. If the throughput does not stabilize, the warm-up lasts up
    * to six times as long.

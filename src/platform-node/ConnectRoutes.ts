@@ -15,8 +15,11 @@ import { PROCESS_STOPPING } from "../runtime/runMain.ts"
 import type { UnaryHandler } from "../runtime/transport/Transport.ts"
 import { makeStreamRoute, makeUnaryRoute } from "./http2/anonymousCalls.ts"
 
-/** The options of {@link make}. */
-export interface Options {
+/**
+ * The options of {@link make}.
+ * @inline
+ */
+interface Options {
   /**
    * Describes the caller that the router's interceptors have authenticated. It runs once per call,
    * after the interceptors, and handlers receive its result as `call.identity.values`. Throw a

@@ -63,7 +63,7 @@ import { getSharePath, readKeyShares } from "./keys/keyShares.ts"
 import { CLIENT_KEY_FILE, nodeVerifier } from "./keys/nodeKeys.ts"
 
 export { createDataDir } from "./dataDirectory.ts"
-export type { Discovery, DiscoveryListener, DiscoverySession } from "./discovery/discovery.ts"
+export type { Discovery } from "./discovery/discovery.ts"
 export { dnsSrv } from "./discovery/dnsSrv.ts"
 export { multicastDns } from "./discovery/mdns.ts"
 export { generateKey, verify } from "./keys/nodeKeys.ts"

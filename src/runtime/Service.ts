@@ -53,7 +53,6 @@ export type { SnapshotMetadata } from "../server/engine/types/snapshot.ts"
 export type {
   CallOptions,
   Mock,
-  MockOptions,
   Multicast,
   MultipartyCall,
   QuorumCall,

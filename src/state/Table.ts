@@ -459,8 +459,11 @@ interface DraftHooks {
   readonly onCopy: (copy: Table<unknown>) => void
 }
 
-/** A range of keys for `Table.entries`. Both bounds are inclusive. */
-export interface KeyRange {
+/**
+ * A range of keys for `Table.entries`. Both bounds are inclusive.
+ * @inline
+ */
+interface KeyRange {
   /**
    * The lowest key to include.
    *

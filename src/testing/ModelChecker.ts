@@ -120,8 +120,11 @@ export interface Options<Self, R = never, M = MethodsOf<Self>> extends LearnerOp
   readonly statesMax?: number
 }
 
-/** The progress of a running model check. */
-export interface Progress {
+/**
+ * The progress of a running model check.
+ * @inline
+ */
+interface Progress {
   /** The number of distinct states found so far. */
   readonly states: number
   /** The number of steps in the longest execution explored so far. */

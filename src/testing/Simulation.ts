@@ -34,7 +34,6 @@ export {
   measure
 } from "./measure.ts"
 export type { Options, SimulationResult } from "./simulationOptions.ts"
-export type { Coverage } from "./simulator/run/coverage.ts"
 export type { Run } from "./simulator/run/run.ts"
 
 /**

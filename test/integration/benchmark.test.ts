@@ -89,7 +89,7 @@ it.live("Benchmark.run counts failed calls separately", () =>
 
 it.effect("Benchmark.run rejects a negative or infinite duration", () =>
   Effect.gen(function* () {
-    const getDefect = (options: Benchmark.BenchmarkOptions) =>
+    const getDefect = (options: Parameters<typeof Benchmark.run>[1]) =>
       Benchmark.run(Effect.void, options).pipe(
         Effect.catchDefect(Effect.succeed),
         Effect.map(String)

@@ -84,7 +84,9 @@ const authenticate: ConnectInterceptor = (next) => (request) => {
   request.contextValues.set(USER, user)
   return next(request)
 }
-const identify: ConnectRoutes.Options["identify"] = ({ values }) => ({ user: values.get(USER) })
+const identify: NonNullable<Parameters<typeof ConnectRoutes.make>[1]>["identify"] = ({
+  values
+}) => ({ user: values.get(USER) })
 const as = (user: string) => ({ ...LONG_TIMEOUT, headers: { authorization: `Bearer ${user}` } })
 /** Returns the options for reading the called node's stream until `signal` aborts. */
 const watchAs = (user: string, signal: AbortSignal) => {

@@ -79,7 +79,10 @@ it("a group tosses a verifiable coin, across a restart and a change of keys", as
   const before = await flip()
 
   const verify = await Bls.makeVerify()
-  const check = (certificate: Proof.Certificate, options?: Partial<Proof.CertificateOptions>) => {
+  const check = (
+    certificate: Proof.Certificate,
+    options?: Partial<Parameters<typeof Proof.verifyCertificate>[2]>
+  ) => {
     const verdict = Proof.verifyCertificate(group.parsed, certificate, {
       verify,
       method: TOSS,

@@ -14,6 +14,10 @@ import { store } from "../../apps/paxos/kv/store.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { fromHex } from "../../src/base/bytes.ts"
 import type { Announcement } from "../../src/link/addressBook.ts"
+import type {
+  DiscoveryListener,
+  DiscoverySession
+} from "../../src/platform-node/discovery/discovery.ts"
 import {
   decodeAnnouncements,
   encodeAnnouncement,
@@ -35,7 +39,7 @@ interface Source {
 
 /** A broadcast network that replays every announcement ever made, along with forgeries of it. */
 const fakeAnnouncer = (): Source => {
-  const listeners = new Set<NodeGroup.DiscoveryListener>()
+  const listeners = new Set<DiscoveryListener>()
   const history: Array<Announcement> = []
   const broadcast = (): void => {
     for (const { onAnnounced } of listeners)
@@ -46,7 +50,7 @@ const fakeAnnouncer = (): Source => {
   }
   const open: NodeGroup.Discovery["open"] = (listener) =>
     Effect.acquireRelease(
-      Effect.sync((): NodeGroup.DiscoverySession => {
+      Effect.sync((): DiscoverySession => {
         listeners.add(listener)
         return {
           lookup: broadcast,

@@ -2,14 +2,14 @@
 import { availableParallelism } from "node:os"
 import { Worker } from "node:worker_threads"
 import type { ModelChecker } from "quorate/testing"
-import { SMALL_GROUPS } from "./smallGroups.ts"
+import { type Progress, SMALL_GROUPS } from "./smallGroups.ts"
 
 /**
  * A worker posts progress events, followed by one result: `complete` if it explored every state,
  * `open` if it reached a limit first, or `broken` if it found a counterexample.
  */
 export type WorkerEvent =
-  | { readonly kind: "progress"; readonly soFar: ModelChecker.Progress }
+  | { readonly kind: "progress"; readonly soFar: Progress }
   | { readonly kind: "complete" | "open"; readonly result: ModelChecker.CheckResult }
   | { readonly kind: "broken"; readonly reason: string }
 

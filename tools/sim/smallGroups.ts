@@ -26,9 +26,11 @@ import { DecreeNode } from "../../examples/single-decree/decree.ts"
 import { TendermintNode } from "../../examples/tendermint/tendermint.ts"
 import { checkLeaseExclusive, LEASE_GROUP, LeasedLeader } from "./leasedLeader.ts"
 
+export type Progress = Parameters<NonNullable<ModelChecker.Options<never>["onProgress"]>>[0]
+
 interface Limits {
   readonly cpuSecondsMax: number
-  readonly onProgress: (soFar: ModelChecker.Progress) => void
+  readonly onProgress: (soFar: Progress) => void
 }
 interface SmallGroup {
   readonly description: string

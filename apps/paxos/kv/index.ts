@@ -41,7 +41,6 @@ export {
   ifOwned,
   KeyLostError,
   KeyWriteError,
-  type LockOptions,
   type OwnedKey,
   withLock
 } from "./lock.ts"

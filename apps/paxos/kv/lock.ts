@@ -119,8 +119,11 @@ export const acquireKey = Effect.fnUntraced(function* (
   return { owned, lost: Fiber.join(fiber) }
 })
 
-/** The options of {@link withLock}. */
-export interface LockOptions {
+/**
+ * The options of {@link withLock}.
+ * @inline
+ */
+interface LockOptions {
   /** The lock's name, which is the prefix of the keys that the holder and the waiters write. */
   readonly name: Bytes
   /** The lock key's value, which shows other clients who holds or is waiting for the lock. */

@@ -61,7 +61,10 @@ export class RejectedError<Data = unknown> extends Error {
   }
 }
 
-/** One violation of a command's input schema. */
+/**
+ * One violation of a command's input schema.
+ * @inline
+ */
 export interface ValidationIssue {
   /** The keys and array indexes that lead from the input to the invalid value. */
   readonly path: ReadonlyArray<string | number>

@@ -10,12 +10,12 @@
  * @packageDocumentation
  */
 
-export { type KeyRange, type ReadOnly, Table } from "quorate"
+export { type ReadOnly, Table } from "quorate"
 export { connect, type ServiceClient } from "./client/connect.ts"
 export type { ConnectOptions } from "./client/connectOptions.ts"
 export { type CheckedCommand, command } from "./command.ts"
 export type { ServiceTypes } from "./commandTypes.ts"
-export { OutcomeUnknownError, RejectedError, type ValidationIssue } from "./errors.ts"
+export { OutcomeUnknownError, RejectedError } from "./errors.ts"
 export type { ServiceLogger } from "./log.ts"
 export { formatMetrics, type MetricsSource, registerMetrics } from "./metrics.ts"
 export type { CallOptions } from "./replica.ts"
@@ -25,8 +25,7 @@ export {
   type ReplicatedService,
   replicated
 } from "./replicated.ts"
-export type { ChangesOptions, ReadOptions } from "./signals.ts"
+export type { ReadOptions } from "./signals.ts"
 export type { StartOptions } from "./startOptions.ts"
-export { type Index, type IndexRange, indexBy } from "./state/secondaryIndex.ts"
+export { type Index, indexBy } from "./state/secondaryIndex.ts"
 export { snapshot } from "./state/snapshot.ts"
-export type { FinalizeOptions } from "./upgrade.ts"

@@ -23,7 +23,10 @@ export interface ReadOptions extends WaitOptions {
   readonly timeoutMs?: number | undefined
 }
 
-/** The options of the change feed. */
+/**
+ * The options of the change feed.
+ * @inline
+ */
 export interface ChangesOptions extends WaitOptions {
   /**
    * The `position` of the last event that you processed, or 0 to start with the first command. Pass

@@ -25,7 +25,10 @@ import { ENTRY_BYTES_MAX, flushPatches, isPaused, makePauseEntry } from "./state
 import { makeTermStart } from "./term.ts"
 import { getProgram, migrateBox } from "./versions.ts"
 
-/** The options of `finalizeUpgrade`. */
+/**
+ * The options of `finalizeUpgrade`.
+ * @inline
+ */
 export interface FinalizeOptions {
   /**
    * Finalizes even if a minority of the replicas is unreachable or is running an older version.

@@ -16,6 +16,7 @@ import { TestClock } from "effect/testing"
 import { makeQuorumSystem } from "../../quorum/QuorumSystem.ts"
 import type { Vote } from "../../quorum/Vote.ts"
 import type { CallError } from "./CallError.ts"
+import type { CollectOptions } from "./collect.ts"
 import * as Quorum from "./Quorum.ts"
 
 // biome-ignore lint/nursery/noJsRestrictedProperties: these delays use the test clock
@@ -80,10 +81,10 @@ const decide = (arrivals: ReadonlyArray<Arrival>, needed: number, getBackers: Ba
 
 type Run = (
   effects: ReadonlyArray<Effect.Effect<string, string>>,
-  options: Quorum.CollectOptions
+  options: CollectOptions
 ) => Effect.Effect<unknown, CallError<string>, Scope.Scope>
 const byzantineFaults = (n: number) => Math.floor((n - 1) / 3)
-const byzantine = (n: number, options: Quorum.CollectOptions) =>
+const byzantine = (n: number, options: CollectOptions) =>
   ({ ...options, faults: "byzantine", ...(n < 4 && { f: 0 }) }) as const
 
 describe.each<[string, Run, (n: number) => number, Backers, (it: Array<Arrival>) => unknown]>([

@@ -26,7 +26,10 @@ type Collected<B, Eff extends AnyEffect, Rest extends RestMode> = Effect.Effect<
  */
 type Effects<Eff> = ReadonlyArray<Eff> | ReadonlyMap<NodeId, Eff>
 
-/** Options for {@link collect} and {@link race}. */
+/**
+ * Options for {@link collect} and {@link race}.
+ * @inline
+ */
 export interface CollectOptions<Rest extends RestMode = RestMode> {
   /**
    * The fault model from which the quorum sizes follow. The quorums tolerate as many faults as the

@@ -19,8 +19,11 @@ import { Transport } from "../../runtime/transport/Transport.ts"
 import { FORWARDED_FOR } from "../http2/trustedProxies.ts"
 import { relay, SOCKET_OPTIONS } from "./relay.ts"
 
-/** The options of {@link layer}. */
-export interface Options {
+/**
+ * The options of {@link layer}.
+ * @inline
+ */
+interface Options {
   /**
    * The origins of the pages that may connect, such as `"https://bank.example"`. The bridge also
    * accepts requests without an `Origin` header, which do not come from browsers.

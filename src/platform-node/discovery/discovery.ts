@@ -39,7 +39,10 @@ export interface Discovery {
   ) => Effect.Effect<DiscoverySession, GroupConfigError, Scope.Scope>
 }
 
-/** Receives what a {@link Discovery} finds. Malformed, repeated and stale reports are harmless. */
+/**
+ * Receives what a {@link Discovery} finds. Malformed, repeated and stale reports are harmless.
+ * @inline
+ */
 export interface DiscoveryListener {
   /** Reports a signed announcement from an untrusted source, such as a multicast packet. */
   readonly onAnnounced: (announcement: Announcement) => void
@@ -49,7 +52,10 @@ export interface DiscoveryListener {
   readonly onWarning: (message: string) => void
 }
 
-/** A running {@link Discovery}, which reports its results to a {@link DiscoveryListener}. */
+/**
+ * A running {@link Discovery}, which reports its results to its listener.
+ * @inline
+ */
 export interface DiscoverySession {
   /** Asks for the current addresses. It is called at least every five seconds. */
   readonly lookup: () => void

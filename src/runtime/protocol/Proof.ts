@@ -209,8 +209,11 @@ const decode = (
  */
 type Verify = (key: Uint8Array, message: Uint8Array, signature: Uint8Array) => boolean
 
-/** Options for {@link verifyCertificate}. */
-export interface CertificateOptions {
+/**
+ * Options for {@link verifyCertificate}.
+ * @inline
+ */
+interface CertificateOptions {
   /**
    * The function that verifies signatures: `NodeGroup.verify`, or for a threshold-signed phase, the
    * BLS verifier from `quorate/bls`.

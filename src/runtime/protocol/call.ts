@@ -226,7 +226,10 @@ type MockMethod<Method> =
 export type Mock<M> = {
   readonly [K in Exclude<keyof M, KeyOf<M, "phase">>]?: MockMethod<M[K]>
 }
-/** Describes the group that a mock client simulates. */
+/**
+ * Describes the group that a mock client simulates.
+ * @inline
+ */
 export interface MockOptions {
   /**
    * The number of nodes. Their IDs start at 1.

@@ -12,7 +12,7 @@ export const ORIGIN = "https://bank.example"
 
 type Dial = Transport["Service"]["dial"]
 
-export interface BridgeOptions extends Partial<WebBridge.Options> {
+export interface BridgeOptions extends Partial<Parameters<typeof WebBridge.layer>[1]> {
   /** Wraps the function with which the bridge connects to nodes. */
   readonly wrapDial?: (dial: Dial) => Dial
 }

@@ -15,7 +15,7 @@ export const modelCheck = (
   report: (event: WorkerEvent) => void
 ): Effect.Effect<WorkerEvent> => {
   const [protocol, testOptions, ...properties] = getCheck(checks)
-  const onProgress = ({ states, depth }: ModelChecker.Progress): void =>
+  const onProgress = ({ states, depth }: { states: number; depth: number }): void =>
     report({
       kind: "progress",
       text: `Model checking: ${formatCount(states, "state")}, depth ${depth}`

@@ -18,8 +18,11 @@ import { isSameEntry } from "./draft.ts"
  */
 export type IndexKey = number | string | Date | ReadonlyArray<number | string | Date>
 
-/** The range, direction and size of an index scan. Without bounds, it covers the whole index. */
-export interface IndexRange<Value> {
+/**
+ * The range, direction and size of an index scan. Without bounds, it covers the whole index.
+ * @inline
+ */
+interface IndexRange<Value> {
   /** The inclusive lower bound. A partial compound key matches as a prefix. */
   readonly from?: IndexKey | undefined
   /** The inclusive upper bound. A partial compound key matches as a prefix. */

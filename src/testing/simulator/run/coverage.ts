@@ -1,6 +1,9 @@
 /** What the runs of a check have exercised, so that a passing check shows how much it means. */
 
-/** The parts of a protocol that ran on correct nodes, over all runs of a simulation. */
+/**
+ * The parts of a protocol that ran on correct nodes, over all runs of a simulation.
+ * @inline
+ */
 export interface Coverage {
   /**
    * How often each handler, quorum function, timer and hook ran, which may be 0. A key is the
