@@ -133,6 +133,30 @@ export const PROTOCOLS: ReadonlyArray<Example> = [
     explanation:
       "A node finalizes a view that it has nullified. One quorum can then commit the view's " +
       "block while another quorum lets the next leader skip that block."
+  },
+  {
+    name: "common-subset",
+    title: "Common subset (HoneyBadgerBFT)",
+    files: [
+      "apps/blocks/commonSubset.ts",
+      "proto/subset/v1/subset.proto",
+      "apps/blocks/commonSubset.slow.test.ts"
+    ],
+    bug: [
+      [
+        "Once all agreements have decided, wait for the chosen proposals, and output them.",
+        "Once n - f chosen proposals have arrived, output them."
+      ],
+      [
+        "        if (!system.members.every((proposer) => outputs.aba({ proposer }))) return []\n",
+        ""
+      ],
+      ["proposals.length < chosen.length", "proposals.length < system.size - system.faults"]
+    ],
+    explanation:
+      "A node replies as soon as it has n - f chosen proposals. The remaining agreements can " +
+      "choose further proposals, and nodes see them decide in different orders, so a node must " +
+      "wait for every agreement."
   }
 ]
 
@@ -264,7 +288,9 @@ export const getExampleFiles = (
     }, text)
   return Object.fromEntries(
     files.map((path, i) => {
-      const text = read(path).replaceAll('"../../gen/', '"./gen/')
+      const text = read(path)
+        .replaceAll('"../../gen/', '"./gen/')
+        .replaceAll(/"\.\/(agreement|avid)\.ts"/g, '"quorate/blocks"')
       const inProject = path.replace(/^(examples|apps)\/[^/]+\//, "")
       return [inProject, i === 0 && version === "buggy" ? injectBug(text) : text]
     })

@@ -259,6 +259,13 @@ describe("the playground", () => {
     }
   })
 
+  it("labels the instances of subprotocols with their keys", async () => {
+    const page = await openPlayground(`${host.url}playground.html?example=common-subset`)
+    expect(await readDiagram(page)).toMatch(/rbc\.echo\[proposer=2\]/i)
+    await page.locator("[name=runs]").fill("2")
+    expect(await press(page, "#simulate")).toMatch(/^passed: 2 runs passed/)
+  })
+
   it("passes a fixed protocol in the model checker, but not a silent one", async () => {
     const page = await openPlayground(`${host.url}playground.html?example=lock`)
     const lastStep = getDiagram(page).locator("nav li").last()

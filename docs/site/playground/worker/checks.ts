@@ -4,6 +4,7 @@ import * as codegen from "@bufbuild/protobuf/codegenv2"
 import * as wkt from "@bufbuild/protobuf/wkt"
 import * as Effect from "effect/Effect"
 import * as quorate from "quorate"
+import * as blocks from "quorate/blocks"
 import * as testing from "quorate/testing"
 import * as application from "../../../../gen/quorate/v1/application_pb.ts"
 import * as call from "../../../../gen/quorate/v1/call_pb.ts"
@@ -39,7 +40,8 @@ export const collectChecks = (program: Files): Checks => {
       "@effect/vitest": vitest,
       effect,
       quorate,
-      // The playground offers the building blocks, but not the built-in protocols.
+      "quorate/blocks": blocks,
+      // The playground offers these helpers, but not Paxos, PBFT or Heterogeneous Paxos.
       "quorate/consensus": { Batches, Replication },
       "quorate/gen/quorate/v1/application_pb.js": application,
       "quorate/gen/quorate/v1/call_pb.js": call,
