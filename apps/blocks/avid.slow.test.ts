@@ -51,6 +51,6 @@ it.effect("AVID rejects a group with weights", () =>
   Effect.gen(function* () {
     const group = { nodes: 4, byzantine: 0, weights: [2, 1, 1, 1], calls }
     const exit = yield* Effect.exit(Simulation.check(AvidNode, group, () => []))
-    expect(String(exit)).toContain("AVID does not support weights")
+    expect(String(exit)).toContain("avid.v1.Avid does not support weights")
   })
 )
