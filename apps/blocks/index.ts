@@ -5,7 +5,7 @@
  * | Protocol | Service and call | Purpose |
  * | --- | --- | --- |
  * | {@link Bracha} | `ReliableBroadcast.broadcast` | Reliable broadcast of a string |
- * | {@link AvidNode} | `Avid.disperse` | Reliable broadcast of a dealer's bytes, with an erasure code |
+ * | {@link AvidNode} | `Avid.disperse` | Erasure-coded broadcast of a dealer's bytes |
  * | {@link CoinNode} | `Coin.toss` | A common coin |
  * | {@link AgreementNode} | `BinaryAgreement.agree` | Agreement on one bit |
  * | {@link CommonSubsetNode} | `CommonSubset.propose` | Agreement on at least n - f proposals |
