@@ -128,7 +128,7 @@ If the nodes in the --from file already have keys, --threshold-keys deals only n
 membership needs its own shares, so --replace also deals new shares if the group has any.`,
     examples: [
       "quorate keygen --group bank --nodes 4 --durable --out keys",
-      "quorate keygen --group bank --protocol src/protocol.ts --out keys",
+      "quorate keygen --group bank --protocol protocol.ts --out keys",
       "quorate keygen --from group.json --out keys",
       "quorate keygen --from group.json --threshold-keys --out keys",
       "quorate keygen --from keys/group.json --replace 2 --out next",
