@@ -145,16 +145,16 @@ export const PROTOCOLS: ReadonlyArray<Example> = [
     bug: [
       [
         "Once all agreements have decided, wait for the chosen proposals, and output them.",
-        "Once n - f chosen proposals have arrived, output them."
+        "Once a quorum of chosen proposals has arrived, output them."
       ],
       [
         "        if (!system.members.every((proposer) => outputs.aba({ proposer }))) return []\n",
         ""
       ],
-      ["proposals.length < chosen.length", "proposals.length < system.size - system.faults"]
+      ["proposals.length < chosen.length", "!system.isQuorum(proposals.map((it) => it.proposer))"]
     ],
     explanation:
-      "A node replies as soon as it has n - f chosen proposals. The remaining agreements can " +
+      "A node replies as soon as it has a quorum of chosen proposals. Other agreements can " +
       "choose further proposals, and nodes see them decide in different orders, so a node must " +
       "wait for every agreement."
   }
