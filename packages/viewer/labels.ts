@@ -33,6 +33,13 @@ export const formatMessageValue = ({ events }: Run, { sent, arrived }: Message) 
   return text.length > CHARS_MAX ? `${text.slice(0, CHARS_MAX - 1)}…` : text
 }
 
+/** Starts with the instance's key if the message belongs to a subprotocol. */
+const formatLabel = (run: Run, message: Message): string | undefined => {
+  const { key } = run.events[message.sent] as EventOf<"sent">
+  const value = formatMessageValue(run, message)
+  return key === undefined ? value : `[${key}] ${value ?? ""}`.trimEnd()
+}
+
 /** Omits the name of a message's only field. */
 const formatFields = (content: Json): string => {
   const fields = Object.entries(content as object)
@@ -54,7 +61,7 @@ export const placeLabels = (
   const labels: Array<Label> = []
   const rank = ({ from }: Message): number => (run.byzantine.has(from) ? 0 : 1)
   for (const message of messages.toSorted((a, b) => rank(a) - rank(b))) {
-    const [text, line] = [formatMessageValue(run, message), lineOf(message)]
+    const [text, line] = [formatLabel(run, message), lineOf(message)]
     if (text === undefined || line === undefined || message.arrived === undefined) continue
     const { x1, y1, x2, y2 } = line
     const label = POSITIONS.map((at) => ({

@@ -261,7 +261,8 @@ describe("the playground", () => {
 
   it("labels the instances of subprotocols with their keys", async () => {
     const page = await openPlayground(`${host.url}playground.html?example=common-subset`)
-    expect(await readDiagram(page)).toMatch(/rbc\.echo\[proposer=2\]/i)
+    expect(await readDiagram(page)).toContain("[proposer=2] root: ")
+    await getDiagram(page).getByRole("button", { name: "rbc.Echo" }).waitFor()
     await page.locator("[name=runs]").fill("2")
     expect(await press(page, "#simulate")).toMatch(/^passed: 2 runs passed/)
   })
