@@ -37,12 +37,12 @@ interface SubprotocolOptions<Call, Fields, Replaced, Outer> {
 
 /**
  * Prepares a protocol to run inside another protocol, its *parent*. List the result in the parent's
- * `subprotocols`. The parent's handlers then give an instance its input with `start.NAME(key, input)`,
- * and read its output with `outputs.NAME(key)` or in a handler called `NAME`.
+ * `subprotocols`. The parent's handlers then give an instance its input with `start.NAME(key,
+ * input)`, and read its output with `outputs.NAME(key)` or in a handler called `NAME`.
  *
  * Each instance behaves like a new group that receives one call. It has its own state, timers,
- * certificates and coins, and takes part in the protocol even before it has an input. It is durable,
- * and is discarded when the parent's call or index finishes.
+ * certificates and coins, and takes part in the protocol even before it has an input. It is
+ * durable, and is discarded when the parent's call or index finishes.
  *
  * The parent's definition is invalid if the protocol has a state machine, `deliver`, `lookup`, a
  * signed request, or a lane that sets `manualWatermark` or `grows`. Its handlers must not return an

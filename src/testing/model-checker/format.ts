@@ -87,7 +87,8 @@ export class TraceFormatter {
       }
       case "phase": {
         const { lane, index, method, body } = event.message
-        return `${this.formatMessage(method, body, event.message)} (${this.formatInstance(lane, index)})`
+        const text = this.formatMessage(method, body, event.message)
+        return `${text} (${this.formatInstance(lane, index)})`
       }
     }
   }

@@ -40,7 +40,8 @@ export const listMulticasts = (
     const isRequest = message === "request"
     const multicast = multicasts.get(key) ?? { from, instance, isRequest, receivers: new Map() }
     multicasts.set(key, multicast)
-    const value = `${names.get(method)}${event.key === undefined ? "" : `[${event.key}]`} ${formatShort(content)}`
+    const child = event.key === undefined ? "" : `[${event.key}]`
+    const value = `${names.get(method)}${child} ${formatShort(content)}`
     multicast.receivers.set(value, (multicast.receivers.get(value) ?? new Set()).add(at))
   }
   return [...multicasts.values()]

@@ -3,8 +3,8 @@
  *
  * Each instance of the child behaves like a new group that receives exactly one call. This module
  * gives a handler the context that it would have there, and translates its directives into the
- * parent's. The call's request and reply are *local* messages, which a node sends only to itself, so
- * the engine makes them durable and runs handlers for them.
+ * parent's. The call's request and reply are *local* messages, which a node sends only to itself,
+ * so the engine makes them durable and runs handlers for them.
  */
 import type { NodeId } from "../../../base/NodeId.ts"
 import { decodeLane } from "../../../wire/messages/laneKey.ts"
@@ -52,7 +52,9 @@ export const withStartField = (spec: ProtocolSpec): ProtocolSpec => {
   return { ...spec, stateful: { ...spec.stateful, volatile: withField } }
 }
 
-/** Returns the rules that must precede all others, so that `onStart` runs first in each instance. */
+/**
+ * Returns the rules that must precede all others, so that `onStart` runs first in each instance.
+ */
 export const makeStartRules = (child: Child): ReadonlyArray<HandlerFunction> => {
   const { onStart } = child.spec.stateful ?? {}
   if (onStart === undefined) return []

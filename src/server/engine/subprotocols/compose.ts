@@ -1,9 +1,10 @@
 /**
- * Merges a protocol and its subprotocols into one `ProtocolSpec`. Start reading this directory here.
+ * Merges a protocol and its subprotocols into one `ProtocolSpec`. Start reading this directory
+ * here.
  *
- * The child's phases, timers, state and requirements become the parent's, under qualified names such
- * as `rbc.echo`. The result can itself be a child. The engine, the simulator and the model checker
- * see an ordinary protocol, some of whose phases are marked as `nested`.
+ * The child's phases, timers, state and requirements become the parent's, under qualified names
+ * such as `rbc.echo`. The result can itself be a child. The engine, the simulator and the model
+ * checker see an ordinary protocol, some of whose phases are marked as `nested`.
  *
  * - embedding.ts gives each message of each instance its own position.
  * - child.ts runs the child's handlers.
@@ -208,7 +209,9 @@ const makeNesting = ({ name, spec, embedding }: Child, phase?: MethodSpec): Nest
 
 const inLane = ({ embedding: { lane } }: Child) => lane !== undefined && { lane }
 
-/** Returns the local phase whose message is the child's output, and whose handler is the parent's. */
+/**
+ * Returns the local phase whose message is the child's output, and whose handler is the parent's.
+ */
 const makeOutputPhase = (parent: ProtocolSpec, child: Child, rules: Rules = []): MethodSpec => {
   const { name, entry, embedding } = child
   const each = [rules].flat().map(
@@ -340,7 +343,7 @@ const mergeRequirements = (
 ): Requirements => {
   if (a.faults !== undefined && b.faults !== undefined && a.faults !== b.faults)
     throw new ProtocolDefinitionError(
-      `subprotocol "${name}" requires ${b.faults} faults, but its parent requires ${a.faults} faults`
+      `subprotocol "${name}" requires ${b.faults} faults, but its parent requires ${a.faults}`
     )
   return {
     ...a,

@@ -184,7 +184,9 @@ export class Embedding {
     return { ...proof, ...this.toParent(at, proof), lane: encodeLane(at.lane), method }
   }
 
-  /** Reverses {@link toParentProof}. Returns `undefined` unless the child at `at` made the proof. */
+  /**
+   * Reverses {@link toParentProof}. Returns `undefined` unless the child at `at` made the proof.
+   */
   toChildProof<P extends Signed>(at: Position, proof: P | undefined): P | undefined {
     const phase = proof && this.byEmbeddedId.get(proof.method)
     if (proof === undefined || phase === undefined) return undefined

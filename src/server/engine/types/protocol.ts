@@ -577,9 +577,9 @@ export interface Declarations<
    */
   readonly requires?: Requirements
   /**
-   * The protocol's own quorums, such as `{ large: ({ n, f }) => n - f }`. Their names are valid keys
-   * of `agreed` and `heard`, and handlers read them from `quorums`. A rule of the same name in the
-   * group file replaces the declared size. In a subprotocol, that name is `SUBPROTOCOL.NAME`.
+   * The protocol's own quorums, such as `{ large: ({ n, f }) => n - f }`. Their names are valid
+   * keys of `agreed` and `heard`, and handlers read them from `quorums`. A rule of the same name in
+   * the group file replaces the declared size. In a subprotocol, that name is `SUBPROTOCOL.NAME`.
    */
   readonly quorums?: { readonly [Name in N]: QuorumSize }
   /**

@@ -121,9 +121,10 @@ export const planForward = (
     )
   }
   if (!(Number.isInteger(round) && round >= 0 && round < method.rounds)) {
+    const { keys = 1 } = nested ?? {}
     throw new InvalidStepError(
-      `forwarded to ${name} with invalid round ${nested ? Math.floor(round / nested.keys) : round}: ` +
-        `expected an integer from 0 to ${Math.floor(method.rounds / (nested?.keys ?? 1)) - 1}`
+      `forwarded to ${name} with invalid round ${nested ? Math.floor(round / keys) : round}: ` +
+        `expected an integer from 0 to ${Math.floor(method.rounds / keys) - 1}`
     )
   }
   const { isValid } = phaseSpec

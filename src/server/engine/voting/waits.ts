@@ -195,7 +195,9 @@ export class WaitingRules<
     }
   }
 
-  /** Records that the running handler depends on a field for which {@link markChanged} is called. */
+  /**
+   * Records that the running handler depends on a field for which {@link markChanged} is called.
+   */
   trackRead(field: string): void {
     this.currentReads.bits |= this.getFieldMask(field)
   }
