@@ -104,7 +104,8 @@ it.effect("Simulation.measure passes f, quorums and weights to the handlers", ()
     const seen = new Set<string>()
     const protocol = ReliableBroadcast.protocol({
       broadcast: ({ system, reply }) => {
-        seen.add(`${system.faults} ${system.named("large").sizeMin} ${system.totalWeight}`)
+        const large = system.named("large", system.quorum)
+        seen.add(`${system.faults} ${large.sizeMin} ${system.totalWeight}`)
         return reply({})
       },
       echo: () => [],

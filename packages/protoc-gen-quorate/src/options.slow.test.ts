@@ -234,8 +234,8 @@ describe("protoc-gen-quorate rejects invalid options", () => {
     })
   }
   it("reports the errors of several files together", () => {
-    const lines = [0, 3].map((i) => `${path(i)}:${CASES[i]!.expected[0]}`)
-    assert.equal(getRejection(request(path(0), path(3))), lines.join("\n"))
+    const lines = [0, 2].map((i) => `${path(i)}:${CASES[i]!.expected[0]}`)
+    assert.equal(getRejection(request(path(0), path(2))), lines.join("\n"))
   })
   it("rejects the CommonJS import style", () => {
     const asked = makeRequest(set, [path(0)], "target=js,js_import_style=legacy_commonjs")

@@ -267,6 +267,6 @@ it("P15: a handler that forwards to itself endlessly poisons only its own instan
 
 it("an unknown quorum name is rejected at startup", () => {
   expect(() => makeGroup({ agreed: { oneCorect: inView } })).toThrow(
-    /unknown quorum "oneCorect" in \S+; expected quorum, oneCorrect, blocking, all/
+    /unknown quorum "oneCorect" in \S+; expected one of quorum, oneCorrect, blocking, all/
   )
 })
