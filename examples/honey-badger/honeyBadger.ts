@@ -66,7 +66,7 @@ export const honeyBadger = <App, Op extends DescMessage, Res extends DescMessage
     {
       subprotocols: { acs },
       state: () => ({ compacted: 0 }),
-      volatile: (): { offered: Batches.Offered } => ({ offered: undefined }),
+      volatile: checkpoints.volatile,
       record: RecordSchema,
       lanes: {
         epochs: { window: 2 * checkpointInterval, manualWatermark: true },

@@ -19,7 +19,7 @@ import * as Views from "./views.ts"
 interface Declared {
   readonly state: Chain.State
   /** `timing` is the view for which the timeout is running, or 0 if the node is idle. */
-  readonly volatile: { timing: number; offered: Batches.Offered }
+  readonly volatile: { timing: number } & ReturnType<typeof checkpoints.volatile>
   readonly quorums: "mini" | "large"
   readonly timers: "timeout" | "catchUp"
   readonly lanes: "views" | "checkpoints"
@@ -138,7 +138,7 @@ export const minimmit = <App, Op extends DescMessage, Res extends DescMessage>(
       quorums: { mini: ({ f }) => 2 * f + 1, large: ({ n, f }) => n - f },
       intersecting: [["mini", "large"]],
       state: Chain.initialState,
-      volatile: (): Declared["volatile"] => ({ timing: 0, offered: undefined }),
+      volatile: (): Declared["volatile"] => ({ timing: 0, ...checkpoints.volatile() }),
       record: RecordSchema,
       evolve: Chain.evolve,
       lanes: {

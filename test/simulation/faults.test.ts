@@ -316,7 +316,9 @@ describe("a simulated group", () => {
   })
 
   it("rejects lanes without durability, because a restarted node could equivocate", () => {
-    expect(() => simulate({ ...PAXOS, durable: false, seed: 1 })).toThrow(/paxos.* has lanes/)
+    expect(() => simulate({ ...PAXOS, durable: false, seed: 1 })).toThrow(
+      /paxos.* requires a durable group/
+    )
   })
 
   it.each([

@@ -68,7 +68,7 @@ it.effect("the model checker finds a violation only if the Byzantine node is too
 )
 
 it.effect.each([
-  [{ weights: [2, 1, 1, 1] }, "Heterogeneous Paxos does not support weights"],
+  [{ weights: [2, 1, 1, 1] }, "HetPaxos does not support weights"],
   [{ weights: [2, 1, 1] }, "invalid weights [2, 1, 1]"],
   [{ weights: [2, 1, 1, 1], learners, agree }, "cannot have `weights`"]
 ] as const)("a simulation of Heterogeneous Paxos rejects %j", ([group, message]) =>

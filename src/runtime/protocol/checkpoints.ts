@@ -1,5 +1,5 @@
 /** Checkpoints, garbage collection and state transfer for Byzantine protocols. */
-import type { Directive } from "../../server/engine/types/directive.ts"
+import type { Directive, Step } from "../../server/engine/types/directive.ts"
 import type { Snapshot, SnapshotMetadata } from "../../server/engine/types/snapshot.ts"
 import type { ReadOnly } from "./stateful.ts"
 
@@ -33,7 +33,7 @@ interface CheckpointContext {
 const CATCH_UP_MS = 250
 
 /** The latest snapshot that a correct node has announced, and the nodes that hold it. */
-export type Offered = (SnapshotMetadata & { from: Array<number> }) | undefined
+type Offered = (SnapshotMetadata & { from: Array<number> }) | undefined
 
 type Announcement = Parameters<CheckpointContext["forward"]["checkpoint"]>[0]
 
@@ -54,44 +54,80 @@ interface Votes {
 }
 
 /**
+ * The declarations and handlers that {@link makeCheckpoints} returns.
+ *
+ * @typeParam Lane the name of the state machine's lane
+ */
+export interface Checkpoints<Lane extends string> {
+  /** Returns the fields to include in the protocol's `volatile` state. */
+  readonly volatile: () => { offered: Offered }
+  /** The hooks to spread into the protocol's declarations. */
+  readonly hooks: {
+    /** Announces this node's snapshot. */
+    readonly onSnapshotTaken: (context: CheckpointContext & SnapshotMetadata) => Step
+    /** Discards the indexes that a fetched snapshot covers, and announces that snapshot. */
+    readonly onSnapshotInstalled: (context: Context<Lane> & { readonly index: number }) => Step
+  }
+  /** The timer `catchUp`, which fetches a snapshot once the node has stopped making progress. */
+  readonly catchUp: (context: Context<Lane>, applied: number) => Step
+  /** The handler of the phase `Checkpoint`. */
+  readonly phase: {
+    /** The phase's lane. */
+    readonly lane: "checkpoints"
+    /** Returns the lane's only index. */
+    readonly index: () => number
+    /** Returns the index of the announced snapshot. */
+    readonly round: (announcement: Announcement) => number
+    /** The quorum functions. */
+    readonly agreed: {
+      /** Notes a snapshot that a correct node holds. */
+      readonly oneCorrect: (context: Context<Lane> & { readonly votes: Votes }) => Step
+      /** Discards the indexes that a stable checkpoint covers. */
+      readonly quorum: (context: Context<Lane> & { readonly round: number }) => Step
+    }
+  }
+}
+
+/**
  * Returns the handlers with which a protocol discards old indexes once a quorum has a snapshot, and
  * with which a lagging node fetches that snapshot. The protocol passes `snapshot: true` to `apply`
  * at the same indexes on every node, and declares:
- * - the `hooks`, and `catchUp` as a timer
- * - `phase` as the handler of a phase `Checkpoint`, with the fields `slot`, `digest` and `length`
- * - the lane `checkpoints: { rounds: "latest" }`, and a volatile field `offered` ({@link Offered})
+ * - the members of the result
+ * - a phase `Checkpoint`, whose message has the fields `slot`, `digest` and `length`
+ * - the lane `checkpoints: { rounds: "latest" }`
  * - a record and a state field `compacted`, whose reducer discards everything up to that index
  *
  * @param lane the state machine's lane, which must set `manualWatermark`
  * @source Castro and Liskov, Practical Byzantine Fault Tolerance, OSDI 1999, section 4.3
  */
-export const makeCheckpoints = <Lane extends string>(lane: Lane) => {
+export const makeCheckpoints = <Lane extends string>(lane: Lane): Checkpoints<Lane> => {
   /** Discards the indexes up to `index`. The node must keep everything above the low watermark. */
   const compact = ({ persist, setLowWatermark }: Context<Lane>, index: number) => [
     persist.compacted(index),
     setLowWatermark(lane, index + 1)
   ]
   return {
+    volatile: () => ({ offered: undefined }),
     hooks: {
-      onSnapshotTaken: ({ index, digest, length, forward }: CheckpointContext & SnapshotMetadata) =>
+      onSnapshotTaken: ({ index, digest, length, forward }) =>
         forward.checkpoint({ slot: index, digest, length }),
-      onSnapshotInstalled: (context: Context<Lane> & { readonly index: number }) => [
+      onSnapshotInstalled: (context) => [
         ...compact(context, context.index),
         ...announceCheckpoint(context)
       ]
     },
-    catchUp: ({ state: { offered }, lanes, fetch, setTimer }: Context<Lane>, before: number) => {
+    catchUp: ({ state: { offered }, lanes, fetch, setTimer }, before) => {
       const { applied } = lanes[lane]
       if (offered === undefined || offered.index <= applied) return []
       const again = setTimer("catchUp", CATCH_UP_MS, applied)
       return applied === before ? [again, fetch(offered)] : again
     },
     phase: {
-      lane: "checkpoints" as const,
+      lane: "checkpoints",
       index: () => 1,
-      round: ({ slot }: Announcement) => slot,
+      round: ({ slot }) => slot,
       agreed: {
-        oneCorrect: (context: Context<Lane> & { readonly votes: Votes }) => {
+        oneCorrect: (context) => {
           const { votes, state, lanes, update, setTimer } = context
           const { slot: index, digest, length } = votes.value
           const { applied } = lanes[lane]
@@ -101,7 +137,7 @@ export const makeCheckpoints = <Lane extends string>(lane: Lane) => {
           const offered = update.offered({ index, digest, length, from })
           return known > applied ? offered : [offered, setTimer("catchUp", CATCH_UP_MS, applied)]
         },
-        quorum: (context: Context<Lane> & { readonly round: number }) => {
+        quorum: (context) => {
           const { round: index, state, lanes, wait } = context
           if (index > lanes[lane].applied) return wait
           return index > state.compacted ? compact(context, index) : []

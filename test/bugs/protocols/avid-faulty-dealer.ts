@@ -34,7 +34,7 @@ export const suite = defineSuite(
       source: "Cachin and Tessaro, 2005, the rule for echo messages",
       edits: {
         [AVID]: [
-          ["agreed: ({ votes, system,", "agreed: { oneCorrect: ({ votes, system,"],
+          ["agreed: ({ votes, forward,", "agreed: { oneCorrect: ({ votes, forward,"],
           ['ignore("inconsistent fragments")', 'ignore("inconsistent fragments") }']
         ]
       },

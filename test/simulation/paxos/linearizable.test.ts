@@ -59,7 +59,7 @@ it("the store rejects flexible quorums that do not intersect", () => {
   const options = { group: { ...flexible, quorums: few }, runs: 1, clients: [client("a")] }
   assert.throws(
     () => Effect.runSync(Simulation.check(ReplicatedStore, options)),
-    /^invalid quorums: the "elect" quorum .* do not intersect; /
+    /^invalid group: the "elect" quorum .* do not intersect; /
   )
 })
 
