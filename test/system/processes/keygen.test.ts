@@ -15,7 +15,8 @@ import { afterAll, beforeEach, describe, expect, it } from "vitest"
 import { toHex } from "../../../src/base/bytes.ts"
 import { generateKey, parseSigner } from "../../../src/platform-node/keys/nodeKeys.ts"
 import { type Group, GroupConfigError, parseGroup } from "../../../src/runtime/group/Group.ts"
-import { runKeygen } from "../../support/cli.ts"
+import { ROOT } from "../../repository/sources.ts"
+import { runKeygen, runQuorate } from "../../support/cli.ts"
 import { execute, getProgramArgs, Program } from "../../support/processes/program.ts"
 
 const root = mkdtempSync(join(tmpdir(), "quorate-keygen-"))
@@ -311,5 +312,42 @@ describe("the quorate executable", () => {
     const unknown = await new Program(process.execPath, [...MAIN, "sing"]).ended
     const stderr = 'Unknown subcommand "sing" for "quorate"; try --help\n'
     expect(unknown).toMatchObject({ code: 2, stdout: "", stderr })
+  })
+})
+
+describe("quorate keygen --protocol", () => {
+  const MINIMMIT = "examples/minimmit/counter.ts"
+  const derive = (protocol: string, ...more: ReadonlyArray<string>) =>
+    runQuorate([
+      "keygen",
+      "--group",
+      "demo",
+      "--protocol",
+      join(ROOT, protocol),
+      "--out",
+      out,
+      ...more
+    ])
+
+  it.each([
+    [MINIMMIT, [], { size: 6, faults: 1, durable: true, hasCoins: false }],
+    [MINIMMIT, ["--nodes", "10"], { size: 10, faults: 1, durable: true, hasCoins: false }],
+    [MINIMMIT, ["--f", "2"], { size: 11, faults: 2, durable: true, hasCoins: false }],
+    ["apps/blocks/index.ts#CoinNode", [], { size: 4, faults: 1, durable: false, hasCoins: true }]
+  ])("derives the group of %s with %j", async (protocol, flags, expected) => {
+    expect(await derive(protocol, ...flags)).toMatchObject({ code: 0 })
+    const { system, durable, thresholdKeys } = readGroup(out)
+    expect({ ...system, durable, hasCoins: thresholdKeys !== undefined }).toMatchObject(expected)
+  })
+
+  it.each([
+    [MINIMMIT, ["--nodes", "4"], "needs 6 nodes for f = 1, but the group has 4"],
+    [MINIMMIT, ["--faults", "crash"], "is designed for byzantine faults"],
+    ["apps/blocks/index.ts", [], "index.ts#AvidNode or"],
+    ["apps/blocks/merkle.ts", [], "exports no protocol"]
+  ])("rejects %s with %j, and writes nothing", async (protocol, flags, problem) => {
+    const stderr = expect.stringContaining(problem)
+    expect(await derive(protocol, ...flags)).toMatchObject({ code: 1, stderr })
+    expect(existsSync(out)).toBe(false)
   })
 })

@@ -101,7 +101,7 @@ it("quorate-kv reports a group that is not durable", async () => {
   const line = await getRejection(KV, paxosArgs("data"), folder)
   assert.match(
     line,
-    /^node 1 of group "demo": paxos\.v1\.\w+ declares lanes, .*; set "durable": true/
+    /^node 1 of group "demo": paxos\.v1\.\w+ requires a durable group; set "durable": true/
   )
 })
 
