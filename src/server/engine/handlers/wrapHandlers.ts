@@ -122,7 +122,10 @@ const views = new WeakMap<object, object>()
 const toReadOnly = (value: unknown): unknown => {
   if (typeof value !== "object" || value === null || ArrayBuffer.isView(value)) return value
   let view = views.get(value)
-  if (view === undefined) views.set(value, (view = new Proxy(value, READ_ONLY)))
+  if (view !== undefined) return view
+  view = new Proxy(value, READ_ONLY)
+  // A handler may store a view with `update`, which must not add a layer each time.
+  views.set(value, view).set(view, view)
   return view
 }
 

@@ -5,6 +5,7 @@ import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
 import { makeQuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import { encodeLane } from "../../../wire/messages/laneKey.ts"
 import { getMethodId } from "../../../wire/messages/message.ts"
+import { withMutationCheck } from "../handlers/wrapHandlers.ts"
 import type { HandlerFunction, ProtocolSpec, StatefulSpec } from "../types/protocol.ts"
 import { isReferable } from "../types/protocol.ts"
 import { compose, type SubprotocolSpec } from "./compose.ts"
@@ -93,6 +94,22 @@ describe("an instance of a subprotocol", () => {
       expect(nodes.answers()).toEqual(['1: [{"sum":3,"count":2},{"sum":30,"count":2}]'])
     }
   )
+
+  it("keeps its volatile state cheap to read under the mutation check", () => {
+    const seen = new Set<unknown>()
+    const stateful = {
+      ...ticker.stateful,
+      volatile: () => ({ count: 0, constant: {} }),
+      onTurnEnd: ({ state }: any) => {
+        seen.add(state.constant)
+        return []
+      }
+    }
+    const parent = makeParent({ spec: { ...ticker, stateful }, key: { slot: 2 } }, startTickers)
+    tick(run(withMutationCheck(parent)), 20)
+    // Views of views would be a new object after each of the 40 updates.
+    expect(seen.size).toBeLessThanOrEqual(8)
+  })
 
   it("is discarded with its parent's call", () => {
     const nodes = run(makeParent(tickers, startTickers, replyWithBoth))
