@@ -118,7 +118,7 @@ calls. In a Byzantine group, add a separate key to "operators" in the group file
 
 --protocol imports a module that exports a protocol, and chooses the fault model, f, durability
 and threshold keys that the protocol requires. By default, the group is the smallest that
-tolerates a fault. With --from, it checks that file instead.
+tolerates a fault. With --from, it checks that file instead, and adds keys if it has none.
 
 --from adds keys to a group file that has none. If that file already sets "clients", no client
 key is generated. With --replace, the command instead writes the next epoch's group file, in which
@@ -178,7 +178,10 @@ const createGroupFor = (given: Options, spec: ProtocolSpec): Output | Promise<Ou
   const options = { ...given, protocol: undefined, "threshold-keys": isDealing }
   if (options.replace !== undefined)
     throw new UsageError("--replace cannot be combined with --protocol")
-  if (options.from !== undefined) return createGroup(options, spec)
+  if (options.from !== undefined) {
+    const isFinished = !given["threshold-keys"] && hasNodeKeys(readGroupFile(options.from))
+    return isFinished ? checkFile(options.from, spec) : createGroup(options, spec)
+  }
   if (options.group === undefined) throw new UsageError("--protocol requires --group or --from")
   const chosen = {
     model: options.faults as FaultModel | undefined,
@@ -188,6 +191,14 @@ const createGroupFor = (given: Options, spec: ProtocolSpec): Output | Promise<Ou
   const { model, nodes, f } = deriveGroup(spec, chosen, "byzantine")
   const durable = options.durable || requiresDisk(spec)
   return createGroup({ ...options, faults: model, nodes, f, durable }, spec)
+}
+
+const checkFile = (file: string, spec: ProtocolSpec): Output => {
+  const group = parseOrThrow(readGroupFile(file), file)
+  checkRequirements(spec, group)
+  if (findThresholdPhase([spec]) !== undefined && group.thresholdKeys === undefined)
+    throw new CommandError(`${spec.name} requires threshold keys; add --threshold-keys`)
+  return { stdout: `${file} meets the requirements of ${spec.name}\n` }
 }
 
 const checkRequirements = (spec: ProtocolSpec, { system, durable }: ParsedGroup): void => {

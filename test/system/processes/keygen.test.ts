@@ -340,6 +340,14 @@ describe("quorate keygen --protocol", () => {
     expect({ ...system, durable, hasCoins: thresholdKeys !== undefined }).toMatchObject(expected)
   })
 
+  it("only checks a group file that already has keys", async () => {
+    await derive(MINIMMIT)
+    const check = (protocol: string) =>
+      runQuorate(["keygen", "--protocol", join(ROOT, protocol), "--from", join(out, "group.json")])
+    expect((await check(MINIMMIT)).stdout).toContain("meets the requirements")
+    expect((await check("apps/blocks/coin.ts")).stderr).toContain("requires threshold keys")
+  })
+
   it.each([
     [MINIMMIT, ["--nodes", "4"], "needs 6 nodes for f = 1, but the group has 4"],
     [MINIMMIT, ["--faults", "crash"], "is designed for byzantine faults"],
