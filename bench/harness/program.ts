@@ -20,7 +20,10 @@ export interface Program<Self> {
   /** The generated service class. */
   readonly service: ServiceKey<Self, any>
   readonly protocol: BySettings<Protocol<Self, never>>
-  /** The group's fault model. Defaults to the model that the protocol requires, or else crash. */
+  /**
+   * The group's fault model. Required if `protocol` is a function. Defaults to the model that the
+   * protocol requires, or else crash.
+   */
   readonly faults?: FaultModel
   /** Whether nodes use a write-ahead log. Defaults to true. */
   readonly durable?: boolean
@@ -42,6 +45,8 @@ const resolveSetting = <A extends object>(given: BySettings<A>, settings: Settin
 
 export const makeBench = <Self>(description: string, program: Program<Self>): ClusterBench => {
   const { service, protocol, durable = true, call, attack, setup = Effect.void } = program
+  if (typeof protocol === "function" && program.faults === undefined)
+    throw new Error(`missing "faults" in ${description}, whose protocol depends on the settings`)
   const smallest = deriveGroup(typeof protocol === "function" ? {} : protocol.spec, {
     model: program.faults
   })

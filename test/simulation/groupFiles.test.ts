@@ -7,6 +7,7 @@ import { simulate, toSimulateOptions } from "#internal/testing"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { RegisterNode } from "../../examples/register/node.ts"
 import { GROUP_FILES } from "../../tools/sim/groupFiles.ts"
+import { makeFaultFreeRun, RUNS } from "../../tools/sim/protocols.ts"
 import { runSeeds } from "../../tools/sim/seeds.ts"
 import { PATHS, readSource } from "../repository/sources.ts"
 import { scaleSeeds } from "../support/seeds.ts"
@@ -79,6 +80,14 @@ describe("the `group` option of Simulation", () => {
     expect(() => simulate({ ...optionsOf({ group, epochs: 2 }), seed: 1 })).toThrow(
       /^invalid epochs 2: /
     )
+  })
+
+  it("rejects membership changes if a declared quorum could lack the state", () => {
+    const { spec } = RUNS["paxos"]!
+    const quorums = { elect: ({ n }: { n: number }) => n, accept: () => 1 }
+    const flexible = { ...spec, stateful: { ...spec.stateful, quorums } }
+    const options = { ...makeFaultFreeRun("paxos", 1), spec: flexible, epochs: 2 }
+    expect(() => simulate(options)).toThrow(/^invalid epochs 2: .* without the state/)
   })
 
   it("rejects membership changes that a node would reject, with the same error", () => {

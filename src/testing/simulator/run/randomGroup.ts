@@ -22,6 +22,7 @@ import {
   deriveGroup,
   requiresDisk,
   validateGroup,
+  validateHandover,
   validateReconfigurable
 } from "../../../runtime/group/requirements.ts"
 import { inheritsState, type ProtocolSpec } from "../../../server/engine/types/protocol.ts"
@@ -99,7 +100,9 @@ export const checkOptions = (options: SimulateOptions): void => {
       `invalid epochs ${epochs}: a group file fixes the members; use "nodes" instead of "group"`
     )
   if (options.recovery !== undefined) checkRecovery(options.recovery, choices)
-  buildInitialSystem(options, nodes)
+  const system = buildInitialSystem(options, nodes)
+  const unsafe = epochs > 1 && inheritsState([spec]) && validateHandover([spec], system, system)
+  if (unsafe) throw new RangeError(`invalid epochs ${epochs}: ${unsafe.reason}; ${unsafe.hint}`)
 }
 
 const checkRecovery = (bound: RecoveryBound, choices: SimulateOptions["choices"]): void => {
