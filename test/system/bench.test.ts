@@ -199,7 +199,7 @@ describe("npm run bench", () => {
       ["pbft", "--hosts", "namespaces", "--sites", "bench/world.json"],
       "--hosts cannot be combined"
     ],
-    [["bench/harness/usage.ts"], "missing service, protocol, faults, call"],
+    [["bench/harness/usage.ts"], "missing service, protocol, call"],
     [["engine", "--speed", "9"], "unknown option '--speed'"]
   ])("rejects the arguments %j with an explanation", async (args, message) => {
     await expect(readCommand(args)).rejects.toThrow(message)
