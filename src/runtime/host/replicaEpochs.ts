@@ -511,7 +511,7 @@ export class ReplicaEpochs implements Reconfigurator {
     else member.onHalt?.(failure)
   }
 
-  /** Logs a line that the rate limit must not drop: possible data loss, or a step of a change. */
+  /** Logs a warning without a rate limit, for possible data loss or reconfiguration progress. */
   private warn(line: string, reason: "epoch" | "epoch_progress" = "epoch"): void {
     const { parts, group, self } = this
     const annotations = { reason, group: group.name, node: self }

@@ -156,7 +156,10 @@ export class Embedding {
     return { lane, index: (round % this.window) + 1, round: Math.floor(round / this.span) }
   }
 
-  /** Converts a child's own position, given any position `at` in the same instance. */
+  /**
+   * Converts an index and round of the child into a position in the parent.
+   * @param at a position in the parent that identifies the child's instance
+   */
   toParent(at: Position, { index, round }: Omit<Position, "lane">): Position {
     const key = (at.round % this.span) - (at.round % this.window)
     return { lane: at.lane, index: at.index, round: round * this.span + key + index - 1 }

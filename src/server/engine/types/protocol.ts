@@ -267,7 +267,7 @@ export interface Nesting {
   readonly isLocal: boolean
   /** See {@link locate}. */
   readonly locate: (message: object, at: Position) => Position
-  /** Returns the keys that are valid in a group of this size. */
+  /** Returns the encoded keys of all instances that can exist in a group with `size` members. */
   readonly listKeys: (size: number) => ReadonlyArray<number>
   /** Returns the fields of the key at a position, such as `["epoch=7", "proposer=2"]`. */
   readonly formatKey: (at: Omit<Position, "lane">, system: QuorumSystem) => ReadonlyArray<string>
