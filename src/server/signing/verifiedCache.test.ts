@@ -1,3 +1,4 @@
+import { execFileSync } from "node:child_process"
 import { expect, it } from "vitest"
 import { VerifiedCache } from "./verifiedCache.ts"
 
@@ -38,4 +39,18 @@ it("VerifiedCache retains no view of the frame that contained a signature", () =
   })
   frame.fill(0)
   expect(known.has(job(1))).toBe(true)
+})
+
+it("VerifiedCache occupies no more memory than its limit", () => {
+  const script = `
+    import { randomBytes } from "node:crypto"
+    import { memoryUsage as usage } from "node:process"
+    import { VerifiedCache } from "${new URL("verifiedCache.ts", import.meta.url)}"
+    const measure = () => (gc(), gc(), usage().heapUsed + usage().arrayBuffers)
+    const [cache, before] = [new VerifiedCache(612 * 20_000), measure()]
+    for (let n = 0; n < 20_000; n++)
+      cache.add({ key: randomBytes(32), message: randomBytes(100), signature: randomBytes(64) })
+    console.log((measure() - before) / cache.bytesMax)`
+  const share = execFileSync(process.execPath, ["--expose-gc", "--input-type=module", "-e", script])
+  expect(Number(share)).toBeLessThan(1)
 })

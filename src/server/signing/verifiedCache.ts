@@ -4,12 +4,12 @@
  * Invariant: entries are copies. A view would pin the whole frame or slab that it came from, so a
  * Byzantine sender could make each small entry retain a message of the maximum size.
  */
-import { bytesEqual } from "../../base/bytes.ts"
+import { bytesEqual, concatBytes } from "../../base/bytes.ts"
 import type { VerifyJob } from "../../base/ports.ts"
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
 import { type Keyring, ownsSession, type SigningScope } from "../../wire/signedBytes.ts"
 
-/** The estimated memory overhead of an entry, in addition to the signed bytes. */
+/** An upper bound on the memory that an entry occupies in addition to its message. */
 const ENTRY_BYTES = 512
 
 /**
@@ -21,8 +21,8 @@ const ENTRY_BYTES = 512
  * root, so a single entry serves all of the batch's messages.
  */
 export class VerifiedCache {
-  private newer = new Map<number, VerifyJob>()
-  private older = new Map<number, VerifyJob>()
+  private newer = new Map<number, Entry>()
+  private older = new Map<number, Entry>()
   /** The memory that the newer generation occupies. */
   private bytes = 0
   private readonly bytesMax: number
@@ -34,7 +34,7 @@ export class VerifiedCache {
   has(job: VerifyJob): boolean {
     const cacheKey = toCacheKey(job.signature)
     const known = this.newer.get(cacheKey) ?? this.older.get(cacheKey)
-    return known !== undefined && isSameJob(known, job)
+    return known !== undefined && isSameJob(toJob(known), job)
   }
 
   add({ key, message, signature }: VerifyJob): void {
@@ -46,13 +46,26 @@ export class VerifiedCache {
       this.bytes = 0
     }
     this.newer.set(toCacheKey(signature), {
-      key: new Uint8Array(key),
-      message: new Uint8Array(message),
-      signature: new Uint8Array(signature)
+      bytes: concatBytes(signature, key, message),
+      keyAt: signature.length,
+      messageAt: signature.length + key.length
     })
     this.bytes += bytes
   }
 }
+
+/** A job in a single array, because each array costs about 200 bytes besides its contents. */
+interface Entry {
+  readonly bytes: Uint8Array
+  readonly keyAt: number
+  readonly messageAt: number
+}
+
+const toJob = ({ bytes, keyAt, messageAt }: Entry): VerifyJob => ({
+  signature: bytes.subarray(0, keyAt),
+  key: bytes.subarray(keyAt, messageAt),
+  message: bytes.subarray(messageAt)
+})
 
 export const isSameJob = (a: VerifyJob, b: VerifyJob): boolean =>
   bytesEqual(a.signature, b.signature) &&
