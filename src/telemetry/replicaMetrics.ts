@@ -13,12 +13,17 @@ import type { NodeId } from "../base/NodeId.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { Input } from "../server/engine/types/input.ts"
 import type { Output } from "../server/engine/types/output.ts"
-import type { ProtocolSpec } from "../server/engine/types/protocol.ts"
+import {
+  getPhaseSpec,
+  type MethodSpec,
+  type ProtocolSpec
+} from "../server/engine/types/protocol.ts"
 import type { LaneKey } from "../wire/messages/laneKey.ts"
 import {
   getMethodId,
   type MethodId,
   type PeerMessage,
+  type PhaseMessage,
   type Reply
 } from "../wire/messages/message.ts"
 import type { FsyncTimer } from "./diskLatency.ts"
@@ -41,12 +46,17 @@ class MethodStats {
   logged = 0
   sent = 0
   readonly latencySec = new Histogram()
+  /** Present for a phase of a subprotocol, whose messages are counted by their instance's key. */
+  instances: { readonly spec: MethodSpec; readonly byKey: Map<string, MethodStats> } | undefined
 
   constructor(name: string, phase: boolean) {
     this.name = name
     this.phase = phase
   }
 }
+
+/** The maximum number of keys that have their own series in each phase. The rest share one. */
+const KEYS_MAX = 128
 
 /** The method of a call, and the time at which this node started to handle it. */
 interface CallStart {
@@ -59,6 +69,7 @@ const TIMED_CALLS_MAX = 65_536
 
 export class ReplicaMetrics {
   private readonly nowMs: () => number
+  private readonly system: QuorumSystem
   private readonly byMethod = new Map<MethodId, MethodStats>()
   /** One entry for all unknown methods, because a peer or client can send any method ID. */
   private readonly other = new MethodStats("other", false)
@@ -86,12 +97,16 @@ export class ReplicaMetrics {
   /** @param options.nowMs a clock with submillisecond precision, as most calls take under 1 ms */
   constructor(options: {
     readonly protocols: ReadonlyArray<ProtocolSpec>
+    readonly system: QuorumSystem
     readonly nowMs: () => number
   }) {
     this.nowMs = options.nowMs
+    this.system = options.system
     for (const { methods } of options.protocols) {
-      for (const { fullName, call } of methods) {
-        this.byMethod.set(getMethodId(fullName), new MethodStats(fullName, call === "phase"))
+      for (const spec of methods) {
+        const row = new MethodStats(spec.fullName, spec.call === "phase")
+        if (spec.nested !== undefined) row.instances = { spec, byKey: new Map() }
+        this.byMethod.set(getMethodId(spec.fullName), row)
       }
     }
   }
@@ -100,7 +115,7 @@ export class ReplicaMetrics {
     this.repliesSentMs = undefined
     this.request = undefined
     if (input.kind === "message") {
-      if (input.message.kind === "phase") this.getStats(input.message.method).received++
+      if (input.message.kind === "phase") this.getPhaseStats(input.message).received++
     } else if (input.kind === "request") {
       const { session, index, method } = input.request
       const row = this.getStats(method)
@@ -119,7 +134,7 @@ export class ReplicaMetrics {
       if (output.kind === "reply") this.queuedReplies.push(this.takeCallStart(output.reply))
       else if (output.kind === "store") {
         for (const entry of output.record.entries) {
-          if (entry.kind === "phase") this.getStats(entry.method).logged++
+          if (entry.kind === "phase") this.getPhaseStats(entry).logged++
         }
       }
     }
@@ -129,7 +144,7 @@ export class ReplicaMetrics {
   }
 
   sent(message: PeerMessage): void {
-    if (message.kind === "phase") this.getStats(message.method).sent++
+    if (message.kind === "phase") this.getPhaseStats(message).sent++
   }
 
   replied(reply: Reply): void {
@@ -155,7 +170,13 @@ export class ReplicaMetrics {
       label: string,
       methods: ReadonlyArray<MethodStats>,
       count: (row: MethodStats) => number
-    ) => methods.map((row) => ({ labels: { ...labels, [label]: row.name }, value: count(row) }))
+    ) =>
+      methods.flatMap((row) =>
+        [...(row.instances?.byKey ?? [[undefined, row] as const])].map(([key, stats]) => ({
+          labels: { ...labels, [label]: row.name, ...(key && { key }) },
+          value: count(stats)
+        }))
+      )
     const replies = { ok: this.okReplies, ...Object.fromEntries(this.otherReplies) }
     return [
       makeCounter(
@@ -196,6 +217,18 @@ export class ReplicaMetrics {
     if (id === this.lastId) return this.lastStats
     this.lastId = id
     return (this.lastStats = this.byMethod.get(id) ?? this.other)
+  }
+
+  private getPhaseStats(message: Pick<PhaseMessage, "method" | "index" | "round">): MethodStats {
+    const row = this.getStats(message.method)
+    if (row.instances === undefined) return row
+    const { spec, byKey } = row.instances
+    // In a lane, the first field is the parent's index, which grows without bound.
+    const fields = spec.nested!.formatKey(message, this.system)
+    let key = fields.slice(getPhaseSpec(spec).lane === undefined ? 0 : 1).join(", ")
+    if (!byKey.has(key) && byKey.size >= KEYS_MAX) key = "other"
+    if (!byKey.has(key)) byKey.set(key, new MethodStats(row.name, true))
+    return byKey.get(key)!
   }
 
   private takeCallStart(reply: Reply): CallStart {

@@ -74,7 +74,7 @@ export const observeNode = (
 ): ObservedNode => {
   const { group, self, protocols, limits } = node
   const { name, epoch, system } = group
-  const replicaMetrics = metrics && new ReplicaMetrics({ protocols, nowMs: getPreciseMs })
+  const replicaMetrics = metrics && new ReplicaMetrics({ protocols, system, nowMs: getPreciseMs })
   const events =
     recording &&
     new ReplicaEventRecorder({ events: recording.log, at: self, nowMs: wallMs, protocols, system })
