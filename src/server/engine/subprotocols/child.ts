@@ -44,7 +44,7 @@ export interface Child {
 /** The timer that runs a child's `onTurnEnd` hook. A timer's name is otherwise an identifier. */
 export const TURN_END = "turn end"
 
-/** Gives a child that has an `onStart` hook the field that {@link makeStartRules} needs. */
+/** Gives a child that has an `onStart` hook the field that {@link makeFirstRules} needs. */
 export const withStartField = (spec: ProtocolSpec): ProtocolSpec => {
   const { onStart, volatile } = spec.stateful ?? {}
   if (onStart === undefined) return spec
@@ -53,13 +53,17 @@ export const withStartField = (spec: ProtocolSpec): ProtocolSpec => {
 }
 
 /**
- * Returns the rules that must precede all others, so that `onStart` runs first in each instance.
+ * Returns the rules that must precede all others. They run `onStart` first in each instance, and
+ * schedule `onTurnEnd` on behalf of rules that wait, because `wait` allows no other directive.
  */
-export const makeStartRules = (child: Child): ReadonlyArray<HandlerFunction> => {
-  const { onStart } = child.spec.stateful ?? {}
-  if (onStart === undefined) return []
-  const start: HandlerFunction = (context) => [context.update[START](true), onStart(context)].flat()
-  return [wrapHandler(child, START, start)]
+export const makeFirstRules = (child: Child): ReadonlyArray<HandlerFunction> => {
+  const { onStart, onTurnEnd } = child.spec.stateful ?? {}
+  if (onStart === undefined && onTurnEnd === undefined) return []
+  const first: HandlerFunction = (context) =>
+    onStart === undefined || context.hasStarted
+      ? []
+      : [context.update[START](true), onStart(context)].flat()
+  return [wrapHandler(child, START, first)]
 }
 
 /** The argument of a child's timer. */
@@ -112,7 +116,6 @@ export const wrapHandler = (
     if ((!hasLanes || method === entry) && parent.instances.getLocal(name, at) !== undefined)
       return []
     const state = new ChildState(name, spec.stateful ?? {}, parent, at)
-    if (method === START && state.volatile![START] === true) return []
     const step = run({
       ...parent,
       ...directives,
@@ -120,11 +123,13 @@ export const wrapHandler = (
       ...(isHook
         ? { argument: parent.argument?.argument }
         : method.call === "phase" && describeVotes(child, method, parent, position)),
+      ...(method === START && { hasStarted: state.volatile?.[START] }),
       state: state.view,
       update: makeUpdateFields(Object.keys(state.volatile ?? {}))
     })
-    if (step === DIRECTIVES.wait && method !== entry) return step
-    const own = [step].flat() as Array<Directive>
+    const waits = step === DIRECTIVES.wait
+    if (waits && !isHook && method !== entry) return step
+    const own = (waits ? [] : [step].flat()) as Array<Directive>
     if (onTurnEnd !== undefined && method !== TURN_END) own.push(DIRECTIVES.setTimer(TURN_END, 0))
     return own.flatMap((directive) => translate(child, parent, at, state, directive))
   }

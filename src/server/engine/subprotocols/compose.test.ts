@@ -152,6 +152,29 @@ describe("an instance of a subprotocol", () => {
     expect(nodes.answers()).toEqual(['1: {"starts":1}', '2: {"starts":1}'])
   })
 
+  it("runs onTurnEnd after a handler that waits", () => {
+    let votes = 0
+    const count: HandlerFunction = ({ wait }) => {
+      votes++
+      return wait
+    }
+    const spec = makeProtocol(
+      "patient",
+      { ask: ["multiparty", ({ forward }) => forward.vote({})], vote: ["phase", count] },
+      { onTurnEnd: ({ calls, reply }) => (votes > 2 ? reply({}, { call: calls.oldest.call }) : []) }
+    )
+    const nodes = new SteppedGroup(
+      makeParent({ spec, key: {} }, ({ start }) => start.child({}, {})),
+      2,
+      "crash"
+    )
+    for (const id of [1, 2]) {
+      nodes.call(id, "go", {})
+      nodes.later(400)
+    }
+    expect(nodes.answers().toSorted()).toEqual(["1: {}", "2: {}"])
+  })
+
   it("outputs only the reply to its own call, for the first of two inputs in one step", () => {
     const other = { session: new Uint8Array(22).fill(1), index: 1, method: "ask" }
     const ask: HandlerFunction = ({ message, reply }) => [

@@ -38,8 +38,8 @@ import {
 import {
   type Child,
   getPosition,
+  makeFirstRules,
   makeLocalMessage,
-  makeStartRules,
   TURN_END,
   toParentProofs,
   withStartField,
@@ -252,7 +252,7 @@ const embedMethods = (parent: ProtocolSpec, child: Child): ReadonlyArray<MethodS
     nested: makeNesting(child, method === entry ? undefined : method)
   })
   const each = [
-    ...makeStartRules(child),
+    ...makeFirstRules(child),
     wrapHandler(child, entry, entry.handler as HandlerFunction)
   ]
   const { proofs: _, ...input } = toPhase(entry, { each: each.length > 1 ? each : each[0]! })
@@ -284,18 +284,18 @@ const embedHandler = (child: Child, phase: MethodSpec): PhaseSpec => {
       ? rules
       : mapKeys(rules, (quorum) => (Object.hasOwn(quorums, quorum) ? `${name}.${quorum}` : quorum))
   // Rules run in order, but a threshold-signed phase has only "agreed" rules for one quorum.
-  const starts = makeStartRules(child)
+  const firsts = makeFirstRules(child)
   const rules = {
     ...rest,
     ...(agreed && { agreed: qualify(agreed) }),
     ...(heard && { heard: qualify(heard) })
   }
   const first = phase.isThreshold
-    ? { agreed: [...starts, ...getRules(rules).map(({ run }) => run)] }
-    : { each: [...starts, ...[rest.each ?? []].flat()] }
+    ? { agreed: [...firsts, ...getRules(rules).map(({ run }) => run)] }
+    : { each: [...firsts, ...[rest.each ?? []].flat()] }
   return {
     ...rules,
-    ...(starts.length > 0 && first),
+    ...(firsts.length > 0 && first),
     isValid: (received, position) => {
       const at = position!
       const key = embedding.getKey(at, received.system)
