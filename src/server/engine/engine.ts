@@ -467,6 +467,17 @@ const runSnapshotHooks = (state: EngineState): void => {
     runHook(state, next.protocol, "onStateDigest", next.digest)
 }
 
+/** Runs the subprotocols' `onTurnEnd` hooks, except those that are `done` in this turn. */
+const runChildHooks = (state: EngineState, done: Set<string> | undefined) => {
+  if (!state.timers.hasTurnEnds) return done
+  done ??= new Set()
+  state.timers.fireTurnEnds(done, (timer) => {
+    runTimer(state, timer)
+    runWaiting(state)
+  })
+  return done
+}
+
 /** Runs timers and `onTurnEnd` hooks, then sends the messages of the turn. */
 const endTurn = (state: EngineState, tick: boolean): void => {
   advanceStopSign(state)
@@ -479,11 +490,14 @@ const endTurn = (state: EngineState, tick: boolean): void => {
     if (state.machines.get(id)?.isStopped !== true) runTimer(state, timer)
   })
   runWaiting(state)
+  const done = runChildHooks(state, undefined)
   if (state.activeProtocols.size > 0) {
     const activeProtocols = [...state.activeProtocols]
     state.activeProtocols.clear()
     for (const protocol of activeProtocols) runHook(state, protocol, "onTurnEnd")
     runWaiting(state)
+    // A hook may have started a subprotocol.
+    runChildHooks(state, done)
   }
   // Between ticks, the sent log needs trimming only after a burst of messages.
   if (tick || state.sent.bytes > state.limits.sentLogBytesMax / 2) trimSent(state)

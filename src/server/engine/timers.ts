@@ -12,6 +12,12 @@ import { formatLane } from "../../wire/messages/laneKey.ts"
 import type { Method } from "./handlers/method.ts"
 import type { Instance } from "./voting/lanes.ts"
 
+/**
+ * The timer that runs a subprotocol's `onTurnEnd` hook. It has no deadline, and fires along with the
+ * other hooks. A timer's name is otherwise an identifier.
+ */
+export const TURN_END = "turn end"
+
 export interface ArmedTimer {
   readonly method: Method
   readonly ms: number
@@ -29,11 +35,14 @@ const getName = ({ method: { spec }, owner }: ArmedTimer): string => {
 /** The armed timers of all protocols. Timers do not survive a restart. */
 export class Timers {
   private readonly pending = new Map<string, { timer: ArmedTimer; dueMs: number }>()
+  private readonly turnEnds = new Map<string, ArmedTimer>()
   /** How each timer without an owner was last armed. */
   private readonly last = new Map<Method, ArmedTimer>()
 
   /** Arms a timer to fire `timer.ms` after `atMs`, replacing any earlier deadline. */
   set(timer: ArmedTimer, atMs: number): void {
+    if (timer.method.spec.name.endsWith(TURN_END))
+      return void this.turnEnds.set(getName(timer), timer)
     this.pending.set(getName(timer), { timer, dueMs: atMs + timer.ms })
     if (timer.owner === undefined) this.last.set(timer.method, timer)
   }
@@ -60,13 +69,28 @@ export class Timers {
 
   /** The pending timers and their arguments, for `computeFingerprint`. */
   get fingerprint(): ReadonlyArray<unknown> {
-    return [...this.pending].map(([name, { timer }]) => [name, timer.argument])
+    const pending = [...this.pending].map(([name, { timer }]) => [name, timer.argument])
+    return [...pending, ...this.turnEnds.keys()]
   }
 
   /** Fires an armed timer regardless of its deadline. */
   fireNow(name: string, fired: (timer: ArmedTimer) => void): void {
     const armed = this.pending.get(name)
     if (this.pending.delete(name)) fired(armed!.timer)
+  }
+
+  get hasTurnEnds(): boolean {
+    return this.turnEnds.size > 0
+  }
+
+  /** Fires the {@link TURN_END} timers that are not in `done`, even those armed meanwhile. */
+  fireTurnEnds(done: Set<string>, fired: (timer: ArmedTimer) => void): void {
+    for (const [name, timer] of this.turnEnds) {
+      if (done.has(name)) continue
+      done.add(name)
+      this.turnEnds.delete(name)
+      fired(timer)
+    }
   }
 
   /** Fires the due timers in deadline order. A timer that is armed meanwhile does not fire yet. */

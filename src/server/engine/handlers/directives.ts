@@ -262,3 +262,12 @@ export const getFailure = (result: unknown): Error | undefined =>
   typeof result === "object" && result !== null && "failure" in result
     ? new Error(String(result.failure), "cause" in result ? { cause: result.cause } : {})
     : undefined
+
+/** `wait`. That of a subprotocol's handler can carry the directive that schedules its hook. */
+export interface Waiting {
+  readonly kind: "wait"
+  readonly meanwhile?: ReadonlyArray<Directive>
+}
+
+export const isWait = (step: unknown): step is Waiting =>
+  (step as Directive | undefined)?.kind === "wait"

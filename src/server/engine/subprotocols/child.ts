@@ -6,6 +6,7 @@
  * parent's. The call's request and reply are *local* messages, which a node sends only to itself,
  * so the engine makes them durable and runs handlers for them.
  */
+
 import type { NodeId } from "../../../base/NodeId.ts"
 import { decodeLane } from "../../../wire/messages/laneKey.ts"
 import type { Proof } from "../../../wire/messages/signedMessage.ts"
@@ -13,11 +14,14 @@ import { makeMissingProof } from "../handlers/contexts.ts"
 import {
   DIRECTIVES,
   InvalidStepError,
+  isWait,
   makeForward,
   makePersistCases,
   makeReply,
-  makeUpdateFields
+  makeUpdateFields,
+  type Waiting
 } from "../handlers/directives.ts"
+import { TURN_END } from "../timers.ts"
 import { CallView } from "../types/batch.ts"
 import type { Directive, Position } from "../types/directive.ts"
 import {
@@ -41,10 +45,7 @@ export interface Child {
   readonly getParameters: (group: GroupView, at: Position, key: Key) => unknown
 }
 
-/** The timer that runs a child's `onTurnEnd` hook. A timer's name is otherwise an identifier. */
-export const TURN_END = "turn end"
-
-/** Gives a child that has an `onStart` hook the field that {@link makeFirstRules} needs. */
+/** Gives a child that has an `onStart` hook the field that {@link makeStartRules} needs. */
 export const withStartField = (spec: ProtocolSpec): ProtocolSpec => {
   const { onStart, volatile } = spec.stateful ?? {}
   if (onStart === undefined) return spec
@@ -53,17 +54,13 @@ export const withStartField = (spec: ProtocolSpec): ProtocolSpec => {
 }
 
 /**
- * Returns the rules that must precede all others. They run `onStart` first in each instance, and
- * schedule `onTurnEnd` on behalf of rules that wait, because `wait` allows no other directive.
+ * Returns the rules that must precede all others, so that `onStart` runs first in each instance.
  */
-export const makeFirstRules = (child: Child): ReadonlyArray<HandlerFunction> => {
-  const { onStart, onTurnEnd } = child.spec.stateful ?? {}
-  if (onStart === undefined && onTurnEnd === undefined) return []
-  const first: HandlerFunction = (context) =>
-    onStart === undefined || context.hasStarted
-      ? []
-      : [context.update[START](true), onStart(context)].flat()
-  return [wrapHandler(child, START, first)]
+export const makeStartRules = (child: Child): ReadonlyArray<HandlerFunction> => {
+  const { onStart } = child.spec.stateful ?? {}
+  if (onStart === undefined) return []
+  const start: HandlerFunction = (context) => [context.update[START](true), onStart(context)].flat()
+  return [wrapHandler(child, START, start)]
 }
 
 /** The argument of a child's timer. */
@@ -116,36 +113,42 @@ export const wrapHandler = (
     if ((!hasLanes || method === entry) && parent.instances.getLocal(name, at) !== undefined)
       return []
     const state = new ChildState(name, spec.stateful ?? {}, parent, at)
+    if (method === START && state.volatile![START] === true) return []
     const step = run({
       ...parent,
       ...directives,
-      ...describeInstance(child, parent, at, method === entry),
+      ...describeInstance(child, parent, at, method === entry || method === START),
       ...(isHook
         ? { argument: parent.argument?.argument }
         : method.call === "phase" && describeVotes(child, method, parent, position)),
-      ...(method === START && { hasStarted: state.volatile?.[START] }),
       state: state.view,
       update: makeUpdateFields(Object.keys(state.volatile ?? {}))
     })
-    const waits = step === DIRECTIVES.wait
-    if (waits && !isHook && method !== entry) return step
-    const own = (waits ? [] : [step].flat()) as Array<Directive>
+    const waits = isWait(step)
+    const own = [waits ? (step.meanwhile ?? []) : step].flat() as Array<Directive>
     if (onTurnEnd !== undefined && method !== TURN_END) own.push(DIRECTIVES.setTimer(TURN_END, 0))
-    return own.flatMap((directive) => translate(child, parent, at, state, directive))
+    const meanwhile = own.flatMap((directive) => translate(child, parent, at, state, directive))
+    if (!waits || isHook || method === entry) return meanwhile
+    return meanwhile.length === 0 ? step : ({ ...step, meanwhile } satisfies Waiting)
   }
 }
 
 /** Returns the parts of a context that all of a child's handlers have. */
-const describeInstance = (child: Child, parent: any, at: Position, isEntry: boolean): object => {
+const describeInstance = (
+  child: Child,
+  parent: any,
+  at: Position,
+  isBeforeCall: boolean
+): object => {
   const { name, spec, entry, embedding } = child
   const { getLocal }: Instances = parent.instances
   const { lanes = {}, quorums = {} } = spec.stateful ?? {}
   const call = new CallView(CHILD_SESSION, CHILD_CALL.index, entry.name)
   const proof = makeMissingProof(spec.name)
   const getInput = () => getLocal(`${name}.${entry.name}`, at)
-  // A call is not yet pending while its own handler runs.
+  // A call is not yet pending while `onStart` or its own handler runs.
   const getPending = () => {
-    const message = isEntry || getLocal(name, at) !== undefined ? undefined : getInput()
+    const message = isBeforeCall || getLocal(name, at) !== undefined ? undefined : getInput()
     return message === undefined ? [] : [{ number: 1, call, message, proof }]
   }
   const instances: Instances = {

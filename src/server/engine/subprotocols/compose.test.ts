@@ -175,6 +175,34 @@ describe("an instance of a subprotocol", () => {
     expect(nodes.answers().toSorted()).toEqual(["1: {}", "2: {}"])
   })
 
+  it("runs its hooks as it does alone, also below another child", () => {
+    const record = (depth: number) => {
+      const seen: Array<string> = []
+      const see = (text: string) => {
+        seen.push(text)
+        return []
+      }
+      let spec = makeProtocol(
+        "hooked",
+        {
+          go: ["multiparty", ({ forward }) => [forward.first({}), forward.second({})]],
+          first: ["phase", ({ state, update, wait }) => (state.x ? update.y(true) : wait)],
+          second: ["phase", ({ update }) => update.x(true)]
+        },
+        {
+          volatile: () => ({ x: false, y: false }),
+          onStart: ({ calls }) => see(`start ${calls.count}`),
+          onTurnEnd: ({ state, calls }) => (calls.count > 0 ? see(`${state.x} ${state.y}`) : [])
+        }
+      )
+      for (let i = 0; i < depth; i++)
+        spec = makeParent({ spec, key: {} }, ({ start }) => start.child({}, {}))
+      run(spec).later(1_000)
+      return seen
+    }
+    for (const depth of [0, 1, 2]) expect(record(depth)).toEqual(["start 0", "true true"])
+  })
+
   it("outputs only the reply to its own call, for the first of two inputs in one step", () => {
     const other = { session: new Uint8Array(22).fill(1), index: 1, method: "ask" }
     const ask: HandlerFunction = ({ message, reply }) => [

@@ -15,12 +15,14 @@
  * @source Cachin, Guerraoui and Rodrigues, Introduction to Reliable and Secure Distributed
  * Programming, 2nd edition, 2011, section 1.4 (modules and their instances)
  */
+
 import { LIMITS } from "../../../base/limits.ts"
 import type { Requirements } from "../../../quorum/requirements.ts"
 import { InvalidStepError } from "../handlers/directives.ts"
 import { ProtocolDefinitionError } from "../handlers/registry.ts"
 import { getRules, wrapRules } from "../handlers/rules.ts"
 import { wrapHandlers } from "../handlers/wrapHandlers.ts"
+import { TURN_END } from "../timers.ts"
 import type { Position } from "../types/directive.ts"
 import {
   type GroupView,
@@ -38,9 +40,8 @@ import {
 import {
   type Child,
   getPosition,
-  makeFirstRules,
   makeLocalMessage,
-  TURN_END,
+  makeStartRules,
   toParentProofs,
   withStartField,
   wrapHandler
@@ -200,10 +201,13 @@ const makeNesting = ({ name, spec, embedding }: Child, phase?: MethodSpec): Nest
       (inner?.listKeys(size) ?? [0]).flatMap((key) =>
         embedding.listRounds(size).map((round) => key * embedding.span + round)
       ),
-    formatKey: (at, system) => [
-      ...embedding.formatKey(at, system),
-      ...(inner?.formatKey(embedding.toChild(at), system) ?? [])
-    ]
+    formatKey: (at, system) =>
+      embedding.getKey(at, system) === undefined
+        ? []
+        : [
+            ...embedding.formatKey(at, system),
+            ...(inner?.formatKey(embedding.toChild(at), system) ?? [])
+          ]
   }
 }
 
@@ -252,7 +256,7 @@ const embedMethods = (parent: ProtocolSpec, child: Child): ReadonlyArray<MethodS
     nested: makeNesting(child, method === entry ? undefined : method)
   })
   const each = [
-    ...makeFirstRules(child),
+    ...makeStartRules(child),
     wrapHandler(child, entry, entry.handler as HandlerFunction)
   ]
   const { proofs: _, ...input } = toPhase(entry, { each: each.length > 1 ? each : each[0]! })
@@ -284,18 +288,18 @@ const embedHandler = (child: Child, phase: MethodSpec): PhaseSpec => {
       ? rules
       : mapKeys(rules, (quorum) => (Object.hasOwn(quorums, quorum) ? `${name}.${quorum}` : quorum))
   // Rules run in order, but a threshold-signed phase has only "agreed" rules for one quorum.
-  const firsts = makeFirstRules(child)
+  const starts = makeStartRules(child)
   const rules = {
     ...rest,
     ...(agreed && { agreed: qualify(agreed) }),
     ...(heard && { heard: qualify(heard) })
   }
   const first = phase.isThreshold
-    ? { agreed: [...firsts, ...getRules(rules).map(({ run }) => run)] }
-    : { each: [...firsts, ...[rest.each ?? []].flat()] }
+    ? { agreed: [...starts, ...getRules(rules).map(({ run }) => run)] }
+    : { each: [...starts, ...[rest.each ?? []].flat()] }
   return {
     ...rules,
-    ...(firsts.length > 0 && first),
+    ...(starts.length > 0 && first),
     isValid: (received, position) => {
       const at = position!
       const key = embedding.getKey(at, received.system)

@@ -21,7 +21,7 @@ import type { TallyGroup } from "../../../quorum/tally.ts"
 import type { LaneKey } from "../../../wire/messages/laneKey.ts"
 import type { PhaseMessage } from "../../../wire/messages/message.ts"
 import { makeHookContext, makeRuleContext } from "../handlers/contexts.ts"
-import { DIRECTIVES, InvalidStepError, LaneFullError } from "../handlers/directives.ts"
+import { InvalidStepError, isWait, LaneFullError } from "../handlers/directives.ts"
 import {
   type CallState,
   getDurability,
@@ -291,17 +291,17 @@ export const runTimer = (state: StepDeps, { method, argument, owner }: ArmedTime
 /** Executes the step that a handler returned. If any directive is invalid, none is executed. */
 export const executeStep = (state: StepDeps, invocation: Invocation, result: unknown): void => {
   const { protocol } = invocation.method
-  const waits = result === DIRECTIVES.wait
+  const waits = isWait(result)
   // A detached vote is fetched again while it is missing, and each copy would add a waiting rule.
   if (waits && invocation.waiting !== undefined && !invocation.waiting.received.isDetached)
     protocol.waits.add(invocation.waiting)
   const turnEnd = protocol.hooks.get("onTurnEnd")
   if (turnEnd !== undefined && turnEnd !== invocation.method) state.activeProtocols.add(protocol)
   // Most steps are `wait`, which needs no plan.
-  if (!waits) {
+  if (!waits || result.meanwhile !== undefined) {
     let plan: PlannedStep
     try {
-      plan = state.planStep(invocation, result as Step)
+      plan = state.planStep(invocation, (waits ? result.meanwhile : result) as Step)
     } catch (thrown) {
       const { call } = invocation
       if (thrown instanceof LaneFullError && call)
