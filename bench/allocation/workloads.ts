@@ -1,6 +1,6 @@
 /** The workloads of the allocation benchmark, and their budgets. */
 import { join } from "node:path"
-import { findFreeAddresses } from "../../tools/lib/freePorts.ts"
+import { findFreeAddresses } from "../../apps/benchmark/host/freePorts.ts"
 import { readCommand } from "../harness/options.ts"
 import type { ClusterBench } from "../harness/types.ts"
 import type { HeapTraffic } from "./heapTraffic.ts"

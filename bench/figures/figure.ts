@@ -1,9 +1,13 @@
 /** Renders the chart and the Markdown tables of a figure from its runs. */
 
+import { type Axis, resolveAxis } from "../../apps/benchmark/report/curves.ts"
+import { drawChart } from "../../apps/benchmark/report/drawChart.ts"
+import {
+  computeInterval,
+  formatConfidenceInterval,
+  type Interval
+} from "../../apps/benchmark/report/statistics.ts"
 import { formatInterval, formatMarkdownTable } from "../harness/report.ts"
-import { type Axis, resolveAxis } from "./chart/curves.ts"
-import { drawChart } from "./chart/drawChart.ts"
-import { computeInterval, formatConfidenceInterval, type Interval } from "./chart/statistics.ts"
 import { formatSource, type Row } from "./csv.ts"
 import { DELAYED, type Figure, listNetworks, listXValues, VIRTUAL, type XValue } from "./list.ts"
 

@@ -1,5 +1,5 @@
 /** Defines the figures of docs/project/benchmarks.md, which explains how to interpret them. */
-import type { Axis } from "./chart/curves.ts"
+import type { Axis } from "../../apps/benchmark/report/curves.ts"
 
 type Args = ReadonlyArray<string>
 export type XValue = number | string

@@ -1,7 +1,7 @@
 /** Tests the statistics and the formatting of benchmark comparisons. */
 
 import { expect, it } from "vitest"
-import { computeInterval } from "../figures/chart/statistics.ts"
+import { computeInterval } from "../../apps/benchmark/report/statistics.ts"
 import {
   computeMedians,
   computeRatio,

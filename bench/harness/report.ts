@@ -7,7 +7,7 @@ import {
   computeInterval,
   formatConfidenceInterval,
   type Interval
-} from "../figures/chart/statistics.ts"
+} from "../../apps/benchmark/report/statistics.ts"
 import type { Measurement, Settings } from "./types.ts"
 
 /** The result of one run, as printed on one line by `--json`. */

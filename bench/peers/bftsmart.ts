@@ -9,7 +9,7 @@ import { type ChildProcess, execFileSync } from "node:child_process"
 import { appendFileSync, cpSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { createInterface } from "node:readline"
-import { findFreeAddresses } from "../../tools/lib/freePorts.ts"
+import { findFreeAddresses } from "../../apps/benchmark/host/freePorts.ts"
 import { makeBaselineBench, resolveDir } from "./baselineBench.ts"
 
 const { BFT_SMART = "" } = process.env

@@ -11,12 +11,12 @@ import { Effect, Exit, Layer, Scope, Stream } from "effect"
 import type { GroupConfig } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
 import { Replica } from "quorate/server"
+import { findFreePorts } from "../../apps/benchmark/host/freePorts.ts"
 import { submit } from "../../apps/paxos/kv/client.ts"
 import { put } from "../../apps/paxos/kv/commands.ts"
 import { ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { Paxos } from "../../apps/paxos/protocol.ts"
 import { Result_Outcome } from "../../gen/paxos/v1/store_pb.ts"
-import { findFreePorts } from "../../tools/lib/freePorts.ts"
 import { exitIfHelpRequested } from "../../tools/lib/options.ts"
 
 /** The usage that a node reports to the parent. Each report resets `pauseMs`. */

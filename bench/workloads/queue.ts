@@ -27,7 +27,7 @@ import { join } from "node:path"
 import { setTimeout as sleep } from "node:timers/promises"
 import { fileURLToPath } from "node:url"
 import { promisify } from "node:util"
-import { findFreePorts } from "../../tools/lib/freePorts.ts"
+import { findFreePorts } from "../../apps/benchmark/host/freePorts.ts"
 import { exitIfHelpRequested } from "../../tools/lib/options.ts"
 import { formatMarkdownTable, getMachineInfo } from "../harness/report.ts"
 

@@ -5,7 +5,7 @@ import { mkdtempSync, rmSync } from "node:fs"
 import { join } from "node:path"
 import { setTimeout as sleep } from "node:timers/promises"
 import { replicated } from "quorate-replicated"
-import { findFreeAddresses } from "../../tools/lib/freePorts.ts"
+import { findFreeAddresses } from "../../apps/benchmark/host/freePorts.ts"
 import { exitIfHelpRequested } from "../../tools/lib/options.ts"
 import { DATA_ROOTS } from "../harness/cluster.ts"
 

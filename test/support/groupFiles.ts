@@ -6,11 +6,11 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "no
 import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { type Layer, ManagedRuntime } from "effect"
+import { findFreeAddresses } from "../../apps/benchmark/host/freePorts.ts"
 import type { NodeId } from "../../src/base/NodeId.ts"
 import { createDataDir, findMemberKey } from "../../src/platform-node/dataDirectory.ts"
 import { generateKey } from "../../src/platform-node/keys/nodeKeys.ts"
 import type { GroupConfig } from "../../src/runtime/group/Group.ts"
-import { findFreeAddresses } from "../../tools/lib/freePorts.ts"
 
 /** Writes `group.json` and a key or data directory for each address to `folder`. */
 export type KeyGenerator = (folder: string, addresses: ReadonlyArray<string>) => unknown

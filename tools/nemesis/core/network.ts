@@ -2,8 +2,9 @@
  * Places a fault proxy on every route, which is the path from one process to a node that it dials.
  * Each route can therefore fail independently of the others.
  */
+
+import { findFreeAddresses } from "../../../apps/benchmark/host/freePorts.ts"
 import { FaultProxy } from "../../lib/faultProxy.ts"
-import { findFreeAddresses } from "../../lib/freePorts.ts"
 import type { Run } from "./run.ts"
 
 const PRELOAD = new URL("./preload.ts", import.meta.url).href

@@ -5,7 +5,7 @@
 import { spawnSync } from "node:child_process"
 import { rm } from "node:fs/promises"
 import { join } from "node:path"
-import { findFreeAddresses } from "../../lib/freePorts.ts"
+import { findFreeAddresses } from "../../../apps/benchmark/host/freePorts.ts"
 import { Machines } from "../../lib/machines.ts"
 import * as faults from "../core/faults.ts"
 import { integer, type ValuesOf } from "../core/options.ts"
