@@ -2,6 +2,7 @@
  * `npm run tool -- diagrams`: draws the diagrams in docs/protocols. Each diagram shows the messages
  * of one call in a fault-free simulation run.
  */
+
 import { writeFileSync } from "node:fs"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -9,6 +10,7 @@ import type { Protocol } from "quorate"
 import { makeHetPaxosClient, makePaxosClient } from "quorate/consensus/client"
 import type { Simulation } from "quorate/testing"
 import { type LoggedEvent, recordRun, toSimulateOptions } from "#internal/testing"
+import type { Experiment, ProtocolSystem } from "../apps/benchmark/experiment.ts"
 import { AgreementNode } from "../apps/blocks/agreement.ts"
 import { AvidNode } from "../apps/blocks/avid.ts"
 import { log } from "../apps/hetpaxos/log.ts"
@@ -60,6 +62,11 @@ const append = { operation: { case: "append", value: text } } as const
 const of = [1, 2, 3, 4]
 const quorums = { fast: { needed: 3, of }, classic: { needed: 3, of } }
 
+const getWorkload = ({ systems }: Experiment) => {
+  const { protocol, call } = Object.values(systems)[0] as ProtocolSystem
+  return [protocol as Run[0], call as Run[1]] as const
+}
+
 const RUNS: { readonly [page: string]: Run } = {
   bracha: [Bracha, ReliableBroadcast.use((it) => it.broadcast({ text })), BYZANTINE],
   avid: [AvidNode, Avid.use((it) => it.disperse({ data: Uint8Array.of(1) })), BYZANTINE],
@@ -71,11 +78,11 @@ const RUNS: { readonly [page: string]: Run } = {
   "multi-paxos": [paxos(log), makePaxosClient(log).submit(append), CRASH],
   raft: [RaftNode, Raft.use((it) => it.add({ amount })), CRASH],
   pbft: [NormalCase, Normal.use((it) => it.add({ amount })), BYZANTINE],
-  tendermint: [tendermint.protocol, tendermint.call, BYZANTINE],
-  hotstuff: [hotstuff.protocol, hotstuff.call, BYZANTINE],
-  simplex: [simplex.protocol, simplex.call, BYZANTINE],
-  minimmit: [minimmit.protocol, minimmit.call, { nodes: 6, byzantine: 0 }],
-  mysticeti: [mysticeti.protocol, mysticeti.call, BYZANTINE],
+  tendermint: [...getWorkload(tendermint), BYZANTINE],
+  hotstuff: [...getWorkload(hotstuff), BYZANTINE],
+  simplex: [...getWorkload(simplex), BYZANTINE],
+  minimmit: [...getWorkload(minimmit), { nodes: 6, byzantine: 0 }],
+  mysticeti: [...getWorkload(mysticeti), BYZANTINE],
   hetpaxos: [hetpaxos(log), makeHetPaxosClient(log).submit(append), BYZANTINE]
 }
 

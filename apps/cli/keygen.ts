@@ -193,6 +193,10 @@ const createGroupFor = (given: Options, spec: ProtocolSpec): Output | Promise<Ou
   return createGroup({ ...options, faults: model, nodes, f, durable }, spec)
 }
 
+/** Does what `quorate keygen --from FILE --protocol ... --out DIR` does. */
+export const generateGroup = (from: string, out: string, spec: ProtocolSpec) =>
+  createGroupFor({ from, out } as Options, spec)
+
 const checkFile = (file: string, spec: ProtocolSpec): Output => {
   const group = parseOrThrow(readGroupFile(file), file)
   checkRequirements(spec, group)

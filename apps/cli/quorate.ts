@@ -1,5 +1,6 @@
 /** The `quorate` command and its subcommands. */
 import * as Command from "effect/cli/Command"
+import { BENCH } from "./bench.ts"
 import { makeClusterCommands } from "./cluster.ts"
 import { DIAGRAM } from "./diagram.ts"
 import { KEYGEN } from "./keygen.ts"
@@ -10,13 +11,14 @@ import { EXIT_CODES_HELP } from "./shared/run.ts"
 
 export const QUORATE = Command.make("quorate").pipe(
   withHelp({
-    summary: "Set up, inspect and recover Quorate groups.",
+    summary: "Set up, measure, inspect and recover Quorate groups.",
     details: EXIT_CODES_HELP,
     examples: ["quorate keygen --help", "quorate debug 9464"]
   }),
   Command.withSubcommands([
     ...makeClusterCommands("quorate"),
     KEYGEN,
+    BENCH,
     RECOVER,
     DIAGRAM,
     makeDebugCommand("quorate")

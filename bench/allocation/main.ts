@@ -12,7 +12,7 @@ import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { text } from "node:stream/consumers"
 import { exitIfHelpRequested, makeUsage } from "../../tools/lib/options.ts"
-import { formatMarkdownTable } from "../harness/report.ts"
+import { formatMarkdownTable } from "../markdown.ts"
 import { type HeapTraffic, measureHeapTraffic, NODE_FLAGS } from "./heapTraffic.ts"
 import { WORKLOADS } from "./workloads.ts"
 

@@ -1,8 +1,10 @@
 /** The workloads of the allocation benchmark, and their budgets. */
 import { join } from "node:path"
+import type { System } from "quorate/bench"
+import type { ProtocolSystem } from "../../apps/benchmark/experiment.ts"
+import { buildGroup } from "../../apps/benchmark/group.ts"
 import { findFreeAddresses } from "../../apps/benchmark/host/freePorts.ts"
-import { readCommand } from "../harness/options.ts"
-import type { ClusterBench } from "../harness/types.ts"
+import { connectClients, startNode } from "../../apps/benchmark/host/protocolSystem.ts"
 import type { HeapTraffic } from "./heapTraffic.ts"
 
 interface Workload {
@@ -16,22 +18,32 @@ interface Workload {
   readonly budget: HeapTraffic
 }
 
-/** @param args the arguments of `npm run bench` that select a cluster benchmark */
-const startBench =
-  (...args: ReadonlyArray<string>): Workload["start"] =>
+/** @param load imports the system, so that a process loads only the protocol that it measures */
+const startSystem =
+  (load: () => Promise<System>, nodes: number, payloadBytes = 16): Workload["start"] =>
   async (directory) => {
-    const run = (await readCommand(args))!.runs[0]!
-    const bench = run.bench as ClusterBench
-    const addresses = await findFreeAddresses(bench.nodes)
-    const settings = { ...run.points[0], addresses, directory }
-    await bench.prepare?.(settings)
-    await Promise.all(addresses.map((_, i) => bench.node(settings, i + 1)))
-    const { operation } = await bench.client(settings)
+    const system = (await load()) as ProtocolSystem
+    const point = { system: "", nodes, payloadBytes, fault: "none" } as const
+    const { config, secrets } = await buildGroup(system, point)
+    const addresses = await findFreeAddresses(nodes)
+    const placement = { ...point, addresses, peerAddresses: [], directory }
+    await Promise.all(
+      secrets.map((secrets, i) =>
+        startNode(
+          system,
+          { ...placement, id: i + 1, listen: addresses[i]!, peerListen: "" },
+          { config, secrets }
+        )
+      )
+    )
+    const operation = await connectClients(system, placement, config, true)
     return () =>
       new Promise<void>((resolve, reject) =>
-        operation((failed) => (failed ? reject(new Error(`a ${args[0]} call failed`)) : resolve()))
+        operation((failed) => (failed ? reject(new Error("a call failed")) : resolve()), 0)
       )
   }
+
+const loadPaxos = async () => (await import("../workloads/paxos.ts")).paxos
 
 /** Starts three replicas of a service, which take turns calling a command that updates a table. */
 const startService: Workload["start"] = async (directory) => {
@@ -53,31 +65,34 @@ const startService: Workload["start"] = async (directory) => {
 
 export const WORKLOADS: { readonly [name: string]: Workload } = {
   "quorum-call": {
-    start: startBench("quorum-call"),
+    start: startSystem(async () => (await import("../workloads/quorumCall.ts")).quorumCall, 3),
     waveSize: 64,
     waves: 200,
     budget: { allocated: 22_000, promoted: 200, external: 1_200 }
   },
   put: {
-    start: startBench("paxos"),
+    start: startSystem(loadPaxos, 3),
     waveSize: 64,
     waves: 150,
     budget: { allocated: 37_000, promoted: 2_100, external: 2_000 }
   },
   "large-put": {
-    start: startBench("paxos", "--payload=16384"),
+    start: startSystem(loadPaxos, 3, 16_384),
     waveSize: 64,
     waves: 50,
     budget: { allocated: 125_000, promoted: 59_000, external: 320_000 }
   },
   pbft: {
-    start: startBench("pbft", "--timeout=5000"),
+    start: startSystem(
+      async () => (await import("../workloads/pbft.ts")).makePbft({ tickMs: 5_000 }),
+      4
+    ),
     waveSize: 200,
     waves: 30,
     budget: { allocated: 104_000, promoted: 23_000, external: 26_000 }
   },
   hotstuff: {
-    start: startBench("hotstuff"),
+    start: startSystem(async () => (await import("../workloads/byzantine.ts")).hotstuff, 4),
     waveSize: 200,
     waves: 30,
     budget: { allocated: 84_000, promoted: 13_500, external: 27_000 }

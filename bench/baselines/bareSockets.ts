@@ -9,7 +9,8 @@
 import { constants, openSync, write } from "node:fs"
 import { connect, createServer, type Socket } from "node:net"
 import { setTimeout as sleep } from "node:timers/promises"
-import type { Client, ClusterBench, ClusterSettings } from "../harness/types.ts"
+import { defineSystem } from "quorate/bench"
+import type { Placement } from "../../apps/benchmark/experiment.ts"
 
 const HEADER_BYTES = 9
 /** The maximum number of batches that the leader keeps in flight, as in apps/paxos. */
@@ -100,7 +101,7 @@ class Outbox {
 }
 
 /** Creates a client that sends each request to all nodes and waits for the first reply. */
-const connectClient = async ({ addresses, payloadBytes }: ClusterSettings): Promise<Client> => {
+const connectClient = async ({ addresses, payloadBytes }: Placement) => {
   const body = Buffer.alloc(1 + payloadBytes, "a")
   const waiting = new Map<number, (failed: boolean) => void>()
   const outbox = new Outbox()
@@ -113,18 +114,13 @@ const connectClient = async ({ addresses, payloadBytes }: ClusterSettings): Prom
     done?.(false)
   }
   for (const socket of sockets) readFrames(socket, onReply, flush)
-  const operation: Client["operation"] = (done) => {
+  const operation = (done: (failed: boolean) => void): void => {
     waiting.set(++lastCall, done)
     outbox.add(REQUEST, lastCall, body)
     process.nextTick(flush)
   }
   await new Promise<void>((resolve) => operation(() => resolve()))
-  return {
-    operation,
-    close: async () => {
-      for (const socket of sockets) socket.destroy()
-    }
-  }
+  return operation
 }
 
 /**
@@ -155,7 +151,7 @@ class Replica {
   private isWriting = false
   private writtenTo = 0
 
-  constructor({ addresses, directory }: ClusterSettings, id: number) {
+  constructor({ addresses, directory }: Placement, id: number) {
     const { O_WRONLY, O_CREAT, O_DSYNC = 0 } = constants
     this.disk = openSync(`${directory}/baseline-${id}`, O_WRONLY | O_CREAT | O_DSYNC)
     this.id = id
@@ -230,19 +226,12 @@ class Replica {
   }
 }
 
-export const baselinePaxos: ClusterBench = {
-  kind: "cluster",
-  description: "Durable baseline for paxos, hand-written on bare sockets",
-  transports: ["tcp"],
-  nodes: 3,
-  inflight: 64,
-  payloadBytes: 16,
-  // The baseline has few functions for V8 to optimize, so a short warm-up suffices.
-  warmupSeconds: 2,
-  node: async (settings, id) => {
+export const baselinePaxos = defineSystem({
+  serve: async (settings) => {
+    const { id } = settings
     const replica = new Replica(settings, id)
-    await listen(settings.addresses[id - 1]!, (socket) => replica.accept(socket))
+    await listen(settings.listen, (socket) => replica.accept(socket))
     replica.peers.push(...(await Promise.all(settings.addresses.toSpliced(id - 1, 1).map(dial))))
   },
-  client: connectClient
-}
+  connect: connectClient
+})

@@ -1,16 +1,13 @@
 import { expect, it, vi } from "vitest"
-import { Group, StepLoop } from "./engine.ts"
+import { Group, measureSteps } from "./engine.ts"
 
-it("the engine benchmark counts missing replies as errors only after the warm-up", () => {
-  const group = new Group({ nodes: 4, payloadBytes: 16 })
+it("the engine benchmark reports a time only if every broadcast has a reply", () => {
+  // A duration of zero runs one block of broadcasts.
+  expect(measureSteps(new Group(4), 0)).toBeGreaterThan(0)
+  const group = new Group(4)
   const step = group.engine.step.bind(group.engine)
   vi.spyOn(group.engine, "step").mockImplementation((input) =>
     step(input).filter(({ kind }) => kind !== "reply")
   )
-  const steps = new StepLoop(group, 3)
-  // A duration of zero runs one block of three broadcasts.
-  steps.runFor(0)
-  steps.forget()
-  steps.runFor(0)
-  expect(steps.measured()).toMatchObject({ errors: 3, extraMetrics: { instances: 3 } })
+  expect(() => measureSteps(group, 0)).toThrow("64 broadcasts had no reply")
 })

@@ -2,10 +2,11 @@
  * Measures the cost per message of the engine, the pure state machine that counts votes and runs
  * handlers, without codecs, connections or disks. A single node of a Byzantine group runs reliable
  * broadcasts, and its peers' messages are generated outside the timed section.
+ *
+ * Usage: npm run tool -- engine [NODES] [SECONDS]
  */
 import { setFlagsFromString } from "node:v8"
 import { runInNewContext } from "node:vm"
-import { LatencyHistogram } from "#internal/platform-node"
 import { LIMITS } from "../../src/base/limits.ts"
 import { makeQuorumSystem, type QuorumSystem } from "../../src/quorum/QuorumSystem.ts"
 import { Engine } from "../../src/server/engine/engine.ts"
@@ -23,10 +24,7 @@ import {
   type PhaseMessage,
   type Request
 } from "../../src/wire/messages/message.ts"
-import type { LocalBench, Measurement, Settings } from "../harness/types.ts"
-import { readOwnUsage } from "../harness/usage.ts"
 
-const NODES_MIN = 4
 const SELF = 1
 const AT_MS = 1_000_000
 /** The number of messages per turn, which is one batch of inputs from the event loop. */
@@ -34,15 +32,9 @@ const TURN_MESSAGES = 64
 /** The number of open instances (unfinished broadcasts) over which memory usage is averaged. */
 const INSTANCES = 8192
 
-export const engine: LocalBench = {
-  kind: "local",
-  description: "The engine without I/O: time per message and memory per open instance",
-  transports: ["http2"],
-  nodes: NODES_MIN,
-  inflight: 64,
-  payloadBytes: 16,
-  run: (settings) => Promise.resolve(run(settings))
-}
+/** The number of broadcasts that run at the same time. */
+const INFLIGHT = 64
+const PAYLOAD_BYTES = 16
 
 const SERVICE = "rb.v1.ReliableBroadcast"
 const codec: Codec = {
@@ -98,12 +90,12 @@ export class Group {
   private sessions = 0
   private index = 0
 
-  constructor({ nodes, payloadBytes }: Pick<Settings, "nodes" | "payloadBytes">) {
-    const members = Array.from({ length: Math.max(nodes, NODES_MIN) }, (_, i) => i + 1)
+  constructor(nodes: number) {
+    const members = Array.from({ length: nodes }, (_, i) => i + 1)
     this.system = makeQuorumSystem(members, "byzantine")
     this.peers = members.slice(1)
     this.sequences = members.map(() => 0)
-    this.body = new Uint8Array(payloadBytes).fill(1)
+    this.body = new Uint8Array(PAYLOAD_BYTES).fill(1)
     this.engine = new Engine({
       self: SELF,
       system: this.system,
@@ -173,90 +165,29 @@ export class Group {
   }
 }
 
-const run = (settings: Settings): Measurement => {
-  if (settings.nodes < NODES_MIN) {
-    throw new Error(
-      `invalid --nodes "${settings.nodes}" for engine: expected at least ` +
-        `${NODES_MIN} to tolerate one Byzantine node`
-    )
-  }
-  const { inflight } = settings
-  if (inflight > LIMITS.windowCalls) {
-    throw new Error(
-      `invalid --inflight "${inflight}" for engine: expected at most ` +
-        `${LIMITS.windowCalls}, the session window`
-    )
-  }
-  const steps = new StepLoop(new Group(settings), inflight)
-  steps.runFor(settings.warmupSeconds)
-  steps.forget()
-  steps.runFor(settings.seconds)
-  const measured = steps.measured()
-  return { ...measured, extraMetrics: { ...measured.extraMetrics, ...measureMemory(settings) } }
-}
-
-/** Runs blocks of concurrent broadcasts, and accumulates their measurements. */
-export class StepLoop {
-  private readonly group: Group
-  private readonly inflight: number
-  private durations = new LatencyHistogram()
-  private messages = 0
-  private instances = 0
-  private sent = 0
-  private missingReplies = 0
-  private elapsedNs = 0
-  private cpuUs = 0
-
-  constructor(group: Group, inflight: number) {
-    this.group = group
-    this.inflight = inflight
-  }
-
-  runFor(seconds: number): void {
-    const endMs = performance.now() + seconds * 1000
-    do this.runBatch()
-    while (performance.now() < endMs)
-  }
-
-  forget(): void {
-    this.durations = new LatencyHistogram()
-    this.messages = this.instances = this.missingReplies = this.elapsedNs = this.cpuUs = 0
-  }
-
-  measured(): Measurement {
-    const { messages, instances, durations, elapsedNs, cpuUs, missingReplies } = this
-    return {
-      operations: messages,
-      errors: missingReplies,
-      elapsedUs: elapsedNs / 1000,
-      ...durations.latencies(),
-      cpuUs: { client: 0, nodes: cpuUs },
-      rssBytes: readOwnUsage().rssBytes,
-      extraMetrics: { nsPerMessage: Math.round(elapsedNs / messages), instances }
-    }
-  }
-
-  /** Runs `inflight` broadcasts from request to reply, timing only the engine's steps. */
-  private runBatch(): void {
-    const { group, inflight } = this
-    const others = group.system.size - 1
-    const inputs = group.broadcasts(inflight, [
+/**
+ * Runs blocks of concurrent broadcasts from request to reply, and times only the engine's steps.
+ * @returns the nanoseconds per message
+ * @throws if a broadcast has no reply, because the time would then not be that of whole broadcasts
+ */
+export const measureSteps = (group: Group, seconds: number): number => {
+  const others = group.system.size - 1
+  const endMs = performance.now() + seconds * 1000
+  let [sent, messages, elapsedMs] = [0, 0, 0]
+  do {
+    const inputs = group.broadcasts(INFLIGHT, [
       [ECHO, others],
       [READY, others]
     ])
-    const finished = group.finished((this.sent += 2 * inflight))
-    const cpu = readOwnUsage().cpuUs
+    const finished = group.finished((sent += 2 * INFLIGHT))
     const startMs = performance.now()
     const replies = stepAll(group.engine, inputs)
     stepAll(group.engine, finished)
-    const ns = (performance.now() - startMs) * 1e6
-    this.cpuUs += readOwnUsage().cpuUs - cpu
-    this.elapsedNs += ns
-    this.messages += inputs.length
-    this.instances += inflight
-    this.missingReplies += inflight - replies
-    this.durations.add(ns / inputs.length)
-  }
+    elapsedMs += performance.now() - startMs
+    messages += inputs.length
+    if (replies < INFLIGHT) throw new Error(`${INFLIGHT - replies} broadcasts had no reply`)
+  } while (performance.now() < endMs)
+  return Math.round((1e6 * elapsedMs) / messages)
 }
 
 /** Feeds `inputs` to the engine, `TURN_MESSAGES` per turn, and returns the number of replies. */
@@ -272,8 +203,8 @@ const stepAll = (stepped: Engine, inputs: ReadonlyArray<Input>): number => {
 }
 
 /** Measures the heap usage per instance. Each instance stays open, one echo short of a quorum. */
-const measureMemory = (settings: Settings): { readonly [name: string]: number } => {
-  const group = new Group(settings)
+const measureMemory = (nodes: number) => {
+  const group = new Group(nodes)
   const authors = group.system.quorum.sizeMin - 2
   const before = measureHeapBytes()
   let instances = 0
@@ -293,4 +224,12 @@ const measureHeapBytes = (): number => {
   const collect = runInNewContext("gc") as () => void
   collect()
   return process.memoryUsage().heapUsed
+}
+
+if (import.meta.main) {
+  const [nodes = 4, seconds = 5] = process.argv.slice(2).map(Number)
+  if (!(nodes >= 4 && seconds >= 0)) throw new RangeError("expected 4 or more nodes, and seconds")
+  // The first run lets V8 optimize the code.
+  const [, nsPerMessage] = [1, 2].map(() => measureSteps(new Group(nodes), seconds))
+  console.log({ nsPerMessage, ...measureMemory(nodes) })
 }

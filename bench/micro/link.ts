@@ -1,10 +1,12 @@
 /**
  * Measures the overhead of the link layer. A link is Quorate's long-lived connection between two
  * processes, which adds framing, flow control and optional encryption to an HTTP/2 stream. This
- * benchmark echoes messages over links without any protocol logic. The `raw` benchmark does the
- * same on bare HTTP/2, so the difference in CPU time is the overhead.
+ * benchmark echoes messages over links without any protocol logic.
  */
-import { Effect } from "effect"
+
+import * as Effect from "effect/Effect"
+import { defineExperiment, defineSystem } from "quorate/bench"
+import type { NodePlacement, Placement } from "../../apps/benchmark/experiment.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import type { Channel, ChannelPort } from "../../src/link/channel.ts"
 import { LinkPool, type LinkPoolOptions } from "../../src/link/linkPool.ts"
@@ -17,19 +19,6 @@ import { TurnScheduler } from "../../src/runtime/transport/turn.ts"
 import { type Hello, LINK_VERSION } from "../../src/wire/channelHello.ts"
 import { makeSessionKey } from "../../src/wire/messages/laneKey.ts"
 import type { Message } from "../../src/wire/messages/message.ts"
-import type { Client, ClusterBench, ClusterSettings } from "../harness/types.ts"
-
-export const link: ClusterBench = {
-  kind: "cluster",
-  description: "Majority echo over links, without the engine",
-  transports: ["http2"],
-  security: ["plaintext", "encrypted"],
-  nodes: 1,
-  inflight: 1024,
-  payloadBytes: 16,
-  node: (settings, id) => serve(settings, id),
-  client: (settings) => connect(settings)
-}
 
 const SESSION = makeSessionKey(1, new Uint8Array(16))
 const makeBytes = (length: number): Uint8Array => new Uint8Array(length).fill(1)
@@ -84,7 +73,9 @@ const makePort = (
   onClose: (channel) => void channels.delete(channel)
 })
 
-const serve = async ({ addresses, security }: ClusterSettings, id: number) => {
+type Security = "plaintext" | "encrypted"
+
+const serve = async (security: Security, { id, listen }: NodePlacement) => {
   const makeAcceptHandshake = () =>
     makeAcceptorHandshake({ ...credentials, securityLevels: [security], allow: () => undefined })
   const links = makeLinkPool({ makeAcceptHandshake })
@@ -100,7 +91,7 @@ const serve = async ({ addresses, security }: ClusterSettings, id: number) => {
     unary: () => () => {},
     onProtocolError: () => {}
   }
-  await Effect.runPromise(makeConnectTransport().listen(addresses[id - 1]!, services))
+  await Effect.runPromise(makeConnectTransport().listen(listen, services))
 }
 
 interface Call {
@@ -108,8 +99,7 @@ interface Call {
   readonly done: (failed: boolean) => void
 }
 
-const connect = async (settings: ClusterSettings): Promise<Client> => {
-  const { addresses, payloadBytes, security } = settings
+const connect = async (security: Security, { addresses, payloadBytes }: Placement) => {
   const needed = Math.floor(addresses.length / 2) + 1
   const body = makeBytes(payloadBytes)
   const calls = new Map<number, Call>()
@@ -130,13 +120,22 @@ const connect = async (settings: ClusterSettings): Promise<Client> => {
       links.openPersistentChannel({ name: address, address, handshake }, port)
     })
   const opened = await Promise.all(addresses.map(open))
-  return {
-    operation: (done) => {
-      const index = ++lastIndex
-      calls.set(index, { echoes: 0, done })
-      const call = { session: SESSION, index, ackedBelow: 1, method: 1, deadlineMs: 5_000, body }
-      for (const channel of opened) channel.send({ kind: "request", ...call })
-    },
-    close: async () => links.close({ code: "canceled", detail: "" })
+  return (done: Call["done"]) => {
+    const index = ++lastIndex
+    calls.set(index, { echoes: 0, done })
+    const call = { session: SESSION, index, ackedBelow: 1, method: 1, deadlineMs: 5_000, body }
+    for (const channel of opened) channel.send({ kind: "request", ...call })
   }
 }
+
+const makeSystem = (security: Security) =>
+  defineSystem({
+    serve: (placement) => serve(security, placement),
+    connect: (placement) => connect(security, placement)
+  })
+
+export default defineExperiment({
+  systems: { plaintext: makeSystem("plaintext"), encrypted: makeSystem("encrypted") },
+  nodes: [1],
+  inflight: [1_024]
+})

@@ -15,7 +15,6 @@ import { makeClient } from "../../apps/pbft/client.ts"
 import { Pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
 import { exitIfHelpRequested } from "../../tools/lib/options.ts"
-import { DATA_ROOTS } from "../harness/cluster.ts"
 
 exitIfHelpRequested(`Usage:
   node --conditions=quorate-source bench/workloads/backupMemory.ts [MEGABYTES]
@@ -137,7 +136,7 @@ const measurePbft = async (address: string): Promise<void> => {
 }
 
 const main = async (): Promise<void> => {
-  const directory = mkdtempSync(join(DATA_ROOTS.disk, "quorate-backup-"))
+  const directory = mkdtempSync(join("/var/tmp", "quorate-backup-"))
   process.on("exit", () => rmSync(directory, { recursive: true, maxRetries: 3 }))
   process.chdir(directory)
   process.env["NODE_COMPILE_CACHE"] ??= join(directory, "cache")

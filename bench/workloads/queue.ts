@@ -22,14 +22,14 @@ import {
   rmSync,
   writeFileSync
 } from "node:fs"
-import { loadavg, tmpdir } from "node:os"
+import { cpus, loadavg, tmpdir } from "node:os"
 import { join } from "node:path"
 import { setTimeout as sleep } from "node:timers/promises"
 import { fileURLToPath } from "node:url"
 import { promisify } from "node:util"
 import { findFreePorts } from "../../apps/benchmark/host/freePorts.ts"
 import { exitIfHelpRequested } from "../../tools/lib/options.ts"
-import { formatMarkdownTable, getMachineInfo } from "../harness/report.ts"
+import { formatMarkdownTable } from "../markdown.ts"
 
 exitIfHelpRequested(`Usage:
   node --conditions=quorate-source bench/workloads/queue.ts [WINDOWS] [SECONDS]
@@ -362,10 +362,8 @@ const titles = [
   "Duplicated jobs",
   "Failover pause (s)"
 ]
-const { machine, commit } = getMachineInfo()
+const machine = `${cpus().length} x ${cpus()[0]?.model} with Node ${process.versions.node}`
 const busy = loadavg()[1]!.toFixed(1)
 const when = new Date().toISOString().slice(0, 10)
-console.log(
-  `${formatMarkdownTable([titles, ...rows])}\n\n${when}, ${machine}, commit ${commit}, load ${busy}`
-)
+console.log(`${formatMarkdownTable([titles, ...rows])}\n\n${when}, ${machine}, load ${busy}`)
 process.exit()

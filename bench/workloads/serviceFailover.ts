@@ -7,7 +7,6 @@ import { setTimeout as sleep } from "node:timers/promises"
 import { replicated } from "quorate-replicated"
 import { findFreeAddresses } from "../../apps/benchmark/host/freePorts.ts"
 import { exitIfHelpRequested } from "../../tools/lib/options.ts"
-import { DATA_ROOTS } from "../harness/cluster.ts"
 
 exitIfHelpRequested(`Usage:
   node --conditions=quorate-source bench/workloads/serviceFailover.ts [SIGNAL] [INFLIGHT]
@@ -61,7 +60,7 @@ const runReplica = async (): Promise<void> => {
 }
 
 const main = async (): Promise<void> => {
-  const directory = mkdtempSync(join(DATA_ROOTS.disk, "quorate-failover-"))
+  const directory = mkdtempSync(join("/var/tmp", "quorate-failover-"))
   const nodes = await findFreeAddresses(3)
   const replicas = nodes.map((_, i) => {
     const OPTIONS = JSON.stringify({ nodes, id: i + 1, dataDir: join(directory, `${i + 1}`) })

@@ -9,7 +9,6 @@ import { join } from "node:path"
 import { findFreeAddresses } from "../../apps/benchmark/host/freePorts.ts"
 import { bundle } from "../../tools/lib/bundle.ts"
 import { exitIfHelpRequested } from "../../tools/lib/options.ts"
-import { DATA_ROOTS } from "../harness/cluster.ts"
 
 exitIfHelpRequested(`Usage:
   node --conditions=quorate-source bench/workloads/serviceScale.ts [ROWS...]
@@ -25,7 +24,7 @@ Example:
 `)
 
 const sizes = process.argv.length > 2 ? process.argv.slice(2).map(Number) : [1e3, 1e5, 1e6]
-const folder = mkdtempSync(join(DATA_ROOTS.disk, "quorate-scale-"))
+const folder = mkdtempSync(join("/var/tmp", "quorate-scale-"))
 const nodes = await findFreeAddresses(3)
 // Users run a bundle. Loading the TypeScript sources would add the type stripper's memory.
 const program = join(folder, "replica.mjs")

@@ -36,5 +36,14 @@ const learn: On<"learn"> = {
   }
 }
 
+/** Unlike the store's own handler, counts a decision as a sign that the leader is alive. */
+const chosen: On<"chosen"> = {
+  ...slots,
+  each: ({ message, persist, apply }) => [
+    persist.accepted(message),
+    apply(decodeBatch(message.batch))
+  ]
+}
+
 /** The leader collects the votes and announces the result, as in a Gorums program. */
-export const LeaderBasedStore = Paxos.protocol(declarations, { ...handlers, accept, learn })
+export const LeaderBasedStore = Paxos.protocol(declarations, { ...handlers, accept, learn, chosen })

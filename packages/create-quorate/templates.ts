@@ -33,6 +33,7 @@ const TEMPLATES = {
       "proto",
       "bracha.ts",
       "bracha.test.ts",
+      "bench.ts",
       "server.ts",
       "cluster.ts",
       "client.ts",
@@ -41,6 +42,7 @@ const TEMPLATES = {
     ],
     scripts: {
       generate: GENERATE,
+      bench: `${GENERATE} && quorate bench bench.ts`,
       start: `${GENERATE} && node start.ts`,
       test: `${GENERATE} && tsc && vitest run`
     },
@@ -51,7 +53,14 @@ const TEMPLATES = {
       "@connectrpc/connect",
       "@connectrpc/connect-node"
     ],
-    tools: ["@bufbuild/buf", "@bufbuild/protoc-gen-es", "protoc-gen-quorate", "@effect/vitest"]
+    tools: [
+      "@bufbuild/buf",
+      "@bufbuild/protoc-gen-es",
+      "protoc-gen-quorate",
+      "@effect/vitest",
+      "echarts",
+      "rolldown"
+    ]
   }
 }
 

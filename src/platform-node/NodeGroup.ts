@@ -17,7 +17,6 @@
  * - Metrics.ts serves metrics, health checks and the debug report (debugPage.ts), which
  *   readDebug.ts fetches.
  * - Backup.ts reads and writes backup files.
- * - Benchmark.ts measures a running group with loadGenerator.ts.
  *
  * Three modules integrate Quorate with other servers:
  *

@@ -8,15 +8,12 @@
  * - {@link ConnectRoutes} mounts a service on an application's own Connect router.
  * - {@link ConnectQuorum} calls existing gRPC or Connect servers as a quorum.
  * - {@link Metrics} serves Prometheus metrics and health checks.
- * - {@link Benchmark} measures the throughput and latency of a running group.
  *
  * @packageDocumentation
  */
 
 export { MetricsError } from "../runtime/group/errors.ts"
 export { runMain } from "../runtime/runMain.ts"
-/** A load generator that measures the throughput and latency of a running group. */
-export * as Benchmark from "./Benchmark.ts"
 /** Layers for the nodes and clients of a cluster that one operator manages. */
 export * as Cluster from "./Cluster.ts"
 /** Quorum calls to ordinary gRPC and Connect servers, which need no knowledge of Quorate. */

@@ -4,11 +4,4 @@ export { findMemberKey, writeDataDir } from "./dataDirectory.ts"
 export { hasInvalidUtf8, readJson } from "./files/readText.ts"
 export { formatSystemError, getSystemErrorHint } from "./files/systemError.ts"
 export { makeConnectTransport } from "./http2/connectTransport.ts"
-export {
-  LatencyHistogram,
-  LoadGenerator,
-  type Measurement as LoadMeasurement,
-  type Operation,
-  warmUp
-} from "./loadGenerator.ts"
 export { readDebug } from "./readDebug.ts"

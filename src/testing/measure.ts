@@ -21,6 +21,13 @@ import { makeAttackPorts } from "../runtime/host/attackPorts.ts"
 import type { Protocol } from "../runtime/protocol/protocol.ts"
 import type { ProtocolSpec } from "../server/engine/types/protocol.ts"
 import { ReplicaCore, type ReplicaCoreOptions } from "../server/replicaCore.ts"
+import {
+  LoadGenerator,
+  type LoadResult,
+  type Operation,
+  summarize,
+  type Tally
+} from "../telemetry/loadGenerator.ts"
 import { encodeMessage } from "../wire/envelope.ts"
 import { makeSessionKey } from "../wire/messages/laneKey.ts"
 import type { ClientMessage, Message, PeerMessage, Reply } from "../wire/messages/message.ts"
@@ -145,36 +152,19 @@ export interface Fault {
   readonly afterSeconds: number
   /**
    * Makes the node Byzantine from that time on.
-   * @defaultValue the node crashes, and its connections close
+   * @defaultValue the node crashes
    */
   readonly attack?: Attack
+  /**
+   * Whether the connections of a crashed node stay open, as they do if its process is paused.
+   * @defaultValue false
+   */
+  readonly isSilent?: boolean
 }
 
-/**
- * The result of {@link measure}: a flat record that can be written as a CSV row. Fields that
- * `Benchmark.run` also reports have the same names.
- */
-export interface Measurement {
-  /** The throughput, in successful calls per second. */
-  readonly opsPerSec: number
-  /** The number of calls that started during the measurement and succeeded. */
-  readonly operations: number
-  /**
-   * The number of calls that failed at any time, including the warm-up, plus the measured calls
-   * that were still pending a minute after the measurement.
-   */
-  readonly errors: number
-  /** The mean latency, in microseconds. */
-  readonly meanUs: number
-  /** The median latency, in microseconds. */
-  readonly p50Us: number
-  /** The 99th percentile latency, in microseconds. */
-  readonly p99Us: number
-  /** The 99.9th percentile latency, in microseconds. */
-  readonly p999Us: number
-  /** The maximum latency, in microseconds. */
-  readonly maxUs: number
-  /** The number of phase messages and replies that the nodes sent per call. */
+/** The result of {@link measure}. A value per call is not finite if no call succeeded. */
+export interface Measurement extends LoadResult {
+  /** The number of phase messages and replies that the nodes sent per call in the whole run. */
   readonly messagesPerOp: number
   /** The number of other messages per second, such as the nodes' periodic progress reports. */
   readonly controlMessagesPerSec: number
@@ -188,11 +178,18 @@ export interface Measurement {
   readonly busiestBytesPerOp: number
   /** The CPU time per call, summed over all nodes, in microseconds. */
   readonly nodesUsPerOp: number
+  /** Each node's part of the work, in the order of their IDs. */
+  readonly perNode: ReadonlyArray<{
+    /** The share of the measurement for which the node was busy. */
+    readonly cpuPercent: number
+    /** The node's part of `bytesPerOp`. */
+    readonly bytesPerOp: number
+  }>
 }
 
 /**
  * Measures a protocol's throughput and latency in virtual time. The nodes run the production code,
- * but only the costs in `options` take time: the client and the disks are infinitely fast. The
+ * but only the costs in `options` take time: the clients and the disks are infinitely fast. The
  * result is deterministic, and the group can be larger than one machine could run.
  *
  * @param protocol the implementation to measure
@@ -222,31 +219,35 @@ export const measure = <Self, R, A, E, RC>(
   Effect.map(Effect.context<R | Exclude<RC, Self>>(), (context) => {
     const services = context as Context.Context<never>
     const group = new MeasuredGroup(protocol.spec, options, services)
-    const port = {
-      system: group.system,
-      nodes: () => group.calls.nodes(),
-      start: <Reply, Answer>(spec: CallSpec<Reply, Answer>) => {
-        const id = group.calls.start(spec)
-        return () => group.calls.cancel(id)
-      }
+    const runners: Array<ReturnType<typeof Effect.runForkWith<never>>> = []
+    const connect = () => {
+      const calls = group.addClient()
+      const client = protocol["~quorate/Protocol"].client({
+        system: group.system,
+        nodes: () => calls.nodes(),
+        start: <Reply, Answer>(spec: CallSpec<Reply, Answer>) => {
+          const id = calls.start(spec)
+          return () => calls.cancel(id)
+        }
+      })
+      return Effect.runForkWith(Context.mergeAll(services, client, group.effectServices))
     }
-    const client = protocol["~quorate/Protocol"].client(port)
-    const run = Effect.runForkWith(Context.mergeAll(services, client, group.effectServices))
-    return group.measure((done) => {
-      run(call as Effect.Effect<A, E>).addObserver((exit) => done(Exit.isSuccess(exit)))
+    return group.measure((done, client) => {
+      const run = (runners[client] ??= connect())
+      run(call as Effect.Effect<A, E>).addObserver((exit) => done(Exit.isFailure(exit)))
     })
   })
 
-/** A batch of messages for one endpoint, which is either a node or {@link CLIENT}. */
+/** A batch of messages for one endpoint: a node's ID, or the negated route of a client. */
 type Frame = Array<Message>
-const CLIENT = 0
-/** How long measured calls may take to finish after the measurement period has ended. */
-const DRAIN_MS_MAX = 60_000
+const isClient = (endpoint: number): boolean => endpoint < 0
+/** How long the last calls may take to finish after the load has stopped. */
+const STOP_MS_MAX = 10_000
 
-/** The nodes, the client and the network of one measurement. */
+/** The nodes, the clients and the network of one measurement. */
 class MeasuredGroup {
   readonly system: QuorumSystem
-  readonly calls: CallTable
+  private readonly clients: Array<CallTable> = []
   readonly effectServices: Context.Context<never>
   readonly time = new VirtualTime()
   readonly random = new Prng(1)
@@ -257,7 +258,7 @@ class MeasuredGroup {
   private readonly paths = new Map<number, WanPath>()
   private readonly uplinks: Uplinks
   /** Running totals over all nodes. `timedMessages` counts control messages. */
-  readonly work = { messages: 0, timedMessages: 0, busyMs: 0 }
+  readonly work = { messages: 0, timedMessages: 0 }
 
   constructor(spec: ProtocolSpec, options: MeasureOptions, services: Context.Context<never>) {
     const { nodes, sites, faults = [] } = options
@@ -279,34 +280,43 @@ class MeasuredGroup {
     })
     const runEffect = makeEffectRunner(Context.merge(services, makeSimServices(random, nowMs)))
     this.proofs = SimProofs.of(spec, ids)
-    const key = this.proofs?.makeClientKey("client", random)
     this.nodes = ids.map((id) => new MeasuredReplica(id, spec, this, runEffect))
-    this.calls = new CallTable({
-      system: this.system,
-      limits,
-      ports: {
-        clock: this.clock,
-        sessionKey: (openedMs) =>
-          key === undefined
-            ? makeSessionKey(openedMs, random.bytes(16))
-            : key.createSession(openedMs),
-        random: (below) => random.below(below),
-        wake: (atMs) => time.at(Math.max(atMs - START_MS, time.nowMs), () => this.calls.tick()),
-        send: (node, message) => {
-          const signed = key === undefined ? message : this.proofs!.signRequest(key, message)
-          this.transmit(CLIENT, node, [signed], getFrameSize([signed]), time.nowMs)
-          return true
-        }
-      }
-    })
     for (const { id, core } of this.nodes) {
       // A node without a WAL may have voted before it restarted, so it normally abstains from all
       // client sessions that could have been opened by then. These nodes have never run, so their
       // start time is backdated to let them serve new sessions immediately.
       core.begin(nowMs(), nowMs() - limits.sessionAheadMsMax - 1)
       for (const peer of ids) if (peer !== id) core.peerUp(peer, `${peer}`)
-      this.calls.linkUp(id, { clockMs: nowMs(), expiryWatermarkMs: core.expiryWatermarkMs })
     }
+  }
+
+  addClient(): CallTable {
+    const { system, limits, clock, time, random, proofs } = this
+    const route = this.clients.length + 1
+    const key = proofs?.makeClientKey(`client ${route}`, random)
+    const calls: CallTable = new CallTable({
+      system,
+      limits,
+      ports: {
+        clock,
+        sessionKey: (openedMs) =>
+          key === undefined
+            ? makeSessionKey(openedMs, random.bytes(16))
+            : key.createSession(openedMs),
+        random: (below) => random.below(below),
+        wake: (atMs) => time.at(Math.max(atMs - START_MS, time.nowMs), () => calls.tick()),
+        send: (node, message) => {
+          const signed = key === undefined ? message : proofs!.signRequest(key, message)
+          this.transmit(-route, node, [signed], getFrameSize([signed]), time.nowMs)
+          return true
+        }
+      }
+    })
+    for (const { id, core, hasExited } of this.nodes)
+      if (!hasExited)
+        calls.linkUp(id, { clockMs: clock.nowMs(), expiryWatermarkMs: core.expiryWatermarkMs })
+    this.clients.push(calls)
+    return calls
   }
 
   readonly clock = { nowMs: () => START_MS + Math.floor(this.time.nowMs) }
@@ -315,98 +325,74 @@ class MeasuredGroup {
   transmit(from: NodeId, to: NodeId, frame: Frame, bytes: number, leavesMs: number): void {
     const arrivesMs = this.drawArrivalMs(from, to, bytes, leavesMs)
     this.time.at(arrivesMs, () => {
-      if (to !== CLIENT) return this.nodes[to - 1]!.receive(from, frame, bytes)
-      for (const reply of frame) this.calls.onReply(from, reply as Reply)
+      if (!isClient(to)) return this.nodes[to - 1]!.receive(from, frame, bytes)
+      for (const reply of frame) this.clients[-to - 1]!.onReply(from, reply as Reply)
     })
   }
 
   private drawArrivalMs(from: NodeId, to: NodeId, bytes: number, leavesMs: number): number {
     const { sites, site } = this.options
     if (sites === undefined) return leavesMs
-    const key = from * (this.nodes.length + 1) + to
+    const key = from * 4 * LIMITS.membersMax + to
     const getSite = (end: NodeId) =>
-      end === CLIENT ? findSiteIndex(sites, site) : getNodeSite(sites, end)
-    const uplink = from === CLIENT ? undefined : this.uplinks(from)
+      isClient(end) ? findSiteIndex(sites, site) : getNodeSite(sites, end)
+    const uplink = isClient(from) ? undefined : this.uplinks(from)
     const path = this.paths.get(key) ?? new WanPath(sites, getSite(from), getSite(to), uplink)
     this.paths.set(key, path)
     return path.send(bytes, leavesMs, (below) => this.random.below(below))
   }
 
-  /** @param start starts one call, and later passes `done` whether the call succeeded */
-  measure(start: (done: (isAnswered: boolean) => void) => void): Measurement {
-    const { time } = this
+  measure(operation: Operation): Measurement {
+    const { time, nodes } = this
     const { inflight = 64, ratePerSec, warmupSeconds = 1, seconds = 5, faults = [] } = this.options
     const fromMs = warmupSeconds * 1000
-    const toMs = fromMs + seconds * 1000
-    const latenciesMs: Array<number> = []
-    let [errors, pending] = [0, 0]
-    const all = { pending: 0, succeeded: 0, isStarting: true }
-    const next = (): void => {
-      if (!all.isStarting) return
-      all.pending++
-      const beganMs = time.nowMs
-      const isMeasured = beganMs >= fromMs && beganMs < toMs
-      if (isMeasured) pending++
-      if (ratePerSec !== undefined) time.at(beganMs + 1000 / ratePerSec, next)
-      start((isAnswered) => {
-        all.pending--
-        if (isAnswered) all.succeeded++
-        if (isMeasured) pending--
-        if (!isAnswered) errors++
-        else if (isMeasured) latenciesMs.push(time.nowMs - beganMs)
-        if (ratePerSec === undefined) time.at(time.nowMs, next)
-      })
-    }
-    for (let i = ratePerSec === undefined ? inflight : 1; i > 0; i--) time.at(0, next)
+    const load = new LoadGenerator(operation, time)
+    const tallies: Array<Tally> = []
+    time.at(fromMs, () => load.measure(seconds, (tally) => tallies.push(tally)))
+    time.at(0, () => load.start({ inflight, ratePerSec }))
     for (const fault of faults) time.at(fromMs + fault.afterSeconds * 1000, () => this.fail(fault))
     const workUntil = (ms: number) => {
       while (time.nowMs < ms && time.next());
-      return { ...this.work }
+      return { ...this.work, busyMs: nodes.map((node) => node.getBusyMs(ms)) }
     }
-    const [before, after] = [workUntil(fromMs), workUntil(toMs)]
-    while (pending > 0 && time.nowMs < toMs + DRAIN_MS_MAX && time.next());
+    const [before, after] = [workUntil(fromMs), workUntil(fromMs + seconds * 1000)]
+    while (tallies.length === 0 && time.next());
     // Large batches are sent in bursts, so any period would include the bytes of calls that it
-    // does not count. Bytes are therefore counted over the whole run, until all calls have ended.
-    all.isStarting = false
-    while (all.pending > 0 && time.nowMs < toMs + DRAIN_MS_MAX && time.next());
-    const operations = latenciesMs.length
-    // As in `Benchmark.run`, closed-loop throughput is derived from the latencies (Little's law).
-    const sumMs = latenciesMs.reduce((sum, ms) => sum + ms, 0)
-    const isClosed = ratePerSec === undefined && sumMs > 0
-    const opsPerSec = operations / (isClosed ? sumMs / inflight / 1000 : seconds)
-    const perOp = (total: number) => (operations === 0 ? 0 : total / seconds / opsPerSec)
-    const bytesPerOp = this.nodes.map(({ sentBytes }) => all.succeeded && sentBytes / all.succeeded)
-    latenciesMs.sort((a, b) => a - b)
-    const us = (rank: number) => Math.round(1000 * (latenciesMs[Math.floor(rank)] ?? 0))
+    // does not count. Traffic is therefore counted over the whole run, until all calls have ended.
+    const endMs = time.nowMs + STOP_MS_MAX
+    while (load.pending.size > 0 && time.nowMs < endMs && time.next());
+    const result = summarize(tallies)
+    const busyMs = after.busyMs.map((ms, i) => ms - before.busyMs[i]!)
+    const bytesPerOp = nodes.map(({ sentBytes }) => sentBytes / load.succeeded)
     return {
-      opsPerSec,
-      operations,
-      errors: errors + pending,
-      meanUs: Math.round((1000 * sumMs) / Math.max(1, operations)),
-      p50Us: us(0.5 * operations),
-      p99Us: us(0.99 * operations),
-      p999Us: us(0.999 * operations),
-      maxUs: us(operations - 1),
-      messagesPerOp: perOp(after.messages - before.messages),
+      ...result,
+      messagesPerOp: this.work.messages / load.succeeded,
       controlMessagesPerSec: (after.timedMessages - before.timedMessages) / seconds,
       bytesPerOp: bytesPerOp.reduce((sum, bytes) => sum + bytes),
       busiestBytesPerOp: Math.max(...bytesPerOp),
-      nodesUsPerOp: 1000 * perOp(after.busyMs - before.busyMs)
+      nodesUsPerOp: (1000 * busyMs.reduce((sum, ms) => sum + ms)) / result.operations,
+      perNode: busyMs.map((ms, i) => ({
+        cpuPercent: ms / seconds / 10,
+        bytesPerOp: bytesPerOp[i]!
+      }))
     }
   }
 
-  private fail({ node, attack }: Fault): void {
+  private fail({ node, attack, isSilent }: Fault): void {
     const faulty = this.nodes[node - 1]!
     faulty.hasFailed = true
     if (attack !== undefined) return
     faulty.core.stop()
+    if (isSilent === true) return
+    faulty.hasExited = true
     // Each peer notices the crash only after the frames that the node had already sent arrive.
     const onceClosed = (to: NodeId, then: () => void) =>
       this.time.at(
         this.drawArrivalMs(node, to, 0, Math.max(faulty.busyUntilMs, this.time.nowMs)),
         then
       )
-    onceClosed(CLIENT, () => this.calls.linkDown(node, "its process has exited"))
+    for (const [i, calls] of this.clients.entries())
+      onceClosed(-i - 1, () => calls.linkDown(node, "its process has exited"))
     for (const { id, core } of this.nodes)
       if (id !== node) onceClosed(id, () => core.peerDown(node))
   }
@@ -444,6 +430,8 @@ class MeasuredReplica {
   busyUntilMs = 0
   sentBytes = 0
   hasFailed = false
+  hasExited = false
+  private busyMs = 0
 
   constructor(
     id: NodeId,
@@ -467,7 +455,7 @@ class MeasuredReplica {
       ports: {
         clock,
         sendToPeer: (peer, message) => this.send(peer, message),
-        sendToClient: (_, reply) => this.send(CLIENT, toDigestReply(reply)),
+        sendToClient: (route, reply) => this.send(-route, toDigestReply(reply)),
         run: (token, effect) => {
           const result = runEffect(effect)
           if (result === "async")
@@ -561,7 +549,8 @@ class MeasuredReplica {
   receive(from: NodeId, frame: Frame, bytes: number): void {
     this.pendingCostMs += this.computeCostMs(frame, bytes)
     for (const message of frame) {
-      if (from === CLIENT) this.core.handleClientMessage(1, message as ClientMessage, "client")
+      if (isClient(from))
+        this.core.handleClientMessage(-from, message as ClientMessage, `client ${-from}`)
       else this.core.receive(from, message as PeerMessage)
     }
   }
@@ -589,12 +578,17 @@ class MeasuredReplica {
       this.sentBytes += bytes
       atMs += this.computeCostMs(frame, bytes)
       for (const { kind } of frame)
-        work[to === CLIENT || kind === "phase" ? "messages" : "timedMessages"]++
+        work[isClient(to) || kind === "phase" ? "messages" : "timedMessages"]++
       this.group.transmit(this.id, to, frame, bytes, atMs)
     }
     this.frames.clear()
-    work.busyMs += atMs - time.nowMs
+    this.busyMs += atMs - time.nowMs
     this.busyUntilMs = atMs
+  }
+
+  /** Returns the CPU time up to `atMs`, which excludes the rest of the current turn. */
+  getBusyMs(atMs: number): number {
+    return this.busyMs - Math.max(0, this.busyUntilMs - atMs)
   }
 
   private computeCostMs(messages: Frame, bytes: number): number {

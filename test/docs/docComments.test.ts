@@ -50,7 +50,6 @@ const MOST_USED: { readonly [entry: string]: ReadonlyArray<string> } = {
   ],
   "quorate/server": ["Member", "Reconfigurator", "Replica.layer"],
   "quorate/platform-node": [
-    "Benchmark.run",
     "Metrics.layerPrometheus",
     "NodeGroup.layer",
     "NodeGroup.layerFile",
@@ -72,6 +71,7 @@ const MOST_USED: { readonly [entry: string]: ReadonlyArray<string> } = {
   "quorate-replicated/testing": ["checkReplicated"],
   "quorate/consensus": ["hetpaxos", "paxos", "pbft"],
   "quorate/consensus/client": ["makePaxosClient", "makePbftClient"],
+  "quorate/bench": ["defineExperiment", "defineSystem"],
   "quorate/blocks": ["Bracha"],
   "quorate/kv": ["layer"],
   "quorate/testing": [

@@ -1,10 +1,9 @@
 import { once } from "node:events"
 import { type AddressInfo, connect, createServer } from "node:net"
 import { expect, it } from "vitest"
-import { readSites, routeAddresses } from "../../bench/harness/sites.ts"
+import { WanEmulator } from "../../apps/benchmark/host/wan.ts"
+import world from "../../bench/world.json" with { type: "json" }
 import { checkSites, makeUplinks, WanPath } from "../../src/testing/simulator/network/sites.ts"
-
-const world = readSites("bench/world.json")
 
 const near = {
   names: ["here", "there"],
@@ -35,21 +34,23 @@ it("WanPath shares a node's uplink, which a path that is held by a fault does no
 })
 
 it("the benchmark proxies share a node's uplink among all of its connections", async () => {
-  const sites = { names: ["one"], roundTripMs: [[0]], nodeMbitPerSec: 1, client: 0 }
-  const uplinks = makeUplinks(sites)
+  const sites = { names: ["one"], roundTripMs: [[0]], nodeMbitPerSec: 1 }
+  const wan = new WanEmulator()
   const server = createServer((socket) => socket.pipe(socket)).listen(0, "127.0.0.1")
   await once(server, "listening")
-  const address = `127.0.0.1:${(server.address() as AddressInfo).port}`
-  const echo = async (from: number, to: number) => {
-    const routes = await routeAddresses({ sites }, [address, address], from, uplinks)
-    const socket = connect(Number(routes[to - 1]!.split(":")[1]), "127.0.0.1")
+  const target = `127.0.0.1:${(server.address() as AddressInfo).port}`
+  const echo = async (from: number | undefined, to: number) => {
+    const [outbound, inbound] = [from, to].map((node) => ({ from: 0, to: 0, node }))
+    const host = "127.0.0.1"
+    const socket = connect(await wan.openProxy({ sites, host, target, outbound, inbound }), host)
     socket.write(new Uint8Array(6250))
     await once(socket, "data")
     socket.destroy()
   }
   const startMs = performance.now()
-  await Promise.all([echo(1, 2), echo(0, 1), echo(0, 1), echo(0, 1)])
+  await Promise.all([echo(1, 2), echo(undefined, 1), echo(undefined, 1), echo(undefined, 1)])
   server.close()
+  wan.close()
   // Node 1 sends four times for 50 ms each. Separate uplinks would finish after 100 ms.
   expect(performance.now() - startMs).toBeGreaterThan(180)
 })

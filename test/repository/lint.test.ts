@@ -97,7 +97,7 @@ describe("Biome", () => {
       ["examples/bus/*.ts", 'import "quorate/internal"'],
       importFolder("tools/lib", "bench"),
       importFolder("tools/sim", "test/support"),
-      importFolder("bench/harness", "test/support"),
+      importFolder("bench/workloads", "test/support"),
       importFolder("examples/bus", "src/runtime"),
       importFolder("examples/bus", "apps/paxos"),
       importFolder("examples/bus", "examples/raft"),

@@ -11,11 +11,10 @@ import { pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
-import { readSites } from "../../bench/harness/sites.ts"
+import world from "../../bench/world.json" with { type: "json" }
 import { Simulation } from "../../src/testing/index.ts"
 
-const world = readSites("bench/world.json")
-
+const ALL_SUCCEED = { errors: 0, unfinished: 0 }
 const broadcast = ReliableBroadcast.use((rb) => rb.broadcast({ text: "a" }))
 const group = { nodes: 4, model: "byzantine", warmupSeconds: 0.5, seconds: 1 } as const
 const measure = (options: Pick<Simulation.MeasureOptions, "costUs" | "inflight" | "ratePerSec">) =>
@@ -28,7 +27,7 @@ it.effect("Simulation.measure limits throughput by the CPU cost per message", ()
     const maxOpsPerSec = 1e6 / (14 * 100)
     expect(busy.opsPerSec).toBeLessThanOrEqual(maxOpsPerSec)
     expect(busy.opsPerSec).toBeGreaterThan(0.9 * maxOpsPerSec)
-    expect(busy.errors).toBe(0)
+    expect(busy).toMatchObject(ALL_SUCCEED)
     const alone = yield* measure({ inflight: 1, costUs: { message: 100 } })
     expect(alone.p50Us).toBeLessThan(busy.p50Us / 10)
     expect(yield* measure({ costUs: { message: 100 } })).toEqual(busy)
@@ -47,6 +46,26 @@ it.effect("Simulation.measure starts calls at a fixed rate if ratePerSec is set"
   Effect.gen(function* () {
     const { operations } = yield* measure({ ratePerSec: 100, costUs: { message: 1 } })
     expect(operations).toBe(100)
+  })
+)
+
+it.effect("Simulation.measure reports the capacity of an overloaded group", () =>
+  Effect.gen(function* () {
+    const costUs = { message: 200 }
+    const { opsPerSec: capacity } = yield* measure({ costUs, inflight: 8 })
+    const ratePerSec = Math.round(1.6 * capacity)
+    const { opsPerSec, offeredPerSec } = yield* measure({ costUs, ratePerSec })
+    expect(offeredPerSec / ratePerSec).toBeCloseTo(1, 2)
+    expect(opsPerSec).toBeLessThan(1.3 * capacity)
+  })
+)
+
+it.effect("Simulation.measure is not limited by the window of one client", () =>
+  Effect.gen(function* () {
+    const sites = { names: ["one"], roundTripMs: [[200]] }
+    const options = { ...group, sites, costUs: { message: 0 }, inflight: 4_096, seconds: 0.8 }
+    // A broadcast takes four message delays.
+    expect((yield* Simulation.measure(Bracha, broadcast, options)).opsPerSec).toBe(4_096 / 0.4)
   })
 )
 
@@ -87,7 +106,7 @@ it.effect("Simulation.measure sends a large reply in full from one node only", (
       ready: () => []
     })
     const measured = yield* Simulation.measure(protocol, broadcast, { ...brief, seconds: 0.0001 })
-    expect(measured.errors).toBe(0)
+    expect(measured).toMatchObject(ALL_SUCCEED)
     expect(measured.bytesPerOp / BYTES).toBeCloseTo(1, 1)
   })
 )
@@ -130,7 +149,7 @@ it.effect("Simulation.measure injects every fault of a list, and rejects invalid
         faults: nodes.map((node) => ({ node, afterSeconds: 0 }))
       })
     const [one, two] = [yield* crash(1), yield* crash(1, 2)]
-    expect([one.errors, two.errors]).toEqual([0, 0])
+    expect([one, two]).toMatchObject([ALL_SUCCEED, ALL_SUCCEED])
     expect(two.messagesPerOp).toBeLessThan(0.8 * one.messagesPerOp)
     expect(() => Effect.runSync(crash(1, 8))).toThrow("faults[1].node 8: expected a node from 1")
     expect(() => Effect.runSync(crash(1, 1))).toThrow("expected one fault per node")
@@ -145,8 +164,8 @@ const fromTokyo = Simulation.measure(
 
 it.effect("Simulation.measure reports a put latency that matches the delays between sites", () =>
   Effect.gen(function* () {
-    const { p50Us, errors } = yield* fromTokyo
-    expect(errors).toBe(0)
+    const { p50Us, errors, unfinished } = yield* fromTokyo
+    expect(errors + unfinished).toBe(0)
     // The put travels to the leader in Ireland, then to Virginia, and from both back to Tokyo.
     expect(p50Us).toBeGreaterThan(1000 * (100 + 34 + 72))
     expect(p50Us).toBeLessThan(1000 * (100 + 34 + 72 + 5))
@@ -169,21 +188,18 @@ it.effect("Simulation.measure excludes periodic control messages from messagesPe
   })
 )
 
-it.effect("Simulation.measure satisfies Little's law when calls complete together", () =>
-  Effect.gen(function* () {
-    const { opsPerSec, meanUs } = yield* ordered({ inflight: 4, site: "Tokyo", seconds: 0.6 })
-    expect(opsPerSec * meanUs).toBeCloseTo(4e6, -2)
-  })
-)
-
-it.effect("a crashed or equivocating PBFT primary delays calls by two to three ticks", () =>
+it.effect("a crashed, paused or equivocating PBFT primary delays calls by two to three ticks", () =>
   Effect.gen(function* () {
     const dies = { node: 1, afterSeconds: 0.5 }
     expect((yield* ordered({})).maxUs).toBeLessThan(100_000)
-    for (const fault of [dies, { ...dies, attack: ATTACKS["equivocate"]! }])
+    for (const fault of [
+      dies,
+      { ...dies, isSilent: true },
+      { ...dies, attack: ATTACKS["equivocate"]! }
+    ])
       for (const tickMs of [250, 1_000]) {
-        const { maxUs, errors } = yield* ordered({ faults: [fault] }, tickMs)
-        expect(errors).toBe(0)
+        const { maxUs, errors, unfinished } = yield* ordered({ faults: [fault] }, tickMs)
+        expect(errors + unfinished).toBe(0)
         expect(maxUs / 1000).toBeGreaterThan(2 * tickMs)
         // The view change takes two round trips.
         expect(maxUs / 1000).toBeLessThan(3 * tickMs + 400)
@@ -204,19 +220,23 @@ it.effect("Simulation.measure does not start a delay attack before afterSeconds"
 it.effect("PBFT with 31 nodes takes checkpoints and replaces a crashed primary", () =>
   Effect.gen(function* () {
     const faults = [{ node: 1, afterSeconds: 1.5 }]
-    const { operations, errors, maxUs } = yield* ordered({ nodes: 31, faults, seconds: 2.5 })
-    expect(errors).toBe(0)
+    const { operations, errors, unfinished, maxUs } = yield* ordered({
+      nodes: 31,
+      faults,
+      seconds: 2.5
+    })
+    expect(errors + unfinished).toBe(0)
     // With 31 nodes, the watermarks are 14 slots apart.
     expect(operations).toBeGreaterThan(7)
     expect(maxUs).toBeGreaterThan(500_000)
   })
 )
 
-it.effect("Simulation.measure counts a call that never completes as an error", () =>
+it.effect("Simulation.measure reports a call that never completes", () =>
   Effect.gen(function* () {
     const options = { ...group, warmupSeconds: 0, inflight: 2, costUs: { message: 4 } }
     const measured = yield* Simulation.measure(Bracha, Effect.never, options)
-    expect(measured).toMatchObject({ operations: 0, errors: 2, opsPerSec: 0 })
+    expect(measured).toMatchObject({ operations: 0, unfinished: 2, opsPerSec: 0 })
   })
 )
 

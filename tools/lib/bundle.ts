@@ -58,8 +58,8 @@ export const makeCliOptions = (input: Record<string, string>, dir: string): Buil
   const options = makePublishOptions(input, dir)
   return {
     ...options,
-    // Only threshold keys need this optional package, which is loaded on demand.
-    external: ["mcl-wasm"],
+    // Only threshold keys and benchmarks need these optional packages, which are loaded on demand.
+    external: ["mcl-wasm", "rolldown", "echarts"],
     output: { ...options.output, minify: true, intro: NODE_VERSION_CHECK }
   }
 }

@@ -85,8 +85,7 @@ export class FreshInstall {
       const filter = (path: string): boolean => !/\/(gen|data-\d|buf\.gen\.yaml)$/.test(path)
       cpSync(join(ROOT, "examples", name), join(cwd, name), { recursive: true, filter })
     }
-    const commands = `rm ben-or/measure.ts
-      for proto in */proto; do
+    const commands = `for proto in */proto; do
         cp -r $proto .
         rm -r $proto
         ln -s ../gen $(dirname $proto)/gen

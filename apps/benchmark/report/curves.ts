@@ -2,7 +2,7 @@
 import { computeInterval, type Interval } from "./statistics.ts"
 
 /** Describes how an axis displays one field of the runs. */
-export interface Axis {
+interface Axis {
   readonly field: string
   /** The axis label, including the unit. */
   readonly label: string
@@ -12,11 +12,11 @@ export interface Axis {
 
 /** A subplot with its own axes. */
 export interface Panel {
-  /** Flat records, such as the results of `Benchmark.run` with any additional fields. */
+  /** Flat records, such as results with any additional fields. */
   readonly runs: ReadonlyArray<object>
   /** A numeric field produces a line chart, and a categorical field produces a bar chart. */
-  readonly x: string | Axis
-  readonly y: string | Axis
+  readonly x: string
+  readonly y: string
   /** The field that assigns each run to a curve. By default, all runs belong to one curve. */
   readonly curves?: string
   /**
@@ -30,24 +30,22 @@ export interface Panel {
 const MS = 1e-3
 const KNOWN_AXES: { readonly [field: string]: Omit<Axis, "field"> } = {
   opsPerSec: { label: "Throughput (ops/s)" },
-  meanUs: { label: "Mean latency (ms)", scale: MS },
   p50Us: { label: "Median latency (ms)", scale: MS },
   p99Us: { label: "p99 latency (ms)", scale: MS },
-  p999Us: { label: "p99.9 latency (ms)", scale: MS },
   maxUs: { label: "Maximum latency (ms)", scale: MS },
-  cpuUsPerOp: { label: "CPU per operation (µs)" },
-  nodesUsPerOp: { label: "Node CPU per operation (µs)" },
-  messagesPerOp: { label: "Messages per operation" },
-  bytesPerOp: { label: "All nodes: kB sent per operation", scale: 1e-3 },
-  busiestBytesPerOp: { label: "Busiest node: kB sent per operation", scale: 1e-3 },
-  inflight: { label: "Operations in flight" },
-  ratePerSec: { label: "Offered load (ops/s)" }
+  cpuPercent: { label: "Busiest node: CPU (% of a core)" },
+  rssMiB: { label: "Memory per node (MiB)" },
+  busiestBytesPerOp: { label: "Busiest node: bytes sent per op" },
+  nodes: { label: "Nodes" },
+  system: { label: "" }
 }
 
-/** Fills in an axis's defaults. A field that is not in `KNOWN_AXES` is labeled with its name. */
-export const resolveAxis = (axis: string | Axis): Required<Axis> => ({
+/** A field that is not in `KNOWN_AXES` is labeled with its name. */
+export const resolveAxis = (field: string): Required<Axis> => ({
+  field,
+  label: field,
   scale: 1,
-  ...(typeof axis === "string" ? { field: axis, label: axis, ...KNOWN_AXES[axis] } : axis)
+  ...KNOWN_AXES[field]
 })
 
 export interface Point {
@@ -56,29 +54,20 @@ export interface Point {
 }
 
 /** @throws RangeError if a run lacks the field */
-const getField = (run: object, field: string): string => {
-  if (Object.hasOwn(run, field)) return `${(run as Record<string, unknown>)[field]}`
+const getField = (run: object, field: string): string | number => {
+  if (Object.hasOwn(run, field)) return Reflect.get(run, field)
   throw new RangeError(
     `unknown field "${field}" in a run: expected one of ${Object.keys(run).join(", ")}`
   )
 }
 
-const groupRuns = (runs: ReadonlyArray<object>, field: string | undefined) => {
-  const groups = new Map<string, Array<object>>()
-  for (const run of runs) {
-    const key = field === undefined ? "" : getField(run, field)
-    if (groups.get(key)?.push(run) === undefined) groups.set(key, [run])
-  }
-  return groups
-}
+const groupRuns = (runs: ReadonlyArray<object>, field: string | undefined) =>
+  Map.groupBy(runs, (run) => (field === undefined ? "" : `${getField(run, field)}`))
 
-/**
- * Returns the points of each curve. Curves and points are ordered by their first run. Numbers may
- * be given as strings, as they are when read from a CSV file.
- */
+/** Returns the points of each curve. Curves and points are ordered by their first run. */
 export const computeCurves = (panel: Panel): ReadonlyMap<string, ReadonlyArray<Point>> => {
   const [x, y] = [resolveAxis(panel.x), resolveAxis(panel.y)]
-  const isCategorical = panel.runs.some((run) => Number.isNaN(Number(getField(run, x.field))))
+  const isCategorical = panel.runs.some((run) => typeof getField(run, x.field) === "string")
   const intervalIn = (runs: ReadonlyArray<object>, { field, scale }: Required<Axis>) =>
     computeInterval(runs.map((run) => Number(getField(run, field)) * scale))
   const pointOf = (runs: ReadonlyArray<object>): Point => ({

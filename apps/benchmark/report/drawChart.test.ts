@@ -13,7 +13,7 @@ const getLabelX = (svg: string, text: string): number =>
 it("computeCurves merges runs with the same x into a median and a confidence interval", () => {
   const runs = [3000, 1000, 2000].flatMap((p50Us) => [
     { name: "a", nodes: 4, p50Us },
-    { name: "b", nodes: "4", p50Us: `${2 * p50Us}` }
+    { name: "b", nodes: 4, p50Us: 2 * p50Us }
   ])
   expect([...computeCurves({ runs, x: "nodes", y: "p50Us", curves: "name" })]).toMatchObject([
     ["a", [{ x: 4, y: { median: 2, low: 1, high: 3 } }]],
@@ -33,9 +33,9 @@ it("drawChart spaces numeric ticks to scale and labels a logarithmic axis", () =
   const steps = (svg: string, ...[a, b, c]: readonly [string, string, string]) =>
     (getLabelX(svg, c) - getLabelX(svg, b)) / (getLabelX(svg, b) - getLabelX(svg, a))
   const [linear, wide] = [draw(4, 7, 16), draw(4, 40, 400)]
-  expect(listTexts(linear)).toEqual(expect.arrayContaining(["nodes", "Median latency (ms)"]))
+  expect(listTexts(linear)).toEqual(expect.arrayContaining(["Nodes", "Median latency (ms)"]))
   expect(steps(linear, "4", "7", "16")).toBeCloseTo(3)
-  expect(listTexts(wide)).toContain("nodes, log scale")
+  expect(listTexts(wide)).toContain("Nodes, log scale")
   expect(steps(wide, "4", "40", "400")).toBeCloseTo(1)
 })
 

@@ -113,7 +113,7 @@ interface Plot {
 
 /**
  * Builds a line chart for numeric x values and a bar chart for categories. A single curve with more
- * than five categories becomes a horizontal dot plot instead.
+ * than three categories becomes a horizontal dot plot instead.
  *
  * @param scaled all points that the value axis must cover
  * @param names the names of all curves in the chart, whose order determines each curve's style
@@ -128,10 +128,13 @@ const buildPlot = (
   const ys = scaled.flatMap(({ y }) => [y.low, y.high])
   const [x, y] = [resolveAxis(panel.x).label, resolveAxis(panel.y).label]
   const numbers = xs.filter((value) => typeof value === "number")
-  const isDotPlot = numbers.length === 0 && curves.size === 1 && xs.length > 5
+  const isDotPlot = numbers.length === 0 && curves.size === 1 && xs.length > 3
   const isBars = numbers.length === 0 && !isDotPlot
   const series = [...curves].flatMap(([name, points], curve) => {
-    const { color, symbol, type, opacity } = STYLES[names.indexOf(name) % STYLES.length]!
+    const index = names.indexOf(name)
+    const { color, opacity } = STYLES[index % STYLES.length]!
+    // When the colors repeat, they are paired with other shapes.
+    const { symbol, type } = STYLES[(index + Math.floor(index / STYLES.length)) % STYLES.length]!
     const data = points.map(({ x, y }) => [x, y.median, y.low, y.high])
     const [across, along] = isDotPlot ? ["y", "x"] : ["x", "y"]
     const shape = isBars

@@ -8,7 +8,7 @@ export interface Interval {
 }
 
 /** The target confidence level. Fewer than six values cannot reach it, and get their full range. */
-export const CONFIDENCE = 0.95
+const CONFIDENCE = 0.95
 
 /**
  * Computes a confidence interval for the median from order statistics. Each value is below the true
@@ -39,9 +39,3 @@ export const computeInterval = (values: ReadonlyArray<number>): Interval => {
     missProbability += chance
   }
 }
-
-/** Formats a labeled confidence interval, such as "98% CI 2.02–2.71". */
-export const formatConfidenceInterval = (
-  { low, high, confidence }: Interval,
-  formatNumber: (value: number) => string
-): string => `${Math.round(100 * confidence)}% CI ${formatNumber(low)}–${formatNumber(high)}`

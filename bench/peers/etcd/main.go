@@ -1,4 +1,4 @@
-// This program is the load generator that bench/peers/etcd.ts starts. It sends puts to etcd, and
+// This program is the load generator that bench/peers/peers.ts starts. It sends puts to etcd, and
 // follows the protocol of bench/peers/load. With an extra argument, it stays idle instead.
 package main
 
@@ -22,18 +22,13 @@ const (
 func main() {
 	log.SetFlags(0)
 	options := load.Read()
-	clients := make([]*clientv3.Client, options.Clients)
-	for i := range clients {
-		config := clientv3.Config{Endpoints: options.Addresses, DialTimeout: start}
-		client, err := clientv3.New(config)
-		if err != nil {
-			log.Fatal(err)
-		}
-		clients[i] = client
+	client, err := clientv3.New(clientv3.Config{Endpoints: options.Addresses, DialTimeout: start})
+	if err != nil {
+		log.Fatal(err)
 	}
 	value := strings.Repeat("a", options.Bytes)
 	put := func(ctx context.Context, number int) error {
-		_, err := clients[number%len(clients)].Put(ctx, fmt.Sprintf("key-%d", number%keys), value)
+		_, err := client.Put(ctx, fmt.Sprintf("key-%d", number%keys), value)
 		return err
 	}
 	// The first put waits for the cluster to elect a leader.
@@ -43,7 +38,7 @@ func main() {
 		log.Fatal(err)
 	}
 	call := func(number int) error { return put(context.Background(), number) }
-	if len(os.Args) > 6 {
+	if len(os.Args) > 5 {
 		call = func(int) error {
 			time.Sleep(time.Second)
 			return nil

@@ -1,4 +1,4 @@
-// This program is the github.com/relab/gorums node and load generator that bench/peers/gorums.ts
+// This program is the github.com/relab/gorums node and load generator that bench/peers/peers.ts
 // starts. With the arguments of bench/peers/load, it runs the load generator. To run a node:
 //
 //	gorums ADDRESS
@@ -6,7 +6,6 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"log"
 	"net"
 	"os"
@@ -45,6 +44,5 @@ func serve(address string) {
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println("serves")
 	log.Fatal(benchmark.NewBenchServer().Serve(listener))
 }

@@ -1,35 +1,38 @@
-// Package load is the load generator for the Go benchmarks. It implements the protocol that
-// bench/peers/baselineBench.ts expects.
+// Package load is the load generator of the Go peers. It measures as
+// src/telemetry/loadGenerator.ts does, and has the interface that docs/guides/benchmarking.md
+// describes.
 package load
 
 import (
 	"bufio"
-	"fmt"
+	"encoding/json"
 	"log"
 	"os"
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
-// Options holds a client's arguments: ADDRESSES BYTES RUN RATE CLIENTS. RUN is in seconds. A
-// positive RATE selects an open loop that starts that many calls per second.
+const (
+	inflightMax = 50000
+	timerSlack  = 2 * time.Millisecond
+	drainMin    = 10 * time.Second
+)
+
+// Options holds a client's arguments: ADDRESSES BYTES INFLIGHT RATE. One of the last two is 0.
 type Options struct {
 	Addresses []string
 	Bytes     int
-	Run       time.Duration
+	Inflight  int
 	Rate      float64
-	Clients   int
 }
 
 // Read parses the options from the command line.
 func Read() Options {
 	args := os.Args[1:]
-	run := time.Duration(number(args[2]) * float64(time.Second))
 	addresses := strings.Split(args[0], ",")
-	return Options{addresses, int(number(args[1])), run, number(args[3]), int(number(args[4]))}
+	return Options{addresses, int(number(args[1])), int(number(args[2])), number(args[3])}
 }
 
 func number(text string) float64 {
@@ -40,61 +43,141 @@ func number(text string) float64 {
 	return value
 }
 
-// Measure invokes call repeatedly, each time with a unique number. During the warm-up, each line of
-// standard input sets the number of calls in flight, and Measure responds with the number of
-// completed calls. The line "measure" starts the measurement, after which Measure prints the
-// latency of each call in nanoseconds.
-func Measure(options Options, call func(number int) error) {
-	var numbers, ended, inflight atomic.Int64
-	var stopped atomic.Bool
-	var measuring atomic.Pointer[time.Time]
-	var latencies []time.Duration
-	var lock sync.Mutex
-	run := func(due time.Time) {
-		if err := call(int(numbers.Add(1))); err != nil {
+type stage int
+
+const (
+	warmup stage = iota
+	window
+	drain
+)
+
+type call struct {
+	stage stage
+	since time.Time
+}
+
+type tally struct {
+	Seconds    float64    `json:"seconds"`
+	Started    int        `json:"started"`
+	Operations int        `json:"operations"`
+	Errors     int        `json:"errors"`
+	Unfinished int        `json:"unfinished"`
+	Inflight   int        `json:"inflight"`
+	Latencies  [][2]int64 `json:"latencies"`
+}
+
+type generator struct {
+	sync.Mutex
+	tally
+	operation      func(number int) error
+	stage          stage
+	last, finished int
+	pending        map[int]call
+	latencies      map[int64]int64
+}
+
+func (g *generator) run(since time.Time) error {
+	g.Lock()
+	g.last++
+	number, own := g.last, call{g.stage, since}
+	g.pending[number] = own
+	if own.stage == window {
+		g.Started++
+	}
+	g.Unlock()
+	err := g.operation(number)
+	g.Lock()
+	defer g.Unlock()
+	delete(g.pending, number)
+	if err == nil {
+		g.finished++
+	}
+	if g.stage == warmup || own.stage == drain {
+		return err
+	}
+	if err != nil {
+		g.Errors++
+	} else if g.stage == window {
+		g.Operations++
+	}
+	if err == nil && own.stage == window {
+		g.latencies[time.Since(since).Microseconds()]++
+	}
+	if g.stage == drain {
+		g.Unfinished--
+	}
+	return err
+}
+
+func (g *generator) closedLoop() {
+	for {
+		if g.run(time.Now()) != nil {
+			time.Sleep(time.Millisecond)
+		}
+	}
+}
+
+func (g *generator) openLoop(rate float64) {
+	origin, slots := time.Now(), make(chan struct{}, inflightMax)
+	for i := 0.0; ; i++ {
+		due := origin.Add(time.Duration(i / rate * float64(time.Second)))
+		time.Sleep(time.Until(due))
+		slots <- struct{}{}
+		since := due.Add(min(timerSlack, time.Since(due)))
+		go func() {
+			g.run(since)
+			<-slots
+		}()
+	}
+}
+
+// measure expects the lock to be held, and releases it only while it waits.
+func (g *generator) measure(length time.Duration) tally {
+	wait := func(duration time.Duration) {
+		g.Unlock()
+		time.Sleep(duration)
+		g.Lock()
+	}
+	from := time.Now()
+	g.stage = window
+	wait(length)
+	g.stage, g.Seconds, g.Unfinished = drain, time.Since(from).Seconds(), len(g.pending)
+	g.Inflight = g.Unfinished
+	for end := time.Now().Add(max(drainMin, length)); g.Unfinished > 0 && time.Now().Before(end); {
+		wait(10 * time.Millisecond)
+	}
+	for _, it := range g.pending {
+		if it.stage == window {
+			g.latencies[time.Since(it.since).Microseconds()]++
+		}
+	}
+	g.Latencies = [][2]int64{}
+	for us, count := range g.latencies {
+		g.Latencies = append(g.Latencies, [2]int64{us, count})
+	}
+	return g.tally
+}
+
+// Measure invokes operation repeatedly, each time with a unique number, and answers the requests on
+// standard input until that closes.
+func Measure(options Options, operation func(number int) error) {
+	g := &generator{operation: operation, pending: map[int]call{}, latencies: map[int64]int64{}}
+	for range options.Inflight {
+		go g.closedLoop()
+	}
+	if options.Rate > 0 {
+		go g.openLoop(options.Rate)
+	}
+	output := json.NewEncoder(os.Stdout)
+	for input := bufio.NewScanner(os.Stdin); input.Scan(); {
+		g.Lock()
+		var response any = g.finished
+		if seconds, ok := strings.CutPrefix(input.Text(), "measure "); ok {
+			response = g.measure(time.Duration(number(seconds) * float64(time.Second)))
+		}
+		g.Unlock()
+		if err := output.Encode(response); err != nil {
 			log.Fatal(err)
 		}
-		ended.Add(1)
-		if from := measuring.Load(); from != nil && due.After(*from) {
-			latency := time.Since(due)
-			lock.Lock()
-			latencies = append(latencies, latency)
-			lock.Unlock()
-		}
 	}
-	var calls sync.WaitGroup
-	if options.Rate > 0 {
-		began := time.Now()
-		calls.Go(func() {
-			for i := 0; !stopped.Load(); i++ {
-				due := began.Add(time.Duration(float64(i) / options.Rate * float64(time.Second)))
-				time.Sleep(time.Until(due))
-				calls.Go(func() { run(due) })
-			}
-		})
-	}
-	input := bufio.NewScanner(os.Stdin)
-	loops := int64(0)
-	for input.Scan() && input.Text() != "measure" {
-		inflight.Store(int64(number(input.Text())))
-		for ; options.Rate == 0 && loops < inflight.Load(); loops++ {
-			place := loops
-			calls.Go(func() {
-				for place < inflight.Load() && !stopped.Load() {
-					run(time.Now())
-				}
-			})
-		}
-		fmt.Println(ended.Load())
-	}
-	now := time.Now()
-	measuring.Store(&now)
-	time.Sleep(options.Run)
-	stopped.Store(true)
-	calls.Wait()
-	output := bufio.NewWriter(os.Stdout)
-	for _, latency := range latencies {
-		fmt.Fprintln(output, latency.Nanoseconds())
-	}
-	output.Flush()
 }

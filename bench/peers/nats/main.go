@@ -1,4 +1,4 @@
-// This program is the NATS JetStream server and load generator that bench/peers/nats.ts starts. To
+// This program is the NATS JetStream server and load generator that bench/peers/peers.ts starts. To
 // run a server, whose own cluster address must be the first of ROUTES:
 //
 //	nats serve FOLDER ADDRESS ROUTES
@@ -7,7 +7,6 @@
 package main
 
 import (
-	"fmt"
 	"log"
 	"net/url"
 	"os"
@@ -92,7 +91,6 @@ func serve(folder, address string, routes []*url.URL) {
 	if !node.ReadyForConnections(start) {
 		log.Fatal("timed out waiting for the NATS server to start")
 	}
-	fmt.Println("serves")
 	node.WaitForShutdown()
 }
 

@@ -2,12 +2,10 @@
 import { expect, it } from "vitest"
 import { encodeCalls, type ScriptContext, simulate } from "#internal/testing"
 import { isLeader } from "../../../apps/paxos/state.ts"
-import { readSites } from "../../../bench/harness/sites.ts"
+import world from "../../../bench/world.json" with { type: "json" }
 import { Prng } from "../../../src/base/prng.ts"
 import { PROTOCOLS } from "../../../tools/sim/protocols.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
-
-const world = readSites("bench/world.json")
 
 const { calls, ...paxos } = PROTOCOLS["paxos"]!
 const START_MS_MAX = 2_000

@@ -1,9 +1,13 @@
 /** Checks the correctness of the Paxos variant that the benchmarks measure. */
+import { Effect } from "effect"
+import { Simulation } from "quorate/testing"
 import { expect, it } from "vitest"
 import { encodeCalls } from "#internal/testing"
 import { compareAndSet, get, put } from "../../../apps/paxos/kv/commands.ts"
 import { encodeCommand } from "../../../apps/paxos/kv/replicatedStore.ts"
+import { Paxos } from "../../../apps/paxos/protocol.ts"
 import { LeaderBasedStore } from "../../../bench/workloads/variants.ts"
+import world from "../../../bench/world.json" with { type: "json" }
 import { scaleSeeds } from "../../support/seeds.ts"
 import { findFirstFailure } from "../mutations.ts"
 
@@ -17,4 +21,12 @@ it("Paxos with leader-based voting is correct under all faults", () => {
   const choices = encodeCalls(spec, { submit })
   const run = findFirstFailure({ ...group, spec, choices, guarantees }, scaleSeeds(4))
   expect(run?.failure).toBeUndefined()
+})
+
+it("Paxos with leader-based voting keeps its leader", () => {
+  const call = Paxos.use((paxos) => paxos.submit(submit[0]!))
+  const options = { nodes: 5, inflight: 1, costUs: { message: 2 }, sites: world }
+  const { maxUs } = Effect.runSync(Simulation.measure(LeaderBasedStore, call, options))
+  // The leader in Ireland needs one round trip to Virginia.
+  expect(maxUs).toBeLessThan(70_000)
 })

@@ -23,6 +23,8 @@ const PROGRAMS = [
 ]
 /** This module is not bundled, so that tests can override the limits that a program uses. */
 const LIMITS = join(ROOT, "src/base/limits.ts")
+/** This module is loaded on demand, and needs packages that cannot be bundled. */
+const BENCHMARK = join(ROOT, "apps/benchmark/run.ts")
 
 declare module "vitest" {
   interface ProvidedContext {
@@ -38,7 +40,7 @@ export default async (project: TestProject): Promise<() => void> => {
   const bundles = await Promise.all(
     PROGRAMS.map(async (file): Promise<readonly [string, string]> => {
       const path = join(folder, file.replaceAll("/", "-").replace(/ts$/, "mjs"))
-      await bundle(join(ROOT, file), path, { external: [LIMITS] })
+      await bundle(join(ROOT, file), path, { external: [LIMITS, BENCHMARK] })
       return [file, path]
     })
   )

@@ -2,6 +2,7 @@
  * Operates the Helm chart on real kubelets, under a load whose history must be linearizable. The
  * images come from the Dockerfiles that Quorate ships. Each step prints the load's longest pause.
  */
+
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs"
 import { dirname, join } from "node:path"
 import { checkLinearizability, type Model, type Operation } from "quorate/testing"
@@ -10,6 +11,7 @@ import { bundle } from "../../../tools/lib/bundle.ts"
 import { ROOT } from "../../repository/sources.ts"
 import { eventually } from "../../support/eventually.ts"
 import { getArchives } from "../../support/processes/archives.ts"
+import { checkTarget, startBench, TEMPLATE } from "../benchmark/benchCommand.ts"
 import { Kubernetes } from "./kubernetes.ts"
 
 const POLL_MS = 500
@@ -74,6 +76,25 @@ const enterNamespace = async (name: string) => {
     export HELM_NAMESPACE=${name}`
   return (command: string, cwd?: string) => kubernetes.run(`${prelude}\n${command}`, cwd)
 }
+
+it("quorate bench runs on pods, and leaves none behind", async () => {
+  const run = await enterNamespace("bench")
+  const patch = join(kubernetes.folder, "patch.yaml")
+  writeFileSync(patch, "spec: { template: { metadata: { labels: { patched: 'yes' } } } }")
+  const args = ["--target=kubernetes", "--option=--namespace=bench", "--machines=2"]
+  const listLeftovers = () => run("kubectl get jobs,pods --output name")
+  await checkTarget({
+    ...kubernetes.access,
+    args: [...args, `--image=${images["load"]}`, `--patch=${patch}`],
+    machines: 2,
+    dataDir: "/var/tmp/bench-in-pod",
+    listLeftovers,
+    loseHost: () => run("kubectl delete $(kubectl get pods -l patched=yes --output name | head -1)")
+  })
+  const invalid = startBench([TEMPLATE, ...args, "--image=Invalid"], kubernetes.access)
+  expect((await invalid.ended).stderr).toContain("did not start: InvalidImageName")
+  expect(await listLeftovers()).toBe("")
+})
 
 it("a project from create-quorate runs on four pods, as its README says", async () => {
   const run = await enterNamespace("protocol")

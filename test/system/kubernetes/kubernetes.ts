@@ -28,6 +28,11 @@ export class Kubernetes {
     return (await promisify(execFile)("bash", ["-ec", command], options)).stdout
   }
 
+  /** The options that make a process use the cluster. */
+  get access() {
+    return { prefix: this.local ? [SCRIPT, "run"] : [], env: this.env }
+  }
+
   /** Like {@link shell}, with `kubectl` and `helm` connected to the cluster. */
   run(command: string, cwd?: string): Promise<string> {
     const quoted = `'${command.replaceAll("'", "'\\''")}'`

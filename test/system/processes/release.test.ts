@@ -68,6 +68,13 @@ it("a generated protocol project passes its tests and starts its nodes", async (
   await inProject("npx buf lint")
 })
 
+it("a generated protocol project runs the benchmarking guide's first look", async () => {
+  const blocks = parseCodeBlocks(readSource("docs/guides/benchmarking.md").text)
+  const { code } = blocks.find(({ code }) => code.includes("--repetitions 1"))!
+  const [, report] = /^Report: (.*)/m.exec(await inProject(code))!
+  expect(readFileSync(join(project, report!), "utf8")).toContain("Latency and throughput")
+})
+
 it("a new project tests and runs the state machine replication guide's PBFT group", async () => {
   const blocks = parseCodeBlocks(readSource("docs/guides/state-machine-replication.md").text)
   const shown = (language: string) =>

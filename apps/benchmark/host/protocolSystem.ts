@@ -1,0 +1,117 @@
+/** Starts the nodes and clients of a Quorate protocol, through the public API. */
+
+import { writeFileSync } from "node:fs"
+import { join } from "node:path"
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Layer from "effect/Layer"
+import * as Schedule from "effect/Schedule"
+import * as Scope from "effect/Scope"
+import { writeDataDir } from "../../../src/platform-node/dataDirectory.ts"
+import * as NodeGroup from "../../../src/platform-node/NodeGroup.ts"
+import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
+import * as Attack from "../../../src/runtime/host/Attack.ts"
+import * as Replica from "../../../src/runtime/host/Replica.ts"
+import type { Operation } from "../../../src/telemetry/loadGenerator.ts"
+import {
+  type NodePlacement,
+  type Placement,
+  type ProtocolSystem,
+  resolveAt
+} from "../experiment.ts"
+
+export interface Secrets {
+  readonly key: string
+  readonly share?: string
+}
+export interface GroupKeys {
+  readonly config: GroupConfig
+  /** The nodes' secrets, in the order of their IDs. */
+  readonly secrets: ReadonlyArray<Secrets>
+}
+
+const withAddresses = (config: GroupConfig, { addresses }: Placement): GroupConfig => ({
+  ...config,
+  nodes: config.nodes.map((node, i) => ({ ...node, address: addresses[i]! }))
+})
+
+export interface NodeOptions {
+  readonly config: GroupConfig
+  readonly secrets: Secrets
+  readonly bls?: Layer.Layer<any> | undefined
+  /** Present if the node is the Byzantine one. */
+  readonly isAttacking?: (() => boolean) | undefined
+}
+
+/** Resolves once the node listens. If the node fails, an unhandled rejection ends the process. */
+export const startNode = (
+  { protocol, attack, layer }: ProtocolSystem,
+  placement: NodePlacement,
+  { config, secrets, bls, isAttacking }: NodeOptions
+): Promise<void> => {
+  const { id, listen } = placement
+  const write = (name: string, text: string): string => {
+    const path = join(placement.directory, `node-${id}.${name}`)
+    writeFileSync(path, text, { mode: 0o600 })
+    return path
+  }
+  const dataDir = join(placement.directory, `data-${id}`)
+  if (config.durable === true) writeDataDir(dataDir, secrets.key)
+  const member = NodeGroup.layerMember(withAddresses(config, placement), id, {
+    ...(config.durable === true ? { dataDir } : { key: write("pem", secrets.key) }),
+    listen,
+    keyShare: secrets.share && write("share", secrets.share)
+  })
+  const node = isAttacking
+    ? Layer.provideMerge(Attack.layer({ ...attack, isActive: isAttacking }), member)
+    : member
+  const replica = Replica.layer(resolveAt(protocol, placement)).pipe(
+    Layer.provide([node, bls ?? Layer.empty, layer ?? Layer.empty])
+  ) as Layer.Layer<unknown, unknown>
+  return new Promise((resolve) => {
+    void Effect.runPromise(Layer.launch(Layer.tap(replica, () => Effect.sync(resolve))))
+  })
+}
+
+/** How long a new group may take to answer its first call. */
+const FIRST_CALL_MS_MAX = 60_000
+const STARTING_CODES = ["unavailable", "deadline_exceeded"]
+/** A workload may fail some of its calls by design. */
+const OTHER_ERRORS_MAX = 10
+
+/** Resolves once a call has succeeded. The clients stay connected until the process exits. */
+export const connectClients = async (
+  { service, call, setup = Effect.void }: ProtocolSystem,
+  placement: Placement,
+  config: GroupConfig,
+  isFirst: boolean
+): Promise<Operation> => {
+  const effect = resolveAt(call, placement)
+  const layer = Layer.provide(service.layer, NodeGroup.layer(withAddresses(config, placement)))
+  const connect = () => Effect.runPromise(Layer.buildWithScope(layer, Scope.makeUnsafe()))
+  const context = await connect()
+  let otherErrors = 0
+  for (const step of isFirst ? [setup, effect] : [effect]) {
+    const retried = Effect.retry(step, {
+      schedule: Schedule.upTo(Schedule.spaced(500), { duration: FIRST_CALL_MS_MAX / 2 }),
+      while: (error) =>
+        STARTING_CODES.includes(Object(error).code) || ++otherErrors < OTHER_ERRORS_MAX
+    })
+    await Effect.runPromiseWith(context)(Effect.timeout(retried, FIRST_CALL_MS_MAX))
+  }
+  const runners = [Effect.runForkWith(context)]
+  const connecting: Array<Promise<unknown>> = []
+  let failures = 0
+  const operation: Operation = (done, client) => {
+    const run = runners[client]
+    if (run !== undefined)
+      return void run(effect).addObserver((exit) => {
+        if (Exit.isFailure(exit) && failures++ === 0) console.error(Cause.pretty(exit.cause))
+        done(Exit.isFailure(exit))
+      })
+    connecting[client] ??= connect().then((it) => (runners[client] = Effect.runForkWith(it)))
+    void connecting[client].then(() => operation(done, client))
+  }
+  return operation
+}

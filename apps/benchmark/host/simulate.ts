@@ -1,0 +1,50 @@
+/** Measures one point in virtual time. */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Layer from "effect/Layer"
+import { type MeasureOptions, measure } from "../../../src/testing/measure.ts"
+import { type Point, type ProtocolSystem, resolveAt } from "../experiment.ts"
+
+export type SimulatedSettings = Required<
+  Pick<MeasureOptions, "seconds" | "warmupSeconds" | "costUs">
+> & {
+  readonly sites?: MeasureOptions["sites"] | undefined
+}
+
+export const simulate = (
+  { protocol, call, setup, layer, attack, group = {} }: ProtocolSystem,
+  point: Point,
+  settings: SimulatedSettings
+) =>
+  Effect.gen(function* () {
+    const { nodes, inflight, ratePerSec, site, fault } = point
+    const { faults: model, f, quorums } = group
+    const repeated = resolveAt(call, point)
+    let hasSucceeded = false
+    let firstCause: Cause.Cause<unknown> | undefined
+    const operation = Effect.onExit(
+      setup ? Effect.andThen(yield* Effect.cached(setup), repeated) : repeated,
+      (exit) =>
+        Effect.sync(() => {
+          if (Exit.isSuccess(exit)) hasSucceeded = true
+          else firstCause ??= exit.cause
+        })
+    )
+    const failure = {
+      node: 1,
+      afterSeconds: settings.seconds / 3,
+      isSilent: fault === "pause",
+      attack: fault === "byzantine" ? attack : undefined
+    }
+    const faults = fault === "none" ? [] : [failure]
+    const options = { ...settings, nodes, inflight, ratePerSec, site, model, f, quorums, faults }
+    const measured = yield* measure(
+      resolveAt(protocol, point),
+      operation,
+      options as MeasureOptions
+    )
+    if (firstCause === undefined) return measured
+    console.error(Cause.pretty(firstCause))
+    return hasSucceeded ? measured : yield* Effect.failCause(firstCause)
+  }).pipe(Effect.provide((layer ?? Layer.empty) as Layer.Layer<any>), Effect.runPromise)

@@ -1,0 +1,166 @@
+/** A worker process, which runs one node, one load generator or one simulation for its agent. */
+import { spawn } from "node:child_process"
+import { once } from "node:events"
+import type { Session } from "node:inspector/promises"
+import { connect } from "node:net"
+import { createInterface } from "node:readline"
+import { setTimeout as sleep } from "node:timers/promises"
+import type * as Layer from "effect/Layer"
+import { splitHostPort } from "../../../src/platform-node/http2/http2Sessions.ts"
+import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
+import {
+  type Load,
+  type LoadClock,
+  LoadGenerator,
+  type Operation,
+  type Tally
+} from "../../../src/telemetry/loadGenerator.ts"
+import type { Experiment, NodePlacement, Placement, Point, ProtocolSystem } from "../experiment.ts"
+import { connectClients, type Secrets, startNode } from "./protocolSystem.ts"
+import { type Request, respond } from "./rpc.ts"
+import type { SimulatedSettings, simulate } from "./simulate.ts"
+import { readProcessUsage, watchOwnUsage } from "./usage.ts"
+
+/** The parts that a bundle contains only if its experiment needs them. */
+export interface Extensions {
+  readonly simulate: typeof simulate | undefined
+  readonly bls: Layer.Layer<any> | undefined
+}
+
+/** A load generator in this process, or in another program. */
+interface Generator {
+  readonly count: () => number | Promise<number>
+  readonly measure: (seconds: number) => Promise<Tally & { readonly utilization?: number }>
+}
+
+const REAL_CLOCK: LoadClock = {
+  get nowMs() {
+    return performance.now()
+  },
+  at: (atMs, run) => void setTimeout(run, Math.max(1, atMs - performance.now()))
+}
+
+const generateHere = (operation: Operation, load: Load): Generator => {
+  const generator = new LoadGenerator(operation, REAL_CLOCK)
+  generator.start(load)
+  return {
+    count: () => generator.succeeded,
+    measure: async (seconds) => {
+      const before = performance.eventLoopUtilization()
+      const [tally, { utilization }] = await Promise.all([
+        new Promise<Tally>((resolve) => generator.measure(seconds, resolve)),
+        sleep(1000 * seconds).then(() => performance.eventLoopUtilization(before))
+      ])
+      return { ...tally, utilization }
+    }
+  }
+}
+
+const waitForListener = async (address: string): Promise<void> => {
+  for (;;) {
+    const socket = connect(splitHostPort(address))
+    try {
+      return void (await once(socket, "connect"))
+    } catch {
+      await sleep(50)
+    } finally {
+      socket.destroy()
+    }
+  }
+}
+
+const makeMethods = ({ systems }: Experiment, extensions: Extensions) => {
+  let readUsage = watchOwnUsage()
+  let generator: Generator
+  let profiler: Session | undefined
+  let isAttacking = false
+  let hasProgram = false
+
+  /** Starts a program, which replaces this process in the measurements. */
+  const startProgram = (
+    [program = "", ...args]: ReadonlyArray<string>,
+    output: "pipe" | "inherit"
+  ) => {
+    const child = spawn(program, args, { stdio: ["pipe", output, "inherit"] })
+    child.on("exit", (code, signal) => {
+      throw new Error(`${program} exited with ${signal ?? `code ${code}`}`)
+    })
+    readUsage = () => readProcessUsage(child.pid!)
+    hasProgram = true
+    return child
+  }
+
+  const generateIn = (command: ReadonlyArray<string>): Generator => {
+    const { stdin, stdout } = startProgram(command, "pipe")
+    const lines = createInterface(stdout!)[Symbol.asyncIterator]()
+    const ask = async (line: string) => {
+      stdin!.write(`${line}\n`)
+      const { value } = await lines.next()
+      // If the program has exited, its exit handler reports why.
+      return value === undefined ? new Promise<never>(() => {}) : JSON.parse(value)
+    }
+    return { count: () => ask("count"), measure: (seconds) => ask(`measure ${seconds}`) }
+  }
+
+  const place = <P>(it: P) => ({ ...it, directory: process.cwd() })
+
+  return {
+    serve: async (
+      at: Omit<NodePlacement, "directory">,
+      group?: { readonly config: GroupConfig; readonly secrets: Secrets } | null
+    ): Promise<void> => {
+      const system = systems[at.system]!
+      if (!("serve" in system))
+        return startNode(system, place(at), {
+          ...group!,
+          bls: extensions.bls,
+          isAttacking: at.fault === "byzantine" && at.id === 1 ? () => isAttacking : undefined
+        })
+      const command = await system.serve(place(at))
+      if (command === undefined) return
+      startProgram(command, "inherit")
+      await waitForListener(at.listen)
+    },
+
+    /** Connects, and starts the load. @param isFirst whether to run the system's setup */
+    generate: async (
+      at: Omit<Placement, "directory">,
+      isFirst: boolean,
+      config?: GroupConfig | null
+    ): Promise<void> => {
+      const system = systems[at.system]!
+      const client = await ("serve" in system
+        ? system.connect(place(at))
+        : connectClients(system, place(at), config!, isFirst))
+      generator = typeof client === "function" ? generateHere(client, at) : generateIn(client)
+      await generator.count()
+    },
+
+    count: () => generator.count(),
+    measure: (seconds: number) => generator.measure(seconds),
+    usage: () => readUsage(),
+    attack: () => void (isAttacking = true),
+
+    simulate: (point: Point, settings: SimulatedSettings) =>
+      extensions.simulate!(systems[point.system] as ProtocolSystem, point, settings),
+
+    startProfile: async (): Promise<void> => {
+      if (hasProgram) return
+      profiler = new (await import("node:inspector/promises")).Session()
+      profiler.connect()
+      await profiler.post("Profiler.enable")
+      await profiler.post("Profiler.start")
+    },
+    stopProfile: async (): Promise<object | undefined> =>
+      (await profiler?.post("Profiler.stop"))?.profile
+  }
+}
+export type WorkerMethods = ReturnType<typeof makeMethods>
+
+export const runWorker = (experiment: Experiment, extensions: Extensions): void => {
+  const methods = makeMethods(experiment, extensions)
+  process.on("message", async (request: Request) =>
+    process.send!(await respond(methods, request), () => {})
+  )
+  process.on("disconnect", () => process.exit(1))
+}

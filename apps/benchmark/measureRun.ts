@@ -1,0 +1,303 @@
+/** Performs one run with new processes, on machines whose agents are connected. */
+
+import { isIPv6 } from "node:net"
+import { setTimeout as sleep } from "node:timers/promises"
+import { splitHostPort } from "../../src/platform-node/http2/http2Sessions.ts"
+import { INFLIGHT_MAX, type Load, summarize } from "../../src/telemetry/loadGenerator.ts"
+import { findSiteIndex, getNodeSite } from "../../src/testing/simulator/network/sites.ts"
+import type { Connection } from "./connection.ts"
+import type { Point } from "./experiment.ts"
+import type { GroupKeys } from "./host/protocolSystem.ts"
+import type { Call } from "./host/rpc.ts"
+import type { Usage } from "./host/usage.ts"
+import type { Route } from "./host/wan.ts"
+import type { WorkerMethods } from "./host/worker.ts"
+import type { Settings } from "./plan.ts"
+import type { Measured, ProcessResult } from "./results.ts"
+import { warmUp } from "./warmUp.ts"
+
+/** How long a worker may take to respond, in addition to any time that it was told to measure. */
+const RESPONSE_MS_MAX = 120_000
+/** Above this utilization, a thread or a machine delays its work. */
+const UTILIZATION_MAX = 0.9
+/** An open loop that starts or completes a smaller share of its calls has fallen behind. */
+const RATE_SHARE_MIN = 0.95
+
+export interface RunContext {
+  readonly connections: ReadonlyArray<Connection>
+  readonly settings: Settings
+  /** Absent for an external system. */
+  readonly group: GroupKeys | undefined
+  readonly isProfiling: boolean
+  /** Saves a log or a profile. */
+  readonly save: (name: string, text: string) => void
+}
+
+interface Worker {
+  readonly name: string
+  readonly connection: Connection
+  readonly call: Call<WorkerMethods>
+}
+
+const startWorker = async (connection: Connection, name: string): Promise<Worker> => {
+  await connection.call("start", name)
+  const call: Worker["call"] = (method, ...args) =>
+    new Promise((resolve, reject) => {
+      const fail = (reason: string) =>
+        reject(new Error(reason.startsWith("lost host") ? reason : `${name}: ${reason}`))
+      const limitMs = RESPONSE_MS_MAX + (method === "measure" ? 2000 * Number(args[0]) : 0)
+      const timer =
+        method === "simulate"
+          ? undefined
+          : setTimeout(fail, limitMs, `no response to "${method}" for ${limitMs / 1000} s`)
+      connection
+        .call("relay", name, method, args)
+        .then(
+          (result) => resolve(result as never),
+          (error: Error) => fail(error.message)
+        )
+        .finally(() => clearTimeout(timer))
+    })
+  return { name, connection, call }
+}
+
+/** Afterward, stops the workers and collects their logs, even if the run has failed. */
+export const measureRun = async (point: Point, context: RunContext): Promise<Measured> => {
+  const { settings } = context
+  try {
+    const measured = await ("costUs" in settings ? simulateRun : measureProcesses)(point, context)
+    const warnings = new Set(measured.warnings)
+    if (isBehind(measured.opsPerSec, point, context) && !warnings.has("generator saturated")) {
+      warnings.add("overloaded")
+      warnings.delete("not warm")
+    }
+    if (measured.meanUs > (settings.seconds * 1e6) / 10) warnings.add("short window")
+    return { ...measured, warnings: [...warnings] }
+  } finally {
+    await stopRun(context)
+  }
+}
+
+/** Never fails: a lost host fails the next call, so a run that has its result can keep it. */
+export const stopRun = ({ connections, save }: RunContext): Promise<unknown> =>
+  Promise.allSettled(
+    connections.map(async ({ call }) => {
+      for (const [name, log] of Object.entries(await call("stop"))) save(`${name}.log`, log)
+    })
+  )
+
+const countGenerators = ({ nodes }: Point, { settings, connections }: RunContext): number =>
+  ("generators" in settings && settings.generators) || Math.min(nodes, connections.length)
+
+/** Allows for the edges of the window, which can cost each generator a call. */
+const isBehind = (perSec: number, point: Point, context: RunContext): boolean =>
+  perSec + countGenerators(point, context) / context.settings.seconds <
+  RATE_SHARE_MIN * (point.ratePerSec ?? 0)
+
+const stopProfile = async ({ name, call }: Worker, { save }: RunContext): Promise<void> => {
+  const profile = await call("stopProfile")
+  if (profile !== undefined) save(`${name}.cpuprofile`, JSON.stringify(profile))
+}
+
+const simulateRun = async (point: Point, context: RunContext): Promise<Measured> => {
+  const worker = await startWorker(context.connections[0]!, "simulator")
+  if (context.isProfiling) await worker.call("startProfile")
+  const { perNode, ...measured } = await worker.call("simulate", point, context.settings as never)
+  await stopProfile(worker, context)
+  const processes = perNode.map((it, i) => ({ process: `node-${i + 1}`, ...it }))
+  return { ...measured, cpuUsPerOp: measured.nodesUsPerOp, processes, warnings: [] }
+}
+
+const measureProcesses = async (point: Point, context: RunContext): Promise<Measured> => {
+  const { seconds, warmupSeconds } = context.settings
+  const { nodes, generators } = await startProcesses(point, context)
+  const workers = [...nodes, ...generators]
+  const isWarm = await warmUp(point, warmupSeconds, async (afterMs) => {
+    await sleep(afterMs)
+    const counts = await Promise.all(generators.map(({ call }) => call("count")))
+    const atMs = performance.now()
+    // This fails as soon as a node has exited.
+    await Promise.all(nodes.map(({ call }) => call("usage")))
+    return [sum(counts), atMs]
+  })
+  if (context.isProfiling) await Promise.all(workers.map(({ call }) => call("startProfile")))
+  const before = await Promise.all(workers.map(({ call }) => call("usage")))
+  const finish = async (worker: Worker): Promise<Usage> => {
+    const fault = worker === nodes[0] ? point.fault : "none"
+    if (fault !== "none") await sleep((1000 * seconds) / 3)
+    if (fault === "byzantine") await worker.call("attack")
+    const isStopping = fault === "crash" || fault === "pause"
+    if (!isStopping) await sleep(1000 * seconds * (fault === "none" ? 1 : 2 / 3))
+    const usage = await worker.call("usage")
+    await stopProfile(worker, context)
+    if (isStopping)
+      await worker.connection.call("signal", worker.name, fault === "crash" ? "SIGKILL" : "SIGSTOP")
+    return usage
+  }
+  const [tallies, after, utilization] = await Promise.all([
+    Promise.all(generators.map(({ call }) => call("measure", seconds))),
+    Promise.all(workers.map(finish)),
+    measureMachines(context)
+  ])
+  const load = summarize(tallies)
+  const processes = workers.map(({ name, connection }, i) => ({
+    process: name,
+    machine: connection.machine.name,
+    ...diffUsage(before[i]!, after[i]!, seconds, load.opsPerSec)
+  }))
+  // A container may be limited to fewer cores than the machine's counters cover.
+  const shares = await Promise.all(
+    context.connections.map(async ({ machine, info }) => {
+      const own = processes.filter((it) => it.machine === machine.name)
+      return sum(own.map(({ cpuPercent }) => cpuPercent || 0)) / 100 / (await info).cores
+    })
+  )
+  const isAtLimit = tallies.some(({ inflight }) => inflight > RATE_SHARE_MIN * INFLIGHT_MAX)
+  const warnings = {
+    "generator saturated":
+      tallies.some(({ utilization = 0 }) => utilization > UTILIZATION_MAX) ||
+      (isBehind(load.offeredPerSec, point, context) && !isAtLimit),
+    "machine saturated": Math.max(utilization, ...shares) > UTILIZATION_MAX,
+    "not warm": !isWarm
+  }
+  const ofNodes = processes.slice(0, nodes.length)
+  const usPerOp = (percents: ReadonlyArray<number>) => (1e4 * sum(percents)) / load.opsPerSec
+  return {
+    ...load,
+    cpuUsPerOp: usPerOp(processes.map((it) => it.cpuPercent)),
+    userUsPerOp: usPerOp(processes.map((it) => it.userPercent)),
+    nodesUsPerOp: usPerOp(ofNodes.map((it) => it.cpuPercent)),
+    rssMiB: sum(ofNodes.map((it) => it.rssMiB)) / nodes.length,
+    bytesPerOp: sum(ofNodes.map((it) => it.bytesPerOp)),
+    busiestBytesPerOp: Math.max(...ofNodes.map((it) => it.bytesPerOp)),
+    processes,
+    warnings: Object.entries(warnings).flatMap(([warning, holds]) => (holds ? warning : []))
+  }
+}
+
+/** Returns the highest utilization of a machine's cores, or of the thread that runs its proxies. */
+const measureMachines = async ({ connections, settings }: RunContext): Promise<number> => {
+  const sample = async () =>
+    (await Promise.all(connections.map((it) => it.call("sampleLoad")))).flat()
+  const before = await sample()
+  await sleep(1000 * settings.seconds)
+  const shares = (await sample()).map(([busy, idle], i) => {
+    const busyMs = busy - before[i]![0]
+    return busyMs / (busyMs + idle - before[i]![1]) || 0
+  })
+  return Math.max(...shares)
+}
+
+const sum = (values: ReadonlyArray<number>): number => values.reduce((a, b) => a + b, 0)
+
+/** Averages over the whole window, even for a node that a fault has stopped earlier. */
+const diffUsage = (before: Usage, after: Usage, windowSeconds: number, opsPerSec: number) => {
+  const seconds = Math.max(windowSeconds, (after.atMs - before.atMs) / 1000)
+  const perSec = (field: keyof Usage) => ((after[field] ?? Number.NaN) - before[field]!) / seconds
+  return {
+    cpuPercent: (perSec("userUs") + perSec("systemUs")) / 1e4,
+    userPercent: perSec("userUs") / 1e4,
+    rssMiB: (after.rssBytes ?? Number.NaN) / 2 ** 20,
+    bytesPerOp: perSec("sentBytes") / opsPerSec
+  } satisfies Partial<ProcessResult>
+}
+
+// ---------------------------------------------------------------- starting
+
+const joinHostPort = (host: string, port: number): string =>
+  `${isIPv6(host) ? `[${host}]` : host}:${port}`
+
+/** Divides a load among at most `count` generators. */
+const splitLoad = ({ inflight, ratePerSec }: Load, count: number): ReadonlyArray<Load> =>
+  Array.from({ length: Math.min(count, inflight ?? count) }, (_, i) =>
+    inflight === undefined
+      ? { ratePerSec: ratePerSec! / count }
+      : { inflight: Math.ceil((inflight - i) / count) }
+  )
+
+/** Nodes, and then generators, are assigned to the machines in turn. */
+const startProcesses = async (point: Point, context: RunContext) => {
+  const { connections, settings, group } = context
+  const getConnection = (i: number) => connections[i % connections.length]!
+  const nodesPerMachine = Math.ceil(point.nodes / connections.length)
+  const ports = await Promise.all(connections.map((it) => it.call("reserve", 2 * nodesPerMachine)))
+  const listenHosts = await Promise.all(
+    connections.map((it) => it.call("findListenHost", it.machine.address))
+  )
+  const getListenHost = (node: number) => listenHosts[(node - 1) % connections.length]!
+  const toListenAddress = (address: string, node: number) =>
+    joinHostPort(getListenHost(node), splitHostPort(address).port)
+  const [addresses, peerAddresses] = [0, nodesPerMachine].map((offset) =>
+    Array.from({ length: point.nodes }, (_, i) => {
+      const port = ports[i % connections.length]![offset + Math.floor(i / connections.length)]!
+      return joinHostPort(getConnection(i).machine.address, port)
+    })
+  ) as [Array<string>, Array<string>]
+
+  /** Returns the address that a node, or else a generator, must dial to reach node `to`. */
+  const route = async (near: Connection, node: number | undefined, to: number) => {
+    const { sites } = settings
+    const [far, target] = [getConnection(to - 1), addresses[to - 1]!]
+    if (sites === undefined || node === to) return target
+    const local = toListenAddress(target, to)
+    const from = node === undefined ? findSiteIndex(sites, point.site) : getNodeSite(sites, node)
+    const outbound = { from, to: getNodeSite(sites, to), node }
+    const inbound = { from: outbound.to, to: from, node: to }
+    if (sites.roundTripMs[from]![outbound.to] === 0 && sites.nodeMbitPerSec === undefined)
+      return target
+    const open = (
+      on: Connection,
+      host: string,
+      rest: Pick<Route, "target" | "outbound" | "inbound">
+    ) => on.call("openProxy", { sites, host, ...rest })
+    const farPort = near !== far && (await open(far, getListenHost(to), { target: local, inbound }))
+    const rest = farPort
+      ? { target: joinHostPort(far.machine.address, farPort) }
+      : { target: local, inbound }
+    return joinHostPort("127.0.0.1", await open(near, "127.0.0.1", { ...rest, outbound }))
+  }
+  const place = async ({ connection }: Worker, node?: number) => ({
+    ...point,
+    peerAddresses,
+    addresses: await Promise.all(addresses.map((_, i) => route(connection, node, i + 1)))
+  })
+
+  const loads = splitLoad(point, countGenerators(point, context))
+  const [nodes, generators] = await Promise.all([
+    Promise.all(addresses.map((_, i) => startWorker(getConnection(i), `node-${i + 1}`))),
+    Promise.all(loads.map((_, i) => startWorker(getConnection(i), `generator-${i + 1}`)))
+  ])
+  await Promise.all(
+    nodes.map(async (node, i) => {
+      const own = group && { config: group.config, secrets: group.secrets[i]! }
+      const [listen, peerListen] = [addresses, peerAddresses].map((it) =>
+        toListenAddress(it[i]!, i + 1)
+      )
+      const at = {
+        ...(await place(node, i + 1)),
+        id: i + 1,
+        listen: listen!,
+        peerListen: peerListen!
+      }
+      await node.call("serve", at, own)
+    })
+  )
+  // A quorum would hide a node that the others cannot reach.
+  await Promise.all(
+    (connections.length > 1
+      ? connections.slice(0, Math.max(point.nodes, loads.length))
+      : []
+    ).flatMap(({ machine, call }) =>
+      addresses.map((address, i) =>
+        call("probe", address).catch(({ message }: Error) => {
+          throw new Error(`${machine.name} cannot reach node-${i + 1} at ${address}: ${message}`)
+        })
+      )
+    )
+  )
+  const generate = async (worker: Worker, i: number) =>
+    worker.call("generate", { ...(await place(worker)), ...loads[i] }, i === 0, group?.config)
+  await generate(generators[0]!, 0)
+  await Promise.all(generators.slice(1).map((worker, i) => generate(worker, i + 1)))
+  return { nodes, generators }
+}

@@ -1,0 +1,104 @@
+/** Formats the report: one HTML file without scripts or links to other files. */
+import { formatMachine, type Result } from "../results.ts"
+import { drawCharts } from "./charts.ts"
+import { describeIntervals, listProcesses, listRatios, listResults, type Table } from "./tables.ts"
+
+interface Report {
+  readonly name: string
+  readonly results: ReadonlyArray<Result>
+  /** The system that the ratios divide by each of the others. */
+  readonly baseline: string
+  /** Why some points have no results. */
+  readonly omitted: ReadonlyArray<string>
+  /** The number of runs that the experiment has when it is finished. */
+  readonly planned: number
+}
+
+const WARNINGS: { readonly [warning: string]: string } = {
+  "generator saturated":
+    "A load generator could not keep up, so the system may be faster. Add generators or machines.",
+  "machine saturated":
+    "Processes competed for cores, so the results reflect their total CPU time. Add machines.",
+  overloaded: "Calls queued up or failed. To find the system's capacity, use a closed loop.",
+  "not warm": "The throughput did not become steady. Lengthen the warm-up, or stop other programs.",
+  "short window":
+    "The measurement lasted less than ten mean latencies, so its edges distort the throughput."
+}
+
+const STYLE = `
+body { font: 15px/1.5 system-ui, sans-serif; color: #111; max-width: 1280px; margin: 2em auto }
+body { padding: 0 1em }
+svg { max-width: 100%; height: auto }
+.table { overflow-x: auto }
+table { border-collapse: collapse; font-size: 13px; font-variant-numeric: tabular-nums }
+th, td { padding: 0.25em 0.6em; border-bottom: 1px solid #ddd; text-align: left }
+td { white-space: nowrap }
+.warning { background: #fff4d6; padding: 0.5em 1em }`
+
+const escapeHtml = (text: string): string =>
+  text.replaceAll(/[&<>"]/g, (it) => `&#${it.charCodeAt(0)};`)
+
+const element = (tag: string, text: string, attributes = ""): string =>
+  `<${tag}${attributes}>${escapeHtml(text)}</${tag}>`
+
+const formatTable = (table: Table): string => {
+  const rows = table.map((row, i) => row.map((it) => element(i === 0 ? "th" : "td", it)).join(""))
+  const body = rows.map((it) => `<tr>${it}</tr>\n`).join("")
+  return `<div class="table"><table>\n${body}</table></div>`
+}
+
+export const formatReport = ({ name, results, baseline, omitted, planned }: Report): string => {
+  const [{ target, bundle, settings }] = results as [Result]
+  const count = (has: (result: Result) => boolean) => results.filter(has).length
+  const failing = count(({ errors, unfinished }) => errors + unfinished > 0)
+  const notes = [
+    results.length < planned ? `Only ${results.length} of ${planned} runs are finished.` : [],
+    omitted,
+    target === "virtual" ? "Virtual time charges nothing for disks and clients." : [],
+    failing > 0 ? `In ${failing} of ${results.length} runs, calls failed or did not finish.` : [],
+    Object.entries(WARNINGS).flatMap(([warning, advice]) => {
+      const runs = count(({ warnings }) => warnings.includes(warning))
+      return runs > 0 ? `In ${runs} of ${results.length} runs: ${warning}. ${advice}` : []
+    })
+  ].flat()
+  const machines = new Map(results.flatMap((it) => it.machines).map((it) => [it.name, it]))
+  const times = results.map(({ time }) => time).sort()
+  const ratios = listRatios(results, baseline)
+  const body = [
+    element("h1", name),
+    element("p", `Target: ${target}. ${describeIntervals(results)}`),
+    notes.map((note) => element("p", note, ' class="warning"')),
+    drawCharts(results).flatMap(({ title, svg }) => [
+      element("h2", title),
+      svg.replace("<svg", `<svg role="img" aria-label="${title}"`)
+    ]),
+    element("h2", "Results"),
+    formatTable(listResults(results)),
+    ratios.length > 0 ? [element("h2", "Ratios of adjacent runs"), formatTable(ratios)] : [],
+    element("h2", "Processes"),
+    `<details><summary>CPU, memory and bytes of each process</summary>`,
+    `${formatTable(listProcesses(results))}</details>`,
+    element("h2", "Setup"),
+    formatTable([
+      ["Setting", "Value"],
+      ["time", `${times[0]} to ${times.at(-1)}`],
+      ["bundle (SHA-256)", bundle],
+      ...Object.entries(settings)
+        .map(([setting, value]) => [setting, JSON.stringify(value)])
+        .filter(([, value]) => value !== "[]"),
+      ...Array.from(machines.values(), (it) => [
+        `machine ${it.name}`,
+        `${formatMachine(it)}, ${it.memoryGiB} GiB, ${it.system}`
+      ])
+    ])
+  ]
+  return `<!doctype html>
+<html lang="en">
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width">
+${element("title", `${name}: quorate bench`)}
+<style>${STYLE}</style>
+${body.flat().join("\n")}
+</html>
+`
+}

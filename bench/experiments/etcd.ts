@@ -1,0 +1,12 @@
+/** Durable puts to the key-value store and to etcd. */
+import { defineExperiment } from "quorate/bench"
+import { makeEtcd } from "../peers/peers.ts"
+import { paxos } from "../workloads/paxos.ts"
+
+export default defineExperiment({
+  systems: { paxos, etcd: makeEtcd() },
+  inflight: [1, 64],
+  repetitions: 6,
+  warmupSeconds: 6,
+  seconds: 2
+})

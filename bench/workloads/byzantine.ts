@@ -1,0 +1,73 @@
+/** Byzantine consensus with a payload. The replies are small, so only the ordering is measured. */
+import { StateMachine } from "quorate"
+import { defineSystem } from "quorate/bench"
+import { Attack } from "quorate/testing"
+import { makeClient } from "../../apps/hetpaxos/client.ts"
+import { log } from "../../apps/hetpaxos/log.ts"
+import { HetPaxos, hetpaxos as makeHetpaxos } from "../../apps/hetpaxos/protocol.ts"
+import { store } from "../../apps/pbft/store.ts"
+import { HoneyBadger } from "../../examples/honey-badger/gen/honeybadger/v1/honeybadger_quorate.ts"
+import { honeyBadger as makeHoneyBadger } from "../../examples/honey-badger/honeyBadger.ts"
+import { HotStuff } from "../../examples/hotstuff/gen/hotstuff/v1/hotstuff_quorate.ts"
+import { HotStuffNode } from "../../examples/hotstuff/hotstuff.ts"
+import { Mysticeti } from "../../examples/mysticeti/gen/mysticeti/v1/mysticeti_quorate.ts"
+import { mysticeti as makeMysticeti } from "../../examples/mysticeti/mysticeti.ts"
+import { Simplex } from "../../examples/simplex/gen/simplex/v1/simplex_quorate.ts"
+import { simplex as makeSimplex } from "../../examples/simplex/simplex.ts"
+
+const encodePut = (payloadBytes: number) =>
+  StateMachine.encodeOperation(store, {
+    operation: { case: "put", value: { key: "key", value: "a".repeat(payloadBytes) } }
+  })
+
+export const hotstuff = defineSystem({
+  service: HotStuff,
+  protocol: HotStuffNode,
+  call: ({ payloadBytes }) => {
+    const payload = new Uint8Array(payloadBytes)
+    return HotStuff.use((client) => client.submit({ amount: 1, payload }))
+  }
+})
+
+export const simplex = defineSystem({
+  service: Simplex,
+  protocol: makeSimplex(store),
+  call: ({ payloadBytes }) => {
+    const put = encodePut(payloadBytes)
+    return Simplex.use((client) => client.submit(put))
+  }
+})
+
+export const mysticeti = defineSystem({
+  service: Mysticeti,
+  protocol: makeMysticeti(store),
+  call: ({ payloadBytes }) => {
+    const put = encodePut(payloadBytes)
+    return Mysticeti.use((client) => client.submit(put))
+  }
+})
+
+export const honeyBadger = defineSystem({
+  service: HoneyBadger,
+  protocol: makeHoneyBadger(store),
+  call: ({ payloadBytes }) => {
+    const put = encodePut(payloadBytes)
+    return HoneyBadger.use((client) => client.submit(put))
+  }
+})
+
+export const hetpaxos = defineSystem({
+  service: HetPaxos,
+  protocol: makeHetpaxos(log),
+  group: { faults: "byzantine" },
+  call: ({ payloadBytes }) =>
+    makeClient(log).submit({ operation: { case: "append", value: "a".repeat(payloadBytes) } }),
+  // The Byzantine leader equivocates: half of the nodes receive a batch without its first request.
+  attack: Attack.equivocate(HetPaxos, {
+    propose: ({ value }) => {
+      if (value.case !== "batch") return undefined
+      const batch = { ...value.value, requests: value.value.requests.slice(1) }
+      return { value: { case: "batch" as const, value: batch } }
+    }
+  })
+})

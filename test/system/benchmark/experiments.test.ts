@@ -1,0 +1,133 @@
+/** Checks the figures and the files of `quorate bench`, and runs each experiment that we ship. */
+import { globSync, readFileSync, writeFileSync } from "node:fs"
+import { join } from "node:path"
+import { gunzipSync } from "node:zlib"
+import { expect, it } from "vitest"
+import { makeBundle } from "../../../apps/benchmark/bundle.ts"
+import { ROOT } from "../../repository/sources.ts"
+import { makeFolder, runBench, SHORT, startBench, TEMPLATE } from "./benchCommand.ts"
+
+const KNOWN = "bench/calibration.ts"
+
+it("measures a server of known capacity and latency, below and above saturation", async () => {
+  const load = ["--rate=50,200", "--repetitions=1", "--warmup=0.2", "--seconds=4"]
+  const { results } = await runBench([KNOWN, "--system=queue", ...load])
+  const [below, above] = results
+  expect(below!.opsPerSec / 50).toBeCloseTo(1, 0.5)
+  expect(below!.p50Us).toBeGreaterThan(48_000)
+  expect(below!.p50Us).toBeLessThan(100_000)
+  expect(below!.bytesPerOp).toBeCloseTo(1, 0.3)
+  expect(above!.offeredPerSec / 200).toBeCloseTo(1, 0.5)
+  expect(above!.opsPerSec / 100).toBeCloseTo(1, 0.5)
+  expect(above!.p50Us).toBeGreaterThan(1_000_000)
+  expect(above!.warnings).toContain("overloaded")
+  expect(below!.warnings).not.toContain("overloaded")
+})
+
+it.each(["--inflight=4", "--rate=4000"])("flags a saturated generator with %s", async (load) => {
+  const { results, read } = await runBench([KNOWN, "--system=slowClient", load, ...SHORT])
+  expect(results[0]!.warnings).toContain("generator saturated")
+  expect(read("report.html")).toContain("A load generator could not keep up")
+})
+
+it("reports a node that exits, keeps its log, and measures the other points", async () => {
+  const bench = startBench([KNOWN, "--system=crashing,queue", "--inflight=1", ...SHORT])
+  const { code, stderr } = await bench.ended
+  expect(code).toBe(1)
+  expect(stderr).toMatch(/node-1: exited with code 1 \(SyntaxError: .*; logs are in /)
+  const [log] = globSync(join(bench.out, "runs/crashing*/node-1.log"))
+  expect(bench.listResults()).toMatchObject([{ system: "queue" }])
+  expect(readFileSync(log!, "utf8")).toContain("SyntaxError")
+})
+
+it("interleaves the runs, and refuses to mix in those of other settings", async () => {
+  const args = [KNOWN, "--system=queue,slowClient", "--inflight=1", ...SHORT.slice(1, 2)]
+  const { results, stdout, read, out } = await runBench([
+    ...args,
+    "--repetitions=2",
+    "--seconds=0.2"
+  ])
+  expect(results.map(({ system }) => system)).toEqual([
+    "queue",
+    "slowClient",
+    "slowClient",
+    "queue"
+  ])
+  expect(stdout).toMatch(/^queue \/ slowClient +1 +1 in flight +16 bytes +[\d.]+ /m)
+  expect(read("results.csv").trimEnd().split("\n")).toHaveLength(5)
+  expect(read("processes.csv")).toMatch(/^queue,1,1,,16,none,,2,node-1,localhost,[\d.]+,/m)
+  const { stderr } = await startBench([...args, "--seconds=0.3"], { out }).ended
+  expect(stderr).toContain("has results of other code or settings")
+})
+
+it.each(["local", "virtual"])(
+  "injects each fault, and profiles, with --target %s",
+  async (target) => {
+    const faults = ["--fault=crash,pause,byzantine", "--inflight=4", `--target=${target}`]
+    const { results, out } = await runBench([
+      "examples/hotstuff/bench.ts",
+      ...faults,
+      ...SHORT,
+      "--profile"
+    ])
+    expect(results).toMatchObject(
+      ["crash", "pause", "byzantine"].map((fault) => ({ fault, unfinished: 0 }))
+    )
+    const profiles = globSync(join(out, "runs/*/*.cpuprofile"))
+    expect(profiles).toHaveLength(target === "local" ? 3 * 5 : 3)
+    expect(JSON.parse(readFileSync(profiles[0]!, "utf8")).samples.length).toBeGreaterThan(0)
+  }
+)
+
+it("bundles no simulator for real nodes, even if the experiment has an attack", async () => {
+  const listClasses = async (isVirtual: boolean) => {
+    const contents = { isVirtual, hasThresholdKeys: false, programs: [] }
+    const { upload } = await makeBundle(`${ROOT}examples/hotstuff/bench.ts`, contents)
+    const [[, main]] = JSON.parse(gunzipSync(Buffer.from(upload, "base64")).toString())
+    return Buffer.from(main, "base64")
+      .toString()
+      .match(/\b(VirtualTime|SimProofs)\b/g)
+  }
+  expect(await listClasses(false)).toBeNull()
+  expect(await listClasses(true)).toContain("VirtualTime")
+})
+
+const SHIPPED = ["examples/*/bench.ts", "bench/micro/link.ts", "bench/experiments/*.ts"]
+
+it.each(globSync(SHIPPED, { cwd: ROOT }))("runs every system of %s as processes", async (file) => {
+  const { default: experiment } = await import(join(ROOT, file))
+  const { nodes = [], site = [], systems } = experiment
+  const first = [
+    ...nodes.slice(0, 1).map((it: number) => `--nodes=${Math.min(it, 5)}`),
+    ...site.slice(0, 1).map((it: string) => `--site=${it}`)
+  ]
+  const { results } = await runBench([file, "--inflight=2", "--fault=none", ...first, ...SHORT])
+  expect(results).toMatchObject(
+    Object.keys(systems).map((system) => ({ system, errors: 0, unfinished: 0 }))
+  )
+})
+
+it.each([
+  [["none.ts"], "invalid experiment none.ts: Cannot find module"],
+  [["bench/markdown.ts"], "expected a default export from defineExperiment"],
+  [[TEMPLATE, "--nodes=0"], 'at ["nodes"][0]'],
+  [[TEMPLATE, "--fault=flood"], 'at ["fault"][0]'],
+  [[TEMPLATE, "--system=raft"], 'unknown system "raft": expected one of bracha'],
+  [[TEMPLATE, "--site=Tokyo"], '"site" requires "sites"'],
+  [[TEMPLATE, "--target=ssh"], "--target ssh requires --host"],
+  [[TEMPLATE, "--image=node"], "--image requires --target kubernetes"],
+  [[TEMPLATE, "--fault=byzantine"], "nothing to measure: bracha with a Byzantine node"],
+  [
+    [TEMPLATE, "--target=virtual", "--nodes=4", "--payload=20000000", "--inflight=1"],
+    "1 of 1 points failed"
+  ],
+  [["examples/minimmit/bench.ts", "--nodes=4"], "needs 6 nodes for f = 1"]
+])("rejects %j", async (args, message) => {
+  expect((await startBench(args).ended).stderr).toContain(message)
+})
+
+it("rejects a misspelled setting", async () => {
+  const file = join(makeFolder(), "bench.mjs")
+  writeFileSync(file, "export default { systems: { a: {} }, repetition: 3 }")
+  expect((await startBench([file]).ended).stderr).toContain('at ["repetition"]')
+})
