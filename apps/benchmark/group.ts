@@ -4,7 +4,6 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "no
 import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { getSharePath } from "../../src/platform-node/keys/keyShares.ts"
-import { type ParsedGroup, parseGroup } from "../../src/runtime/group/Group.ts"
 import { deriveGroup, requiresDisk } from "../../src/runtime/group/requirements.ts"
 import { generateGroup } from "../cli/keygen.ts"
 import { type Point, type ProtocolSystem, resolveAt } from "./experiment.ts"
@@ -40,10 +39,4 @@ export const buildGroup = async (system: ProtocolSystem, point: Point): Promise<
   } finally {
     rmSync(directory, { recursive: true })
   }
-}
-
-/** Summarizes what was derived, so that a reader of the results can check it. */
-export const describeGroup = ({ config }: GroupKeys): string => {
-  const { system, durable, security } = parseGroup(config, "") as ParsedGroup
-  return `${system.model}, f = ${system.faults}${durable ? ", durable" : ""}, ${security}`
 }

@@ -1,15 +1,17 @@
 /** Runs an experiment from start to finish. */
+
 import { writeFileSync } from "node:fs"
 import { basename, dirname, extname, join, resolve } from "node:path"
 import { pathToFileURL } from "node:url"
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import { getErrorMessage } from "../../src/base/errorMessage.ts"
+import { describeGroup } from "../cli/keygen.ts"
 import { CommandError } from "../cli/shared/errors.ts"
 import { makeBundle } from "./bundle.ts"
 import { Connection } from "./connection.ts"
 import type { Experiment, Point } from "./experiment.ts"
-import { buildGroup, describeGroup } from "./group.ts"
+import { buildGroup } from "./group.ts"
 import type { GroupKeys } from "./host/protocolSystem.ts"
 import { measureRun, stopRun } from "./measureRun.ts"
 import { checkExperiment, formatPoint, getSettings, listPoints, listRuns } from "./plan.ts"
@@ -144,7 +146,7 @@ export const runExperiment = Effect.fnUntraced(function* (options: BenchOptions)
       )
       const outcome = yield* attempt(`${label}: `, async () => {
         const measured = await measureRun(point, context)
-        const facts = { group: group && describeGroup(group), machines: infos }
+        const facts = { group: group && describeGroup(group.config), machines: infos }
         store.save({ ...run, ...measured, ...setup, ...facts, time: new Date().toISOString() })
         return store.load(run)!
       }).pipe(

@@ -197,6 +197,12 @@ const createGroupFor = (given: Options, spec: ProtocolSpec): Output | Promise<Ou
 export const generateGroup = (from: string, out: string, spec: ProtocolSpec) =>
   createGroupFor({ from, out } as Options, spec)
 
+/** Summarizes a group file, so that a reader can check what was derived from the protocol. */
+export const describeGroup = (config: GroupConfig): string => {
+  const { system, durable, security } = parseOrThrow(config, "group")
+  return `${system.model}, f = ${system.faults}${durable ? ", durable" : ""}, ${security}`
+}
+
 const checkFile = (file: string, spec: ProtocolSpec): Output => {
   const group = parseOrThrow(readGroupFile(file), file)
   checkRequirements(spec, group)

@@ -13,8 +13,8 @@ import type { Method } from "./handlers/method.ts"
 import type { Instance } from "./voting/lanes.ts"
 
 /**
- * The timer that runs a subprotocol's `onTurnEnd` hook. It has no deadline, and fires along with the
- * other hooks. A timer's name is otherwise an identifier.
+ * The timer that runs a subprotocol's `onTurnEnd` hook. It has no deadline, and fires along with
+ * the other hooks. A timer's name is otherwise an identifier.
  */
 export const TURN_END = "turn end"
 
