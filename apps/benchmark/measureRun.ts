@@ -1,17 +1,14 @@
 /** Performs one run with new processes, on machines whose agents are connected. */
 
-import { isIPv6 } from "node:net"
 import { setTimeout as sleep } from "node:timers/promises"
-import { splitHostPort } from "../../src/platform-node/http2/http2Sessions.ts"
 import { INFLIGHT_MAX, type Load, summarize } from "../../src/telemetry/loadGenerator.ts"
-import { findSiteIndex, getNodeSite } from "../../src/testing/simulator/network/sites.ts"
 import type { Connection } from "./connection.ts"
 import type { Point } from "./experiment.ts"
 import type { GroupKeys } from "./host/protocolSystem.ts"
 import type { Call } from "./host/rpc.ts"
 import type { Usage } from "./host/usage.ts"
-import type { Route } from "./host/wan.ts"
 import type { WorkerMethods } from "./host/worker.ts"
+import { checkRoutes, type Dialer, openRoute, placeNodes } from "./network.ts"
 import type { Settings } from "./plan.ts"
 import type { Measured, ProcessResult } from "./results.ts"
 import { warmUp } from "./warmUp.ts"
@@ -204,9 +201,6 @@ const diffUsage = (before: Usage, after: Usage, windowSeconds: number, opsPerSec
 
 // ---------------------------------------------------------------- starting
 
-const joinHostPort = (host: string, port: number): string =>
-  `${isIPv6(host) ? `[${host}]` : host}:${port}`
-
 /** Divides a load among at most `count` generators. */
 const splitLoad = ({ inflight, ratePerSec }: Load, count: number): ReadonlyArray<Load> =>
   Array.from({ length: Math.min(count, inflight ?? count) }, (_, i) =>
@@ -215,88 +209,34 @@ const splitLoad = ({ inflight, ratePerSec }: Load, count: number): ReadonlyArray
       : { inflight: Math.ceil((inflight - i) / count) }
   )
 
-/** Nodes, and then generators, are assigned to the machines in turn. */
 const startProcesses = async (point: Point, context: RunContext) => {
   const { connections, settings, group } = context
-  const getConnection = (i: number) => connections[i % connections.length]!
-  const nodesPerMachine = Math.ceil(point.nodes / connections.length)
-  const ports = await Promise.all(connections.map((it) => it.call("reserve", 2 * nodesPerMachine)))
-  const listenHosts = await Promise.all(
-    connections.map((it) => it.call("findListenHost", it.machine.address))
-  )
-  const getListenHost = (node: number) => listenHosts[(node - 1) % connections.length]!
-  const toListenAddress = (address: string, node: number) =>
-    joinHostPort(getListenHost(node), splitHostPort(address).port)
-  const [addresses, peerAddresses] = [0, nodesPerMachine].map((offset) =>
-    Array.from({ length: point.nodes }, (_, i) => {
-      const port = ports[i % connections.length]![offset + Math.floor(i / connections.length)]!
-      return joinHostPort(getConnection(i).machine.address, port)
-    })
-  ) as [Array<string>, Array<string>]
-
-  /** Returns the address that a node, or else a generator, must dial to reach node `to`. */
-  const route = async (near: Connection, node: number | undefined, to: number) => {
-    const { sites } = settings
-    const [far, target] = [getConnection(to - 1), addresses[to - 1]!]
-    if (sites === undefined || node === to) return target
-    const local = toListenAddress(target, to)
-    const from = node === undefined ? findSiteIndex(sites, point.site) : getNodeSite(sites, node)
-    const outbound = { from, to: getNodeSite(sites, to), node }
-    const inbound = { from: outbound.to, to: from, node: to }
-    if (sites.roundTripMs[from]![outbound.to] === 0 && sites.nodeMbitPerSec === undefined)
-      return target
-    const open = (
-      on: Connection,
-      host: string,
-      rest: Pick<Route, "target" | "outbound" | "inbound">
-    ) => on.call("openProxy", { sites, host, ...rest })
-    const farPort = near !== far && (await open(far, getListenHost(to), { target: local, inbound }))
-    const rest = farPort
-      ? { target: joinHostPort(far.machine.address, farPort) }
-      : { target: local, inbound }
-    return joinHostPort("127.0.0.1", await open(near, "127.0.0.1", { ...rest, outbound }))
-  }
-  const place = async ({ connection }: Worker, node?: number) => ({
+  const endpoints = await placeNodes(connections, point.nodes)
+  const place = async (dialer: Dialer) => ({
     ...point,
-    peerAddresses,
-    addresses: await Promise.all(addresses.map((_, i) => route(connection, node, i + 1)))
+    addresses: await Promise.all(
+      endpoints.map((it) => openRoute(settings.sites, point, dialer, it))
+    ),
+    peerAddresses: endpoints.map(({ peerAddress }) => peerAddress)
   })
-
   const loads = splitLoad(point, countGenerators(point, context))
   const [nodes, generators] = await Promise.all([
-    Promise.all(addresses.map((_, i) => startWorker(getConnection(i), `node-${i + 1}`))),
-    Promise.all(loads.map((_, i) => startWorker(getConnection(i), `generator-${i + 1}`)))
+    Promise.all(endpoints.map(({ id, connection }) => startWorker(connection, `node-${id}`))),
+    Promise.all(
+      loads.map((_, i) => startWorker(connections[i % connections.length]!, `generator-${i + 1}`))
+    )
   ])
   await Promise.all(
-    nodes.map(async (node, i) => {
+    endpoints.map(async (endpoint, i) => {
+      const { id, listen, peerListen } = endpoint
       const own = group && { config: group.config, secrets: group.secrets[i]! }
-      const [listen, peerListen] = [addresses, peerAddresses].map((it) =>
-        toListenAddress(it[i]!, i + 1)
-      )
-      const at = {
-        ...(await place(node, i + 1)),
-        id: i + 1,
-        listen: listen!,
-        peerListen: peerListen!
-      }
-      await node.call("serve", at, own)
+      await nodes[i]!.call("serve", { ...(await place(endpoint)), id, listen, peerListen }, own)
     })
   )
-  // A quorum would hide a node that the others cannot reach.
-  await Promise.all(
-    (connections.length > 1
-      ? connections.slice(0, Math.max(point.nodes, loads.length))
-      : []
-    ).flatMap(({ machine, call }) =>
-      addresses.map((address, i) =>
-        call("probe", address).catch(({ message }: Error) => {
-          throw new Error(`${machine.name} cannot reach node-${i + 1} at ${address}: ${message}`)
-        })
-      )
-    )
-  )
+  await checkRoutes([...nodes, ...generators], endpoints)
   const generate = async (worker: Worker, i: number) =>
     worker.call("generate", { ...(await place(worker)), ...loads[i] }, i === 0, group?.config)
+  // The first generator runs the system's setup.
   await generate(generators[0]!, 0)
   await Promise.all(generators.slice(1).map((worker, i) => generate(worker, i + 1)))
   return { nodes, generators }

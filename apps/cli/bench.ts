@@ -5,8 +5,8 @@
  *   bundle (bundle.ts), and obtains machines (targets.ts).
  * - On each machine, the bundle runs as an *agent* (host/agent.ts), which starts a *worker* process
  *   for each node and each load generator (host/worker.ts).
- * - measureRun.ts directs the workers through one run, results.ts stores the outcome, and report/
- *   presents it.
+ * - measureRun.ts directs the workers through one run, with addresses from network.ts. results.ts
+ *   stores the outcome, and report/ presents it.
  *
  * See docs/decisions/0093-benchmark-command.md.
  */
