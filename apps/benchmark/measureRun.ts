@@ -36,8 +36,12 @@ interface Worker {
   readonly call: Call<WorkerMethods>
 }
 
-const startWorker = async (connection: Connection, name: string): Promise<Worker> => {
-  await connection.call("start", name)
+const startWorker = async (
+  connection: Connection,
+  name: string,
+  { group }: RunContext
+): Promise<Worker> => {
+  await connection.call("start", name, group === undefined)
   const call: Worker["call"] = (method, ...args) =>
     new Promise((resolve, reject) => {
       const fail = (reason: string) =>
@@ -97,7 +101,7 @@ const stopProfile = async ({ name, call }: Worker, { save }: RunContext): Promis
 }
 
 const simulateRun = async (point: Point, context: RunContext): Promise<Measured> => {
-  const worker = await startWorker(context.connections[0]!, "simulator")
+  const worker = await startWorker(context.connections[0]!, "simulator", context)
   if (context.isProfiling) await worker.call("startProfile")
   const { perNode, ...measured } = await worker.call("simulate", point, context.settings as never)
   await stopProfile(worker, context)
@@ -221,9 +225,13 @@ const startProcesses = async (point: Point, context: RunContext) => {
   })
   const loads = splitLoad(point, countGenerators(point, context))
   const [nodes, generators] = await Promise.all([
-    Promise.all(endpoints.map(({ id, connection }) => startWorker(connection, `node-${id}`))),
     Promise.all(
-      loads.map((_, i) => startWorker(connections[i % connections.length]!, `generator-${i + 1}`))
+      endpoints.map(({ id, connection }) => startWorker(connection, `node-${id}`, context))
+    ),
+    Promise.all(
+      loads.map((_, i) =>
+        startWorker(connections[i % connections.length]!, `generator-${i + 1}`, context)
+      )
     )
   ])
   await Promise.all(

@@ -38,7 +38,7 @@ const signalGroup = ({ child }: Worker, signal: NodeJS.Signals): void => {
   try {
     process.kill(-child.pid!, signal)
   } catch {
-    // The group has already exited, or the system has no process groups.
+    // The worker has no process group of its own, or has already exited.
     child.kill(signal)
   }
 }
@@ -65,7 +65,7 @@ const startWatchdog = (root: string) => {
     .on("error", () => {})
   stdin.on("error", () => {})
   return (workers: Iterable<Worker>) =>
-    stdin.write(`${Array.from(workers, ({ child }) => -child.pid!).join(" ")}\n`)
+    stdin.write(`${Array.from(workers, ({ child: { pid } }) => `${pid} -${pid}`).join(" ")}\n`)
 }
 
 const makeMethods = (program: string, workers: Map<string, Worker>) => {
@@ -125,7 +125,11 @@ const makeMethods = (program: string, workers: Map<string, Worker>) => {
 
     openProxy: (route: Route) => wan.openProxy(route),
 
-    start: (name: string): void => {
+    /**
+     * @param isGroup whether the worker may start programs, and so needs its own process group.
+     * That is also a new session, which Linux would favor over other programs on a busy machine.
+     */
+    start: (name: string, isGroup: boolean): void => {
       const [cwd, log] = [join(root, `${name}.data`), fs.openSync(getLogPath(name), "w")]
       fs.mkdirSync(cwd)
       const env = { ...process.env, PATH: `${root}${delimiter}${process.env["PATH"]}` }
@@ -135,7 +139,7 @@ const makeMethods = (program: string, workers: Map<string, Worker>) => {
         env,
         execArgv: [],
         stdio: [...stdio],
-        detached: true
+        detached: isGroup
       })
       fs.closeSync(log)
       const caller = new Caller((request) => child.send(request, () => {}))
