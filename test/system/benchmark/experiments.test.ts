@@ -118,7 +118,15 @@ it.each([
   [[TEMPLATE, "--image=node"], "--image requires --target kubernetes"],
   [[TEMPLATE, "--fault=byzantine"], "nothing to measure: bracha with a Byzantine node"],
   [
-    [TEMPLATE, "--target=virtual", "--nodes=4", "--payload=20000000", "--inflight=1"],
+    [
+      TEMPLATE,
+      "--target=virtual",
+      "--nodes=4",
+      "--payload=2000000",
+      "--inflight=1",
+      "--warmup=0.01",
+      "--seconds=0.01"
+    ],
     "1 of 1 points failed"
   ],
   [["examples/minimmit/bench.ts", "--nodes=4"], "needs 6 nodes for f = 1"]
