@@ -143,6 +143,7 @@ const makeJob = (id: string, options: TargetOptions, command: ReadonlyArray<stri
 
 /** The fields of a pod that are read here. */
 interface Pod {
+  readonly kind: string
   readonly metadata: { readonly name: string }
   readonly spec: { readonly nodeName?: string }
   readonly status: {
@@ -186,7 +187,7 @@ const createPods = Effect.fnUntraced(function* (
   for (let waitedMs = 0; waitedMs < PODS_READY_MS_MAX; waitedMs += POLL_MS) {
     const listed = JSON.parse(yield* kubectl(["get", "jobs,pods", selector, "--output=json"]))
     if (listed.items.length === 0) break
-    const pods: ReadonlyArray<Pod> = listed.items.filter((it: any) => it.kind === "Pod")
+    const pods: ReadonlyArray<Pod> = listed.items.filter((it: Pod) => it.kind === "Pod")
     const running = pods.filter(({ status }) => status.phase === "Running" && status.podIP)
     if (running.length === options.machines) {
       const lift = ["--type=merge", '--patch={"spec":{"activeDeadlineSeconds":null}}']
