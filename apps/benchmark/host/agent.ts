@@ -10,12 +10,12 @@ import { type ChildProcess, fork, spawn } from "node:child_process"
 import { lookup } from "node:dns/promises"
 import { once } from "node:events"
 import * as fs from "node:fs"
-import { connect, isIP } from "node:net"
+import { isIP } from "node:net"
 import * as os from "node:os"
 import { delimiter, dirname, join } from "node:path"
 import { createInterface } from "node:readline"
 import { fileURLToPath } from "node:url"
-import { splitHostPort } from "../../../src/platform-node/http2/http2Sessions.ts"
+import { dialSocket } from "../../../src/platform-node/http2/dialer.ts"
 import { findFreePorts } from "./freePorts.ts"
 import { Caller, HEARTBEAT_MS, type Response, respond } from "./rpc.ts"
 import { type Route, WanEmulator } from "./wan.ts"
@@ -107,7 +107,7 @@ const makeMethods = (program: string, workers: Map<string, Worker>) => {
 
     /** Fails unless a connection to the address succeeds. */
     probe: async (address: string): Promise<void> => {
-      const socket = connect({ ...splitHostPort(address), timeout: PROBE_MS_MAX })
+      const socket = dialSocket(address).setTimeout(PROBE_MS_MAX)
       socket.on("timeout", () => socket.destroy(new Error("timed out")))
       await once(socket, "connect").finally(() => socket.destroy())
     },

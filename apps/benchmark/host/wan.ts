@@ -1,7 +1,7 @@
 /** Emulates a wide-area network with proxies that delay the data of each connection. */
 import { once } from "node:events"
-import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net"
-import { splitHostPort } from "../../../src/platform-node/http2/http2Sessions.ts"
+import { type AddressInfo, createServer, type Server, type Socket } from "node:net"
+import { dialSocket } from "../../../src/platform-node/http2/dialer.ts"
 import {
   makeUplinks,
   type Sites,
@@ -36,7 +36,7 @@ export class WanEmulator {
     const makePath = (it: Direction | undefined) =>
       it && new WanPath(sites, it.from, it.to, it.node === undefined ? undefined : uplinks(it.node))
     const server = createServer({ noDelay: true }, (near) => {
-      const far = connect({ ...splitHostPort(target), noDelay: true })
+      const far = dialSocket(target)
       pipe(near, far, makePath(outbound))
       pipe(far, near, makePath(inbound))
     })

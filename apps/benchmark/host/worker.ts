@@ -2,11 +2,10 @@
 import { spawn } from "node:child_process"
 import { once } from "node:events"
 import type { Session } from "node:inspector/promises"
-import { connect } from "node:net"
 import { createInterface } from "node:readline"
 import { setTimeout as sleep } from "node:timers/promises"
 import type * as Layer from "effect/Layer"
-import { splitHostPort } from "../../../src/platform-node/http2/http2Sessions.ts"
+import { dialSocket } from "../../../src/platform-node/http2/dialer.ts"
 import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
 import {
   type Load,
@@ -58,7 +57,7 @@ const generateHere = (operation: Operation, load: Load): Generator => {
 
 const waitForListener = async (address: string): Promise<void> => {
   for (;;) {
-    const socket = connect(splitHostPort(address))
+    const socket = dialSocket(address)
     try {
       return void (await once(socket, "connect"))
     } catch {
