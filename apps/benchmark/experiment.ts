@@ -132,10 +132,7 @@ export interface ExternalSystem {
 /** Something to measure. Create it with {@link defineSystem}. */
 export type System = ProtocolSystem | ExternalSystem
 
-/**
- * The systems to measure, and the settings to sweep. Every combination of the lists is measured.
- * @inline
- */
+/** The systems to measure, and the settings to sweep in every combination. */
 export interface Experiment {
   /** The systems, by name. The report compares the first with each of the others. */
   readonly systems: { readonly [name: string]: System }

@@ -7,4 +7,4 @@
  *
  * @packageDocumentation
  */
-export { defineExperiment, defineSystem, type System } from "./experiment.ts"
+export { defineExperiment, defineSystem, type Experiment, type System } from "./experiment.ts"

@@ -11,7 +11,7 @@ const program = Effect.gen(function* () {
   const { outcome } = yield* Kv.submit(Kv.compareAndSet("users/ann", "guest", "admin"))
   const role = yield* Kv.readText("users/ann")
 
-  const changes = Kv.watch({ prefix: Kv.toBytes("users/") }, written)
+  const changes = Kv.watch({ prefix: "users/" }, written)
   const [change] = yield* Stream.runCollect(Stream.take(changes, 1))
 
   yield* Kv.withLock({ name: "deploy", owner: "ann", ttl: "10 seconds" }, (lock) =>

@@ -3,7 +3,6 @@
  * of three levels: a quorum read, a lease read from the leader, or a stale read from any node.
  * Range scans and watches are built from repeated reads, so nodes keep no state between them.
  */
-import type { Message, MessageInitShape } from "@bufbuild/protobuf"
 import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -12,13 +11,18 @@ import type { CallError } from "quorate"
 import {
   type Item,
   type OperationResponse,
-  type Range,
-  type RangeSchema,
   type Result,
   Result_Outcome
 } from "../../../gen/paxos/v1/store_pb.ts"
 import { makeClient } from "../client.ts"
-import { type Data as Bytes, type CommandInit, get, makeCommand, toLatin1 } from "./commands.ts"
+import {
+  type Data as Bytes,
+  type CommandInit,
+  get,
+  makeCommand,
+  toBytes,
+  toLatin1
+} from "./commands.ts"
 import { store } from "./store.ts"
 
 const client = makeClient(store)
@@ -101,14 +105,28 @@ const pickNewer = (a: Result, b: Result): Result => (a.revision < b.revision ? b
 export const readStale = (command: CommandInit) =>
   Effect.flatMap(client.readFirst(command), (result) => resubmitIfDenied(result, command))
 
-interface PagedRange extends Partial<Omit<Range, keyof Message>> {
-  /** The maximum number of items across all pages, or 0 for no limit. */
-  readonly limit: number
+/** @inline */
+interface KeyRange {
+  /** The prefix of the keys. Strings are encoded as UTF-8. */
+  readonly prefix?: Bytes | undefined
+  /** The first key. */
+  readonly start?: Bytes | undefined
+  /** The key before which the range ends. */
+  readonly end?: Bytes | undefined
+  /** The maximum number of items across all pages, or per poll of a watch. 0 means no limit. */
+  readonly limit?: number | undefined
 }
 
+const toRange = ({ prefix = "", start = "", end = "", limit = 0 }: KeyRange) => ({
+  prefix: toBytes(prefix),
+  start: toBytes(start),
+  end: toBytes(end),
+  limit
+})
+
 /** Streams a range page by page. Under concurrent writes, later pages reflect later revisions. */
-export const readPages = (range: PagedRange, readPage: typeof read | typeof readStale = read) =>
-  Stream.paginate(range, (rest) =>
+export const readPages = (range: KeyRange, readPage: typeof read | typeof readStale = read) =>
+  Stream.paginate(toRange(range), (rest) =>
     Effect.map(readPage(makeCommand({ case: "range", value: rest })), (result) => {
       const { items, more } = result.responses[0]!
       const remaining = rest.limit - items.length
@@ -148,7 +166,7 @@ export const readInOrder = Effect.fnUntraced(function* <E, R, F>(
 ) {
   let seen: Revision = yield* readPage(REVISION_QUERY)
   // All keys below `start` have been read. It begins at the smallest possible key.
-  let start = Uint8Array.of(0)
+  let start: Uint8Array = Uint8Array.of(0)
   for (;;) {
     const since = { after: seen.revision, clusterId: seen.clusterId }
     const command = makeCommand(
@@ -169,7 +187,7 @@ export const readInOrder = Effect.fnUntraced(function* <E, R, F>(
 /** Reads an empty range, in order to learn the store's current revision. */
 export const REVISION_QUERY = makeCommand({ case: "range", value: { end: Uint8Array.of(0) } })
 
-const keyAfter = (key: Uint8Array) => Buffer.concat([key, Buffer.of(0)])
+const keyAfter = (key: Uint8Array): Uint8Array => Buffer.concat([key, Buffer.of(0)])
 
 /** A revision of a particular store. Every result carries the revision after its command. */
 export interface Revision {
@@ -219,11 +237,12 @@ const WATCH_PROGRESS_REVISIONS = 1_000n
  * @param range the keys with a `prefix`, or from `start` (inclusive) to `end` (exclusive)
  * @param from the result of an earlier command or read, or an earlier event
  */
-export const watch = (range: MessageInitShape<typeof RangeSchema>, from: Revision) =>
+export const watch = (range: KeyRange, from: Revision) =>
   Stream.paginate(from, (seen) =>
     Effect.suspend(() => {
       const { revision: after, clusterId } = seen
-      const command = makeCommand({ case: "changes", value: { range, after, clusterId } })
+      const value = { range: toRange(range), after, clusterId }
+      const command = makeCommand({ case: "changes", value })
       return client
         .readFirst(
           { ...command, until: after + WATCH_PROGRESS_REVISIONS },

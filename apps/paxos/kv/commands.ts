@@ -26,7 +26,7 @@ const encoder = new TextEncoder()
 /** Such strings fit on V8's heap, whereas `TextEncoder` allocates a buffer for every result. */
 const SHORT_ASCII = /^[ -~]{0,64}$/
 /**
- * Encodes a string as UTF-8, for example for the bounds of a range. Bytes are returned unchanged.
+ * Encodes a string as UTF-8. Bytes are returned unchanged.
  * @throws TypeError if a string contains a lone surrogate, which UTF-8 cannot encode
  */
 export const toBytes = (data: Data): Uint8Array => {

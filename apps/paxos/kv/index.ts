@@ -33,8 +33,7 @@ export {
   get,
   type OperationInit,
   put,
-  putWithTtl,
-  toBytes
+  putWithTtl
 } from "./commands.ts"
 export { layer } from "./layer.ts"
 export {
