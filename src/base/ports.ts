@@ -70,6 +70,9 @@ export interface Disk {
   /**
    * Appends `chunks` to a file, syncs the file and calls `done`, possibly synchronously. A missing
    * file is created durably. The caller may reuse the memory of `chunks` once `done` is called.
+   *
+   * The file of the latest append may end with preallocated space (see src/server/wal/format.ts).
+   * The next process must truncate that space before it appends.
    */
   readonly append: (
     name: string,

@@ -20,6 +20,7 @@ import { afterAll, afterEach, describe, expect, it, vi } from "vitest"
 import { FileDisk, openFileDisk } from "../../../src/platform-node/files/fileDisk.ts"
 import { findExposedPaths } from "../../../test/support/storage/filePermissions.ts"
 import { getReplayed, openWal } from "../../../test/support/storage/wal.ts"
+import { FILLER } from "../../server/wal/format.ts"
 import { type StorageProblem, Wal } from "../../server/wal/wal.ts"
 
 const LOG = "wal-0000000001"
@@ -128,13 +129,29 @@ describe("FileDisk", () => {
     // The file is opened for synchronous writes, so it needs no fsync of its own.
     expect(calls).toEqual(["fsync", "writev", "a", "writev", "a", "fsync", "writev", "b"])
   })
+  it("preallocates in a separate write, and trims the file before it moves on", async () => {
+    const disk = diskAt(freshFolder())
+    const start = "a".repeat(40)
+    await append(disk, "a", start)
+    const { writev } = fs
+    const writes: Array<string> = []
+    patch("writev", (fd, chunks, at, done) => {
+      writes.push(`${chunks[0].length} at ${at}`)
+      writev(fd, chunks, at, done)
+    })
+    for (const chunk of ["bc", "de"]) await append(disk, "a", chunk)
+    expect(writes).toEqual(["40 at 40", "2 at 40", "2 at 42"])
+    expect(text(disk, "a")).toBe(`${start}bcde`.padEnd(80, String.fromCharCode(FILLER)))
+    for (const chunk of [start, "f"]) await append(disk, "b", chunk)
+    expect([text(disk, "a"), text(disk, "b").length]).toEqual([`${start}bcde`, 80])
+  })
   it("continues after a partial write", async () => {
     const disk = diskAt(freshFolder())
     const { writev } = fs
-    patch("writev", (fd, chunks, done) => {
+    patch("writev", (fd, chunks, at, done) => {
       const [first, ...others] = chunks.filter((chunk: Uint8Array) => chunk.length > 0)
       const part = others.length === 0 ? [first.subarray(0, 1)] : [first]
-      writev(fd, part, done)
+      writev(fd, part, at, done)
     })
     expect(await append(disk, "a", "abc", "", "de", "f")).toBe(undefined)
     expect(await append(disk, "a", "ghi")).toBe(undefined)
@@ -160,15 +177,15 @@ describe("FileDisk", () => {
     const disk = diskAt(freshFolder())
     await append(disk, "a", "kept")
     const failure = Object.assign(new Error("EIO: i/o error, writev"), { code: "EIO" })
-    patch("writev", (fd, chunks, done) => writevSync(fd, chunks) && done(failure))
+    patch("writev", (fd, chunks, at, done) => writevSync(fd, chunks, at) && done(failure))
     expect(await append(disk, "a", "lost")).toBe(`${disk.path}/a: i/o error (EIO)`)
     expect(text(disk, "a")).toBe("kept")
     vi.restoreAllMocks()
     const full = new Error("ENOSPC: no space left on device, write")
     const { writev } = fs
     let calls = 0
-    patch("writev", (fd, chunks, done) =>
-      ++calls === 1 ? writev(fd, [chunks[0].subarray(0, 2)], done) : done(full)
+    patch("writev", (fd, chunks, at, done) =>
+      ++calls === 1 ? writev(fd, [chunks[0].subarray(0, 2)], at, done) : done(full)
     )
     expect(await append(disk, "a", "lost")).toContain("no space left on device (ENOSPC)")
     expect([text(disk, "a"), calls]).toEqual(["kept", 2])
@@ -176,10 +193,10 @@ describe("FileDisk", () => {
   it("continues a partial write and truncates a failed write with inMemory", async () => {
     const disk = diskAt(freshFolder(), true, true)
     const { writevSync } = fs
-    patch("writevSync", (fd, chunks) => writevSync(fd, [chunks[0].subarray(0, 1)]))
+    patch("writevSync", (fd, chunks, at) => writevSync(fd, [chunks[0].subarray(0, 1)], at))
     expect(await append(disk, "a", "abc", "", "de")).toBe(undefined)
-    patch("writevSync", (fd, chunks) => {
-      writevSync(fd, chunks)
+    patch("writevSync", (fd, chunks, at) => {
+      writevSync(fd, chunks, at)
       throw new Error("ENOSPC: no space left on device, write")
     })
     expect(await append(disk, "a", "lost")).toContain("no space left on device (ENOSPC)")

@@ -7,6 +7,8 @@
  * - `create` is atomic, because it writes a temporary file and then renames it.
  * - At most one append is in flight. After a failed append, the file is truncated to its last
  *   durable size if possible.
+ * - Preallocated space is durable before an append overwrites it, so only filler can follow a torn
+ *   append. It is durably removed before an append to another file.
  * - The lock is not released while an append is in flight.
  */
 import * as fs from "node:fs"
@@ -14,17 +16,21 @@ import { dirname, join, resolve } from "node:path"
 import { assert } from "../../base/assert.ts"
 import { sumLengths } from "../../base/bytes.ts"
 import type { Disk, DiskFailure } from "../../base/ports.ts"
+import { FILLER } from "../../server/wal/format.ts"
 import { checkDataDir, describeMissingStore, type StorageProblem } from "../../server/wal/wal.ts"
 import { isLockFile, lockDirectory } from "./directoryLock.ts"
 import { formatSystemError, getSystemErrorCode, getSystemErrorHint } from "./systemError.ts"
 
 type DiskCallback = (failure: DiskFailure | undefined) => void
 
-/** A file that is open for appending. `size` is the number of durable bytes. */
+/** A file that is open for appending. */
 interface Handle {
   readonly name: string
   readonly fd: number
+  /** The number of durable bytes that have been appended. */
   size: number
+  /** The offset at which the preallocated space ends. There is none unless it exceeds `size`. */
+  allocated: number
 }
 
 export interface FileDiskOptions {
@@ -170,6 +176,7 @@ export class FileDisk implements Disk {
       if (length > fs.fstatSync(fd).size)
         throw new Error(`failed to truncate ${name}: the file is shorter than expected`)
       fs.ftruncateSync(fd, length)
+      if (this.handle?.name === name) this.handle = { ...this.handle, size: length, allocated: 0 }
     })
   }
 
@@ -271,8 +278,13 @@ export class FileDisk implements Disk {
   ): void {
     const previous = this.handle
     this.handle = undefined
-    if (previous !== undefined) fs.close(previous.fd, () => {})
-    fs.open(join(this.path, name), APPEND_DURABLY, PRIVATE_FILE_MODE, (openError, fd) => {
+    if (previous !== undefined)
+      return closeSegment(previous, (failure) =>
+        failure === null
+          ? this.openSegment(name, onError, onOpened)
+          : onError(formatSystemError(failure))
+      )
+    fs.open(join(this.path, name), WRITE_DURABLY, PRIVATE_FILE_MODE, (openError, fd) => {
       if (openError !== null) return onError(formatSystemError(openError))
       const failed = (failure: unknown): void => {
         fs.close(fd, () => {})
@@ -282,7 +294,7 @@ export class FileDisk implements Disk {
         if (statError !== null) return failed(statError)
         syncDirectoryAsync(this.path, (syncError) => {
           if (syncError !== null) return failed(syncError)
-          this.handle = { name, fd, size: stat.size }
+          this.handle = { name, fd, size: stat.size, allocated: 0 }
           onOpened(this.handle)
         })
       })
@@ -317,17 +329,24 @@ const listFiles = (folder: string): ReadonlyArray<string> =>
  * the thread pool instead of two. On other systems, the flag may give a weaker guarantee.
  */
 const DSYNC = process.platform === "linux" ? fs.constants.O_DSYNC : 0
-const APPEND_DURABLY = fs.constants.O_APPEND | fs.constants.O_CREAT | fs.constants.O_WRONLY | DSYNC
+const WRITE_DURABLY = fs.constants.O_CREAT | fs.constants.O_WRONLY | DSYNC
 
 /**
  * Truncates the file after a failed write. The page cache may still hold bytes that never reached
  * the disk, and a restarted node must not mistake them for durable records.
  */
-const rollBackWrite = ({ fd, size }: Handle, failure: unknown): string => {
+const rollBackWrite = (handle: Handle, failure: unknown): string => {
+  handle.allocated = 0
   try {
-    fs.ftruncateSync(fd, size)
+    fs.ftruncateSync(handle.fd, handle.size)
   } catch {}
   return formatSystemError(failure)
+}
+
+const closeSegment = ({ fd, size, allocated }: Handle, done: fs.NoParamCallback): void => {
+  const close: fs.NoParamCallback = (failure) => fs.close(fd, () => done(failure))
+  if (allocated <= size) close(null)
+  else fs.ftruncate(fd, size, (failure) => (failure ? close(failure) : fs.fsync(fd, close)))
 }
 
 const writeBlocking = (
@@ -337,39 +356,62 @@ const writeBlocking = (
 ): void => {
   let failure: string | undefined
   try {
+    let at = handle.size
     for (let left = chunks; left.length > 0; ) {
-      const written = fs.writevSync(handle.fd, left)
+      const written = fs.writevSync(handle.fd, left, at)
+      at += written
       left = skipBytes(left, written)
       if (written === 0 && left.length > 0) throw new Error("the disk accepted 0 bytes of a write")
     }
-    handle.size += sumLengths(chunks)
+    handle.size = at
   } catch (thrown) {
     failure = rollBackWrite(handle, thrown)
   }
   done(failure)
 }
 
+/** Preallocation doubles a file until it is this large, so that short logs stay small. */
+const PREALLOCATED_BYTES_MAX = 262_144
+/** Preallocated space is written twice, which pays off only if it holds this many appends. */
+const PREALLOCATED_APPENDS_MIN = 16
+
+/** Syncing a write that extends a file must also update the inode, so small appends preallocate. */
 const writeAndSync = (
   handle: Handle,
   chunks: ReadonlyArray<Uint8Array>,
   done: DiskCallback
 ): void => {
-  const failed = (failure: unknown): void => done(rollBackWrite(handle, failure))
+  const { size, allocated } = handle
   const bytes = sumLengths(chunks)
-  const write = (left: ReadonlyArray<Uint8Array>, leftBytes: number): void =>
-    fs.writev(handle.fd, left, (failure, written) => {
-      if (failure !== null) return failed(failure)
-      if (written === 0) return failed(new Error("the disk accepted 0 bytes of a write"))
-      if (written < leftBytes) return write(skipBytes(left, written), leftBytes - written)
-      const synced = (syncError: NodeJS.ErrnoException | null): void => {
-        if (syncError !== null) return failed(syncError)
-        handle.size += bytes
-        done(undefined)
-      }
-      if (DSYNC === 0) fs.fdatasync(handle.fd, synced)
-      else synced(null)
+  const space = Math.min(size, PREALLOCATED_BYTES_MAX)
+  if (size + bytes <= allocated || space < PREALLOCATED_APPENDS_MIN * bytes)
+    return writeAt(handle, size, chunks, (failure) => {
+      if (failure === undefined) handle.size += bytes
+      done(failure)
     })
-  write(chunks, bytes)
+  writeAt(handle, size, [new Uint8Array(space).fill(FILLER)], (failure) => {
+    if (failure !== undefined) return done(failure)
+    handle.allocated = size + space
+    writeAndSync(handle, chunks, done)
+  })
+}
+
+const writeAt = (
+  handle: Handle,
+  at: number,
+  chunks: ReadonlyArray<Uint8Array>,
+  done: DiskCallback
+): void => {
+  const finish = (failure: Error | null) =>
+    done(failure === null ? undefined : rollBackWrite(handle, failure))
+  fs.writev(handle.fd, chunks, at, (failure, written) => {
+    if (failure !== null) return finish(failure)
+    if (written === 0) return finish(new Error("the disk accepted 0 bytes of a write"))
+    if (written < sumLengths(chunks))
+      writeAt(handle, at + written, skipBytes(chunks, written), done)
+    else if (DSYNC === 0) fs.fdatasync(handle.fd, finish)
+    else finish(null)
+  })
 }
 
 /** Returns `chunks` without their first `written` bytes. */

@@ -29,6 +29,8 @@
  * pieces follow, and flag `40` marks the blocks of a large checkpoint. A record is split wherever
  * it contains the block magic, so the magic never appears in a payload. A client therefore cannot
  * forge a block header that recovery would find when it scans past a torn write.
+ *
+ * The last segment may end with preallocated space, which is filled with {@link FILLER}.
  */
 import { assert } from "../../base/assert.ts"
 import { LARGE_BYTES_MIN, Slab } from "../../base/buffers.ts"
@@ -50,6 +52,12 @@ export const BLOCK_HEADER_BYTES = 28
 const PIECE_HEADER_BYTES = 5
 const PIECE_BYTES_MAX = 0xff_ffff
 const PAYLOAD_BYTES_MAX = 0xffff_ffff
+
+/**
+ * The value of preallocated bytes. It is not zero, because failing disks and file systems return
+ * zeros in place of lost blocks, which must not be mistaken for space that was never written.
+ */
+export const FILLER = 0x71
 
 const SEGMENT_MAGIC = Uint8Array.of(0xf7, 0x51, 0x55, 0x4f, 0x52, 0x4c, 0x4f, 0x47) // ÷QUORLOG
 /**

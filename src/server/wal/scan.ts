@@ -17,6 +17,7 @@ import {
   computeBlockSeed,
   decodeBlockHeader,
   decodeSegmentHeader,
+  FILLER,
   findBlockHeader,
   forEachRecord,
   formatSegmentName,
@@ -83,8 +84,10 @@ export interface ScanResult {
    * if the segment's header or checkpoint is torn, in which case the segment must be rewritten.
    */
   readonly ends: ReadonlyMap<number, number>
-  /** The size of the last file, which exceeds its entry in `ends` if a write was torn. */
+  /** The size of the last file, including a torn write and preallocated space. */
   readonly lastSize: number
+  /** The same size without preallocated space. */
+  readonly lastWritten: number
   /** The sequence number of the last intact block. */
   readonly blocks: number
   /** The size of the checkpoint that starts the log, or 0 if the log starts at segment 1. */
@@ -391,6 +394,8 @@ interface SegmentScan {
   readonly end: number
   /** The size of the file. */
   readonly size: number
+  /** The size of the file without preallocated space. */
+  readonly written: number
 }
 
 class StoreReader {
@@ -417,14 +422,14 @@ class StoreReader {
     const parts = yield* this.readParts()
     let blocks = first!.sequence - 1
     let checkpointBytes = parts.reduce((sum, { partBytes }) => sum + partBytes, 0)
-    let [newBytes, lastSize] = [0, 0]
+    let [newBytes, lastSize, lastWritten] = [0, 0, 0]
     const ends = new Map<number, number>()
     for (const [i, { name, number, header }] of segments.entries()) {
       if (header === undefined) {
         const bytes = guardRead(disk, name, 0, () => disk.read(name))
         if (findLaterBlock(bytes, 0, seed, blocks) >= 0) throw makeHeaderError(disk, name)
         ends.set(number, 0)
-        lastSize = bytes.length
+        lastSize = lastWritten = bytes.length
         break
       }
       const { sequence } = header
@@ -448,6 +453,7 @@ class StoreReader {
       ends.set(number, end)
       newBytes += end - read.partBytes
       lastSize = read.size
+      lastWritten = read.written
       if (i > 0 || start === 1) continue
       if (read.count === 0)
         throw makeCorruptionError(disk, name, SEGMENT_HEADER_BYTES, "unreadable checkpoint")
@@ -455,7 +461,7 @@ class StoreReader {
       checkpointBytes = read.firstBytes
       newBytes -= read.firstBytes
     }
-    return { ends, lastSize, blocks, checkpointBytes, newBytes }
+    return { ends, lastSize, lastWritten, blocks, checkpointBytes, newBytes }
   }
 
   /**
@@ -513,18 +519,19 @@ class StoreReader {
       // A write starts only after the previous write is durable. If more data follows this block,
       // the block was once durable, and has been corrupted rather than torn.
       const bytes = guardRead(disk, name, at, () => disk.read(name))
+      const written = Math.max(at, bytes.findLastIndex((byte) => byte !== FILLER) + 1)
       const next = at + (header?.end ?? 0)
       const laterAt =
         header === undefined
           ? findLaterBlock(bytes, at, seed, sequence - 1)
-          : next < bytes.length
+          : next < written
             ? next
             : -1
-      if (laterAt < 0) return { count, firstBytes, partBytes, end: at, size: bytes.length }
+      if (laterAt < 0) return { count, firstBytes, partBytes, end: at, size: bytes.length, written }
       const reason = `block ${sequence} is unreadable, but later data follows at byte ${laterAt}`
       throw makeCorruptionError(disk, name, at, reason)
     }
-    return { count, firstBytes, partBytes, end: at, size: at }
+    return { count, firstBytes, partBytes, end: at, size: at, written: at }
   }
 }
 

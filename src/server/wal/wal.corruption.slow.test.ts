@@ -1,4 +1,5 @@
 /** Tests that the WAL repairs torn writes and rejects corruption, at every byte and at random. */
+
 import { describe, expect, it } from "vitest"
 import {
   MODEL_HEADER as HEADER,
@@ -18,6 +19,7 @@ import {
 } from "../../../test/support/storage/wal.ts"
 import { recordMarks } from "../../base/coverageMark.ts"
 import { Prng } from "../../base/prng.ts"
+import { FILLER } from "./format.ts"
 import { Wal } from "./wal.ts"
 
 const RECORDS = [
@@ -136,6 +138,37 @@ describe("Wal torn writes", () => {
     disk.settle()
     expect(disk.read(LAST).length).toBe(LAST_BLOCK + 33)
     expect(getReplayed(openWal(disk))).toEqual([...RECORDS.slice(0, 4), []])
+  })
+})
+
+describe("Wal with preallocated space", () => {
+  const preallocate = (files: Files) =>
+    changeFile(files, LAST, (file) => Uint8Array.from([...file, ...new Array(99).fill(FILLER)]))
+
+  it("removes the space without a warning", () => {
+    const disk = new SteppedDisk(preallocate(TWO))
+    expect(openWal(disk).repairWarning).toBe(undefined)
+    expect(disk.snapshot()).toEqual(new Map(TWO))
+  })
+  it("repairs a last block of which any part was not written", () => {
+    for (let start = LAST_BLOCK; start < LAST_BYTES; start++)
+      for (let end = start + 1; end <= LAST_BYTES; end++) {
+        const files = changeFile(TWO, LAST, (file) => file.fill(FILLER, start, end))
+        const isTorn = files.get(LAST)!.some((byte, at) => byte !== TWO.get(LAST)![at])
+        expect(bootTwice(preallocate(files))).toEqual(RECORDS.slice(0, isTorn ? 4 : 5))
+      }
+  })
+  it("gives every corruption the same verdict as without the space", () => {
+    for (const value of [0, 0xff])
+      for (let start = HEADER; start < LAST_BYTES; start++)
+        for (let end = start + 1; end <= LAST_BYTES; end++) {
+          const files = changeFile(TWO, LAST, (file) => file.fill(value, start, end))
+          expect(bootTwice(preallocate(files))).toEqual(bootTwice(files))
+        }
+  })
+  it("rejects the space in a segment that is not the last", () => {
+    const grow = (file: Uint8Array) => Uint8Array.of(...file, FILLER)
+    expect(bootTwice(changeFile(TWO, "wal-0000000001", grow))).toBe(undefined)
   })
 })
 

@@ -193,6 +193,7 @@ export class Wal {
     log.resumeFromScan(created, {
       ends,
       lastSize: end,
+      lastWritten: end,
       blocks: 0,
       checkpointBytes: 0,
       newBytes: end
@@ -235,10 +236,12 @@ export class Wal {
       } catch (thrown) {
         return describeDiskError(`${disk.path}/${name}`, thrown)
       }
+    }
+    if (end < scan.lastWritten) {
       mark(end === 0 ? "log: torn segment header" : "log: torn write")
       this.truncationWarning =
         `log tail truncated: ${disk.path}/${name}: discarded ` +
-        `${scan.lastSize - end} incomplete or corrupt bytes at byte ${end}; this ` +
+        `${scan.lastWritten - end} incomplete or corrupt bytes at byte ${end}; this ` +
         "is expected after a crash, otherwise check the disk"
     }
     this.resumeFromScan(found, scan)

@@ -1,6 +1,7 @@
 import { assert } from "../../../base/assert.ts"
 import type { Disk, DiskFailure } from "../../../base/ports.ts"
 import type { Prng } from "../../../base/prng.ts"
+import { FILLER, parseSegmentName } from "../../../server/wal/format.ts"
 import { ProcessKilledError, runUntilKilled } from "../time/processKilled.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
 
@@ -128,12 +129,18 @@ export class SimDisk {
     }
   }
 
-  /** Simulates a power failure. Each file keeps a random prefix of its unsynced bytes. */
+  /**
+   * Simulates a power failure. Each file keeps a random prefix of its unsynced bytes. Half of the
+   * torn writes to a WAL segment are followed by preallocated space.
+   */
   crash(): void {
     this.mounts++
     for (const [name, file] of this.files) {
-      const kept = this.random.below(file.length - file.synced + 1)
+      const unsynced = file.length - file.synced
+      const kept = this.random.below(unsynced + 1)
       file.length = file.synced + kept
+      if (kept % 2 === 1 && file.synced > 0 && parseSegmentName(name) !== undefined)
+        write(file, new Uint8Array(unsynced).fill(FILLER))
       file.synced = file.length
       file.busy = false
       const mayVanish = file.length === 0 || file.removed === true
