@@ -7,18 +7,18 @@ import { readFileSync, writeFileSync } from "node:fs"
 import { basename, dirname } from "node:path"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
-import { bytesEqual, concatBytes, toHex } from "../../src/base/bytes.ts"
+import { bytesEqual, toHex } from "../../src/base/bytes.ts"
 import { sha256 } from "../../src/base/sha256.ts"
-import { computeStateDigest, read } from "../../src/platform-node/Backup.ts"
+import * as Backup from "../../src/platform-node/Backup.ts"
 import { findMemberKey } from "../../src/platform-node/dataDirectory.ts"
 import { openDirectory } from "../../src/platform-node/files/fileDisk.ts"
 import { readJson, readKeyFile } from "../../src/platform-node/files/readText.ts"
 import type { GroupConfig } from "../../src/runtime/group/Group.ts"
 import { toGroupConfig } from "../../src/runtime/group/groupPlan.ts"
 import { QUARANTINED_EPOCHS_DIR } from "../../src/runtime/host/epochStore.ts"
-import { parseLastEndedEpoch } from "../../src/server/engine/replication/stateMachine.ts"
-import { buildRestoreWal } from "../../src/server/membership/recovery.ts"
+import { buildRestoreWal, peekSnapshot } from "../../src/server/membership/recovery.ts"
 import { KEY_FILE } from "../../src/server/wal/scan.ts"
+import { encodeState } from "../../src/state/stateCodec.ts"
 import { toHandler } from "./command.ts"
 import {
   createDataDirectory,
@@ -102,7 +102,7 @@ const restoreBackup = (
   staging: string,
   out: string
 ): string => {
-  const backup = read(file)
+  const { header: backup, state } = Backup.open(file)
   if (backup.service === undefined)
     throw new CommandError(
       `${file} is a backup of a replicated service; see quorate-replicated restore --help`
@@ -119,19 +119,22 @@ const restoreBackup = (
       `${out} does not hold the key of node ${id}; ` +
         'create a new group with "quorate keygen", and pass each of its directories to --out'
     )
+  const { replyCache, taken } = peekSnapshot(state)
+  function* pieces(): Generator<Uint8Array, void> {
+    yield* taken.splice(0)
+    yield* state
+  }
   // The new epoch must be numbered above every epoch that had ended when the backup was taken.
-  const epoch = Math.max(before.number, parseLastEndedEpoch([backup.state])) + 1
+  const epoch = Math.max(before.number, replyCache.lastEndedEpoch) + 1
   const plan = parsePlan({ ...group, epoch })
   // The recovery's name is derived from the inputs, so that every member computes the same name.
-  const recoveryName = sha256(concatBytes(computeStateDigest(backup.state), digest)).subarray(
-    0,
-    RECOVERY_NAME_BYTES
-  )
+  const inputs = encodeState([backup.index, replyCache.data, digest])
+  const recoveryName = sha256(inputs).subarray(0, RECOVERY_NAME_BYTES)
   writeEpoch(
     staging,
     { id, plan, previous: [before], recoveryName: toHex(recoveryName) },
     (append) => {
-      for (const record of buildRestoreWal(backup, [backup.state])) append(record)
+      for (const record of buildRestoreWal(backup, pieces())) append(record)
       return [backup]
     }
   )

@@ -132,6 +132,9 @@ const measurePbft = async (address: string): Promise<void> => {
     Effect.runPromise
   )
   await measure("pbft backup", pbft, PBFT, "backup", "--file", "pbft.backup", ...flags)
+  await run(QUORATE, "keygen", "--from", "byzantine.json", "--out", "new")
+  const recover = "recover --backup pbft.backup --group new/group.json --id 1 --out new/data-1"
+  await measure("recover --backup", pbft, QUORATE, ...recover.split(" "))
   pbft.kill("SIGKILL")
 }
 

@@ -18,24 +18,12 @@ import {
   writeSync
 } from "node:fs"
 import { dirname } from "node:path"
-import { concatAll, concatBytes, NO_BYTES } from "../base/bytes.ts"
-import { LIMITS } from "../base/limits.ts"
+import { concatBytes, NO_BYTES } from "../base/bytes.ts"
 import type { SavedState } from "../server/membership/recovery.ts"
-import { makeBlob } from "../state/blob.ts"
 import { syncDirectory } from "./files/fileDisk.ts"
 import { getSystemErrorCode } from "./files/systemError.ts"
 
 export type { SavedState } from "../server/membership/recovery.ts"
-
-/** The contents of a backup. Any other properties are written to the file's JSON header. */
-interface WithState {
-  /** The encoded snapshot. */
-  readonly state: Uint8Array
-}
-
-/** Returns the digest by which members identify a snapshot. */
-export const computeStateDigest = (state: Uint8Array): Uint8Array =>
-  makeBlob(state, LIMITS.fetchChunkBytes).digest
 
 const STANDARD_OUTPUT = 1
 
@@ -190,16 +178,16 @@ export function* readChecksummed(file: string): Generator<Uint8Array, void> {
 
 /** A backup's header, and its snapshot as a stream that can be consumed once. */
 export interface OpenedBackup<A> {
-  readonly header: Omit<A, "state">
+  readonly header: A
   /** The snapshot's chunks. Iteration throws after the last chunk if the file is corrupt. */
-  readonly state: Iterable<Uint8Array>
+  readonly state: Generator<Uint8Array, void>
 }
 
 /**
  * Reads a backup's header, and leaves the snapshot to be streamed.
  * @throws Error if the file is not a backup or has an unsupported format version
  */
-export const open = <A extends WithState = SavedState>(file: string): OpenedBackup<A> => {
+export const open = <A = SavedState>(file: string): OpenedBackup<A> => {
   const pieces = readChecksummed(file)
   let first: Uint8Array = NO_BYTES
   let end = -1
@@ -232,10 +220,4 @@ const parseHeader = (line: Uint8Array) => {
   } catch {
     return undefined
   }
-}
-
-/** Reads a whole backup into memory. @throws Error if the file is corrupt or is not a backup */
-export const read = <A extends WithState = SavedState>(file: string): A => {
-  const { header, state } = open<A>(file)
-  return { ...header, state: concatAll([...state]) } as A
 }

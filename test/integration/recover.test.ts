@@ -2,6 +2,7 @@
  * Covers backup files and the errors of `quorate recover`. Recovery of a running group is tested in
  * test/system/processes/recover.test.ts.
  */
+
 import {
   existsSync,
   lstatSync,
@@ -14,6 +15,7 @@ import {
 } from "node:fs"
 import { dirname, join } from "node:path"
 import { assert, it } from "vitest"
+import { concatAll } from "../../src/base/bytes.ts"
 import * as Backup from "../../src/platform-node/Backup.ts"
 import { ReplyCache } from "../../src/server/engine/replication/replyCache.ts"
 import { encodeMetadataFile } from "../../src/server/wal/metadataFile.ts"
@@ -85,12 +87,17 @@ it("quorate recover restores a backup into an empty volume with a trailing slash
   assert.includeMembers(readdirSync(out), ["epoch-2", "epochs", "lost+found"])
 })
 
-it("Backup.read rejects an unknown format version", () => {
+const read = (file: string) => {
+  const { header, state } = Backup.open(file)
+  return { ...header, state: concatAll([...state]) }
+}
+
+it("Backup.open rejects an unknown format version", () => {
   const file = join(makeTempDir(), "backup")
   Backup.writeFile(file, ['{"format":2}\n'])
-  assert.throws(() => Backup.read(file), "unsupported backup format version 2 (expected 1)")
+  assert.throws(() => read(file), "unsupported backup format version 2 (expected 1)")
   Backup.writeFile(file, ['{"key":"YQ=="}\n'])
-  assert.throws(() => Backup.read(file), "the file is corrupt or is not a backup")
+  assert.throws(() => read(file), "the file is corrupt or is not a backup")
 })
 
 it("Backup round-trips, preserves symlinks and devices, and detects corruption", async () => {
@@ -98,7 +105,7 @@ it("Backup round-trips, preserves symlinks and devices, and detects corruption",
   const state = new Uint8Array(100_000).map((_, i) => i)
   const header = { service: "a.v1.B", lane: "slots", index: 7 }
   await Backup.writeStream(file, header, [state])
-  assert.deepStrictEqual(Backup.read(file), { ...header, state })
+  assert.deepStrictEqual(read(file), { ...header, state })
   assert.strictEqual(statSync(file).mode & 0o077, 0, "no other user can read it")
   const link = `${file}.latest`
   symlinkSync(file, link)
@@ -110,10 +117,7 @@ it("Backup round-trips, preserves symlinks and devices, and detects corruption",
   const bytes = readFileSync(file)
   bytes[bytes.length - 5]! ^= 1
   writeFileSync(file, bytes)
-  assert.throws(
-    () => Backup.read(file),
-    "the file is corrupt or is not a backup; use a different backup"
-  )
+  assert.throws(() => read(file), "the file is corrupt or is not a backup; use a different backup")
 })
 
 it("AtomicFileWriter keeps a backup intact when an overlapping backup fails", () => {

@@ -1,13 +1,21 @@
 import fc from "fast-check"
 import { expect, it } from "vitest"
 import { concatAll, encodeAscii, NO_BYTES } from "../../base/bytes.ts"
-import { decodeState, EncodedValue, encodePieces } from "../../state/stateCodec.ts"
+import { runToEnd } from "../../base/runToEnd.ts"
+import {
+  decodeState,
+  decodeSteps,
+  EncodedValue,
+  encodePieces,
+  encodeState
+} from "../../state/stateCodec.ts"
+import { PACKED_SIZE_MIN, Table } from "../../state/Table.ts"
 import { isStopSignSession, makeStopSignSession } from "../../wire/messages/laneKey.ts"
 import { getMethodId } from "../../wire/messages/message.ts"
 import { ReplyCache } from "../engine/replication/replyCache.ts"
 import type { Batch } from "../engine/types/batch.ts"
 import type { WalEntry, WalRecord } from "../engine/types/walRecord.ts"
-import { buildRecoveryWal } from "./recovery.ts"
+import { buildRecoveryWal, buildRestoreWal, peekSnapshot } from "./recovery.ts"
 
 /** A model state machine that replays WAL entries. Its state is the list of executed commands. */
 class Application {
@@ -236,3 +244,24 @@ it("buildRecoveryWal preserves every executed command across any sequence of epo
     { numRuns: 300 }
   )
 })
+
+it.each([1, 7, 4_096, 2 ** 30])(
+  "restores a snapshot that arrives in chunks of %i bytes",
+  (size) => {
+    const [cache, table] = [new ReplyCache(), new Table<number>()]
+    cache.add({ session: makeStopSignSession(NO_BYTES), index: 3, method: 0 }, undefined, false)
+    for (let i = 0; i < PACKED_SIZE_MIN; i++) table.set(`${i}`, i)
+    const bytes = encodeState([0, cache.data, { table }])
+    const chunks = Array.from({ length: Math.ceil(bytes.length / size) }, (_, i) =>
+      bytes.subarray(i * size, (i + 1) * size)
+    )
+    const { replyCache, taken } = peekSnapshot(chunks.values())
+    expect(replyCache.lastEndedEpoch).toBe(3)
+    expect(taken.length).toBeLessThanOrEqual(Math.ceil(512 / size))
+    const records = [...buildRestoreWal({ service: "a", lane: "a", index: 1 }, chunks)]
+    const parts = records.flatMap(({ entries: [entry] }) =>
+      entry!.kind === "part" ? entry!.body : []
+    )
+    expect(Buffer.compare(encodeState(runToEnd(decodeSteps(parts))), bytes)).toBe(0)
+  }
+)

@@ -11,10 +11,10 @@
  */
 
 import { NO_BYTES } from "../../base/bytes.ts"
-import { splitAtValues } from "../../state/stateCodec.ts"
+import { NotSerializableError, splitAtValues, TokenDecoder } from "../../state/stateCodec.ts"
 import { isStopSignSession, type LaneKey } from "../../wire/messages/laneKey.ts"
 import { getMethodId, type MethodId } from "../../wire/messages/message.ts"
-import { parseLastEndedEpoch } from "../engine/replication/stateMachine.ts"
+import { ReplyCache } from "../engine/replication/replyCache.ts"
 import type {
   DecidedEntry,
   InstalledEntry,
@@ -70,8 +70,8 @@ export const buildRecoveryWal = (
       if (entry.kind !== "installed") return apply(entry, number)
       // A snapshot that was taken after the stop sign replaces the stop sign's own record, so only
       // the snapshot can show that the epoch has ended.
-      const ended = parseLastEndedEpoch(entry.body.length > 0 ? [entry.body] : parts)
-      return apply(entry, number, ended >= number)
+      const pieces = (entry.body.length > 0 ? [entry.body] : parts).values()
+      return apply(entry, number, peekSnapshot(pieces).replyCache.lastEndedEpoch >= number)
     }
     replay(({ entries }) => append({ entries: entries.flatMap(carryOver) }))
     const watermarks = [...stateMachines.values()].map(({ lane, index }): WalEntry => {
@@ -87,11 +87,30 @@ export const buildRecoveryWal = (
   return [...stateMachines.values()]
 }
 
-/** A state machine's snapshot at an index of its lane. */
+/**
+ * Decodes the reply cache at the start of a snapshot, without reading the state that follows it.
+ *
+ * @param pieces the encoded snapshot, in chunks of any size
+ * @returns the cache, and the pieces that have been taken from the iterator
+ * @throws NotSerializableError
+ */
+export const peekSnapshot = (pieces: Iterator<Uint8Array>) => {
+  const decoder = new TokenDecoder(1)
+  const taken: Array<Uint8Array> = []
+  for (;;) {
+    const next = pieces.next()
+    if (next.done !== true) taken.push(next.value)
+    for (const token of next.done === true ? decoder.end() : decoder.push(next.value))
+      if (token.kind === "value" && token.key === 1)
+        return { replyCache: new ReplyCache(token.value as object), taken }
+    if (next.done === true) throw new NotSerializableError("invalid bytes: expected a snapshot")
+  }
+}
+
+/** Identifies a state machine's snapshot at an index of its lane. */
 export interface SavedState extends AppliedIndex {
   /** The name of the service that owns the state machine. */
   readonly service: string
-  readonly state: Uint8Array
 }
 
 /**
@@ -100,7 +119,7 @@ export interface SavedState extends AppliedIndex {
  * @param state the encoded snapshot, in chunks of any size
  */
 export function* buildRestoreWal(
-  { service, lane, index }: Omit<SavedState, "state">,
+  { service, lane, index }: SavedState,
   state: Iterable<Uint8Array>
 ): Generator<WalRecord, void> {
   const protocol = getMethodId(service)

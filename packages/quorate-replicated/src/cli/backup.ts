@@ -139,9 +139,7 @@ export const RESTORE = Command.make(
     )
   },
   toHandler(({ file, out, limit, ...flags }) => {
-    const { header, state } = tryFile(file, () =>
-      Backup.open<BackupHeader & { state: Uint8Array }>(file)
-    )
+    const { header, state } = tryFile(file, () => Backup.open<BackupHeader>(file))
     if ("service" in header)
       throw new CommandError(`${file} is a backup of a PBFT group; see quorate recover --help`)
     if (!("addresses" in header))

@@ -85,7 +85,7 @@ it("every backup and export of 100 MB uses bounded memory in the CLI and in the 
   const { code, stdout, stderr } = await runSource("bench/workloads/backupMemory.ts", ["100"]).ended
   expect(code, stderr).toBe(0)
   const lines = stdout.trim().split("\n")
-  expect(lines).toHaveLength(7)
+  expect(lines).toHaveLength(8)
   for (const line of lines) {
     const { cliMiB, nodeAddedMiB } = JSON.parse(line)
     // Commands that loaded the state took 500 to 970 MiB, and a copy in the node takes 95 MiB.

@@ -23,11 +23,10 @@ import { NO_BYTES } from "../../../base/bytes.ts"
 import { formatThrown } from "../../../base/errorMessage.ts"
 import type { Limits } from "../../../base/limits.ts"
 import { RingMap } from "../../../base/ringMap.ts"
-import { runToEnd } from "../../../base/runToEnd.ts"
 import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import { ManifestBuilder } from "../../../state/blob.ts"
 import { cloneState } from "../../../state/clone.ts"
-import { captureState, decodeSteps, packPages } from "../../../state/stateCodec.ts"
+import { captureState, packPages } from "../../../state/stateCodec.ts"
 import { getTables, isMadeOfTables, recordChanges, type Table } from "../../../state/Table.ts"
 import type { EpochProgress } from "../../../wire/messages/epochState.ts"
 import { isStopSignSession, type LaneKey } from "../../../wire/messages/laneKey.ts"
@@ -673,15 +672,6 @@ export class StateMachineRunner {
 
 /** Digests are routine work, so their steps are short enough not to delay calls noticeably. */
 const DIGEST_STEP_BYTES = 524_288
-
-/**
- * Returns the number of the last epoch that had ended when the snapshot was taken.
- * @param pieces the snapshot's bytes, in the form that {@link decodeSteps} accepts
- */
-export const parseLastEndedEpoch = (pieces: Array<Uint8Array>): number => {
-  const [, replyCacheData] = runToEnd(decodeSteps(pieces)) as [number, object, unknown]
-  return new ReplyCache(replyCacheData).lastEndedEpoch
-}
 
 const isCount = (value: unknown): value is number =>
   Number.isSafeInteger(value) && Number(value) >= 0
