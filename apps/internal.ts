@@ -31,6 +31,7 @@ export {
   decodeState,
   decodeUnpacked,
   EncodedValue,
+  encodeEntry,
   encodePieces,
   encodeSorted,
   encodeState,

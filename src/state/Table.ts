@@ -67,7 +67,7 @@ export class Table<Value> {
   /** Set while the table is a command's draft. */
   #draftHooks: DraftHooks | undefined
   /** Converts each value that is read without draft hooks. Copies of the table inherit it. */
-  #toView: (<A>(value: A) => A) | undefined
+  #toView: ToView | undefined
   /**
    * Makes `structuredClone` throw. It would otherwise return an object without any entries.
    * @internal
@@ -140,7 +140,8 @@ export class Table<Value> {
   }
   private read(page: Page<Value>, at: number): Value {
     if (this.#draftHooks) return this.#draftHooks.onRead(new Cursor(page, at)) as Value
-    return this.#toView ? this.#toView(page.valueAt(at)) : page.valueAt(at)
+    const value = page.valueAt(at)
+    return this.#toView ? this.#toView(value, page.decodedAt(at) === undefined) : value
   }
   /**
    * Installs or removes the draft hooks, and returns the previous ones.
@@ -155,7 +156,7 @@ export class Table<Value> {
    * Passes each value through `toView` before this table or any later copy returns it.
    * @internal
    */
-  setView(toView: <A>(value: A) => A): void {
+  setView(toView: ToView): void {
     this.#toView = toView
   }
   /**
@@ -453,6 +454,9 @@ export class Table<Value> {
   }
 }
 
+/** @param wasPacked whether the value has been decoded for this read */
+type ToView = <A>(value: A, wasPacked: boolean) => A
+
 interface DraftHooks {
   /** Returns the value that a reader receives in place of an entry's value. */
   readonly onRead: (entry: Cursor<unknown>) => unknown
@@ -643,7 +647,9 @@ export class Page<Value> {
   /** Moves the upper half of the entries to a new page, and returns that page. */
   split(): Page<Value> {
     this.packed?.drop()
-    return new Page(this.owner, this.items.splice(this.items.length / 2), this.packed)
+    const items = this.items.splice(this.items.length / 2)
+    const isPacked = items.some((item) => typeof item === "number")
+    return new Page(this.owner, items, isPacked ? this.packed : undefined)
   }
   copy(owner: object): Page<Value> {
     return new Page(owner, [...this.items], this.packed)

@@ -85,6 +85,11 @@ export const encodeState = (value: unknown): Uint8Array => {
  */
 let idleWriter: Writer | undefined
 
+/** Returns the encoding of a table's entry. @throws NotSerializableError */
+export const encodeEntry = (key: string, value: unknown): Uint8Array =>
+  encodeState([key, value]).subarray(PAIR_HEADER_BYTES)
+const PAIR_HEADER_BYTES = 2
+
 /** Either encoded bytes, or a table page whose encoding is deferred until it is needed. */
 export type CapturedPart = Uint8Array | CapturedPage
 interface CapturedPage {
@@ -247,7 +252,7 @@ export const encodePages = (
   return undefined
 }
 
-/** The maximum number of pages that one {@link packPages} call repacks, in a few milliseconds. */
+/** The maximum number of pages that one {@link packPages} call compacts, in a few milliseconds. */
 const REPACK_PAGES_MAX = 16
 
 /**
@@ -258,10 +263,9 @@ export const packPages = (tables: ReadonlyArray<Table<unknown>>): void => {
   let left = REPACK_PAGES_MAX
   for (const table of tables) {
     for (const page of table.takeDirtyPages()) {
-      // Repacking encodes the whole page again, so each call repacks a limited number of pages. A
-      // page that misses its chance is considered again after the next write to that page.
-      if ((page.packed === undefined || page.packed.needsCompaction) && left-- > 0) repackPage(page)
-      else if (page.packed !== undefined) page.pack(page.packed)
+      // A page that misses its compaction is considered again after the next write to that page.
+      if (page.packed === undefined || (page.packed.needsCompaction && left-- > 0)) repackPage(page)
+      else page.pack(page.packed)
     }
   }
 }

@@ -13,7 +13,7 @@
  */
 
 import { Table } from "quorate"
-import { concatAll, packPages } from "quorate/internal"
+import { concatAll } from "quorate/internal"
 import { decodePatches } from "./cluster/entries.ts"
 import type { Entry, Patch, Pause } from "./entry.ts"
 import {
@@ -30,8 +30,7 @@ import {
 import { findRetained, type KeyStore, retain } from "./idempotency.ts"
 import { advanceLineage, BOOTSTRAPPED, type Lineage } from "./position.ts"
 import { type Box, makeBox } from "./state/draft.ts"
-import { getProperty } from "./state/largeObject.ts"
-import { applyPatches, isRecord } from "./state/patches.ts"
+import { applyPatches } from "./state/patches.ts"
 import { measure } from "./state/stateSize.ts"
 
 /** The replicated data. Only the functions in this file modify it. */
@@ -135,13 +134,6 @@ export const flushPatches = <State>(machine: Machine<State>): Box<State> => {
   return machine.base
 }
 
-/** Returns the state's top-level tables, without flattening the large objects among its fields. */
-const findTables = (box: Box<unknown>): ReadonlyArray<Table<unknown>> => {
-  const state = getProperty(box, "state")
-  const parts = isRecord(state) ? Object.keys(state).map((key) => getProperty(state, key)) : [state]
-  return parts.filter((part) => part instanceof Table)
-}
-
 export const isPaused = ({ pause }: Machine<unknown>, timeMs: number): boolean =>
   pause !== null && timeMs < pause.untilMs
 
@@ -167,10 +159,8 @@ export const applyEntry = <State>(machine: Machine<State>, entry: Entry): void =
   if (part === undefined) {
     const patches = entry.patches ?? decodePatches(concatAll(machine.parts))
     machine.pendingPatches = [...machine.pendingPatches, patches]
-    // Patches accumulate only while nothing reads the state, as during WAL replay. No reader needs
-    // the new table entries as objects, so they are packed into bytes at once to save memory.
-    if (machine.pendingPatches.length === PENDING_PATCHES_MAX)
-      packPages(findTables(flushPatches(machine)))
+    // Patches accumulate only while nothing reads the state, as during WAL replay.
+    if (machine.pendingPatches.length === PENDING_PATCHES_MAX) flushPatches(machine)
   }
   // The first fragment discards any fragments that an earlier attempt left behind.
   const parts = part === undefined || part.index === 0 ? [] : machine.parts

@@ -249,7 +249,7 @@ it.each([1, 7, 4_096, 2 ** 30])(
   "restores a snapshot that arrives in chunks of %i bytes",
   (size) => {
     const [cache, table] = [new ReplyCache(), new Table<number>()]
-    cache.add({ session: makeStopSignSession(NO_BYTES), index: 3, method: 0 }, undefined, false)
+    cache.add({ session: makeStopSignSession(NO_BYTES), index: 3, method: "" }, undefined, false)
     for (let i = 0; i < PACKED_SIZE_MIN; i++) table.set(`${i}`, i)
     const bytes = encodeState([0, cache.data, { table }])
     const chunks = Array.from({ length: Math.ceil(bytes.length / size) }, (_, i) =>

@@ -18,10 +18,12 @@ import {
   bytesEqual,
   type Cursor,
   copyFields,
+  encodeEntry,
   INSPECT,
   isDate,
   isPlainObject,
-  isThenable
+  isThenable,
+  packPages
 } from "quorate/internal"
 import type { Path } from "../entry.ts"
 import {
@@ -104,7 +106,6 @@ export const runOnDraft = <State, Result>(
 ): { readonly state: State; readonly result: Result } => {
   const drafts = new Drafts()
   origins.clear()
-  packedOrigins.clear()
   try {
     const draft = createDraft(freeze(state) as object, drafts)
     const result = command(draft as State)
@@ -194,14 +195,12 @@ const createTableDraft = (base: Table<unknown>, drafts: Drafts): Table<unknown> 
     if (entry !== undefined && !isInState(value)) return value
     // A packed entry is decoded anew on each read, so its value is not frozen yet.
     const frozen = freeze(value)
-    const { bytes } = cursor
     let draft: object | undefined
     let isDirty = false
     // Storing a draft copies a page of the table, so wait until the draft may have changed.
     const markDirty = (): void => {
       isDirty = true
       if (draft === undefined) return
-      if (bytes !== undefined) packedOrigins.set(frozen, bytes)
       for (const table of tables) {
         const current = table.find(key)
         if (current !== undefined && current.decoded === entry) table.set(key, draft)
@@ -399,18 +398,18 @@ const origins = new Map<
   }
 >()
 
-/** The encoded entries from which the last command's table drafts have decoded their values. */
-const packedOrigins = new Map<unknown, Uint8Array>()
-
-/** Returns an entry's encoding if it is packed, or if the last command has only unpacked it. */
-const getPackedBytes = (entry: Cursor<unknown>): Uint8Array | undefined =>
-  entry.bytes ?? packedOrigins.get(entry.value)
-
 /** Compares packed entries by their bytes, because each read decodes a new value. */
 export const isSameEntry = (a: Cursor<unknown>, b: Cursor<unknown>): boolean => {
-  const [aBytes, bBytes] = [getPackedBytes(a), getPackedBytes(b)]
-  return aBytes && bBytes ? bytesEqual(aBytes, bBytes) : Object.is(a.value, b.value)
+  if (a.decoded && b.decoded) return Object.is(a.value, b.value)
+  const [aBytes, bBytes] = [a.bytes ?? encodeIfFinal(a), b.bytes ?? encodeIfFinal(b)]
+  return aBytes !== undefined && bBytes !== undefined && bytesEqual(aBytes, bBytes)
 }
+
+/** A value that a running command has written may not be plain data. */
+const encodeIfFinal = ({ key, value }: Cursor<unknown>): Uint8Array | undefined =>
+  isInState(value) || (Object(value) !== value && typeof value !== "symbol")
+    ? encodeEntry(key, value)
+    : undefined
 
 /** Returns the changed keys if the last command derived `after` from `before`. */
 export const getChangedKeys = (
@@ -455,10 +454,14 @@ const finalize = (value: unknown, drafts: Drafts, path: Path): unknown => {
   }
   markInState(next)
   if (hasBytes || next instanceof Uint8Array) markHoldsBytes(next)
-  if (hasBytes && next instanceof Table) next.setView(toReaderView)
+  if (next instanceof Table) next.setView(toEntryView)
   if (draft !== undefined) draft.finalized = next
   return next
 }
+
+/** A reader must not be able to tell from an entry whether its table is large. */
+const toEntryView = <Value>(value: Value, wasPacked: boolean): Value =>
+  toReaderView(wasPacked ? freeze(value) : value)
 
 const TABLE_FIELDS: ReadonlySet<PropertyKey> = new Set(Reflect.ownKeys(new Table()))
 
@@ -497,6 +500,7 @@ const finalizeChildren = (
       const next = materialize(finalizeChild(item, key))
       if (next !== item) table.set(key, next)
     }
+    packPages([table])
     return table.freeze()
   }
   if (Array.isArray(value)) {

@@ -7,7 +7,7 @@
  */
 
 import { Table } from "quorate"
-import type { Cursor } from "quorate/internal"
+import { type Cursor, packPages } from "quorate/internal"
 import { excludeFromLimit } from "../cpuLimit.ts"
 import { isSameEntry } from "./draft.ts"
 
@@ -114,6 +114,7 @@ export const indexBy = <Value>(
       return keysAfter(baseKeys, base, table)
     }
     const keys = keysAfter(caches[cacheName].keys, caches[cacheName].table, table)
+    packPages([keys])
     if (table.isFrozen) caches[cacheName] = { table, keys }
     return keys
   }

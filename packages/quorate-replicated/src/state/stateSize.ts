@@ -11,6 +11,7 @@
 
 import { Table } from "quorate"
 import {
+  encodeEntry,
   encodePieces,
   encodeState,
   exceedsStateLimit,
@@ -24,8 +25,6 @@ import { getProperty, hasProperty } from "./largeObject.ts"
 
 /** The type tag and the length that precede a string, a byte array or a collection. */
 const HEADER_BYTES = 6
-/** The encoded header of an array with two items. */
-const PAIR_HEADER_BYTES = 2
 /** Numbers and dates have a fixed size, so that a counter can be incremented in a full state. */
 const NUMBER_BYTES = 9
 
@@ -88,8 +87,8 @@ const measureEntry = (root: object, path: Path): number => {
   const parent = resolvePath(root, path.slice(0, -1))
   const key = path.at(-1)!
   if (parent instanceof Table) {
-    if (!parent.has(String(key))) return 0
-    return encodeState([key, parent.get(String(key))]).length - PAIR_HEADER_BYTES
+    const entry = parent.find(String(key))
+    return entry === undefined ? 0 : (entry.bytes ?? encodeEntry(entry.key, entry.value)).length
   }
   if (!hasProperty(parent, key)) return 0
   return (Array.isArray(parent) ? 0 : measure(key)) + measure(materialize(getProperty(parent, key)))

@@ -1,0 +1,67 @@
+/** Guards the live heap per row of a service's large tables, whose rows are stored outside it. */
+import { setFlagsFromString } from "node:v8"
+import { runInNewContext } from "node:vm"
+import { Table } from "quorate"
+import { expect, it } from "vitest"
+import { makeBox, runInBox } from "./draft.ts"
+import { applyPatches, diffStates } from "./patches.ts"
+import { indexBy } from "./secondaryIndex.ts"
+
+setFlagsFromString("--expose-gc")
+const collect: () => void = runInNewContext("gc")
+const measureHeap = (): number => {
+  // The last command's objects stay reachable until the next command.
+  runInBox(makeBox(0), () => {})
+  collect()
+  return process.memoryUsage().heapUsed
+}
+
+const ROWS = 120_000
+/** A row takes about 250 bytes as objects, and an entry of an index about 130. */
+const ROW_BYTES_MAX = 50
+
+const makeState = () => makeBox({ shop: { rows: new Table<{ text: string; at: Date }>() } })
+const insert = (before: ReturnType<typeof makeState>, from: number, count: number, step = 1) =>
+  runInBox(before, ({ shop }) => {
+    for (let i = from; i < from + count; i++)
+      shop.rows.set(`${1e9 + ((i * step) % ROWS)}`, { text: `${i}`.repeat(9), at: new Date(i) })
+  }).box
+
+it.each([
+  { name: "in small batches", count: 500, step: 1 },
+  { name: "in no order", count: 2_000, step: 7_919 },
+  { name: "at once", count: ROWS, step: 1 }
+])("rows that are written $name leave the heap at the leader and at a follower", (writes) => {
+  const before = measureHeap()
+  let [leader, follower] = [makeState(), makeState()]
+  for (let from = 0; from < ROWS; from += writes.count) {
+    const next = insert(leader, from, writes.count, writes.step)
+    follower = applyPatches(follower, diffStates(leader, next))
+    leader = next
+  }
+  expect((measureHeap() - before) / ROWS / 2).toBeLessThan(ROW_BYTES_MAX)
+  expect([leader.state.shop.rows.size, follower.state.shop.rows.size]).toEqual([ROWS, ROWS])
+})
+
+it("the entries of a secondary index leave the heap", () => {
+  const byTime = indexBy((row: { at: Date }) => row.at)
+  const half = insert(makeState(), 0, ROWS / 2)
+  const whole = insert(half, ROWS / 2, ROWS / 2)
+  const before = measureHeap()
+  for (const { state } of [half, whole]) byTime(state.shop.rows).next()
+  expect((measureHeap() - before) / ROWS).toBeLessThan(ROW_BYTES_MAX)
+  expect([...byTime(whole.state.shop.rows)]).toHaveLength(ROWS)
+})
+
+it("packing a page adds no patches for the rows that a command has not changed", () => {
+  // The first rows were written while the table was small, so they are still objects.
+  const before = insert(makeState(), 0, 9_000)
+  expect(diffStates(before, insert(before, ROWS + 1, 1))).toHaveLength(1)
+})
+
+it("a reader receives a frozen row without a prototype from a table of any size", () => {
+  for (const count of [1, 9_000]) {
+    const row = insert(makeState(), 0, count).state.shop.rows.get(`${1e9 + count - 1}`)!
+    expect([Object.isFrozen(row), Object.getPrototypeOf(row)]).toEqual([true, null])
+  }
+})
