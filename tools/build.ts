@@ -1,8 +1,8 @@
-/** Compiles the library into dist. `npm pack` runs this script, and then bundles the commands. */
+/** Bundles the library into dist. `npm pack` runs this script, and then bundles the commands. */
 import { execFileSync } from "node:child_process"
 import { cpSync, globSync, readFileSync, rmSync, writeFileSync } from "node:fs"
-import { resolve } from "node:path"
-import { parseSync, Visitor } from "rolldown/utils"
+import { relative, resolve } from "node:path"
+import { build } from "rolldown"
 import manifest from "../package.json" with { type: "json" }
 
 const tsc = (...args: ReadonlyArray<string>): string => {
@@ -15,32 +15,51 @@ const tsc = (...args: ReadonlyArray<string>): string => {
   }
 }
 
-/** Replaces the compiler's four spaces with tabs, except where they are part of a string. */
-const indentWithTabs = (path: string, text: string): string => {
-  const strings: Array<{ readonly start: number; readonly end: number }> = []
-  const addString = (node: (typeof strings)[number]) => void strings.push(node)
-  const { program } = parseSync(path, text)
-  new Visitor({ TemplateElement: addString, Literal: addString }).visit(program)
-  return text.replaceAll(/^(?: {4})+/gm, (spaces, at: number) =>
-    strings.some(({ start, end }) => start <= at && at < end)
-      ? spaces
-      : "\t".repeat(spaces.length / 4)
-  )
-}
-
 rmSync("dist", { recursive: true, force: true })
 cpSync("packages/chart", "dist/chart", { recursive: true })
-// Editors read doc comments from the declarations, so the JavaScript does not repeat them.
 tsc("-p", "tsconfig.build.json", "--emitDeclarationOnly")
-tsc("-p", "tsconfig.build.json", "--declaration", "false", "--removeComments", "--noCheck")
-// Indentation is 15% of the compiler's output. Tabs keep the code readable in a quarter of that.
-for (const path of globSync("dist/**/*.js"))
-  writeFileSync(path, indentWithTabs(path, readFileSync(path, "utf8")))
+
+const targets = Object.values(manifest.exports).filter((it) => typeof it === "object")
+const published = targets.filter((target) => "types" in target)
+const indexes = published.map((target) => resolve(target["quorate-source"]))
+/** A bundler turns `export * as` into an object, from which users' bundlers could remove nothing. */
+const namespaces = indexes.flatMap((index) =>
+  Array.from(readFileSync(index, "utf8").matchAll(/^export \* as \w+ from "(.+)"/gm), ([, path]) =>
+    resolve(index, "..", path!)
+  )
+)
+/** A worker thread or `quorate bench` loads these modules by their paths. */
+const programs = [
+  "src/bls/worker.ts",
+  "apps/benchmark/host/main.ts",
+  "apps/benchmark/host/simulate.ts"
+]
+const modules = [...indexes, ...namespaces, ...programs]
+
+// Node.js takes longer to find and link hundreds of modules than to run them.
+await build({
+  input: Object.fromEntries(modules.map((path) => [relative(".", path).slice(0, -3), path])),
+  platform: "neutral",
+  resolve: { conditionNames: ["quorate-source"] },
+  plugins: [
+    {
+      name: "externals",
+      resolveId: (id, importer) => {
+        if (importer === undefined || id.startsWith("#")) return undefined
+        if (!id.startsWith(".")) return false
+        const isNamespace =
+          indexes.includes(importer) && namespaces.includes(resolve(importer, "..", id))
+        return isNamespace ? { id: id.replace(/ts$/, "js"), external: true } : undefined
+      }
+    }
+  ],
+  makeAbsoluteExternalsRelative: false,
+  // Editors read doc comments from the declarations, so the JavaScript does not repeat them.
+  output: { dir: "dist", chunkFileNames: "chunks/[name].js", comments: { jsdoc: false } }
+})
 
 // Users can import only the entry points, so delete the declarations that no entry point needs.
-const entryPoints = Object.values(manifest.exports).flatMap((target) =>
-  typeof target === "object" && "types" in target ? [target.types] : []
-)
+const entryPoints = published.map(({ types }) => types)
 const listing = tsc("--ignoreConfig", "--listFilesOnly", "--module", "nodenext", ...entryPoints)
 const reachable = new Set(listing.split(/\r?\n/).map((path) => resolve(path)))
 

@@ -181,11 +181,11 @@ it("the package contains only the build, Quorate's protos and its top-level page
   ])
 })
 
-it("#internal imports resolve inside the package, but users cannot import internals", async () => {
+it("users cannot import internals", async () => {
   const load = (specifier: string) => `node --input-type=module -e 'import "${specifier}"'`
-  const internal = ["runtime", "platform-node", "testing"].map((name) => load(`#internal/${name}`))
-  await sh(internal.join("\n"), { ...newcomer.shell, cwd: installed })
-  await expect(inProject(internal[0]!)).rejects.toThrow("ERR_PACKAGE_IMPORT_NOT_DEFINED")
+  await expect(inProject(load("#internal/runtime"))).rejects.toThrow(
+    "ERR_PACKAGE_IMPORT_NOT_DEFINED"
+  )
   await expect(inProject(load("quorate/internal"))).rejects.toThrow("ERR_PACKAGE_PATH_NOT_EXPORTED")
 })
 
