@@ -11,9 +11,9 @@ import { LIMITS } from "../base/limits.ts"
 import { encodeMetadata, type Metadata } from "../base/metadata.ts"
 import { getMountKey, Mount } from "../runtime/host/mount.ts"
 import { getMethods } from "../runtime/protocol/methodOptions.ts"
-import { PROCESS_STOPPING } from "../runtime/runMain.ts"
 import type { UnaryHandler } from "../runtime/transport/Transport.ts"
 import { makeStreamRoute, makeUnaryRoute } from "./http2/anonymousCalls.ts"
+import { PROCESS_STOPPING } from "./runMain.ts"
 
 /**
  * The options of {@link make}.

@@ -13,7 +13,6 @@
  */
 
 export { MetricsError } from "../runtime/group/errors.ts"
-export { runMain } from "../runtime/runMain.ts"
 /** Layers for the nodes and clients of a cluster that one operator manages. */
 export * as Cluster from "./Cluster.ts"
 /** Quorum calls to ordinary gRPC and Connect servers, which need no knowledge of Quorate. */
@@ -24,3 +23,4 @@ export * as ConnectRoutes from "./ConnectRoutes.ts"
 export * as Metrics from "./Metrics.ts"
 /** Layers that connect a client or a node to its group, and helpers for keys and discovery. */
 export * as NodeGroup from "./NodeGroup.ts"
+export { runMain } from "./runMain.ts"

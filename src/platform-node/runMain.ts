@@ -5,10 +5,15 @@ import * as Exit from "effect/Exit"
 import * as Runtime from "effect/Runtime"
 import { LIMITS } from "../base/limits.ts"
 import { CallError } from "../client/effect/CallError.ts"
+import {
+  GroupConfigError,
+  MetricsError,
+  ReplicaError,
+  StorageError
+} from "../runtime/group/errors.ts"
+import { formatFatalError, layerEnvironment } from "../runtime/telemetry/environment.ts"
+import { flushStdio, ignoreStdioErrors } from "../runtime/telemetry/stdio.ts"
 import { ProtocolDefinitionError } from "../server/engine/handlers/registry.ts"
-import { GroupConfigError, MetricsError, ReplicaError, StorageError } from "./group/errors.ts"
-import { formatFatalError, layerEnvironment } from "./telemetry/environment.ts"
-import { flushStdio, ignoreStdioErrors } from "./telemetry/stdio.ts"
 
 /** Returns true for errors that are printed as one line, without a stack trace. */
 const isExpectedError = (error: unknown): error is Error =>
