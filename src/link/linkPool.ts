@@ -62,6 +62,7 @@ interface OfferedGroup extends GroupName {
 }
 
 export class LinkPool {
+  private isFlushing = false
   private readonly options: LinkPoolOptions
   /** The outgoing links, by target name. */
   private readonly pooled = new Map<string, PooledLink>()
@@ -126,12 +127,17 @@ export class LinkPool {
     return link.events
   }
 
-  /** Call this at the end of each turn. */
-  flush(): void {
-    while (this.dirty.length > 0) {
-      const link = this.dirty.shift()!
-      link.isDirty = false
-      link.flush()
+  /** Runs a turn's `work` and sends all queued frames. Those of `work` schedule no further turn. */
+  flush(work?: () => void): void {
+    this.isFlushing = true
+    try {
+      work?.()
+      for (let link = this.dirty.shift(); link !== undefined; link = this.dirty.shift()) {
+        link.isDirty = false
+        link.flush()
+      }
+    } finally {
+      this.isFlushing = false
     }
   }
 
@@ -195,7 +201,7 @@ export class LinkPool {
       scheduleFlush: () => {
         if (!link.isDirty) this.dirty.push(link)
         link.isDirty = true
-        scheduleFlush()
+        if (!this.isFlushing) scheduleFlush()
       }
     })
     this.links.set(link, host)

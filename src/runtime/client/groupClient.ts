@@ -186,8 +186,9 @@ export class GroupClient implements CallPort {
   }
 
   private runTurn(): void {
-    for (const epochClient of this.live.values()) epochClient.flush()
-    this.links.flush()
+    this.links.flush(() => {
+      for (const epochClient of this.live.values()) epochClient.flush()
+    })
     this.ticker.checkIdle()
   }
 

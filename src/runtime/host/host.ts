@@ -182,8 +182,9 @@ export class Host {
   private runTurn(): void {
     const woken = this.woken
     this.woken = []
-    for (const node of woken) node.drain()
-    this.links.flush()
+    this.links.flush(() => {
+      for (const node of woken) node.drain()
+    })
     this.ticker.checkIdle()
   }
 
