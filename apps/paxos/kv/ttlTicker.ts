@@ -2,20 +2,46 @@
 import * as Effect from "effect/Effect"
 import { readStale, SIZE_QUERY, submit } from "./client.ts"
 import { makeCommand } from "./commands.ts"
+import { store } from "./store.ts"
 
 const SECOND_MS = 1_000
 
-/** Runs indefinitely and ignores all errors. It requires a client of the group. */
-export const runTtlTicker = Effect.suspend(() => {
-  /** The store's clock at the previous poll, one second ago. */
-  let seen = -1
-  const poll = Effect.gen(function* () {
-    const { responses } = yield* readStale(SIZE_QUERY)
-    const { seconds = 0, ttlKeys = 0 } = responses[0]?.size ?? {}
-    // If another node has advanced the clock since the previous poll, leave the next tick to it.
-    const isDue = ttlKeys > 0 && seconds === seen
-    if (isDue) yield* submit(makeCommand({ case: "tick", value: seconds }))
-    seen = isDue ? seconds + 1 : seconds
+/**
+ * Runs indefinitely and ignores all errors. It requires a client of the group.
+ *
+ * @param mayHaveTtl whether to poll in this second. Each poll keeps all nodes from going idle.
+ */
+export const runTtlTicker = (mayHaveTtl: () => boolean) =>
+  Effect.suspend(() => {
+    /** The store's clock at the previous poll, at least one second ago. */
+    let seen = -1
+    const poll = Effect.gen(function* () {
+      if (!mayHaveTtl()) return
+      const { responses } = yield* readStale(SIZE_QUERY)
+      const { seconds = 0, ttlKeys = 0 } = responses[0]?.size ?? {}
+      // If another node has advanced the clock since the previous poll, leave the next tick to it.
+      const isDue = ttlKeys > 0 && seconds === seen
+      if (isDue) yield* submit(makeCommand({ case: "tick", value: seconds }))
+      seen = isDue ? seconds + 1 : seconds
+    })
+    return poll.pipe(Effect.ignore, Effect.andThen(Effect.sleep(SECOND_MS)), Effect.forever)
   })
-  return poll.pipe(Effect.ignore, Effect.andThen(Effect.sleep(SECOND_MS)), Effect.forever)
-})
+
+/**
+ * Returns the store for one node, and a function that tells whether the node has had a key with a
+ * TTL since the function's previous call. The node calls `size` about once per second or more, so
+ * keys that came from a snapshot are noticed too.
+ */
+export const observeTtlKeys = () => {
+  let hasSeen = false
+  const size: typeof store.size = (state) => {
+    hasSeen ||= state.expiryIndex.size > 0
+    return store.size!(state)
+  }
+  const hasTtl = (): boolean => {
+    const result = hasSeen
+    hasSeen = false
+    return result
+  }
+  return { store: { ...store, size }, hasTtl }
+}

@@ -95,7 +95,7 @@ export interface StateMachine<State, Op extends DescMessage, Res extends DescMes
   /**
    * Returns the size of the state in bytes. The node exports the size as a metric, and logs a
    * warning at 80% of {@link OperationContext.stateBytesMax}. It must be deterministic, and should
-   * take constant time.
+   * take constant time, because the node calls it at every tick.
    */
   readonly size?: (state: ReadOnly<State>) => number
   /**

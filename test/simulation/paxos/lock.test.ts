@@ -25,7 +25,10 @@ import { scaleSeeds } from "../../support/seeds.ts"
 
 /** Runs the TTL ticker alongside a client, because simulated replicas do not run it. */
 const withTtlTicker = <A, E, R>(client: Effect.Effect<A, E, R>) =>
-  Effect.raceFirst(client, runTtlTicker)
+  Effect.raceFirst(
+    client,
+    runTtlTicker(() => true)
+  )
 
 const pause = (mostMs: number) =>
   Effect.flatMap(Random.nextIntBetween(0, mostMs), (ms) => Effect.delay(Effect.void, ms))

@@ -1,4 +1,5 @@
 /** `quorate-kv serve`, which runs one node as a process. */
+
 import * as ConfigProvider from "effect/ConfigProvider"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
@@ -18,14 +19,16 @@ import {
   runNode,
   withServeHelp
 } from "../../../cli/shared/serve.ts"
-import { ReplicatedStore } from "../replicatedStore.ts"
-import { runTtlTicker } from "../ttlTicker.ts"
+import { paxos } from "../../protocol.ts"
+import { observeTtlKeys, runTtlTicker } from "../ttlTicker.ts"
 import { layerTraceToParent } from "./trace.ts"
 import { stepDown } from "./transferLeadership.ts"
 
 const TRACE = booleanFlag("trace-to-parent", "Send message events to the demo's shell").pipe(
   Flag.withHidden
 )
+
+const { store, hasTtl } = observeTtlKeys()
 
 /** Runs the TTL ticker beside a node, and transfers the node's leadership before it stops. */
 const layerBackground = Layer.effectDiscard(
@@ -41,13 +44,13 @@ const layerBackground = Layer.effectDiscard(
         )
     // The transfer reuses the node's own store client, so it need not connect during shutdown.
     yield* Effect.addFinalizer(() => stopping)
-    yield* Effect.forkScoped(runTtlTicker)
+    yield* Effect.forkScoped(runTtlTicker(hasTtl))
   })
 ).pipe(Layer.provide(Paxos.layer))
 
 /** A member's ID differs from its position in the cluster once its disk has been replaced. */
 const layerStore = Layer.mergeAll(
-  Replica.layer(ReplicatedStore),
+  Replica.layer(paxos(store)),
   Layer.effect(Member, Member),
   Layer.effect(Group, Group)
 )
