@@ -1,4 +1,5 @@
 /** Runs a program's main Effect, and handles signals, fatal errors and the exit code. */
+
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -14,6 +15,7 @@ import {
 import { formatFatalError, layerEnvironment } from "../runtime/telemetry/environment.ts"
 import { flushStdio, ignoreStdioErrors } from "../runtime/telemetry/stdio.ts"
 import { ProtocolDefinitionError } from "../server/engine/handlers/registry.ts"
+import { limitHeap } from "./limitHeap.ts"
 
 /** Returns true for errors that are printed as one line, without a stack trace. */
 const isExpectedError = (error: unknown): error is Error =>
@@ -36,6 +38,9 @@ const EXIT_INTERRUPTED = 130
  * gracefully. A second signal exits immediately. A closed standard output does not stop the
  * program. Set `QUORATE_LOG=json` for JSON logs, and `OTEL_EXPORTER_OTLP_ENDPOINT` to export
  * traces.
+ *
+ * To save memory, it keeps V8's heap small for as long as garbage collection is cheap. To size the
+ * heap yourself, run Node.js with `--max-semi-space-size`.
  *
  * The exit code is:
  *
@@ -62,6 +67,7 @@ const EXIT_INTERRUPTED = 130
  */
 export const runMain = <A, E, R>(program: WithServicesProvided<A, E, R>): void => {
   ignoreStdioErrors()
+  limitHeap()
   const observed = Effect.provide(program as Effect.Effect<A, E>, layerEnvironment(process.env))
   run(observed, { disableErrorReporting: true })
 }

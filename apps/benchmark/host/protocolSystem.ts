@@ -1,4 +1,4 @@
-/** Starts the nodes and clients of a Quorate protocol, through the public API. */
+/** Starts the nodes and clients of a Quorate protocol, as a program with `runMain` would. */
 
 import { writeFileSync } from "node:fs"
 import { join } from "node:path"
@@ -9,6 +9,7 @@ import * as Layer from "effect/Layer"
 import * as Schedule from "effect/Schedule"
 import * as Scope from "effect/Scope"
 import { writeDataDir } from "../../../src/platform-node/dataDirectory.ts"
+import { limitHeap } from "../../../src/platform-node/limitHeap.ts"
 import * as NodeGroup from "../../../src/platform-node/NodeGroup.ts"
 import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
 import * as Attack from "../../../src/runtime/host/Attack.ts"
@@ -50,6 +51,7 @@ export const startNode = (
   placement: NodePlacement,
   { config, secrets, bls, isAttacking }: NodeOptions
 ): Promise<void> => {
+  limitHeap()
   const { id, listen } = placement
   const write = (name: string, text: string): string => {
     const path = join(placement.directory, `node-${id}.${name}`)
@@ -87,6 +89,7 @@ export const connectClients = async (
   config: GroupConfig,
   isFirst: boolean
 ): Promise<Operation> => {
+  limitHeap()
   const effect = resolveAt(call, placement)
   const layer = Layer.provide(service.layer, NodeGroup.layer(withAddresses(config, placement)))
   const connect = () => Effect.runPromise(Layer.buildWithScope(layer, Scope.makeUnsafe()))
