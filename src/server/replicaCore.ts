@@ -149,8 +149,9 @@ export class ReplicaCore {
   private lastMustSync = 0
   /** The number of the last record that replaced a sent message with one of a higher round. */
   private lastReplacing = 0
-  /** The signer and the verifier are both absent if the node has no keyring. */
+  /** Absent if no method is signed. */
   private readonly signer: BatchSigner | undefined
+  /** Absent if the node has no keyring. */
   private readonly verifier: BatchVerifier | undefined
   private readonly thresholdSigner: ThresholdSigner | undefined
   private readonly inbox = new Fifo<Input>()
@@ -244,7 +245,8 @@ export class ReplicaCore {
       const signShare =
         shares && ((message: PhaseMessage) => shares.sign(message, () => this.wake()))
       this.thresholdSigner = shares
-      this.signer = new BatchSigner({ self, keyring, methods, send, signShare })
+      if ([...methods.values()].some(({ signed }) => signed === true))
+        this.signer = new BatchSigner({ self, keyring, methods, send, signShare })
       this.verifier = new BatchVerifier({ limits, keyring, system, epoch, methods, deliver })
     }
     const keyOptions = keyring && {
