@@ -75,11 +75,10 @@ const formatSection = (name: string): { readonly text: string; readonly svg?: st
   const sizes = new Set(runs.map(({ nodes }) => nodes)).size
   const intervals = target === "virtual" ? [] : [describeIntervals(runs)]
   const ratios = formatMarkdownTable(listRatios(runs, runs[0]!.system))
+  const isComparison = sizes === 1 && runs.some(({ system }) => system !== runs[0]!.system)
+  if (isComparison) return { text: [ratios, ...intervals, ...details].join("\n\n") }
   // Two sizes make no curve.
-  if (sizes <= 2)
-    return {
-      text: (sizes === 1 ? [ratios, ...intervals, ...details] : [table, source]).join("\n\n")
-    }
+  if (sizes <= 2) return { text: [table, ...intervals, source].join("\n\n") }
   const panels = (["opsPerSec", "p50Us", "busiestBytesPerOp"] as const).map((y) => ({
     runs: runs.filter((it) => it[y] > 0),
     ...{ x: "nodes", y, curves: "system" }

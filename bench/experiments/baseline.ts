@@ -5,7 +5,7 @@ import { paxos } from "../workloads/paxos.ts"
 
 export default defineExperiment({
   systems: { paxos, baseline: baselinePaxos },
-  inflight: [1, 64],
+  inflight: [1],
   repetitions: 6,
   warmupSeconds: 6,
   seconds: 2
