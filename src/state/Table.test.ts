@@ -1,6 +1,6 @@
 import { inspect } from "node:util"
 import { expect, it, vi } from "vitest"
-import { encodeState, packPages } from "./stateCodec.ts"
+import { decodeState, encodeState, packPages } from "./stateCodec.ts"
 import { PACKED_SIZE_MIN, Page, Table } from "./Table.ts"
 
 it("Table.diff skips the pages that a table shares with its copy", () => {
@@ -49,7 +49,7 @@ it("a Table has no entry for the key undefined, which untyped code may pass", ()
     expect([table.has(key), table.get(key), table.delete(key)]).toEqual([false, undefined, false])
 })
 
-it("a packed entry can contain a large Table", () => {
+it("an entry that contains a Table is not packed, even by decoding", () => {
   const makeLarge = () => {
     const table = new Table<unknown>()
     for (let key = 0; key < PACKED_SIZE_MIN; key++) table.set(`${key}`, key)
@@ -58,8 +58,22 @@ it("a packed entry can contain a large Table", () => {
   const entry = { inner: makeLarge(), after: "end" }
   const outer = makeLarge().set("0", entry)
   packPages([outer])
-  expect(outer.find("0")!.decoded).toBeUndefined()
-  expect(Buffer.compare(encodeState(outer.get("0")), encodeState(entry))).toBe(0)
+  const decoded = decodeState(encodeState(outer)) as typeof outer
+  for (const table of [outer, decoded]) expect(table.find("0")!.bytes).toBeUndefined()
+  expect(Buffer.compare(encodeState(decoded.get("0")), encodeState(entry))).toBe(0)
+})
+
+it("the writes to discarded copies of a Table do not accumulate in its pages", () => {
+  const original = makeTable()
+  for (let key = 0; key < PACKED_SIZE_MIN; key++) original.set(`${key}`, "value")
+  const table = decodeState(encodeState(original)) as typeof original
+  for (let round = 0; round < 50; round++) {
+    const copy = table.copy()
+    for (const { first } of table.listPages())
+      copy.set(`${first}+`, "a".repeat(round === 0 ? 5_000 : 50))
+    packPages([copy])
+  }
+  for (const page of table.listPages()) expect(page.packed!.size).toBeLessThan(2_000)
 })
 
 it.each([

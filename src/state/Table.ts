@@ -500,20 +500,15 @@ interface Entry<Value> {
 }
 /** The encoded entries of a page, addressed by byte offset. stateCodec.ts implements it. */
 export interface PackedEntries {
-  /** Appends an entry and returns its offset. */
-  readonly add: (entry: Entry<unknown>) => number
+  /** Appends an entry and returns its offset, unless `size` would then exceed `sizeMax`. */
+  readonly add: (entry: Entry<unknown>, sizeMax: number) => number | undefined
   readonly keyAt: (offset: number) => string
   /** Returns true if the key at this offset sorts before `key`. */
   readonly isKeyBelow: (offset: number, key: string) => boolean
   readonly valueAt: (offset: number) => unknown
   readonly bytesAt: (offset: number) => Uint8Array
-  /**
-   * Counts the entry at `offset` as garbage. Without an offset, it counts the whole buffer as
-   * garbage, so that the two halves of a split page are each repacked into a buffer of their own.
-   */
-  readonly drop: (offset?: number) => void
-  /** Whether the buffer contains so much garbage that the page should be encoded again. */
-  readonly needsCompaction: boolean
+  /** The size of all entries, including those that were replaced or belong to a page's copy. */
+  readonly size: number
 }
 
 type TreeNode<Value> = Page<Value> | Branch<Value>
@@ -562,6 +557,8 @@ export class Page<Value> {
    */
   bytes: ReadonlyArray<Uint8Array> | undefined
   packed: PackedEntries | undefined
+  /** The bytes of `packed` that this page uses. A split resets it, to have both halves repacked. */
+  packedBytes = 0
   /** The first key. */
   first: string
   /** The entries in key order. A packed entry is represented by its offset in `packed`. */
@@ -642,30 +639,45 @@ export class Page<Value> {
   private drop(at: number): void {
     this.bytes = undefined
     const item = this.items[at]
-    if (typeof item === "number") this.packed!.drop(item)
+    if (typeof item === "number") this.packedBytes -= this.packed!.bytesAt(item).length
   }
   /** Moves the upper half of the entries to a new page, and returns that page. */
   split(): Page<Value> {
-    this.packed?.drop()
-    const items = this.items.splice(this.items.length / 2)
-    const isPacked = items.some((item) => typeof item === "number")
-    return new Page(this.owner, items, isPacked ? this.packed : undefined)
+    this.packedBytes = 0
+    return new Page(this.owner, this.items.splice(this.items.length / 2), this.packed)
   }
   copy(owner: object): Page<Value> {
-    return new Page(owner, [...this.items], this.packed)
+    const copy = new Page(owner, [...this.items], this.packed)
+    copy.packedBytes = this.packedBytes
+    return copy
   }
 
-  /** Packs the decoded entries by appending them to the page's existing buffer. */
-  pack(packed: PackedEntries): void {
+  /** Returns true if any decoded value satisfies the predicate. */
+  hasDecoded(predicate: (value: Value) => boolean): boolean {
+    return this.items.some((item) => typeof item !== "number" && predicate(item.value))
+  }
+  /**
+   * Packs the decoded entries by appending them to the page's existing buffer. Returns false if
+   * that would more than double the bytes in use. A copy of the page may be discarded, and whatever
+   * it has appended then stays in the buffer of the original.
+   */
+  pack(packed: PackedEntries): boolean {
+    const sizeMax = 2 * this.packedBytes
     const { items } = this
     for (let at = 0; at < items.length; at++) {
       const item = items[at]!
-      if (typeof item !== "number") items[at] = packed.add(item)
+      if (typeof item === "number") continue
+      const offset = packed.add(item, sizeMax)
+      if (offset === undefined) return false
+      items[at] = offset
+      this.packedBytes += packed.size - offset
     }
+    return true
   }
   /** Replaces all entries with their offsets in a new buffer. */
   setPacked(packed: PackedEntries, offsets: Array<number>): void {
     this.packed = packed
+    this.packedBytes = packed.size
     this.items = offsets
   }
 

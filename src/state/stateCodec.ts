@@ -263,11 +263,21 @@ export const packPages = (tables: ReadonlyArray<Table<unknown>>): void => {
   let left = REPACK_PAGES_MAX
   for (const table of tables) {
     for (const page of table.takeDirtyPages()) {
+      if (page.hasDecoded(containsTable)) continue
+      const { packed, packedBytes } = page
       // A page that misses its compaction is considered again after the next write to that page.
-      if (page.packed === undefined || (page.packed.needsCompaction && left-- > 0)) repackPage(page)
-      else page.pack(page.packed)
+      if (!packed || (3 * packed.size > 4 * packedBytes && left-- > 0) || !page.pack(packed))
+        repackPage(page)
     }
   }
+}
+
+/** Such a value is never packed, because each read would then decode the whole inner table. */
+const containsTable = (value: unknown, depth = 0): boolean => {
+  if (typeof value !== "object" || value === null || value instanceof Uint8Array) return false
+  if (value instanceof Table || depth === DEPTH_MAX) return true
+  const parts = value instanceof Map || value instanceof Set ? [...value] : Object.values(value)
+  return parts.some((part) => containsTable(part, depth + 1))
 }
 
 /**
@@ -455,7 +465,7 @@ function* encodePage(page: Page<unknown>, path: Path): Generator<Uint8Array, voi
   spareWriter = entries
   // A packed page already holds its entries as bytes. Replace those bytes with the new encoding, so
   // that the page does not keep two encodings in memory.
-  if (page.packed !== undefined) repackPage(page)
+  if (page.packed !== undefined && !page.hasDecoded(containsTable)) repackPage(page)
 }
 
 /** Packs all entries of a page, using the page's cached encoding as their storage. */
@@ -488,20 +498,20 @@ class PackedEntryBuffer implements PackedEntries {
   private length: number
   /** The number of unused bytes at the end of the last piece. */
   private free = 0
-  private dropped = 0
 
   constructor(pieces: ReadonlyArray<Uint8Array>) {
     this.pieces = [...pieces]
     this.length = sumLengths(pieces)
   }
 
-  get needsCompaction(): boolean {
-    return 4 * this.dropped > this.length - this.free
+  get size(): number {
+    return this.length - this.free
   }
-  add({ key, value }: { readonly key: string; readonly value: unknown }): number {
+  add({ key, value }: { readonly key: string; readonly value: unknown }, sizeMax: number) {
     entryWriter.clear()
     writeEntry(entryWriter, key, value, [])
     const { length } = entryWriter
+    if (this.size + length > sizeMax) return undefined
     if (length > this.free) {
       this.free = Math.max(length, GROWTH_BYTES_MIN, this.length >>> 5)
       this.length += this.free
@@ -512,9 +522,6 @@ class PackedEntryBuffer implements PackedEntries {
     entryWriter.copyTo(last, last.length - this.free)
     this.free -= length
     return offset
-  }
-  drop(offset?: number): void {
-    this.dropped += offset === undefined ? this.length : this.bytesAt(offset).length
   }
   keyAt(offset: number): string {
     this.seek(offset)
@@ -534,11 +541,9 @@ class PackedEntryBuffer implements PackedEntries {
     return length < key.length
   }
   valueAt(offset: number): unknown {
-    // The value may contain a large table, whose decoding would move the shared reader.
-    const from = new Reader()
-    this.seek(offset, from)
-    skipValue(from)
-    return readValue(from, 1)
+    this.seek(offset)
+    skipValue(reader)
+    return readValue(reader, 1)
   }
   bytesAt(offset: number): Uint8Array {
     this.seek(offset)
@@ -546,10 +551,10 @@ class PackedEntryBuffer implements PackedEntries {
     skipEntry(reader)
     return bytes.subarray(at, reader.at)
   }
-  private seek(offset: number, from = reader): void {
+  private seek(offset: number): void {
     let at = offset
     for (const piece of this.pieces) {
-      if (at < piece.length) return from.set(piece, at, piece.length)
+      if (at < piece.length) return reader.set(piece, at, piece.length)
       at -= piece.length
     }
   }
@@ -987,7 +992,7 @@ function* readTable(from: Reader, count: number, depth: number): Generator<numbe
     // In valid input, a piece never ends inside an entry of a large table.
     if (from.bytes !== bytes) return from.fail()
     page.bytes = [bytes.slice(start, from.at)]
-    repackPage(page)
+    if (!page.hasDecoded(containsTable)) repackPage(page)
     yield from.at - start
   }
   return table
