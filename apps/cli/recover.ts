@@ -59,7 +59,7 @@ export const RECOVER = Command.make(
     const stdout = createDataDirectory(out, (staging) => {
       const member = { id, group: readJson(file) as GroupConfig }
       return dataDir === undefined
-        ? restoreBackup(backup!, member, staging, out)
+        ? Backup.consume(backup!, (opened) => restoreBackup(backup!, opened, member, staging, out))
         : recover({ ...member, directory: dataDir, address }, staging, out)
     })
     return { stdout }
@@ -98,11 +98,11 @@ Give clients the new group file, then add new members with IDs above ${highestId
 /** Writes the data directory of one member of a new group that starts from a backup. */
 const restoreBackup = (
   file: string,
+  { header: backup, state }: Backup.OpenedBackup<Backup.SavedState>,
   { id, group }: Pick<Survivor, "id" | "group">,
   staging: string,
   out: string
 ): string => {
-  const { header: backup, state } = Backup.open(file)
   if (backup.service === undefined)
     throw new CommandError(
       `${file} is a backup of a replicated service; see quorate-replicated restore --help`
@@ -122,7 +122,8 @@ const restoreBackup = (
   const { replyCache, taken } = peekSnapshot(state)
   function* pieces(): Generator<Uint8Array, void> {
     yield* taken.splice(0)
-    yield* state
+    // `yield*` would close the file if the consumer throws, before its checksum has been verified.
+    for (let next = state.next(); next.done !== true; next = state.next()) yield next.value
   }
   // The new epoch must be numbered above every epoch that had ended when the backup was taken.
   const epoch = Math.max(before.number, replyCache.lastEndedEpoch) + 1

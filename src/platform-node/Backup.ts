@@ -221,3 +221,17 @@ const parseHeader = (line: Uint8Array) => {
     return undefined
   }
 }
+
+/**
+ * Passes an opened backup to `use`. Corruption can make `use` throw any error, so in that case the
+ * rest of the file is read, and a wrong checksum is reported instead.
+ */
+export const consume = <A>(file: string, use: (backup: OpenedBackup<SavedState>) => A): A => {
+  const backup = open(file)
+  try {
+    return use(backup)
+  } catch (error) {
+    for (const _ of backup.state);
+    throw error
+  }
+}

@@ -1,5 +1,4 @@
 /** Runs a program's main Effect, and handles signals, fatal errors and the exit code. */
-
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"

@@ -2,7 +2,6 @@
  * Covers backup files and the errors of `quorate recover`. Recovery of a running group is tested in
  * test/system/processes/recover.test.ts.
  */
-
 import {
   existsSync,
   lstatSync,
@@ -85,6 +84,20 @@ it("quorate recover restores a backup into an empty volume with a trailing slash
   ])
   assert.include(stdout, `--data-dir ${out} --group ${out}.json`)
   assert.includeMembers(readdirSync(out), ["epoch-2", "epochs", "lost+found"])
+})
+
+it("quorate recover reports a corrupt byte anywhere in a backup as corruption", async () => {
+  const { out, group } = folder()
+  const file = `${out}.backup`
+  const state = encodeState([0, new ReplyCache().data, "a".repeat(2 ** 21)])
+  await Backup.writeStream(file, { service: "a.v1.B", lane: "slots", index: 7 }, [state])
+  const bytes = readFileSync(file)
+  for (let at = bytes.indexOf("service"); at < 120; at += 3) {
+    writeFileSync(file, bytes.with(at, bytes[at]! ^ 1))
+    const { stderr } = runRecover(["--backup", file, "--out", out, "--group", group, "--id", "1"])
+    assert.include(stderr, "the file is corrupt", `byte ${at}`)
+    assert.isFalse(existsSync(out))
+  }
 })
 
 const read = (file: string) => {

@@ -1,5 +1,4 @@
 /** `quorate-kv serve`, which runs one node as a process. */
-
 import * as ConfigProvider from "effect/ConfigProvider"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
