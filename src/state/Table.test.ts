@@ -63,6 +63,20 @@ it("an entry that contains a Table is not packed, even by decoding", () => {
   expect(Buffer.compare(encodeState(decoded.get("0")), encodeState(entry))).toBe(0)
 })
 
+it.each([PACKED_SIZE_MIN, 100])("deleting all but %i entries frees their bytes", (kept) => {
+  const table = makeTable()
+  for (let key = 0; key < 4 * PACKED_SIZE_MIN; key++) table.set(`${key}`, "value")
+  const step = Math.floor(table.size / kept)
+  for (const isLastRound of [false, true]) {
+    packPages([table])
+    for (const [key] of table.entries())
+      if (Number(key) % (isLastRound ? step : 4) > 0) table.delete(key)
+  }
+  packPages([table])
+  const bytes = table.listPages().reduce((sum, { packed }) => sum + (packed?.size ?? 0), 0)
+  expect(bytes).toBeLessThan(2 * encodeState(table).length)
+})
+
 it("the writes to discarded copies of a Table do not accumulate in its pages", () => {
   const original = makeTable()
   for (let key = 0; key < PACKED_SIZE_MIN; key++) original.set(`${key}`, "value")

@@ -410,7 +410,7 @@ export class Table<Value> {
       const at = node.search(key)
       node = node.children[at] = this.makeWritable(node.children[at]!)
     }
-    if (this.#count >= PACKED_SIZE_MIN) {
+    if (this.#count >= PACKED_SIZE_MIN || node.packed !== undefined) {
       this.#dirtyPages ??= new Set()
       this.#dirtyPages.add(node)
     }
@@ -658,11 +658,12 @@ export class Page<Value> {
   }
   /**
    * Packs the decoded entries by appending them to the page's existing buffer. Returns false if
-   * that would more than double the bytes in use. A copy of the page may be discarded, and whatever
-   * it has appended then stays in the buffer of the original.
+   * the buffer would exceed twice the bytes in use. The bound also covers a copy of the page that
+   * is later discarded, whose entries stay in the buffer of the original.
    */
   pack(packed: PackedEntries): boolean {
     const sizeMax = 2 * this.packedBytes
+    if (packed.size > sizeMax) return false
     const { items } = this
     for (let at = 0; at < items.length; at++) {
       const item = items[at]!

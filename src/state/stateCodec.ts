@@ -273,7 +273,7 @@ export const packPages = (tables: ReadonlyArray<Table<unknown>>): void => {
 }
 
 /** Such a value is never packed, because each read would then decode the whole inner table. */
-const containsTable = (value: unknown, depth = 0): boolean => {
+export const containsTable = (value: unknown, depth = 0): boolean => {
   if (typeof value !== "object" || value === null || value instanceof Uint8Array) return false
   if (value instanceof Table || depth === DEPTH_MAX) return true
   const parts = value instanceof Map || value instanceof Set ? [...value] : Object.values(value)
@@ -541,9 +541,11 @@ class PackedEntryBuffer implements PackedEntries {
     return length < key.length
   }
   valueAt(offset: number): unknown {
-    this.seek(offset)
-    skipValue(reader)
-    return readValue(reader, 1)
+    // A duplicate key may hide a large table, whose decoding would move the shared reader.
+    const from = new Reader()
+    this.seek(offset, from)
+    skipValue(from)
+    return readValue(from, 1)
   }
   bytesAt(offset: number): Uint8Array {
     this.seek(offset)
@@ -551,10 +553,10 @@ class PackedEntryBuffer implements PackedEntries {
     skipEntry(reader)
     return bytes.subarray(at, reader.at)
   }
-  private seek(offset: number): void {
+  private seek(offset: number, from = reader): void {
     let at = offset
     for (const piece of this.pieces) {
-      if (at < piece.length) return reader.set(piece, at, piece.length)
+      if (at < piece.length) return from.set(piece, at, piece.length)
       at -= piece.length
     }
   }

@@ -17,6 +17,7 @@ import { Table } from "quorate"
 import {
   bytesEqual,
   type Cursor,
+  containsTable,
   copyFields,
   encodeEntry,
   INSPECT,
@@ -401,15 +402,18 @@ const origins = new Map<
 /** Compares packed entries by their bytes, because each read decodes a new value. */
 export const isSameEntry = (a: Cursor<unknown>, b: Cursor<unknown>): boolean => {
   if (a.decoded && b.decoded) return Object.is(a.value, b.value)
-  const [aBytes, bBytes] = [a.bytes ?? encodeIfFinal(a), b.bytes ?? encodeIfFinal(b)]
+  const [aBytes, bBytes] = [a.bytes ?? encodeIfPackable(a), b.bytes ?? encodeIfPackable(b)]
   return aBytes !== undefined && bBytes !== undefined && bytesEqual(aBytes, bBytes)
 }
 
-/** A value that a running command has written may not be plain data. */
-const encodeIfFinal = ({ key, value }: Cursor<unknown>): Uint8Array | undefined =>
-  isInState(value) || (Object(value) !== value && typeof value !== "symbol")
-    ? encodeEntry(key, value)
-    : undefined
+/**
+ * A value that a running command has written may not be plain data. Encoding a nested table could
+ * pack its entries, which the command's drafts identify by their objects.
+ */
+const encodeIfPackable = ({ key, value }: Cursor<unknown>): Uint8Array | undefined => {
+  const isFinal = isInState(value) || (Object(value) !== value && typeof value !== "symbol")
+  return isFinal && !containsTable(value) ? encodeEntry(key, value) : undefined
+}
 
 /** Returns the changed keys if the last command derived `after` from `before`. */
 export const getChangedKeys = (
@@ -496,10 +500,8 @@ const finalizeChildren = (
     const entries = changed.flatMap(([cursor]) => cursor?.decoded ?? [])
     // The entries may be shared with a table that the application keeps, so replace them.
     const table = value.isFrozen ? value.copy() : value
-    for (const { key, value: item } of entries) {
-      const next = materialize(finalizeChild(item, key))
-      if (next !== item) table.set(key, next)
-    }
+    for (const { key, value: item } of entries)
+      table.set(key, materialize(finalizeChild(item, key)))
     packPages([table])
     return table.freeze()
   }

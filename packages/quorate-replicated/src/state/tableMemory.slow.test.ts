@@ -65,3 +65,28 @@ it("a reader receives a frozen row without a prototype from a table of any size"
     expect([Object.isFrozen(row), Object.getPrototypeOf(row)]).toEqual([true, null])
   }
 })
+
+it("updating an index does not lose a write to a nested table", () => {
+  type Row = { n: number; inner?: Table<Row> }
+  const makeRows = () => {
+    const rows = new Table<Row>()
+    for (let n = 0; n < 8_200; n++) rows.set(`${1e4 + n}`, { n })
+    return rows
+  }
+  const byNumber = indexBy((row: Row) => row.n)
+  let box = makeBox(makeRows())
+  const follow = (command: (rows: Table<Row>) => unknown): void => {
+    box = applyPatches(box, diffStates(box, runInBox(box, (rows) => void command(rows)).box))
+  }
+  const getInner = (rows: Table<Row>) => rows.get("18190")!.inner!
+  follow((rows) => byNumber(rows).next())
+  follow((rows) => (rows.get("18190")!.inner = makeRows()))
+  follow((rows) => Array.from({ length: 20 }, (_, n) => getInner(rows).delete(`${1e4 + n}`)))
+  follow((rows) => getInner(rows).set("18199", { n: 1 }))
+  follow((rows) => {
+    const row = getInner(rows).get("18199")!
+    byNumber(rows).next()
+    row.n = 42
+  })
+  expect(getInner(box.state).get("18199")!.n).toBe(42)
+})
