@@ -28,7 +28,7 @@ export const runTtlTicker = (mayHaveTtl: () => boolean) =>
   })
 
 /**
- * Returns the store for one node, and a function that tells whether the node has had a key with a
+ * Returns the store for one node, and a function that shows whether the node has had a key with a
  * TTL since the function's previous call. The node calls `size` about once per second or more, so
  * keys that came from a snapshot are noticed too.
  */
