@@ -135,3 +135,16 @@ it("a halted replica cannot rule out a call that it has forwarded", async () => 
   replica.close(new RejectedError("the state has a newer version", 503))
   await expect(call).rejects.toBeInstanceOf(OutcomeUnknownError)
 })
+
+it("ready keeps waiting after its reads time out, until the replica is closed", async () => {
+  let reads = 0
+  const stopped = new Error("stopped")
+  const replica = makeReplica({
+    pause: async () => {},
+    readIndex: async () => {
+      if (++reads === 3) replica.close(stopped)
+      throw new Error("timed out")
+    }
+  })
+  await expect(replica.ready()).rejects.toBe(stopped)
+})

@@ -333,7 +333,7 @@ export class ServiceReplica<State> {
 
   /** Resolves once the group has a state. Rejects if the program lacks its version. */
   async ready(): Promise<void> {
-    await this.catchUp()
+    while (!(await this.catchUpWithin(TIMEOUT_MS))) if (this.closed !== undefined) throw this.closed
     while (this.machine.version === 0) {
       if (this.closed !== undefined) throw this.closed
       if (this.isLeader && (await this.canLead())) this.getOrStartTerm()
