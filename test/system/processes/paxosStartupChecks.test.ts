@@ -2,6 +2,7 @@
  * Tests the startup checks of `quorate-kv serve`. A replica that cannot start must explain why in
  * one line, and a replica that repairs a torn write must log the repair.
  */
+
 import { spawnSync } from "node:child_process"
 import {
   appendFileSync,
@@ -18,6 +19,7 @@ import { assert, it } from "vitest"
 import { PaxosCluster } from "../../support/processes/paxosCluster.ts"
 import { KV } from "../../support/processes/processGroup.ts"
 import { makeTempDir, type Program, runSource } from "../../support/processes/program.ts"
+import { removePreallocated } from "../../support/storage/preallocated.ts"
 
 /** Asserts that a program fails with a one-line error, and returns that line. */
 const getRejection = async (program: Program): Promise<string> => {
@@ -227,6 +229,7 @@ const writtenStore = async (): Promise<{ cluster: PaxosCluster; segment: string 
 
 it("quorate-kv serve stops promptly, rejects a corrupt WAL and repairs a torn write", async () => {
   const { cluster, segment } = await writtenStore()
+  removePreallocated(segment)
   const whole = readFileSync(segment)
   const copy = join(cluster.folder, "copy")
   cpSync(segment, copy)

@@ -1,4 +1,5 @@
 /** A `quorate-replicated` service recovers from damaged disks, with real files and sockets. */
+
 import { appendFileSync, existsSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, describe, it, onTestFinished } from "vitest"
@@ -6,6 +7,7 @@ import type { MemberIdentity } from "../../../../src/platform-node/cluster/ident
 import type { Change } from "../../../../src/platform-node/cluster/service.ts"
 import { eventually } from "../../../../test/support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../../../../test/support/processes/program.ts"
+import { removePreallocated } from "../../../../test/support/storage/preallocated.ts"
 import { logTo } from "../../../../test/support/telemetry/logLines.ts"
 import { replicated } from "../../src/index.ts"
 import { runRecover } from "../support/cli.ts"
@@ -155,6 +157,7 @@ describe("a replica with a damaged disk", () => {
 
   it("logs a truncated tail and keeps its identity after a torn write", async () => {
     const cluster = await Cluster.stopped(1)
+    removePreallocated(cluster.log(1))
     appendFileSync(cluster.log(1), "torn")
     const { stdout } = runRecover(["--data-dir", cluster.path(1), "--out", cluster.path("out")])
     assert.match(stdout, /Warning: log tail truncated: .* discarded 4 incomplete/)
