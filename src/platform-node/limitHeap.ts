@@ -1,5 +1,5 @@
 /** Sizes V8's heap, for programs that own their process. See docs/decisions/0094-heap-size.md. */
-import { flushCompileCache } from "node:module"
+import * as nodeModule from "node:module"
 import { PerformanceObserver } from "node:perf_hooks"
 import { getHeapSpaceStatistics, setFlagsFromString } from "node:v8"
 
@@ -16,12 +16,12 @@ const isSmall = (): boolean => {
   return !young || young.space_used_size + young.space_available_size <= SEMI_SPACE_BYTES / 2
 }
 
-/** Does nothing if the user has passed one of V8's flags for the same purpose. */
+/** Does nothing in Bun or Deno, or if the user has passed one of V8's flags for this purpose. */
 export const limitHeap = (): void => {
   const flags = `${process.execArgv} ${process.env["NODE_OPTIONS"]}`
-  if (/semi.space|heap.growing/.test(flags)) return
+  if (/semi.space|heap.growing/.test(flags) || "Bun" in globalThis || "Deno" in globalThis) return
   // V8 rejects cached code that was saved while its flags differed from those at startup.
-  flushCompileCache()
+  nodeModule.flushCompileCache()
   let [startMs, pausedMs, isSlowed, applied] = [performance.now(), 0, false, ""]
   // V8 reads `--max-semi-space-size` only at startup, but reads the growth factor each time that it
   // grows the young generation.
