@@ -374,6 +374,7 @@ const writeBlocking = (
 const PREALLOCATED_BYTES_MAX = 262_144
 /** Preallocated space is written twice, which pays off only if it holds this many appends. */
 const PREALLOCATED_APPENDS_MIN = 16
+let filler: Uint8Array | undefined
 
 /** Syncing a write that extends a file must also update the inode, so small appends preallocate. */
 const writeAndSync = (
@@ -389,7 +390,8 @@ const writeAndSync = (
       if (failure === undefined) handle.size += bytes
       done(failure)
     })
-  writeAt(handle, size, [new Uint8Array(space).fill(FILLER)], (failure) => {
+  filler ??= new Uint8Array(PREALLOCATED_BYTES_MAX).fill(FILLER)
+  writeAt(handle, size, [filler.subarray(0, space)], (failure) => {
     if (failure !== undefined) return done(failure)
     handle.allocated = size + space
     writeAndSync(handle, chunks, done)
