@@ -148,3 +148,16 @@ it("ready keeps waiting after its reads time out, until the replica is closed", 
   })
   await expect(replica.ready()).rejects.toBe(stopped)
 })
+
+it("a change feed keeps waiting after its reads time out, and ends with the replica", async () => {
+  let reads = 0
+  const replica = makeReplica({
+    pause: async () => {},
+    readIndex: async () => {
+      if (++reads === 3) replica.close(new Error("stopped"))
+      throw new Error("timed out")
+    }
+  })
+  expect(await replica.changes("unknown").next()).toEqual({ done: true, value: undefined })
+  expect(reads).toBe(3)
+})

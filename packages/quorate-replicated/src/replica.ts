@@ -331,9 +331,15 @@ export class ServiceReplica<State> {
     }
   }
 
+  /** Like {@link catchUpWithin}, but without a deadline. Returns false once closed. */
+  private async catchUpEventually(signal?: AbortSignal): Promise<boolean> {
+    while (this.closed === undefined) if (await this.catchUpWithin(TIMEOUT_MS, signal)) return true
+    return false
+  }
+
   /** Resolves once the group has a state. Rejects if the program lacks its version. */
   async ready(): Promise<void> {
-    while (!(await this.catchUpWithin(TIMEOUT_MS))) if (this.closed !== undefined) throw this.closed
+    if (!(await this.catchUpEventually())) throw this.closed
     while (this.machine.version === 0) {
       if (this.closed !== undefined) throw this.closed
       if (this.isLeader && (await this.canLead())) this.getOrStartTerm()
@@ -630,7 +636,7 @@ export class ServiceReplica<State> {
   private async *generateChanges(after: string, signal: AbortSignal, reader: Versions) {
     const known = parsePosition(this.machine.lineage, after)
     // The position may come from a replica that is ahead of this replica.
-    if (known === undefined || known > this.machine.index) await this.catchUp(signal)
+    if (known === undefined || known > this.machine.index) await this.catchUpEventually(signal)
     for (let position = after; this.closed === undefined; ) {
       const { machine } = this
       const seen = parsePosition(machine.lineage, position)

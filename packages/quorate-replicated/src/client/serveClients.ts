@@ -175,7 +175,7 @@ async function* listChanges<State>(
     }
   } catch (error) {
     // The request for a reset reports a version that the client does not include.
-    if (!(error instanceof RejectedError)) throw new Error("replica cannot reach a quorum")
+    if (!(error instanceof RejectedError)) throw new Error("change feed failed at the replica")
   }
   if (replica.closed === undefined) yield { kind: Kind.GAP }
 }
