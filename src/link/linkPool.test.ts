@@ -43,6 +43,7 @@ class End implements Connection {
 /** A fake network of named hosts, with a manual clock and manual packet delivery. */
 class Hosts {
   nowMs = 1_000
+  flushesScheduled = 0
   readonly hosts = new Map<string, LinkPool>()
   readonly broke: Array<string> = []
   /** The time and the dialing host of each dial. */
@@ -60,7 +61,7 @@ class Hosts {
       random: (below) => this.prng.below(below),
       dial: (address, events) => this.dial(name, address, events),
       makeAcceptHandshake: plaintextAcceptor,
-      scheduleFlush: () => {},
+      scheduleFlush: () => void this.flushesScheduled++,
       onLinkEnd: (_, end, wasOpen) =>
         this.broke.push(`${wasOpen ? "open" : "opening"}: ${end.text}`)
     })
@@ -150,6 +151,15 @@ const connectTwoHosts = (limits: Partial<Limits> = {}, check?: () => Goodbye | u
 }
 
 describe("LinkPool", () => {
+  it("schedules a flush only for a frame that is queued outside a turn", () => {
+    const { hosts, hostA, a } = connectTwoHosts()
+    hosts.flushesScheduled = 0
+    hostA.flush(() => a.channel!.send(phaseMessage(1, 10)))
+    expect([hosts.flushesScheduled, hosts.ends[0]!.sent.length]).toEqual([0, 1])
+    a.channel!.send(phaseMessage(2, 10))
+    expect(hosts.flushesScheduled).toBe(1)
+  })
+
   it("shares one link between groups, with one channel per group", () => {
     const { hosts, hostA, hostB, a, b } = connectTwoHosts()
     const second = new Member(hostB, 7, "h").offers()

@@ -127,7 +127,10 @@ export class LinkPool {
     return link.events
   }
 
-  /** Runs a turn's `work` and sends all queued frames. Those of `work` schedule no further turn. */
+  /**
+   * Runs a turn's `work`, and then sends all queued frames. A frame that `work` queues does not
+   * call `scheduleFlush`, because this turn sends it.
+   */
   flush(work?: () => void): void {
     this.isFlushing = true
     try {
