@@ -22,7 +22,7 @@ tsc("-p", "tsconfig.build.json", "--emitDeclarationOnly")
 const targets = Object.values(manifest.exports).filter((it) => typeof it === "object")
 const published = targets.filter((target) => "types" in target)
 const indexes = published.map((target) => resolve(target["quorate-source"]))
-/** A bundler turns `export * as` into an object, from which no later bundler can remove code. */
+/** Each namespace stays a module. Bundled, it would be an object that cannot be tree-shaken. */
 const namespaces = indexes.flatMap((index) =>
   Array.from(readFileSync(index, "utf8").matchAll(/^export \* as \w+ from "(.+)"/gm), ([, path]) =>
     resolve(index, "..", path!)

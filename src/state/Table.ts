@@ -507,7 +507,7 @@ export interface PackedEntries {
   readonly isKeyBelow: (offset: number, key: string) => boolean
   readonly valueAt: (offset: number) => unknown
   readonly bytesAt: (offset: number) => Uint8Array
-  /** The size of all entries, including those that were replaced or belong to a page's copy. */
+  /** The bytes appended so far, including obsolete entries and those of the page's copies. */
   readonly size: number
 }
 

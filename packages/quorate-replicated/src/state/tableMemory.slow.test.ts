@@ -1,4 +1,4 @@
-/** Guards the live heap per row of a service's large tables, whose rows are stored outside it. */
+/** Checks that a service's large tables store their rows outside the JavaScript heap. */
 import { setFlagsFromString } from "node:v8"
 import { runInNewContext } from "node:vm"
 import { Table } from "quorate"
