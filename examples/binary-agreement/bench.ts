@@ -6,7 +6,8 @@ const system = defineSystem({
   service: BinaryAgreement,
   protocol: AgreementNode,
   group: { faults: "byzantine", durable: true },
-  call: BinaryAgreement.use((group) => group.agree({ yes: [1, 2] }))
+  // The number of rounds is random, so the default deadline would cut off the slowest calls.
+  call: BinaryAgreement.use((group) => group.agree({ yes: [1, 2] }, { timeout: "1 minute" }))
 })
 
 export default defineExperiment({ systems: { agreement: system }, inflight: [1, 4] })
