@@ -41,14 +41,13 @@ const deriveKey = (text: string): PreSharedKey => {
 }
 
 /**
- * Creates every pre-shared key. Bun and Deno silently ignore `pskCallback`, so each handshake would
- * fail as if the secrets differed, and a node would wait for its peers indefinitely.
+ * Creates every pre-shared key. Bun silently ignores `pskCallback`, so each handshake would fail as
+ * if the secrets differed, and a node would wait for its peers indefinitely.
  */
 const toPreSharedKey = (key: Uint8Array): PreSharedKey => {
-  const runtime = ["Bun", "Deno"].find((name) => name.toLowerCase() in process.versions)
-  if (runtime !== undefined)
+  if ("bun" in process.versions)
     throw new TypeError(
-      `${runtime} does not implement TLS pre-shared keys, which shared secrets and client keys ` +
+      "Bun does not implement TLS pre-shared keys, which shared secrets and client keys " +
         'require: run this program with Node.js, or use certificates (the "tls" option)'
     )
   return { name: createHash("sha256").update(key).digest("hex").slice(0, 16), key }

@@ -57,6 +57,7 @@ import {
 } from "./http1Server.ts"
 import {
   applySessionLimits,
+  checkRuntime,
   formatNetworkError,
   isNetworkError,
   makeSessionOptions,
@@ -92,6 +93,7 @@ export const makeConnectTransport = (
   limits: Limits = LIMITS,
   options: TransportOptions = {}
 ): Transport["Service"] => {
+  checkRuntime()
   const unary = new UnaryLinks(limits, options.dial)
   return {
     // A TCP link has no headers in which to report a client. Every node also accepts HTTP/2.

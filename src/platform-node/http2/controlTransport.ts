@@ -9,7 +9,7 @@ import { Code, ConnectError, type Interceptor, type Transport } from "@connectrp
 import { type ConnectTransportOptions, createConnectTransport } from "@connectrpc/connect-node"
 import { LIMITS } from "../../base/limits.ts"
 import { ClientSessions } from "./clientSessions.ts"
-import { formatNetworkError, isNetworkError } from "./http2Sessions.ts"
+import { checkRuntime, formatNetworkError, isNetworkError } from "./http2Sessions.ts"
 import { type DialTls, describeEarlyClose, describeTlsFailure } from "./tls.ts"
 
 type Http2Options = Extract<ConnectTransportOptions, { httpVersion: "2" }>
@@ -74,13 +74,15 @@ const makeSessions = (
   address: string,
   tls: DialTls | undefined,
   options?: { readonly idleMs: number }
-) =>
-  new ClientSessions({
+) => {
+  checkRuntime()
+  return new ClientSessions({
     ...options,
     address: tls === undefined ? address : `https://${address}`,
     limits: LIMITS,
     tls
   })
+}
 
 /** Returns true if the server closed a plaintext connection, as a TLS server does. */
 export const mayRequireTls = (error: unknown): boolean =>

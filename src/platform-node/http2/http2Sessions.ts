@@ -10,6 +10,12 @@ const STREAMS_MAX = 1024
 /** The maximum size of the headers of a request or response. Quorate's own need under 4 KiB. */
 export const HEADER_BYTES_MAX = 16_384
 
+/** Every node sends GOAWAY when it stops. See https://github.com/denoland/deno/issues/36788. */
+export const checkRuntime = (): void => {
+  if ("deno" in process.versions)
+    throw new TypeError("Deno can crash on an HTTP/2 GOAWAY frame: run this program with Node.js")
+}
+
 /**
  * Makes a stream's window large enough that HTTP/2 flow control does not limit it. Several groups
  * share one stream, so a full window would stall all of them. src/link applies its own flow control

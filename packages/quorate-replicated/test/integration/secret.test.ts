@@ -245,12 +245,11 @@ it.each([
   assert.match(await seats.start(options).then(String, String), what)
 })
 
-it.each(["Bun", "Deno"])("a secret fails at once on %s, which lacks TLS-PSK", async (runtime) => {
-  const name = runtime.toLowerCase()
-  process.versions[name] = "1.0.0"
-  onTestFinished(() => void Reflect.deleteProperty(process.versions, name))
+it("a secret fails at once on Bun, which lacks TLS-PSK", async () => {
+  process.versions["bun"] = "1.0.0"
+  onTestFinished(() => void Reflect.deleteProperty(process.versions, "bun"))
   const options = { listen: "127.0.0.1:0", dataDir: makeTempDir(), secret: SECRET }
-  const reason = `${runtime} does not implement TLS pre-shared keys`
+  const reason = "Bun does not implement TLS pre-shared keys"
   assert.include(await seats.start(options).then(({ stop }) => stop().then(String), String), reason)
   assert.throws(() => parseClientKey(`readonly-${"0".repeat(64)}`), reason)
 })

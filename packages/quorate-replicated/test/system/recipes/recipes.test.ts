@@ -243,14 +243,21 @@ describe("the recipes for bundlers and runtimes", () => {
     expect(output.match(/^A0,A1,A2$/gm)).toHaveLength(2)
   })
 
-  it("Bun and Deno run a service, and reject a secret with the true reason", async () => {
+  it("Bun runs a service, and rejects a secret with the true reason", async () => {
     const project = await createCommonJs("runtimes")
-    expect(await project.run("bash -e run.sh")).toBe("1 booked\n2 booked\n")
-    const commands = { Bun: "bun", Deno: "deno run --allow-all --unstable-detect-cjs" }
-    for (const [name, command] of Object.entries(commands)) {
-      expect(await project.run(`${command} three.js`)).toContain("A0,A1,A2\n")
-      const reason = `${name} does not implement TLS pre-shared keys`
-      await expect(project.run(`${SET_SECRET}\n${command} three.js`)).rejects.toThrow(reason)
+    expect(await project.run("bash -e run.sh")).toBe("1 booked\n")
+    expect(await project.run("bun three.js")).toContain("A0,A1,A2\n")
+    const reason = "Bun does not implement TLS pre-shared keys"
+    await expect(project.run(`${SET_SECRET}\nbun three.js`)).rejects.toThrow(reason)
+  })
+
+  it("a replica and a client refuse to run on Deno, with the true reason", async () => {
+    const project = await createCommonJs()
+    const client = 'require("./seats.js").seats.connect({ nodes: ["127.0.0.1:1"] })'
+    project.write("client.js", `${client}.commands.book({ seat: "A1", user: "ann" })`)
+    for (const program of ["main.js A1", "three.js", "client.js"]) {
+      const run = project.run(`deno run --allow-all --unstable-detect-cjs ${program}`)
+      await expect(run).rejects.toThrow("Deno can crash on an HTTP/2 GOAWAY frame")
     }
   })
 })
