@@ -28,7 +28,6 @@ export { sha256 } from "../src/base/sha256.ts"
 export { VERSION } from "../src/base/version.ts"
 export { copyFields, INSPECT } from "../src/state/printable.ts"
 export {
-  containsTable,
   decodeState,
   decodeUnpacked,
   EncodedValue,

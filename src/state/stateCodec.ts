@@ -273,7 +273,7 @@ export const packPages = (tables: ReadonlyArray<Table<unknown>>): void => {
 }
 
 /** Such a value is never packed, because each read would then decode the whole inner table. */
-export const containsTable = (value: unknown, depth = 0): boolean => {
+const containsTable = (value: unknown, depth = 0): boolean => {
   if (typeof value !== "object" || value === null || value instanceof Uint8Array) return false
   if (value instanceof Table || depth === DEPTH_MAX) return true
   const parts = value instanceof Map || value instanceof Set ? [...value] : Object.values(value)

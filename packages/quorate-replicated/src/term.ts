@@ -10,7 +10,7 @@
  * Invariant: a command's failure is a log entry, just like its result. A failure on the stale state
  * of a deposed leader is therefore never reported, and no other attempt of a failed call executes.
  */
-import { encodeState } from "quorate/internal"
+import { encodeState, packPages } from "quorate/internal"
 import { runAtTime } from "./clusterDate.ts"
 import type { Entry, Patch } from "./entry.ts"
 import { type ExceptionHandler, type Failure, hideException, Refusal, toFailure } from "./errors.ts"
@@ -260,9 +260,10 @@ type EntryHeader = Pick<Entry, "id" | "parent" | "timeMs" | "call"> & { keyExpir
 const execute = <State>(command: Command<State>, before: Box<State>, timeMs: number) => {
   const { withCpuLimit = (run) => run(), observe = (run) => run() } = command
   const run = () => {
-    const { box: state, result } = runInBox(before, command.run)
+    const { box: state, result, tables } = runInBox(before, command.run)
     const patches = diffStates(before, state)
     checkChanges(patches, result, ENTRY_BYTES_MAX)
+    packPages(tables)
     return { state, patches, result }
   }
   const executed = observe(() => runAtTime(timeMs, () => withCpuLimit(run)))

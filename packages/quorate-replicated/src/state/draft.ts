@@ -17,9 +17,7 @@ import { Table } from "quorate"
 import {
   bytesEqual,
   type Cursor,
-  containsTable,
   copyFields,
-  encodeEntry,
   INSPECT,
   isDate,
   isPlainObject,
@@ -59,6 +57,10 @@ interface Draft {
 class Drafts extends Map<object, Draft> {
   /** Whether the command has ended. */
   isRevoked = false
+  /** The tables that the command has produced. */
+  readonly tables: Array<Table<unknown>> = []
+  /** The frozen copies of the command's own values, each of which it may store many times. */
+  readonly copies = new Map<object, object>()
 
   find(value: object): Draft | undefined {
     return this.get(value) ?? (Reflect.get(value, DRAFT) as Draft | undefined)
@@ -87,13 +89,19 @@ export const makeBox = <State>(state: State): Box<State> =>
 export const runInBox = <State, Result>(
   before: Box<State>,
   command: (draft: State, box: { state: State }) => Result
-): { readonly box: Box<State>; readonly result: Result } => {
-  const { state: box, result } = runOnDraft(
-    before,
-    (draft) => command(draft.state, draft),
-    BOX_PATH
-  )
-  return { box, result }
+): Outcome<Result> & { readonly box: Box<State> } => {
+  const run = (draft: Box<State>) => command(draft.state, draft)
+  const { state: box, result, tables } = runOnDraft(before, run, BOX_PATH)
+  return { box, result, tables }
+}
+
+interface Outcome<Result> {
+  readonly result: Result
+  /**
+   * To keep the new state, pass these to `packPages`. Check the size of the changes first, because
+   * packing encodes a value once for each row that shares it.
+   */
+  readonly tables: ReadonlyArray<Table<unknown>>
 }
 
 /**
@@ -104,7 +112,7 @@ export const runOnDraft = <State, Result>(
   state: State,
   command: (draft: State) => Result,
   path: Path = ["state"]
-): { readonly state: State; readonly result: Result } => {
+): Outcome<Result> & { readonly state: State } => {
   const drafts = new Drafts()
   origins.clear()
   try {
@@ -117,7 +125,8 @@ export const runOnDraft = <State, Result>(
     }
     return {
       state: materialize(finalize(draft, drafts, path)) as State,
-      result: materialize(finalize(result, drafts, ["result"])) as Result
+      result: materialize(finalize(result, drafts, ["result"])) as Result,
+      tables: drafts.tables
     }
   } catch (error) {
     if ((error as Error | undefined)?.name !== "DataCloneError") throw error
@@ -399,20 +408,33 @@ const origins = new Map<
   }
 >()
 
-/** Compares packed entries by their bytes, because each read decodes a new value. */
+/** Compares packed entries by their content, because each read decodes a new value. */
 export const isSameEntry = (a: Cursor<unknown>, b: Cursor<unknown>): boolean => {
   if (a.decoded && b.decoded) return Object.is(a.value, b.value)
-  const [aBytes, bBytes] = [a.bytes ?? encodeIfPackable(a), b.bytes ?? encodeIfPackable(b)]
-  return aBytes !== undefined && bBytes !== undefined && bytesEqual(aBytes, bBytes)
+  if (!a.decoded && !b.decoded) return bytesEqual(a.bytes!, b.bytes!)
+  const [packed, { value }] = a.decoded ? [b, a] : [a, b]
+  // Any other object is one that a running command has written, and may be a draft.
+  return (Object(value) !== value || isInState(value)) && isDeepEqual(packed.value, value)
 }
 
-/**
- * A value that a running command has written may not be plain data. Encoding a nested table could
- * pack its entries, which the command's drafts identify by their objects.
- */
-const encodeIfPackable = ({ key, value }: Cursor<unknown>): Uint8Array | undefined => {
-  const isFinal = isInState(value) || (Object(value) !== value && typeof value !== "symbol")
-  return isFinal && !containsTable(value) ? encodeEntry(key, value) : undefined
+/** Stops at the first difference, since `other` may be far larger than the decoded value. */
+const isDeepEqual = (decoded: unknown, other: unknown): boolean => {
+  if (Object(decoded) !== decoded || Object(other) !== other) return Object.is(decoded, other)
+  if (decoded instanceof Uint8Array)
+    return other instanceof Uint8Array && bytesEqual(decoded, other)
+  if (decoded instanceof Date) return other instanceof Date && Object.is(+decoded, +other)
+  if (Array.isArray(decoded))
+    return (
+      Array.isArray(other) &&
+      other.length === decoded.length &&
+      decoded.every((item, i) => isDeepEqual(item, other[i]))
+    )
+  if (!isPlainObject(decoded) || !isPlainObject(other)) return false
+  const [keys, otherKeys] = [Object.keys(decoded), Object.keys(other)]
+  return (
+    keys.length === otherKeys.length &&
+    keys.every((key, i) => key === otherKeys[i] && isDeepEqual(decoded[key], other[key]))
+  )
 }
 
 /** Returns the changed keys if the last command derived `after` from `before`. */
@@ -440,7 +462,8 @@ const finalize = (value: unknown, drafts: Drafts, path: Path): unknown => {
   // This check also ends the recursion through cyclic data.
   checkDepth(path)
   const draft = drafts.find(value)
-  if (draft?.finalized !== undefined) return draft.finalized
+  const known = draft === undefined ? drafts.copies.get(value) : draft.finalized
+  if (known !== undefined) return known
   // The parts that have not changed are not visited.
   let hasBytes = holdsBytes(value instanceof Table ? value.getBase() : draft?.base)
   const finalizeChild = (item: unknown, at: string | number) => {
@@ -458,8 +481,13 @@ const finalize = (value: unknown, drafts: Drafts, path: Path): unknown => {
   }
   markInState(next)
   if (hasBytes || next instanceof Uint8Array) markHoldsBytes(next)
-  if (next instanceof Table) next.setView(toEntryView)
+  if (next instanceof Table) {
+    next.setView(toEntryView)
+    if (drafts === NO_DRAFTS) packPages([next])
+    else drafts.tables.push(next)
+  }
   if (draft !== undefined) draft.finalized = next
+  else if (drafts !== NO_DRAFTS) drafts.copies.set(value, next)
   return next
 }
 
@@ -502,7 +530,6 @@ const finalizeChildren = (
     const table = value.isFrozen ? value.copy() : value
     for (const { key, value: item } of entries)
       table.set(key, materialize(finalizeChild(item, key)))
-    packPages([table])
     return table.freeze()
   }
   if (Array.isArray(value)) {

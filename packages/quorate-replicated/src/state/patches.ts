@@ -6,7 +6,7 @@
  */
 
 import { Table } from "quorate"
-import { bytesEqual } from "quorate/internal"
+import { bytesEqual, packPages } from "quorate/internal"
 import type { Patch, Path } from "../entry.ts"
 import {
   freeze,
@@ -120,8 +120,8 @@ const SPLICE_ITEMS_MAX = 10_000
 export const applyPatches = <State extends object>(
   state: State,
   changes: ReadonlyArray<Patch>
-): State =>
-  runOnDraft(
+): State => {
+  const { state: after, tables } = runOnDraft(
     state,
     (draft) => {
       for (const change of changes) {
@@ -148,7 +148,10 @@ export const applyPatches = <State extends object>(
       }
     },
     []
-  ).state
+  )
+  packPages(tables)
+  return after
+}
 
 /** Follows only own properties, so that a path from the log cannot cause prototype pollution. */
 const resolvePath = (from: object, path: Path): object => {

@@ -2,10 +2,12 @@
 import { setFlagsFromString } from "node:v8"
 import { runInNewContext } from "node:vm"
 import { Table } from "quorate"
+import { packPages } from "quorate/internal"
 import { expect, it } from "vitest"
 import { makeBox, runInBox } from "./draft.ts"
 import { applyPatches, diffStates } from "./patches.ts"
 import { indexBy } from "./secondaryIndex.ts"
+import { checkChanges } from "./validState.ts"
 
 setFlagsFromString("--expose-gc")
 const collect: () => void = runInNewContext("gc")
@@ -21,11 +23,14 @@ const ROWS = 120_000
 const ROW_BYTES_MAX = 50
 
 const makeState = () => makeBox({ shop: { rows: new Table<{ text: string; at: Date }>() } })
-const insert = (before: ReturnType<typeof makeState>, from: number, count: number, step = 1) =>
-  runInBox(before, ({ shop }) => {
+const insert = (before: ReturnType<typeof makeState>, from: number, count: number, step = 1) => {
+  const { box, tables } = runInBox(before, ({ shop }) => {
     for (let i = from; i < from + count; i++)
       shop.rows.set(`${1e9 + ((i * step) % ROWS)}`, { text: `${i}`.repeat(9), at: new Date(i) })
-  }).box
+  })
+  packPages(tables)
+  return box
+}
 
 it.each([
   { name: "in small batches", count: 500, step: 1 },
@@ -59,6 +64,49 @@ it("packing a page adds no patches for the rows that a command has not changed",
   expect(diffStates(before, insert(before, ROWS + 1, 1))).toHaveLength(1)
 })
 
+const makeRows = <Row>(count: number, makeRow: (n: number) => Row): Table<Row> => {
+  const rows = new Table<Row>()
+  for (let n = 0; n < count; n++) rows.set(`${1e4 + n}`, makeRow(n))
+  return rows
+}
+
+it.each([
+  { name: "string", value: "x".repeat(10_000) },
+  { name: "byte array", value: new Uint8Array(10_000) },
+  { name: "bigint", value: 1n << 80_000n }
+])("a $name that all rows share is rejected before it is copied for each", ({ value }) => {
+  const before = makeBox(makeRows(9_000, () => ({ value: null as unknown })))
+  const { arrayBuffers } = process.memoryUsage()
+  const { box } = runInBox(before, (rows) => {
+    for (const [, row] of rows.entries()) row.value = value
+  })
+  const patches = diffStates(before, box)
+  expect(process.memoryUsage().arrayBuffers - arrayBuffers).toBeLessThan(1e6)
+  expect(() => checkChanges(patches, undefined, 1e6)).toThrow("command changes too much state")
+})
+
+it("a packed row yields a patch only if its content or the order of its keys changes", () => {
+  const makeRow = () => ({ list: [0, { n: Number.NaN }], at: new Date(1), bytes: Uint8Array.of(1) })
+  const before = makeBox(makeRows<object>(9_000, makeRow))
+  const countPatches = (change: (row: object) => object) => {
+    const { box } = runInBox(before, (rows) => void rows.set("10000", change(rows.get("10000")!)))
+    return diffStates(before, box).length
+  }
+  expect([countPatches((row) => row), countPatches(makeRow)]).toEqual([0, 0])
+  const changes = [
+    { list: [-0, { n: Number.NaN }] },
+    { list: [0, { n: Number.NaN }, 1] },
+    { list: { ...makeRow().list } },
+    { at: new Date(2) },
+    { at: {} },
+    { bytes: [1] },
+    { bytes: Uint8Array.of(2) },
+    { extra: undefined }
+  ]
+  for (const change of changes) expect(countPatches((row) => ({ ...row, ...change }))).toBe(1)
+  expect(countPatches((row) => ({ at: null, ...row }))).toBe(1)
+})
+
 it("a reader receives a frozen row without a prototype from a table of any size", () => {
   for (const count of [1, 9_000]) {
     const row = insert(makeState(), 0, count).state.shop.rows.get(`${1e9 + count - 1}`)!
@@ -68,19 +116,15 @@ it("a reader receives a frozen row without a prototype from a table of any size"
 
 it("updating an index does not lose a write to a nested table", () => {
   type Row = { n: number; inner?: Table<Row> }
-  const makeRows = () => {
-    const rows = new Table<Row>()
-    for (let n = 0; n < 8_200; n++) rows.set(`${1e4 + n}`, { n })
-    return rows
-  }
+  const makeTable = () => makeRows<Row>(8_200, (n) => ({ n }))
   const byNumber = indexBy((row: Row) => row.n)
-  let box = makeBox(makeRows())
+  let box = makeBox(makeTable())
   const follow = (command: (rows: Table<Row>) => unknown): void => {
     box = applyPatches(box, diffStates(box, runInBox(box, (rows) => void command(rows)).box))
   }
   const getInner = (rows: Table<Row>) => rows.get("18190")!.inner!
   follow((rows) => byNumber(rows).next())
-  follow((rows) => (rows.get("18190")!.inner = makeRows()))
+  follow((rows) => (rows.get("18190")!.inner = makeTable()))
   follow((rows) => Array.from({ length: 20 }, (_, n) => getInner(rows).delete(`${1e4 + n}`)))
   follow((rows) => getInner(rows).set("18199", { n: 1 }))
   follow((rows) => {

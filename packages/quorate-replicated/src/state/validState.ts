@@ -60,6 +60,7 @@ export const checkChanges = (
   const visitChild = (key: string | number, value: unknown): void => {
     const isSequence = typeof value === "string" || value instanceof Uint8Array
     bytes += 1 + (isSequence ? value.length : 0) + (typeof key === "string" ? key.length : 0)
+    if (typeof value === "bigint") bytes += (value.toString(16).length - 1) >> 1
     if (bytes > bytesMax) throw new TooLargeError(`at least ${bytes} bytes`, bytesMax)
     if (typeof value !== "object" || value === null) return
     path.push(key)
