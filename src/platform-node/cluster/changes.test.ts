@@ -77,6 +77,21 @@ it("discover does not count a Byzantine member twice if it claims another addres
   expect(view?.active?.group).toEqual(real)
 })
 
+it.each([
+  { addresses: ["down:1", "down:2", "alias:1"], isFound: false },
+  { addresses: ["down:1", "alias:1"], isFound: false },
+  { addresses: ["down:1", "alias:1", "alias:2"], isFound: true },
+  { addresses: ["alias:1"], isFound: true },
+  { addresses: ["down:1", "down:2", "n1:1"], isFound: true }
+])("discover trusts aliases only if most endpoints agree: %j", async ({ addresses, isFound }) => {
+  const call: CallNode = async (at) => {
+    if (at.startsWith("down")) throw new Error("connection refused")
+    return toStatus("n1:1", activeIn({ ...makeGroup(1, 1), f: 0 }))
+  }
+  const { view } = await discover({ call, addresses })
+  expect(view !== undefined).toBe(isFound)
+})
+
 describe("a removal", () => {
   const isFourth = ({ id }: { readonly id: number }) => id === 4
 

@@ -71,14 +71,18 @@ export const discover = async ({ call, addresses, expected }: Endpoints): Promis
   for (const [address, problem] of peers.problems) problems.set(address, problem)
   const view = peers.view(clusters[0] ?? "", [...usable, ...more])
   const causes = [...first.map((it) => describeNode(it, name)), ...problems.values()].join("; ")
+  // While most endpoints are down, one misrouted address must not select another cluster.
+  const isConfirmed =
+    view.epochs.some(({ group }) => group.nodes.some((it) => addresses.includes(it.address))) ||
+    2 * responses.filter((it) => it?.cluster === view.cluster).length > addresses.length
   const isFound = clusters.length === 1 && view.epochs.length > 0
-  const problem =
-    clusters.length > 1 ? "the nodes belong to different clusters" : "no cluster found"
+  let problem = clusters.length > 1 ? "the nodes belong to different clusters" : "no cluster found"
+  if (isFound && !isConfirmed) problem = "too few addresses respond to rule out a misrouted one"
   return {
     peers,
     statuses,
     problems,
-    view: isFound ? view : undefined,
+    view: isFound && isConfirmed ? view : undefined,
     problem: `${problem}: ${causes}`
   }
 }
