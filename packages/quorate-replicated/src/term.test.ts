@@ -1,4 +1,5 @@
 import fc from "fast-check"
+import { Table } from "quorate"
 import { describe, expect, it } from "vitest"
 import { scaleSeeds } from "../../../test/support/seeds.ts"
 import type { Entry } from "./entry.ts"
@@ -275,4 +276,25 @@ describe("Term", () => {
       { numRuns: scaleSeeds(300) }
     )
   })
+})
+
+it("a leader packs the rows of an accepted command before it is committed", () => {
+  const term = new Term<Table<number>>({
+    machine: makeMachine(),
+    program: { version: 1, initial: () => new Table(), commands: {} },
+    partBytes: 1_000,
+    now: () => 0,
+    stateBytesMax: 2 ** 20,
+    makeId: () => "id",
+    propose: () => {},
+    warn: (_, thrown) => expect.unreachable(String(thrown)),
+    onDropped: () => {}
+  })
+  const fill = (rows: Table<number>): void => {
+    for (let n = 10_000; n < 19_000; n++) rows.set(`${n}`, n)
+  }
+  let bytes: Uint8Array | undefined
+  term.run({ call: "1", name: "fill", run: fill })
+  term.run({ call: "2", name: "look", run: (rows) => void (bytes = rows.find("18999")!.bytes) })
+  expect(bytes).toBeDefined()
 })
