@@ -10,7 +10,10 @@ const STREAMS_MAX = 1024
 /** The maximum size of the headers of a request or response. Quorate's own need under 4 KiB. */
 export const HEADER_BYTES_MAX = 16_384
 
-/** Every node sends GOAWAY when it stops. See https://github.com/denoland/deno/issues/36788. */
+/**
+ * Rejects Deno, which can abort when it receives the GOAWAY frame that a stopping node sends.
+ * See https://github.com/denoland/deno/issues/36788.
+ */
 export const checkRuntime = (): void => {
   if ("deno" in process.versions)
     throw new TypeError("Deno can crash on an HTTP/2 GOAWAY frame: run this program with Node.js")

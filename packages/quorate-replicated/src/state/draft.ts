@@ -59,7 +59,7 @@ class Drafts extends Map<object, Draft> {
   isRevoked = false
   /** The tables that the command has produced. */
   readonly tables: Array<Table<unknown>> = []
-  /** The frozen copies of the command's own values, each of which it may store many times. */
+  /** Maps each new value to its frozen copy, so that a value stored many times is copied once. */
   readonly copies = new Map<object, object>()
 
   find(value: object): Draft | undefined {
