@@ -145,6 +145,20 @@ describe.each([
       expect(states).toHaveLength(members)
     }, POLL_MS)
 
+  /**
+   * Deletes pods and waits until they are gone. kubectl 1.34 would sometimes wait for the pods that
+   * replace them, and so never return: https://github.com/kubernetes/kubernetes/issues/135562.
+   */
+  const deletePods = async (pods: string) => {
+    const uids = "--output custom-columns=:metadata.uid --no-headers"
+    const old = (await run(`kubectl get pods ${pods} ${uids}`)).trim().split("\n")
+    await run(`kubectl delete pods ${pods} --wait=false`)
+    await eventually(async () => {
+      const current = await run(`kubectl get pods ${uids}`)
+      expect(old.filter((uid) => current.includes(uid))).toEqual([])
+    }, POLL_MS)
+  }
+
   /** Runs a step, and checks that the load continues and that its history is linearizable. */
   const step = (title: string, action: () => Promise<unknown>, members = size) =>
     it(title, async () => {
@@ -220,10 +234,11 @@ describe.each([
     )
     const { nodes } = JSON.parse(await run(`kubectl exec q-1 -- ${cli} status --json`))
     const [pod] = nodes.find(({ id }: { id: number }) => id === leader).address.split(".")
-    await run(`kubectl delete pvc data-${pod} --wait=false; kubectl delete pod ${pod}`)
+    await run(`kubectl delete pvc data-${pod} --wait=false`)
+    await deletePods(pod)
   })
 
-  step("restarts after all pods are deleted", () => run(`kubectl delete pods ${NODES}`))
+  step("restarts after all pods are deleted", () => deletePods(NODES))
 
   const uninstall = () =>
     run(`helm uninstall q --wait; kubectl wait --for delete pods ${NODES} --timeout 2m`)
