@@ -137,10 +137,11 @@ export const writeEpoch = <A extends ReadonlyArray<AppliedIndex> | undefined>(
     }
     const copied = copy(append)
     store.recordRecovery(Math.max(0, ...(copied ?? []).map(({ index }) => index)))
+    // Activation comes first, because a log without a snapshot executes only in an active epoch.
     append({
       entries: [
-        { kind: "recovered", name: recoveryName },
-        { kind: "epoch", state: "active", next: NO_BYTES }
+        { kind: "epoch", state: "active", next: NO_BYTES },
+        { kind: "recovered", name: recoveryName }
       ]
     })
     log.flush()

@@ -10,6 +10,8 @@
  * - Every replica applies the same batch at each index. A conflicting decision halts the node if it
  *   is detected.
  * - A decision is applied only once it is durable, because `apply` can have visible effects.
+ * - An epoch after the first executes nothing until it has its predecessor's final state. A quorum
+ *   of members that lack this state can decide index 1 again, but cannot start a second history.
  * - Voting does not wait for execution until the backlog reaches `applyAheadMax` indexes.
  *
  * See docs/decisions/0011-state-machine.md.
@@ -176,6 +178,7 @@ const INVALID_EFFECT_RESULT = "a command's Effect must succeed with a function o
 
 /** Applies decided batches until it reaches a gap or an Effect, then executes tentative batches. */
 export const execute = (state: ExecutionDeps, machine: StateMachineRunner): void => {
+  if (machine.waitsForState) return
   machine.guard(() => {
     executeDecided(state, machine)
     for (const { call, reply } of machine.executeTentative()) state.replyTentatively(call, reply)

@@ -191,6 +191,14 @@ export class StateMachineRunner {
     return this.spec.size?.(this.state)
   }
 
+  /**
+   * Whether the previous epoch's final state is still missing. That state includes the stop sign,
+   * so its index is never 0. A node does not activate the epoch without it.
+   */
+  get waitsForState(): boolean {
+    return this.lane.applied === 0 && this.node.epoch.state === "announced"
+  }
+
   /** Whether the stop sign, the epoch's last call, has been applied. Nothing runs after it. */
   get isStopped(): boolean {
     return this.stopSign !== undefined

@@ -46,7 +46,9 @@ const makeUndecided = (name: string, observe: (call: any) => void = () => {}): P
   )
 
 /** Starts one of three nodes from a log in which the first protocol has decided the stop sign. */
-const startStopped = (...protocols: Array<ProtocolSpec>) => {
+const startStopped = (...protocols: Array<ProtocolSpec>) => startDecided(1, protocols)
+
+const startDecided = (epoch: number, protocols: Array<ProtocolSpec>) => {
   const system = makeQuorumSystem([1, 2, 3], "crash")
   const engine = new Engine({
     self: 1,
@@ -54,7 +56,7 @@ const startStopped = (...protocols: Array<ProtocolSpec>) => {
     protocols,
     limits: LIMITS,
     isEffect: () => false,
-    epoch: 1,
+    epoch,
     signStopSign: () => SIGNATURE
   })
   const { name } = protocols[0]!
@@ -112,6 +114,10 @@ describe("a stop sign", () => {
     startStopped(makeUndecided("a"), { ...second, methods }).run(CLOSE)
     expect(signatures[0]).toEqual(Uint8Array.of(0, 1, ...SIGNATURE))
   })
+})
+
+it("a later epoch applies nothing to the initial state, even if its members decide index 1", () => {
+  expect(startDecided(2, [makeUndecided("a")]).engine.lacksState).toBe(true)
 })
 
 it("Engine.getHandoffSnapshots returns a snapshot of every reconfigurable state machine", () => {
