@@ -200,9 +200,20 @@ export class EpochStore {
   discardConflicting(plan: GroupPlan, done: DiskCallback): void {
     const { live, canceled } = this.manifest
     const listed = [...live, ...canceled].find(({ number }) => number === plan.number)
-    if (listed !== undefined && bytesEqual(listed.group.digest, plan.group.digest)) return
-    if (listed !== undefined) this.write({ ...this.manifest, ...this.without(plan) })
-    const name = getEpochDir(plan.number)
+    if (listed === undefined || !bytesEqual(listed.group.digest, plan.group.digest))
+      this.discard(plan.number, done)
+  }
+
+  /**
+   * Deletes the store of an epoch that never began on this node, without recording it as ended.
+   *
+   * @throws Error if the disk fails
+   */
+  discard(number: number, done: DiskCallback): void {
+    const { live, canceled } = this.manifest
+    if ([...live, ...canceled].some((it) => it.number === number))
+      this.write({ ...this.manifest, ...this.without({ number }) })
+    const name = getEpochDir(number)
     if (!this.disk.list().includes(name)) return
     // Deletion is asynchronous, but the caller immediately creates a new store with the same name.
     // Move the old store into a temporary directory, and delete that directory instead.
@@ -282,7 +293,7 @@ export class EpochStore {
     this.write({ ...this.manifest, recovered: { index, digests: this.manifest.digests } })
   }
 
-  private without({ number }: GroupPlan): Pick<EpochManifest, "live" | "canceled"> {
+  private without({ number }: Pick<GroupPlan, "number">): Pick<EpochManifest, "live" | "canceled"> {
     const { live, canceled } = this.manifest
     const excludeEpoch = (plans: ReadonlyArray<GroupPlan>) =>
       plans.filter((it) => it.number !== number)

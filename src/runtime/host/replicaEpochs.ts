@@ -87,6 +87,7 @@ export class ReplicaEpochs implements Reconfigurator {
       // Every plan in `core` comes from `announce` below or from `parsePlan`, so it is a GroupPlan.
       open: (plan) => this.open(plan as GroupPlan),
       suspend: (plan) => this.suspend(plan as GroupPlan),
+      discard: (number) => this.discard(number),
       drop: (number) => this.drop(number),
       quarantine: (number, next) => this.quarantine(number, next),
       report: (message) => this.report(message)
@@ -425,6 +426,14 @@ export class ReplicaEpochs implements Reconfigurator {
     runtime?.end({ code: "not_ready", detail: `epoch ${number} was canceled on this node` })
     if (runtime !== undefined) Effect.runFork(runtime.stopHandlers)
     this.warn(`membership change canceled: epoch ${number}`, "epoch_progress")
+  }
+
+  private discard(number: number): void {
+    try {
+      this.store?.discard(number, (failure) => failure && this.report(failure))
+    } catch (thrown) {
+      this.halt(getErrorMessage(thrown))
+    }
   }
 
   private handleStatus(number: number, member: NodeId, status: EpochStatus): void {

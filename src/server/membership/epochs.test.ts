@@ -59,6 +59,7 @@ class Host {
         parsePlan: (text) => PLANS.find((plan) => plan.encodedConfig.join() === text.join()),
         open: ({ number }) => this.events.push(`open ${number}`),
         suspend: ({ number }) => this.events.push(`cancel ${number}`),
+        discard: (number) => this.events.push(`discard ${number}`),
         drop: (number) => this.events.push(`drop ${number}`),
         quarantine: (number) => this.events.push(`set aside ${number}`),
         report: (what) => this.events.push(what)
@@ -691,7 +692,7 @@ describe("Epochs: handing off state machines", () => {
   })
 })
 
-it("Epochs keeps at most epochsMax canceled epochs and drops the oldest", () => {
+it("Epochs keeps at most epochsMax canceled epochs, and does not claim that others ended", () => {
   const host = new Host(2)
   host.epochs.announce(ONE)
   const count = LIMITS.epochsMax + 2
@@ -701,7 +702,60 @@ it("Epochs keeps at most epochsMax canceled epochs and drops the oldest", () => 
     host.epochs.cancel(number)
   }
   expect(host.epochs.canceled.map(({ number }) => number)).toEqual([4, 5, 6, 7])
-  expect(host.tick().filter((event) => event.startsWith("drop"))).toEqual(["drop 2", "drop 3"])
+  expect(host.tick().filter((event) => event.startsWith("d"))).toEqual(["discard 2", "discard 3"])
+})
+
+describe("Epochs: a lagging member, which cannot tell which epochs the group has chosen", () => {
+  const [THREE, FOUR] = [PLANS[2]!, PLANS[3]!]
+  /** Node 3 knows the given epochs after the first only as announcements. */
+  const lagging = (inherits: boolean, ...plans: ReadonlyArray<EpochPlan>): Host => {
+    const host = new Host(3, 0, inherits)
+    for (const plan of [ONE, ...plans]) host.epochs.add(plan)
+    host.tick()
+    return host
+  }
+  const endFirst = (host: Host): ReadonlyArray<string> => {
+    for (const peer of [2, 4]) host.epochs.handleEnded(1, peer)
+    return host.tick(2 * LINGER)
+  }
+
+  it.each([true, false])("resumes a canceled epoch that it cannot follow (state: %s)", (state) => {
+    const host = lagging(state, TWO, THREE)
+    host.hear(1, "over", TWO, 3)
+    host.epochs.announce(FOUR)
+    expect(host.epochs.canceled).toEqual([THREE])
+    expect(endFirst(host)).not.toContain("drop 3")
+    expect(host.epochs.numbers.toSorted()).toEqual([2, 3, 4])
+  })
+
+  it("does not end a canceled epoch that would add it again after its removal", () => {
+    const host = new Host(1, 0, true)
+    for (const plan of [ONE, TWO, THREE]) host.epochs.add(plan)
+    host.hear(1, "over", TWO, 1)
+    host.epochs.cancel(3)
+    expect(endFirst(host)).toEqual(["open 1", "open 3", "cancel 3", "set aside 1"])
+  })
+
+  it("does not cancel an epoch that a correct member has begun", () => {
+    const host = lagging(true, TWO)
+    host.hear(2, "active", undefined, 2, 4)
+    expect(host.epochs.cancel(2)).toBe(false)
+  })
+
+  it("does not take its own choice of a successor for the stop sign's", () => {
+    const host = lagging(true, TWO, THREE)
+    host.hear(1, "closing", THREE, 3)
+    expect(endFirst(host)).toEqual(["set aside 1"])
+  })
+
+  it("ends a skipped epoch only once the successor has the state", () => {
+    const host = lagging(true, TWO, THREE)
+    host.epochs.cancel(2)
+    host.hear(1, "over", THREE, 3)
+    expect(host.tick()).toEqual(["cancel 2"])
+    host.links(3, 1, 2)
+    expect(host.tick()).toEqual(["3 active", "drop 2"])
+  })
 })
 
 describe("Epochs: a member that was down while its epoch ended", () => {

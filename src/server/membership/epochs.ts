@@ -25,6 +25,9 @@
  * depend on them: a quorum of any later epoch suffices (see `supersede`). Otherwise old epochs
  * would accumulate until `epochsMax` blocks every further membership change.
  *
+ * Invariant: a host ends an epoch only if a later one has begun. Peers take its word for this and
+ * give the epoch up, so an epoch that was merely canceled here must never end (see `isPassed`).
+ *
  * Invariant: a member that lags behind a handoff can always catch up. It needs either f + 1 peers
  * that still run the old epoch, or f + 1 peers' word that it no longer needs that epoch. In a
  * Byzantine group, members therefore report when the next epoch is *established*, and delete the
@@ -73,7 +76,9 @@ export interface EpochPorts {
   readonly getEndpoint: (number: number) => EpochEndpoint | undefined
   /** Stops an epoch's replica and links, but keeps its WAL so that {@link open} can resume it. */
   readonly suspend: (plan: EpochPlan) => void
-  /** Stops an epoch's replica and links, and permanently deletes its WAL. */
+  /** Deletes a suspended epoch's WAL, without telling peers that the epoch has ended. */
+  readonly discard: (number: number) => void
+  /** Stops an epoch's replica and links, deletes its WAL, and tells peers that it has ended. */
   readonly drop: (number: number) => void
   /**
    * Stops an epoch's replica and links, and preserves its WAL for the operator. This is used when
@@ -254,11 +259,12 @@ export class Epochs {
     )
   }
 
-  /** Returns true if the epoch has begun here, or has been chosen as a successor. */
+  /** Returns true if the epoch has begun here, or is known to have been chosen as a successor. */
   isTakingOver(plan: EpochPlan): boolean {
     const live = this.live.get(plan.number)
     const state = live && (live.requested?.state ?? this.durableState(live))
     if (state !== undefined && state !== "announced") return true
+    if (this.ports.inheritsState && live !== undefined && hasBegunElsewhere(live)) return true
     return [...this.live.values()].some((it) => this.isFollowedBy(it, plan))
   }
 
@@ -275,7 +281,7 @@ export class Epochs {
     // Deleting is safe because a canceled epoch never voted. If the other members did proceed with
     // it, this node has to join the epoch after it.
     this.suspended.delete(oldest!)
-    this.ports.drop(oldest!)
+    this.ports.discard(oldest!)
   }
 
   /**
@@ -419,9 +425,7 @@ export class Epochs {
         if (!this.ports.inheritsState) this.follow(live)
         this.tryEnd(live)
       } else {
-        const next = this.ports.parsePlan(getNextEpoch(live))
-        this.adopt(next)
-        this.dropSkipped(live, next)
+        this.adopt(this.ports.parsePlan(getNextEpoch(live)))
         this.tryDrop(live)
       }
     }
@@ -429,6 +433,7 @@ export class Epochs {
       this.reportEstablished(live)
       this.supersede(live)
     }
+    for (const plan of [...this.suspended.values()]) this.reviewCanceled(plan)
   }
 
   /** With crash faults, one peer suffices to serve the old epoch or to report its end. */
@@ -592,11 +597,7 @@ export class Epochs {
     // A later epoch has begun. Stop consulting the peers' statuses after a while, because a
     // Byzantine member could claim forever that it still uses this epoch.
     if (number < this.lastBegun && this.hasLingered(live, 2)) return true
-    const isPassed =
-      number < this.lastBegun ||
-      [...this.live.values()].some(
-        (later) => later.plan.number > number && this.durableState(later) !== "announced"
-      )
+    const isPassed = this.isPassed(number)
     const isActive = live.statuses.some((status) => status?.state === "active")
     if (this.ports.inheritsState) return isPassed && !isActive
     // A call finishes in the epoch in which it began, so a closing member may still need this node.
@@ -606,6 +607,12 @@ export class Epochs {
     // A restarted node does not know its peers' statuses until its links are up.
     const isUnused = this.hasLingered(live) && !isActive && !isClosing
     return (isPassed && isUnused) || system.oneCorrect.has(live.ended)
+  }
+
+  /** Returns true if a later epoch is known to have begun. */
+  private isPassed(number: number): boolean {
+    const later = [...this.live.values()].filter(({ plan }) => plan.number > number)
+    return number < this.lastBegun || later.some((it) => this.durableState(it) !== "announced")
   }
 
   /** Returns true if the epoch has been open for long enough that its links should be up. */
@@ -635,13 +642,20 @@ export class Epochs {
     return this.ports.getEndpoint(number)?.channelTo(member) !== undefined
   }
 
-  /** Drops the canceled epochs before `next`, so that their new members learn they were skipped. */
-  private dropSkipped({ plan }: LiveEpoch, next: EpochPlan | undefined): void {
-    for (const known of [...this.suspended.keys()]) {
-      if (known < plan.number || known >= (next?.number ?? 0)) continue
-      this.suspended.delete(known)
-      this.ports.drop(known)
-    }
+  /**
+   * Ends a canceled epoch that the group has passed, so that its new members learn of this. The
+   * group may be running any other one, which therefore resumes once no earlier epoch can tell.
+   */
+  private reviewCanceled(plan: EpochPlan): void {
+    const { number } = plan
+    const states = this.getEarlier(number).map((it) => this.durableState(it))
+    if (states.includes("active") || states.includes("closing")) return
+    if (number <= this.lastEnded || this.isPassed(number)) {
+      this.suspended.delete(number)
+      if (states.length === 0) this.lastEnded = Math.max(this.lastEnded, number)
+      this.ports.drop(number)
+    } else if (!this.canFollow(number) && this.live.size > 0 && plan.system.rank(this.self) >= 0)
+      this.add(plan)
   }
 
   /** Returns true if the given plan is the successor of `live`. */
@@ -652,7 +666,7 @@ export class Epochs {
   private tryActivate(live: LiveEpoch): void {
     const { plan } = live
     const isNext = [...this.live.values()].some((it) => this.isFollowedBy(it, plan))
-    const isActive = plan.system.oneCorrect.has(live.membersAt("active"))
+    const isActive = hasBegunElsewhere(live)
     if (!live.shouldActivate && !isNext && !isActive) return
     if (!this.hasQuorumLinks(plan)) return
     if (this.ports.inheritsState) {
@@ -691,8 +705,7 @@ export class Epochs {
   private prefetch(live: LiveEpoch): void {
     if (!this.ports.inheritsState || this.canFollow(live.plan.number) || !this.lacksState(live))
       return
-    const hasBegun = live.plan.system.oneCorrect.has(live.membersAt("active"))
-    if (!hasBegun) this.getEndpoint(live)?.prefetch()
+    if (!hasBegunElsewhere(live)) this.getEndpoint(live)?.prefetch()
   }
 
   /** Returns true if a member of `next` is new or has lost its disk, and still needs the state. */
@@ -863,20 +876,17 @@ export class Epochs {
     const next = (named ?? this.plans.find((plan) => plan.number > number))?.encodedConfig
     this.live.delete(number)
     this.lastEnded = Math.max(this.lastEnded, number)
-    this.lastBegun = Math.max(this.lastBegun, named?.number ?? 0)
+    // Until the stop sign has been applied, the successor is only this node's proposal.
+    if (!this.ports.inheritsState || this.durableState(live) === "over")
+      this.lastBegun = Math.max(this.lastBegun, named?.number ?? 0)
     if (shouldQuarantine) this.ports.quarantine(number, next)
     else this.ports.drop(number)
     this.forgetUnreachable()
   }
 
-  /** Forgets the foreign and canceled epochs that cannot follow any epoch that runs here. */
+  /** Forgets the foreign epochs that cannot follow any epoch that runs here. */
   private forgetUnreachable(): void {
     for (const known of this.foreign.keys()) if (!this.canFollow(known)) this.foreign.delete(known)
-    for (const known of [...this.suspended.keys()].filter((it) => !this.canFollow(it))) {
-      this.suspended.delete(known)
-      this.lastEnded = Math.max(this.lastEnded, known)
-      this.ports.drop(known)
-    }
   }
 
   /**
@@ -926,6 +936,10 @@ export class Epochs {
     return this.ports.clock.nowMs()
   }
 }
+
+/** Returns true if a correct member has activated the epoch. */
+const hasBegunElsewhere = (live: LiveEpoch): boolean =>
+  live.plan.system.oneCorrect.has(live.membersAt("active"))
 
 /** Returns true if a correct member has reported the end of the epoch. */
 const hasEndedElsewhere = ({ plan, ended }: LiveEpoch): boolean => plan.system.oneCorrect.has(ended)

@@ -254,6 +254,7 @@ export class SimHost {
         this.nodes.get(number)?.crash()
         this.nodes.delete(number)
       },
+      discard: (number) => this.suspended.delete(number),
       drop: (number) => this.drop(number),
       quarantine: (number) => this.drop(number),
       report: (what) => record(what, this.node, 0)
