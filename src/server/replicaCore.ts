@@ -349,9 +349,8 @@ export class ReplicaCore {
     this.penalties.recordMessage(from, atMs)
     const isDuplicate = this.filters.get(from)?.isDuplicate(message) === true
     if (isDuplicate && !this.penalties.admitDuplicate(from, atMs)) return
-    // A node that cannot finish the previous epoch starts this one only once it is established.
-    if (!this.hasStarted && message.kind === "epoch" && message.isEstablished === true)
-      this.ports.epoch?.(from, message)
+    // A node that cannot finish the previous epoch starts this one once its peers have begun it.
+    if (!this.hasStarted && message.kind === "epoch") this.ports.epoch?.(from, message)
     const input = { kind: "message", atMs, from, message } as const
     // Flow control does not limit control messages, so queuing them could exhaust memory.
     if (this.budget !== undefined && !isControl(message)) return this.budget.fromMember(from, input)

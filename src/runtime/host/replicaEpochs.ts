@@ -565,7 +565,8 @@ export class ReplicaEpochs implements Reconfigurator {
     this.runtimes.delete(number)
     const { detail = `epoch ${number} has ended on this node`, recovered = false } =
       this.endNotices.get(number) ?? {}
-    runtime.end({ code: "epoch_gone", detail, recovered, ...(next && { nextEpoch: next }) })
+    const nextEpoch = this.core.current ?? next
+    runtime.end({ code: "epoch_gone", detail, recovered, ...(nextEpoch && { nextEpoch }) })
     Effect.runFork(runtime.stopHandlers)
     return runtime
   }
@@ -582,7 +583,7 @@ export class ReplicaEpochs implements Reconfigurator {
       group: group.name,
       self: this.self,
       digest,
-      next: () => this.core.newest?.encodedConfig ?? successor,
+      next: () => this.core.current ?? successor,
       recoveryIndex: this.excludedMembers.recoveryIndex(digest),
       wasMember,
       onMemberReturn: (member, applied) => this.excludedMembers.reportReturn(member, applied)

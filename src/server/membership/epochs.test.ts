@@ -748,6 +748,28 @@ describe("Epochs: a lagging member, which cannot tell which epochs the group has
     expect(endFirst(host)).toEqual(["set aside 1"])
   })
 
+  it("fetches the state from a later epoch if the previous one has lost its quorum", () => {
+    const host = lagging(true)
+    host.waiting.add(2)
+    host.epochs.add(TWO)
+    host.hear(1, "closing", TWO, 3)
+    host.hear(2, "active", undefined, 2)
+    expect(host.tick(LINGER)).toEqual(["open 2"])
+    host.links(1, 1, 2)
+    host.hear(2, "active", undefined, 4)
+    expect(host.tick()).toEqual([])
+    host.up.clear()
+    expect(host.tick()).toEqual(["begin 2 after undefined"])
+  })
+
+  it("is sent to the epoch that has begun, even while that epoch is closing", () => {
+    const host = lagging(true, TWO, THREE)
+    host.hear(2, "closing", THREE, 3)
+    expect(host.epochs.current).toEqual(TWO.encodedConfig)
+    host.hear(2, "over", THREE, 3)
+    expect(host.epochs.current).toEqual(THREE.encodedConfig)
+  })
+
   it("ends a skipped epoch only once the successor has the state", () => {
     const host = lagging(true, TWO, THREE)
     host.epochs.cancel(2)

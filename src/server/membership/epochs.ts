@@ -199,6 +199,16 @@ export class Epochs {
     return this.plans.findLast(({ number }) => this.getState(number) === "active")
   }
 
+  /**
+   * The description of the epoch to which members and clients of ended epochs are sent. It may be
+   * closing, because it can need those very members to finish.
+   */
+  get current(): Uint8Array | undefined {
+    const begun = this.getEarlier(Infinity).findLast((it) => this.durableState(it) !== "announced")
+    if (begun === undefined) return undefined
+    return this.durableState(begun) === "over" ? getNextEpoch(begun) : begun.plan.encodedConfig
+  }
+
   /** Returns a running epoch's durable state on this node, or the state that `member` reported. */
   getState(number: number, member = this.self): EpochState | undefined {
     const live = this.live.get(number)
@@ -512,9 +522,12 @@ export class Epochs {
     if (predecessor !== undefined && this.hasFinalState(predecessor))
       return endpoint.inherit(this.getEndpoint(predecessor)!.core.engine)
     const isNewMember = predecessor === undefined && earlier.every((it) => this.isStranded(it))
+    // The members of the last chosen epoch may be gone. A peer that has begun `live` has the state.
+    const last = earlier.findLast(({ plan }) => this.isTakingOver(plan))
+    const mustFetch = last !== undefined && this.isCutOff(last) && hasBegunElsewhere(live)
     // An epoch with a checkpoint has its own state and needs no earlier WAL. Earlier epochs may
     // still be present, because a crash can interrupt their deletion.
-    if (isNewMember || !this.lacksState(live)) endpoint.inherit(undefined)
+    if (isNewMember || mustFetch || !this.lacksState(live)) endpoint.inherit(undefined)
   }
 
   private hasFinalState(live: LiveEpoch): boolean {
@@ -620,13 +633,14 @@ export class Epochs {
     return this.nowMs() >= openedMs + times * this.limits.epochLingerMs
   }
 
-  /**
-   * Returns true if an announced epoch has had time to connect but still lacks links to a quorum.
-   * This happens when the other members never heard of the epoch.
-   */
+  /** Returns true for an announced epoch of which the other members have probably never heard. */
   private isStranded(live: LiveEpoch): boolean {
-    const isAnnounced = this.durableState(live) === "announced"
-    return this.hasLingered(live) && isAnnounced && !this.hasQuorumLinks(live.plan)
+    return this.durableState(live) === "announced" && this.isCutOff(live)
+  }
+
+  /** Returns true if the epoch has had time to connect, but lacks links to a quorum. */
+  private isCutOff(live: LiveEpoch): boolean {
+    return this.hasLingered(live) && !this.hasQuorumLinks(live.plan)
   }
 
   /** Returns true if this host and its connected peers form every kind of quorum in the epoch. */

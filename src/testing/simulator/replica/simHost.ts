@@ -78,9 +78,9 @@ export class SimHost {
   hasEnded(epoch: number): boolean {
     return this.epochs !== undefined && this.ended.has(epoch)
   }
-  /** The description of the newest epoch that accepts calls on this host. */
-  get newest(): Uint8Array | undefined {
-    return this.epochs?.newest?.encodedConfig
+  /** See {@link Epochs.current}. */
+  get current(): Uint8Array | undefined {
+    return this.epochs?.current
   }
   getEpochState(epoch: number): EpochState | undefined {
     return this.epochs?.getState(epoch)

@@ -492,7 +492,7 @@ class Simulator {
   private rejectEndedEpochs(): void {
     const ended = this.hosts.flatMap((host) =>
       this.epochs.flatMap(({ plan: { number } }) =>
-        host.hasEnded(number) ? [{ number, node: host.node, next: host.newest }] : []
+        host.hasEnded(number) ? [{ number, node: host.node, next: host.current }] : []
       )
     )
     for (const { number, node, next } of ended) {
