@@ -323,6 +323,15 @@ describe("Epochs: abandoning an announced epoch", () => {
     expect(host.tick()).toContain("1 closing")
   })
 
+  it("does not activate a later announcement while it follows the peers' successor", () => {
+    const host = new Host(3, 0, true)
+    for (const plan of [ONE, TWO, THREE]) host.epochs.add(plan)
+    host.links(3, 1, 2, 4)
+    host.hear(1, "closing", TWO, 1, 2)
+    host.stuck = true
+    expect(host.tick()).toEqual(["open 1", "open 2", "open 3", "1 closing"])
+  })
+
   it("replaces the announced epoch with the successor that the stop sign selects", () => {
     const host = new Host(2, 0, true)
     host.waiting.add(2).add(3)

@@ -750,11 +750,11 @@ export class Epochs {
     }
     // If operators abandoned one change and started another, the closing members may be split so
     // that neither successor has enough support. As long as a correct member is closing, this node
-    // moves to the latest epoch that was announced to it.
+    // proposes the latest epoch that was announced to it. Nobody may have activated that epoch, so
+    // it begins only if the stop sign selects it.
     const lastAnnounced = this.plans.findLast((plan) => plan.number > live.plan.number)
     if (!this.ports.inheritsState || lastAnnounced === undefined) return
-    if (live.plan.system.oneCorrect.has(live.membersAt("closing")))
-      this.moveTo(live, lastAnnounced.encodedConfig)
+    if (live.plan.system.oneCorrect.has(live.membersAt("closing"))) this.close(live, lastAnnounced)
   }
 
   /**
@@ -785,11 +785,14 @@ export class Epochs {
   }
 
   private closeBefore(next: EpochPlan): void {
-    for (const live of this.live.values()) {
-      if (live.plan.number >= next.number || this.durableState(live) !== "active") continue
-      if (this.ports.inheritsState && !preservesState(live.plan, next)) continue
-      this.advance(live, { state: "closing", next: next.encodedConfig })
-    }
+    for (const live of this.live.values())
+      if (live.plan.number < next.number) this.close(live, next)
+  }
+
+  private close(live: LiveEpoch, next: EpochPlan): void {
+    if (this.durableState(live) !== "active") return
+    if (this.ports.inheritsState && !preservesState(live.plan, next)) return
+    this.advance(live, { state: "closing", next: next.encodedConfig })
   }
 
   /**
