@@ -53,6 +53,12 @@ describe("a view of a cluster", () => {
     expect([view.active?.number, view.hasQuorum]).toEqual([1, false])
   })
 
+  it("has no active epoch if only a lagging member is in an earlier one", async () => {
+    const closing: Epochs = new Map([[2, { state: "closing", group: makeGroup(2, 4) }]])
+    const call: CallNode = async (at) => toStatus(at, at === "n1:1" ? activeIn(group) : closing)
+    expect((await query(call, group)).view.active).toBeUndefined()
+  })
+
   it("ignores what only f members of a Byzantine group report", async () => {
     const real = makeGroup(1, 4, "byzantine")
     const forged = activeIn({ ...makeGroup(9, 1), f: 0 })

@@ -24,7 +24,7 @@ export interface ClusterView {
   readonly cluster: string
   readonly statuses: ReadonlyArray<NodeStatus>
   readonly epochs: ReadonlyArray<EpochView>
-  /** The newest epoch that accepts calls. */
+  /** The newest epoch that has begun, unless it is being replaced. */
   readonly active: EpochView | undefined
   /** Whether a quorum of `active` has responded. */
   readonly hasQuorum: boolean
@@ -106,7 +106,9 @@ export class Peers {
     const statuses = all.filter((it) => it.cluster === cluster && it.epochs.length > 0)
     const untrusted = countUntrusted(faults, Math.max(size, all.length))
     const epochs = mergeEpochs(statuses, (reporters) => reporters.length > untrusted)
-    const active = epochs.findLast(({ state }) => state === "active")
+    // A lagging member reports an earlier epoch as active long after the others have ended it.
+    const begun = epochs.findLast(({ state }) => state !== "announced" && state !== "canceled")
+    const active = begun?.state === "active" ? begun : undefined
     const hasQuorum = active !== undefined && isQuorum(active.group, statuses)
     return { cluster, statuses, epochs, active, hasQuorum }
   }
