@@ -254,6 +254,10 @@ const OPERATION_MIX: ReadonlyArray<OperationName> = [
   "outage"
 ]
 
+/** Some runs end with several changes in a row, which leave a member two or more epochs behind. */
+const CHURN_PER_MILLE = 150
+const CHURN_CHANGES = 4
+
 export interface PlannedFault {
   readonly name: TransientName | OperationName
   /** The pause after the start of the previous fault. */
@@ -282,11 +286,18 @@ export const planFaults = (random: Prng, options: PlanOptions): ReadonlyArray<Pl
   // The steps keep their order, at random positions among the other faults.
   const positions = steps.map(() => random.below(names.length + 1)).sort((a, b) => a - b)
   for (const [i, step] of steps.entries()) names.splice(positions[i]! + i, 0, step)
-  return names.map((name) => ({
+  const schedule = (name: PlannedFault["name"]): PlannedFault => ({
     name,
     delayMs: random.below(random.pick([20, 500, 2_000])),
     seed: random.below(2 ** 32)
-  }))
+  })
+  const plan = names.map(schedule)
+  if (!hasFaults || !random.chance(CHURN_PER_MILLE)) return plan
+  for (let i = 0; i < CHURN_CHANGES; i++) {
+    plan.push(schedule(random.pick(["partition", "partition", "crashAtWrite", "blackout"])))
+    plan.push(schedule(random.pick(["resize", "resize", "diskLoss"])))
+  }
+  return plan
 }
 
 /** Resolves when every fault has healed and every operation has completed. */
