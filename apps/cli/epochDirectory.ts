@@ -135,15 +135,11 @@ export const writeEpoch = <A extends ReadonlyArray<AppliedIndex> | undefined>(
       bytes = 0
       log.flush()
     }
+    // Activation comes first, because a log without a snapshot executes only in an active epoch.
+    append({ entries: [{ kind: "epoch", state: "active", next: NO_BYTES }] })
     const copied = copy(append)
     store.recordRecovery(Math.max(0, ...(copied ?? []).map(({ index }) => index)))
-    // Activation comes first, because a log without a snapshot executes only in an active epoch.
-    append({
-      entries: [
-        { kind: "epoch", state: "active", next: NO_BYTES },
-        { kind: "recovered", name: recoveryName }
-      ]
-    })
+    append({ entries: [{ kind: "recovered", name: recoveryName }] })
     log.flush()
     store.add(plan)
     return copied

@@ -67,6 +67,7 @@ export const buildRecoveryWal = (
         parts.push(entry.body)
         return [entry]
       }
+      if (entry.kind === "recovered") return [entry]
       if (entry.kind !== "installed") return apply(entry, number)
       // A snapshot that was taken after the stop sign replaces the stop sign's own record, so only
       // the snapshot can show that the epoch has ended.
