@@ -768,7 +768,30 @@ describe("Epochs: a lagging member, which cannot tell which epochs the group has
     host.hear(2, "active", undefined, 4)
     expect(host.tick()).toEqual([])
     host.up.clear()
+    host.lacking.add(2)
     expect(host.tick()).toEqual(["begin 2 after undefined"])
+    // If the node finishes the previous epoch after all, it uses its own copy.
+    host.hear(1, "over", TWO, 3)
+    host.epochs.tick()
+    host.waiting.add(2)
+    expect(host.tick()).toEqual(["cancel 2", "open 2", "begin 2 after 1"])
+  })
+
+  it("fetches the state although an abandoned announcement has a quorum", () => {
+    const host = new Host(3, 1, true)
+    host.waiting.add(3)
+    for (const plan of [TWO, THREE]) host.epochs.add(plan)
+    host.links(2, 4, 5)
+    host.hear(3, "active", undefined, 1, 2)
+    expect(host.tick()).toContain("begin 3 after undefined")
+  })
+
+  it("does not end the running epoch in favor of one that only this node has activated", () => {
+    const host = new Host(2)
+    for (const plan of [ONE, TWO, FOUR]) host.epochs.announce(plan)
+    host.epochs.activate(4)
+    for (const peer of [3, 4]) host.epochs.handleEnded(1, peer, TWO.encodedConfig)
+    expect([1, 2, 3, 4].flatMap(() => host.tick(LINGER))).not.toContain("drop 2")
   })
 
   it("is sent to the epoch that has begun, even while that epoch is closing", () => {
@@ -954,6 +977,17 @@ describe("Epochs: conflicting announcements with the same number", () => {
     host.hear(1, "over", TWO, 2)
     expect(host.tick()).toEqual(["cancel 2", "open 2", "begin 2 after 1"])
     expect(host.epochs.plans).toEqual([ONE, TWO])
+  })
+
+  it.each([true, false])("never activates the rival of the peers' epoch (state: %s)", (state) => {
+    const host = new Host(2, 0, state)
+    for (const plan of [ONE, RIVAL]) host.epochs.announce(plan)
+    host.links(2, 3, 4)
+    host.hear(1, "closing", TWO, 3, 4)
+    host.tick()
+    expect([host.epochs.plans[1], host.epochs.getState(2)]).toEqual(
+      state ? [RIVAL, "announced"] : [TWO, "active"]
+    )
   })
 
   it("resolves to the epoch that correct members run, if this node missed the change", () => {

@@ -105,6 +105,8 @@ class LiveEpoch {
   encoded = false
   /** Whether the previous epoch's state has been offered to this epoch's new members. */
   offered = false
+  /** Whether the replica has started from this node's own copy of the previous epoch's state. */
+  hasInherited = false
   /** The latest status of each member, including this node, by rank. */
   readonly statuses: Array<EpochStatus | undefined>
   /** The members that have reported ending the epoch. */
@@ -325,7 +327,7 @@ export class Epochs {
    * same number at the same time. The chosen epoch replaces such a rival, unless the rival has
    * already begun here.
    */
-  private adopt(plan: EpochPlan | undefined): void {
+  adopt(plan: EpochPlan | undefined): void {
     if (plan === undefined || plan.number <= this.lastEnded) return
     const { number, encodedConfig } = plan
     if (this.live.get(number)?.requested !== undefined) return
@@ -415,9 +417,9 @@ export class Epochs {
   /** Advances every epoch whose conditions are met. Call this every `tickMs`. */
   tick(): void {
     for (const live of [...this.live.values()]) {
-      if (!this.live.has(live.plan.number)) continue
+      if (this.ports.inheritsState && this.live.get(live.plan.number) === live) this.tryBegin(live)
+      if (this.live.get(live.plan.number) !== live) continue
       const state = this.durableState(live)
-      if (this.getEndpoint(live)?.awaitsState === true) this.tryBegin(live)
       if (this.ports.inheritsState && (state === "active" || state === "closing"))
         this.followStopSign(live)
       if (this.hasUnknownSuccessor(live)) for (const plan of this.suspended.values()) this.add(plan)
@@ -516,18 +518,33 @@ export class Epochs {
 
   /** Starts an epoch from its predecessor's final state, or without it if that is not needed. */
   private tryBegin(live: LiveEpoch): void {
+    const endpoint = this.getEndpoint(live)
+    if (endpoint === undefined || live.hasInherited) return
     const earlier = this.getEarlier(live.plan.number)
     const predecessor = earlier.find((it) => this.isFollowedBy(it, live.plan))
-    const endpoint = this.getEndpoint(live)!
-    if (predecessor !== undefined && this.hasFinalState(predecessor))
-      return endpoint.inherit(this.getEndpoint(predecessor)!.core.engine)
+    if (predecessor !== undefined && this.hasFinalState(predecessor)) {
+      if (endpoint.awaitsState) {
+        live.hasInherited = true
+        endpoint.inherit(this.getEndpoint(predecessor)!.core.engine)
+      } else if (live.requested === undefined && this.lacksState(live)) {
+        // The peers that offered the state may have failed, and only a new replica can inherit.
+        this.suspend(live.plan)
+        this.add(live.plan)
+      }
+      return
+    }
+    if (!endpoint.awaitsState) return
     const isNewMember = predecessor === undefined && earlier.every((it) => this.isStranded(it))
-    // The members of the last chosen epoch may be gone. A peer that has begun `live` has the state.
-    const last = earlier.findLast(({ plan }) => this.isTakingOver(plan))
-    const mustFetch = last !== undefined && this.isCutOff(last) && hasBegunElsewhere(live)
     // An epoch with a checkpoint has its own state and needs no earlier WAL. Earlier epochs may
     // still be present, because a crash can interrupt their deletion.
-    if (isNewMember || mustFetch || !this.lacksState(live)) endpoint.inherit(undefined)
+    if (isNewMember || this.mustFetch(live) || !this.lacksState(live)) endpoint.inherit(undefined)
+  }
+
+  /** Returns true if a correct peer has the state, and this node cannot finish the last epoch. */
+  private mustFetch(live: LiveEpoch): boolean {
+    if (this.durableState(live) !== "announced" || !hasBegunElsewhere(live)) return false
+    const last = this.getEarlier(live.plan.number).findLast(({ plan }) => this.isTakingOver(plan))
+    return last === undefined || this.isCutOff(last) || this.getEndpoint(last)?.isStalled === true
   }
 
   private hasFinalState(live: LiveEpoch): boolean {
@@ -663,8 +680,8 @@ export class Epochs {
   private reviewCanceled(plan: EpochPlan): void {
     const { number } = plan
     const states = this.getEarlier(number).map((it) => this.durableState(it))
-    if (states.includes("active") || states.includes("closing")) return
-    if (number <= this.lastEnded || this.isPassed(number)) {
+    if (number <= this.lastEnded || states.includes("active") || states.includes("closing")) return
+    if (this.isPassed(number)) {
       this.suspended.delete(number)
       if (states.length === 0) this.lastEnded = Math.max(this.lastEnded, number)
       this.ports.drop(number)
@@ -741,11 +758,7 @@ export class Epochs {
   private follow(live: LiveEpoch): void {
     for (const status of live.statuses) {
       if (status === undefined || !hasReached(status.state, "closing")) continue
-      const naming = findMatchingRanks(live.successors, status.next)
-      if (
-        !live.plan.system.oneCorrect.has(naming.unionWith(live.membersAt("closing", status.next)))
-      )
-        continue
+      if (!live.plan.system.oneCorrect.has(findSupporters(live, status.next))) continue
       if (this.moveTo(live, status.next)) return
     }
     // If operators abandoned one change and started another, the closing members may be split so
@@ -777,8 +790,11 @@ export class Epochs {
     const last = this.ports.parsePlan(getNextEpoch(live)) ?? live.plan
     const next = this.ports.parsePlan(description)
     if (next === undefined || next.number <= last.number) return false
-    this.add(next)
-    this.activate(next.number)
+    // A stop sign may still select a rival with the same number, which must not be activated.
+    if (this.ports.inheritsState) this.add(next)
+    else this.adopt(next)
+    if (this.plans.some((it) => bytesEqual(it.encodedConfig, description)))
+      this.activate(next.number)
     // Closing a lost epoch would propose a stop sign, which claims that `next` inherits its state.
     if (this.ports.inheritsState && !this.isLost(live)) this.closeBefore(next)
     return true
@@ -893,17 +909,29 @@ export class Epochs {
     const next = (named ?? this.plans.find((plan) => plan.number > number))?.encodedConfig
     this.live.delete(number)
     this.lastEnded = Math.max(this.lastEnded, number)
-    // Until the stop sign has been applied, the successor is only this node's proposal.
-    if (!this.ports.inheritsState || this.durableState(live) === "over")
-      this.lastBegun = Math.max(this.lastBegun, named?.number ?? 0)
+    if (named !== undefined && this.isSuccessorConfirmed(live))
+      this.lastBegun = Math.max(this.lastBegun, named.number)
     if (shouldQuarantine) this.ports.quarantine(number, next)
     else this.ports.drop(number)
     this.forgetUnreachable()
   }
 
-  /** Forgets the foreign epochs that cannot follow any epoch that runs here. */
+  /** Returns false if the successor of `live` may be no more than this node's own proposal. */
+  private isSuccessorConfirmed(live: LiveEpoch): boolean {
+    if (this.ports.inheritsState) return this.durableState(live) === "over"
+    const self = live.plan.system.rank(this.self)
+    return findSupporters(live, getNextEpoch(live))
+      .ranks()
+      .some((rank) => rank !== self)
+  }
+
+  /** Forgets the foreign and canceled epochs that cannot follow any epoch that runs here. */
   private forgetUnreachable(): void {
     for (const known of this.foreign.keys()) if (!this.canFollow(known)) this.foreign.delete(known)
+    for (const known of [...this.suspended.keys()].filter((it) => it <= this.lastEnded)) {
+      this.suspended.delete(known)
+      this.ports.drop(known)
+    }
   }
 
   /**
@@ -953,6 +981,10 @@ export class Epochs {
     return this.ports.clock.nowMs()
   }
 }
+
+/** Returns the members that have closed or ended the epoch in favor of the successor `next`. */
+const findSupporters = (live: LiveEpoch, next: Uint8Array): RankSet =>
+  findMatchingRanks(live.successors, next).unionWith(live.membersAt("closing", next))
 
 /** Returns true if a correct member has activated the epoch. */
 const hasBegunElsewhere = (live: LiveEpoch): boolean =>

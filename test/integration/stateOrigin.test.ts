@@ -1,0 +1,72 @@
+/** An epoch after the first continues the history of its predecessor or of a recovered log. */
+import { readFileSync } from "node:fs"
+import { Effect, Layer } from "effect"
+import type { GroupConfig, StateMachine } from "quorate"
+import { paxos } from "quorate/consensus"
+import { makePaxosClient, Paxos } from "quorate/consensus/client"
+import { NodeGroup } from "quorate/platform-node"
+import { assert, it } from "vitest"
+import { AmountSchema, SumSchema } from "../../gen/pbft/v1/normal_pb.ts"
+import type { ReplicaEpochs } from "../../src/runtime/host/replicaEpochs.ts"
+import { runRecover } from "../support/cli.ts"
+import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
+import { SocketGroup } from "../support/sockets/socketGroup.ts"
+
+/** A recovery multiplies the sum, which shows where it falls among the commands. */
+const counter: StateMachine.StateMachine<{ sum: number }, typeof AmountSchema, typeof SumSchema> = {
+  operation: AmountSchema,
+  result: SumSchema,
+  initial: () => ({ sum: 0 }),
+  apply: (state, { amount }) => ({ sum: (state.sum += amount) }),
+  onRecovered: (state) => {
+    state.sum *= 10
+  }
+}
+
+const add = async (group: GroupConfig, amount: number): Promise<number> => {
+  const layer = Layer.provide(Paxos.layer, NodeGroup.layer(group))
+  const call = makePaxosClient(counter).submit({ amount }, LONG_TIMEOUT)
+  return (await Effect.runPromise(Effect.provide(call, layer))).sum
+}
+
+it("members that start an epoch without the state do not begin a second history", async () => {
+  const group = await SocketGroup.make({ size: 3, durable: true })
+  const nodes = await Promise.all(group.ids.map((id) => group.deploy(id, paxos(counter))))
+  await add(group.config, 5)
+  const next = { ...group.config, epoch: 2 }
+  const endpoints = []
+  for (const node of nodes) {
+    await Effect.runPromise(node.announce(next))
+    endpoints.push((node as ReplicaEpochs).runtimes.get(2)!.node)
+  }
+  for (const endpoint of endpoints) endpoint.inherit(undefined)
+  for (const { core } of endpoints) await eventually(() => core.hasStarted)
+  for (const node of nodes) await Effect.runPromise(node.activate(2))
+  await eventually(() => nodes.every((node) => node.epochs().at(-1)!.state === "active"))
+  assert.strictEqual(await add(next, 1), 6)
+})
+
+it.each([false, true])("a second recovery preserves the first (new epoch: %s)", async (moves) => {
+  const group = await SocketGroup.make({ size: 1, f: 0, durable: true })
+  const recover = async (dataDir: string, file: string) => {
+    await group.stop(1)
+    const out = `${dataDir}-recovered`
+    runRecover(["--data-dir", dataDir, "--out", out, "--group", file, "--id", "1"])
+    const groupFile: GroupConfig = JSON.parse(readFileSync(`${out}.json`, "utf8"))
+    const node = await group.deploy(1, paxos(counter), { groupFile, dataDir: out })
+    return { node, out, groupFile }
+  }
+  await group.deploy(1, paxos(counter))
+  // The second command carries the decision for the first into the log.
+  for (const amount of [3, 0]) await add(group.config, amount)
+  const { node, out, groupFile } = await recover(group.dataDir(1), group.groupFile)
+  assert.strictEqual(await add(groupFile, 2), 32)
+  assert.strictEqual(node.epochs()[0]!.state, "canceled", "joining nodes avoid the old IDs")
+  if (moves) {
+    await Effect.runPromise(node.announce({ ...groupFile, epoch: 3 }))
+    await Effect.runPromise(node.activate(3))
+    await eventually(() => node.epochs().at(-1)!.state === "active")
+  }
+  await add(groupFile, 0)
+  assert.strictEqual(await add((await recover(out, `${out}.json`)).groupFile, 0), 320)
+})
