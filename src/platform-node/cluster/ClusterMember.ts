@@ -120,7 +120,7 @@ export class ClusterMember {
   /** Absent if the group is not durable. */
   private readonly data: Disk | undefined
   private readonly stopping = new AbortController()
-  private reconfigurator: Reconfigurator | undefined
+  reconfigurator: Reconfigurator | undefined
   private host: HostServices | undefined
 
   constructor(settings: ClusterSettings, identity: MemberIdentity, data?: Disk) {

@@ -7,7 +7,7 @@
 import { setTimeout as sleep } from "node:timers/promises"
 import type { NodeStatus } from "../../../gen/quorate/v1/cluster_pb.ts"
 import type { GroupConfig } from "../../runtime/group/Group.ts"
-import type { EpochInfo } from "../../runtime/host/Reconfigurator.ts"
+import type { EpochInfo, Reconfigurator } from "../../runtime/host/Reconfigurator.ts"
 import { getOwnNode, type MemberIdentity } from "./identity.ts"
 import { type ClusterView, getQuorumSize, isStatusOf, listAddresses, type Peers } from "./peers.ts"
 import { describeRival, findRival, RivalError } from "./rivals.ts"
@@ -36,6 +36,7 @@ interface MonitoredMember {
   /** The newest epoch that has taken effect at this node, or else the epoch that it is joining. */
   readonly epoch: Pick<EpochInfo, "group" | "connected" | "seen">
   readonly isStarting: boolean
+  readonly reconfigurator: Reconfigurator | undefined
 }
 
 /** @throws as {@link checkPeers} does, or the signal's reason */
@@ -51,8 +52,9 @@ export const checkPeers = async (member: MonitoredMember): Promise<boolean> => {
   const { settings, identity, peers, epoch, isStarting } = member
   const { group, connected } = epoch
   const linked = group.nodes.filter(({ id }) => id === identity.id || connected.includes(id))
+  const isCutOff = linked.length < getQuorumSize(group)
   const addresses = listAddresses([...group.nodes, ...settings.template.nodes]).filter(
-    (address) => isStarting || !listAddresses(linked).includes(address)
+    (address) => isStarting || isCutOff || !listAddresses(linked).includes(address)
   )
   const statuses = await peers.survey(addresses)
   const view = peers.view(identity.cluster, statuses)
@@ -61,6 +63,7 @@ export const checkPeers = async (member: MonitoredMember): Promise<boolean> => {
     if (rival !== undefined) throw new RivalError(describeRival(settings.dataDir, identity, rival))
     checkRemoval(identity, group, view)
   }
+  if (isCutOff) followPeers(member, statuses)
   for (const status of statuses) examine(member, status)
   const empty = group.nodes.filter((node) =>
     statuses.some((it) => it.address === node.address && it.founder && it.key !== node.key)
@@ -75,6 +78,23 @@ export const checkPeers = async (member: MonitoredMember): Promise<boolean> => {
   const { active } = view
   const isLater = active !== undefined && active.number > (group.epoch ?? 1)
   return isLater && active.group.nodes.every(({ key }) => key !== getOwnNode(identity).key)
+}
+
+/**
+ * Tells the node of the changes that it has missed. Its peers cannot do so in its own epoch if that
+ * has lost its quorum, and they may need this node for the quorum of the next one.
+ */
+const followPeers = (member: MonitoredMember, statuses: ReadonlyArray<NodeStatus>): void => {
+  const { identity, peers, epoch, reconfigurator } = member
+  const [own, current] = [getOwnNode(identity).key, epoch.group.epoch ?? 1]
+  const others = statuses.filter(({ key }) => key !== own)
+  const known = peers.view(identity.cluster, others).epochs.filter((it) => it.state !== "canceled")
+  const hasMovedOn = known.some(({ number, state }) =>
+    number === current ? state === "over" : number > current && state !== "announced"
+  )
+  for (const { number, group } of hasMovedOn ? known : [])
+    if (number > current && group.nodes.some(({ key }) => key === own))
+      reconfigurator?.follow(group)
 }
 
 const examine = ({ settings, identity, peers, epoch }: MonitoredMember, status: NodeStatus) => {

@@ -49,6 +49,12 @@ export interface Reconfigurator {
    */
   readonly cancel: (epoch: number) => Effect.Effect<void, ReplicaError>
   /**
+   * Tells this node of an epoch that the other members have moved to without it. Unlike
+   * {@link announce}, it cancels nothing, and it resumes an epoch that was canceled here. The node
+   * activates the epoch once its members have. An invalid or ended epoch is ignored.
+   */
+  readonly follow: (config: GroupConfig) => void
+  /**
    * Returns clients for the node's own services in its newest epoch, which are the same clients
    * that its handlers use. They reuse the node's connections to its peers, and call the node itself
    * in process. Returns `undefined` if the node is not accepting calls.

@@ -178,6 +178,12 @@ export class ReplicaEpochs implements Reconfigurator {
       )
     })
 
+  readonly follow = (config: GroupConfig): void => {
+    const group = parseGroup(config, "a missed epoch")
+    if (group instanceof GroupConfigError) return
+    this.core.adopt(this.resolvePlan(toEpochPlan(this.view(group)).encodedConfig))
+  }
+
   get fixedReason(): string | undefined {
     if (!this.group.durable) return NOT_DURABLE
     return validateReconfigurable(this.parts.protocols.map(({ spec }) => spec))?.reason

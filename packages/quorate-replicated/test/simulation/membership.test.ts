@@ -1,4 +1,5 @@
 /** Scripted membership changes of `quorate-replicated`, run on the deterministic simulator. */
+import { removeMembers } from "quorate/internal"
 import { assert, describe, it } from "vitest"
 import type { NodeStatus } from "../../../../gen/quorate/v1/cluster_pb.ts"
 import { JOIN_JITTER_MS_MAX } from "../../../../src/platform-node/cluster/changes.ts"
@@ -100,6 +101,29 @@ describe("an old epoch", () => {
         replica.cutPower()()
         await cluster.ready()
       }
+    }, LINGER_MS.long)
+  })
+
+  it("is left by a member that missed the change, although it has lost its quorum", async () => {
+    await simulate(async (cluster) => {
+      await growToFive(cluster)
+      await cluster.waitUntilSettled()
+      const removed = cluster.members.slice(3)
+      cluster.members = cluster.members.slice(0, 3)
+      const [first, second, late] = cluster.members
+      const startLate = late!.cutPower()
+      for (const replica of removed) replica.mayFail = true
+      const call = cluster.network.caller({ process: cluster.scheduler.driver, address: "admin" })
+      const target = { call, addresses: [first!.address, second!.address] }
+      const leaving = removed.map(({ address }) => address)
+      await removeMembers(target, leaving, { timeoutMs: 60_000 })
+      for (const replica of removed) cluster.park(replica, replica.cutPower())
+      const startSecond = second!.cutPower()
+      first!.kill()()
+      startLate()
+      await cluster.ready([first!, late!])
+      startSecond()
+      await cluster.ready()
     }, LINGER_MS.long)
   })
 })
