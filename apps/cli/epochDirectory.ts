@@ -135,11 +135,14 @@ export const writeEpoch = <A extends ReadonlyArray<AppliedIndex> | undefined>(
       bytes = 0
       log.flush()
     }
-    // Activation comes first, because a log without a snapshot executes only in an active epoch.
-    append({ entries: [{ kind: "epoch", state: "active", next: NO_BYTES }] })
     const copied = copy(append)
     store.recordRecovery(Math.max(0, ...(copied ?? []).map(({ index }) => index)))
-    append({ entries: [{ kind: "recovered", name: recoveryName }] })
+    append({
+      entries: [
+        { kind: "recovered", name: recoveryName },
+        { kind: "epoch", state: "active", next: NO_BYTES }
+      ]
+    })
     log.flush()
     store.add(plan)
     return copied

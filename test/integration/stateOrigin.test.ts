@@ -8,6 +8,7 @@ import { NodeGroup } from "quorate/platform-node"
 import { assert, it } from "vitest"
 import { AmountSchema, SumSchema } from "../../gen/pbft/v1/normal_pb.ts"
 import type { ReplicaEpochs } from "../../src/runtime/host/replicaEpochs.ts"
+import type { Engine } from "../../src/server/engine/engine.ts"
 import { runRecover } from "../support/cli.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
@@ -18,6 +19,7 @@ const counter: StateMachine.StateMachine<{ sum: number }, typeof AmountSchema, t
   result: SumSchema,
   initial: () => ({ sum: 0 }),
   apply: (state, { amount }) => ({ sum: (state.sum += amount) }),
+  read: ({ sum }) => ({ sum }),
   onRecovered: (state) => {
     state.sum *= 10
   }
@@ -40,7 +42,11 @@ it("members that start an epoch without the state do not begin a second history"
     endpoints.push((node as ReplicaEpochs).runtimes.get(2)!.node)
   }
   for (const endpoint of endpoints) endpoint.inherit(undefined)
-  for (const { core } of endpoints) await eventually(() => core.hasStarted)
+  // The new leader fills the first slot.
+  for (const { core } of endpoints) {
+    const [machine] = (core.engine as Engine).state.machines.values()
+    await eventually(() => machine!.isDecided(1))
+  }
   for (const node of nodes) await Effect.runPromise(node.activate(2))
   await eventually(() => nodes.every((node) => node.epochs().at(-1)!.state === "active"))
   assert.strictEqual(await add(next, 1), 6)

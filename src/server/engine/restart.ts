@@ -133,7 +133,11 @@ const replayEntry = (state: EngineState, entry: WalEntry): void => {
       return execute(state, machine)
     }
     case "recovered":
-      for (const machine of state.machines.values()) machine.recover(entry.name)
+      for (const machine of state.machines.values()) {
+        machine.isRecovered = true
+        execute(state, machine)
+        machine.recover(entry.name)
+      }
       return
     case "delivered":
       return deliver(state, entry)

@@ -142,6 +142,8 @@ export class StateMachineRunner {
   private readonly proposed = new Map<number, Batch>()
   /** Whether the warning that the state is nearly full has been issued and still applies. */
   isNearlyFull = false
+  /** Whether `quorate recover` has written the log, which then holds the history from its start. */
+  isRecovered = false
   private cachedSnapshot: Snapshot | undefined
   /** The snapshot that is being encoded incrementally for lagging members. */
   private preparing: { readonly snapshot: Snapshot; askedMs: number; isGiven: boolean } | undefined
@@ -192,11 +194,14 @@ export class StateMachineRunner {
   }
 
   /**
-   * Whether the previous epoch's final state is still missing. That state includes the stop sign,
-   * so its index is never 0. A node does not activate the epoch without it.
+   * Whether the previous epoch's final state may still arrive. That state includes the stop sign,
+   * so its index is never 0. A node needs it to activate the epoch, but inherits it again after
+   * each replay, until the epoch has a checkpoint.
    */
   get waitsForState(): boolean {
-    return this.lane.applied === 0 && this.node.epoch.state === "announced"
+    if (this.lane.applied > 0 || this.isRecovered) return false
+    const { epoch, booted } = this.node
+    return epoch.number > 1 && (epoch.state === "announced" || !booted)
   }
 
   /** Whether the stop sign, the epoch's last call, has been applied. Nothing runs after it. */

@@ -46,9 +46,16 @@ const makeUndecided = (name: string, observe: (call: any) => void = () => {}): P
   )
 
 /** Starts one of three nodes from a log in which the first protocol has decided the stop sign. */
-const startStopped = (...protocols: Array<ProtocolSpec>) => startDecided(1, protocols)
+const startStopped = (...protocols: Array<ProtocolSpec>) => {
+  const engine = replayDecided(1, protocols)
+  /** Runs a turn with one input, and returns its outputs. */
+  const run = (input: SteppedInput) =>
+    [input, { kind: "turnEnd" }].flatMap((it) => engine.step({ ...it, atMs: 2_000 } as Input))
+  run({ kind: "started", expiryWatermarkMs: 0 })
+  return { engine, run }
+}
 
-const startDecided = (epoch: number, protocols: Array<ProtocolSpec>) => {
+const replayDecided = (epoch: number, protocols: Array<ProtocolSpec>): Engine => {
   const system = makeQuorumSystem([1, 2, 3], "crash")
   const engine = new Engine({
     self: 1,
@@ -69,11 +76,7 @@ const startDecided = (epoch: number, protocols: Array<ProtocolSpec>) => {
     items
   } as const
   engine.step({ kind: "replay", record: { entries: [decided] } })
-  /** Runs a turn with one input, and returns its outputs. */
-  const run = (input: SteppedInput) =>
-    [input, { kind: "turnEnd" }].flatMap((it) => engine.step({ ...it, atMs: 2_000 } as Input))
-  run({ kind: "started", expiryWatermarkMs: 0 })
-  return { engine, run }
+  return engine
 }
 
 describe("a stop sign", () => {
@@ -117,7 +120,12 @@ describe("a stop sign", () => {
 })
 
 it("a later epoch applies nothing to the initial state, even if its members decide index 1", () => {
-  expect(startDecided(2, [makeUndecided("a")]).engine.lacksState).toBe(true)
+  const [running, restarted] = [1, 2].map(() => replayDecided(2, [makeUndecided("a")]))
+  running!.step({ kind: "started", atMs: 2_000, expiryWatermarkMs: 0 } as Input)
+  // An active node inherits the state again, but only after it has replayed its log.
+  const active = { kind: "epoch", state: "active", next: NO_BYTES } as const
+  restarted!.step({ kind: "replay", record: { entries: [active] } })
+  expect([running!.lacksState, restarted!.lacksState]).toEqual([true, true])
 })
 
 it("Engine.getHandoffSnapshots returns a snapshot of every reconfigurable state machine", () => {
