@@ -93,8 +93,8 @@ export interface Disk {
    * already in use, it appends `.later` to the name. It throws the same errors as `read`.
    */
   readonly moveInto?: (folder: string, names: ReadonlyArray<string>) => void
-  /** Releases the directory and its open files. */
-  readonly close: () => void
+  /** Releases the directory and its open files, once any write in flight has completed. */
+  readonly close: (onReleased?: () => void) => void
 }
 
 /** The cryptographic primitives for encrypted links. All functions are synchronous. */

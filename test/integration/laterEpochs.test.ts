@@ -107,6 +107,22 @@ it("a node's own clients use the newest epoch after it has reopened a canceled e
   assert.isFalse(clients[0] === clients[1])
 })
 
+it("a node reopens a canceled epoch only after that epoch's last write", async () => {
+  const { group, reconfigurator } = await start({})
+  const next = { ...group, epoch: 2 }
+  await Effect.runPromise(reconfigurator.announce(next))
+  const { runtimes } = reconfigurator as ReplicaEpochs
+  const runtime = runtimes.get(2)!
+  const end = runtime.end.bind(runtime)
+  const released = Promise.withResolvers<(() => void) | undefined>()
+  runtime.end = (goodbye, onReleased) => end(goodbye, () => released.resolve(onReleased))
+  await Effect.runPromise(reconfigurator.cancel(2))
+  reconfigurator.follow(next)
+  assert.isFalse(runtimes.has(2))
+  ;(await released.promise)!()
+  assert.isTrue(runtimes.has(2))
+})
+
 it("a node's own clients ignore a later epoch that has started without the state", async () => {
   const { group, reconfigurator } = await start({})
   await eventually(() => assert.isDefined(reconfigurator.clients()))

@@ -283,14 +283,17 @@ export class EpochRuntime {
     this.anonymousClient.close()
   }
 
-  /** Closes the node's channels with the given reason. The node sends nothing afterward. */
-  end(goodbye?: Goodbye): void {
+  /**
+   * Closes the node's channels with the given reason. The node sends nothing afterward.
+   * @param onReleased called when the store of an epoch after the first can be opened again
+   */
+  end(goodbye?: Goodbye, onReleased?: () => void): void {
     this.stopAccepting()
     this.binding.stop(goodbye)
     this.unregister?.()
     this.unobserve()
     this.stopScrubbing()
-    if (this.disk !== this.options.deps.member.disk) this.disk?.close()
+    if (this.disk !== this.options.deps.member.disk) this.disk?.close(onReleased)
   }
 
   /** Interrupts the handlers' Effects and waits for them to finish. */

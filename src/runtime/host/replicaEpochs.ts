@@ -62,6 +62,8 @@ export class ReplicaEpochs implements Reconfigurator {
   private starting = true
   /** Epochs that `openAll` has yet to open. */
   private readonly unopened: Array<GroupPlan> = []
+  /** The suspended epochs that still have a write in flight, and so cannot be opened yet. */
+  private readonly releasing = new Set<number>()
   private stopTicks: () => void = () => {}
   private readonly view = (group: Group["Service"]) => withMemberView(group, this.parts.member)
   /** For each ended epoch, oldest first, a function that stops rejecting its channels. */
@@ -127,6 +129,7 @@ export class ReplicaEpochs implements Reconfigurator {
   /** Stops all epochs, and closes their channels with the given reason. */
   stop(goodbye?: Goodbye): void {
     this.stopTicks()
+    this.releasing.clear()
     for (const cleanup of this.endedEpochCleanups.splice(0)) cleanup()
     for (const run of this.runtimes.values()) run.end(goodbye)
   }
@@ -347,6 +350,7 @@ export class ReplicaEpochs implements Reconfigurator {
 
   private open(plan: GroupPlan): void {
     if (this.starting) return void this.unopened.push(plan)
+    if (this.releasing.has(plan.number)) return
     try {
       this.store?.discardConflicting(plan, (failure) => failure && this.report(failure))
       runToEnd(this.startRuntime(plan))
@@ -429,9 +433,14 @@ export class ReplicaEpochs implements Reconfigurator {
       return this.halt(getErrorMessage(thrown))
     }
     this.runtimes.delete(number)
-    runtime?.end({ code: "not_ready", detail: `epoch ${number} was canceled on this node` })
-    if (runtime !== undefined) Effect.runFork(runtime.stopHandlers)
     this.warn(`membership change canceled: epoch ${number}`, "epoch_progress")
+    if (runtime === undefined) return
+    this.releasing.add(number)
+    runtime.end({ code: "not_ready", detail: `epoch ${number} was canceled on this node` }, () => {
+      const isResumed = this.releasing.delete(number) && this.core.numbers.includes(number)
+      if (isResumed) this.open(this.core.plans.find((it) => it.number === number) as GroupPlan)
+    })
+    Effect.runFork(runtime.stopHandlers)
   }
 
   private discard(number: number): void {

@@ -290,8 +290,8 @@ export class Epochs {
     this.ports.suspend(plan)
     if (this.suspended.size <= this.limits.epochsMax) return
     const [oldest] = this.suspended.keys()
-    // Deleting is safe because a canceled epoch never voted. If the other members did proceed with
-    // it, this node has to join the epoch after it.
+    // If the other members did proceed with it, they reject this node's new WAL, as they would a
+    // replaced disk. The node then has to join the epoch after it.
     this.suspended.delete(oldest!)
     this.ports.discard(oldest!)
   }

@@ -86,7 +86,9 @@ export class MemoryDisk implements Disk {
     this.later(() => done(undefined))
   }
 
-  close(): void {}
+  close(onReleased?: () => void): void {
+    onReleased?.()
+  }
 
   /** Returns the current contents of all files, by name. */
   snapshot(): Map<string, Uint8Array> {
