@@ -22,6 +22,11 @@ it("mergeEpochs reports each epoch's latest state when some members lag", () => 
   ])
 })
 
+it("mergeEpochs does not attribute an epoch's state to a rival with the same number", () => {
+  const answers = [report(epoch(2, "active")), report(epoch(2, "announced", "rival"))]
+  assert.deepStrictEqual(summarize(mergeEpochs(answers)), [[2, "active", "old", [1]]])
+})
+
 it("mergeEpochs lists a member as caught up only if enough reports agree", () => {
   const connected = { ...epoch(2, "active"), connected: [3, 4] }
   const starting = { ...connected, starting: [4] }

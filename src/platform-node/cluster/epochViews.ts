@@ -49,12 +49,13 @@ export const mergeEpochs = <Response extends { readonly epochs: ReadonlyArray<Ep
           .filter(([, same]) => isTrusted(same.map(({ response }) => response)))
           .map(([value]) => value)
       }
-      const group = agreed((epoch) => [epoch.group]).at(-1)
       // A report of one state also counts as a report of every earlier state.
-      const [state] = agreed((epoch) =>
-        STATES_LATEST_FIRST.slice(STATES_LATEST_FIRST.indexOf(epoch.state))
-      ).sort((a, b) => STATES_LATEST_FIRST.indexOf(a) - STATES_LATEST_FIRST.indexOf(b))
-      if (group === undefined || state === undefined) return []
+      const listGroupsAt = (state: string) =>
+        agreed((epoch) => (getStage(epoch.state) >= getStage(state) ? [epoch.group] : []))
+      // Rivals can share a number, and only one of them gets beyond its announcement.
+      const state = STATES.findLast((it) => listGroupsAt(it).length > 0)
+      if (state === undefined) return []
+      const group = listGroupsAt(state).at(-1)!
       const connected = agreed((epoch) => epoch.connected)
       const seen = agreed((epoch) => epoch.seen)
       const caughtUp = agreed((epoch) =>
@@ -64,5 +65,7 @@ export const mergeEpochs = <Response extends { readonly epochs: ReadonlyArray<Ep
     })
 }
 
-/** The states of an epoch, in the reverse of the order in which members reach them. */
-const STATES_LATEST_FIRST = ["over", "closing", "active", "canceled", "announced"]
+/** The states of an epoch, in the order in which members reach them. */
+const STATES = ["announced", "canceled", "active", "closing", "over"]
+/** An unknown state counts as an announcement. */
+const getStage = (state: string): number => Math.max(0, STATES.indexOf(state))
