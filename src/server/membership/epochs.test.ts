@@ -757,7 +757,7 @@ describe("Epochs: a lagging member, which cannot tell which epochs the group has
     expect(endFirst(host)).toEqual(["set aside 1"])
   })
 
-  it("fetches the state from a later epoch if the previous one has lost its quorum", () => {
+  it("uses state transfer in a later epoch if the previous one has lost its quorum", () => {
     const host = lagging(true)
     host.waiting.add(2)
     host.epochs.add(TWO)
@@ -777,7 +777,7 @@ describe("Epochs: a lagging member, which cannot tell which epochs the group has
     expect(host.tick()).toEqual(["cancel 2", "open 2", "begin 2 after 1"])
   })
 
-  it("fetches the state although an abandoned announcement has a quorum", () => {
+  it("uses state transfer although an abandoned announcement has a quorum", () => {
     const host = new Host(3, 1, true)
     host.waiting.add(3)
     for (const plan of [TWO, THREE]) host.epochs.add(plan)
