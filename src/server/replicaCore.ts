@@ -503,7 +503,9 @@ export class ReplicaCore {
     if (isTick)
       this.readBudgetMs = Math.min(this.readBudgetMs + READ_RETRY_BUDGET_MS, READ_RETRY_BUDGET_MS)
     this.ticked = false
-    if (this.wal?.checkpointDue === true && this.haltReason === undefined) this.checkpoint(this.wal)
+    // A checkpoint allows the previous epoch's WAL to be deleted, so it must contain the state.
+    if (this.wal?.checkpointDue && this.haltReason === undefined && !this.engine.waitsForState)
+      this.checkpoint(this.wal)
     if (isTick) this.wal?.requestSync()
     this.wal?.flush()
     this.release()

@@ -5,7 +5,7 @@ import type { GroupConfig, StateMachine } from "quorate"
 import { paxos } from "quorate/consensus"
 import { makePaxosClient, Paxos } from "quorate/consensus/client"
 import { NodeGroup } from "quorate/platform-node"
-import { assert, it } from "vitest"
+import { assert, it, vi } from "vitest"
 import { AmountSchema, SumSchema } from "../../gen/pbft/v1/normal_pb.ts"
 import type { ReplicaEpochs } from "../../src/runtime/host/replicaEpochs.ts"
 import type { Engine } from "../../src/server/engine/engine.ts"
@@ -46,6 +46,10 @@ it("members that start an epoch without the state do not begin a second history"
   for (const { core } of endpoints) {
     const [machine] = (core.engine as Engine).state.machines.values()
     await eventually(() => machine!.isDecided(1))
+    const checkpoint = vi.spyOn(core.engine, "checkpoint")
+    core.ensureCheckpoint()
+    core.drain()
+    assert.isEmpty(checkpoint.mock.calls, "a checkpoint would stand in for the missing state")
   }
   for (const node of nodes) await Effect.runPromise(node.activate(2))
   await eventually(() => nodes.every((node) => node.epochs().at(-1)!.state === "active"))

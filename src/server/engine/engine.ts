@@ -263,6 +263,11 @@ export class Engine {
     return epoch.number > 1 && [...machines.values()].some(({ lane }) => lane.applied === 0)
   }
 
+  /** Whether a state machine executes nothing, because it waits for that state. */
+  get waitsForState(): boolean {
+    return [...this.state.machines.values()].some(({ waitsForState }) => waitsForState)
+  }
+
   /** Whether this node must catch up in a lane or fetch the previous epoch's final state. */
   get isLagging(): boolean {
     return this.lacksState || isLagging(this.state)
