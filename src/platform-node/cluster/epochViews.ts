@@ -52,7 +52,8 @@ export const mergeEpochs = <Response extends { readonly epochs: ReadonlyArray<Ep
       // A report of one state also counts as a report of every earlier state.
       const listGroupsAt = (state: string) =>
         agreed((epoch) => (getStage(epoch.state) >= getStage(state) ? [epoch.group] : []))
-      // Rivals can share a number, and only one of them gets beyond its announcement.
+      // Concurrent changes can announce different groups with the same number. Take the group
+      // that has progressed furthest.
       const state = STATES.findLast((it) => listGroupsAt(it).length > 0)
       if (state === undefined) return []
       const group = listGroupsAt(state).at(-1)!

@@ -263,7 +263,7 @@ export class Engine {
     return epoch.number > 1 && [...machines.values()].some(({ lane }) => lane.applied === 0)
   }
 
-  /** Whether a state machine executes nothing, because it waits for that state. */
+  /** Whether a state machine is paused until it has the previous epoch's final state. */
   get waitsForState(): boolean {
     return [...this.state.machines.values()].some(({ waitsForState }) => waitsForState)
   }

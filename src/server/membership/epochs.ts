@@ -527,7 +527,8 @@ export class Epochs {
         live.hasInherited = true
         endpoint.inherit(this.getEndpoint(predecessor)!.core.engine)
       } else if (live.requested === undefined && this.lacksState(live)) {
-        // The peers that offered the state may have failed, and only a new replica can inherit.
+        // The replica is waiting for a state transfer whose sources may have failed. Restart it,
+        // because it can take this node's own copy of the state only before it starts.
         this.suspend(live.plan)
         this.add(live.plan)
       }
@@ -790,7 +791,8 @@ export class Epochs {
     const last = this.ports.parsePlan(getNextEpoch(live)) ?? live.plan
     const next = this.ports.parsePlan(description)
     if (next === undefined || next.number <= last.number) return false
-    // A stop sign may still select a rival with the same number, which must not be activated.
+    // This node may know a different configuration with the same number. With state machines it
+    // keeps that one, which the stop sign may still select, but must not activate it here.
     if (this.ports.inheritsState) this.add(next)
     else this.adopt(next)
     if (this.plans.some((it) => bytesEqual(it.encodedConfig, description)))

@@ -122,7 +122,7 @@ describe("a stop sign", () => {
 it("a later epoch applies nothing to the initial state, even if its members decide index 1", () => {
   const [running, restarted] = [1, 2].map(() => replayDecided(2, [makeUndecided("a")]))
   running!.step({ kind: "started", atMs: 2_000, expiryWatermarkMs: 0 } as Input)
-  // An active node inherits the state again, but only after it has replayed its log.
+  // After a restart, a node replays its activation before it copies the previous epoch's state.
   const active = { kind: "epoch", state: "active", next: NO_BYTES } as const
   restarted!.step({ kind: "replay", record: { entries: [active] } })
   expect([running!.lacksState, restarted!.lacksState]).toEqual([true, true])
