@@ -13,8 +13,8 @@
  *   change, and client channels are rejected.
  * - A message with a caller's identity is accepted only on the *relay channel* of the member that
  *   it names, which is the channel on which that member makes calls for standard clients.
- * - In a durable group, a peer is rejected if its store ID has changed. That peer has lost its WAL
- *   and could equivocate.
+ * - In a durable group, a peer is rejected if its store ID has changed since it joined the epoch.
+ *   That peer has lost its WAL and could equivocate.
  */
 import { assert } from "../base/assert.ts"
 import { bytesEqual, NO_BYTES, toHex } from "../base/bytes.ts"
@@ -130,6 +130,10 @@ const NOT_MOUNTED =
   "rejected a relayed call that did not come from a mounted route; " +
   'set "allowAnonymous": "mounted" in every group file'
 
+/** Returns true if the message shows that its sender takes part in the epoch. */
+const hasJoined = (message: Message): boolean =>
+  message.kind === "phase" || (message.kind === "epoch" && message.state !== "announced")
+
 export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   readonly core: ReplicaCore
   private readonly options: EndpointOptions<C>
@@ -145,7 +149,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   private quorumSinceMs = Number.NEGATIVE_INFINITY
   /** The channels that have delivered messages since they were last granted credit. */
   private readonly awaitingCredit = new Set<C>()
-  /** The first store ID that each member presented. Only durable groups record them. */
+  /** The store ID with which each member joined the epoch. Only durable groups record them. */
   private readonly storeIds = new Map<NodeId, string>()
   /** The time until which credit is withheld from each throttled member. */
   private readonly throttled = new Map<NodeId, number>()
@@ -197,14 +201,15 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   }
   /** The incremental form of {@link boot}. See {@link ReplicaCore.bootSteps}. */
   *bootSteps(): Generator<number, StorageProblem | undefined> {
-    const { group, ports, self, system } = this.options
+    const { ports, self, system } = this.options
     const problem = yield* this.core.bootSteps(false)
     if (problem !== undefined) return problem
-    const { evictedMs, storeIds } = this.core.engine
+    const { engine } = this.core
     // Evicting a client session proves that cluster time had reached `evictedMs`. The local clock
     // may have been set back since then, so take the later of the two.
-    this.clusterClock.record(system.rank(self), Math.max(ports.clock.nowMs(), evictedMs))
-    if (group.durable) for (const [node, storeId] of storeIds) this.storeIds.set(node, storeId)
+    this.clusterClock.record(system.rank(self), Math.max(ports.clock.nowMs(), engine.evictedMs))
+    for (const [node, storeId] of engine.storeIds)
+      if (this.isFirstEpoch || engine.getHeard(node).from > 0) this.recordStoreId(node, storeId)
     this.tryBegin()
     return undefined
   }
@@ -435,6 +440,18 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     return { code: "wrong_store", detail: `${rollback.reason}; ${rollback.hint}` }
   }
 
+  private get isFirstEpoch(): boolean {
+    return (this.options.epoch ?? 1) === 1
+  }
+
+  /**
+   * Holds a member to its store ID. Connecting to a later epoch is not enough for this, because the
+   * member may still cancel the epoch and discard its WAL.
+   */
+  private recordStoreId(member: NodeId, storeId: string): void {
+    if (this.options.group.durable) this.storeIds.set(member, storeId)
+  }
+
   private handleOpened(channel: C, peerHello: Hello): void {
     this.channels.add(channel)
     if (peerHello.node === 0) {
@@ -446,9 +463,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
       return
     }
     const storeId = toHex(peerHello.storeId)
-    if (this.options.group.durable && !this.storeIds.has(peerHello.node)) {
-      this.storeIds.set(peerHello.node, storeId)
-    }
+    if (this.isFirstEpoch) this.recordStoreId(peerHello.node, storeId)
     const old = this.peers.get(peerHello.node)
     channel.id = peerHello.node
     const hadQuorum = this.hasQuorumLinks
@@ -478,7 +493,11 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   private receive(channel: C, message: Message): void {
     const { id, client } = channel
     this.awaitingCredit.add(channel)
-    if (client === "") return this.core.receive(id, message as PeerMessage)
+    if (client === "") {
+      if (this.options.group.durable && !this.storeIds.has(id) && hasJoined(message))
+        this.recordStoreId(id, toHex(channel.peerHello!.storeId))
+      return this.core.receive(id, message as PeerMessage)
+    }
     const clientMessage = message as ClientMessage
     const problem = this.checkRelay(channel, clientMessage)
     if (problem !== undefined) return channel.close({ code: "unauthenticated", detail: problem })

@@ -1,18 +1,19 @@
 /** Each epoch has its own log, and its own group file that determines which clients may call. */
 
-import { readFileSync } from "node:fs"
+import { existsSync, readFileSync } from "node:fs"
 import { join } from "node:path"
 import { createClient } from "@connectrpc/connect"
 import { createConnectTransport } from "@connectrpc/connect-node"
 import { Effect } from "effect"
 import { StateMachine } from "quorate"
-import { paxos } from "quorate/consensus"
+import { paxos, pbft } from "quorate/consensus"
 import type { NodeGroup } from "quorate/platform-node"
 import type { Reconfigurator } from "quorate/server"
 import { assert, it } from "vitest"
 import { put } from "../../apps/paxos/kv/commands.ts"
 import { store } from "../../apps/paxos/kv/store.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_pb.ts"
+import { LIMITS } from "../../src/base/limits.ts"
 import type { ReplicaEpochs } from "../../src/runtime/host/replicaEpochs.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
@@ -105,6 +106,40 @@ it("a node's own clients use the newest epoch after it has reopened a canceled e
     clients.push(late!.clients())
   }
   assert.isFalse(clients[0] === clients[1])
+})
+
+it.each([
+  ["crash", 3, paxos(store)],
+  ["byzantine", 4, pbft(store)]
+] as const)("a node rejoins a %s epoch whose WAL it has discarded", async (faults, size, spec) => {
+  const group = await SocketGroup.make({ size, faults, durable: true, keys: true })
+  const nodes = await Promise.all(group.ids.map((id) => group.deploy(id, spec)))
+  const [late, ...others] = nodes
+  const getSecond = (node: Reconfigurator) => node.epochs().find(({ epoch }) => epoch === 2)
+  for (const node of nodes) await Effect.runPromise(node.announce({ ...group.config, epoch: 2 }))
+  await eventually(() => nodes.every((node) => getSecond(node)!.connected.length === size - 1))
+  for (let epoch = 3; epoch <= 3 + LIMITS.epochsMax; epoch++)
+    await Effect.runPromise(late!.announce({ ...group.config, epoch }))
+  assert.isUndefined(getSecond(late!))
+
+  for (const node of others) await Effect.runPromise(node.activate(2))
+  await eventually(() => getSecond(late!)?.state === "active")
+})
+
+it("a node keeps the WAL of a canceled epoch in which it has voted, across a restart", async () => {
+  const { node, group, reconfigurator } = await start({})
+  await Effect.runPromise(reconfigurator.announce({ ...group, epoch: 2 }))
+  const endpoint = (reconfigurator as ReplicaEpochs).runtimes.get(2)!.node
+  endpoint.inherit(undefined)
+  await eventually(() => endpoint.core.engine.hasVoted)
+  await Effect.runPromise(reconfigurator.cancel(2))
+  await node.stop(1)
+
+  const restarted = await node.deploy(1, paxos(store))
+  for (let epoch = 3; epoch <= 4 + LIMITS.epochsMax; epoch++)
+    await Effect.runPromise(restarted.announce({ ...group, epoch }))
+  const kept = [2, 3, 4].filter((epoch) => existsSync(join(node.dataDir(1), `epoch-${epoch}`)))
+  assert.deepEqual(kept, [2, 4])
 })
 
 it("a node reopens a canceled epoch only after that epoch's last write", async () => {

@@ -195,7 +195,7 @@ describe("EpochStore", () => {
     const disk = diskAt(join(makeTempDir(), "data"))
     const store = storeAt(disk)
     store.getDisk(2).create("wal-1", bytes("two"))
-    store.cancel(TWO)
+    store.cancel(TWO, false)
     store.discardConflicting(TWO, () => {})
     assert.deepEqual(store.getDisk(2).list(), ["wal-1"])
 

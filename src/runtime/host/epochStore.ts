@@ -51,6 +51,8 @@ interface EpochManifest {
    * the other members may still choose a canceled epoch as the successor.
    */
   readonly canceled: ReadonlyArray<GroupPlan>
+  /** The numbers of the epochs in which this node had voted when it canceled them. */
+  readonly voted: ReadonlyArray<number>
   /** By epoch number. See {@link EpochStore.getRequesters}. */
   readonly requesters: Readonly<Record<number, Requesters>>
   /** By epoch number, a digest of its clients and operators. Covers the latest epochs. */
@@ -67,6 +69,7 @@ const NO_EPOCHS: EpochManifest = {
   formerKeys: [],
   live: [],
   canceled: [],
+  voted: [],
   requesters: {},
   access: {}
 }
@@ -78,6 +81,7 @@ interface EpochsFile {
   readonly formerKeys: ReadonlyArray<string>
   readonly live: ReadonlyArray<unknown>
   readonly canceled: ReadonlyArray<unknown>
+  readonly voted: EpochManifest["voted"]
   readonly requesters: EpochManifest["requesters"]
   readonly access: EpochManifest["access"]
   readonly recovered?: { readonly index: number; readonly digests: ReadonlyArray<string> }
@@ -151,6 +155,9 @@ export class EpochStore {
   }
   get canceled(): ReadonlyArray<GroupPlan> {
     return this.manifest.canceled
+  }
+  get voted(): ReadonlyArray<number> {
+    return this.manifest.voted
   }
   get recovered(): RecoveryPoint | undefined {
     return this.manifest.recovered
@@ -245,9 +252,10 @@ export class EpochStore {
    *
    * @throws Error if the disk fails
    */
-  cancel(plan: GroupPlan): void {
+  cancel(plan: GroupPlan, hasVoted: boolean): void {
     const { live, canceled } = this.without(plan)
-    this.write({ ...this.manifest, live, canceled: [...canceled, plan] })
+    const voted = hasVoted ? [...this.manifest.voted, plan.number] : this.manifest.voted
+    this.write({ ...this.manifest, live, canceled: [...canceled, plan], voted })
   }
 
   /**
@@ -302,15 +310,16 @@ export class EpochStore {
 
   private write(manifest: EpochManifest): void {
     const { ended, digests, formerKeys, live, canceled, recovered } = manifest
-    const requesters = Object.fromEntries(
-      [...live, ...canceled].map(({ number }) => [number, manifest.requesters[number] ?? []])
-    )
+    const numbers = [...live, ...canceled].map(({ number }) => number)
+    const voted = numbers.filter((number) => manifest.voted.includes(number))
+    const requesters = Object.fromEntries(numbers.map((it) => [it, manifest.requesters[it] ?? []]))
     const file: EpochsFile = {
       ended,
       digests: digests.map(toHex),
       formerKeys,
       live: live.map(toGroupJson),
       canceled: canceled.map(toGroupJson),
+      voted,
       requesters,
       access: manifest.access,
       ...(recovered && {
@@ -318,7 +327,7 @@ export class EpochStore {
       })
     }
     this.disk.create(MANIFEST_FILE, encodeMetadataFile(file))
-    this.manifest = { ...manifest, requesters }
+    this.manifest = { ...manifest, voted, requesters }
   }
 
   /** Returns the numbers of the ended epochs whose stores still exist. */

@@ -89,6 +89,7 @@ export class ReplicaEpochs implements Reconfigurator {
       // Every plan in `core` comes from `announce` below or from `parsePlan`, so it is a GroupPlan.
       open: (plan) => this.open(plan as GroupPlan),
       suspend: (plan) => this.suspend(plan as GroupPlan),
+      hasVoted: (number) => this.hasVoted(number),
       discard: (number) => this.discard(number),
       drop: (number) => this.drop(number),
       quarantine: (number, next) => this.quarantine(number, next),
@@ -428,7 +429,7 @@ export class ReplicaEpochs implements Reconfigurator {
     const runtime = this.runtimes.get(number)
     const { store } = this
     try {
-      store?.cancel(plan)
+      store?.cancel(plan, this.hasVoted(number))
     } catch (thrown) {
       return this.halt(getErrorMessage(thrown))
     }
@@ -441,6 +442,11 @@ export class ReplicaEpochs implements Reconfigurator {
       if (isResumed) this.open(this.core.plans.find((it) => it.number === number) as GroupPlan)
     })
     Effect.runFork(runtime.stopHandlers)
+  }
+
+  private hasVoted(number: number): boolean {
+    const engine = this.runtimes.get(number)?.node.core.engine
+    return engine?.hasVoted === true || this.store?.voted.includes(number) === true
   }
 
   private discard(number: number): void {

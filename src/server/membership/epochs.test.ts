@@ -43,6 +43,8 @@ class Host {
   readonly fetched = new Map<NodeId, boolean>()
   /** Epochs that this host has reported as established. */
   readonly established = new Set<number>()
+  /** Epochs in which this host has voted. */
+  readonly voted = new Set<number>()
   secured = true
   encoded = true
   /** The successor that the stop sign selected, in a group that runs state machines. */
@@ -59,6 +61,7 @@ class Host {
         parsePlan: (text) => PLANS.find((plan) => plan.encodedConfig.join() === text.join()),
         open: ({ number }) => this.events.push(`open ${number}`),
         suspend: ({ number }) => this.events.push(`cancel ${number}`),
+        hasVoted: (number) => this.voted.has(number),
         discard: (number) => this.events.push(`discard ${number}`),
         drop: (number) => this.events.push(`drop ${number}`),
         quarantine: (number) => this.events.push(`set aside ${number}`),
@@ -712,6 +715,18 @@ it("Epochs keeps at most epochsMax canceled epochs, and does not claim that othe
   }
   expect(host.epochs.canceled.map(({ number }) => number)).toEqual([4, 5, 6, 7])
   expect(host.tick().filter((event) => event.startsWith("d"))).toEqual(["discard 2", "discard 3"])
+})
+
+it("Epochs stops canceling epochs in which it has voted, rather than discard their WALs", () => {
+  const host = new Host(2)
+  host.epochs.announce(ONE)
+  const isCanceled = (number: number): boolean => {
+    host.epochs.announce({ ...TWO, number, encodedConfig: Uint8Array.of(number) })
+    return host.epochs.cancel(number)
+  }
+  for (const number of [2, 3, 4, 5, 6]) host.voted.add(number)
+  expect([2, 3, 4, 5, 6, 7].filter(isCanceled)).toEqual([2, 3, 4, 5, 7])
+  expect(host.tick().filter((event) => event.startsWith("d"))).toEqual([])
 })
 
 describe("Epochs: a lagging member, which cannot tell which epochs the group has chosen", () => {

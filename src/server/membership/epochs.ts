@@ -4,7 +4,7 @@
  * Each epoch has its own replica core, WAL and channels, so a vote never counts in a different
  * membership. This file advances each epoch through four states, based on operator commands and on
  * the statuses that the members exchange:
- * - `announced`: the members connect, but the epoch takes no part in any protocol.
+ * - `announced`: the members connect, but the epoch accepts no calls.
  * - `active`: the epoch accepts calls.
  * - `closing`: this node has picked a successor, and the epoch is winding down.
  * - `over`: the epoch lingers for slow clients and members, and is then deleted.
@@ -76,6 +76,8 @@ export interface EpochPorts {
   readonly getEndpoint: (number: number) => EpochEndpoint | undefined
   /** Stops an epoch's replica and links, but keeps its WAL so that {@link open} can resume it. */
   readonly suspend: (plan: EpochPlan) => void
+  /** Returns true if this node has sent a phase message in a running or suspended epoch. */
+  readonly hasVoted: (number: number) => boolean
   /** Deletes a suspended epoch's WAL, without telling peers that the epoch has ended. */
   readonly discard: (number: number) => void
   /** Stops an epoch's replica and links, deletes its WAL, and tells peers that it has ended. */
@@ -252,6 +254,9 @@ export class Epochs {
 
   private canCancel(plan: EpochPlan): boolean {
     if (!this.canFollow(plan.number) || this.isTakingOver(plan)) return false
+    const { hasVoted } = this.ports
+    const retained = [...this.suspended.keys()].filter(hasVoted)
+    if (hasVoted(plan.number) && retained.length >= this.limits.epochsMax) return false
     return ![...this.live.values()].some((live) => this.hasUnknownSuccessor(live))
   }
 
@@ -288,12 +293,13 @@ export class Epochs {
     this.foreign.delete(number)
     this.live.delete(number)
     this.ports.suspend(plan)
-    if (this.suspended.size <= this.limits.epochsMax) return
-    const [oldest] = this.suspended.keys()
-    // If the other members did proceed with it, they reject this node's new WAL, as they would a
-    // replaced disk. The node then has to join the epoch after it.
-    this.suspended.delete(oldest!)
-    this.ports.discard(oldest!)
+    // The group may still choose a discarded epoch. Only a node that has not voted in that epoch
+    // can safely rejoin it with a new WAL.
+    const blank = [...this.suspended.keys()].filter((it) => !this.ports.hasVoted(it))
+    for (const oldest of blank.slice(0, -this.limits.epochsMax)) {
+      this.suspended.delete(oldest)
+      this.ports.discard(oldest)
+    }
   }
 
   /**

@@ -61,6 +61,8 @@ export class SimHost {
   private readonly ended = new Set<number>()
   /** The nodes of canceled epochs. They are stopped, but keep their disks in case they resume. */
   private readonly suspended = new Map<number, SimReplica | undefined>()
+  /** The epochs in which the host had voted when it canceled them. */
+  private readonly voted = new Set<number>()
   private epochs: Epochs | undefined
   /** Counts starts and crashes, so that timers of an earlier process do nothing. */
   private incarnation = 0
@@ -236,8 +238,11 @@ export class SimHost {
   private makePorts(): EpochPorts {
     const { epochs, inheritsState } = this.options
     const { time, record } = epochs[0]!.world
+    const hasVoted = (number: number): boolean =>
+      this.nodes.get(number)?.endpoint?.core.engine.hasVoted === true || this.voted.has(number)
     return {
       inheritsState,
+      hasVoted,
       // This is `undefined` while a node that was killed on its own is waiting to restart.
       getEndpoint: (number) => this.nodes.get(number)?.endpoint,
       clock: { nowMs: () => START_MS + time.nowMs },
@@ -250,6 +255,7 @@ export class SimHost {
       },
       suspend: ({ number }) => {
         record("epoch canceled", this.node, number)
+        if (hasVoted(number)) this.voted.add(number)
         this.suspended.set(number, this.nodes.get(number))
         this.nodes.get(number)?.crash()
         this.nodes.delete(number)
