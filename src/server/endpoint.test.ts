@@ -202,10 +202,7 @@ describe("ReplicaEndpoint, when a peer returns with another store ID", () => {
   it.each([false, true])("rejects it if it may have voted (restart: %s)", (restarts) => {
     expect(getRejection(1, { kind: "retransmit", sequence: 0 }, restarts)).toBe("wrong_store")
     expect(getRejection(2, echo(1, { sequence: 1 }), restarts)).toBe("wrong_store")
-  })
-
-  it("rejects it if it had activated the epoch", () => {
-    expect(getRejection(2, status("active"), false)).toBe("wrong_store")
+    expect(getRejection(2, status("active"), restarts)).toBe("wrong_store")
   })
 })
 

@@ -201,15 +201,14 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   }
   /** The incremental form of {@link boot}. See {@link ReplicaCore.bootSteps}. */
   *bootSteps(): Generator<number, StorageProblem | undefined> {
-    const { ports, self, system } = this.options
+    const { group, ports, self, system } = this.options
     const problem = yield* this.core.bootSteps(false)
     if (problem !== undefined) return problem
-    const { engine } = this.core
+    const { evictedMs, storeIds } = this.core.engine
     // Evicting a client session proves that cluster time had reached `evictedMs`. The local clock
     // may have been set back since then, so take the later of the two.
-    this.clusterClock.record(system.rank(self), Math.max(ports.clock.nowMs(), engine.evictedMs))
-    for (const [node, storeId] of engine.storeIds)
-      if (this.isFirstEpoch || engine.getHeard(node).from > 0) this.recordStoreId(node, storeId)
+    this.clusterClock.record(system.rank(self), Math.max(ports.clock.nowMs(), evictedMs))
+    if (group.durable) for (const [node, storeId] of storeIds) this.storeIds.set(node, storeId)
     this.tryBegin()
     return undefined
   }
@@ -440,18 +439,6 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     return { code: "wrong_store", detail: `${rollback.reason}; ${rollback.hint}` }
   }
 
-  private get isFirstEpoch(): boolean {
-    return (this.options.epoch ?? 1) === 1
-  }
-
-  /**
-   * Holds a member to its store ID. Connecting to a later epoch is not enough for this, because the
-   * member may still cancel the epoch and discard its WAL.
-   */
-  private recordStoreId(member: NodeId, storeId: string): void {
-    if (this.options.group.durable) this.storeIds.set(member, storeId)
-  }
-
   private handleOpened(channel: C, peerHello: Hello): void {
     this.channels.add(channel)
     if (peerHello.node === 0) {
@@ -463,7 +450,9 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
       return
     }
     const storeId = toHex(peerHello.storeId)
-    if (this.isFirstEpoch) this.recordStoreId(peerHello.node, storeId)
+    const { group, epoch = 1 } = this.options
+    // A member may still cancel a later epoch and discard its WAL, until it has joined that epoch.
+    if (group.durable && epoch === 1) this.storeIds.set(peerHello.node, storeId)
     const old = this.peers.get(peerHello.node)
     channel.id = peerHello.node
     const hadQuorum = this.hasQuorumLinks
@@ -495,7 +484,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     this.awaitingCredit.add(channel)
     if (client === "") {
       if (this.options.group.durable && !this.storeIds.has(id) && hasJoined(message))
-        this.recordStoreId(id, toHex(channel.peerHello!.storeId))
+        this.storeIds.set(id, toHex(channel.peerHello!.storeId))
       return this.core.receive(id, message as PeerMessage)
     }
     const clientMessage = message as ClientMessage

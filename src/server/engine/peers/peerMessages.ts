@@ -23,6 +23,7 @@ import {
   handleRetransmit,
   handleRetransmitLane,
   handleRewind,
+  pinStoreId,
   recordReceived
 } from "./peers.ts"
 import { acceptVote, reportFault, routeVote } from "./voteRouting.ts"
@@ -50,6 +51,7 @@ export const handlePeerMessage = (
     case "progress":
       return handleProgress(peer, message)
     case "epoch":
+      if (message.state !== "announced") pinStoreId(state, peer)
       return message.forged === true
         ? reportFault(state, peer, "bad_signature")
         : handleEpochStatus(state, peer.node, message)

@@ -61,7 +61,6 @@ export class PeerProgress {
     if (this.storeId !== "" && this.storeId !== storeId) {
       // The peer has lost its WAL, so its sequence numbers start over.
       inbound.forget()
-      this.isStorePinned = false
       outbound.received = outbound.finished = firstSent - 1
     }
     this.storeId = storeId

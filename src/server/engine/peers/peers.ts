@@ -149,10 +149,10 @@ export const handleRewind = (
 }
 
 /**
- * Logs the peer's store ID, which identifies its data directory, once this node's state starts to
- * depend on the peer's messages.
+ * Logs the peer's store ID, which identifies its data directory, once the peer has voted or has
+ * activated the epoch. In the second case, its votes may have gone only to other members.
  */
-const pinStoreId = (state: ReceiverDeps, peer: PeerProgress): void => {
+export const pinStoreId = (state: ReceiverDeps, peer: PeerProgress): void => {
   if (peer.isStorePinned || peer.storeId === "") return
   peer.isStorePinned = true
   state.outbox.log(peer.entry)
