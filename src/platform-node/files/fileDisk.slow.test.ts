@@ -283,6 +283,18 @@ describe("openFileDisk", () => {
     expect(text(diskAt(folder), LOG)).toBe("abc")
     expect(await append(disk, LOG, "late")).toBe(`${folder} is closed`)
   })
+  it("holds the lock until a later epoch's write in a subdirectory has completed", async () => {
+    const folder = freshFolder()
+    const disk = diskAt(folder)
+    const epoch = disk.openDirectory("epoch-2")
+    const write = append(epoch, LOG, "abc")
+    disk.close()
+    expect(expectOpenFailure(folder).reason).toBe("data directory is locked by this process")
+    expect(await write).toBe(undefined)
+    expect(await append(epoch, LOG, "late")).toBe(`${epoch.path} is closed`)
+    epoch.close()
+    await new Promise<void>((resolve) => disk.close(resolve))
+  })
   it("leaves a directory unmodified when it has no WAL and cannot be initialized", () => {
     const empty = freshFolder()
     mkdirSync(empty)

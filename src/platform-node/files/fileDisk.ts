@@ -103,15 +103,20 @@ export class FileDisk implements Disk {
   private readonly inMemory: boolean
   /** The file of the latest `append`. */
   private handle: Handle | undefined
+  /** The directory whose lock also covers this one. */
+  private readonly parent: FileDisk | undefined
   private writing = false
+  /** The number of writes in flight in this directory and its subdirectories. */
+  private writes = 0
   private closed = false
   private readonly releaseCallbacks: Array<() => void> = []
 
   /** Use {@link openFileDisk}. */
-  constructor(folder: string, release: () => void, inMemory: boolean) {
+  constructor(folder: string, release: () => void, inMemory: boolean, parent?: FileDisk) {
     this.path = folder
     this.unlock = release
     this.inMemory = inMemory
+    this.parent = parent
   }
 
   list(): ReadonlyArray<string> {
@@ -196,14 +201,15 @@ export class FileDisk implements Disk {
 
   append(name: string, chunks: ReadonlyArray<Uint8Array>, done: DiskCallback): void {
     assert(!this.writing, "at most one write may be in flight")
-    if (this.closed) {
+    if (this.isClosed) {
       setImmediate(done, `${this.path} is closed`)
       return
     }
     this.writing = true
+    this.countWrites(1)
     const finish: DiskCallback = (failure) => {
       this.writing = false
-      if (this.closed) this.release()
+      this.countWrites(-1)
       done(failure === undefined ? undefined : `${join(this.path, name)}: ${failure}`)
     }
     const write = this.inMemory ? writeBlocking : writeAndSync
@@ -224,8 +230,7 @@ export class FileDisk implements Disk {
     const path = join(this.path, name)
     return this.withSystemErrors(() => {
       if (fs.statSync(path, { throwIfNoEntry: false }) === undefined) createDirectory(path)
-      // This directory's lock also covers the subdirectory.
-      return new FileDisk(path, () => {}, this.inMemory)
+      return new FileDisk(path, () => {}, this.inMemory, this)
     })
   }
 
@@ -253,14 +258,25 @@ export class FileDisk implements Disk {
   }
 
   /**
-   * Unlocks the directory once any write in flight has completed.
+   * Unlocks the directory once all writes in flight have completed, also those in subdirectories.
    * @param onReleased called when another process can open the directory
    */
   close(onReleased = () => {}): void {
-    if (this.writing) this.releaseCallbacks.push(onReleased)
-    if (!this.closed && !this.writing) this.release()
+    const isIdle = this.writes === 0
+    if (!isIdle) this.releaseCallbacks.push(onReleased)
+    if (!this.closed && isIdle) this.release()
     this.closed = true
-    if (!this.writing) onReleased()
+    if (isIdle) onReleased()
+  }
+
+  private get isClosed(): boolean {
+    return this.closed || this.parent?.isClosed === true
+  }
+
+  private countWrites(change: number): void {
+    this.writes += change
+    if (this.closed && this.writes === 0) this.release()
+    this.parent?.countWrites(change)
   }
 
   private release(): void {
