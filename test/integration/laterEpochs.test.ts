@@ -142,6 +142,17 @@ it("a node keeps the WAL of a canceled epoch in which it has voted, across a res
   assert.deepEqual(kept, [2, 4])
 })
 
+it.each([3, 3 + LIMITS.epochsMax])("a group file resumes epoch 2 after epoch %d", async (last) => {
+  const { node, group, reconfigurator } = await start({})
+  for (let epoch = 2; epoch <= last; epoch++)
+    await Effect.runPromise(reconfigurator.announce({ ...group, epoch }))
+  await node.stop(1)
+
+  const restarted = await node.deploy(1, paxos(store), { groupFile: { ...group, epoch: 2 } })
+  await Effect.runPromise(restarted.activate(2))
+  await eventually(() => restarted.epochs().find(({ epoch }) => epoch === 2)?.state === "active")
+})
+
 it("a node reopens a canceled epoch only after that epoch's last write", async () => {
   const { group, reconfigurator } = await start({})
   const next = { ...group, epoch: 2 }

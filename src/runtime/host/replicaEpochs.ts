@@ -118,10 +118,27 @@ export class ReplicaEpochs implements Reconfigurator {
     function* (this: ReplicaEpochs) {
       for (const digest of this.store?.digests ?? []) this.rejectEnded(digest)
       for (const run of this.runtimes.values()) yield* run.listen
+      this.resumeGroupFile()
       const { host } = this.parts.sharedHost
       this.stopTicks = host.addTickable(this.core)
     }.bind(this)
   )
+
+  /**
+   * Resumes the group file's epoch if this node has canceled it. If the group chose that epoch and
+   * the previous one has lost its quorum, only the operator can tell this node so.
+   */
+  private resumeGroupFile(): void {
+    const { core, store } = this
+    const file = toEpochPlan(this.group)
+    const { ended = 0, digests = [] } = store ?? {}
+    if (file.number <= ended || digests.some((it) => bytesEqual(it, file.group.digest))) return
+    const wasKnown = [...core.plans, ...core.canceled].some(({ number }) => number >= file.number)
+    if (!wasKnown || core.numbers.includes(file.number)) return
+    // The file may replace a different epoch with the same number, but must not delete any votes.
+    if (this.hasVoted(file.number)) core.add(file)
+    else core.adopt(file)
+  }
 
   /** Rejects new calls and channels from now on. */
   stopAccepting(): void {
