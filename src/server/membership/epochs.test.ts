@@ -766,6 +766,16 @@ describe("Epochs: a lagging member, which cannot tell which epochs the group has
     expect(host.epochs.cancel(2)).toBe(false)
   })
 
+  it.each([true, false])("keeps an ended epoch until reports of it agree (state: %s)", (state) => {
+    const host = lagging(state, THREE)
+    host.stalled.add(1)
+    host.epochs.handleEnded(1, 1, THREE.encodedConfig)
+    host.epochs.handleEnded(1, 2, TWO.encodedConfig)
+    expect(host.tick(2 * LINGER)).not.toContain("set aside 1")
+    host.epochs.handleEnded(1, 4, TWO.encodedConfig)
+    expect(host.tick()).toEqual(expect.arrayContaining(["open 2", "set aside 1"]))
+  })
+
   it("does not take its own choice of a successor for the stop sign's", () => {
     const host = lagging(true, TWO, THREE)
     host.hear(1, "closing", THREE, 3)

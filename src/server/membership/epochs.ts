@@ -596,7 +596,7 @@ export class Epochs {
    * Without state machines, it matters only if the node is stalled at the startup barrier.
    */
   private isLost(live: LiveEpoch): boolean {
-    if (live.ended.count === 0) return false
+    if (live.ended.count === 0 || this.isSuccessorDisputed(live)) return false
     const { number } = live.plan
     if (!this.ports.inheritsState) {
       const state = this.durableState(live)
@@ -610,6 +610,18 @@ export class Epochs {
     if (this.durableState(live) === "over" && !this.lacksState(live)) return false
     const later = [...this.live.values()].filter(({ plan }) => plan.number > number)
     return this.hasPassed(live, next) || later.some((it) => this.hasReplaced(it, live))
+  }
+
+  /**
+   * Returns true if the members that have ended `live` disagree about what follows it. This node
+   * must then keep the epoch, because only its links can bring further reports.
+   */
+  private isSuccessorDisputed(live: LiveEpoch): boolean {
+    const { number, system } = live.plan
+    const named = live.successors.filter((next) => next !== undefined)
+    if (named.length === 0 || !this.hasUnknownSuccessor(live)) return false
+    if (named.some((next) => system.oneCorrect.has(findSupporters(live, next)))) return false
+    return ![...this.live.values()].some((it) => it.plan.number > number && hasBegunElsewhere(it))
   }
 
   /** Returns true if a correct member vouches that `later` no longer needs the earlier epoch. */
