@@ -195,7 +195,7 @@ export class Admission {
     if (rival !== undefined) return describeRival(data.path, member, rival)
     const contest = describeContest(peers, member, group, { addresses, statuses })
     if (contest !== undefined) return `data directory ${data.path} ${contest}`
-    const view = peers.view(member.cluster, statuses)
+    const view = peers.view(member.cluster, statuses, group.nodes.length)
     // An interrupted join may have been canceled. It starts over, unless the quorum needs its vote.
     if (isIntact && !(isJoining && view.hasQuorum)) return member
     if (!view.hasQuorum) return this.describeWait(`a quorum of cluster ${member.cluster} must run`)

@@ -58,7 +58,7 @@ export const checkPeers = async (member: MonitoredMember): Promise<boolean> => {
     (address) => isStarting || isCutOff || !listAddresses(linked).includes(address)
   )
   const statuses = await peers.survey(addresses)
-  const view = peers.view(identity.cluster, statuses)
+  const view = peers.view(identity.cluster, statuses, group.nodes.length)
   if (member.isStarting) {
     const rival = findRival(peers, identity, group, { addresses, statuses })
     if (rival !== undefined) throw new RivalError(describeRival(settings.dataDir, identity, rival))
@@ -88,8 +88,11 @@ export const checkPeers = async (member: MonitoredMember): Promise<boolean> => {
 const followPeers = (member: MonitoredMember, statuses: ReadonlyArray<NodeStatus>): void => {
   const { identity, peers, epoch, reconfigurator } = member
   const [own, current] = [getOwnNode(identity).key, epoch.group.epoch ?? 1]
-  const others = statuses.filter(({ key }) => key !== own)
-  const known = peers.view(identity.cluster, others).epochs.filter((it) => it.state !== "canceled")
+  // Another lagging member may have canceled the very epoch that the group has chosen.
+  const others = statuses
+    .filter(({ key }) => key !== own)
+    .map((it) => ({ ...it, epochs: it.epochs.filter(({ state }) => state !== "canceled") }))
+  const known = peers.view(identity.cluster, others, epoch.group.nodes.length).epochs
   const hasMovedOn = known.some(({ number, state }) =>
     number === current ? state === "over" : number > current && state !== "announced"
   )

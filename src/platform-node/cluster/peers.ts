@@ -101,10 +101,11 @@ export class Peers {
     return this.view(cluster, await this.survey(addresses, step && { cluster, step }))
   }
 
-  view(cluster: string, all: ReadonlyArray<NodeStatus>): ClusterView {
+  /** @param members the size of the cluster, if it is known to have outgrown the list of nodes */
+  view(cluster: string, all: ReadonlyArray<NodeStatus>, members = 0): ClusterView {
     const { faults, size } = this.options
     const statuses = all.filter((it) => it.cluster === cluster && it.epochs.length > 0)
-    const untrusted = countUntrusted(faults, Math.max(size, all.length))
+    const untrusted = countUntrusted(faults, Math.max(size, members, all.length))
     const epochs = mergeEpochs(statuses, (reporters) => reporters.length > untrusted)
     // A lagging member reports an earlier epoch as active long after the others have ended it.
     const begun = epochs.findLast(({ state }) => state !== "announced" && state !== "canceled")
