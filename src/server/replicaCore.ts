@@ -480,9 +480,9 @@ export class ReplicaCore {
     if (this.stopped || !this.hasStarted) return false
     this.verifier?.flush()
     this.checkWalSpace()
-    this.passBarriers()
     const { inboxMax, drainInputsMax, turnMs } = this.limits
     const untilMs = this.ports.clock.nowMs() + turnMs
+    this.passBarriers(untilMs)
     let bytesSinceClockRead = 0
     for (let left = Math.max(drainInputsMax, this.inbox.length - inboxMax); left > 0; left--) {
       if (bytesSinceClockRead >= BYTES_PER_CLOCK_READ) {
@@ -495,7 +495,7 @@ export class ReplicaCore {
       // This link may already have closed, so its number cannot be looked up in `links`.
       if (input.kind === "peerUp") this.engineLinks.set(input.peer, this.linksUp.shift()!)
       this.process(input)
-      this.passBarriers()
+      this.passBarriers(untilMs)
     }
     const atMs = this.ports.clock.nowMs()
     const isTick = this.ticked
@@ -521,12 +521,16 @@ export class ReplicaCore {
     return next !== undefined && next.needs <= this.wal!.durable
   }
 
-  /** Tells the engine which decisions a power failure can no longer undo. */
-  private passBarriers(): void {
-    if (!this.isBarrierDue) return
-    let token = 0
-    while (this.isBarrierDue) token = this.barriers.shift()!.token
-    this.step({ kind: "durable", atMs: this.ports.clock.nowMs(), token })
+  /**
+   * Tells the engine which decisions a power failure can no longer undo. One slow sync can cover
+   * more decisions than a turn has time to execute, so the rest wait for the next turn.
+   */
+  private passBarriers(untilMs: number): void {
+    while (this.isBarrierDue) {
+      const atMs = this.ports.clock.nowMs()
+      if (atMs >= untilMs) return
+      this.step({ kind: "durable", atMs, token: this.barriers.shift()!.token })
+    }
   }
 
   /** Retries waiting reads after all other work in the turn, within `READ_RETRY_BUDGET_MS`. */
