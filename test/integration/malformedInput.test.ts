@@ -8,7 +8,7 @@ import {
   createGrpcTransport,
   createGrpcWebTransport
 } from "@connectrpc/connect-node"
-import { afterAll, assert, beforeAll, describe, expect, it, onTestFinished } from "vitest"
+import { afterAll, assert, beforeAll, describe, expect, it, onTestFinished, vi } from "vitest"
 import { Peer } from "../../gen/quorate/v1/link_pb.ts"
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
 import { type Hello, LINK_VERSION } from "../../src/wire/channelHello.ts"
@@ -348,30 +348,47 @@ describe("a member whose store ID has changed", () => {
 })
 
 describe("a node with tight limits", () => {
-  let small: TestNode
-  beforeAll(async () => {
-    small = await startNode({ helloTimeoutMs: 50, clientLinksMax: 1 })
-  })
-  afterAll(() => small.stop())
+  /**
+   * Starts a node whose clock can skip ahead. A short `helloTimeoutMs` would not do, because it
+   * also limits the wait for a connection's first stream, which a busy machine can delay.
+   */
+  const startSkipping = async (limits: Partial<Limits>) => {
+    const now = performance.now.bind(performance)
+    let skippedMs = 0
+    const clock = vi.spyOn(performance, "now").mockImplementation(() => now() + skippedMs)
+    onTestFinished(() => clock.mockRestore())
+    const started = await startNode(limits)
+    onTestFinished(() => started.stop())
+    return { ...started, skip: (ms: number) => void (skippedMs += ms) }
+  }
   const lastCode = (frames: ReadonlyArray<Frame>): string | undefined => {
     const last = frames.at(-1)?.content
     return last?.kind === "goodbye" ? last.goodbye.code : last?.kind
   }
 
   it("closes a stream that sends no hello in time", async () => {
-    assert.strictEqual(lastCode((await post([], {}, small.port)).frames), "deadline_exceeded")
+    const { port, skip } = await startSkipping({})
+    let isEnded = false
+    const response = post([], {}, port).finally(() => (isEnded = true))
+    await eventually(() => {
+      skip(LIMITS.helloTimeoutMs / 5)
+      return isEnded
+    }, LIMITS.tickMs)
+    assert.strictEqual(lastCode((await response).frames), "deadline_exceeded")
   })
 
   it("returns not_ready for an unknown group at startup, and wrong_group later", async () => {
     const ask = async ({ port }: TestNode): Promise<string | undefined> =>
       lastCode((await post(opening({ group: "other" }), {}, port)).frames)
-    const young = await startNode({ helloTimeoutMs: 600_000 })
-    onTestFinished(() => young.stop())
+    const young = await startSkipping({ helloTimeoutMs: 600_000 })
     assert.strictEqual(await ask(young), "not_ready")
-    await eventually(async () => assert.strictEqual(await ask(small), "wrong_group"))
+    young.skip(600_000)
+    assert.strictEqual(await ask(young), "wrong_group")
   })
 
   it("rejects a client beyond clientLinksMax and keeps the existing client", async () => {
+    const small = await startNode({ clientLinksMax: 1 })
+    onTestFinished(() => small.stop())
     const first = post(opening(), {}, small.port)
     while (small.binding.node.clientCount < 1) await new Promise(setImmediate)
     const { frames } = await post(opening(), {}, small.port)
