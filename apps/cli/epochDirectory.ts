@@ -124,7 +124,7 @@ export const writeEpoch = <A extends ReadonlyArray<AppliedIndex> | undefined>(
     for (const ended of previous) store.end(ended, () => {})
     // A node that chooses its own ID picks one above those in the epochs that its peers report.
     // Listing the old epochs keeps it from reusing an old member's ID.
-    for (const ended of previous) store.cancel(ended, false)
+    for (const ended of previous) store.cancel(ended)
     const log = openWal(withSyncWrites(store.getDisk(plan.number)), id, plan.group.name, true)
     let bytes = 0
     const append = (record: WalRecord): void => {

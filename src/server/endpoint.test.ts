@@ -15,7 +15,6 @@ import { LIMITS } from "../base/limits.ts"
 import { ClientKey } from "../client/clientKey.ts"
 import { nodeCrypto } from "../platform-node/keys/nodeCrypto.ts"
 import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
-import type { EpochState } from "../wire/messages/epochStatus.ts"
 import type { LaneKey } from "../wire/messages/laneKey.ts"
 import type { Cancel, Message, Reply, Request } from "../wire/messages/message.ts"
 import type { DialTarget } from "./dialOrder.ts"
@@ -168,42 +167,35 @@ it("ReplicaEndpoint redirects clients to the next epoch if an ended epoch has no
   expect(checkClientHello()).toMatchObject({ code: "epoch_gone", nextEpoch: next })
 })
 
-describe("ReplicaEndpoint, when a peer returns with another store ID", () => {
-  const status = (state: EpochState): Message => ({ kind: "epoch", state, next: NO_BYTES })
-  const getRejection = (epoch: number, message: Message, restarts: boolean) => {
-    const disk = new MemoryDisk({ later: (run) => run() })
-    const boot = (init: boolean) => {
-      const storeId = new Uint8Array(16)
-      const node = makeEndpoint(() => OPENED_MS, {
-        group: { name: "g", digest, durable: true, keys: new Map() },
-        system: makeQuorumSystem([1, 2], "crash"),
-        epoch,
-        wal: Wal.open({ disk, limits: LIMITS, init, storeId, owner: "node 1" }) as Wal
-      })
-      node.boot()
-      const channel = { localHello: node.makeHello(2), client: "", send() {}, release() {} }
-      return { node, port: node.makePort({ node: 2, address: "" }), channel: channel as never }
+it("ReplicaEndpoint logs the store ID of a peer that has activated the epoch", () => {
+  const disk = new MemoryDisk({ later: (run) => run() })
+  const boot = (init: boolean) => {
+    const storeId = new Uint8Array(16)
+    const node = makeEndpoint(() => OPENED_MS, {
+      group: { name: "g", digest, durable: true, keys: new Map() },
+      system: makeQuorumSystem([1, 2], "crash"),
+      epoch: 2,
+      wal: Wal.open({ disk, limits: LIMITS, init, storeId, owner: "node 1" }) as Wal
+    })
+    node.boot()
+    const channel = {
+      localHello: node.makeHello(2),
+      client: "",
+      send() {},
+      release() {},
+      close() {}
     }
-    const first = boot(true)
-    const hello = { ...first.node.makeHello(), node: 2 }
-    first.port.onOpen(Object.assign(first.channel as object, { peerHello: hello }) as never, hello)
-    first.port.receive(first.channel, message)
-    first.node.drain()
-    first.node.core.ensureCheckpoint()
-    first.node.drain()
-    const { port, channel } = restarts ? boot(false) : first
-    return port.check({ ...hello, storeId: new Uint8Array(16).fill(1) }, channel)?.code
+    return { node, port: node.makePort({ node: 2, address: "" }), channel: channel as never }
   }
-
-  it.each([false, true])("accepts it if its epoch was only announced (restart: %s)", (restarts) => {
-    expect(getRejection(2, status("announced"), restarts)).toBeUndefined()
-  })
-
-  it.each([false, true])("rejects it if it may have voted (restart: %s)", (restarts) => {
-    expect(getRejection(1, { kind: "retransmit", sequence: 0 }, restarts)).toBe("wrong_store")
-    expect(getRejection(2, echo(1, { sequence: 1 }), restarts)).toBe("wrong_store")
-    expect(getRejection(2, status("active"), restarts)).toBe("wrong_store")
-  })
+  const first = boot(true)
+  const hello = { ...first.node.makeHello(), node: 2 }
+  first.port.onOpen(first.channel, hello)
+  first.port.receive(first.channel, { kind: "epoch", state: "active", next: NO_BYTES })
+  first.node.drain()
+  first.node.stop()
+  const { port, channel } = boot(false)
+  const replaced = { ...hello, storeId: new Uint8Array(16).fill(1) }
+  expect(port.check(replaced, channel)?.code).toBe("wrong_store")
 })
 
 describe.each([

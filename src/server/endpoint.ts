@@ -13,8 +13,8 @@
  *   change, and client channels are rejected.
  * - A message with a caller's identity is accepted only on the *relay channel* of the member that
  *   it names, which is the channel on which that member makes calls for standard clients.
- * - In a durable group, a peer is rejected if its store ID has changed since it joined the epoch.
- *   That peer has lost its WAL and could equivocate.
+ * - In a durable group, a peer is rejected if its store ID has changed. That peer has lost its WAL
+ *   and could equivocate.
  */
 import { assert } from "../base/assert.ts"
 import { bytesEqual, NO_BYTES, toHex } from "../base/bytes.ts"
@@ -130,10 +130,6 @@ const NOT_MOUNTED =
   "rejected a relayed call that did not come from a mounted route; " +
   'set "allowAnonymous": "mounted" in every group file'
 
-/** Returns true if the message shows that its sender takes part in the epoch. */
-const hasJoined = (message: Message): boolean =>
-  message.kind === "phase" || (message.kind === "epoch" && message.state !== "announced")
-
 export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   readonly core: ReplicaCore
   private readonly options: EndpointOptions<C>
@@ -149,7 +145,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   private quorumSinceMs = Number.NEGATIVE_INFINITY
   /** The channels that have delivered messages since they were last granted credit. */
   private readonly awaitingCredit = new Set<C>()
-  /** The store ID with which each member joined the epoch. Only durable groups record them. */
+  /** The first store ID that each member presented. Only durable groups record them. */
   private readonly storeIds = new Map<NodeId, string>()
   /** The time until which credit is withheld from each throttled member. */
   private readonly throttled = new Map<NodeId, number>()
@@ -450,9 +446,9 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
       return
     }
     const storeId = toHex(peerHello.storeId)
-    const { group, epoch = 1 } = this.options
-    // A member may still cancel a later epoch and discard its WAL, until it has joined that epoch.
-    if (group.durable && epoch === 1) this.storeIds.set(peerHello.node, storeId)
+    if (this.options.group.durable && !this.storeIds.has(peerHello.node)) {
+      this.storeIds.set(peerHello.node, storeId)
+    }
     const old = this.peers.get(peerHello.node)
     channel.id = peerHello.node
     const hadQuorum = this.hasQuorumLinks
@@ -482,11 +478,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   private receive(channel: C, message: Message): void {
     const { id, client } = channel
     this.awaitingCredit.add(channel)
-    if (client === "") {
-      if (this.options.group.durable && !this.storeIds.has(id) && hasJoined(message))
-        this.storeIds.set(id, toHex(channel.peerHello!.storeId))
-      return this.core.receive(id, message as PeerMessage)
-    }
+    if (client === "") return this.core.receive(id, message as PeerMessage)
     const clientMessage = message as ClientMessage
     const problem = this.checkRelay(channel, clientMessage)
     if (problem !== undefined) return channel.close({ code: "unauthenticated", detail: problem })

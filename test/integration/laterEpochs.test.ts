@@ -1,6 +1,6 @@
 /** Each epoch has its own log, and its own group file that determines which clients may call. */
 
-import { existsSync, readFileSync } from "node:fs"
+import { readFileSync } from "node:fs"
 import { join } from "node:path"
 import { createClient } from "@connectrpc/connect"
 import { createConnectTransport } from "@connectrpc/connect-node"
@@ -14,6 +14,7 @@ import { put } from "../../apps/paxos/kv/commands.ts"
 import { store } from "../../apps/paxos/kv/store.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_pb.ts"
 import { LIMITS } from "../../src/base/limits.ts"
+import { FORGOTTEN_EPOCHS_MAX } from "../../src/runtime/host/epochStore.ts"
 import type { ReplicaEpochs } from "../../src/runtime/host/replicaEpochs.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
@@ -111,7 +112,7 @@ it("a node's own clients use the newest epoch after it has reopened a canceled e
 it.each([
   ["crash", 3, paxos(store)],
   ["byzantine", 4, pbft(store)]
-] as const)("a node rejoins a %s epoch whose WAL it has discarded", async (faults, size, spec) => {
+] as const)("a node rejoins a %s epoch that it has forgotten", async (faults, size, spec) => {
   const group = await SocketGroup.make({ size, faults, durable: true, keys: true })
   const nodes = await Promise.all(group.ids.map((id) => group.deploy(id, spec)))
   const [late, ...others] = nodes
@@ -126,20 +127,24 @@ it.each([
   await eventually(() => getSecond(late!)?.state === "active")
 })
 
-it("a node keeps the WAL of a canceled epoch in which it has voted, across a restart", async () => {
-  const { node, group, reconfigurator } = await start({})
-  await Effect.runPromise(reconfigurator.announce({ ...group, epoch: 2 }))
-  const endpoint = (reconfigurator as ReplicaEpochs).runtimes.get(2)!.node
-  endpoint.inherit(undefined)
-  await eventually(() => endpoint.core.engine.hasVoted)
-  await Effect.runPromise(reconfigurator.cancel(2))
-  await node.stop(1)
+it("a node does not resume an epoch whose WAL it has deleted", async () => {
+  const { group, reconfigurator } = await start({})
+  for (let epoch = 2; epoch <= 3 + LIMITS.epochsMax + FORGOTTEN_EPOCHS_MAX; epoch++)
+    await Effect.runPromise(reconfigurator.announce({ ...group, epoch }))
+  for (const epoch of [2, 3]) reconfigurator.follow({ ...group, epoch })
+  const { runtimes } = reconfigurator as ReplicaEpochs
+  await eventually(() => runtimes.has(3))
+  assert.isFalse(runtimes.has(2))
+})
 
-  const restarted = await node.deploy(1, paxos(store))
-  for (let epoch = 3; epoch <= 4 + LIMITS.epochsMax; epoch++)
-    await Effect.runPromise(restarted.announce({ ...group, epoch }))
-  const kept = [2, 3, 4].filter((epoch) => existsSync(join(node.dataDir(1), `epoch-${epoch}`)))
-  assert.deepEqual(kept, [2, 4])
+it("a stale group file does not start an epoch that precedes the node's first", async () => {
+  const { node, group } = await start({ epoch: 3 })
+  await node.stop(1)
+  const epochs = (await node.deploy(1, paxos(store), { groupFile: group })).epochs()
+  assert.deepEqual(
+    epochs.map(({ epoch }) => epoch),
+    [3]
+  )
 })
 
 it.each([3, 3 + LIMITS.epochsMax])("a group file resumes epoch 2 after epoch %d", async (last) => {

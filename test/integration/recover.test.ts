@@ -49,7 +49,7 @@ it("quorate recover reports invalid input without creating any files", () => {
       formerKeys: [],
       live: [],
       canceled: [],
-      voted: [],
+      forgotten: [],
       requesters: {}
     })
   )

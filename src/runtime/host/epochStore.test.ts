@@ -8,7 +8,7 @@ import { toHex } from "../../base/bytes.ts"
 import { FileDisk, openFileDisk } from "../../platform-node/files/fileDisk.ts"
 import { type Group, type GroupConfig, parseGroup } from "../group/Group.ts"
 import { decodePlan, toEpochPlan } from "../group/groupPlan.ts"
-import { EpochStore } from "./epochStore.ts"
+import { EpochStore, FORGOTTEN_EPOCHS_MAX } from "./epochStore.ts"
 
 const config = (epoch: number, ...ids: ReadonlyArray<number>): GroupConfig => ({
   group: "demo",
@@ -195,7 +195,7 @@ describe("EpochStore", () => {
     const disk = diskAt(join(makeTempDir(), "data"))
     const store = storeAt(disk)
     store.getDisk(2).create("wal-1", bytes("two"))
-    store.cancel(TWO, false)
+    store.cancel(TWO)
     store.discardConflicting(TWO, () => {})
     assert.deepEqual(store.getDisk(2).list(), ["wal-1"])
 
@@ -204,6 +204,26 @@ describe("EpochStore", () => {
     assert.deepEqual(store.getDisk(2).list(), [])
     assert.isUndefined(await deleted)
     assert.deepEqual([storeAt(disk).canceled, disk.list()], [[], ["epoch-2", "epochs"]])
+    disk.close()
+  })
+
+  it("keeps a limited number of forgotten stores, until a later epoch ends", async () => {
+    const disk = diskAt(join(makeTempDir(), "data"))
+    const makePlan = (number: number) => toEpochPlan(makeGroup(config(number, 1, 2, 3)))
+    const last = 2 + FORGOTTEN_EPOCHS_MAX
+    const first = storeAt(disk)
+    for (let number = 2; number <= last; number++) {
+      first.getDisk(number)
+      first.cancel(makePlan(number))
+      first.forget(number, () => {})
+    }
+    const store = storeAt(disk)
+    store.discardConflicting(makePlan(3), () => {})
+    assert.includeMembers([...disk.list()], ["epoch-3", `epoch-${last}`])
+    assert.deepEqual([store.mayHaveDeleted(2), store.mayHaveDeleted(3)], [true, false])
+
+    store.end(makePlan(last - 1), () => {})
+    await eventually(() => assert.deepEqual(disk.list(), [`epoch-${last}`, "epochs"]))
     disk.close()
   })
 

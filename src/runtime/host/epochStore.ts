@@ -14,7 +14,7 @@
  * quarantine is laid out like a data directory, so that `quorate recover` can read it.
  */
 
-import { bytesEqual, fromHex, toHex } from "../../base/bytes.ts"
+import { fromHex, toHex } from "../../base/bytes.ts"
 import { getErrorHint, getErrorMessage, isDataLoss } from "../../base/errorMessage.ts"
 import { LIMITS } from "../../base/limits.ts"
 import type { Disk, DiskFailure } from "../../base/ports.ts"
@@ -36,6 +36,14 @@ export const QUARANTINED_EPOCHS_DIR = "quarantined-epochs"
  * these epochs is redirected to the current epoch.
  */
 export const ENDED_EPOCHS_MAX = 64
+/** The number of canceled epochs whose stores are kept after their plans have been forgotten. */
+export const FORGOTTEN_EPOCHS_MAX = 64
+
+/** Identifies the epoch to which a store belongs. The group digest is in hex. */
+interface StoreEntry {
+  readonly number: number
+  readonly digest: string
+}
 
 interface EpochManifest {
   /** The highest number of an ended epoch, or 0 if no epoch has ended. */
@@ -51,8 +59,8 @@ interface EpochManifest {
    * the other members may still choose a canceled epoch as the successor.
    */
   readonly canceled: ReadonlyArray<GroupPlan>
-  /** The numbers of the epochs in which this node had voted when it canceled them. */
-  readonly voted: ReadonlyArray<number>
+  /** The epochs above `ended` that {@link EpochStore.forget} was called for, in ascending order. */
+  readonly forgotten: ReadonlyArray<StoreEntry>
   /** By epoch number. See {@link EpochStore.getRequesters}. */
   readonly requesters: Readonly<Record<number, Requesters>>
   /** By epoch number, a digest of its clients and operators. Covers the latest epochs. */
@@ -69,7 +77,7 @@ const NO_EPOCHS: EpochManifest = {
   formerKeys: [],
   live: [],
   canceled: [],
-  voted: [],
+  forgotten: [],
   requesters: {},
   access: {}
 }
@@ -81,7 +89,7 @@ interface EpochsFile {
   readonly formerKeys: ReadonlyArray<string>
   readonly live: ReadonlyArray<unknown>
   readonly canceled: ReadonlyArray<unknown>
-  readonly voted: EpochManifest["voted"]
+  readonly forgotten: EpochManifest["forgotten"]
   readonly requesters: EpochManifest["requesters"]
   readonly access: EpochManifest["access"]
   readonly recovered?: { readonly index: number; readonly digests: ReadonlyArray<string> }
@@ -156,9 +164,6 @@ export class EpochStore {
   get canceled(): ReadonlyArray<GroupPlan> {
     return this.manifest.canceled
   }
-  get voted(): ReadonlyArray<number> {
-    return this.manifest.voted
-  }
   get recovered(): RecoveryPoint | undefined {
     return this.manifest.recovered
   }
@@ -205,18 +210,44 @@ export class EpochStore {
    * @throws Error if the disk fails
    */
   discardConflicting(plan: GroupPlan, done: DiskCallback): void {
-    const { live, canceled } = this.manifest
-    const listed = [...live, ...canceled].find(({ number }) => number === plan.number)
-    if (listed === undefined || !bytesEqual(listed.group.digest, plan.group.digest))
-      this.discard(plan.number, done)
+    const { live, canceled, forgotten } = this.manifest
+    const listed = [...live, ...canceled].map(toStoreEntry)
+    const stored = [...listed, ...forgotten].find(({ number }) => number === plan.number)
+    if (stored?.digest !== toHex(plan.group.digest)) this.discard(plan.number, done)
   }
 
   /**
-   * Deletes the store of an epoch that never began on this node, without recording it as ended.
+   * Drops a canceled epoch's plan but keeps its store, because the node may have voted in the epoch
+   * and its peers would reject a new store. At the limit, deletes the store with the lowest number.
    *
    * @throws Error if the disk fails
    */
-  discard(number: number, done: DiskCallback): void {
+  forget(number: number, done: DiskCallback): void {
+    const plan = this.manifest.canceled.find((it) => it.number === number)
+    if (plan === undefined) return
+    const others = this.manifest.forgotten.filter((it) => it.number !== number)
+    const all = [...others, toStoreEntry(plan)].sort((a, b) => a.number - b.number)
+    const forgotten = all.slice(-FORGOTTEN_EPOCHS_MAX)
+    this.write({ ...this.manifest, ...this.without(plan), forgotten })
+    this.discardUnlisted(all.slice(0, -FORGOTTEN_EPOCHS_MAX), done)
+  }
+
+  /** Returns true if {@link forget} may have deleted the epoch's store, with the node's votes. */
+  mayHaveDeleted(number: number): boolean {
+    const { forgotten } = this.manifest
+    const isBelowLimit = forgotten.length === FORGOTTEN_EPOCHS_MAX && number < forgotten[0]!.number
+    return isBelowLimit && !this.disk.list().includes(getEpochDir(number))
+  }
+
+  /** Deletes the stores of forgotten epochs, except those that the node has resumed since. */
+  private discardUnlisted(entries: ReadonlyArray<StoreEntry>, done: DiskCallback): void {
+    const listed = [...this.manifest.live, ...this.manifest.canceled]
+    for (const { number } of entries)
+      if (listed.every((it) => it.number !== number)) this.discard(number, done)
+  }
+
+  /** Deletes the store of an epoch that never began on this node, without recording it as ended. */
+  private discard(number: number, done: DiskCallback): void {
     const { live, canceled } = this.manifest
     if ([...live, ...canceled].some((it) => it.number === number))
       this.write({ ...this.manifest, ...this.without({ number }) })
@@ -252,33 +283,36 @@ export class EpochStore {
    *
    * @throws Error if the disk fails
    */
-  cancel(plan: GroupPlan, hasVoted: boolean): void {
+  cancel(plan: GroupPlan): void {
     const { live, canceled } = this.without(plan)
-    const voted = hasVoted ? [...this.manifest.voted, plan.number] : this.manifest.voted
-    this.write({ ...this.manifest, live, canceled: [...canceled, plan], voted })
+    this.write({ ...this.manifest, live, canceled: [...canceled, plan] })
   }
 
   /**
    * Records an epoch as ended, then deletes its store.
    *
-   * @param done called once per WAL file for the first epoch, and at most once for a later epoch
+   * @param done called once per deleted WAL file of the first epoch, and once per later epoch
    * @throws Error if the disk fails
    */
   end(plan: GroupPlan, done: DiskCallback): void {
-    const { ended, digests, formerKeys, live } = this.manifest
+    const { digests, formerKeys, live, forgotten } = this.manifest
     const keys = new Set([...plan.group.keys.values()].map(toHex))
     const older = formerKeys.filter((key) => !keys.has(key))
     // A restart treats every epoch up to `ended` as finished. If canceled epoch 3 ends while epoch
     // 2 is still live, `ended` must therefore stay below 2.
     const isOldest = live.every(({ number }) => number >= plan.number)
+    const ended = Math.max(this.manifest.ended, isOldest ? plan.number : 0)
     this.write({
       ...this.manifest,
       ...this.without(plan),
-      ended: isOldest ? Math.max(ended, plan.number) : ended,
+      ended,
+      forgotten: forgotten.filter(({ number }) => number > ended),
       digests: [...digests, plan.group.digest].slice(-ENDED_EPOCHS_MAX),
       formerKeys: [...older, ...keys].slice(-LIMITS.membersMax)
     })
     this.remove(plan.number, done)
+    const passed = forgotten.filter(({ number }) => number <= ended && number !== plan.number)
+    this.discardUnlisted(passed, done)
   }
 
   /**
@@ -310,16 +344,16 @@ export class EpochStore {
 
   private write(manifest: EpochManifest): void {
     const { ended, digests, formerKeys, live, canceled, recovered } = manifest
-    const numbers = [...live, ...canceled].map(({ number }) => number)
-    const voted = numbers.filter((number) => manifest.voted.includes(number))
-    const requesters = Object.fromEntries(numbers.map((it) => [it, manifest.requesters[it] ?? []]))
+    const requesters = Object.fromEntries(
+      [...live, ...canceled].map(({ number }) => [number, manifest.requesters[number] ?? []])
+    )
     const file: EpochsFile = {
       ended,
       digests: digests.map(toHex),
       formerKeys,
       live: live.map(toGroupJson),
       canceled: canceled.map(toGroupJson),
-      voted,
+      forgotten: manifest.forgotten,
       requesters,
       access: manifest.access,
       ...(recovered && {
@@ -327,7 +361,7 @@ export class EpochStore {
       })
     }
     this.disk.create(MANIFEST_FILE, encodeMetadataFile(file))
-    this.manifest = { ...manifest, voted, requesters }
+    this.manifest = { ...manifest, requesters }
   }
 
   /** Returns the numbers of the ended epochs whose stores still exist. */
@@ -379,6 +413,10 @@ const openQuarantine = (disk: Disk, group: string): EpochStore => {
 
 const toGroupJson = ({ group }: GroupPlan): unknown =>
   JSON.parse(new TextDecoder().decode(toEpochPlan(group).encodedConfig))
+const toStoreEntry = ({ number, group }: GroupPlan): StoreEntry => ({
+  number,
+  digest: toHex(group.digest)
+})
 const getEpochDir = (number: number): string => `epoch-${number}`
 
 const digestAccess = ({ group: { clients, operators } }: GroupPlan): string => {

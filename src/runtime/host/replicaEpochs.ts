@@ -42,7 +42,7 @@ import { validateGroup, validateHandover, validateReconfigurable } from "../grou
 import { makeClock } from "../transport/clocks.ts"
 import { makeEndedEpochPort } from "./endedEpoch.ts"
 import { EpochRuntime, type ReplicaDeps } from "./epochRuntime.ts"
-import { ENDED_EPOCHS_MAX, type EpochStore } from "./epochStore.ts"
+import { ENDED_EPOCHS_MAX, type EpochStore, FORGOTTEN_EPOCHS_MAX } from "./epochStore.ts"
 import { ExcludedMembers } from "./excludedMembers.ts"
 import type { EpochInfo, Reconfigurator } from "./Reconfigurator.ts"
 import { validateMember } from "./validateMember.ts"
@@ -89,8 +89,7 @@ export class ReplicaEpochs implements Reconfigurator {
       // Every plan in `core` comes from `announce` below or from `parsePlan`, so it is a GroupPlan.
       open: (plan) => this.open(plan as GroupPlan),
       suspend: (plan) => this.suspend(plan as GroupPlan),
-      hasVoted: (number) => this.hasVoted(number),
-      discard: (number) => this.discard(number),
+      forget: (number) => this.forget(number),
       drop: (number) => this.drop(number),
       quarantine: (number, next) => this.quarantine(number, next),
       report: (message) => this.report(message)
@@ -131,13 +130,13 @@ export class ReplicaEpochs implements Reconfigurator {
   private resumeGroupFile(): void {
     const { core, store } = this
     const file = toEpochPlan(this.group)
+    if (core.numbers.includes(file.number)) return
     const { ended = 0, digests = [] } = store ?? {}
     if (file.number <= ended || digests.some((it) => bytesEqual(it, file.group.digest))) return
-    const wasKnown = [...core.plans, ...core.canceled].some(({ number }) => number >= file.number)
-    if (!wasKnown || core.numbers.includes(file.number)) return
-    // The file may replace a different epoch with the same number, but must not delete any votes.
-    if (this.hasVoted(file.number)) core.add(file)
-    else core.adopt(file)
+    // A node that joined later cannot know whether it has voted in the epoch, on another disk.
+    if (ended === 0 && core.numbers.every((number) => number >= file.number)) return
+    if ([...core.plans, ...core.canceled].some(({ number }) => number >= file.number))
+      core.add(file)
   }
 
   /** Rejects new calls and channels from now on. */
@@ -370,6 +369,10 @@ export class ReplicaEpochs implements Reconfigurator {
     if (this.starting) return void this.unopened.push(plan)
     if (this.releasing.has(plan.number)) return
     try {
+      if (this.store?.mayHaveDeleted(plan.number) === true) {
+        const reason = `more than ${FORGOTTEN_EPOCHS_MAX} later changes were canceled on this node`
+        return this.report(`cannot resume epoch ${plan.number}: ${reason}; make another change`)
+      }
       this.store?.discardConflicting(plan, (failure) => failure && this.report(failure))
       runToEnd(this.startRuntime(plan))
       const runtime = this.runtimes.get(plan.number)
@@ -446,7 +449,8 @@ export class ReplicaEpochs implements Reconfigurator {
     const runtime = this.runtimes.get(number)
     const { store } = this
     try {
-      store?.cancel(plan, this.hasVoted(number))
+      // A deferred epoch has no store yet. The one with its number may belong to a rival.
+      if (!this.releasing.has(number)) store?.cancel(plan)
     } catch (thrown) {
       return this.halt(getErrorMessage(thrown))
     }
@@ -461,14 +465,9 @@ export class ReplicaEpochs implements Reconfigurator {
     Effect.runFork(runtime.stopHandlers)
   }
 
-  private hasVoted(number: number): boolean {
-    const engine = this.runtimes.get(number)?.node.core.engine
-    return engine?.hasVoted === true || this.store?.voted.includes(number) === true
-  }
-
-  private discard(number: number): void {
+  private forget(number: number): void {
     try {
-      this.store?.discard(number, (failure) => failure && this.report(failure))
+      this.store?.forget(number, (failure) => failure && this.report(failure))
     } catch (thrown) {
       this.halt(getErrorMessage(thrown))
     }

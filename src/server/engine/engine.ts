@@ -263,11 +263,6 @@ export class Engine {
     return epoch.number > 1 && [...machines.values()].some(({ lane }) => lane.applied === 0)
   }
 
-  /** Whether this node has sent a phase message, which its WAL keeps it from contradicting. */
-  get hasVoted(): boolean {
-    return this.state.sent.last > 0
-  }
-
   /** Whether a state machine is paused until it has the previous epoch's final state. */
   get waitsForState(): boolean {
     return [...this.state.machines.values()].some(({ waitsForState }) => waitsForState)

@@ -46,8 +46,7 @@ export const buildCheckpoint = (state: EngineState): WalRecord => {
     // `logHeard` writes `heardBy` only when it differs from the logged value. If the checkpoint
     // stored any other value, no later record would be certain to correct it.
     const { heardBy } = logged
-    const hasJoined = epoch.number === 1 || peer.isStorePinned
-    if (hasJoined && (peer.storeId !== "" || outbound.finished > 0)) entries.push(peer.entry)
+    if (peer.storeId !== "" || outbound.finished > 0) entries.push(peer.entry)
     if (heard > 0) entries.push({ kind: "heard", node, sequence: heard })
     if (heardBy < COUNT_MAX) entries.push({ kind: "heardBy", node, sequence: heardBy })
   }

@@ -43,8 +43,6 @@ class Host {
   readonly fetched = new Map<NodeId, boolean>()
   /** Epochs that this host has reported as established. */
   readonly established = new Set<number>()
-  /** Epochs in which this host has voted. */
-  readonly voted = new Set<number>()
   secured = true
   encoded = true
   /** The successor that the stop sign selected, in a group that runs state machines. */
@@ -61,8 +59,7 @@ class Host {
         parsePlan: (text) => PLANS.find((plan) => plan.encodedConfig.join() === text.join()),
         open: ({ number }) => this.events.push(`open ${number}`),
         suspend: ({ number }) => this.events.push(`cancel ${number}`),
-        hasVoted: (number) => this.voted.has(number),
-        discard: (number) => this.events.push(`discard ${number}`),
+        forget: (number) => this.events.push(`forget ${number}`),
         drop: (number) => this.events.push(`drop ${number}`),
         quarantine: (number) => this.events.push(`set aside ${number}`),
         report: (what) => this.events.push(what)
@@ -714,19 +711,10 @@ it("Epochs keeps at most epochsMax canceled epochs, and does not claim that othe
     host.epochs.cancel(number)
   }
   expect(host.epochs.canceled.map(({ number }) => number)).toEqual([4, 5, 6, 7])
-  expect(host.tick().filter((event) => event.startsWith("d"))).toEqual(["discard 2", "discard 3"])
-})
-
-it("Epochs stops canceling epochs in which it has voted, rather than discard their WALs", () => {
-  const host = new Host(2)
-  host.epochs.announce(ONE)
-  const isCanceled = (number: number): boolean => {
-    host.epochs.announce({ ...TWO, number, encodedConfig: Uint8Array.of(number) })
-    return host.epochs.cancel(number)
-  }
-  for (const number of [2, 3, 4, 5, 6]) host.voted.add(number)
-  expect([2, 3, 4, 5, 6, 7].filter(isCanceled)).toEqual([2, 3, 4, 5, 7])
-  expect(host.tick().filter((event) => event.startsWith("d"))).toEqual([])
+  expect(host.tick().filter((event) => /^(drop|forget)/.test(event))).toEqual([
+    "forget 2",
+    "forget 3"
+  ])
 })
 
 describe("Epochs: a lagging member, which cannot tell which epochs the group has chosen", () => {
@@ -771,9 +759,16 @@ describe("Epochs: a lagging member, which cannot tell which epochs the group has
     host.stalled.add(1)
     host.epochs.handleEnded(1, 1, THREE.encodedConfig)
     host.epochs.handleEnded(1, 2, TWO.encodedConfig)
-    expect(host.tick(2 * LINGER)).not.toContain("set aside 1")
+    expect(host.tick(LINGER)).not.toContain("set aside 1")
     host.epochs.handleEnded(1, 4, TWO.encodedConfig)
     expect(host.tick()).toEqual(expect.arrayContaining(["open 2", "set aside 1"]))
+  })
+
+  it("gives up an ended epoch if the reports of it never agree", () => {
+    const host = lagging(true, THREE)
+    host.epochs.handleEnded(1, 1, THREE.encodedConfig)
+    host.epochs.handleEnded(1, 2, TWO.encodedConfig)
+    expect(host.tick(2 * LINGER)).toContain("set aside 1")
   })
 
   it("does not take its own choice of a successor for the stop sign's", () => {

@@ -76,10 +76,8 @@ export interface EpochPorts {
   readonly getEndpoint: (number: number) => EpochEndpoint | undefined
   /** Stops an epoch's replica and links, but keeps its WAL so that {@link open} can resume it. */
   readonly suspend: (plan: EpochPlan) => void
-  /** Returns true if this node has sent a phase message in a running or suspended epoch. */
-  readonly hasVoted: (number: number) => boolean
-  /** Deletes a suspended epoch's WAL, without telling peers that the epoch has ended. */
-  readonly discard: (number: number) => void
+  /** Forgets a suspended epoch's plan. Its WAL stays, because the group may yet choose it. */
+  readonly forget: (number: number) => void
   /** Stops an epoch's replica and links, deletes its WAL, and tells peers that it has ended. */
   readonly drop: (number: number) => void
   /**
@@ -115,6 +113,8 @@ class LiveEpoch {
   readonly ended: RankSet
   /** The successor that each of those members has named, by rank. */
   readonly successors: Array<Uint8Array | undefined>
+  /** When a correct member was first known to have ended the epoch. */
+  endedMs = Number.POSITIVE_INFINITY
   /** When the epoch stopped serving clients, or when this process started if that was later. */
   closedMs = 0
   /** When this process first saw that this node and a quorum had activated the epoch. */
@@ -254,9 +254,6 @@ export class Epochs {
 
   private canCancel(plan: EpochPlan): boolean {
     if (!this.canFollow(plan.number) || this.isTakingOver(plan)) return false
-    const { hasVoted } = this.ports
-    const retained = [...this.suspended.keys()].filter(hasVoted)
-    if (hasVoted(plan.number) && retained.length >= this.limits.epochsMax) return false
     return ![...this.live.values()].some((live) => this.hasUnknownSuccessor(live))
   }
 
@@ -293,13 +290,10 @@ export class Epochs {
     this.foreign.delete(number)
     this.live.delete(number)
     this.ports.suspend(plan)
-    // The group may still choose a discarded epoch. Only a node that has not voted in that epoch
-    // can safely rejoin it with a new WAL.
-    const blank = [...this.suspended.keys()].filter((it) => !this.ports.hasVoted(it))
-    for (const oldest of blank.slice(0, -this.limits.epochsMax)) {
-      this.suspended.delete(oldest)
-      this.ports.discard(oldest)
-    }
+    if (this.suspended.size <= this.limits.epochsMax) return
+    const [oldest] = this.suspended.keys()
+    this.suspended.delete(oldest!)
+    this.ports.forget(oldest!)
   }
 
   /**
@@ -383,6 +377,7 @@ export class Epochs {
     if (rank < 0) return
     const isFirstReport = live.ended.add(rank)
     live.successors[rank] = next
+    if (hasEndedElsewhere(live)) live.endedMs = Math.min(live.endedMs, this.nowMs())
     // Epochs end in order, so the member has finished with all earlier epochs too. Infer that here,
     // because a member that never heard of an abandoned epoch will never report its end.
     if (!this.ports.inheritsState) {
@@ -614,12 +609,14 @@ export class Epochs {
 
   /**
    * Returns true if the members that have ended `live` disagree about what follows it. This node
-   * must then keep the epoch, because only its links can bring further reports.
+   * then keeps the epoch, because only its links can bring further reports. The wait is bounded,
+   * because the members that could settle the dispute may have been shut down.
    */
   private isSuccessorDisputed(live: LiveEpoch): boolean {
     const { number, system } = live.plan
     const named = live.successors.filter((next) => next !== undefined)
     if (named.length === 0 || !this.hasUnknownSuccessor(live)) return false
+    if (this.nowMs() >= live.endedMs + 2 * this.limits.epochLingerMs) return false
     if (named.some((next) => system.oneCorrect.has(findSupporters(live, next)))) return false
     return ![...this.live.values()].some((it) => it.plan.number > number && hasBegunElsewhere(it))
   }

@@ -61,8 +61,8 @@ export class SimHost {
   private readonly ended = new Set<number>()
   /** The nodes of canceled epochs. They are stopped, but keep their disks in case they resume. */
   private readonly suspended = new Map<number, SimReplica | undefined>()
-  /** The epochs in which the host had voted when it canceled them. */
-  private readonly voted = new Set<number>()
+  /** The canceled epochs whose plans a restart does not restore. */
+  private readonly forgotten = new Set<number>()
   private epochs: Epochs | undefined
   /** Counts starts and crashes, so that timers of an earlier process do nothing. */
   private incarnation = 0
@@ -100,7 +100,8 @@ export class SimHost {
     const { random, limits, epochs } = this.options
     const { time } = epochs[0]!.world
     const incarnation = ++this.incarnation
-    const suspendedPlans = [...this.suspended.keys()].map((number) => epochs[number - 1]!.plan)
+    const canceled = [...this.suspended.keys()].filter((number) => !this.forgotten.has(number))
+    const suspendedPlans = canceled.map((number) => epochs[number - 1]!.plan)
     const first = Math.min(...this.nodes.keys())
     const ended = Math.max(0, ...[...this.ended].filter((number) => number < first))
     this.epochs = new Epochs(this.node, limits, this.makePorts(), ended, suspendedPlans)
@@ -238,11 +239,8 @@ export class SimHost {
   private makePorts(): EpochPorts {
     const { epochs, inheritsState } = this.options
     const { time, record } = epochs[0]!.world
-    const hasVoted = (number: number): boolean =>
-      this.nodes.get(number)?.endpoint?.core.engine.hasVoted === true || this.voted.has(number)
     return {
       inheritsState,
-      hasVoted,
       // This is `undefined` while a node that was killed on its own is waiting to restart.
       getEndpoint: (number) => this.nodes.get(number)?.endpoint,
       clock: { nowMs: () => START_MS + time.nowMs },
@@ -250,17 +248,17 @@ export class SimHost {
       open: ({ number }) => {
         const node = this.nodes.get(number) ?? this.suspended.get(number)
         this.suspended.delete(number)
+        this.forgotten.delete(number)
         if (node !== undefined) this.nodes.set(number, node)
         ;(node ?? this.makeNode(epochs[number - 1]!)).boot()
       },
       suspend: ({ number }) => {
         record("epoch canceled", this.node, number)
-        if (hasVoted(number)) this.voted.add(number)
         this.suspended.set(number, this.nodes.get(number))
         this.nodes.get(number)?.crash()
         this.nodes.delete(number)
       },
-      discard: (number) => this.suspended.delete(number),
+      forget: (number) => this.forgotten.add(number),
       drop: (number) => this.drop(number),
       quarantine: (number) => this.drop(number),
       report: (what) => record(what, this.node, 0)
