@@ -507,7 +507,8 @@ describe("ReplicaCore turns", () => {
   })
 })
 
-it("ReplicaCore spreads the decisions that one sync makes durable over several turns", () => {
+it.each([5, 0])("ReplicaCore spreads durable decisions over turns of %d ms", (turnMs) => {
+  const perTurn = Math.max(turnMs, 1)
   // Executing a decision takes 1 ms.
   let executed = 0
   const makeEngine = (make: () => Engine): Engine => {
@@ -515,19 +516,20 @@ it("ReplicaCore spreads the decisions that one sync makes durable over several t
     const step = (input: Input): ReadonlyArray<Output> => {
       if (input.kind === "durable") executed = input.token
       if (input.kind !== "tick") return engine.step(input)
-      return Array.from({ length: 4 * LIMITS.turnMs }, (_, i) => ({
+      return Array.from({ length: 4 * perTurn }, (_, i) => ({
         kind: "barrier",
         token: i + 1
       }))
     }
     return Object.create(engine, { step: { value: step } })
   }
-  const { node } = nodeOn(openLog(new SlowDisk()), { makeEngine }, () => 2_000 + executed)
+  const options = { makeEngine, limits: { ...LIMITS, turnMs } }
+  const { node } = nodeOn(openLog(new SlowDisk()), options, () => 2_000 + executed)
   node.boot()
   node.tick()
   const progress: Array<number> = []
   while (node.drain()) progress.push(executed)
-  expect([...progress, executed]).toEqual([0, 1, 2, 3, 4].map((turns) => turns * LIMITS.turnMs))
+  expect([...progress, executed]).toEqual([0, 1, 2, 3, 4].map((turns) => turns * perTurn))
 })
 
 it("ReplicaCore spends at most READ_RETRY_BUDGET_MS per tick on retrying waiting reads", () => {

@@ -482,6 +482,8 @@ export class ReplicaCore {
     this.checkWalSpace()
     const { inboxMax, drainInputsMax, turnMs } = this.limits
     const untilMs = this.ports.clock.nowMs() + turnMs
+    // Every turn makes progress, however short it is.
+    if (this.isBarrierDue) this.passBarrier(this.ports.clock.nowMs())
     this.passBarriers(untilMs)
     let bytesSinceClockRead = 0
     for (let left = Math.max(drainInputsMax, this.inbox.length - inboxMax); left > 0; left--) {
@@ -529,8 +531,11 @@ export class ReplicaCore {
     while (this.isBarrierDue) {
       const atMs = this.ports.clock.nowMs()
       if (atMs >= untilMs) return
-      this.step({ kind: "durable", atMs, token: this.barriers.shift()!.token })
+      this.passBarrier(atMs)
     }
+  }
+  private passBarrier(atMs: number): void {
+    this.step({ kind: "durable", atMs, token: this.barriers.shift()!.token })
   }
 
   /** Retries waiting reads after all other work in the turn, within `READ_RETRY_BUDGET_MS`. */
