@@ -220,10 +220,12 @@ describe("EpochStore", () => {
     const store = storeAt(disk)
     store.discardConflicting(makePlan(3), () => {})
     assert.includeMembers([...disk.list()], ["epoch-3", `epoch-${last}`])
+    // A crash may have interrupted the deletion.
+    store.getDisk(2)
     assert.deepEqual([store.mayHaveDeleted(2), store.mayHaveDeleted(3)], [true, false])
 
     store.end(makePlan(last - 1), () => {})
-    await eventually(() => assert.deepEqual(disk.list(), [`epoch-${last}`, "epochs"]))
+    await eventually(() => assert.deepEqual(disk.list(), ["epoch-2", `epoch-${last}`, "epochs"]))
     disk.close()
   })
 

@@ -236,21 +236,30 @@ export class EpochStore {
   mayHaveDeleted(number: number): boolean {
     const { forgotten } = this.manifest
     const isBelowLimit = forgotten.length === FORGOTTEN_EPOCHS_MAX && number < forgotten[0]!.number
-    return isBelowLimit && !this.disk.list().includes(getEpochDir(number))
+    // A crash can leave an unlisted store behind, and a refused epoch can be listed without one.
+    const hasStore = this.isListed(number) && this.disk.list().includes(getEpochDir(number))
+    return isBelowLimit && !hasStore
+  }
+
+  /** Returns true if opening the epoch would replace the store of a different, forgotten one. */
+  hasForgottenRival(plan: GroupPlan): boolean {
+    const { number, digest } = toStoreEntry(plan)
+    const forgotten = this.manifest.forgotten.find((it) => it.number === number)
+    return forgotten !== undefined && forgotten.digest !== digest && !this.isListed(number)
+  }
+
+  private isListed(number: number): boolean {
+    return [...this.manifest.live, ...this.manifest.canceled].some((it) => it.number === number)
   }
 
   /** Deletes the stores of forgotten epochs, except those that the node has resumed since. */
   private discardUnlisted(entries: ReadonlyArray<StoreEntry>, done: DiskCallback): void {
-    const listed = [...this.manifest.live, ...this.manifest.canceled]
-    for (const { number } of entries)
-      if (listed.every((it) => it.number !== number)) this.discard(number, done)
+    for (const { number } of entries) if (!this.isListed(number)) this.discard(number, done)
   }
 
   /** Deletes the store of an epoch that never began on this node, without recording it as ended. */
   private discard(number: number, done: DiskCallback): void {
-    const { live, canceled } = this.manifest
-    if ([...live, ...canceled].some((it) => it.number === number))
-      this.write({ ...this.manifest, ...this.without({ number }) })
+    if (this.isListed(number)) this.write({ ...this.manifest, ...this.without({ number }) })
     const name = getEpochDir(number)
     if (!this.disk.list().includes(name)) return
     // Deletion is asynchronous, but the caller immediately creates a new store with the same name.

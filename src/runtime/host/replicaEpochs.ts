@@ -90,6 +90,7 @@ export class ReplicaEpochs implements Reconfigurator {
       open: (plan) => this.open(plan as GroupPlan),
       suspend: (plan) => this.suspend(plan as GroupPlan),
       forget: (number) => this.forget(number),
+      hasForgottenRival: (plan) => store?.hasForgottenRival(plan as GroupPlan) === true,
       drop: (number) => this.drop(number),
       quarantine: (number, next) => this.quarantine(number, next),
       report: (message) => this.report(message)

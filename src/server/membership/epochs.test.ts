@@ -59,6 +59,7 @@ class Host {
         parsePlan: (text) => PLANS.find((plan) => plan.encodedConfig.join() === text.join()),
         open: ({ number }) => this.events.push(`open ${number}`),
         suspend: ({ number }) => this.events.push(`cancel ${number}`),
+        hasForgottenRival: () => false,
         forget: (number) => this.events.push(`forget ${number}`),
         drop: (number) => this.events.push(`drop ${number}`),
         quarantine: (number) => this.events.push(`set aside ${number}`),

@@ -78,6 +78,8 @@ export interface EpochPorts {
   readonly suspend: (plan: EpochPlan) => void
   /** Forgets a suspended epoch's plan. Its WAL stays, because the group may yet choose it. */
   readonly forget: (number: number) => void
+  /** Returns true if a forgotten epoch has this plan's number, but a different configuration. */
+  readonly hasForgottenRival: (plan: EpochPlan) => boolean
   /** Stops an epoch's replica and links, deletes its WAL, and tells peers that it has ended. */
   readonly drop: (number: number) => void
   /**
@@ -291,9 +293,10 @@ export class Epochs {
     this.live.delete(number)
     this.ports.suspend(plan)
     if (this.suspended.size <= this.limits.epochsMax) return
-    const [oldest] = this.suspended.keys()
-    this.suspended.delete(oldest!)
-    this.ports.forget(oldest!)
+    // The highest number must stay known, or the next change could reuse it.
+    const lowest = Math.min(...this.suspended.keys())
+    this.suspended.delete(lowest)
+    this.ports.forget(lowest)
   }
 
   /**
@@ -302,12 +305,17 @@ export class Epochs {
    *
    * The limit is twice that of {@link announce}. Other members may have ended their old epochs
    * sooner, and so had room to accept a change. This host must follow them even if it is full.
+   *
+   * @param isChosen whether the epoch may replace a forgotten one with the same number
    */
-  add(plan: EpochPlan): void {
+  add(plan: EpochPlan, isChosen = false): void {
     const { number, system, encodedConfig } = plan
     const current = this.live.get(number)?.plan ?? this.foreign.get(number)
     const known = current ?? this.suspended.get(number)
-    if (known !== undefined && !bytesEqual(known.encodedConfig, encodedConfig))
+    const hasRival = known
+      ? !bytesEqual(known.encodedConfig, encodedConfig)
+      : !isChosen && this.ports.hasForgottenRival(plan)
+    if (hasRival)
       return this.ports.report(`conflicting configurations for epoch ${number}: keeping the first`)
     if (current !== undefined) return
     if (number <= this.lastEnded)
@@ -336,7 +344,7 @@ export class Epochs {
       if (!this.suspended.has(number)) this.suspend(known)
       this.suspended.delete(number)
     }
-    this.add(plan)
+    this.add(plan, true)
   }
 
   /** Requests that an announced epoch take over from its predecessors. */

@@ -258,6 +258,7 @@ export class SimHost {
         this.nodes.get(number)?.crash()
         this.nodes.delete(number)
       },
+      hasForgottenRival: () => false,
       forget: (number) => this.forgotten.add(number),
       drop: (number) => this.drop(number),
       quarantine: (number) => this.drop(number),
