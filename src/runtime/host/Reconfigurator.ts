@@ -45,7 +45,7 @@ export interface Reconfigurator {
   /**
    * Cancels an announced epoch. Call it on every member to which the epoch was announced. Fails
    * with `ReplicaError` if the epoch is already taking effect, in which case all members move to
-   * it.
+   * it. Revert any group file that describes the epoch, or a restart announces the epoch again.
    */
   readonly cancel: (epoch: number) => Effect.Effect<void, ReplicaError>
   /**
