@@ -28,7 +28,15 @@ import type { Proposal } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { getNextTickDelayMs } from "./idle.ts"
 import { isFollowing, LEASE_MS, renewLease } from "./lease.ts"
 import { slots } from "./paxos.ts"
-import { canPropose, isLeader, type On, type State, type When, WINDOW } from "./state.ts"
+import {
+  canPropose,
+  isLeader,
+  NO_PROPOSAL,
+  type On,
+  type State,
+  type When,
+  WINDOW
+} from "./state.ts"
 
 /** The interval between progress checks. An idle cluster ticks less often; see idle.ts. */
 const TICK_MS = 100
@@ -98,12 +106,17 @@ export const onLagging: When<{ readonly lane: string }> = (context) => {
  *
  * A snapshot is not evidence of a live leader. Unless later slots follow it, the node grants
  * pre-votes immediately and starts its own pre-vote at the next tick.
+ *
+ * A new epoch can elect a leader that does not have the previous epoch's state yet. That leader
+ * must continue after the snapshot, or the calls that it proposes would never execute.
  */
 export const onSnapshotInstalled: When<{ readonly index: number }> = (context) => {
-  const { index, self, system, persist, update, setLowWatermark } = context
+  const { index, state, self, system, persist, update, setLowWatermark } = context
   return [
     persist.lowWatermark(index + 1),
     setLowWatermark("slots", index + 1),
+    update.next(Math.max(state.next, index + 1)),
+    update.proposed(NO_PROPOSAL),
     update.progress({ applied: index, stalledTicks: getElectionTicks(self, system) - 1 })
   ]
 }

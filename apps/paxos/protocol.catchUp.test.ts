@@ -1,5 +1,6 @@
 /** A lagging node catches up by receiving the missing slots or by state transfer. */
 import { describe, expect, it } from "vitest"
+import { installSnapshot } from "../../src/server/engine/replication/stateTransfer.ts"
 import {
   ELECTION_TIMEOUT_MS,
   PaxosGroup,
@@ -85,6 +86,19 @@ describe("a lagging Paxos node", () => {
       expect(group.applied(3)).toBeGreaterThanOrEqual(2 * RETAINED_SLOTS)
     })
   })
+})
+
+it("a Paxos leader that receives the previous epoch's state proposes after that state", () => {
+  const [previous, group] = [new PaxosGroup(3), new PaxosGroup(3)]
+  previous.put(5)
+  const [source] = previous.engines.get(1)!.state.machines.values()
+  const { index, bytes } = source!.snapshot()
+  for (const { state } of group.engines.values()) {
+    const [machine] = state.machines.values()
+    installSnapshot(state, machine!, index, machine!.decoder.decode(bytes))
+  }
+  group.again(1, 6)
+  expect(group.applied(1)).toBe(index + 1)
 })
 
 it("a Paxos node that has fetched a snapshot offers it to other lagging nodes", () => {
