@@ -137,14 +137,19 @@ it("a node does not resume an epoch whose WAL it has deleted", async () => {
   assert.isFalse(runtimes.has(2))
 })
 
-it("a group file does not replace a different epoch that the node has forgotten", async () => {
+it("only an epoch that has begun replaces a forgotten one with the same number", async () => {
   const { node, group, reconfigurator } = await start({})
   for (let epoch = 2; epoch <= 3 + LIMITS.epochsMax; epoch++)
     await Effect.runPromise(reconfigurator.announce({ ...group, epoch }))
   await node.stop(1)
   const groupFile = { ...group, epoch: 2, stateBytesMax: 2 ** 20 }
   const restarted = await node.deploy(1, paxos(store), { groupFile })
-  assert.isFalse(restarted.epochs().some(({ epoch }) => epoch === 2))
+  const hasSecond = () => restarted.epochs().some(({ epoch }) => epoch === 2)
+  assert.isFalse(hasSecond())
+  restarted.follow(groupFile, { hasBegun: false })
+  assert.isFalse(hasSecond())
+  restarted.follow(groupFile)
+  assert.isTrue(hasSecond())
 })
 
 it("a stale group file does not start an epoch that precedes the node's first", async () => {

@@ -37,7 +37,7 @@ const listFollowed = async (
     peers: new Peers({ call, name: "g", faults, size: 4 }),
     epoch: { group, connected: [], seen: [] },
     isStarting: false,
-    reconfigurator: { epochs: () => [], follow: (next: GroupConfig) => followed.push(next) }
+    reconfigurator: { follow: (next: GroupConfig) => followed.push(next) }
   } as never)
   return followed.map(({ epoch }) => epoch)
 }

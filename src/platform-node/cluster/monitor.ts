@@ -5,7 +5,6 @@
  * can name the cause. A healthy cluster has all its links, and the monitor then makes no calls.
  */
 import { setTimeout as sleep } from "node:timers/promises"
-import { isDeepStrictEqual } from "node:util"
 import type { NodeStatus } from "../../../gen/quorate/v1/cluster_pb.ts"
 import type { GroupConfig } from "../../runtime/group/Group.ts"
 import type { EpochInfo, Reconfigurator } from "../../runtime/host/Reconfigurator.ts"
@@ -99,9 +98,7 @@ const followPeers = (member: MonitoredMember, statuses: ReadonlyArray<NodeStatus
   if (!hasMovedOn || reconfigurator === undefined) return
   for (const { number, state, group } of known) {
     if (number <= current || group.nodes.every(({ key }) => key !== own)) continue
-    // Only an epoch that has begun may replace a rival, in which this node may have voted.
-    const local = reconfigurator.epochs().find((it) => it.epoch === number)?.group ?? group
-    if (state !== "announced" || isDeepStrictEqual(local, group)) reconfigurator.follow(group)
+    reconfigurator.follow(group, { hasBegun: state !== "announced" })
   }
 }
 

@@ -52,8 +52,11 @@ export interface Reconfigurator {
    * Tells this node of an epoch that the other members have moved to without it. Unlike
    * {@link announce}, it cancels nothing, and it resumes an epoch that was canceled here. The node
    * activates the epoch once its members have. An invalid or ended epoch is ignored.
+   *
+   * The epoch replaces a different one with the same number, unless `hasBegun` is false. Pass false
+   * if the peers have only announced it, because this node may have voted in the other one.
    */
-  readonly follow: (config: GroupConfig) => void
+  readonly follow: (config: GroupConfig, options?: { readonly hasBegun?: boolean }) => void
   /**
    * Returns clients for the node's own services in its newest epoch, which are the same clients
    * that its handlers use. They reuse the node's connections to its peers, and call the node itself

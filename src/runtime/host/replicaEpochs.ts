@@ -199,10 +199,12 @@ export class ReplicaEpochs implements Reconfigurator {
       )
     })
 
-  readonly follow = (config: GroupConfig): void => {
+  readonly follow = (config: GroupConfig, { hasBegun = true } = {}): void => {
     const group = parseGroup(config, "a missed epoch")
     if (group instanceof GroupConfigError) return
-    this.core.adopt(this.resolvePlan(toEpochPlan(this.view(group)).encodedConfig))
+    const plan = this.resolvePlan(toEpochPlan(this.view(group)).encodedConfig)
+    if (hasBegun) this.core.adopt(plan)
+    else if (plan !== undefined) this.core.add(plan)
   }
 
   get fixedReason(): string | undefined {
