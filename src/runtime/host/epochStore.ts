@@ -9,6 +9,9 @@
  * An epoch is durably marked as ended before its store is deleted, so the next start can finish a
  * deletion that a crash interrupted.
  *
+ * The manifest holds the plans of only a few canceled epochs. Older ones are *forgotten*: they keep
+ * their stores, in case the group runs them after all, but are listed only by number and digest.
+ *
  * If the other members ended an epoch without this node, its store may contain writes that exist
  * nowhere else. That store is moved to `quarantined-epochs` instead of being deleted. The
  * quarantine is laid out like a data directory, so that `quorate recover` can read it.
@@ -36,7 +39,7 @@ export const QUARANTINED_EPOCHS_DIR = "quarantined-epochs"
  * these epochs is redirected to the current epoch.
  */
 export const ENDED_EPOCHS_MAX = 64
-/** The number of canceled epochs whose stores are kept after their plans have been forgotten. */
+/** The maximum number of forgotten epochs whose stores are kept. */
 export const FORGOTTEN_EPOCHS_MAX = 64
 
 /** Identifies the epoch to which a store belongs. The group digest is in hex. */
@@ -59,7 +62,7 @@ interface EpochManifest {
    * the other members may still choose a canceled epoch as the successor.
    */
   readonly canceled: ReadonlyArray<GroupPlan>
-  /** The epochs above `ended` that {@link EpochStore.forget} was called for, in ascending order. */
+  /** The forgotten epochs, in ascending order. An entry stays if its epoch is resumed. */
   readonly forgotten: ReadonlyArray<StoreEntry>
   /** By epoch number. See {@link EpochStore.getRequesters}. */
   readonly requesters: Readonly<Record<number, Requesters>>
@@ -241,7 +244,7 @@ export class EpochStore {
     return isBelowLimit && !hasStore
   }
 
-  /** Returns true if opening the epoch would replace the store of a different, forgotten one. */
+  /** Returns true if a forgotten epoch has this plan's number, but a different configuration. */
   hasForgottenRival(plan: GroupPlan): boolean {
     const { number, digest } = toStoreEntry(plan)
     const forgotten = this.manifest.forgotten.find((it) => it.number === number)

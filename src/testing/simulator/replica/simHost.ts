@@ -61,7 +61,7 @@ export class SimHost {
   private readonly ended = new Set<number>()
   /** The nodes of canceled epochs. They are stopped, but keep their disks in case they resume. */
   private readonly suspended = new Map<number, SimReplica | undefined>()
-  /** The canceled epochs whose plans a restart does not restore. */
+  /** The oldest canceled epochs. They keep their disks, but a restarted host does not list them. */
   private readonly forgotten = new Set<number>()
   private epochs: Epochs | undefined
   /** Counts starts and crashes, so that timers of an earlier process do nothing. */
@@ -258,6 +258,7 @@ export class SimHost {
         this.nodes.get(number)?.crash()
         this.nodes.delete(number)
       },
+      // A simulated run has only one configuration for each epoch number.
       hasForgottenRival: () => false,
       forget: (number) => this.forgotten.add(number),
       drop: (number) => this.drop(number),
