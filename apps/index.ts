@@ -15,9 +15,9 @@
  * Building blocks for Byzantine consensus protocols: batches of signed requests, cluster time and
  * checkpoints.
  */
-export * as Batches from "../src/runtime/protocol/Batches.ts"
+export * as Batches from "../src/consensus/Batches.ts"
 /** Building blocks for consensus protocols: state machine hosting and validation. */
-export * as Replication from "../src/runtime/protocol/Replication.ts"
+export * as Replication from "../src/consensus/Replication.ts"
 export { HetPaxos, hetpaxos } from "./hetpaxos/protocol.ts"
 export { Paxos, paxos } from "./paxos/protocol.ts"
 export { backup as pbftBackup } from "./pbft/backup.ts"

@@ -40,6 +40,37 @@ export * as Configuration from "./client/effect/Configuration.ts"
  * {@link Quorum.collect} and {@link Quorum.race} apply the same policies to any Effects.
  */
 export * as Quorum from "./client/effect/Quorum.ts"
+export { Group, type GroupConfig, GroupConfigError } from "./group/Group.ts"
+export type {
+  CallerIdentity,
+  CallIdentity,
+  IncomingCall
+} from "./protocol/context.ts"
+export { HandlerError } from "./protocol/HandlerError.ts"
+/**
+ * Decodes and verifies signed messages, quorum certificates and evidence of equivocation.
+ *
+ * {@link Proof.read}, {@link Proof.agreed} and {@link Proof.readRequest} are for handlers. They
+ * accept only {@link Proof.Verified | verified} proofs, which come from the handler's context or
+ * from {@link Proof.verify}. Outside a handler, use {@link Proof.verifyCertificate} and
+ * {@link Proof.verifyEvidence}.
+ */
+export * as Proof from "./protocol/Proof.ts"
+export type { Protocol } from "./protocol/protocol.ts"
+/** Per-client FIFO ordering for handlers that return Effects, which otherwise run concurrently. */
+export * as Sequential from "./protocol/Sequential.ts"
+/**
+ * The interface for state machine replication. You define a deterministic
+ * {@link StateMachine.StateMachine}, and Paxos, PBFT or Heterogeneous Paxos executes the same
+ * operations on it, in the same order, on every replica. Clients use
+ * {@link StateMachine.encodeOperation} and {@link StateMachine.decodeResult} to call it.
+ *
+ * @source Schneider, Implementing Fault-Tolerant Services Using the State Machine Approach, 1990
+ */
+export * as StateMachine from "./protocol/StateMachine.ts"
+export type { ReadOnly } from "./protocol/stateful.ts"
+export { subprotocol } from "./protocol/subprotocol.ts"
+export type { Subprotocol } from "./protocol/subprotocolTypes.ts"
 /**
  * Ballot numbers that are partitioned among the members, so that no two members use the same
  * ballot. A member's *rank* is its zero-based position in the sorted list of node IDs. In a group
@@ -54,13 +85,6 @@ export type { QuorumSystem } from "./quorum/QuorumSystem.ts"
 export type { QuorumRule } from "./quorum/quorumRule.ts"
 export type { VoteValue } from "./quorum/tally.ts"
 export type { Vote } from "./quorum/Vote.ts"
-export { Group, type GroupConfig, GroupConfigError } from "./runtime/group/Group.ts"
-export type {
-  CallerIdentity,
-  CallIdentity,
-  IncomingCall
-} from "./runtime/protocol/context.ts"
-export { HandlerError } from "./runtime/protocol/HandlerError.ts"
 /**
  * Client and server interceptors: middleware that wraps calls.
  *
@@ -69,31 +93,7 @@ export { HandlerError } from "./runtime/protocol/HandlerError.ts"
  * Install client interceptors with {@link Interceptor.layer} or {@link Interceptor.around}, and
  * server interceptors with {@link Interceptor.protocol}. Phase messages are not intercepted.
  */
-export * as Interceptor from "./runtime/protocol/Interceptor.ts"
-/**
- * Decodes and verifies signed messages, quorum certificates and evidence of equivocation.
- *
- * {@link Proof.read}, {@link Proof.agreed} and {@link Proof.readRequest} are for handlers. They
- * accept only {@link Proof.Verified | verified} proofs, which come from the handler's context or
- * from {@link Proof.verify}. Outside a handler, use {@link Proof.verifyCertificate} and
- * {@link Proof.verifyEvidence}.
- */
-export * as Proof from "./runtime/protocol/Proof.ts"
-export type { Protocol } from "./runtime/protocol/protocol.ts"
-/** Per-client FIFO ordering for handlers that return Effects, which otherwise run concurrently. */
-export * as Sequential from "./runtime/protocol/Sequential.ts"
-/**
- * The interface for state machine replication. You define a deterministic
- * {@link StateMachine.StateMachine}, and Paxos, PBFT or Heterogeneous Paxos executes the same
- * operations on it, in the same order, on every replica. Clients use
- * {@link StateMachine.encodeOperation} and {@link StateMachine.decodeResult} to call it.
- *
- * @source Schneider, Implementing Fault-Tolerant Services Using the State Machine Approach, 1990
- */
-export * as StateMachine from "./runtime/protocol/StateMachine.ts"
-export type { ReadOnly } from "./runtime/protocol/stateful.ts"
-export { subprotocol } from "./runtime/protocol/subprotocol.ts"
-export type { Subprotocol } from "./runtime/protocol/subprotocolTypes.ts"
+export * as Interceptor from "./runtime/Interceptor.ts"
 /**
  * The types behind generated service classes, and the types of their handlers and clients.
  *

@@ -10,20 +10,20 @@ const resolvePath = (path: string): string => fileURLToPath(new URL(`../${path}`
 const read = (path: string): string => readFileSync(resolvePath(path), "utf8")
 
 const { output } = await build({
-  input: resolvePath("packages/viewer/main.ts"),
+  input: resolvePath("src/viewer/main.ts"),
   write: false,
   output: { format: "iife", minify: true }
 })
-const style = read("packages/viewer/page.css")
-const page = read("packages/viewer/page.html")
+const style = read("src/viewer/page.css")
+const page = read("src/viewer/page.html")
   .replace("<style>", (tag) => `${tag}\n${style}`)
   .replace("<script>", (tag) => tag + output[0].code.trim())
 
 mkdirSync(resolvePath("src/telemetry/gen"), { recursive: true })
 writeFileSync(
   resolvePath("src/telemetry/gen/page.ts"),
-  `// Generated from packages/viewer by tools/bundleViewer.ts.
+  `// Generated from src/viewer by tools/bundleViewer.ts.
 export const PAGE = ${JSON.stringify(page)}
-export const EXPLORER_STYLE = ${JSON.stringify(style + read("packages/viewer/explorer.css"))}
+export const EXPLORER_STYLE = ${JSON.stringify(style + read("src/viewer/explorer.css"))}
 `
 )

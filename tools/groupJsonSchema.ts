@@ -6,9 +6,9 @@
 import assert from "node:assert/strict"
 import { readFileSync, writeFileSync } from "node:fs"
 import * as Schema from "effect/Schema"
-import { GroupFile } from "../src/runtime/group/groupSchema.ts"
+import { GroupFile } from "../src/group/groupSchema.ts"
 
-const SOURCES = ["runtime/group/groupConfig", "quorum/quorumRule", "quorum/learners"]
+const SOURCES = ["group/groupConfig", "quorum/quorumRule", "quorum/learners"]
   .map((name) => readFileSync(`src/${name}.ts`, "utf8"))
   .join("\n")
 

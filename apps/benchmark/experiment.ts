@@ -2,10 +2,10 @@
 import type * as Context from "effect/Context"
 import type * as Effect from "effect/Effect"
 import type * as Layer from "effect/Layer"
-import type { Group, GroupConfig } from "../../src/runtime/group/Group.ts"
-import type { Attack } from "../../src/runtime/host/Attack.ts"
-import type { Protocol } from "../../src/runtime/protocol/protocol.ts"
+import type { Group, GroupConfig } from "../../src/group/Group.ts"
+import type { Protocol } from "../../src/protocol/protocol.ts"
 import type { Transport } from "../../src/runtime/transport/Transport.ts"
+import type { Attack } from "../../src/testing/Attack.ts"
 import type { Costs } from "../../src/testing/measure.ts"
 import type { Sites } from "../../src/testing/simulator/network/sites.ts"
 

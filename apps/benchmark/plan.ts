@@ -1,7 +1,7 @@
 /** Validates an experiment, and lists its runs. */
 import * as Schema from "effect/Schema"
 import { LIMITS } from "../../src/base/limits.ts"
-import { deriveGroup } from "../../src/runtime/group/requirements.ts"
+import { deriveGroup } from "../../src/group/requirements.ts"
 import { INFLIGHT_MAX } from "../../src/telemetry/loadGenerator.ts"
 import { checkSites, findSiteIndex } from "../../src/testing/simulator/network/sites.ts"
 import { type Experiment, type Point, resolveAt, type System } from "./experiment.ts"

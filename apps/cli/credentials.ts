@@ -1,6 +1,7 @@
 /** The flags and credentials with which commands authenticate to a cluster's nodes. */
 import type * as Command from "effect/cli/Command"
 import { getErrorMessage } from "../../src/base/errorMessage.ts"
+import { GroupConfigError } from "../../src/group/errors.ts"
 import {
   formatRestrictedKey,
   type KeyRole,
@@ -9,7 +10,6 @@ import {
 } from "../../src/platform-node/cluster/sharedSecret.ts"
 import { readTls } from "../../src/platform-node/files/tlsFiles.ts"
 import type { DialTls } from "../../src/platform-node/http2/tls.ts"
-import { GroupConfigError } from "../../src/runtime/group/errors.ts"
 import type { Output } from "./command.ts"
 import { CommandError } from "./shared/errors.ts"
 import { tlsFlag } from "./shared/flags.ts"

@@ -8,6 +8,9 @@ import { concatAll, NO_BYTES } from "../../src/base/bytes.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import type { NodeId } from "../../src/base/NodeId.ts"
 import type { Disk } from "../../src/base/ports.ts"
+import { GroupConfigError, StorageError } from "../../src/group/errors.ts"
+import { type GroupConfig, parseGroup } from "../../src/group/Group.ts"
+import { type GroupPlan, toEpochPlan } from "../../src/group/groupPlan.ts"
 import {
   createDirectory,
   FileDisk,
@@ -16,9 +19,6 @@ import {
   syncDirectory
 } from "../../src/platform-node/files/fileDisk.ts"
 import { formatSystemError, getSystemErrorHint } from "../../src/platform-node/files/systemError.ts"
-import { GroupConfigError, StorageError } from "../../src/runtime/group/errors.ts"
-import { type GroupConfig, parseGroup } from "../../src/runtime/group/Group.ts"
-import { type GroupPlan, toEpochPlan } from "../../src/runtime/group/groupPlan.ts"
 import { formatOwner } from "../../src/runtime/host/epochRuntime.ts"
 import { EpochStore, MANIFEST_FILE } from "../../src/runtime/host/epochStore.ts"
 import { randomBytes } from "../../src/runtime/transport/clocks.ts"

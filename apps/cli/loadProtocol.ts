@@ -3,7 +3,7 @@ import { resolve } from "node:path"
 import { pathToFileURL } from "node:url"
 import { hasProperty } from "effect/Predicate"
 import { getErrorMessage } from "../../src/base/errorMessage.ts"
-import type { Protocol } from "../../src/runtime/protocol/protocol.ts"
+import type { Protocol } from "../../src/protocol/protocol.ts"
 import type { ProtocolSpec } from "../../src/server/engine/types/protocol.ts"
 import { CommandError } from "./shared/errors.ts"
 

@@ -1,13 +1,13 @@
 /** Recovers a cluster from one member's data directory, which also holds its group and its key. */
 import { existsSync } from "node:fs"
 import { basename, dirname, join, resolve } from "node:path"
+import { formatCause } from "../../src/group/errors.ts"
 import {
   IDENTITY_FILE,
   type MemberIdentity,
   saveIdentity
 } from "../../src/platform-node/cluster/identity.ts"
 import { openDirectory } from "../../src/platform-node/files/fileDisk.ts"
-import { formatCause } from "../../src/runtime/group/errors.ts"
 import { QUARANTINED_EPOCHS_DIR } from "../../src/runtime/host/epochStore.ts"
 import { readMetadataFile } from "../../src/server/wal/metadataFile.ts"
 import type { Output } from "./command.ts"

@@ -8,7 +8,7 @@
 import type { NodeId } from "../../src/base/NodeId.ts"
 import type { Disk } from "../../src/base/ports.ts"
 import { runToEnd } from "../../src/base/runToEnd.ts"
-import { formatCause, StorageError } from "../../src/runtime/group/errors.ts"
+import { formatCause, StorageError } from "../../src/group/errors.ts"
 import { formatOwner } from "../../src/runtime/host/epochRuntime.ts"
 import type { AppliedIndex, EpochWal } from "../../src/server/membership/recovery.ts"
 import { replayWal } from "../../src/server/replicaCore.ts"

@@ -8,7 +8,7 @@ import {
   ClaimSchema,
   ProposalSchema
 } from "../../gen/hetpaxos/v1/hetpaxos_pb.ts"
-import { getCodec } from "../../src/runtime/protocol/codec.ts"
+import { getCodec } from "../../src/protocol/codec.ts"
 import { getMethodId } from "../../src/wire/messages/message.ts"
 import { digestMessage } from "../../src/wire/messages/signedMessage.ts"
 import { mutateHandlers } from "../../test/support/protocols/mutateHandlers.ts"

@@ -2,7 +2,7 @@
 import { expect, it } from "vitest"
 import { CommandSchema } from "../../gen/quorate/v1/application_pb.ts"
 import { concatBytes } from "../../src/base/bytes.ts"
-import { getCodec } from "../../src/runtime/protocol/codec.ts"
+import { getCodec } from "../../src/protocol/codec.ts"
 import { makeSession } from "../../test/support/stepped/jsonProtocol.ts"
 import { ELECTION_TIMEOUT_MS, PaxosGroup } from "../../test/support/stepped/paxosGroup.ts"
 import { put } from "./kv/commands.ts"

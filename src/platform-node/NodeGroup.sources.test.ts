@@ -1,7 +1,7 @@
 /** Tests the values and strings from which a group's members can be configured. */
 import { Effect, type Layer } from "effect"
 import { describe, expect, it } from "vitest"
-import { Group } from "../runtime/group/Group.ts"
+import { Group } from "../group/Group.ts"
 import * as NodeGroup from "./NodeGroup.ts"
 
 const kv = { group: "kv", faults: "crash", durable: false, security: "plaintext" } as const

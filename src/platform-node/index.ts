@@ -12,7 +12,7 @@
  * @packageDocumentation
  */
 
-export { MetricsError } from "../runtime/group/errors.ts"
+export { MetricsError } from "../group/errors.ts"
 /** Layers for the nodes and clients of a cluster that one operator manages. */
 export * as Cluster from "./Cluster.ts"
 /** Quorum calls to ordinary gRPC and Connect servers, which need no knowledge of Quorate. */

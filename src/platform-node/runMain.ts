@@ -5,12 +5,7 @@ import * as Exit from "effect/Exit"
 import * as Runtime from "effect/Runtime"
 import { LIMITS } from "../base/limits.ts"
 import { CallError } from "../client/effect/CallError.ts"
-import {
-  GroupConfigError,
-  MetricsError,
-  ReplicaError,
-  StorageError
-} from "../runtime/group/errors.ts"
+import { GroupConfigError, MetricsError, ReplicaError, StorageError } from "../group/errors.ts"
 import { formatFatalError, layerEnvironment } from "../runtime/telemetry/environment.ts"
 import { flushStdio, ignoreStdioErrors } from "../runtime/telemetry/stdio.ts"
 import { ProtocolDefinitionError } from "../server/engine/handlers/registry.ts"

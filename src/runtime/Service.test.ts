@@ -5,12 +5,12 @@ import { Kv, type KvClient } from "../../test/support/golden/ts/kv/v1/kv_quorate
 import { ReliableBroadcast } from "../../test/support/protocols/services.ts"
 import type { CallPort, CallSpec } from "../client/callTypes.ts"
 import type { CallError } from "../client/effect/CallError.ts"
+import { Group } from "../group/Group.ts"
+import type { HandlerError } from "../protocol/HandlerError.ts"
 import * as Quorum from "../quorum/Policy.ts"
 import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
 import { makeClient } from "./client/callFunctions.ts"
-import { Group } from "./group/Group.ts"
-import type { HandlerError } from "./protocol/HandlerError.ts"
-import * as Interceptor from "./protocol/Interceptor.ts"
+import * as Interceptor from "./Interceptor.ts"
 import { Transport } from "./transport/Transport.ts"
 
 /** Creates a client on a fake call table that records every call. */

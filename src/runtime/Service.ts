@@ -17,10 +17,9 @@ import type * as Layer from "effect/Layer"
 import type { Scope } from "effect/Scope"
 import type * as Stream from "effect/Stream"
 import type { PeerStatus } from "../client/callTypes.ts"
-import type { Step } from "../server/engine/types/directive.ts"
-import type { Group } from "./group/Group.ts"
-import type { Mock, MockOptions } from "./protocol/call.ts"
-import type { StateMachineInputs, Value } from "./protocol/context.ts"
+import type { Group } from "../group/Group.ts"
+import type { Mock, MockOptions } from "../protocol/call.ts"
+import type { StateMachineInputs, Value } from "../protocol/context.ts"
 import type {
   AgreeOn,
   ExhaustiveHandlers,
@@ -32,7 +31,7 @@ import type {
   Results,
   ResultsWithHints,
   StreamResult
-} from "./protocol/handlers.ts"
+} from "../protocol/handlers.ts"
 import type {
   Input,
   KeyOf,
@@ -42,14 +41,13 @@ import type {
   Phase,
   Streaming,
   Unary
-} from "./protocol/method.ts"
-import type { Protocol } from "./protocol/protocol.ts"
-import type { HookContext, Stateful, StatefulContext } from "./protocol/stateful.ts"
+} from "../protocol/method.ts"
+import type { Protocol } from "../protocol/protocol.ts"
+import type { HookContext, Stateful, StatefulContext } from "../protocol/stateful.ts"
+import type { Step } from "../server/engine/types/directive.ts"
 import * as internal from "./serviceClass.ts"
 import type { Transport } from "./transport/Transport.ts"
 
-export type { StateDigest } from "../server/engine/replication/stateDigests.ts"
-export type { SnapshotMetadata } from "../server/engine/types/snapshot.ts"
 export type {
   CallOptions,
   Mock,
@@ -61,7 +59,7 @@ export type {
   RpcCall,
   RpcStream,
   Unicast
-} from "./protocol/call.ts"
+} from "../protocol/call.ts"
 export type {
   BaseContext,
   CallContext,
@@ -81,9 +79,9 @@ export type {
   ValueVotes,
   Votes,
   VotesContext
-} from "./protocol/context.ts"
-export type { PhaseRules } from "./protocol/handlers.ts"
-export type { MethodsOf, Multiparty, OneWay, Phase, Streaming, Unary } from "./protocol/method.ts"
+} from "../protocol/context.ts"
+export type { PhaseRules } from "../protocol/handlers.ts"
+export type { MethodsOf, Multiparty, OneWay, Phase, Streaming, Unary } from "../protocol/method.ts"
 export type {
   Delivery,
   EvolveOf,
@@ -94,9 +92,11 @@ export type {
   HasVolatile,
   HookContext,
   Stateful
-} from "./protocol/stateful.ts"
+} from "../protocol/stateful.ts"
+export type { StateDigest } from "../server/engine/replication/stateDigests.ts"
+export type { SnapshotMetadata } from "../server/engine/types/snapshot.ts"
 
-import type { Subprotocols } from "./protocol/subprotocolTypes.ts"
+import type { Subprotocols } from "../protocol/subprotocolTypes.ts"
 
 /**
  * The type of a service's `protocol` function, which creates a {@link Protocol} from one handler

@@ -29,12 +29,12 @@ import * as Layer from "effect/Layer"
 import * as Stream from "effect/Stream"
 import type { CallPort } from "../client/callTypes.ts"
 import { watchNodes } from "../client/effect/nodeChanges.ts"
+import { Group } from "../group/Group.ts"
+import { type AnyHandlers, type AnyStateful, compileProtocol } from "../protocol/compileProtocol.ts"
 import type { ProtocolSpec } from "../server/engine/types/protocol.ts"
 import { getCallPort, makeClient } from "./client/callFunctions.ts"
 import { ClientLinks } from "./client/clientLinks.ts"
 import { makeMockPort } from "./client/mockClient.ts"
-import { Group } from "./group/Group.ts"
-import { type AnyHandlers, type AnyStateful, compileProtocol } from "./protocol/compileProtocol.ts"
 
 /** Creates a service class. It is curried so that callers can write `make<Self, M, C>()(desc)`. */
 export const make = () => (descriptor: DescService) => makeClass(descriptor, undefined)

@@ -16,8 +16,8 @@
 /**
  * Byzantine behavior for tests and demonstrations: equivocate, or drop, delay and repeat messages.
  */
-export * as Attack from "../runtime/host/Attack.ts"
-export type { AttackedMessage } from "../runtime/host/attackPorts.ts"
+export * as Attack from "./Attack.ts"
+export type { AttackedMessage } from "./attackPorts.ts"
 export { History, operation } from "./History.ts"
 export { formatViolation } from "./linearizability/formatViolation.ts"
 export {

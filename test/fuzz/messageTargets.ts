@@ -2,7 +2,7 @@
 import { create, type DescMessage, type MessageInitShape, toBinary } from "@bufbuild/protobuf"
 import { ListValueSchema } from "@bufbuild/protobuf/wkt"
 import { RelayedSchema } from "../../gen/pbft/v1/pbft_pb.ts"
-import { getCodec } from "../../src/runtime/protocol/codec.ts"
+import { getCodec } from "../../src/protocol/codec.ts"
 import { tryDecode, tryMeasure } from "../../src/server/engine/types/protocol.ts"
 import type { Target } from "./fuzz.ts"
 

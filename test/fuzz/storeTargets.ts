@@ -1,8 +1,8 @@
 /** Fuzzes the decoders for stored data: WAL records and segments, state, group files and keys. */
 import fc from "fast-check"
 import type { Prng } from "../../src/base/prng.ts"
+import { GroupConfigError, parseGroup } from "../../src/group/Group.ts"
 import { generateKey, parseSigner } from "../../src/platform-node/keys/nodeKeys.ts"
-import { GroupConfigError, parseGroup } from "../../src/runtime/group/Group.ts"
 import { decodeSegmentHeader } from "../../src/server/wal/format.ts"
 import { decodeRecord, encodeRecord } from "../../src/server/wal/recordCodec.ts"
 import { Wal } from "../../src/server/wal/wal.ts"

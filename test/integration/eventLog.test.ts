@@ -1,9 +1,9 @@
 /** The event log of real nodes and clients, read both directly and as a stream. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Stream } from "effect"
-import { readRun } from "../../packages/viewer/run.ts"
 import * as Quorum from "../../src/quorum/Policy.ts"
 import * as Telemetry from "../../src/runtime/telemetry/Telemetry.ts"
+import { readRun } from "../../src/viewer/run.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Bracha, ReliableBroadcast } from "../support/protocols/services.ts"
 import { type NetworkKind, SocketGroup } from "../support/sockets/socketGroup.ts"

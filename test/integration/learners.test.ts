@@ -1,8 +1,8 @@
 /** Clients and nodes in a group whose learners trust different members. */
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Effect, Fiber, Layer } from "effect"
+import type { GroupConfig } from "../../src/group/Group.ts"
 import * as Quorum from "../../src/quorum/Policy.ts"
-import type { GroupConfig } from "../../src/runtime/group/Group.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { RED_AND_BLUE } from "../support/hetpaxos/learners.ts"
 import { Kv, unusedHandlers } from "../support/protocols/services.ts"

@@ -1,8 +1,8 @@
-/** Serializing one client's handlers (src/runtime/protocol/Sequential.ts). */
+/** Serializing one client's handlers (src/protocol/Sequential.ts). */
 import { assert, describe, it } from "@effect/vitest"
 import { Context, Deferred, Effect, Fiber, Layer } from "effect"
 import { HandlerError, Interceptor } from "../../src/index.ts"
-import * as Sequential from "../../src/runtime/protocol/Sequential.ts"
+import * as Sequential from "../../src/protocol/Sequential.ts"
 import {
   type HandlerFunction,
   MAYBE_PER_CLIENT,

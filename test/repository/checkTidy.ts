@@ -33,7 +33,7 @@ const TEXT_BANS: ReadonlyArray<TextBan> = [
     // print them, use the size as a lower bound only, or belong to a protocol that rejects weights.
     names: /\.sizeMin\b|\bsystem\.faults\b|\b(faults|sizeMin)\b[\w, ]*}( = \S*system|: Quorum)/,
     except: new RegExp(
-      "^(test|bench|docs/(concepts|decisions)|src/(quorum|testing|runtime/group))/|\\.test\\.ts$|" +
+      "^(test|bench|docs/(concepts|decisions)|src/(quorum|testing|group))/|\\.test\\.ts$|" +
         "/(voteRouting|noQuorum|keygen|hetpaxos/groupGraph)\\.ts$"
     ),
     instead: "system.isQuorum(nodes), because a count ignores weights"

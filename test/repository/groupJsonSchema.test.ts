@@ -2,7 +2,7 @@
 import { dirname, join } from "node:path"
 import { Ajv2020 } from "ajv/dist/2020.js"
 import { describe, expect, it } from "vitest"
-import { GroupConfigError, parseGroup } from "../../src/runtime/group/Group.ts"
+import { GroupConfigError, parseGroup } from "../../src/group/Group.ts"
 import { PATHS, readSource } from "./sources.ts"
 
 const SCHEMA = "gen/group.schema.json"

@@ -14,7 +14,7 @@ import {
 } from "quorate/consensus/client"
 import { NodeGroup } from "quorate/platform-node"
 import { AmountSchema, SumSchema } from "../../gen/pbft/v1/normal_pb.ts"
-import type { Protocol } from "../../src/runtime/protocol/protocol.ts"
+import type { Protocol } from "../../src/protocol/protocol.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
 

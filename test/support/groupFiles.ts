@@ -8,9 +8,9 @@ import { join } from "node:path"
 import { type Layer, ManagedRuntime } from "effect"
 import { findFreeAddresses } from "../../apps/benchmark/host/freePorts.ts"
 import type { NodeId } from "../../src/base/NodeId.ts"
+import type { GroupConfig } from "../../src/group/Group.ts"
 import { createDataDir, findMemberKey } from "../../src/platform-node/dataDirectory.ts"
 import { generateKey } from "../../src/platform-node/keys/nodeKeys.ts"
-import type { GroupConfig } from "../../src/runtime/group/Group.ts"
 
 /** Writes `group.json` and a key or data directory for each address to `folder`. */
 export type KeyGenerator = (folder: string, addresses: ReadonlyArray<string>) => unknown

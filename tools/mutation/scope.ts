@@ -15,7 +15,7 @@ export const AREAS: { readonly [area: string]: ReadonlyArray<Target> } = {
     ["src/server/**/{restart,peerProgress}.ts"]
   ],
   authorization: [
-    ["src/runtime/group/linkPolicy.ts"],
+    ["src/group/linkPolicy.ts"],
     ["src/link/{checkHello,security/handshake}.ts"],
     ["apps/paxos/kv/roles.ts"],
     ["src/platform-node/http2/tls.ts", /^isPathAllowed$/]

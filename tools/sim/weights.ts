@@ -1,7 +1,7 @@
 /** Draws the weights of a simulated group from the run's seed. */
 import { LIMITS } from "../../src/base/limits.ts"
 import { Prng } from "../../src/base/prng.ts"
-import { validateGroup } from "../../src/runtime/group/requirements.ts"
+import { validateGroup } from "../../src/group/requirements.ts"
 import { buildQuorumSystem } from "../../src/testing/simulator/run/randomGroup.ts"
 import type { SimulatedProtocol } from "./protocols.ts"
 

@@ -8,13 +8,13 @@ import * as Exit from "effect/Exit"
 import * as Layer from "effect/Layer"
 import * as Schedule from "effect/Schedule"
 import * as Scope from "effect/Scope"
+import type { GroupConfig } from "../../../src/group/Group.ts"
 import { writeDataDir } from "../../../src/platform-node/dataDirectory.ts"
 import { limitHeap } from "../../../src/platform-node/limitHeap.ts"
 import * as NodeGroup from "../../../src/platform-node/NodeGroup.ts"
-import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
-import * as Attack from "../../../src/runtime/host/Attack.ts"
 import * as Replica from "../../../src/runtime/host/Replica.ts"
 import type { Operation } from "../../../src/telemetry/loadGenerator.ts"
+import * as Attack from "../../../src/testing/Attack.ts"
 import {
   type NodePlacement,
   type Placement,

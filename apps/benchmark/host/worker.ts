@@ -5,8 +5,8 @@ import type { Session } from "node:inspector/promises"
 import { createInterface } from "node:readline"
 import { setTimeout as sleep } from "node:timers/promises"
 import type * as Layer from "effect/Layer"
+import type { GroupConfig } from "../../../src/group/Group.ts"
 import { dialSocket } from "../../../src/platform-node/http2/dialer.ts"
-import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
 import {
   type Load,
   type LoadClock,

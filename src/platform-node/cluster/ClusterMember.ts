@@ -16,12 +16,7 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { getErrorMessage } from "../../base/errorMessage.ts"
 import type { Disk } from "../../base/ports.ts"
-import {
-  formatCause,
-  isDataLossError,
-  ReplicaError,
-  StorageError
-} from "../../runtime/group/errors.ts"
+import { formatCause, isDataLossError, ReplicaError, StorageError } from "../../group/errors.ts"
 import { Member } from "../../runtime/host/Member.ts"
 import type { Reconfigurator } from "../../runtime/host/Reconfigurator.ts"
 import { type HostServices, Transport } from "../../runtime/transport/Transport.ts"

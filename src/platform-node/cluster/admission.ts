@@ -19,7 +19,7 @@ import * as Effect from "effect/Effect"
 import type { NodeStatus } from "../../../gen/quorate/v1/cluster_pb.ts"
 import { toHex } from "../../base/bytes.ts"
 import type { Disk } from "../../base/ports.ts"
-import type { GroupConfig } from "../../runtime/group/Group.ts"
+import type { GroupConfig } from "../../group/Group.ts"
 import { bootstrap, findConflict, findObstacle } from "./bootstrap.ts"
 import { announceJoin, ChangeRefusedError, checkChangeable, POLL_MS } from "./changes.ts"
 import {

@@ -12,7 +12,7 @@
  * lost disk had not been part of any quorum.
  */
 import type { NodeStatus } from "../../../gen/quorate/v1/cluster_pb.ts"
-import type { GroupConfig } from "../../runtime/group/Group.ts"
+import type { GroupConfig } from "../../group/Group.ts"
 import { makeClusterId } from "./identity.ts"
 import { listAddresses, type Peers } from "./peers.ts"
 

@@ -1,6 +1,6 @@
 /** Membership changes against scripted members, which can lie or race with the caller. */
 import { describe, expect, it } from "vitest"
-import type { GroupConfig } from "../../runtime/group/Group.ts"
+import type { GroupConfig } from "../../group/Group.ts"
 import { generateKey } from "../keys/nodeKeys.ts"
 import { ChangeRefusedError, stepRemoval } from "./changes.ts"
 import { discover } from "./operator.ts"

@@ -7,8 +7,8 @@
  */
 import { setTimeout as sleep } from "node:timers/promises"
 import type { NodeStatus } from "../../../gen/quorate/v1/cluster_pb.ts"
+import type { GroupConfig } from "../../group/Group.ts"
 import { getFaultsMax } from "../../quorum/FaultModel.ts"
-import type { GroupConfig } from "../../runtime/group/Group.ts"
 import { type EpochView, mergeEpochs } from "./epochViews.ts"
 import { getOwnNode, type MemberIdentity } from "./identity.ts"
 import {

@@ -1,7 +1,7 @@
 /** Reports a node's epochs, and combines the reports of several nodes. */
 import type { MessageInitShape } from "@bufbuild/protobuf"
 import type { Epoch, EpochSchema } from "../../../gen/quorate/v1/cluster_pb.ts"
-import type { GroupConfig } from "../../runtime/group/Group.ts"
+import type { GroupConfig } from "../../group/Group.ts"
 import type { Reconfigurator } from "../../runtime/host/Reconfigurator.ts"
 
 export const reportEpochs = (node: Reconfigurator): Array<MessageInitShape<typeof EpochSchema>> =>

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import type { GroupConfig } from "../../runtime/group/Group.ts"
+import type { GroupConfig } from "../../group/Group.ts"
 import { checkPeers } from "./monitor.ts"
 import { Peers } from "./peers.ts"
 import { makeStatus } from "./service.ts"

@@ -6,7 +6,7 @@
  */
 import { setTimeout as sleep } from "node:timers/promises"
 import type { NodeStatus } from "../../../gen/quorate/v1/cluster_pb.ts"
-import type { GroupConfig } from "../../runtime/group/Group.ts"
+import type { GroupConfig } from "../../group/Group.ts"
 import type { EpochInfo, Reconfigurator } from "../../runtime/host/Reconfigurator.ts"
 import { getOwnNode, type MemberIdentity } from "./identity.ts"
 import { type ClusterView, getQuorumSize, isStatusOf, listAddresses, type Peers } from "./peers.ts"

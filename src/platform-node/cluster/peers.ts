@@ -10,9 +10,9 @@
  */
 import { ConnectError } from "@connectrpc/connect"
 import type { NodeStatus } from "../../../gen/quorate/v1/cluster_pb.ts"
+import { GroupConfigError } from "../../group/errors.ts"
+import { type GroupConfig, parseGroup } from "../../group/Group.ts"
 import { type FaultModel, getFaultsMax } from "../../quorum/FaultModel.ts"
-import { GroupConfigError } from "../../runtime/group/errors.ts"
-import { type GroupConfig, parseGroup } from "../../runtime/group/Group.ts"
 import { mayRequireTls } from "../http2/controlTransport.ts"
 import { type EpochView, mergeEpochs } from "./epochViews.ts"
 import type { CallNode, Change } from "./service.ts"

@@ -11,7 +11,7 @@
  * - A node that has yielded remembers it, and does not take over while its rival is merely down.
  */
 import type { NodeStatus } from "../../../gen/quorate/v1/cluster_pb.ts"
-import type { GroupConfig } from "../../runtime/group/Group.ts"
+import type { GroupConfig } from "../../group/Group.ts"
 import type { MemberIdentity, Rival } from "./identity.ts"
 import { isServing, listAddresses, type Peers } from "./peers.ts"
 

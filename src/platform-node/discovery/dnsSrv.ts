@@ -8,7 +8,7 @@ import { lookup as lookUpHost, Resolver } from "node:dns/promises"
 import { isIP } from "node:net"
 import * as Effect from "effect/Effect"
 import { getErrorMessage } from "../../base/errorMessage.ts"
-import { makeConfigError } from "../../runtime/group/errors.ts"
+import { makeConfigError } from "../../group/errors.ts"
 import type { Discovery } from "./discovery.ts"
 
 /** @inline */

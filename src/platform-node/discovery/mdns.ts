@@ -8,8 +8,8 @@
 import { createSocket } from "node:dgram"
 import * as Effect from "effect/Effect"
 import { getErrorMessage } from "../../base/errorMessage.ts"
+import { makeConfigError } from "../../group/errors.ts"
 import type { Announcement } from "../../link/addressBook.ts"
-import { makeConfigError } from "../../runtime/group/errors.ts"
 import type { Discovery } from "./discovery.ts"
 import { decodeAnnouncements, encodeAnnouncement, limitPackets, SERVICE } from "./mdnsRecords.ts"
 

@@ -4,7 +4,7 @@ import { resolve } from "node:path"
 import * as Effect from "effect/Effect"
 import { getErrorMessage } from "../../base/errorMessage.ts"
 import type { Signer } from "../../base/ports.ts"
-import { GroupConfigError, makeConfigError } from "../../runtime/group/errors.ts"
+import { GroupConfigError, makeConfigError } from "../../group/errors.ts"
 import { parseSigner } from "../keys/nodeKeys.ts"
 import { formatSystemError, getSystemErrorHint } from "./systemError.ts"
 

@@ -2,8 +2,8 @@ import { assert, it } from "@effect/vitest"
 import { Effect, Logger } from "effect"
 import { TestClock } from "effect/testing"
 import { CLIENT_POLL_MS, watchGroup } from "../../../src/platform-node/files/watchGroup.ts"
-import { GroupConfigError } from "../../../src/runtime/group/errors.ts"
-import { type ParsedGroup, parseGroup } from "../../../src/runtime/group/Group.ts"
+import { GroupConfigError } from "../../group/errors.ts"
+import { type ParsedGroup, parseGroup } from "../../group/Group.ts"
 
 const RAISE = 'increment "epoch" with each membership change'
 const nodes = (port: number, size = 3) =>

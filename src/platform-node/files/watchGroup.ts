@@ -8,9 +8,9 @@ import * as Effect from "effect/Effect"
 import { bytesEqual } from "../../base/bytes.ts"
 import { getErrorMessage } from "../../base/errorMessage.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import { GroupConfigError, makeConfigError } from "../../runtime/group/errors.ts"
-import type { Group, GroupConfig } from "../../runtime/group/Group.ts"
-import { toEpochPlan } from "../../runtime/group/groupPlan.ts"
+import { GroupConfigError, makeConfigError } from "../../group/errors.ts"
+import type { Group, GroupConfig } from "../../group/Group.ts"
+import { toEpochPlan } from "../../group/groupPlan.ts"
 import type { EpochInfo, Reconfigurator } from "../../runtime/host/Reconfigurator.ts"
 
 /** The interval at which a client rereads its group file. */

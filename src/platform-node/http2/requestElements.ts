@@ -6,11 +6,7 @@ import { base64Decode } from "@bufbuild/protobuf/wire"
 import { Code, ConnectError, createContextKey, type HandlerContext } from "@connectrpc/connect"
 import type { Compression, UniversalHandler } from "@connectrpc/connect/protocol"
 import { getErrorMessage } from "../../base/errorMessage.ts"
-import {
-  checkJsonElements,
-  hasElements,
-  measureElements
-} from "../../runtime/protocol/knownFields.ts"
+import { checkJsonElements, hasElements, measureElements } from "../../protocol/knownFields.ts"
 
 /** The flags and the length that precede a message in every protocol but unary Connect. */
 const PREFIX_BYTES = 5

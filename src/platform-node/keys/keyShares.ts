@@ -5,7 +5,7 @@
  */
 import { resolve } from "node:path"
 import { fromHex, toHex } from "../../base/bytes.ts"
-import { makeConfigError } from "../../runtime/group/errors.ts"
+import { makeConfigError } from "../../group/errors.ts"
 import { checkKeyPermissions, readText } from "../files/readText.ts"
 
 /** Returns the default path of the share file: `node-1.share` for the key file `node-1.pem`. */

@@ -3,9 +3,9 @@ import { Effect } from "effect"
 import { Kv as KvDescriptor } from "../../../test/support/golden/ts/kv/v1/kv_pb.ts"
 import type { CallPort } from "../../client/callTypes.ts"
 import type { CallError } from "../../client/effect/CallError.ts"
+import type { CallOptions } from "../../protocol/call.ts"
 import { makeQuorumSystem } from "../../quorum/QuorumSystem.ts"
-import type { CallOptions } from "../protocol/call.ts"
-import * as Interceptor from "../protocol/Interceptor.ts"
+import * as Interceptor from "../Interceptor.ts"
 import { makeClient } from "./callFunctions.ts"
 
 /** Returns a client whose calls all fail, and whose group replaces node 1 after the first call. */

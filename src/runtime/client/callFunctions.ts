@@ -28,16 +28,16 @@ import {
   streamCorrectables,
   streamReplies
 } from "../../client/effect/quorumCall.ts"
+import type { CallOptions, QuorumCallOptions } from "../../protocol/call.ts"
+import { getCodec } from "../../protocol/codec.ts"
+import { getMethods, type MethodInfo } from "../../protocol/methodOptions.ts"
 import { first, matching, type Policy, quorum } from "../../quorum/Policy.ts"
 import type { Codec } from "../../server/engine/types/protocol.ts"
 import { joinHeaders, readStatus, toCode } from "../../wire/status.ts"
 import { formatDuration, toMillis } from "../duration.ts"
-import type { CallOptions, QuorumCallOptions } from "../protocol/call.ts"
-import { getCodec } from "../protocol/codec.ts"
-import type { ClientCall, ClientInterceptor } from "../protocol/interceptedCall.ts"
-import { getInterceptors, interceptCall } from "../protocol/interceptorChain.ts"
-import { getMethods, type MethodInfo } from "../protocol/methodOptions.ts"
 import { traceCall } from "../telemetry/spans.ts"
+import type { ClientCall, ClientInterceptor } from "./interceptedCall.ts"
+import { getInterceptors, interceptCall } from "./interceptorChain.ts"
 import { readStreams, type StreamSpec } from "./streamCalls.ts"
 
 /**

@@ -5,13 +5,13 @@
  * whichever `Channel` is currently open, and reports each change through `onUp` and `onDown`.
  */
 import type { Limits } from "../../base/limits.ts"
+import type { Group } from "../../group/Group.ts"
+import { checkIdentity } from "../../group/hostIdentity.ts"
 import type { Channel } from "../../link/channel.ts"
 import type { PersistentChannelPort } from "../../link/linkPool.ts"
 import type { Hello } from "../../wire/channelHello.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { ClientMessage, Message, Reply } from "../../wire/messages/message.ts"
-import type { Group } from "../group/Group.ts"
-import { checkIdentity } from "../group/hostIdentity.ts"
 
 /** A client's channel to one node. */
 export interface ClientChannel {

@@ -1,5 +1,5 @@
 /**
- * The client side of server-streaming methods. The server side is in ../host/handlerStreams.ts.
+ * The client side of server-streaming methods. The server side is in ../../protocol/handlerStreams.ts.
  *
  * The client reads each node's stream with a sequence of long-poll calls. Every call carries the
  * number of items received so far, so a retry neither loses nor duplicates items. The next call
@@ -27,11 +27,11 @@ import type {
 } from "../../client/callTypes.ts"
 import { type CallError, toCallError } from "../../client/effect/CallError.ts"
 import type { QuorumCallSpec } from "../../client/effect/quorumCall.ts"
+import { STREAM_ID_BYTES } from "../../protocol/streamMethod.ts"
 import { first } from "../../quorum/Policy.ts"
 import type { Vote } from "../../quorum/Vote.ts"
 import { ITEM_OVERHEAD_BYTES } from "../../server/streamBuffer.ts"
 import { readStatus } from "../../wire/status.ts"
-import { STREAM_ID_BYTES } from "../protocol/streamMethod.ts"
 import { randomBytes } from "../transport/clocks.ts"
 
 /** The maximum number of items that a correct node sends in one response. */

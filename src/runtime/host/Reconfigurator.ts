@@ -1,9 +1,9 @@
 /** The interface for changing the membership of a running group. */
 import type * as Context from "effect/Context"
 import type * as Effect from "effect/Effect"
+import type { GroupConfigError, ReplicaError } from "../../group/errors.ts"
+import type { GroupConfig } from "../../group/Group.ts"
 import type { EpochState } from "../../wire/messages/epochStatus.ts"
-import type { GroupConfigError, ReplicaError } from "../group/errors.ts"
-import type { GroupConfig } from "../group/Group.ts"
 
 /**
  * Changes the membership of a running group. A node passes it to its `onStart` callback.

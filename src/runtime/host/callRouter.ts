@@ -7,8 +7,8 @@
  */
 import type { DescService } from "@bufbuild/protobuf"
 import type { Connection, ConnectionEvents, UnaryEndpoints } from "../../base/ports.ts"
+import type { Group } from "../../group/Group.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
-import type { Group } from "../group/Group.ts"
 import {
   type HostServices,
   makeUnaryError,

@@ -5,9 +5,9 @@ import { assert, describe, it } from "vitest"
 import { eventually } from "../../../test/support/eventually.ts"
 import { makeTempDir } from "../../../test/support/processes/program.ts"
 import { toHex } from "../../base/bytes.ts"
+import { type Group, type GroupConfig, parseGroup } from "../../group/Group.ts"
+import { decodePlan, toEpochPlan } from "../../group/groupPlan.ts"
 import { FileDisk, openFileDisk } from "../../platform-node/files/fileDisk.ts"
-import { type Group, type GroupConfig, parseGroup } from "../group/Group.ts"
-import { decodePlan, toEpochPlan } from "../group/groupPlan.ts"
 import { EpochStore, FORGOTTEN_EPOCHS_MAX } from "./epochStore.ts"
 
 const config = (epoch: number, ...ids: ReadonlyArray<number>): GroupConfig => ({

@@ -22,10 +22,10 @@ import { getErrorHint, getErrorMessage, isDataLoss } from "../../base/errorMessa
 import { LIMITS } from "../../base/limits.ts"
 import type { Disk, DiskFailure } from "../../base/ports.ts"
 import { sha256 } from "../../base/sha256.ts"
+import { decodePlan, type GroupPlan, toEpochPlan } from "../../group/groupPlan.ts"
+import { listRequesters, type Requesters } from "../../group/linkPolicy.ts"
 import { encodeMetadataFile, readMetadataFile } from "../../server/wal/metadataFile.ts"
 import type { StorageProblem } from "../../server/wal/wal.ts"
-import { decodePlan, type GroupPlan, toEpochPlan } from "../group/groupPlan.ts"
-import { listRequesters, type Requesters } from "../group/linkPolicy.ts"
 
 /** The third argument of {@link decodePlan}. */
 type View = Parameters<typeof decodePlan>[2]

@@ -3,8 +3,8 @@ import { assert, describe, it, onTestFinished, vi } from "vitest"
 import { eventually } from "../../../test/support/eventually.ts"
 import { makeMemoryNetwork } from "../../../test/support/network/memoryTransport.ts"
 import { LIMITS } from "../../base/limits.ts"
+import type { Group } from "../../group/Group.ts"
 import { STOPPING } from "../../server/endpoint.ts"
-import type { Group } from "../group/Group.ts"
 import { Host, type HostedReplica } from "./host.ts"
 
 const makeHost = (): Host => {

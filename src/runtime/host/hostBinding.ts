@@ -9,6 +9,8 @@
 
 import * as Effect from "effect/Effect"
 import type { NodeId } from "../../base/NodeId.ts"
+import type { Group } from "../../group/Group.ts"
+import { checkAdmitted, checkIdentity, makeDialHandshake } from "../../group/hostIdentity.ts"
 import type { Channel } from "../../link/channel.ts"
 import type { PersistentChannelPort } from "../../link/linkPool.ts"
 import { type DialTarget, shouldDial } from "../../server/dialOrder.ts"
@@ -21,8 +23,6 @@ import {
 import type { Hello } from "../../wire/channelHello.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import { DELAY_MS_MAX } from "../duration.ts"
-import type { Group } from "../group/Group.ts"
-import { checkAdmitted, checkIdentity, makeDialHandshake } from "../group/hostIdentity.ts"
 import { IncidentReporter } from "../telemetry/incidents.ts"
 import { formatCall } from "../telemetry/rateLimitedLog.ts"
 import { makeClock, randomBytes } from "../transport/clocks.ts"

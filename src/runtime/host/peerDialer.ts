@@ -7,14 +7,14 @@
  */
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Connection, ConnectionEvents, UnaryEndpoints } from "../../base/ports.ts"
+import type { Group } from "../../group/Group.ts"
+import { getLinkTarget } from "../../group/hostIdentity.ts"
 import type { Channel } from "../../link/channel.ts"
 import type { LinkTarget } from "../../link/linkPool.ts"
 import type { EndpointOptions } from "../../server/endpoint.ts"
 import type { Hello } from "../../wire/channelHello.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import { getMethodId, type MethodId } from "../../wire/messages/message.ts"
-import type { Group } from "../group/Group.ts"
-import { getLinkTarget } from "../group/hostIdentity.ts"
 import type { Transport, UnaryPeer } from "../transport/Transport.ts"
 
 interface PeerDialerOptions extends Pick<EndpointOptions<Channel>, "self" | "protocols"> {

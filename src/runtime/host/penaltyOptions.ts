@@ -1,9 +1,9 @@
 /** Validates a member's `penalties` option and converts it to the form that the core uses. */
 
+import type { Evidence } from "../../protocol/Proof.ts"
 import type { PenaltyOptions, PenaltyPolicy } from "../../server/penalties.ts"
 import type { Evidence as Kept } from "../../wire/messages/signedMessage.ts"
 import { toSignedMessage } from "../../wire/messages/signedMessage.ts"
-import type { Evidence } from "../protocol/Proof.ts"
 
 /** Configures rate limiting and peer banning. */
 export interface PenaltyConfig extends Partial<PenaltyPolicy> {

@@ -21,24 +21,28 @@ import { bytesEqual, toHex } from "../../base/bytes.ts"
 import { getErrorHint, getErrorMessage } from "../../base/errorMessage.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import { runToEnd } from "../../base/runToEnd.ts"
-import { inheritsState } from "../../server/engine/types/protocol.ts"
-import { type EpochPorts, Epochs } from "../../server/membership/epochs.ts"
-import type { Goodbye } from "../../wire/goodbye.ts"
-import type { EpochPlan } from "../../wire/messages/epochState.ts"
-import type { EpochStatus } from "../../wire/messages/epochStatus.ts"
-import { GroupConfigError, isDataLossError, ReplicaError } from "../group/errors.ts"
-import { type Group, type GroupConfig, parseGroup } from "../group/Group.ts"
+import { GroupConfigError, isDataLossError, ReplicaError } from "../../group/errors.ts"
+import { type Group, type GroupConfig, parseGroup } from "../../group/Group.ts"
 import {
   decodePlan,
   formatQuorums,
   type GroupPlan,
   toEpochPlan,
   toGroupConfig
-} from "../group/groupPlan.ts"
-import { checkAdmitted } from "../group/hostIdentity.ts"
-import { withMemberView } from "../group/learnerViews.ts"
-import { checkListenAddress, listRequesters } from "../group/linkPolicy.ts"
-import { validateGroup, validateHandover, validateReconfigurable } from "../group/requirements.ts"
+} from "../../group/groupPlan.ts"
+import { checkAdmitted } from "../../group/hostIdentity.ts"
+import { withMemberView } from "../../group/learnerViews.ts"
+import { checkListenAddress, listRequesters } from "../../group/linkPolicy.ts"
+import {
+  validateGroup,
+  validateHandover,
+  validateReconfigurable
+} from "../../group/requirements.ts"
+import { inheritsState } from "../../server/engine/types/protocol.ts"
+import { type EpochPorts, Epochs } from "../../server/membership/epochs.ts"
+import type { Goodbye } from "../../wire/goodbye.ts"
+import type { EpochPlan } from "../../wire/messages/epochState.ts"
+import type { EpochStatus } from "../../wire/messages/epochStatus.ts"
 import { makeClock } from "../transport/clocks.ts"
 import { makeEndedEpochPort } from "./endedEpoch.ts"
 import { EpochRuntime, type ReplicaDeps } from "./epochRuntime.ts"

@@ -1,6 +1,6 @@
 import { readFileSync } from "node:fs"
+import { type GroupConfig, parseGroup } from "../../../src/group/Group.ts"
 import type { Agreement, Learner } from "../../../src/quorum/learners.ts"
-import { type GroupConfig, parseGroup } from "../../../src/runtime/group/Group.ts"
 
 interface RedAndBlue extends GroupConfig {
   readonly learners: {

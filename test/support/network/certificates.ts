@@ -5,8 +5,8 @@ import { isIP } from "node:net"
 import { tmpdir } from "node:os"
 import { basename, join } from "node:path"
 import forge from "node-forge"
+import type { GroupConfig } from "../../../src/group/Group.ts"
 import type { TransportOptions } from "../../../src/platform-node/http2/connectTransport.ts"
-import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
 
 export interface Certificate {
   /** The path of the certificate file. */

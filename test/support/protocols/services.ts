@@ -2,7 +2,7 @@
 import { Effect } from "effect"
 import { Bracha } from "../../../apps/reliable-broadcast/bracha.ts"
 import * as Rb from "../../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
-import { HandlerError } from "../../../src/runtime/protocol/HandlerError.ts"
+import { HandlerError } from "../../../src/protocol/HandlerError.ts"
 import { Kv } from "../golden/ts/kv/v1/kv_quorate.ts"
 
 export { ReliableBroadcast as broadcastDescriptor } from "../../../apps/reliable-broadcast/gen/rb/v1/broadcast_pb.ts"

@@ -5,10 +5,10 @@
 
 import type { NodeId } from "../../../src/base/NodeId.ts"
 import { Prng } from "../../../src/base/prng.ts"
+import type { Protocol } from "../../../src/protocol/protocol.ts"
 import type { FaultModel } from "../../../src/quorum/FaultModel.ts"
 import { matching } from "../../../src/quorum/Policy.ts"
 import type { GroupClient } from "../../../src/runtime/client/groupClient.ts"
-import type { Protocol } from "../../../src/runtime/protocol/protocol.ts"
 import type { Input } from "../../../src/server/engine/types/input.ts"
 import type { MethodSpec, ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
 import { ReplicaObservers } from "../../../src/server/observers.ts"

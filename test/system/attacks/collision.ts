@@ -8,8 +8,8 @@ import { create, toBinary } from "@bufbuild/protobuf"
 import { Proof } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
 import { BatchSchema, VoteSchema } from "../../../gen/pbft/v1/pbft_pb.ts"
+import { type GroupConfig, parseGroup } from "../../../src/group/Group.ts"
 import { nodeVerifier, parseSigner, verify } from "../../../src/platform-node/keys/nodeKeys.ts"
-import { type GroupConfig, parseGroup } from "../../../src/runtime/group/Group.ts"
 import { BatchSigner } from "../../../src/server/signing/batchSigner.ts"
 import {
   getMethodId,

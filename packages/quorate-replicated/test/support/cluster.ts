@@ -1,4 +1,6 @@
 /** Sends steps of membership changes to replicas, as a joining replica would. */
+
+import type { GroupConfig } from "../../../../src/group/Group.ts"
 import { mergeEpochs } from "../../../../src/platform-node/cluster/epochViews.ts"
 import {
   type CallNode,
@@ -7,7 +9,6 @@ import {
 } from "../../../../src/platform-node/cluster/service.ts"
 import { generateKey } from "../../../../src/platform-node/keys/nodeKeys.ts"
 import { getFaultsMax } from "../../../../src/quorum/FaultModel.ts"
-import type { GroupConfig } from "../../../../src/runtime/group/Group.ts"
 
 const HTTP = makeHttpCaller(undefined)
 

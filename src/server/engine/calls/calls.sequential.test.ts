@@ -1,4 +1,4 @@
-/** Tests Effects that run sequentially for each client (src/runtime/protocol/Sequential.ts). */
+/** Tests Effects that run sequentially for each client (src/protocol/Sequential.ts). */
 import { describe, expect, it } from "vitest"
 import { makeSingleEngine } from "../../../../test/support/stepped/engineHelpers.ts"
 import {

@@ -1,5 +1,5 @@
 /**
- * Builds contexts, the single argument that handlers receive. src/runtime/protocol/context.ts
+ * Builds contexts, the single argument that handlers receive. src/protocol/context.ts
  * declares their public types.
  *
  * A context is a plain object with own properties, so that a handler can destructure it with a rest

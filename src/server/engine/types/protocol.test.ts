@@ -1,7 +1,7 @@
 import { UninterpretedOption_NamePartSchema as NamePartSchema } from "@bufbuild/protobuf/wkt"
 import { describe, expect, it } from "vitest"
 import { concatBytes } from "../../../base/bytes.ts"
-import { getCodec } from "../../../runtime/protocol/codec.ts"
+import { getCodec } from "../../../protocol/codec.ts"
 import { type MethodSpec, tryDecodeRequest } from "./protocol.ts"
 
 describe("tryDecodeRequest", () => {

@@ -4,8 +4,8 @@ import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
 import { sha256 } from "../../../base/sha256.ts"
 import { ClientKey } from "../../../client/clientKey.ts"
+import { getThreshold } from "../../../group/thresholdKeys.ts"
 import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
-import { getThreshold } from "../../../runtime/group/thresholdKeys.ts"
 import {
   findThresholdPhase,
   type MethodSpec,

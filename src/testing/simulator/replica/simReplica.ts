@@ -13,7 +13,6 @@ import { idleTickMs } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { ChannelPort, LinkEnd } from "../../../link/channel.ts"
 import { isGraceful } from "../../../link/linkPool.ts"
-import { makeAttackPorts } from "../../../runtime/host/attackPorts.ts"
 import {
   type EndpointChannel,
   type EndpointPorts,
@@ -26,6 +25,7 @@ import { ReplicaCore, type ReplicaEngine } from "../../../server/replicaCore.ts"
 import type { Wal } from "../../../server/wal/wal.ts"
 import { encodeMessage } from "../../../wire/envelope.ts"
 import type { PeerMessage } from "../../../wire/messages/message.ts"
+import { makeAttackPorts } from "../../attackPorts.ts"
 import { GROUP, getEndpoint } from "../network/endpoints.ts"
 import { START_MS } from "../network/world.ts"
 import { makeSimServices } from "../time/effectServices.ts"

@@ -8,7 +8,7 @@
  */
 import { toHex } from "../../../base/bytes.ts"
 import { sha256 } from "../../../base/sha256.ts"
-import { type GroupConfig, GroupConfigError, parseGroup } from "../../../runtime/group/Group.ts"
+import { type GroupConfig, GroupConfigError, parseGroup } from "../../../group/Group.ts"
 import { readText } from "./files.ts"
 import type { SimulateOptions } from "./simulateOptions.ts"
 

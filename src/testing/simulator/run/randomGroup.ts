@@ -9,22 +9,22 @@ import { formatCount } from "../../../base/formatCount.ts"
 import { LIMITS, type Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import { Prng } from "../../../base/prng.ts"
-import {
-  checkWeights,
-  makeQuorumSystem,
-  type QuorumSystem,
-  sumWeights
-} from "../../../quorum/QuorumSystem.ts"
-import { applyGroupLimits } from "../../../runtime/group/groupLimits.ts"
-import { decode, LearnerFields } from "../../../runtime/group/groupSchema.ts"
-import { parseLearners } from "../../../runtime/group/parseQuorums.ts"
+import { applyGroupLimits } from "../../../group/groupLimits.ts"
+import { decode, LearnerFields } from "../../../group/groupSchema.ts"
+import { parseLearners } from "../../../group/parseQuorums.ts"
 import {
   deriveGroup,
   requiresDisk,
   validateGroup,
   validateHandover,
   validateReconfigurable
-} from "../../../runtime/group/requirements.ts"
+} from "../../../group/requirements.ts"
+import {
+  checkWeights,
+  makeQuorumSystem,
+  type QuorumSystem,
+  sumWeights
+} from "../../../quorum/QuorumSystem.ts"
 import { inheritsState, type ProtocolSpec } from "../../../server/engine/types/protocol.ts"
 import { isStanding } from "../../../server/engine/voting/lanes.ts"
 import { FAULT_KINDS, type Strategies } from "../adversary/strategies.ts"

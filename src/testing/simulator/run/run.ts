@@ -1,7 +1,7 @@
 /** The view of a simulated run that a test's property inspects. */
 import type { NodeId } from "../../../base/NodeId.ts"
+import type { KeyOf, Output } from "../../../protocol/method.ts"
 import { type VoteValue, valuesEqual } from "../../../quorum/tally.ts"
-import type { KeyOf, Output } from "../../../runtime/protocol/method.ts"
 import type { MethodSpec, ProtocolSpec } from "../../../server/engine/types/protocol.ts"
 import type { AgreementChecker } from "../../invariants/checkAgreement.ts"
 import type { Checkers } from "../../invariants/checkers.ts"

@@ -1,0 +1,149 @@
+/** Checkpoints, garbage collection and state transfer for Byzantine protocols. */
+
+import type { ReadOnly } from "../protocol/stateful.ts"
+import type { Directive, Step } from "../server/engine/types/directive.ts"
+import type { Snapshot, SnapshotMetadata } from "../server/engine/types/snapshot.ts"
+
+/**
+ * Takes a snapshot, offers it for state transfer and broadcasts its digest. Use it as the
+ * `onSnapshotInstalled` hook of a protocol whose `checkpoint` phase has the fields `slot`, `digest`
+ * and `length`.
+ */
+export const announceCheckpoint = ({
+  snapshot,
+  offer,
+  forward
+}: CheckpointContext): ReadonlyArray<Directive> => {
+  const checkpoint = snapshot()
+  const { index: slot, digest, length } = checkpoint
+  return [offer(checkpoint), forward.checkpoint({ slot, digest, length })]
+}
+interface CheckpointContext {
+  readonly snapshot: () => Snapshot
+  readonly offer: (snapshot: Snapshot) => Directive
+  readonly forward: {
+    readonly checkpoint: (state: {
+      readonly slot: number
+      readonly digest: Uint8Array
+      readonly length: number
+    }) => Directive
+  }
+}
+
+/** A node that is behind a checkpoint fetches the snapshot after this long without progress. */
+const CATCH_UP_MS = 250
+
+/** The latest snapshot that a correct node has announced, and the nodes that hold it. */
+type Offered = (SnapshotMetadata & { from: Array<number> }) | undefined
+
+type Announcement = Parameters<CheckpointContext["forward"]["checkpoint"]>[0]
+
+/** The parts of a handler's context that this module uses. */
+interface Context<Lane extends string> extends CheckpointContext {
+  readonly state: ReadOnly<{ compacted: number; offered: Offered }>
+  readonly lanes: { readonly [name in Lane]: { readonly applied: number } }
+  readonly persist: { readonly compacted: (index: number) => Directive }
+  readonly update: { readonly offered: (offered: Offered) => Directive }
+  readonly fetch: (offered: ReadOnly<NonNullable<Offered>>) => Directive
+  readonly setLowWatermark: (lane: Lane, index: number) => Directive
+  readonly setTimer: (timer: "catchUp", ms: number, applied: number) => Directive
+  readonly wait: Directive
+}
+interface Votes {
+  readonly value: Announcement
+  readonly matching: ReadonlyArray<{ readonly from: number }>
+}
+
+/**
+ * The declarations and handlers that {@link makeCheckpoints} returns.
+ *
+ * @typeParam Lane the name of the state machine's lane
+ */
+export interface Checkpoints<Lane extends string> {
+  /** Returns the fields to include in the protocol's `volatile` state. */
+  readonly volatile: () => { offered: Offered }
+  /** The hooks to spread into the protocol's declarations. */
+  readonly hooks: {
+    /** Announces this node's snapshot. */
+    readonly onSnapshotTaken: (context: CheckpointContext & SnapshotMetadata) => Step
+    /** Discards the indexes that a fetched snapshot covers, and announces that snapshot. */
+    readonly onSnapshotInstalled: (context: Context<Lane> & { readonly index: number }) => Step
+  }
+  /** The timer `catchUp`, which fetches a snapshot once the node has stopped making progress. */
+  readonly catchUp: (context: Context<Lane>, applied: number) => Step
+  /** The handler of the phase `Checkpoint`. */
+  readonly phase: {
+    /** The phase's lane. */
+    readonly lane: "checkpoints"
+    /** Returns the lane's only index. */
+    readonly index: () => number
+    /** Returns the index of the announced snapshot. */
+    readonly round: (announcement: Announcement) => number
+    /** The quorum functions. */
+    readonly agreed: {
+      /** Notes a snapshot that a correct node holds. */
+      readonly oneCorrect: (context: Context<Lane> & { readonly votes: Votes }) => Step
+      /** Discards the indexes that a stable checkpoint covers. */
+      readonly quorum: (context: Context<Lane> & { readonly round: number }) => Step
+    }
+  }
+}
+
+/**
+ * Returns the handlers with which a protocol discards old indexes once a quorum has a snapshot, and
+ * with which a lagging node fetches that snapshot. The protocol passes `snapshot: true` to `apply`
+ * at the same indexes on every node, and declares:
+ * - the members of the result
+ * - a phase `Checkpoint`, whose message has the fields `slot`, `digest` and `length`
+ * - the lane `checkpoints: { rounds: "latest" }`
+ * - a record and a state field `compacted`, whose reducer discards everything up to that index
+ *
+ * @param lane the state machine's lane, which must set `manualWatermark`
+ * @source Castro and Liskov, Practical Byzantine Fault Tolerance, OSDI 1999, section 4.3
+ */
+export const makeCheckpoints = <Lane extends string>(lane: Lane): Checkpoints<Lane> => {
+  /** Discards the indexes up to `index`. The node must keep everything above the low watermark. */
+  const compact = ({ persist, setLowWatermark }: Context<Lane>, index: number) => [
+    persist.compacted(index),
+    setLowWatermark(lane, index + 1)
+  ]
+  return {
+    volatile: () => ({ offered: undefined }),
+    hooks: {
+      onSnapshotTaken: ({ index, digest, length, forward }) =>
+        forward.checkpoint({ slot: index, digest, length }),
+      onSnapshotInstalled: (context) => [
+        ...compact(context, context.index),
+        ...announceCheckpoint(context)
+      ]
+    },
+    catchUp: ({ state: { offered }, lanes, fetch, setTimer }, before) => {
+      const { applied } = lanes[lane]
+      if (offered === undefined || offered.index <= applied) return []
+      const again = setTimer("catchUp", CATCH_UP_MS, applied)
+      return applied === before ? [again, fetch(offered)] : again
+    },
+    phase: {
+      lane: "checkpoints",
+      index: () => 1,
+      round: ({ slot }) => slot,
+      agreed: {
+        oneCorrect: (context) => {
+          const { votes, state, lanes, update, setTimer } = context
+          const { slot: index, digest, length } = votes.value
+          const { applied } = lanes[lane]
+          const known = state.offered?.index ?? 0
+          if (index <= Math.max(applied, known)) return []
+          const from = votes.matching.map((vote) => vote.from)
+          const offered = update.offered({ index, digest, length, from })
+          return known > applied ? offered : [offered, setTimer("catchUp", CATCH_UP_MS, applied)]
+        },
+        quorum: (context) => {
+          const { round: index, state, lanes, wait } = context
+          if (index > lanes[lane].applied) return wait
+          return index > state.compacted ? compact(context, index) : []
+        }
+      }
+    }
+  }
+}

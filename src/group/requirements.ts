@@ -1,0 +1,201 @@
+/**
+ * Derives a group from the requirements that its protocols declare, or checks it against them.
+ * Nodes, membership changes, the simulator, the model checker, `quorate keygen` and the benchmarks
+ * all use this module, so they accept the same groups.
+ */
+import { type FaultModel, getBlockingSize, getMembersMin } from "../quorum/FaultModel.ts"
+import {
+  checkIntersection,
+  listQuorums,
+  type QuorumSystem,
+  sumWeights
+} from "../quorum/QuorumSystem.ts"
+import { computeSizes, getFaultsTolerated } from "../quorum/requirements.ts"
+import {
+  findThresholdPhase,
+  type GroupProblem,
+  inheritsState,
+  type ProtocolSpec
+} from "../server/engine/types/protocol.ts"
+import { getThreshold } from "./thresholdKeys.ts"
+
+/** The fix for quorums that may not intersect. */
+export const INTERSECTION_HINT = 'increase "needed" for one of these quorums in the group file'
+
+/** The settings of a group that a user has chosen. */
+interface Chosen {
+  readonly model?: FaultModel | undefined
+  readonly nodes?: number | undefined
+  readonly weights?: ReadonlyArray<number> | undefined
+  readonly f?: number | undefined
+}
+
+/**
+ * Completes a group's settings. By default, it is the smallest group that tolerates a fault. `f` is
+ * absent if the fault model determines it. The result must still pass {@link validateGroup}.
+ *
+ * @param fallback the fault model if neither the user nor the protocol has chosen one
+ */
+export const deriveGroup = (
+  spec: Pick<ProtocolSpec, "stateful">,
+  chosen: Chosen,
+  fallback: FaultModel = "crash"
+) => {
+  const { requires = {} } = spec.stateful ?? {}
+  const { model = requires.faults ?? fallback, weights } = chosen
+  const { nodesMin = (f: number) => getMembersMin(model, f) } = requires
+  const { nodes = weights?.length ?? nodesMin(chosen.f ?? 1) } = chosen
+  // A group that tolerates nothing is rejected, unless the user has asked for it.
+  const tolerated =
+    requires.nodesMin && Math.max(1, getFaultsTolerated(requires, model, sum(weights ?? [nodes])))
+  return { model, nodes, f: chosen.f ?? tolerated }
+}
+
+export const requiresDisk = ({ stateful }: ProtocolSpec): boolean =>
+  stateful?.requires?.durable === true || Object.keys(stateful?.lanes ?? {}).length > 0
+
+/** Returns the first requirement that the group violates. */
+export const validateGroup = (
+  specs: ReadonlyArray<ProtocolSpec>,
+  system: QuorumSystem
+): GroupProblem | undefined => {
+  const threshold = findThresholdPhase(specs) && getThreshold(system)
+  if (typeof threshold === "object") return threshold
+  for (const spec of specs) {
+    const { stateful, methods } = spec
+    const carrier = methods.find(({ call }) => call === "multiparty")
+    const problem = checkFaults(spec, system) ?? checkQuorums(spec, system)
+    if (problem !== undefined) return problem
+    if (system.model === "byzantine" && stateful?.stateMachine?.reconfigurable && !carrier?.signed)
+      return {
+        reason: `${carrier?.fullName} is not signed, so one faulty member could end the epoch`,
+        hint: 'set the signed option on the method, or "reconfigurable: false" on the state machine'
+      }
+    const custom = stateful?.checkGroup?.(system)
+    if (custom !== undefined) return custom
+  }
+  return undefined
+}
+
+const checkFaults = (
+  { name, stateful: { requires = {} } = {} }: ProtocolSpec,
+  { model, faults: f, totalWeight: n, isWeighted, learners }: QuorumSystem
+): GroupProblem | undefined => {
+  const { faults = model, nodesMin, unweighted } = requires
+  if (faults !== model)
+    return { reason: `${name} is designed for ${faults} faults`, hint: `set "faults": "${faults}"` }
+  if (unweighted === true && isWeighted)
+    return { reason: `${name} does not support weights`, hint: "remove the weights of the nodes" }
+  if (nodesMin === undefined) return undefined
+  if (learners !== undefined) return rejectLearners(name)
+  if (nodesMin(f) <= n) return undefined
+  const needed = isWeighted ? `a total weight of ${nodesMin(f)}` : `${nodesMin(f)} nodes`
+  return {
+    reason: `${name} needs ${needed} for f = ${f}, but the group has ${n}`,
+    hint: `add nodes or set "f": ${getFaultsTolerated(requires, model, n)}`
+  }
+}
+
+const rejectLearners = (name: string): GroupProblem => ({
+  reason: `${name} declares its thresholds in terms of f, so it does not support learners`,
+  hint: 'use "f" instead'
+})
+
+const STANDARD_QUORUMS = ["quorum", "oneCorrect", "blocking", "all"]
+
+const checkQuorums = (
+  { name, stateful: { quorums = {}, intersecting = [] } = {} }: ProtocolSpec,
+  system: QuorumSystem
+): GroupProblem | undefined => {
+  for (const quorum of Object.keys(quorums)) {
+    const own = quorum.slice(quorum.lastIndexOf(".") + 1)
+    if (STANDARD_QUORUMS.includes(own))
+      return { reason: `${name} redefines the standard quorum "${own}"`, hint: "use another name" }
+    if (Object.hasOwn(system.rules, own) && !Object.hasOwn(quorums, own))
+      return {
+        reason: `quorum "${own}" of the group file does not apply to a subprotocol of ${name}`,
+        hint: `rename it to "${quorum}"`
+      }
+  }
+  const sizes = computeSizes(system, quorums)
+  if (sizes.size > 0 && system.learners !== undefined) return rejectLearners(name)
+  const n = system.totalWeight
+  for (const [quorum, size] of sizes) {
+    if (Number.isInteger(size) && size >= 1 && size <= n) continue
+    return {
+      reason: `quorum "${quorum}" of ${name} has invalid size ${size}: expected 1 to ${n}`,
+      hint: "correct its formula, or declare requires.nodesMin"
+    }
+  }
+  for (const names of intersecting) {
+    const unknown = names.find((it) => it !== "quorum" && !Object.hasOwn(quorums, it))
+    if (unknown !== undefined)
+      return { reason: `unknown quorum "${unknown}" in ${name}`, hint: 'declare it in "quorums"' }
+    const reason = checkIntersection(system, names, sizes)
+    if (reason === undefined) continue
+    const hasRule = names.some((it) => Object.hasOwn(system.rules, it))
+    return { reason, hint: hasRule ? INTERSECTION_HINT : `${name} cannot run with this n and f` }
+  }
+  return undefined
+}
+
+/**
+ * Rejects a membership change that would lose a protocol's state. Each epoch starts with an empty
+ * write-ahead log, and only a reconfigurable state machine carries over.
+ */
+export const validateReconfigurable = (
+  specs: ReadonlyArray<ProtocolSpec>
+): GroupProblem | undefined => {
+  const fixed = specs.find(({ stateful, methods }) => {
+    if (stateful?.stateMachine?.reconfigurable === true) return false
+    if (stateful?.record !== undefined || Object.keys(stateful?.lanes ?? {}).length > 0) return true
+    // An epoch that ends with a stop sign does not wait for the calls of other protocols.
+    return inheritsState(specs) && methods.some(({ call }) => call === "phase")
+  })
+  return (
+    fixed && {
+      reason:
+        `${fixed.name} does not support membership changes: it has ` +
+        'no "reconfigurable" state machine',
+      hint: "bootstrap a new group with a different name"
+    }
+  )
+}
+
+/**
+ * Rejects a change of a state machine's members that would be unsafe, or that the members which
+ * stay might be unable to complete.
+ */
+export const validateHandover = (
+  specs: ReadonlyArray<ProtocolSpec>,
+  previous: QuorumSystem,
+  next: QuorumSystem
+): GroupProblem | undefined => {
+  const staying = next.members.filter((member) => previous.rank(member) >= 0)
+  const added = next.members.filter((member) => previous.rank(member) < 0)
+  const hint = "change fewer members at a time, and change weights in a separate epoch"
+  const sizeMin = Math.min(
+    ...specs.flatMap(({ stateful }) => [...computeSizes(next, stateful?.quorums).values()])
+  )
+  // An old epoch ends once a standard quorum has the state, so the rest must not form any quorum.
+  if (sizeMin < getBlockingSize(next.model, next.totalWeight, next.faults))
+    return {
+      reason: `a declared quorum of size ${sizeMin} could consist of members without the state`,
+      hint: 'define that quorum under "quorums" in the group file'
+    }
+  const isNewQuorum = listQuorums(next).some((quorum) => next.isQuorum(added, quorum))
+  if (isNewQuorum || sumWeights(next, added) >= sizeMin) {
+    const count = `${added.length} of ${next.size}`
+    return { reason: `too many new members: ${count} could form a quorum without the state`, hint }
+  }
+  if (previous.model === "byzantine" && !previous.isQuorum(staying, previous.oneCorrect))
+    return { reason: "the members that stay weigh too little to end the current epoch", hint }
+  if (added.length === 0 || next.model !== "byzantine" || next.learners) return
+  // A new member trusts a state only if correct members that outweigh f vouch for it.
+  const weights = staying.map(next.weightOf)
+  const mayFail = weights.filter((weight) => weight <= next.faults)
+  if (sum(weights) - Math.min(sum(mayFail), next.faults) > next.faults) return undefined
+  return { reason: "the members that stay weigh too little to vouch for the state", hint }
+}
+
+const sum = (values: ReadonlyArray<number>): number => values.reduce((a, b) => a + b, 0)

@@ -1,0 +1,219 @@
+/**
+ * Compiles a service descriptor, its handlers and its stateful declarations into the `ProtocolSpec`
+ * that the engine runs. It replaces schemas with codecs and expands the shorthand forms of the
+ * typed API, so that the engine does not need to read Protobuf descriptors.
+ *
+ * In a protocol with lanes, every phase names its lane and has an `index` function that maps a
+ * message to an instance.
+ */
+import type { DescMessage, DescOneof, DescService } from "@bufbuild/protobuf"
+import { ProtocolDefinitionError } from "../server/engine/handlers/registry.ts"
+import type { compose, SubprotocolSpec } from "../server/engine/subprotocols/compose.ts"
+import type { CallId } from "../server/engine/types/directive.ts"
+import type {
+  AnyHandler,
+  Declarations,
+  DeliverSpec,
+  HandlerFunction,
+  MethodSpec,
+  ProtocolSpec,
+  StatefulSpec,
+  StateMachineOptions,
+  StateMachineSpec
+} from "../server/engine/types/protocol.ts"
+import { isStanding } from "../server/engine/voting/lanes.ts"
+import { getCodec, makeLocalCodec } from "./codec.ts"
+import { findNarrowIndex, formatCounterField } from "./counters.ts"
+import { makeProofFinder } from "./findProofs.ts"
+import { getMethods, type MethodInfo } from "./methodOptions.ts"
+import { makeStreamMethod } from "./streamMethod.ts"
+
+/** `Stateful` with its type parameters erased. */
+export interface AnyStateful extends Declarations<DescMessage> {
+  readonly evolve?: NonNullable<StatefulSpec["evolve"]> | CaseReducers
+  readonly deliver?: DeliverSpec<DescMessage>
+  readonly subprotocols?: { readonly [name: string]: SubprotocolSpec & { compose: typeof compose } }
+  readonly stateMachine?: StateMachineOptions<DescMessage> & Pick<StateMachineSpec, "apply">
+}
+/** One reducer for each case of a record's `oneof`. */
+interface CaseReducers {
+  readonly [name: string]: (state: any, value: unknown) => void
+}
+export interface AnyHandlers {
+  readonly [method: string]: AnyHandler
+}
+
+/** @throws ProtocolDefinitionError for an invalid definition that the types did not catch */
+export const compileProtocol = (
+  descriptor: DescService,
+  handlers: AnyHandlers,
+  stateful: AnyStateful | undefined
+): ProtocolSpec => {
+  const name = descriptor.typeName
+  const infos = getMethods(descriptor)
+  const lanes = Object.keys(stateful?.lanes ?? {})
+  const children = stateful?.subprotocols ?? {}
+  for (const key of Object.keys(handlers)) {
+    if (key in children || infos.some((info) => info.name === key)) continue
+    const known = infos.map((info) => info.name).join(", ")
+    const hint = /^(on[A-Z]|timers$)/.test(key)
+      ? "timers and hooks belong in the first argument of protocol(), before the handlers"
+      : `expected one of ${known}`
+    throw new ProtocolDefinitionError(`unknown method "${key}" in the handlers of ${name}; ${hint}`)
+  }
+  if (stateful?.stateMachine !== undefined && lanes.length === 0) {
+    throw new ProtocolDefinitionError(
+      `${name} has a state machine but no lane; declare a lane in "lanes"`
+    )
+  }
+  const stateMachineLane = stateful?.stateMachine?.lane
+  if (stateMachineLane !== undefined && !lanes.includes(stateMachineLane)) {
+    throw new ProtocolDefinitionError(
+      `unknown lane "${stateMachineLane}" for the state machine of ${name}; declare it in "lanes"`
+    )
+  }
+  const methods = infos.map((info): MethodSpec => {
+    const handler = handlers[info.name]
+    if (handler === undefined) {
+      const hint = `add "${info.name}" to the protocol's handlers`
+      throw new ProtocolDefinitionError(`missing handler for ${info.fullName}; ${hint}`)
+    }
+    checkHandlerShape(info, handler, lanes)
+    checkIndexWidth(info, handler, stateful)
+    const proofs = makeProofFinder(info.desc.input)
+    return {
+      name: info.name,
+      fullName: info.fullName,
+      call: info.call,
+      input: getCodec(info.desc.input),
+      output: getCodec(info.desc.output),
+      forwards: info.forwards,
+      replies: info.replies,
+      ...(info.abandon && { abandon: true }),
+      handler,
+      signed: info.signed,
+      ...(info.isThreshold && { isThreshold: true }),
+      ...(info.maxBytes !== undefined && { maxBytes: info.maxBytes }),
+      readOnly: info.readOnly,
+      ...(proofs && { proofs }),
+      ...(info.streams && makeStreamMethod(info.desc, handler as HandlerFunction, proofs))
+    }
+  })
+  if (stateful === undefined) return { name, methods }
+  const spec = { name, methods, stateful: compileStateful(name, stateful) }
+  return Object.values(children)[0]?.compose(spec, children, handlers as never) ?? spec
+}
+
+const checkHandlerShape = (
+  info: MethodInfo,
+  handler: AnyHandler,
+  lanes: ReadonlyArray<string>
+): void => {
+  const isFunction = typeof handler === "function"
+  if (info.call !== "phase") {
+    if (isFunction) return
+    throw new ProtocolDefinitionError(
+      `invalid handler for ${info.fullName}: expected a function, ` +
+        "because it is not a PHASE method"
+    )
+  }
+  const lane = isFunction ? undefined : handler.lane
+  if (lane === undefined && lanes.length > 0) {
+    throw new ProtocolDefinitionError(
+      `missing "lane" for ${info.fullName}; expected one of ${lanes.join(", ")}`
+    )
+  }
+}
+
+/**
+ * Rejects a phase that reads its index from a 32-bit field, which would eventually overflow. A
+ * standing lane is exempt, because its instances never finish and its indexes do not advance.
+ */
+const checkIndexWidth = (
+  { desc, fullName }: MethodInfo,
+  handler: AnyHandler,
+  stateful: AnyStateful | undefined
+): void => {
+  if (typeof handler === "function" || handler.index === undefined) return
+  const lane = stateful?.lanes?.[handler.lane ?? ""]
+  if (lane === undefined || isStanding(lane)) return
+  const field = findNarrowIndex(desc.input, handler.index)
+  if (field === undefined) return
+  throw new ProtocolDefinitionError(
+    `${fullName} indexes lane "${handler.lane}" by the 32-bit ${field}, which would overflow; ` +
+      `declare it as "${formatCounterField(field)}"`
+  )
+}
+
+const compileStateful = (name: string, stateful: AnyStateful): StatefulSpec => {
+  const { record, evolve, stateMachine, deliver, timers, subprotocols: _, ...unchanged } = stateful
+  return {
+    ...unchanged,
+    ...(timers && { timers: compileTimers(timers) }),
+    ...(record && { record: makeLocalCodec(record), ...compileEvolve(name, record, evolve) }),
+    ...(stateMachine && { stateMachine: compileStateMachine(stateMachine) }),
+    ...(deliver && { deliver: { message: makeLocalCodec(deliver.message), to: deliver.to } })
+  }
+}
+
+/** Passes the argument of `setTimer` as a second parameter, so that handlers can annotate it. */
+const compileTimers = (
+  timers: NonNullable<AnyStateful["timers"]>
+): NonNullable<StatefulSpec["timers"]> =>
+  Object.fromEntries(
+    Object.entries(timers).map(([name, run]) => [name, (context) => run(context, context.argument)])
+  )
+
+/** The record's schema determines the form of `evolve`, and with it the form of `persist`. */
+const compileEvolve = (
+  name: string,
+  record: DescMessage,
+  evolve: AnyStateful["evolve"]
+): Partial<StatefulSpec> => {
+  const [only, ...others] = record.members
+  if (only?.kind === "oneof" && others.length === 0) {
+    if (typeof evolve !== "function") return compileCases(only, evolve)
+    throw new ProtocolDefinitionError(
+      `invalid "evolve" for ${name}: expected one function per case, ` +
+        `because ${record.typeName} is a single oneof`
+    )
+  }
+  if (typeof evolve !== "object") return { ...(evolve && { evolve }) }
+  throw new ProtocolDefinitionError(
+    `invalid "evolve" for ${name}: expected a function, ` +
+      `because ${record.typeName} is not a single oneof`
+  )
+}
+
+const compileCases = (
+  { localName: oneof, fields }: DescOneof,
+  reducers: CaseReducers = {}
+): Partial<StatefulSpec> => {
+  const names = fields.map((field) => field.localName)
+  const evolve = (state: any, record: any): void => {
+    const { case: name, value } = record[oneof]
+    // A newer version of the application may have persisted a case that this version lacks.
+    if (name === undefined) return
+    const reducer = reducers[name]
+    if (reducer === undefined) state[name] = value
+    else reducer(state, value)
+  }
+  const replacing = names.filter((name) => reducers[name] === undefined)
+  return { records: { oneof, names, replacing }, evolve }
+}
+
+const compileStateMachine = (
+  stateMachine: NonNullable<AnyStateful["stateMachine"]>
+): StateMachineSpec => {
+  const { command } = stateMachine
+  const callField = command.fields.find(
+    ({ fieldKind, message }) => fieldKind === "message" && message.typeName === "quorate.v1.CallId"
+  )
+  return {
+    ...stateMachine,
+    command: getCodec(command),
+    ...(callField && {
+      getCall: (decoded: { [name: string]: CallId }) => decoded[callField.localName]
+    })
+  }
+}

@@ -1,0 +1,289 @@
+/**
+ * Runs the streams that server-streaming handlers return. The client side is in
+ * ../runtime/client/streamCalls.ts.
+ *
+ * A client reads a stream with a sequence of long-poll calls. These are ordinary calls, so neither
+ * the wire protocol nor the engine needs to support streaming, and a stream survives any failure
+ * that a call survives, such as a reconnection.
+ *
+ * Items stay in a bounded buffer until a later read acknowledges them, and a full buffer suspends
+ * the handler's stream. A stream is closed if its client sends neither a read nor a keep-alive for
+ * `streamIdleMsMax`.
+ *
+ * Interceptors authorize only the call that opens a stream. Later calls are safe because they can
+ * reach only their own client's streams, and must know the stream's random ID.
+ */
+
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import * as Stream from "effect/Stream"
+import { toHex } from "../base/bytes.ts"
+import { withinFairShare } from "../base/fairShare.ts"
+import { LIMITS } from "../base/limits.ts"
+import { StreamBuffer } from "../server/streamBuffer.ts"
+import { type CallResponse, ResponseBuilder } from "../wire/status.ts"
+import { HandlerError } from "./HandlerError.ts"
+
+/** The encoded items of one response. `ended` is true if no more items follow. */
+export interface StreamBatch {
+  readonly items: ReadonlyArray<Uint8Array>
+  readonly ended: boolean
+}
+const EMPTY_BATCH: StreamBatch = { items: [], ended: false }
+
+/** A call that reads a stream. */
+export interface StreamRead {
+  /** The stream's ID, which the client chooses at random. */
+  readonly stream: Uint8Array
+  /** The identity of the client, which owns the stream. */
+  readonly client: string
+  /**
+   * The name to which the stream quota applies. All standard clients share one `client`, but this
+   * name distinguishes them by address, or by identity on a mounted route.
+   */
+  readonly quotaName: string
+  /** The number of items that the client has received, and thereby acknowledges. */
+  readonly received: number
+  /** Creates the stream. It is `undefined` if an earlier call has already done so. */
+  readonly start: StreamStarter | undefined
+  /** The memory of the decoded request, which the stream keeps. */
+  readonly requestBytes: number
+  readonly encode: (item: object) => Uint8Array
+  /** This call's response, which carries the stream's headers and trailers. */
+  readonly response: CallResponse
+}
+type StreamStarter = (
+  response: CallResponse
+) => Effect.Effect<Stream.Stream<object, HandlerError>, HandlerError>
+
+type StreamName = Pick<StreamRead, "stream" | "client">
+/** The ID has a fixed length, so different names never have the same key. */
+const toKey = ({ stream, client }: StreamName): string => toHex(stream) + client
+
+/** Receives the outcome of a stream that was closed before a read could return that outcome. */
+type UnreadExitHandler = (exit: Exit.Exit<void, HandlerError>) => void
+
+const noop = (): void => {}
+
+/** A running stream, its buffer, and at most one pending read. */
+class OpenStream {
+  readonly quotaName: string
+  /** How many streams this one counts as, which is more than one if its request is large. */
+  readonly weight: number
+  private readonly encode: StreamRead["encode"]
+  private readonly buffer = new StreamBuffer(LIMITS.streamBytesMax)
+  private readonly close: () => void
+  private readonly response = new ResponseBuilder()
+  /** Whether a read should return at once to deliver the headers, even without items. */
+  private areHeadersDue = false
+  private fiber: Fiber.Fiber<void, HandlerError> | undefined
+  /** The outcome of the handler's stream, once it has ended. */
+  private exit: Exit.Exit<void, HandlerError> | undefined
+  /** Replaced with `noop` once a read has returned the failure. */
+  private onUnreadExit: UnreadExitHandler
+  /** Completes the pending read. */
+  private wakeReader = noop
+  /** Resumes the handler's stream if it is waiting for buffer space. */
+  private resumeWriter = noop
+  private idleTimer: ReturnType<typeof setTimeout> | undefined
+
+  constructor(
+    { quotaName, requestBytes, encode }: StreamRead,
+    close: () => void,
+    onUnreadExit: UnreadExitHandler
+  ) {
+    this.quotaName = quotaName
+    this.weight = 1 + Math.floor(requestBytes / LIMITS.bodyBytesMax)
+    this.encode = encode
+    this.close = close
+    this.onUnreadExit = onUnreadExit
+  }
+
+  /** Starts the handler's stream, and returns its fiber. */
+  run(start: StreamStarter, context: Context.Context<never>): Fiber.Fiber<void, HandlerError> {
+    const started = Effect.suspend(() => start(this.response))
+    const items = Stream.unwrap(Effect.tap(started, this.sendHeaders))
+    const written = Stream.runForEachArray(items, (chunk) => this.write(chunk, 0))
+    // The `Scope` in `context` closes when the first read returns, so the stream needs its own.
+    this.fiber = Effect.runForkWith(context)(Effect.scoped(written))
+    this.fiber.addObserver((exit) => {
+      this.exit ??= exit
+      this.wakeReader()
+    })
+    return this.fiber
+  }
+
+  /** Sends the headers that the handler has set, without waiting for the first item. */
+  private readonly sendHeaders = Effect.sync(() => {
+    if (this.response.headers.length === 0) return
+    this.response.hasSentHeaders = true
+    this.areHeadersDue = true
+    this.wakeReader()
+  })
+
+  /** Restarts the idle timeout. */
+  keepAlive(): void {
+    clearTimeout(this.idleTimer)
+    this.idleTimer = setTimeout(this.close, LIMITS.streamIdleMsMax)
+  }
+
+  /** Acknowledges `received` items, and waits up to `streamWaitMs` for further items. */
+  read({ received, response }: StreamRead): Effect.Effect<StreamBatch, HandlerError> {
+    return Effect.callback((resume) => {
+      // A new read means that the client has abandoned any earlier read.
+      this.wakeReader()
+      if (!this.buffer.acknowledge(received)) return resume(STREAM_LOST)
+      this.resumeWriter()
+      const respond = (): void => {
+        stop()
+        this.areHeadersDue = false
+        resume(this.next(response, received))
+      }
+      const timer = setTimeout(respond, LIMITS.streamWaitMs)
+      const stop = (): void => {
+        clearTimeout(timer)
+        if (this.wakeReader === respond) this.wakeReader = noop
+      }
+      this.wakeReader = respond
+      if (this.buffer.size > 0 || this.exit !== undefined || this.areHeadersDue) respond()
+      return Effect.sync(stop)
+    })
+  }
+
+  /** Closes the stream and completes any pending read. */
+  end(): void {
+    this.exit ??= Exit.void
+    this.wakeReader()
+    this.stop()
+  }
+
+  /** Interrupts the handler's stream. */
+  stop(): void {
+    clearTimeout(this.idleTimer)
+    this.fiber?.addObserver(this.onUnreadExit)
+    this.fiber?.interruptUnsafe()
+  }
+
+  private next(response: CallResponse, received: number): Effect.Effect<StreamBatch, HandlerError> {
+    const items = this.buffer.next()
+    const exit = items.length < this.buffer.size ? undefined : this.exit
+    const isFailure = exit !== undefined && Exit.isFailure(exit)
+    // Deliver the remaining items first. The next read then receives the error.
+    const isLast = exit !== undefined && !(isFailure && items.length > 0)
+    // Repeat the headers until an item is acknowledged, because any response may be lost. The last
+    // response also has them, so that the stream's error includes them.
+    if (isLast || (received === 0 && this.response.hasSentHeaders))
+      for (const header of this.response.headers) response.header(...header)
+    if (!isLast) return Effect.succeed({ items, ended: false })
+    // The stream can close before the client has received this last response. If the response is
+    // lost, the client retries the same call, and the node answers from its cache of replies.
+    if (isFailure) this.onUnreadExit = noop
+    this.close()
+    for (const trailer of this.response.trailers) response.trailer(...trailer)
+    return isFailure ? Effect.failCause(exit.cause) : Effect.succeed({ items, ended: true })
+  }
+
+  private write(items: ReadonlyArray<object>, from: number): Effect.Effect<void> {
+    return Effect.suspend(() => {
+      this.response.hasSentHeaders = true
+      let i = from
+      while (i < items.length && !this.buffer.isFull) this.buffer.add(this.encode(items[i++]!))
+      this.wakeReader()
+      if (i === items.length) return Effect.void
+      return Effect.andThen(this.awaitCapacity, this.write(items, i))
+    })
+  }
+
+  private readonly awaitCapacity = Effect.callback<void>((resume) => {
+    this.resumeWriter = () => {
+      if (!this.buffer.isFull) resume(Effect.void)
+    }
+    // A read may have freed space since `write` found the buffer full.
+    this.resumeWriter()
+    return Effect.sync(() => {
+      this.resumeWriter = noop
+    })
+  })
+}
+
+const STREAM_LOST = Effect.fail(
+  new HandlerError({
+    code: "unavailable",
+    detail: "stream no longer exists: it was idle or the node restarted"
+  })
+)
+
+/** The open streams of one node, by stream ID and client. */
+export class OpenStreams {
+  private readonly open = new Map<string, OpenStream>()
+  /** The running fibers, including those of closed streams whose finalizers have not finished. */
+  private readonly fibers = new Set<Fiber.Fiber<void, HandlerError>>()
+  private readonly onUnreadExit: UnreadExitHandler
+  private stopped = false
+
+  constructor(onUnreadExit: UnreadExitHandler = noop) {
+    this.onUnreadExit = onUnreadExit
+  }
+
+  get count(): number {
+    return this.open.size
+  }
+
+  /** Waits for the next items. Returns `"full"` if a new stream would exceed the quota. */
+  read(request: StreamRead): Effect.Effect<StreamBatch | "full", HandlerError> {
+    return Effect.withFiber((fiber): Effect.Effect<StreamBatch | "full", HandlerError> => {
+      const { quotaName, start } = request
+      const id = toKey(request)
+      let open = this.open.get(id)
+      if (open === undefined) {
+        if (start === undefined) return STREAM_LOST
+        if (this.stopped || this.isFullFor(quotaName)) return Effect.succeed("full")
+        open = new OpenStream(request, () => this.end(request), this.onUnreadExit)
+        this.open.set(id, open)
+        const running = open.run(start, fiber.context)
+        this.fibers.add(running)
+        running.addObserver(() => this.fibers.delete(running))
+      }
+      open.keepAlive()
+      return open.read(request)
+    })
+  }
+
+  private isFullFor(quotaName: string): boolean {
+    let [used, held] = [0, 0]
+    for (const open of this.open.values()) {
+      used += open.weight
+      if (open.quotaName === quotaName) held += open.weight
+    }
+    return !withinFairShare(used, LIMITS.streamsMax, () => held)
+  }
+
+  /** Keeps a stream open while its client is still processing earlier items. */
+  keepAlive(name: StreamName): StreamBatch {
+    this.open.get(toKey(name))?.keepAlive()
+    return EMPTY_BATCH
+  }
+
+  end(name: StreamName): StreamBatch {
+    const id = toKey(name)
+    const open = this.open.get(id)
+    this.open.delete(id)
+    open?.end()
+    return EMPTY_BATCH
+  }
+
+  /** Interrupts all streams and waits for them to finish. */
+  readonly stop: Effect.Effect<void> = Effect.suspend(() => {
+    this.stopped = true
+    for (const open of [...this.open.values()]) open.stop()
+    this.open.clear()
+    return Fiber.awaitAll([...this.fibers])
+  })
+}
+
+/** The Effect service through which a streaming method reaches its node's open streams. */
+export class HandlerStreams extends Context.Service<HandlerStreams, OpenStreams>()(
+  "quorate/HandlerStreams"
+) {}
