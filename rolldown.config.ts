@@ -2,6 +2,6 @@
 import { makeCliOptions } from "./tools/lib/bundle.ts"
 
 export default makeCliOptions(
-  { quorate: "apps/cli/main.ts", "quorate-kv": "apps/paxos/kv/cli/main.ts" },
+  { quorate: "cli/main.ts", "quorate-kv": "apps/paxos/kv/cli/main.ts" },
   "dist/bin"
 )

@@ -6,12 +6,12 @@ import { BaseSequencer, type TestSpecification } from "vitest/node"
 // CONTRIBUTING.md describes the suites.
 const API_REPORT = "test/repository/apiReport.test.ts"
 const QUICK = [
-  "{apps,bench,src,tools}/**/*.test.ts",
+  "{apps,bench,cli,src,tools}/**/*.test.ts",
   "packages/*/{,src/**/,tools/}*.test.ts",
   "test/smoke/**/*.test.ts",
   API_REPORT
 ]
-const SLOW = "{apps,bench,packages,src,tools}/**/*.slow.test.ts"
+const SLOW = "{apps,bench,cli,packages,src,tools}/**/*.slow.test.ts"
 /** The tests of a project template, whose file names cannot follow this repository's rules. */
 const TEMPLATE = "apps/reliable-broadcast/*.test.ts"
 const INTEGRATION = ["{examples,test,packages/*/test}/**/*.test.ts", SLOW, TEMPLATE]

@@ -148,25 +148,25 @@ export { getLeader, type When } from "./paxos/state.ts"
 
 // Command-line programs
 
-export { makeClusterCommands } from "./cli/cluster.ts"
-export { type Output, toHandler } from "./cli/command.ts"
+export { makeClusterCommands } from "../cli/cluster.ts"
+export { type Output, toHandler } from "../cli/command.ts"
 export {
   AUTHENTICATION_HELP,
   printKey,
   resolveDialTls,
   TLS_FLAGS,
   type TlsFlags
-} from "./cli/credentials.ts"
+} from "../cli/credentials.ts"
 export {
   createDataDirectory,
   parsePlan,
   RECOVERY_NAME_BYTES,
   writeEpoch
-} from "./cli/epochDirectory.ts"
-export { recoverMember } from "./cli/recoverMember.ts"
-export { ADDRESS_FLAG, SURVIVOR_HELP } from "./cli/recoverSurvivor.ts"
-export { makeDebugCommand } from "./cli/shared/debug.ts"
-export { CommandError, UsageError } from "./cli/shared/errors.ts"
+} from "../cli/epochDirectory.ts"
+export { recoverMember } from "../cli/recoverMember.ts"
+export { ADDRESS_FLAG, SURVIVOR_HELP } from "../cli/recoverSurvivor.ts"
+export { makeDebugCommand } from "../cli/shared/debug.ts"
+export { CommandError, UsageError } from "../cli/shared/errors.ts"
 export {
   booleanFlag,
   integerFlag,
@@ -174,10 +174,10 @@ export {
   stringArgument,
   stringFlag,
   tlsFlag
-} from "./cli/shared/flags.ts"
-export { withHelp } from "./cli/shared/help.ts"
-export { formatValue } from "./cli/shared/quoting.ts"
-export { EXIT_CODES_HELP, runCli } from "./cli/shared/run.ts"
+} from "../cli/shared/flags.ts"
+export { withHelp } from "../cli/shared/help.ts"
+export { formatValue } from "../cli/shared/quoting.ts"
+export { EXIT_CODES_HELP, runCli } from "../cli/shared/run.ts"
 
 // The simulator
 

@@ -6,16 +6,16 @@
  */
 import { copyFileSync, readFileSync, writeFileSync } from "node:fs"
 import { basename, join } from "node:path"
-import { drawChart } from "../apps/benchmark/report/drawChart.ts"
-import { computeInterval } from "../apps/benchmark/report/statistics.ts"
+import { drawChart } from "./harness/report/drawChart.ts"
+import { computeInterval } from "./harness/report/statistics.ts"
 import {
   describeIntervals,
   formatNumber,
   groupByPoint,
   listRatios,
   listResults
-} from "../apps/benchmark/report/tables.ts"
-import type { Result } from "../apps/benchmark/results.ts"
+} from "./harness/report/tables.ts"
+import type { Result } from "./harness/results.ts"
 import { formatMarkdownTable } from "./markdown.ts"
 
 const locate = (file: string): string => join(import.meta.dirname, "../docs/project", file)

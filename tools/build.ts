@@ -16,7 +16,7 @@ const tsc = (...args: ReadonlyArray<string>): string => {
 }
 
 rmSync("dist", { recursive: true, force: true })
-cpSync("packages/chart", "dist/chart", { recursive: true })
+cpSync("deploy/chart", "dist/chart", { recursive: true })
 tsc("-p", "tsconfig.build.json", "--emitDeclarationOnly")
 
 const targets = Object.values(manifest.exports).filter((it) => typeof it === "object")
@@ -31,8 +31,8 @@ const namespaces = indexes.flatMap((index) =>
 /** A worker thread or `quorate bench` loads these modules by their paths. */
 const programs = [
   "src/bls/worker.ts",
-  "apps/benchmark/host/main.ts",
-  "apps/benchmark/host/simulate.ts"
+  "bench/harness/host/main.ts",
+  "bench/harness/host/simulate.ts"
 ]
 const modules = [...indexes, ...namespaces, ...programs]
 

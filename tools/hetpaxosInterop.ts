@@ -12,8 +12,8 @@ import { join } from "node:path"
 import { createInterface } from "node:readline"
 import { setTimeout } from "node:timers/promises"
 import { parseArgs } from "node:util"
-import { findFreePorts } from "../apps/benchmark/host/freePorts.ts"
 import { makeConfigs } from "../apps/hetpaxos/reference/keygen.ts"
+import { findFreePorts } from "../bench/harness/host/freePorts.ts"
 import { makeIntegerParser, makeUsage, parseOrExit } from "./lib/options.ts"
 
 const HELP = `Usage: node --conditions=quorate-source tools/hetpaxosInterop.ts [options]

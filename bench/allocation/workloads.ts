@@ -1,10 +1,10 @@
 /** The workloads of the allocation benchmark, and their budgets. */
 import { join } from "node:path"
 import type { System } from "quorate/bench"
-import type { ProtocolSystem } from "../../apps/benchmark/experiment.ts"
-import { buildGroup } from "../../apps/benchmark/group.ts"
-import { findFreeAddresses } from "../../apps/benchmark/host/freePorts.ts"
-import { connectClients, startNode } from "../../apps/benchmark/host/protocolSystem.ts"
+import type { ProtocolSystem } from "../harness/experiment.ts"
+import { buildGroup } from "../harness/group.ts"
+import { findFreeAddresses } from "../harness/host/freePorts.ts"
+import { connectClients, startNode } from "../harness/host/protocolSystem.ts"
 import type { HeapTraffic } from "./heapTraffic.ts"
 
 interface Workload {

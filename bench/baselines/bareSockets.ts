@@ -10,7 +10,7 @@ import { constants, openSync, write } from "node:fs"
 import { connect, createServer, type Socket } from "node:net"
 import { setTimeout as sleep } from "node:timers/promises"
 import { defineSystem } from "quorate/bench"
-import type { Placement } from "../../apps/benchmark/experiment.ts"
+import type { Placement } from "../harness/experiment.ts"
 
 const HEADER_BYTES = 9
 /** The maximum number of batches that the leader keeps in flight, as in apps/paxos. */

@@ -6,7 +6,6 @@
 
 import * as Effect from "effect/Effect"
 import { defineExperiment, defineSystem } from "quorate/bench"
-import type { NodePlacement, Placement } from "../../apps/benchmark/experiment.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import type { Channel, ChannelPort } from "../../src/link/channel.ts"
 import { LinkPool, type LinkPoolOptions } from "../../src/link/linkPool.ts"
@@ -19,6 +18,7 @@ import { TurnScheduler } from "../../src/runtime/transport/turn.ts"
 import { type Hello, LINK_VERSION } from "../../src/wire/channelHello.ts"
 import { makeSessionKey } from "../../src/wire/messages/laneKey.ts"
 import type { Message } from "../../src/wire/messages/message.ts"
+import type { NodePlacement, Placement } from "../harness/experiment.ts"
 
 const SESSION = makeSessionKey(1, new Uint8Array(16))
 const makeBytes = (length: number): Uint8Array => new Uint8Array(length).fill(1)

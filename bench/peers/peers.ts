@@ -5,7 +5,7 @@
 import { execFileSync } from "node:child_process"
 import { fileURLToPath } from "node:url"
 import { defineSystem } from "quorate/bench"
-import type { Placement } from "../../apps/benchmark/experiment.ts"
+import type { Placement } from "../harness/experiment.ts"
 
 const locate = (path: string): string => fileURLToPath(new URL(path, import.meta.url))
 

@@ -7,7 +7,6 @@ import { text } from "node:stream/consumers"
 import { Effect } from "effect"
 import { NodeGroup } from "quorate/platform-node"
 import { replicated, Table } from "quorate-replicated"
-import { findFreeAddresses } from "../../apps/benchmark/host/freePorts.ts"
 import { submit } from "../../apps/paxos/kv/client.ts"
 import { put } from "../../apps/paxos/kv/commands.ts"
 import { layer } from "../../apps/paxos/kv/layer.ts"
@@ -15,6 +14,7 @@ import { makeClient } from "../../apps/pbft/client.ts"
 import { Pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
 import { exitIfHelpRequested } from "../../tools/lib/options.ts"
+import { findFreeAddresses } from "../harness/host/freePorts.ts"
 
 exitIfHelpRequested(`Usage:
   node --conditions=quorate-source bench/workloads/backupMemory.ts [MEGABYTES]
@@ -33,7 +33,7 @@ const [MEGABYTES = "50", REPLICA_OPTIONS] = process.argv.slice(2)
 const VALUE = "v".repeat(100_000)
 const KEYS = Array.from({ length: 10 * Number(MEGABYTES) }, (_, i) => `key-${i}`)
 const SERVICE = join(import.meta.dirname, "../../packages/quorate-replicated/src/cli/main.ts")
-const QUORATE = join(import.meta.dirname, "../../apps/cli/main.ts")
+const QUORATE = join(import.meta.dirname, "../../cli/main.ts")
 const KV = join(import.meta.dirname, "../../apps/paxos/kv/cli/main.ts")
 const PBFT = join(import.meta.dirname, "../../apps/pbft/cli/main.ts")
 const STATE_BYTES_MAX = 2 ** 29

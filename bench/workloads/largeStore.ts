@@ -11,13 +11,13 @@ import { Effect, Exit, Layer, Scope, Stream } from "effect"
 import type { GroupConfig } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
 import { Replica } from "quorate/server"
-import { findFreePorts } from "../../apps/benchmark/host/freePorts.ts"
 import { submit } from "../../apps/paxos/kv/client.ts"
 import { put } from "../../apps/paxos/kv/commands.ts"
 import { ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { Paxos } from "../../apps/paxos/protocol.ts"
 import { Result_Outcome } from "../../gen/paxos/v1/store_pb.ts"
 import { exitIfHelpRequested } from "../../tools/lib/options.ts"
+import { findFreePorts } from "../harness/host/freePorts.ts"
 
 /** The usage that a node reports to the parent. Each report resets `pauseMs`. */
 interface NodeUsage {

@@ -5,8 +5,8 @@ import { mkdtempSync, rmSync } from "node:fs"
 import { join } from "node:path"
 import { setTimeout as sleep } from "node:timers/promises"
 import { replicated } from "quorate-replicated"
-import { findFreeAddresses } from "../../apps/benchmark/host/freePorts.ts"
 import { exitIfHelpRequested } from "../../tools/lib/options.ts"
+import { findFreeAddresses } from "../harness/host/freePorts.ts"
 
 exitIfHelpRequested(`Usage:
   node --conditions=quorate-source bench/workloads/serviceFailover.ts [SIGNAL] [INFLIGHT]

@@ -6,9 +6,9 @@ import { type ChildProcess, fork } from "node:child_process"
 import { once } from "node:events"
 import { mkdtempSync, rmSync } from "node:fs"
 import { join } from "node:path"
-import { findFreeAddresses } from "../../apps/benchmark/host/freePorts.ts"
 import { bundle } from "../../tools/lib/bundle.ts"
 import { exitIfHelpRequested } from "../../tools/lib/options.ts"
+import { findFreeAddresses } from "../harness/host/freePorts.ts"
 
 exitIfHelpRequested(`Usage:
   node --conditions=quorate-source bench/workloads/serviceScale.ts [ROWS...]

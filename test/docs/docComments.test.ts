@@ -146,7 +146,7 @@ describe("the public API", () => {
 
   it("has only examples that compile", async () => {
     const paths = listCodePaths().filter((path) =>
-      /^(src|apps|packages\/quorate-replicated\/src)\//.test(path)
+      /^(src|apps|cli|bench\/harness|packages\/quorate-replicated\/src)\//.test(path)
     )
     expect(await checkExamples(paths.map(readSource).flatMap(listExamples))).toEqual([])
   })

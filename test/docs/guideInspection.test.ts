@@ -2,7 +2,7 @@
 import { existsSync } from "node:fs"
 import { join } from "node:path"
 import { assert, it, onTestFinished } from "vitest"
-import { split } from "../../apps/cli/shared/quoting.ts"
+import { split } from "../../cli/shared/quoting.ts"
 import { queue } from "../../examples/queue/queue.ts"
 import { runCommand } from "../../packages/quorate-replicated/test/support/cli.ts"
 import { readSource } from "../repository/sources.ts"

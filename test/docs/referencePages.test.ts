@@ -3,8 +3,8 @@ import { writeFileSync } from "node:fs"
 import { stripVTControlCharacters } from "node:util"
 import * as Effect from "effect/Effect"
 import { describe, expect, it } from "vitest"
-import { QUORATE } from "../../apps/cli/quorate.ts"
 import { KV } from "../../apps/paxos/kv/cli/kv.ts"
+import { QUORATE } from "../../cli/quorate.ts"
 import { PROGRAM } from "../../packages/quorate-replicated/src/cli/program.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import { PATHS, ROOT, readSource } from "../repository/sources.ts"
@@ -46,7 +46,9 @@ describe("the CLI reference", () => {
 
 describe("the troubleshooting page", () => {
   it("quotes only messages that exist in the source code", () => {
-    const code = PATHS.filter((path) => /^(src|apps|packages)\/.*(?<!\.test)\.ts$/.test(path))
+    const code = PATHS.filter((path) =>
+      /^(src|apps|cli|bench\/harness|packages)\/.*(?<!\.test)\.ts$/.test(path)
+    )
       .map((path) => readSource(path).text)
       .join("\n")
     const page = readSource("docs/operations/troubleshooting.md").text

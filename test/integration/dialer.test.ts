@@ -62,7 +62,9 @@ describe("makeRpcTransport", () => {
 describe("src and apps", () => {
   const matching = (pattern: RegExp) =>
     PATHS.filter(
-      (path) => /^(src|apps)\/.*(?<!\.test)\.ts$/.test(path) && pattern.test(readSource(path).text)
+      (path) =>
+        /^(src|apps|cli|bench\/harness)\/.*(?<!\.test)\.ts$/.test(path) &&
+        pattern.test(readSource(path).text)
     )
   const HTTP2 = "src/platform-node/http2"
 

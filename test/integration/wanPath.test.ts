@@ -1,7 +1,7 @@
 import { once } from "node:events"
 import { type AddressInfo, connect, createServer } from "node:net"
 import { expect, it } from "vitest"
-import { WanEmulator } from "../../apps/benchmark/host/wan.ts"
+import { WanEmulator } from "../../bench/harness/host/wan.ts"
 import world from "../../bench/world.json" with { type: "json" }
 import { checkSites, makeUplinks, WanPath } from "../../src/testing/simulator/network/sites.ts"
 

@@ -123,7 +123,7 @@ export const checkLinks = (source: Source, read: ReadText): ReadonlyArray<Violat
 
 /** Matches the comment in a line of code, assuming that the code is formatted. */
 const COMMENT = /(^\s*(\/\/|\/?\*)| \/\/ ).*/
-const FOLDERS = "src|test|docs|proto|packages|gen|apps|examples|bench|tools"
+const FOLDERS = "src|test|docs|proto|packages|gen|apps|cli|deploy|examples|bench|tools"
 const MENTION = new RegExp(
   `(?<![\\w./@-])((?:${FOLDERS})/[\\w./-]+\\.(?:ts|md|proto|json|js|yaml)|[A-Z]{4,}\\.md)\\b`,
   "g"

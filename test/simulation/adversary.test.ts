@@ -23,7 +23,7 @@ import { DecreeNode } from "../../examples/single-decree/decree.ts"
 import { DIRECTIVES } from "../../src/server/engine/handlers/directives.ts"
 import { ProtocolObserver } from "../../src/testing/simulator/adversary/protocolObserver.ts"
 import { getFaultKind } from "../../src/testing/simulator/adversary/strategies.ts"
-import { RUNS } from "../../tools/sim/protocols.ts"
+import { RUNS } from "../sim/protocols.ts"
 import { mutateContext } from "../support/protocols/mutateHandlers.ts"
 
 type Options = Omit<SimulateOptions, "seed">

@@ -3,8 +3,8 @@ import { expect, it } from "vitest"
 import { encodeCalls, simulate } from "#internal/testing"
 import { recordMarks } from "../../src/base/coverageMark.ts"
 import type { Engine } from "../../src/server/engine/engine.ts"
-import { Graph } from "../../tools/sim/dagProtocol.ts"
-import { jsonCodec } from "../../tools/sim/sumProtocol.ts"
+import { Graph } from "../sim/dagProtocol.ts"
+import { jsonCodec } from "../sim/sumProtocol.ts"
 import { scaleSeeds } from "../support/seeds.ts"
 
 const toMember = ({ to, body }: { readonly to: number; readonly body: Uint8Array }) =>

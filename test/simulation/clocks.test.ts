@@ -1,6 +1,6 @@
 import { expect, it } from "vitest"
 import { encodeCalls, simulate } from "#internal/testing"
-import { RUNS } from "../../tools/sim/protocols.ts"
+import { RUNS } from "../sim/protocols.ts"
 
 const HOUR_MS = 3_600_000
 const [CUT_MS, BACK_MS, REPAIRED_MS] = [2_500, 3_000, 20_000]

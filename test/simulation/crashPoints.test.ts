@@ -6,8 +6,8 @@ import type { NodeId } from "../../src/base/NodeId.ts"
 import { wrapHandlers } from "../../src/server/engine/handlers/wrapHandlers.ts"
 import type { ProtocolSpec } from "../../src/server/engine/types/protocol.ts"
 import { getMethodId } from "../../src/wire/messages/message.ts"
-import { makeFaultFreeRun } from "../../tools/sim/protocols.ts"
-import { SCENARIOS } from "../../tools/sim/scenarios.ts"
+import { makeFaultFreeRun } from "../sim/protocols.ts"
+import { SCENARIOS } from "../sim/scenarios.ts"
 import { skipOnReplay } from "./mutations.ts"
 
 describe.each(Object.entries(SCENARIOS))("crash point scenario %s", (_, scenario) => {

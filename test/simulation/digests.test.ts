@@ -8,7 +8,7 @@ import { pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
 import { recordMarks } from "../../src/base/coverageMark.ts"
 import { LIMITS } from "../../src/base/limits.ts"
-import { PROTOCOLS } from "../../tools/sim/protocols.ts"
+import { PROTOCOLS } from "../sim/protocols.ts"
 import { wrapStep } from "./mutations.ts"
 
 const BYTES = 4096

@@ -6,8 +6,8 @@ import { makeHetPaxosClient, makePaxosClient, makePbftClient } from "quorate/con
 import { describe, expect, it } from "vitest"
 import { encodeCalls, type SimulateOptions, simulate, toPrograms } from "#internal/testing"
 import { DISPUTE_TIMEOUT_MS } from "../../apps/paxos/divergence.ts"
-import { newPayments, oldPayments, type Payments } from "../../tools/sim/payments.ts"
-import { RUNS, withWindow } from "../../tools/sim/protocols.ts"
+import { newPayments, oldPayments, type Payments } from "../sim/payments.ts"
+import { RUNS, withWindow } from "../sim/protocols.ts"
 import { scaleSeeds } from "../support/seeds.ts"
 
 type MakeProtocol = (application: Payments) => Protocol<any, never>

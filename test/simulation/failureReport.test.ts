@@ -15,9 +15,9 @@ import { formatFaults } from "../../src/testing/report/formatFaults.ts"
 import { makeReport } from "../../src/testing/report/report.ts"
 import { formatReproduction } from "../../src/testing/report/reproduction.ts"
 import { readRun } from "../../src/viewer/run.ts"
-import { parseDropList } from "../../tools/sim/dropList.ts"
-import { RUNS } from "../../tools/sim/protocols.ts"
-import { runSeeds } from "../../tools/sim/seeds.ts"
+import { parseDropList } from "../sim/dropList.ts"
+import { RUNS } from "../sim/protocols.ts"
+import { runSeeds } from "../sim/seeds.ts"
 import { makeTempDir } from "../support/processes/program.ts"
 import {
   BROADCAST_OPTIONS,

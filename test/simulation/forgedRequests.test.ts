@@ -9,7 +9,7 @@ import { SimKeys } from "../../src/testing/simulator/network/simKeys.ts"
 import { encodeLane, makeStopSignSession } from "../../src/wire/messages/laneKey.ts"
 import type { SignedRequest } from "../../src/wire/messages/signedMessage.ts"
 import { encodeStopSignPreimage } from "../../src/wire/signedBytes.ts"
-import { RUNS } from "../../tools/sim/protocols.ts"
+import { RUNS } from "../sim/protocols.ts"
 
 const scope = { digest: sha256(Uint8Array.of(1)), epoch: 0 }
 const STOP_SIGN = makeStopSignSession(Uint8Array.of(2))

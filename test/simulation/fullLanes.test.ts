@@ -6,7 +6,7 @@ import { describe, expect, it } from "vitest"
 import { encodeCalls, type ScriptContext, simulate } from "#internal/testing"
 import { wrapHandlers } from "../../src/server/engine/handlers/wrapHandlers.ts"
 import type { LaneSpec, ProtocolSpec } from "../../src/server/engine/types/protocol.ts"
-import { RUNS } from "../../tools/sim/protocols.ts"
+import { RUNS } from "../sim/protocols.ts"
 
 interface Case {
   readonly name: string

@@ -6,14 +6,14 @@ import { Simulation } from "quorate/testing"
 import { simulate, toSimulateOptions } from "#internal/testing"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { RegisterNode } from "../../examples/register/node.ts"
-import { GROUP_FILES } from "../../tools/sim/groupFiles.ts"
-import { makeFaultFreeRun, RUNS } from "../../tools/sim/protocols.ts"
-import { runSeeds } from "../../tools/sim/seeds.ts"
 import { PATHS, readSource } from "../repository/sources.ts"
+import { GROUP_FILES } from "../sim/groupFiles.ts"
+import { makeFaultFreeRun, RUNS } from "../sim/protocols.ts"
+import { runSeeds } from "../sim/seeds.ts"
 import { scaleSeeds } from "../support/seeds.ts"
 
 describe("the shipped group files", () => {
-  it("all have an entry in tools/sim/groupFiles.ts", () => {
+  it("all have an entry in test/sim/groupFiles.ts", () => {
     const isGroupFile = (path: string): boolean =>
       ["group", "nodes"].every((key) => readSource(path).text.includes(`"${key}":`))
     const files = PATHS.filter(

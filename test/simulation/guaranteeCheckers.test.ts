@@ -23,7 +23,7 @@ import { withDuplicateCheck } from "../../src/testing/invariants/checkHandlers.t
 import { OrderChecker } from "../../src/testing/invariants/checkOrder.ts"
 import { makeSessionKey } from "../../src/wire/messages/laneKey.ts"
 import type { PhaseMessage } from "../../src/wire/messages/message.ts"
-import { makeFaultFreeRun, PROTOCOLS } from "../../tools/sim/protocols.ts"
+import { makeFaultFreeRun, PROTOCOLS } from "../sim/protocols.ts"
 import { scaleSeeds } from "../support/seeds.ts"
 import { makeProtocol } from "../support/stepped/jsonProtocol.ts"
 

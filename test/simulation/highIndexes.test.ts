@@ -5,7 +5,7 @@ import { store } from "../../apps/paxos/kv/store.ts"
 import { makePaxosParts, Paxos } from "../../apps/paxos/protocol.ts"
 import type { Codec } from "../../src/server/engine/types/protocol.ts"
 import { drawSkipped } from "../../src/testing/simulator/run/highIndexes.ts"
-import { RUNS } from "../../tools/sim/protocols.ts"
+import { RUNS } from "../sim/protocols.ts"
 import { PaxosGroup } from "../support/stepped/paxosGroup.ts"
 import { findFirstFailure } from "./mutations.ts"
 

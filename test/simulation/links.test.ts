@@ -21,7 +21,7 @@ import { SendQueue } from "../../src/link/sendQueue.ts"
 import { SimCrypto } from "../../src/testing/simulator/network/simCrypto.ts"
 import type { SimLinks } from "../../src/testing/simulator/network/simLinks.ts"
 import { decodeFrame } from "../../src/wire/frame.ts"
-import { PROTOCOLS } from "../../tools/sim/protocols.ts"
+import { PROTOCOLS } from "../sim/protocols.ts"
 import { scaleSeeds } from "../support/seeds.ts"
 import { findFirstFailure } from "./mutations.ts"
 

@@ -1,11 +1,11 @@
-/** Shows that the model checks of tools/sim/smallGroups.ts with attacks and clocks can fail. */
+/** Shows that the model checks of test/sim/smallGroups.ts with attacks and clocks can fail. */
 import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { ModelChecker } from "quorate/testing"
 import { pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
-import { checkLeaseExclusive, LEASE_GROUP, LeasedLeader } from "../../tools/sim/leasedLeader.ts"
-import { BYZANTINE_PRIMARY } from "../../tools/sim/smallGroups.ts"
+import { checkLeaseExclusive, LEASE_GROUP, LeasedLeader } from "../sim/leasedLeader.ts"
+import { BYZANTINE_PRIMARY } from "../sim/smallGroups.ts"
 import { mutateContext } from "../support/protocols/mutateHandlers.ts"
 import { withQuorum } from "../support/protocols/withQuorum.ts"
 

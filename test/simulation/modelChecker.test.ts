@@ -24,12 +24,7 @@ import { ReplicaAutomaton } from "../../src/testing/model-checker/replicaAutomat
 import { Search } from "../../src/testing/model-checker/search.ts"
 import { type Property, StateSpace } from "../../src/testing/model-checker/stateSpace.ts"
 import { getMethodId } from "../../src/wire/messages/message.ts"
-import {
-  BYZANTINE_PRIMARY,
-  SMALL_GROUPS,
-  TWO_LEARNERS,
-  TWO_PROPOSERS
-} from "../../tools/sim/smallGroups.ts"
+import { BYZANTINE_PRIMARY, SMALL_GROUPS, TWO_LEARNERS, TWO_PROPOSERS } from "../sim/smallGroups.ts"
 import { mutateContext } from "../support/protocols/mutateHandlers.ts"
 
 const calls = { broadcast: [{ text: "a" }, { text: "b" }] }

@@ -22,7 +22,7 @@ import {
   getMethodId,
   type PeerMessage
 } from "../../src/wire/messages/message.ts"
-import { PROTOCOLS } from "../../tools/sim/protocols.ts"
+import { PROTOCOLS } from "../sim/protocols.ts"
 import { scaleSeeds } from "../support/seeds.ts"
 
 const STRICT: PenaltyPolicy = { onSpam: "disconnect", onFault: "disconnect" }

@@ -10,7 +10,7 @@ import {
   type OrderPosition,
   type TimedCall
 } from "../../src/testing/invariants/checkRealTime.ts"
-import { jsonCodec, Sum } from "../../tools/sim/sumProtocol.ts"
+import { jsonCodec, Sum } from "../sim/sumProtocol.ts"
 import { findFirstFailure, wrapStep } from "./mutations.ts"
 
 describe("findRealTimeViolation", () => {

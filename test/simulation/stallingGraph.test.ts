@@ -5,7 +5,7 @@
 import { expect, it } from "vitest"
 import { encodeCalls, FAULT_KINDS, loadGroupOptions, simulate } from "#internal/testing"
 import { wrapHandlers } from "../../src/server/engine/handlers/wrapHandlers.ts"
-import { RUNS } from "../../tools/sim/protocols.ts"
+import { RUNS } from "../sim/protocols.ts"
 
 /** About one seed in twelve stalls. The search is long so that it survives changed schedules. */
 const SEEDS_MAX = 300

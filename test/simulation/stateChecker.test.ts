@@ -8,9 +8,9 @@ import {
   type SimulateOptions
 } from "#internal/testing"
 import type { ProtocolSpec } from "../../src/server/engine/types/protocol.ts"
-import { PROTOCOLS } from "../../tools/sim/protocols.ts"
-import { SCENARIOS } from "../../tools/sim/scenarios.ts"
-import { Sum } from "../../tools/sim/sumProtocol.ts"
+import { PROTOCOLS } from "../sim/protocols.ts"
+import { SCENARIOS } from "../sim/scenarios.ts"
+import { Sum } from "../sim/sumProtocol.ts"
 import { findFirstFailure, wrapStep } from "./mutations.ts"
 
 const { stateMachine } = Sum.stateful!

@@ -8,7 +8,7 @@ import { START_MS } from "../../src/testing/simulator/network/world.ts"
 import { encodeMessage } from "../../src/wire/envelope.ts"
 import { makeSessionKey } from "../../src/wire/messages/laneKey.ts"
 import { getMethodId } from "../../src/wire/messages/message.ts"
-import { PROTOCOLS } from "../../tools/sim/protocols.ts"
+import { PROTOCOLS } from "../sim/protocols.ts"
 import { scaleSeeds } from "../support/seeds.ts"
 
 const SMALL: Partial<Limits> = {

@@ -2,7 +2,7 @@
 import { expect, it } from "vitest"
 import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
 import type { PhaseSpec } from "../../src/server/engine/types/protocol.ts"
-import { RUNS } from "../../tools/sim/protocols.ts"
+import { RUNS } from "../sim/protocols.ts"
 
 const system = makeQuorumSystem([1, 2, 3, 4], "byzantine")
 

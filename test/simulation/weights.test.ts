@@ -8,8 +8,8 @@ import { makeClient } from "../../apps/pbft/client.ts"
 import { pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
-import { RUNS } from "../../tools/sim/protocols.ts"
-import { drawWeights } from "../../tools/sim/weights.ts"
+import { RUNS } from "../sim/protocols.ts"
+import { drawWeights } from "../sim/weights.ts"
 
 const put = operation(
   "put",

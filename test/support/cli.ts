@@ -3,8 +3,8 @@
 import * as Console from "effect/Console"
 import type * as Command from "effect/cli/Command"
 import * as Effect from "effect/Effect"
-import { QUORATE } from "../../apps/cli/quorate.ts"
-import { runArgs, toExitCode } from "../../apps/cli/shared/run.ts"
+import { QUORATE } from "../../cli/quorate.ts"
+import { runArgs, toExitCode } from "../../cli/shared/run.ts"
 import type { KeyGenerator } from "./groupFiles.ts"
 
 type Args = ReadonlyArray<string>

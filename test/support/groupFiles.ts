@@ -6,7 +6,7 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "no
 import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { type Layer, ManagedRuntime } from "effect"
-import { findFreeAddresses } from "../../apps/benchmark/host/freePorts.ts"
+import { findFreeAddresses } from "../../bench/harness/host/freePorts.ts"
 import type { NodeId } from "../../src/base/NodeId.ts"
 import type { GroupConfig } from "../../src/group/Group.ts"
 import { createDataDir, findMemberKey } from "../../src/platform-node/dataDirectory.ts"

@@ -10,7 +10,7 @@ import { getProgramArgs } from "../support/processes/program.ts"
 const FOLDER = join(ROOT, "src/testing/linearizability/testdata")
 
 const lin = (args: ReadonlyArray<string>, { from = ROOT, cwd = ROOT } = {}) => {
-  const command = [...getProgramArgs("tools/linearizability/main.ts"), ...args]
+  const command = [...getProgramArgs("test/linearizability/main.ts"), ...args]
   const env = { ...process.env, INIT_CWD: from }
   const { stdout, stderr, status } = spawnSync(process.execPath, command, {
     cwd,

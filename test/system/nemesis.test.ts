@@ -1,12 +1,12 @@
 /** Short runs of the nemesis scenarios, and the checks that they apply. */
 import type { Operation } from "quorate/testing"
 import { describe, expect, it } from "vitest"
-import { findLogAnomaly } from "../../tools/nemesis/byzantine/logHistory.ts"
-import { findWatchAnomaly } from "../../tools/nemesis/kv/workload.ts"
-import { computeBalances, findAnomalies } from "../../tools/nemesis/service/bank.ts"
+import { findLogAnomaly } from "../nemesis/byzantine/logHistory.ts"
+import { findWatchAnomaly } from "../nemesis/kv/workload.ts"
+import { computeBalances, findAnomalies } from "../nemesis/service/bank.ts"
 import { runSource } from "../support/processes/program.ts"
 
-const nemesis = (line: string) => runSource("tools/nemesis/main.ts", line.split(" ")).ended
+const nemesis = (line: string) => runSource("test/nemesis/main.ts", line.split(" ")).ended
 
 /** Runs a scenario that must pass, and returns its report. */
 const pass = async (line: string): Promise<string> => {

@@ -19,8 +19,8 @@ const runTool = async (program: string, args: ReadonlyArray<string>) => {
     (failed: { stdout: string; stderr: string; code: number }) => failed
   )
 }
-const sim = (...args: ReadonlyArray<string>) => runTool("tools/sim/main.ts", args)
-const crashes = (...args: ReadonlyArray<string>) => runTool("tools/sim/crashes.ts", args)
+const sim = (...args: ReadonlyArray<string>) => runTool("test/sim/main.ts", args)
+const crashes = (...args: ReadonlyArray<string>) => runTool("test/sim/crashes.ts", args)
 const json = async (...args: ReadonlyArray<string>) => {
   const { stdout } = await sim("--json", ...args)
   return stdout

@@ -3,8 +3,8 @@
  * not in this repository.
  */
 import { expect, it } from "vitest"
-import { hpaxos } from "../../tools/tla/hpaxos.ts"
-import { paxos } from "../../tools/tla/paxos.ts"
+import { hpaxos } from "../tla/hpaxos.ts"
+import { paxos } from "../tla/paxos.ts"
 
 it.each([
   ["Paxos", paxos, ["1a", "1b", "2a", "2b", "answer"]],

@@ -3,7 +3,7 @@ import { makeCliOptions } from "../lib/bundle.ts"
 
 export default makeCliOptions(
   {
-    quorate: "apps/cli/main.ts",
+    quorate: "cli/main.ts",
     "quorate-kv": "apps/paxos/kv/cli/main.ts",
     pbft: "apps/pbft/cli/main.ts"
   },

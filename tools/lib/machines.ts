@@ -4,7 +4,7 @@
  * fall back to loopback ports and cannot be partitioned.
  */
 import { type ChildProcess, spawn, spawnSync } from "node:child_process"
-import { findFreeAddresses } from "../../apps/benchmark/host/freePorts.ts"
+import { findFreeAddresses } from "../../bench/harness/host/freePorts.ts"
 
 const SETUP_SCRIPT = `set -e
 mount -t tmpfs machines /run

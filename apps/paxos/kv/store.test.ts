@@ -28,7 +28,7 @@ import { CommandSchema, Result_Outcome, ResultSchema } from "../../../gen/paxos/
 import { LIMITS } from "../../../src/base/limits.ts"
 import { decodeState, encodeState } from "../../../src/state/stateCodec.ts"
 import { formatCanonical } from "../../../src/testing/linearizability/formatValue.ts"
-import { CLUSTER_ID, storeModel } from "../../../tools/sim/storeModel.ts"
+import { CLUSTER_ID, storeModel } from "../../../test/sim/storeModel.ts"
 import { initialState, type State } from "./state.ts"
 
 const { OK, FULL, TOO_LARGE } = Result_Outcome

@@ -15,14 +15,14 @@ import { Group, Telemetry } from "quorate"
 import { NodeGroup, runMain } from "quorate/platform-node"
 import { formatCount } from "#internal/runtime"
 import { renderRunPage } from "#internal/testing"
-import { findFreePorts, NodeProcess } from "../../cli/shared/nodeProcess.ts"
+import { findFreePorts, NodeProcess } from "../../../cli/shared/nodeProcess.ts"
 import { makeClient } from "../client.ts"
 import { ledger, TOKENS } from "../ledger.ts"
 import { Pbft } from "../protocol.ts"
 import { describeViewChanges, type LogLine } from "./viewChanges.ts"
 
 const MAIN = fileURLToPath(new URL("main.ts", import.meta.url))
-const QUORATE = fileURLToPath(new URL("../../cli/main.ts", import.meta.url))
+const QUORATE = fileURLToPath(new URL("../../../cli/main.ts", import.meta.url))
 const NODES = [1, 2, 3, 4]
 /** The time that the diagram includes before the kill and after the first reply that follows it. */
 const DIAGRAM_MARGIN_MS = 50

@@ -8,16 +8,16 @@ import * as Layer from "effect/Layer"
 import { Cluster } from "quorate/platform-node"
 import { Replica } from "quorate/server"
 import type { Attack } from "quorate/testing"
-import { UsageError } from "../../cli/shared/errors.ts"
-import { stringFlag } from "../../cli/shared/flags.ts"
-import { withHelp } from "../../cli/shared/help.ts"
+import { UsageError } from "../../../cli/shared/errors.ts"
+import { stringFlag } from "../../../cli/shared/flags.ts"
+import { withHelp } from "../../../cli/shared/help.ts"
 import {
   CLUSTER_SERVE_FLAGS,
   layerMember,
   resolveServeFlags,
   runNode,
   withServeHelp
-} from "../../cli/shared/serve.ts"
+} from "../../../cli/shared/serve.ts"
 import { ledger } from "../ledger.ts"
 import { pbft } from "../protocol.ts"
 import { store } from "../store.ts"

@@ -34,7 +34,7 @@ const COMMON_OPTIONS = {
 }
 
 rmSync(DIST, { recursive: true, force: true })
-cpSync(join(PACKAGE, "../chart"), join(DIST, "chart"), { recursive: true })
+cpSync(join(PACKAGE, "../../deploy/chart"), join(DIST, "chart"), { recursive: true })
 const input = ENTRY_POINTS.map((name) => [name, join(PACKAGE, `src/${name}.ts`)])
 const library = makePublishOptions(Object.fromEntries(input), DIST)
 await build({ ...library, ...COMMON_OPTIONS, plugins: [PORTABLE, ...library.plugins] })

@@ -1,5 +1,6 @@
 /**
- * The client side of server-streaming methods. The server side is in ../../protocol/handlerStreams.ts.
+ * The client side of server-streaming methods. The server side is in
+ * src/protocol/handlerStreams.ts.
  *
  * The client reads each node's stream with a sequence of long-poll calls. Every call carries the
  * number of items received so far, so a retry neither loses nor duplicates items. The next call

@@ -4,7 +4,7 @@
  */
 import { readFileSync } from "node:fs"
 import { describe, expect, it } from "vitest"
-import { FORMATS, readHistory } from "../../../tools/linearizability/recordedHistories.ts"
+import { FORMATS, readHistory } from "../../../test/linearizability/recordedHistories.ts"
 import { checkLinearizability } from "./linearizability.ts"
 
 const FOLDER = new URL("./testdata/", import.meta.url)

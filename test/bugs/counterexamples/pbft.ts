@@ -12,8 +12,8 @@ import { store } from "../../../apps/pbft/store.ts"
 import { startTimer } from "../../../apps/pbft/viewTimer.ts"
 import { RelayedSchema, VoteSchema } from "../../../gen/pbft/v1/pbft_pb.ts"
 import type { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
-import { withWindow } from "../../../tools/sim/protocols.ts"
-import { BYZANTINE_PRIMARY } from "../../../tools/sim/smallGroups.ts"
+import { withWindow } from "../../sim/protocols.ts"
+import { BYZANTINE_PRIMARY } from "../../sim/smallGroups.ts"
 import {
   CHECKPOINT_EVERY,
   dropMessages,

@@ -1,6 +1,6 @@
 import { checkAgreement } from "../../../examples/mistakes/singleValue.ts"
 import { DecreeNode } from "../../../examples/single-decree/decree.ts"
-import { TWO_PROPOSERS } from "../../../tools/sim/smallGroups.ts"
+import { TWO_PROPOSERS } from "../../sim/smallGroups.ts"
 import { defineSuite } from "../bug.ts"
 import { makeModelCheck } from "../counterexamples/makeModelCheck.ts"
 

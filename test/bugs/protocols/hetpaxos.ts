@@ -1,7 +1,7 @@
 import { StateMachine } from "quorate"
 import { log } from "../../../apps/hetpaxos/log.ts"
 import { hetpaxos } from "../../../apps/hetpaxos/protocol.ts"
-import { withWindow } from "../../../tools/sim/protocols.ts"
+import { withWindow } from "../../sim/protocols.ts"
 import { defineSuite, type Suite } from "../bug.ts"
 import * as scripts from "../counterexamples/hetpaxos.ts"
 

@@ -1,6 +1,6 @@
 /** The key-value store, whose reads use the parts of Paxos that a replicated counter does not. */
 import { ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
-import { isLinearizableStore, storeClients } from "../../../tools/sim/storeClients.ts"
+import { isLinearizableStore, storeClients } from "../../sim/storeClients.ts"
 import { defineSuite } from "../bug.ts"
 import { failOver } from "../counterexamples/paxos.ts"
 

@@ -1,6 +1,6 @@
 import { StateMachine } from "quorate"
 import { store } from "../../../apps/pbft/store.ts"
-import { RECOVERY_BOUNDS } from "../../../tools/sim/recoveryBounds.ts"
+import { RECOVERY_BOUNDS } from "../../sim/recoveryBounds.ts"
 import { replicated } from "../../simulation/pbft/byzantine.ts"
 import { defineSuite } from "../bug.ts"
 

@@ -12,7 +12,7 @@ import { fileURLToPath } from "node:url"
 import { checkLinearizability } from "../../../src/testing/linearizability/linearizability.ts"
 import { generateHistory, SUBJECTS } from "../../support/models/histories.ts"
 
-const cwd = fileURLToPath(new URL("../../../tools/linearizability/porcupine", import.meta.url))
+const cwd = fileURLToPath(new URL("../../linearizability/porcupine", import.meta.url))
 const count = Number(process.argv[2] ?? 1_000)
 const results = Object.entries(SUBJECTS).map(([object, subject]) => {
   const histories = Array.from({ length: count }, (_, seed) =>

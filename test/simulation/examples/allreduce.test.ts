@@ -8,11 +8,7 @@ import type { Model } from "../../../examples/allreduce/model.ts"
 import { type Progress, train } from "../../../examples/allreduce/train.ts"
 import { makeWorker } from "../../../examples/allreduce/worker.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
-import {
-  makeTrainingClient,
-  matchesLocalTraining,
-  SMALL_MODEL
-} from "../../../tools/sim/training.ts"
+import { makeTrainingClient, matchesLocalTraining, SMALL_MODEL } from "../../sim/training.ts"
 
 /** Returns the options of a run with the default limits and without random faults. */
 const calm = (

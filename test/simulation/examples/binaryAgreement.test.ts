@@ -5,7 +5,7 @@ import { ModelChecker } from "quorate/testing"
 import { simulate, toPrograms } from "#internal/testing"
 import { AgreementNode } from "../../../apps/blocks/agreement.ts"
 import { BinaryAgreement } from "../../../gen/agreement/v1/agreement_quorate.ts"
-import { RUNS } from "../../../tools/sim/protocols.ts"
+import { RUNS } from "../../sim/protocols.ts"
 import { mutateContext } from "../../support/protocols/mutateHandlers.ts"
 
 it("binary agreement decides although a Byzantine node drives it to the round limit", () => {

@@ -10,7 +10,7 @@ import {
 import { mysticeti } from "../../../examples/mysticeti/mysticeti.ts"
 import { OperationSchema } from "../../../gen/quorate/v1/application_pb.ts"
 import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
-import { RUNS } from "../../../tools/sim/protocols.ts"
+import { RUNS } from "../../sim/protocols.ts"
 import { runWithOutages } from "../../support/mysticeti/longRun.ts"
 import { mutateHandlers } from "../../support/protocols/mutateHandlers.ts"
 

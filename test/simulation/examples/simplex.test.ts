@@ -1,6 +1,6 @@
 import { describe, expect, it } from "@effect/vitest"
 import { encodeCalls, type SimulateOptions, simulate } from "#internal/testing"
-import { RUNS } from "../../../tools/sim/protocols.ts"
+import { RUNS } from "../../sim/protocols.ts"
 import { mutateHandlers } from "../../support/protocols/mutateHandlers.ts"
 
 const { calls, ...group } = RUNS["simplex"]!

@@ -4,7 +4,7 @@ import { encodeCalls, simulate } from "#internal/testing"
 import { CommandSchema } from "../../../examples/tendermint/gen/tendermint/v1/tendermint_pb.ts"
 import { TendermintNode } from "../../../examples/tendermint/tendermint.ts"
 import { concatBytes } from "../../../src/base/bytes.ts"
-import { RUNS } from "../../../tools/sim/protocols.ts"
+import { RUNS } from "../../sim/protocols.ts"
 import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
 // A larger command would not fit in a message with its certificate, and the group would stall.

@@ -2,7 +2,7 @@ import { expect, it } from "vitest"
 import { encodeCalls, simulate } from "#internal/testing"
 import { getLeader, getTimeoutMs } from "../../../apps/hetpaxos/ballots.ts"
 import { wrapHandlers } from "../../../src/server/engine/handlers/wrapHandlers.ts"
-import { RUNS } from "../../../tools/sim/protocols.ts"
+import { RUNS } from "../../sim/protocols.ts"
 
 it("hetpaxos catches up a restarted node by state transfer, so that it can vote again", () => {
   const { spec, model, nodes, calls, guarantees } = RUNS["hetpaxos"]!

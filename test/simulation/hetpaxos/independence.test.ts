@@ -12,7 +12,7 @@ import type {
   LearnerOptions,
   ScriptContext
 } from "../../../src/testing/simulator/run/simulateOptions.ts"
-import { RUNS, withWindow } from "../../../tools/sim/protocols.ts"
+import { RUNS, withWindow } from "../../sim/protocols.ts"
 import { agree, threshold } from "../../support/hetpaxos/graphs.ts"
 
 const readLearners = (path: string) => {

@@ -2,7 +2,7 @@ import { Attack } from "quorate/testing"
 import { describe, expect, it } from "vitest"
 import { encodeCalls, simulate } from "#internal/testing"
 import { HetPaxos } from "../../../apps/hetpaxos/protocol.ts"
-import { RUNS } from "../../../tools/sim/protocols.ts"
+import { RUNS } from "../../sim/protocols.ts"
 import { recordEvents } from "../../support/telemetry/recordEvents.ts"
 
 /** The leader of the first ballot of slot 1. */

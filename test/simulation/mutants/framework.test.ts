@@ -17,7 +17,7 @@ import type { Output } from "../../../src/server/engine/types/output.ts"
 import type { ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
 import type { WalEntry } from "../../../src/server/engine/types/walRecord.ts"
 import type { PeerMessage } from "../../../src/wire/messages/message.ts"
-import { PROTOCOLS } from "../../../tools/sim/protocols.ts"
+import { PROTOCOLS } from "../../sim/protocols.ts"
 import {
   overrideEngine,
   reexecutesCalls,

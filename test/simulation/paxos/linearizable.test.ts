@@ -5,9 +5,9 @@ import { linearizable, Simulation } from "quorate/testing"
 import { read, readLeased, readStale, submit as submitted } from "../../../apps/paxos/kv/client.ts"
 import { compareAndSet, get, makeCommand, put, toBytes } from "../../../apps/paxos/kv/commands.ts"
 import { ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
-import { recordCommand, submit as submitAll } from "../../../tools/sim/storeClients.ts"
-import { storeModel } from "../../../tools/sim/storeModel.ts"
 import { readSource } from "../../repository/sources.ts"
+import { recordCommand, submit as submitAll } from "../../sim/storeClients.ts"
+import { storeModel } from "../../sim/storeModel.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
 
 /** Returns a transaction that moves `value` to another key if `from` still holds it. */

@@ -4,7 +4,7 @@ import { encodeCalls, type ScriptContext, simulate } from "#internal/testing"
 import { isLeader } from "../../../apps/paxos/state.ts"
 import world from "../../../bench/world.json" with { type: "json" }
 import { Prng } from "../../../src/base/prng.ts"
-import { PROTOCOLS } from "../../../tools/sim/protocols.ts"
+import { PROTOCOLS } from "../../sim/protocols.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
 
 const { calls, ...paxos } = PROTOCOLS["paxos"]!

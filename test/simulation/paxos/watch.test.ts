@@ -6,7 +6,7 @@ import { put } from "../../../apps/paxos/kv/commands.ts"
 import { ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { store } from "../../../apps/paxos/kv/store.ts"
 import { paxos } from "../../../apps/paxos/protocol.ts"
-import { isLinearizableStore, submit, watcher } from "../../../tools/sim/storeClients.ts"
+import { isLinearizableStore, submit, watcher } from "../../sim/storeClients.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
 
 const writer = Effect.forEach([1, 2, 3, 4, 5, 6, 7, 8, 9], (i) => submit(put("seen", `${i}`)))

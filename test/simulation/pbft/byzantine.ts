@@ -30,7 +30,7 @@ import { type CheckedRun, checkRun } from "../../../src/testing/simulator/run/ch
 import type { Run } from "../../../src/testing/simulator/run/run.ts"
 import { encodeLane, type LaneKey } from "../../../src/wire/messages/laneKey.ts"
 import { getMethodId, type Request } from "../../../src/wire/messages/message.ts"
-import { withWindow } from "../../../tools/sim/protocols.ts"
+import { withWindow } from "../../sim/protocols.ts"
 
 /** The checkpoint interval, in slots. */
 export const CHECKPOINT_EVERY = 4

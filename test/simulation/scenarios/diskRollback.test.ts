@@ -1,7 +1,7 @@
 /** The leader's disk is restored from an older copy while all nodes are down. */
 import { expect, it } from "vitest"
 import { encodeCalls, type ReplicaDecorator, simulate } from "#internal/testing"
-import { PROTOCOLS } from "../../../tools/sim/protocols.ts"
+import { PROTOCOLS } from "../../sim/protocols.ts"
 import { skipOnReplay } from "../mutations.ts"
 
 const { spec, model, nodes, calls, guarantees } = PROTOCOLS["paxos"]!

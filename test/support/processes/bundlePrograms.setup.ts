@@ -15,16 +15,16 @@ const PROGRAMS = [
   "examples/queue/server.ts",
   "apps/reliable-broadcast/client.ts",
   "apps/reliable-broadcast/server.ts",
-  "apps/cli/main.ts",
+  "cli/main.ts",
   "packages/quorate-replicated/src/cli/main.ts",
-  "tools/sim/crashes.ts",
-  "tools/linearizability/main.ts",
-  "tools/sim/main.ts"
+  "test/sim/crashes.ts",
+  "test/linearizability/main.ts",
+  "test/sim/main.ts"
 ]
 /** This module is not bundled, so that tests can override the limits that a program uses. */
 const LIMITS = join(ROOT, "src/base/limits.ts")
 /** This module is loaded on demand, and needs packages that cannot be bundled. */
-const BENCHMARK = join(ROOT, "apps/benchmark/run.ts")
+const BENCHMARK = join(ROOT, "bench/harness/run.ts")
 
 declare module "vitest" {
   interface ProvidedContext {

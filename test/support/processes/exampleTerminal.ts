@@ -23,7 +23,7 @@ export const makeTerminal = async (example: string, size?: number) => {
   mkdirSync(join(folder, example), { recursive: true })
   symlinkSync(join(folder, "group.json"), join(folder, example, "group.json"))
   const programs = globSync(`${example}/*.ts`, { cwd: ROOT })
-  for (const path of ["package.json", "node_modules", "apps", ...programs])
+  for (const path of ["package.json", "node_modules", "apps", "cli", ...programs])
     symlinkSync(join(ROOT, path), join(folder, path))
   const flags = size ? addresses.map((address) => ` --address ${address}`).join("") : ""
   return (script: string) => {

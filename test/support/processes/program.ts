@@ -7,7 +7,7 @@ import { delimiter, join } from "node:path"
 import { inject, onTestFinished } from "vitest"
 import { ROOT } from "../../repository/sources.ts"
 
-export { findFreePorts } from "../../../apps/benchmark/host/freePorts.ts"
+export { findFreePorts } from "../../../bench/harness/host/freePorts.ts"
 
 /** Creates a directory that is deleted when the test finishes. */
 export const makeTempDir = (): string => {

@@ -5,7 +5,7 @@ import { globSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:f
 import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { expect, onTestFinished } from "vitest"
-import type { Result } from "../../../apps/benchmark/results.ts"
+import type { Result } from "../../../bench/harness/results.ts"
 import { ROOT } from "../../repository/sources.ts"
 import { eventually } from "../../support/eventually.ts"
 
@@ -26,7 +26,7 @@ export const startBench = (
   args: ReadonlyArray<string>,
   { out = makeFolder(), prefix = [] as ReadonlyArray<string>, env = process.env } = {}
 ) => {
-  const command = [process.execPath, "--conditions=quorate-source", "apps/cli/main.ts", "bench"]
+  const command = [process.execPath, "--conditions=quorate-source", "cli/main.ts", "bench"]
   const [program, ...rest] = [...prefix, ...command, ...args, `--out=${out}`]
   const child = spawn(program!, rest, { cwd: ROOT, env })
   onTestFinished(() => void child.kill("SIGKILL"))

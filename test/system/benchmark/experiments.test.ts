@@ -3,7 +3,7 @@ import { globSync, readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { gunzipSync } from "node:zlib"
 import { expect, it } from "vitest"
-import { makeBundle } from "../../../apps/benchmark/bundle.ts"
+import { makeBundle } from "../../../bench/harness/bundle.ts"
 import { ROOT } from "../../repository/sources.ts"
 import { makeFolder, runBench, SHORT, startBench, TEMPLATE } from "./benchCommand.ts"
 

@@ -110,7 +110,7 @@ it("a project from create-quorate runs on four pods, as its README says", async 
 
 it("the chart renders a PodMonitor on request, and rejects an unknown value", async () => {
   const render = (value: string) =>
-    kubernetes.run(`helm template packages/chart --set image=a,${value}`)
+    kubernetes.run(`helm template deploy/chart --set image=a,${value}`)
   expect(await render("podMonitor.enabled=true")).toContain("kind: PodMonitor")
   await expect(render("replica=5")).rejects.toThrow("replica")
 })
@@ -128,7 +128,7 @@ describe.each([
   const cli = name === "seats" ? "quorate-replicated" : "quorate"
   let run: Awaited<ReturnType<typeof enterNamespace>>
   const helm = (verb: string, more = "") =>
-    run(`helm ${verb} q packages/chart ${values} --set image=${images[image]} \\
+    run(`helm ${verb} q deploy/chart ${values} --set image=${images[image]} \\
       --set replicas=${size} ${more}`)
   const WAIT = "--wait --wait-for-jobs"
 

@@ -7,7 +7,7 @@ import { KV } from "../../support/processes/processGroup.ts"
 import { findFreePorts, makeTempDir, runSource } from "../../support/processes/program.ts"
 
 const PROGRAMS: Record<string, string> = {
-  quorate: "apps/cli/main.ts",
+  quorate: "cli/main.ts",
   "quorate-kv": KV,
   pbft: "apps/pbft/cli/main.ts",
   broadcast: "apps/reliable-broadcast/cluster.ts"

@@ -61,7 +61,7 @@ describe.runIf(isAllowed)("quorate-kv --discover", () => {
         })
       })
 
-    const keygen = [...getProgramArgs("apps/cli/main.ts"), ...documented("quorate keygen")]
+    const keygen = [...getProgramArgs("cli/main.ts"), ...documented("quorate keygen")]
     await execute(process.execPath, keygen, { cwd })
     const [one, two] = [kv(1, serve(1)), kv(2, serve(2))]
     await one.prints(/member discovered: node 2 at 10\.0\.0\.2:7002/)

@@ -298,7 +298,7 @@ describe("quorate keygen with invalid arguments", () => {
 })
 
 describe("the quorate executable", () => {
-  const MAIN = getProgramArgs("apps/cli/main.ts")
+  const MAIN = getProgramArgs("cli/main.ts")
   it("runs keygen, prints help and rejects an unknown subcommand", async () => {
     const output = await execute(process.execPath, [...MAIN, "keygen", ...GROUP, "--out", out])
     expect(output).toContain("private key of node 4")

@@ -16,7 +16,7 @@ it("a group created by quorate keygen serves only its listed clients", async () 
   const shape = ["--group", "store", "--nodes", "3", "--faults", "crash", "--durable"]
   const more = ["--security", "encrypted", "--clients", "1", "--out", out]
   const keygen = ["keygen", ...shape, ...more, ...addresses]
-  const made = await runSource("apps/cli/main.ts", keygen).ended
+  const made = await runSource("cli/main.ts", keygen).ended
   assert.strictEqual(made.code, 0, made.stderr)
 
   const start = (id: number) =>

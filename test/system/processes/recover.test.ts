@@ -14,7 +14,7 @@ import { type ExitResult, findFreePorts, runSource } from "../../support/process
 import { findExposedPaths } from "../../support/storage/filePermissions.ts"
 
 const recover = (...args: ReadonlyArray<string>): Promise<ExitResult> =>
-  runSource("apps/cli/main.ts", ["recover", ...args]).ended
+  runSource("cli/main.ts", ["recover", ...args]).ended
 
 /** Returns the name and contents of every file under a directory. */
 const contents = (folder: string): ReadonlyArray<readonly [string, string]> =>

@@ -174,10 +174,10 @@ it("the package contains only the build, Quorate's protos and its top-level page
   ])
   const built = files.filter((path) => path.startsWith("dist/"))
   const assets = built.filter((path) => /\.test\./.test(path) || !/\.(c?js|d\.ts)$/.test(path))
-  const chart = PATHS.filter((path) => path.startsWith("packages/chart/"))
+  const chart = PATHS.filter((path) => path.startsWith("deploy/chart/"))
   expect(assets.toSorted()).toEqual([
     "dist/bin/THIRD_PARTY_LICENSES.txt",
-    ...chart.map((path) => path.replace("packages", "dist"))
+    ...chart.map((path) => path.replace("deploy", "dist"))
   ])
 })
 

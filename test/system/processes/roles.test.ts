@@ -7,7 +7,7 @@ import { PaxosCluster } from "../../support/processes/paxosCluster.ts"
 import { KV } from "../../support/processes/processGroup.ts"
 import { runSource } from "../../support/processes/program.ts"
 
-const QUORATE = "apps/cli/main.ts"
+const QUORATE = "cli/main.ts"
 
 it("quorate-kv enforces roles that operators grant and revoke at runtime", async () => {
   const flags = ["--group", "store", "--faults", "crash", "--durable", "--clients", "any"]

@@ -14,7 +14,7 @@ import {
 import { findFreePorts, runSource } from "../../support/processes/program.ts"
 import { otlpCollector } from "../../support/telemetry/otlpCollector.ts"
 
-const QUORATE = "apps/cli/main.ts"
+const QUORATE = "cli/main.ts"
 
 it.live("environment variables enable JSON logs and tracing", () =>
   Effect.gen(function* () {

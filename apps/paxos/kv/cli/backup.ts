@@ -17,15 +17,15 @@ import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import { Backup } from "#internal/platform-node"
 import { formatCount } from "#internal/runtime"
+import { failIfInterrupted } from "../../../../cli/shared/errors.ts"
+import { stringArgument } from "../../../../cli/shared/flags.ts"
+import { withHelp } from "../../../../cli/shared/help.ts"
 import {
   CommandSchema,
   type Item,
   ItemSchema,
   Result_Outcome
 } from "../../../../gen/paxos/v1/store_pb.ts"
-import { failIfInterrupted } from "../../../cli/shared/errors.ts"
-import { stringArgument } from "../../../cli/shared/flags.ts"
-import { withHelp } from "../../../cli/shared/help.ts"
 import { formatRevision, readInOrder, readPages, submit } from "../client.ts"
 import {
   COMMAND_BYTES_MAX,

@@ -1,9 +1,9 @@
 /** Parses and formats command-line values. Keys and values are UTF-8, or base64 for binary data. */
 import * as GlobalFlag from "effect/cli/GlobalFlag"
 import * as Effect from "effect/Effect"
-import { makeUsageError } from "../../../cli/shared/errors.ts"
-import { booleanFlag } from "../../../cli/shared/flags.ts"
-import { formatValue, parseWords } from "../../../cli/shared/quoting.ts"
+import { makeUsageError } from "../../../../cli/shared/errors.ts"
+import { booleanFlag } from "../../../../cli/shared/flags.ts"
+import { formatValue, parseWords } from "../../../../cli/shared/quoting.ts"
 import { ZERO_REVISION } from "../client.ts"
 import { toBytes } from "../commands.ts"
 

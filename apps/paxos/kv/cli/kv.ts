@@ -1,11 +1,11 @@
 /** Assembles the `quorate-kv` command from its subcommands. */
 
 import * as Command from "effect/cli/Command"
+import { ACCESS_FLAGS, layerClient } from "../../../../cli/shared/connect.ts"
+import { makeDebugCommand } from "../../../../cli/shared/debug.ts"
+import { withHelp } from "../../../../cli/shared/help.ts"
+import { EXIT_CODES_HELP, runCli } from "../../../../cli/shared/run.ts"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
-import { ACCESS_FLAGS, layerClient } from "../../../cli/shared/connect.ts"
-import { makeDebugCommand } from "../../../cli/shared/debug.ts"
-import { withHelp } from "../../../cli/shared/help.ts"
-import { EXIT_CODES_HELP, runCli } from "../../../cli/shared/run.ts"
 import { BACKUP, RESTORE } from "./backup.ts"
 import { DEMO } from "./demo.ts"
 import { BINARY_HINT, OUTPUT_FLAGS } from "./encoding.ts"

@@ -2,8 +2,8 @@
 import * as Effect from "effect/Effect"
 import { Group, type PeerStatus, type QuorumSystem } from "quorate"
 import { formatCount, RankSet } from "#internal/runtime"
+import { CommandError, NO_QUORUM_HINT } from "../../../../cli/shared/errors.ts"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
-import { CommandError, NO_QUORUM_HINT } from "../../../cli/shared/errors.ts"
 import { isTransient } from "../client.ts"
 
 /**

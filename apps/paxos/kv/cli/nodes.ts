@@ -5,7 +5,7 @@ import { mkdirSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import * as Effect from "effect/Effect"
 import { NodeGroup } from "quorate/platform-node"
-import { findFreePorts, NodeProcess } from "../../../cli/shared/nodeProcess.ts"
+import { findFreePorts, NodeProcess } from "../../../../cli/shared/nodeProcess.ts"
 import { makeLocalGroup } from "./localGroup.ts"
 
 export interface LocalCluster {

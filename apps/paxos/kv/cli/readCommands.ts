@@ -7,10 +7,10 @@ import * as Flag from "effect/cli/Flag"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
+import { ReportedError } from "../../../../cli/shared/errors.ts"
+import { booleanFlag, stringArgument, stringFlag } from "../../../../cli/shared/flags.ts"
+import { withHelp } from "../../../../cli/shared/help.ts"
 import { ItemSchema } from "../../../../gen/paxos/v1/store_pb.ts"
-import { ReportedError } from "../../../cli/shared/errors.ts"
-import { booleanFlag, stringArgument, stringFlag } from "../../../cli/shared/flags.ts"
-import { withHelp } from "../../../cli/shared/help.ts"
 import {
   formatRevision,
   REVISION_QUERY,

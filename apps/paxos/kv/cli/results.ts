@@ -2,13 +2,13 @@
 import { toJsonString } from "@bufbuild/protobuf"
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
+import { ReportedError } from "../../../../cli/shared/errors.ts"
 import {
   type Item,
   type Result,
   Result_Outcome,
   ResultSchema
 } from "../../../../gen/paxos/v1/store_pb.ts"
-import { ReportedError } from "../../../cli/shared/errors.ts"
 import { formatEscaped, Json } from "./encoding.ts"
 
 /** Prints a result as JSON, or as the lines that `text` returns. Fails unless the outcome is OK. */

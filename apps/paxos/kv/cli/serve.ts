@@ -8,16 +8,16 @@ import { Group } from "quorate"
 import { Cluster } from "quorate/platform-node"
 import { Member, Replica } from "quorate/server"
 import { findMemberKey } from "#internal/platform-node"
-import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
-import { layerGroup } from "../../../cli/shared/connect.ts"
-import { booleanFlag } from "../../../cli/shared/flags.ts"
+import { layerGroup } from "../../../../cli/shared/connect.ts"
+import { booleanFlag } from "../../../../cli/shared/flags.ts"
 import {
   CLUSTER_SERVE_FLAGS,
   layerMember,
   resolveServeFlags,
   runNode,
   withServeHelp
-} from "../../../cli/shared/serve.ts"
+} from "../../../../cli/shared/serve.ts"
+import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
 import { paxos } from "../../protocol.ts"
 import { observeTtlKeys, runTtlTicker } from "../ttlTicker.ts"
 import { layerTraceToParent } from "./trace.ts"

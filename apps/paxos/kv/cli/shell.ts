@@ -1,6 +1,11 @@
 /** `quorate-kv shell`, which executes one store command per line. */
 import * as Command from "effect/cli/Command"
-import { makeShellRoot, runShell, type Terminal, withShellHelp } from "../../../cli/shared/shell.ts"
+import {
+  makeShellRoot,
+  runShell,
+  type Terminal,
+  withShellHelp
+} from "../../../../cli/shared/shell.ts"
 import { BINARY_HINT, OUTPUT_FLAGS } from "./encoding.ts"
 import { GET_LINE, RANGE } from "./readCommands.ts"
 import { STATUS } from "./status.ts"

@@ -9,7 +9,7 @@ import * as Command from "effect/cli/Command"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { Telemetry } from "quorate"
-import { withHelp } from "../../../cli/shared/help.ts"
+import { withHelp } from "../../../../cli/shared/help.ts"
 
 type Events = ReadonlyArray<Telemetry.LoggedEvent>
 type Sent = Extract<Telemetry.LoggedEvent, { kind: "sent" }>

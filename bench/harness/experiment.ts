@@ -1,0 +1,244 @@
+/** The contents of an experiment file. See cli/bench.ts for a map of this directory. */
+import type * as Context from "effect/Context"
+import type * as Effect from "effect/Effect"
+import type * as Layer from "effect/Layer"
+import type { Group, GroupConfig } from "../../src/group/Group.ts"
+import type { Protocol } from "../../src/protocol/protocol.ts"
+import type { Transport } from "../../src/runtime/transport/Transport.ts"
+import type { Attack } from "../../src/testing/Attack.ts"
+import type { Costs } from "../../src/testing/measure.ts"
+import type { Sites } from "../../src/testing/simulator/network/sites.ts"
+
+/**
+ * What happens to node 1 after a third of the measurement. `"pause"` stops its process without
+ * closing its connections, and `"byzantine"` starts the system's `attack`.
+ * @inline
+ */
+export type Fault = "none" | "crash" | "pause" | "byzantine"
+
+/**
+ * One combination of an experiment's settings.
+ * @inline
+ */
+export interface Point {
+  /** The system's name in the experiment. */
+  readonly system: string
+  /** The number of nodes. */
+  readonly nodes: number
+  /** The number of calls in flight, if the loop is closed. */
+  readonly inflight?: number | undefined
+  /** The number of calls that start per second, if the loop is open. */
+  readonly ratePerSec?: number | undefined
+  /** The size that a call's payload should have. */
+  readonly payloadBytes: number
+  /** The fault of node 1. */
+  readonly fault: Fault
+  /** The clients' site, if the experiment has `sites`. */
+  readonly site?: string | undefined
+}
+
+/**
+ * A value, or a function that returns it for each point.
+ * @inline
+ */
+export type ByPoint<A> = A | ((point: Point) => A)
+
+/**
+ * A Quorate protocol and the call to measure.
+ * @inline
+ */
+export interface ProtocolSystem<Self = any, R = any> {
+  /** The generated service class. */
+  readonly service: Context.Key<Self, any> & {
+    /** The client's layer. */
+    readonly layer: Layer.Layer<Self, never, Group | Transport>
+  }
+  /** The protocol that the nodes run. Its requirements determine the group. */
+  readonly protocol: ByPoint<Protocol<Self, R>>
+  /** The operation that the clients repeat. */
+  readonly call: ByPoint<Effect.Effect<unknown, unknown, NoInfer<Self>>>
+  /**
+   * Runs once before the first call, for example to make node 1 the leader.
+   * @defaultValue nothing
+   */
+  readonly setup?: Effect.Effect<unknown, unknown, NoInfer<Self>>
+  /**
+   * The services that the protocol's handlers require.
+   * @defaultValue none
+   */
+  readonly layer?: Layer.Layer<NoInfer<R>>
+  /**
+   * The behavior of node 1 under the fault `"byzantine"`.
+   * @defaultValue the system skips that fault
+   */
+  readonly attack?: Attack
+  /**
+   * Fields of the group file.
+   * @defaultValue what the protocol requires, or else a crash-tolerant group without disks. Links
+   * are encrypted.
+   */
+  readonly group?: Partial<
+    Pick<GroupConfig, "faults" | "f" | "quorums" | "durable" | "security" | "transport">
+  >
+}
+
+/**
+ * The surroundings of one process. A load generator's `inflight` or `ratePerSec` is its own share.
+ * @inline
+ */
+export interface Placement extends Point {
+  /** The `host:port` of each node, in the order of their IDs. */
+  readonly addresses: ReadonlyArray<string>
+  /** A second `host:port` for each node, for systems that separate peers from clients. */
+  readonly peerAddresses: ReadonlyArray<string>
+  /** An empty directory, which is deleted after the run. */
+  readonly directory: string
+}
+
+/**
+ * The surroundings of one node.
+ * @inline
+ */
+export interface NodePlacement extends Placement {
+  /** The node's ID, from 1. */
+  readonly id: number
+  /** The `host:port` on which to listen. Behind NAT, it differs from the node's own address. */
+  readonly listen: string
+  /** The same for the node's entry in `peerAddresses`. */
+  readonly peerListen: string
+}
+
+/**
+ * Any other system, to compare a protocol with. It cannot run in virtual time or with `sites`.
+ * @inline
+ */
+export interface ExternalSystem {
+  /**
+   * Runs once on your machine, and returns the paths of programs to add to every host's `PATH`.
+   * @defaultValue none
+   */
+  readonly build?: () => ReadonlyArray<string>
+  /** Starts a node and resolves once it listens, or returns the command that starts it. */
+  readonly serve: (placement: NodePlacement) => Promise<void> | ReadonlyArray<string>
+  /**
+   * Connects a client, and resolves to a function that starts one call. Alternatively, returns the
+   * command of a load generator, whose interface the benchmarking guide describes.
+   */
+  readonly connect: (
+    placement: Placement
+  ) => Promise<(done: (failed: boolean) => void) => void> | ReadonlyArray<string>
+}
+
+/** Something to measure. Create it with {@link defineSystem}. */
+export type System = ProtocolSystem | ExternalSystem
+
+/** The systems to measure, and the settings to sweep in every combination. */
+export interface Experiment {
+  /** The systems, by name. The report compares the first with each of the others. */
+  readonly systems: { readonly [name: string]: System }
+  /**
+   * The sizes of the group. A size that a protocol does not support is skipped.
+   * @defaultValue the smallest group that tolerates a fault
+   */
+  readonly nodes?: ReadonlyArray<number>
+  /**
+   * Closed loops, each of which keeps this many calls in flight, up to 50,000.
+   * @defaultValue `[64]`, unless `ratePerSec` is set
+   */
+  readonly inflight?: ReadonlyArray<number>
+  /**
+   * Open loops, each of which starts this many calls per second regardless of completions.
+   * @defaultValue none
+   */
+  readonly ratePerSec?: ReadonlyArray<number>
+  /**
+   * The payload sizes, which a system's `call` receives.
+   * @defaultValue `[16]`
+   */
+  readonly payloadBytes?: ReadonlyArray<number>
+  /**
+   * The faults of node 1.
+   * @defaultValue `["none"]`
+   */
+  readonly fault?: ReadonlyArray<Fault>
+  /**
+   * A wide-area network to emulate.
+   * @defaultValue no added delay
+   */
+  readonly sites?: Sites
+  /**
+   * The clients' sites.
+   * @defaultValue the first of `sites`
+   */
+  readonly site?: ReadonlyArray<string>
+  /**
+   * The number of runs of each point. Six give a 95% confidence interval. Virtual time is
+   * deterministic, and has one.
+   * @defaultValue 3
+   */
+  readonly repetitions?: number
+  /**
+   * The minimum duration of the warm-up. Until the throughput of real processes is steady, it
+   * lasts up to six times as long.
+   * @defaultValue 10, or 1 in virtual time
+   */
+  readonly warmupSeconds?: number
+  /**
+   * The duration of each measurement.
+   * @defaultValue 5
+   */
+  readonly seconds?: number
+  /**
+   * The number of processes that share the load.
+   * @defaultValue one on each machine that has a node
+   */
+  readonly generators?: number
+  /**
+   * Overrides for the CPU costs in virtual time, in microseconds.
+   * @defaultValue costs that were fitted to real nodes
+   */
+  readonly costUs?: Partial<Costs>
+}
+
+/**
+ * Checks the types of a system for {@link defineExperiment}.
+ *
+ * @param system a Quorate protocol with a call, or another system to compare it with
+ * @returns the same value
+ * @example
+ * ```ts
+ * import { defineSystem } from "quorate/bench"
+ * import { Bracha, ReliableBroadcast } from "quorate/blocks"
+ *
+ * export const bracha = defineSystem({
+ *   service: ReliableBroadcast,
+ *   protocol: Bracha,
+ *   call: ({ payloadBytes }) => {
+ *     const text = "a".repeat(payloadBytes)
+ *     return ReliableBroadcast.use((client) => client.broadcast({ text }))
+ *   }
+ * })
+ * ```
+ */
+export const defineSystem = <Self, R = never>(
+  system: ProtocolSystem<Self, R> | ExternalSystem
+): System => system
+
+/**
+ * Checks the types of an experiment, which a file for `quorate bench` must export as its default.
+ *
+ * @param experiment the systems to measure, and the settings to sweep
+ * @returns the same value
+ * @example
+ * ```ts
+ * import { defineExperiment, type System } from "quorate/bench"
+ *
+ * declare const bracha: System
+ *
+ * export default defineExperiment({ systems: { bracha }, nodes: [4, 7], inflight: [1, 16, 256] })
+ * ```
+ */
+export const defineExperiment = (experiment: Experiment): Experiment => experiment
+
+export const resolveAt = <A extends object>(value: ByPoint<A>, point: Point): A =>
+  typeof value === "function" ? value(point) : value

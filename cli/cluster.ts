@@ -1,0 +1,257 @@
+/** The commands that manage a cluster, whichever program its nodes run. */
+import { Code, ConnectError } from "@connectrpc/connect"
+import * as Config from "effect/Config"
+import * as Console from "effect/Console"
+import * as Argument from "effect/cli/Argument"
+import * as Command from "effect/cli/Command"
+import * as Flag from "effect/cli/Flag"
+import * as Effect from "effect/Effect"
+import type { NodeStatus } from "../gen/quorate/v1/cluster_pb.ts"
+import { getErrorMessage } from "../src/base/errorMessage.ts"
+import { REPORT_AFTER_MS } from "../src/platform-node/cluster/admission.ts"
+import {
+  bootstrapCluster,
+  type Discovery,
+  discover,
+  type Endpoints,
+  listOthers,
+  type Patience,
+  readmitMembers,
+  removeMembers
+} from "../src/platform-node/cluster/operator.ts"
+import { type ClusterView, isStatusOf, listAddresses } from "../src/platform-node/cluster/peers.ts"
+import { type CallNode, makeHttpCaller } from "../src/platform-node/cluster/service.ts"
+import { parseNodes } from "../src/platform-node/cluster/settings.ts"
+import { mayRequireTls } from "../src/platform-node/http2/controlTransport.ts"
+import { isCredentialFailure } from "../src/platform-node/http2/tls.ts"
+import { type Output, toHandler } from "./command.ts"
+import {
+  AUTHENTICATION_HELP,
+  printKey,
+  resolveDialTls,
+  TLS_FLAGS,
+  type TlsFlags
+} from "./credentials.ts"
+import { CommandError, ReportedError, UsageError } from "./shared/errors.ts"
+import { booleanFlag, optional, parseSeconds, stringArgument, stringFlag } from "./shared/flags.ts"
+import { withHelp } from "./shared/help.ts"
+import { formatValue } from "./shared/quoting.ts"
+
+const FLAGS = {
+  nodes: stringFlag(
+    "nodes",
+    "HOST:PORT,...",
+    "The addresses of one or more nodes (default: $QUORATE_NODES)"
+  ).pipe(Flag.withFallbackConfig(Config.String("QUORATE_NODES"))),
+  json: booleanFlag("json", "Print the result as JSON"),
+  ...TLS_FLAGS
+}
+const TIMEOUT = stringFlag("timeout", "DURATION", "How long to wait (default: 1m)").pipe(
+  Flag.withDefault("1m")
+)
+
+const parseAddresses = (addresses: string | ReadonlyArray<string>, source: string) => {
+  try {
+    return parseNodes(addresses, source)
+  } catch (error) {
+    throw new UsageError(getErrorMessage(error))
+  }
+}
+
+const toEndpoints = ({ nodes, ...tls }: TlsFlags & { readonly nodes: string }): Endpoints => ({
+  addresses: parseAddresses(nodes, "--nodes"),
+  call: makeHttpCaller(resolveDialTls(tls))
+})
+
+type ChangeFlags = Command.Command.Config.Infer<typeof FLAGS> & { readonly timeout: string }
+
+/** Returns what to do about a rejected credential, or `undefined` for any other error. */
+const describeDenial = (error: unknown): string | undefined => {
+  const { code, rawMessage } = ConnectError.from(error)
+  if (code === Code.PermissionDenied)
+    return "permission denied: a read-only key or a client's credential cannot change a cluster"
+  if (isCredentialFailure(rawMessage)) return rawMessage
+  const fix =
+    "if it requires authentication, set QUORATE_SECRET or pass --ca, --cert and --cert-key"
+  return mayRequireTls(error) ? `the node closed the connection; ${fix}` : undefined
+}
+
+/** Runs a change, and prints its progress and the resulting membership. */
+const runChange = Effect.fnUntraced(function* (
+  { timeout, json, ...flags }: ChangeFlags,
+  change: (endpoints: Endpoints, patience: Patience) => Promise<ClusterView>
+) {
+  const timeoutMs = 1_000 * (yield* parseSeconds(timeout))
+  const { error: printError } = yield* Console.Console
+  const aborter = new AbortController()
+  const run = async (): Promise<Output> => {
+    const { addresses, call } = toEndpoints(flags)
+    const denials: Array<{ readonly address: string; readonly problem: string }> = []
+    const observed: CallNode = (address, step) =>
+      call(address, step).catch((error) => {
+        const problem = describeDenial(error)
+        if (problem !== undefined) denials.push({ address, problem })
+        throw error
+      })
+    let [shown, quietUntilMs] = ["", performance.now() + REPORT_AFTER_MS]
+    const onRetry = (problem: string): void => {
+      // A node closes one connection when it starts to run, which looks like a denial.
+      const isDenied = (at: string) => denials.filter(({ address }) => address === at).length > 1
+      if (addresses.every(isDenied))
+        throw new Error(`${denials[0]!.address}: ${denials[0]!.problem}`)
+      if (problem === shown || performance.now() < quietUntilMs) return
+      printError(formatValue(`waiting: ${problem}`))
+      ;[shown, quietUntilMs] = [problem, performance.now() + REPORT_AFTER_MS]
+    }
+    const patience = { timeoutMs, onRetry, signal: aborter.signal }
+    const { cluster, active } = await change({ addresses, call: observed }, patience).catch(
+      (error) => {
+        throw new CommandError(formatValue(getErrorMessage(error)))
+      }
+    )
+    const members = listAddresses(active!.group.nodes)
+    const text = formatValue(
+      `Cluster ${cluster} is running with these members: ${members.join(", ")}`
+    )
+    return {
+      stdout: `${json ? JSON.stringify({ cluster, epoch: active!.number, members }) : text}\n`
+    }
+  }
+  yield* Effect.ensuring(
+    toHandler(run)(undefined),
+    Effect.sync(() => aborter.abort())
+  )
+})
+
+/** Returns what `status --json` prints. */
+const summarize = ({ view, statuses, problems, problem }: Discovery) => {
+  const { group } = view?.active ?? view?.epochs.at(-1) ?? {}
+  const findMember = (status: NodeStatus) => group?.nodes.find((node) => isStatusOf(node, status))
+  const describe = (status: NodeStatus) => {
+    const { address, cluster, isReady, waitingFor, epochs } = status
+    if (epochs.length === 0) return { address, state: "waiting", detail: waitingFor }
+    if (view !== undefined && cluster !== view.cluster)
+      return { address, state: "foreign", detail: `it belongs to cluster ${cluster}` }
+    const id = findMember(status)?.id
+    if (id === undefined && view !== undefined) return { address, state: "not a member" }
+    return { address, id, state: isReady ? "ready" : "not ready" }
+  }
+  const nodes = [
+    ...statuses.map(describe),
+    ...[...problems].map(([address, detail]) => ({ address, state: "unreachable", detail }))
+  ]
+  const ready = statuses.filter((it) => it.isReady && findMember(it) !== undefined)
+  return {
+    cluster: view?.cluster,
+    name: group?.group,
+    epoch: group && (group.epoch ?? 1),
+    isHealthy: ready.length === group?.nodes.length && nodes.every((it) => it.state !== "foreign"),
+    problem: view === undefined ? problem.split(":", 1)[0] : undefined,
+    nodes: nodes.sort((a, b) => a.address.localeCompare(b.address, "en", { numeric: true }))
+  }
+}
+
+const formatStatus = (status: ReturnType<typeof summarize>): string => {
+  const { cluster, name, epoch, problem, nodes } = status
+  const width = Math.max(...nodes.map(({ address }) => address.length))
+  const rows = nodes.map(({ address, state, ...node }) => {
+    const detail = "detail" in node ? `: ${node.detail}` : ""
+    return `${address.padEnd(width)}  ${state}${detail}`
+  })
+  const title = problem ?? `${name}: cluster ${cluster}, epoch ${epoch}`
+  return [title, ...rows].map(formatValue).join("\n")
+}
+
+/** @param program the program's name, for the examples in the help */
+export const makeClusterCommands = (program: string) => {
+  const bootstrap = Command.make("bootstrap", { ...FLAGS, timeout: TIMEOUT }, (flags) =>
+    runChange(flags, bootstrapCluster)
+  ).pipe(
+    withHelp({
+      summary: "Create a cluster from nodes that are all empty, and wait until it is running.",
+      details: `Empty nodes wait for this command, because they cannot tell a new cluster from one
+that has lost its disks. If the disks were lost, restore a backup instead. If the cluster already
+exists, the command changes nothing and succeeds.
+
+${AUTHENTICATION_HELP}`,
+      examples: [`${program} bootstrap --nodes 10.0.0.1:7100`]
+    })
+  )
+  const status = Command.make("status", FLAGS, ({ json, ...flags }) => {
+    let isHealthy = false
+    const print = toHandler(async (): Promise<Output> => {
+      const summary = summarize(await discover(toEndpoints(flags)))
+      isHealthy = summary.isHealthy
+      return { stdout: `${json ? JSON.stringify(summary) : formatStatus(summary)}\n` }
+    })
+    return Effect.andThen(print(undefined), () => (isHealthy ? Effect.void : new ReportedError()))
+  }).pipe(
+    withHelp({
+      summary: "Show a cluster's nodes, and what each of them is waiting for.",
+      details: `The exit code is 0 only if every member is ready.\n\n${AUTHENTICATION_HELP}`,
+      examples: [`${program} status --nodes 10.0.0.1:7100 --json`]
+    })
+  )
+  const leaving = stringArgument("address", "The HOST:PORT of each member to remove").pipe(
+    Argument.atLeast(0)
+  )
+  const keep = optional(
+    stringFlag("keep", "HOST:PORT,...", "Remove every member that this list lacks")
+  )
+  const remove = Command.make(
+    "remove",
+    { leaving, keep, ...FLAGS, timeout: TIMEOUT },
+    Effect.fnUntraced(function* ({ leaving, keep, ...flags }) {
+      if ((keep === undefined) === (leaving.length === 0))
+        return yield* new UsageError("expected either addresses or --keep")
+      const addresses = yield* Effect.tryPromise({
+        try: async () =>
+          keep === undefined
+            ? parseAddresses(leaving, "the arguments")
+            : listOthers(toEndpoints(flags), parseAddresses(keep.split(","), "--keep")),
+        catch: (error) => new UsageError(getErrorMessage(error))
+      })
+      // An upgrade that removes nothing must work even while the cluster is down.
+      if (addresses.length === 0) return yield* Console.error("nothing to remove")
+      const { error: warn } = yield* Console.Console
+      yield* runChange(flags, (endpoints, patience) =>
+        removeMembers(endpoints, addresses, patience, (absent) => {
+          for (const address of absent)
+            warn(`warning: ${address} is not a member; check its spelling`)
+        })
+      )
+    })
+  ).pipe(
+    withHelp({
+      summary: "Remove members from a cluster, and wait until they can be stopped.",
+      details: `Remove a member before you stop it, because a stopped member still counts toward the
+size of the quorum. A removed node stays out of the cluster until you readmit it.
+An address that is not a member is ignored, so the command can be repeated.
+
+${AUTHENTICATION_HELP}`,
+      examples: [`${program} remove 10.0.0.4:7100 10.0.0.5:7100 --nodes 10.0.0.1:7100`]
+    })
+  )
+  const readmit = Command.make("readmit", { ...FLAGS, timeout: TIMEOUT }, (flags) =>
+    runChange(flags, readmitMembers)
+  ).pipe(
+    withHelp({
+      summary: "Let removed nodes join again, and wait until all of --nodes are members.",
+      details: `A node with an empty disk needs no readmission.\n\n${AUTHENTICATION_HELP}`,
+      examples: [`${program} readmit --nodes 10.0.0.1:7100,10.0.0.4:7100`]
+    })
+  )
+  const clientKey = Command.make(
+    "client-key",
+    {},
+    toHandler(() => printKey("client"))
+  ).pipe(
+    withHelp({
+      summary: "Print the key with which clients call a cluster.",
+      details: `The key is derived from the first secret in QUORATE_SECRET, and is valid while the
+nodes accept that secret. It cannot change the membership. Clients read QUORATE_CLIENT_KEY.`,
+      examples: [`${program} client-key`]
+    })
+  )
+  return [bootstrap, status, remove, readmit, clientKey] as const
+}

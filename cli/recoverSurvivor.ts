@@ -1,0 +1,154 @@
+/**
+ * Builds a new data directory from one surviving member's WAL. The recovered state starts a new
+ * epoch, numbered above every known epoch so that members and clients of the old group learn on
+ * contact that their epoch has ended.
+ *
+ * Invariant: the survivor's WAL is never modified, so recovery can be attempted again.
+ *
+ * See docs/decisions/0038-recovery.md.
+ */
+
+import { statSync } from "node:fs"
+import { join } from "node:path"
+import { toHex } from "../src/base/bytes.ts"
+import type { Disk } from "../src/base/ports.ts"
+import type { GroupConfig } from "../src/group/Group.ts"
+import { type GroupPlan, toGroupConfig } from "../src/group/groupPlan.ts"
+import { EpochStore, QUARANTINED_EPOCHS_DIR } from "../src/runtime/host/epochStore.ts"
+import { randomBytes } from "../src/runtime/transport/clocks.ts"
+import { buildRecoveryWal } from "../src/server/membership/recovery.ts"
+import {
+  openDiskOrThrow,
+  parsePlan,
+  RECOVERY_NAME_BYTES,
+  unwrapStorage,
+  withoutRepairs,
+  writeEpoch
+} from "./epochDirectory.ts"
+import { CommandError } from "./shared/errors.ts"
+import { optional, stringFlag } from "./shared/flags.ts"
+import { SurvivorWals } from "./survivorWals.ts"
+
+export const ADDRESS_FLAG = optional(
+  stringFlag("address", "HOST:PORT", "The survivor's new address (default: its old address)")
+)
+
+export const SURVIVOR_HELP = `\
+If a majority of the members can still start from their data directories, start them
+instead, and no data is lost.
+
+Creates a data directory from which the surviving member continues alone. The original directory
+is not modified. If several members survive, choose the member that wrote last. A corrupt log is
+salvaged up to the corruption, and the output states what is missing.
+
+An old member that restarts contacts the survivor at its old address, quarantines its own data and
+exits. Old members cannot find the survivor at a new address. To read quarantined data, pass the
+"${QUARANTINED_EPOCHS_DIR}" directory to --data-dir, together with an unused --address.`
+
+/** The surviving member from which the group is recovered. */
+export interface Survivor {
+  readonly id: number
+  readonly group: GroupConfig
+  /** The directory that contains the member's WAL. */
+  readonly directory: string
+  /** A warning about data loss that the WAL alone may not show. */
+  readonly warning?: string | undefined
+  /** The member's new address, or `undefined` to keep the old address. */
+  readonly address?: string | undefined
+  /** The member's new public key, if its old private key is lost. */
+  readonly key?: string | undefined
+}
+
+interface Recovered {
+  /** The new group, whose only member is the survivor. */
+  readonly group: GroupConfig
+  /** The highest ID that any old member had. */
+  readonly highestId: number
+  /** Tells the operator what was recovered and what was lost. */
+  readonly report: string
+}
+
+/** Writes the next epoch's files into the directory `out`. */
+export const recoverSurvivor = (survivor: Survivor, out: string): Recovered => {
+  const { id, group, directory, warning } = survivor
+  const disk = openDiskOrThrow(directory)
+  try {
+    const configuredPlan = parsePlan(group)
+    const { name } = configuredPlan.group
+    const store = unwrapStorage(EpochStore.open(withoutRepairs(disk), name))
+    if (store.live.length === 0 && disk.list().includes(QUARANTINED_EPOCHS_DIR))
+      throw new CommandError(
+        `${directory} has been quarantined; ` +
+          `pass --data-dir ${join(directory, QUARANTINED_EPOCHS_DIR)}`
+      )
+    const plans = store.live.length > 0 ? store.live : [configuredPlan]
+    const previous = [...plans, ...store.canceled]
+    const plan = planSoloEpoch(previous, survivor)
+    const disks = new Map(
+      plans.map(({ number }) => [number, withoutRepairs(store.getDisk(number))])
+    )
+    const source = new SurvivorWals(disks, id, name)
+    const epoch = { id, plan, previous, recoveryName: toHex(randomBytes(RECOVERY_NAME_BYTES)) }
+    const applied = writeEpoch(out, epoch, (append) => buildRecoveryWal(source.logs, append))
+    const [corruption] = source.corruptions
+    if (corruption !== undefined && (applied ?? []).length === 0) {
+      const hint = "use another member's data directory, or restore a backup"
+      throw new CommandError(`${corruption}; no complete state precedes the corruption: ${hint}`)
+    }
+    if (applied === undefined)
+      throw new CommandError(`${directory} contains no state; use another member's data directory`)
+    const appliedRanges = applied.map(({ lane, index }) => `${lane} 1 to ${index}`).join(", ")
+    const highestId = Math.max(...previous.flatMap(({ system }) => system.members))
+    const losses = [...source.describeLosses(applied)]
+    if (warning !== undefined) losses.unshift(`Warning: ${warning}.`)
+    const report = `Recovered group "${name}" with node ${id} as its only member.
+Last write: ${getLastWriteTime([...disks.values()])}
+Applied: ${appliedRanges || "nothing"}
+${losses.length > 0 ? `\n${losses.join("\n")}\n` : ""}
+Commands that never reached this node are lost, even if they were acknowledged to clients.
+Commands that this node received but had not committed are now applied, even if they were never
+acknowledged.
+
+Warning: do not restart the old members with their old data directories. An old member that reaches
+this node quarantines its data and exits. However, a majority of old members that cannot reach this
+node at its old address would continue to serve the old state (split brain).
+`
+    return { group: toGroupConfig(plan), highestId, report }
+  } finally {
+    disk.close()
+  }
+}
+
+/** Plans the next epoch, with the survivor as its only member. */
+const planSoloEpoch = (
+  plans: ReadonlyArray<GroupPlan>,
+  { id, address, key }: Survivor
+): GroupPlan => {
+  const { quorums: _, ...config } = toGroupConfig(plans[0]!)
+  const { name, faults, system, transport, durable } = plans[0]!.group
+  const fail = (reason: string): never => {
+    throw new CommandError(`cannot recover group "${name}": ${reason}`)
+  }
+  if (faults === "byzantine" || system.learners !== undefined)
+    return fail(
+      "its fault model does not allow trusting a single member; use --backup to start a new group"
+    )
+  if (config.thresholdKeys !== undefined)
+    return fail("its threshold keys need a quorum; use --backup to start a new group")
+  if (!durable) return fail("the group is not durable, so it has no data on disk")
+  if (transport === "unary") return fail('"transport": "unary" does not support membership changes')
+  const node = plans.flatMap((plan) => toGroupConfig(plan).nodes).findLast((it) => it.id === id)
+  if (node === undefined)
+    return fail(`unknown node ${id}; expected one of ${system.members.join(", ")}`)
+  const epoch = Math.max(...plans.map(({ number }) => number)) + 1
+  const nodes = [{ ...node, ...(address && { address }), ...(key && { key }) }]
+  return parsePlan({ ...config, epoch, f: 0, nodes })
+}
+
+/** Returns the latest modification time of any WAL segment, in ISO 8601 format. */
+const getLastWriteTime = (disks: ReadonlyArray<Disk>): string => {
+  const logs = disks.flatMap((disk) =>
+    disk.list().flatMap((name) => (name.startsWith("wal-") ? join(disk.path, name) : []))
+  )
+  return new Date(Math.max(...logs.map((path) => statSync(path).mtimeMs))).toISOString()
+}
