@@ -13,7 +13,7 @@
  * - To describe the nodes and their fault model, see {@link Group} and {@link QuorumSystem}.
  * - To replicate an application, see {@link StateMachine} and {@link Table}.
  *
- * Run nodes with `quorate/server` and `quorate/platform-node`, and test them with
+ * Run nodes with `quorate/runtime` and `quorate/platform-node`, and test them with
  * `quorate/testing`.
  *
  * @packageDocumentation

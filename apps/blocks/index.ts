@@ -36,7 +36,7 @@ export { CommonSubsetNode } from "./commonSubset.ts"
  * @example
  * ```ts
  * import { Bracha } from "quorate/blocks"
- * import { Replica } from "quorate/server"
+ * import { Replica } from "quorate/runtime"
  *
  * const node = Replica.layer(Bracha)
  * ```

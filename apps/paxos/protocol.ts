@@ -119,7 +119,7 @@ export const makePaxosParts = <State, Op extends DescMessage, Res extends DescMe
  * import type { StateMachine } from "quorate"
  * import { paxos } from "quorate/consensus"
  * import { NodeGroup, runMain } from "quorate/platform-node"
- * import { Replica } from "quorate/server"
+ * import { Replica } from "quorate/runtime"
  * import type { AmountSchema, TotalSchema } from "./gen/counter/v1/counter_pb.ts"
  *
  * declare const counter: StateMachine.StateMachine<

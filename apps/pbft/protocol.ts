@@ -63,7 +63,7 @@ export interface PbftOptions {
  * import type { StateMachine } from "quorate"
  * import { pbft } from "quorate/consensus"
  * import { NodeGroup, runMain } from "quorate/platform-node"
- * import { Replica } from "quorate/server"
+ * import { Replica } from "quorate/runtime"
  * import type { AmountSchema, TotalSchema } from "./gen/counter/v1/counter_pb.ts"
  *
  * declare const counter: StateMachine.StateMachine<

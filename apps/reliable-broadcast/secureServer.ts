@@ -1,7 +1,7 @@
 /** Runs a node that has `"tls": true` in the group file, and terminates TLS in this process. */
 import { Layer } from "effect"
 import { NodeGroup, runMain } from "quorate/platform-node"
-import { Replica } from "quorate/server"
+import { Replica } from "quorate/runtime"
 import { Bracha } from "./bracha.ts"
 
 const Member = NodeGroup.layerMember("group.json", Number(process.argv[2]), {

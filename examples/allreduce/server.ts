@@ -2,7 +2,7 @@
 import { Layer } from "effect"
 import { Telemetry } from "quorate"
 import { NodeGroup, runMain } from "quorate/platform-node"
-import { Replica } from "quorate/server"
+import { Replica } from "quorate/runtime"
 import { MODEL } from "./model.ts"
 import { makeWorker } from "./worker.ts"
 

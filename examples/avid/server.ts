@@ -2,7 +2,7 @@
 import { Layer } from "effect"
 import { AvidNode } from "quorate/blocks"
 import { NodeGroup, runMain } from "quorate/platform-node"
-import { Replica } from "quorate/server"
+import { Replica } from "quorate/runtime"
 
 const id = Number(process.argv[2])
 const Server = Replica.layer(AvidNode).pipe(

@@ -1,6 +1,6 @@
 import { Layer } from "effect"
 import { NodeGroup, runMain } from "quorate/platform-node"
-import { Replica } from "quorate/server"
+import { Replica } from "quorate/runtime"
 import { BenOrNode } from "./benOr.ts"
 
 const Server = Replica.layer(BenOrNode).pipe(

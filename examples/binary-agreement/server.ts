@@ -3,7 +3,7 @@ import { Layer } from "effect"
 import { AgreementNode } from "quorate/blocks"
 import { Bls } from "quorate/bls"
 import { NodeGroup, runMain } from "quorate/platform-node"
-import { Replica } from "quorate/server"
+import { Replica } from "quorate/runtime"
 
 const id = Number(process.argv[2])
 const Server = Replica.layer(AgreementNode).pipe(

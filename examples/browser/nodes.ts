@@ -8,7 +8,7 @@ import { type GroupConfig, StateMachine } from "quorate"
 import { pbft } from "quorate/consensus"
 import { ResultSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import { NodeGroup } from "quorate/platform-node"
-import { Replica } from "quorate/server"
+import { Replica } from "quorate/runtime"
 import { Attack } from "quorate/testing"
 // biome-ignore lint/style/noRestrictedImports: this example is a page for the PBFT app's ledger
 import { ledger } from "../../apps/pbft/ledger.ts"

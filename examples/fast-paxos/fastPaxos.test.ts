@@ -5,7 +5,7 @@ import { expect, it } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import { Group } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
-import { Replica } from "quorate/server"
+import { Replica } from "quorate/runtime"
 import { ModelChecker, Simulation, type Verdict } from "quorate/testing"
 import { FastPaxosNode } from "./fastPaxos.ts"
 

@@ -1,7 +1,7 @@
 /** Runs one node and its Fastify server. Usage: node server.ts ID PORT */
 import { Effect, Layer } from "effect"
 import { NodeGroup, runMain } from "quorate/platform-node"
-import { Replica } from "quorate/server"
+import { Replica } from "quorate/runtime"
 import { makeApp } from "./app.ts"
 import { GuestbookNode } from "./node.ts"
 

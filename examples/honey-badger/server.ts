@@ -2,7 +2,7 @@
 import { Layer } from "effect"
 import { Bls } from "quorate/bls"
 import { NodeGroup, runMain } from "quorate/platform-node"
-import { Replica } from "quorate/server"
+import { Replica } from "quorate/runtime"
 import { CounterNode } from "./counter.ts"
 
 const id = Number(process.argv[2])

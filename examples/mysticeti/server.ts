@@ -1,7 +1,7 @@
 /** Runs one node. Usage: node server.ts ID */
 import { Layer } from "effect"
 import { NodeGroup, runMain } from "quorate/platform-node"
-import { Replica } from "quorate/server"
+import { Replica } from "quorate/runtime"
 import { counter } from "./counter.ts"
 import { mysticeti } from "./mysticeti.ts"
 

@@ -2,7 +2,7 @@
 import { Layer } from "effect"
 import { pbft } from "quorate/consensus"
 import { NodeGroup, runMain } from "quorate/platform-node"
-import { Replica } from "quorate/server"
+import { Replica } from "quorate/runtime"
 import { names } from "./names.ts"
 
 const id = Number(process.argv[2])

@@ -1,7 +1,7 @@
 /** Runs one node. Usage: node server.ts ID */
 import { Layer } from "effect"
 import { NodeGroup, runMain } from "quorate/platform-node"
-import { Replica } from "quorate/server"
+import { Replica } from "quorate/runtime"
 import { StorageNode } from "./node.ts"
 
 const id = Number(process.argv[2])

@@ -18,7 +18,7 @@ import { hashMessage, startWorkerScheme } from "./workerScheme.ts"
  * import type { Protocol } from "quorate"
  * import { Bls } from "quorate/bls"
  * import { NodeGroup } from "quorate/platform-node"
- * import { Replica } from "quorate/server"
+ * import { Replica } from "quorate/runtime"
  *
  * export const makeServer = <Self>(protocol: Protocol<Self, never>, id: number) =>
  *   Replica.layer(protocol).pipe(

@@ -102,7 +102,7 @@ const readNodes = Effect.gen(function* () {
  * import { Layer } from "effect"
  * import type { Protocol } from "quorate"
  * import { Cluster, runMain } from "quorate/platform-node"
- * import { Replica } from "quorate/server"
+ * import { Replica } from "quorate/runtime"
  *
  * declare const Ledger: Protocol<any, any>
  *

@@ -76,7 +76,7 @@ export interface Routes {
  * import { Layer } from "effect"
  * import type { Protocol } from "quorate"
  * import { ConnectRoutes, NodeGroup, runMain } from "quorate/platform-node"
- * import { Replica } from "quorate/server"
+ * import { Replica } from "quorate/runtime"
  * import type { ReliableBroadcast } from "./gen/rb/v1/broadcast_quorate.ts"
  *
  * declare const Bracha: Protocol<ReliableBroadcast, never>

@@ -398,7 +398,7 @@ interface HostOptions extends Pick<MemberOptions, "listenTls" | "trustedProxies"
  * import { Layer } from "effect"
  * import type { Protocol } from "quorate"
  * import { NodeGroup } from "quorate/platform-node"
- * import { Replica } from "quorate/server"
+ * import { Replica } from "quorate/runtime"
  * import type { ReliableBroadcast } from "./gen/rb/v1/broadcast_quorate.ts"
  *
  * declare const Bracha: Protocol<ReliableBroadcast, never>
@@ -452,7 +452,7 @@ const HOST_OPTIONS = ["listen", "listenTls", "tls", "trustedProxies", "key"] as 
  * import { Layer } from "effect"
  * import type { Protocol } from "quorate"
  * import { NodeGroup, runMain } from "quorate/platform-node"
- * import { Replica } from "quorate/server"
+ * import { Replica } from "quorate/runtime"
  * import type { ReliableBroadcast } from "./gen/rb/v1/broadcast_quorate.ts"
  *
  * declare const Bracha: Protocol<ReliableBroadcast, never>

@@ -6,7 +6,7 @@ import type { ProtocolSpec } from "../server/engine/types/protocol.ts"
 
 /**
  * The server-side implementation of a service, as returned by the service's `protocol` function.
- * Run it with `Replica.layer` from `quorate/server`, or simulate it with `quorate/testing`.
+ * Run it with `Replica.layer` from `quorate/runtime`, or simulate it with `quorate/testing`.
  *
  * @typeParam Self the service class
  * @typeParam R the Effect services that the handlers require

@@ -93,7 +93,7 @@ export const equivocate = <M>(
  * import { Layer } from "effect"
  * import type { Protocol } from "quorate"
  * import { NodeGroup } from "quorate/platform-node"
- * import { Replica } from "quorate/server"
+ * import { Replica } from "quorate/runtime"
  * import { Attack } from "quorate/testing"
  * import type { ReliableBroadcast } from "./gen/rb/v1/broadcast_quorate.ts"
  *

@@ -48,7 +48,7 @@ const MOST_USED: { readonly [entry: string]: ReadonlyArray<string> } = {
     "Transport",
     "Vote"
   ],
-  "quorate/server": ["Member", "Reconfigurator", "Replica.layer"],
+  "quorate/runtime": ["Member", "Reconfigurator", "Replica.layer"],
   "quorate/platform-node": [
     "Metrics.layerPrometheus",
     "NodeGroup.layer",

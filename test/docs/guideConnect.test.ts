@@ -5,7 +5,7 @@ import { Code, ConnectError, createContextKey, type Interceptor } from "@connect
 import { connectNodeAdapter } from "@connectrpc/connect-node"
 import { Effect, Layer } from "effect"
 import { ConnectRoutes, NodeGroup } from "quorate/platform-node"
-import { Replica } from "quorate/server"
+import { Replica } from "quorate/runtime"
 import { expect, it } from "vitest"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { findFreeAddress } from "../support/network/connections.ts"

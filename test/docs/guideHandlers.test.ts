@@ -2,7 +2,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Context, Effect, Layer } from "effect"
 import { HandlerError, Quorum, Sequential } from "quorate"
-import { Replica } from "quorate/server"
+import { Replica } from "quorate/runtime"
 import { Simulation } from "quorate/testing"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Kv, unusedHandlers } from "../support/protocols/services.ts"

@@ -2,7 +2,7 @@
 import { assert, it } from "@effect/vitest"
 import { Context, Effect, Layer, PubSub, Stream } from "effect"
 import { HandlerError, Quorum } from "quorate"
-import { Replica } from "quorate/server"
+import { Replica } from "quorate/runtime"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Feed } from "../support/golden/ts/feed/v1/feed_quorate.ts"
 import { Kv } from "../support/golden/ts/kv/v1/kv_quorate.ts"

@@ -8,7 +8,7 @@ import { OtlpMetrics, OtlpSerialization, OtlpTracer } from "effect/observability
 import { TestClock } from "effect/testing"
 import { Quorum, Telemetry } from "quorate"
 import { Metrics, NodeGroup } from "quorate/platform-node"
-import { Replica } from "quorate/server"
+import { Replica } from "quorate/runtime"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { findFreePorts, makeTempDir } from "../support/processes/program.ts"

@@ -15,7 +15,7 @@ import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect
 import { Effect, Layer, Logger, Stream } from "effect"
 import { type CallerIdentity, Interceptor, type Protocol } from "quorate"
 import { ConnectRoutes, NodeGroup } from "quorate/platform-node"
-import { type Reconfigurator, Replica } from "quorate/server"
+import { type Reconfigurator, Replica } from "quorate/runtime"
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from "vitest"
 import { Health } from "../../gen/grpc/health/v1/health_pb.ts"
 import { ServerReflection } from "../../gen/grpc/reflection/v1/reflection_pb.ts"

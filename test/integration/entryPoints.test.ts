@@ -28,7 +28,7 @@ import {
 } from "quorate"
 import { ConnectRoutes, NodeGroup } from "quorate/platform-node"
 import { WebGroup } from "quorate/platform-web"
-import { Replica } from "quorate/server"
+import { Replica } from "quorate/runtime"
 import { afterAll, beforeAll, describe, expect, it } from "vitest"
 import type { Outcome } from "../../src/runtime/client/interceptedCall.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"

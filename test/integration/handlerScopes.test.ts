@@ -2,7 +2,7 @@
 
 import { expect, it } from "@effect/vitest"
 import { Context, Effect, Exit, Fiber, Layer, Logger, Scope, Stream } from "effect"
-import type { ReplicaError } from "quorate/server"
+import type { ReplicaError } from "quorate/runtime"
 import { HandlerError, Interceptor } from "../../src/index.ts"
 import * as Replica from "../../src/runtime/host/Replica.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"

@@ -65,7 +65,7 @@ describe("Biome", () => {
       importFolder("apps/paxos", "gen/paxos/v1"),
       importFolder("apps/pbft/cli", "cli/shared"),
       ["src/base/*.ts", 'import "@noble/hashes/sha2.js"'],
-      ["examples/bus/*.ts", 'import "quorate/server"'],
+      ["examples/bus/*.ts", 'import "quorate/runtime"'],
       importFolder(`${SERVICE}/cli`, `${SERVICE}/cluster`),
       [`${SERVICE}/cli/*.ts`, 'import { openDirectory } from "quorate/internal"'],
       [`${SERVICE}/state/*.ts`, 'import { sha256 } from "quorate/internal"']

@@ -62,7 +62,7 @@ interface PackageJson {
   }
 }
 
-/** Maps a package's published entry points, such as `quorate/server`, to their source files. */
+/** Maps a package's published entry points, such as `quorate/runtime`, to their source files. */
 export const listEntryPoints = (folder: string): ReadonlyMap<string, string> => {
   const { name, exports }: PackageJson = JSON.parse(
     readSource(posix.join(folder, "package.json")).text

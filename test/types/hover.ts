@@ -5,7 +5,7 @@
 import { Effect } from "effect"
 import { Quorum } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
-import { Replica } from "quorate/server"
+import { Replica } from "quorate/runtime"
 import { type Delivery, ReliableBroadcast } from "../support/golden/ts/rb/v1/broadcast_quorate.ts"
 import { CommandSchema, NoteSchema, Slots } from "../support/golden/ts/slots/v1/slots_quorate.ts"
 import { Audit, idle } from "./assertions.ts"

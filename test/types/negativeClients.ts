@@ -13,7 +13,7 @@ import {
   type Vote
 } from "quorate"
 import { NodeGroup, runMain } from "quorate/platform-node"
-import { type Member, Replica, type ReplicaError } from "quorate/server"
+import { type Member, Replica, type ReplicaError } from "quorate/runtime"
 import { Simulation } from "quorate/testing"
 import { Kv as KvJs } from "../support/golden/js/kv/v1/kv_quorate.js"
 import { type GetReply, Kv } from "../support/golden/ts/kv/v1/kv_quorate.ts"

@@ -5,7 +5,7 @@
 import * as Cause from "effect/Cause"
 import * as Logger from "effect/Logger"
 import * as References from "effect/References"
-import type { MemberStatus } from "quorate/server"
+import type { MemberStatus } from "quorate/runtime"
 import type { Log, LogLevel } from "./log.ts"
 
 /** The node prefixes its lines with names that the entry's fields already contain. */

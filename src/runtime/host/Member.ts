@@ -26,7 +26,7 @@ export interface MemberStatus {
  * ```ts
  * import { Effect } from "effect"
  * import { NodeGroup } from "quorate/platform-node"
- * import { Member } from "quorate/server"
+ * import { Member } from "quorate/runtime"
  *
  * export const logId = Effect.flatMap(Member, ({ id }) => Effect.log(`running node ${id}`)).pipe(
  *   Effect.provide(NodeGroup.layerMember("group.json", 1))

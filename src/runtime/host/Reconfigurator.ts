@@ -16,7 +16,7 @@ import type { EpochState } from "../../wire/messages/epochStatus.ts"
  * ```ts
  * import { Effect } from "effect"
  * import type { GroupConfig } from "quorate"
- * import type { Reconfigurator } from "quorate/server"
+ * import type { Reconfigurator } from "quorate/runtime"
  *
  * // Run this on every old and new member.
  * export const prepare = (node: Reconfigurator, next: GroupConfig) => node.announce(next)

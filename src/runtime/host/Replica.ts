@@ -58,7 +58,7 @@ type ExternalRequirements<P> = Exclude<RequirementsOf<P>, ServiceOf<P>>
  * import { Layer } from "effect"
  * import type { Protocol } from "quorate"
  * import { NodeGroup, runMain } from "quorate/platform-node"
- * import { Replica } from "quorate/server"
+ * import { Replica } from "quorate/runtime"
  * import type { ReliableBroadcast } from "./gen/rb/v1/broadcast_quorate.ts"
  *
  * declare const Bracha: Protocol<ReliableBroadcast, never>
@@ -82,7 +82,7 @@ export const layer = <const P extends ReadonlyArray<Protocol<any, any>>>(
  * @example
  * ```ts
  * import type { Protocol } from "quorate"
- * import { Replica } from "quorate/server"
+ * import { Replica } from "quorate/runtime"
  * import { Storage } from "./gen/storage/v1/storage_pb.ts"
  *
  * declare const StorageNode: Protocol<unknown, never>

@@ -2,7 +2,7 @@
 import { parseArgs } from "node:util"
 import * as Layer from "effect/Layer"
 import { NodeGroup, runMain } from "quorate/platform-node"
-import { Replica } from "quorate/server"
+import { Replica } from "quorate/runtime"
 import { Attack } from "quorate/testing"
 import { log } from "../../../apps/hetpaxos/log.ts"
 import { HetPaxos, hetpaxos } from "../../../apps/hetpaxos/protocol.ts"

@@ -2,7 +2,7 @@
 import { Effect, Layer, Option, Schedule, type Scope } from "effect"
 import { Quorum, Telemetry } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
-import { Replica } from "quorate/server"
+import { Replica } from "quorate/runtime"
 import { publish, serve } from "../core/workerApi.ts"
 import { type MemoryUsage, measureMemory } from "./memory.ts"
 import { DeliveryTracker, makeSoakProtocol, ReliableBroadcast, WARMUP_TEXT } from "./protocol.ts"

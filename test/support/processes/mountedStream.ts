@@ -4,7 +4,7 @@ import { createServer } from "node:http"
 import { connectNodeAdapter } from "@connectrpc/connect-node"
 import { Effect, Layer, Stream } from "effect"
 import { ConnectRoutes, NodeGroup, runMain } from "quorate/platform-node"
-import { Replica } from "quorate/server"
+import { Replica } from "quorate/runtime"
 import { Feed } from "../golden/ts/feed/v1/feed_quorate.ts"
 
 const [groupFile, key, port] = process.argv.slice(2)

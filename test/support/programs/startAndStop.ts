@@ -1,7 +1,7 @@
 /** Starts a node and a client, makes a call and stops both. The process must then exit unaided. */
 import { Effect, Layer } from "effect"
 import { NodeGroup } from "quorate/platform-node"
-import { Replica } from "quorate/server"
+import { Replica } from "quorate/runtime"
 import { Bracha, ReliableBroadcast } from "../protocols/services.ts"
 
 const node = Replica.layer(Bracha).pipe(Layer.provide(NodeGroup.layerMember("group.json", 1)))

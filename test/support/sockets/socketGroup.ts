@@ -19,7 +19,7 @@
 
 import { readFileSync } from "node:fs"
 import { Effect, Exit, Layer, Scope } from "effect"
-import type { ReplicaError } from "quorate/server"
+import type { ReplicaError } from "quorate/runtime"
 import type { NodeId } from "../../../src/base/NodeId.ts"
 import { Group, type GroupConfig, parseGroup } from "../../../src/group/Group.ts"
 import { nodeVerifier, parseSigner } from "../../../src/platform-node/keys/nodeKeys.ts"

@@ -7,7 +7,7 @@ import { createConnectTransport } from "@connectrpc/connect-node"
 import * as grpc from "@grpc/grpc-js"
 import { Effect, Layer } from "effect"
 import type { GroupConfigError } from "quorate"
-import type { StorageError } from "quorate/server"
+import type { StorageError } from "quorate/runtime"
 import { assert, describe, it } from "vitest"
 import {
   DeliverySchema,

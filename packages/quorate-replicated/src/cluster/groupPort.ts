@@ -23,7 +23,7 @@ import {
   randomBytes,
   toCallError
 } from "quorate/internal"
-import type { EpochInfo, Reconfigurator } from "quorate/server"
+import type { EpochInfo, Reconfigurator } from "quorate/runtime"
 import { pause, startTimer } from "../clock.ts"
 import { CpuLimiter } from "../cpuLimit.ts"
 import type { Entry } from "../entry.ts"
