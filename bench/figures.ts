@@ -81,7 +81,9 @@ const formatSection = (name: string): { readonly text: string; readonly svg?: st
   if (sizes <= 2) return { text: [table, ...intervals, source].join("\n\n") }
   const panels = (["opsPerSec", "p50Us", "busiestBytesPerOp"] as const).map((y) => ({
     runs: runs.filter((it) => it[y] > 0),
-    ...{ x: "nodes", y, curves: "system" }
+    x: "nodes",
+    y,
+    curves: "system"
   }))
   const image = `![Throughput, latency and bytes sent by group size](figures/${name}.svg)`
   return { text: [image, ...details].join("\n\n"), svg: drawChart(panels) }

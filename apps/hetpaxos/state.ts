@@ -242,7 +242,10 @@ const receive = (state: State, signed: Proof.Verified<Proof.SignedMessage>): voi
   const name = toHex(Proof.digestOf(signed))
   const decided = state.decided.get(signed.index)
   // Keep a late message for a decided slot, because peers may request it.
-  if (decided !== undefined) return void decided.set(name, signed)
+  if (decided !== undefined) {
+    decided.set(name, signed)
+    return
+  }
   const { slot, signed: known, proposals } = getOrOpenSlot(state, signed.index)
   // Peers retransmit their messages after a restart.
   if (known.has(name)) return

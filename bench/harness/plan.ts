@@ -29,8 +29,14 @@ const ExperimentSchema = Schema.Struct({
   generators: Schema.optional(integer(1, LIMITS.membersMax)),
   costUs: Schema.optional(
     Schema.Struct({
-      ...{ message: cost, turn: cost, frame: cost, byte: cost, signature: cost },
-      ...{ share: cost, verifyShare: cost, combine: cost }
+      message: cost,
+      turn: cost,
+      frame: cost,
+      byte: cost,
+      signature: cost,
+      share: cost,
+      verifyShare: cost,
+      combine: cost
     })
   )
 })
@@ -67,8 +73,14 @@ export type Settings = ReturnType<typeof getSettings>
  * are the times that the operations took.
  */
 const COST_US = {
-  ...{ turn: 60, frame: 12, message: 1.5, byte: 0.003, signature: 80 },
-  ...{ share: 700, verifyShare: 6_000, combine: 600 }
+  turn: 60,
+  frame: 12,
+  message: 1.5,
+  byte: 0.003,
+  signature: 80,
+  share: 700,
+  verifyShare: 6_000,
+  combine: 600
 }
 
 /** Returns every combination of the settings. The systems of one combination are adjacent. */

@@ -64,7 +64,9 @@ const allocateSlurmJob = Effect.fnUntraced(function* (
   const salloc = ["salloc", `--nodes=${machines}`, "--exclusive", "--job-name=quorate-bench"]
   const [program, ...args] = [
     ...(process.env["SLURM_JOB_ID"] === undefined ? [...salloc, ...options] : []),
-    ...["sh", "-c", "echo $SLURM_JOB_ID $(scontrol show hostnames); exec cat"]
+    "sh",
+    "-c",
+    "echo $SLURM_JOB_ID $(scontrol show hostnames); exec cat"
   ]
   let isGranted = false
   const holder = yield* Effect.acquireRelease(
@@ -111,13 +113,18 @@ const makeJob = (id: string, options: TargetOptions, command: ReadonlyArray<stri
   const { machines, image = "node:24-slim" } = options
   const labels = { [LABEL]: id }
   const container = {
-    ...{ name: "agent", image, command, stdin: true, stdinOnce: true },
+    name: "agent",
+    image,
+    command,
+    stdin: true,
+    stdinOnce: true,
     volumeMounts: [{ name: "data", mountPath: "/var/tmp" }],
     securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: ["ALL"] } }
   }
   const spread = { maxSkew: 1, topologyKey: "kubernetes.io/hostname" }
   const pod = {
-    ...{ restartPolicy: "Never", terminationGracePeriodSeconds: 1 },
+    restartPolicy: "Never",
+    terminationGracePeriodSeconds: 1,
     automountServiceAccountToken: false,
     containers: [container],
     volumes: [{ name: "data", emptyDir: {} }],
@@ -131,11 +138,15 @@ const makeJob = (id: string, options: TargetOptions, command: ReadonlyArray<stri
     ]
   }
   return {
-    ...{ apiVersion: "batch/v1", kind: "Job" },
+    apiVersion: "batch/v1",
+    kind: "Job",
     metadata: { name: `${LABEL}-${id}`, labels },
     spec: {
-      ...{ parallelism: machines, completions: machines },
-      ...{ backoffLimit: 0, ttlSecondsAfterFinished: 0, activeDeadlineSeconds: START_SECONDS_MAX },
+      parallelism: machines,
+      completions: machines,
+      backoffLimit: 0,
+      ttlSecondsAfterFinished: 0,
+      activeDeadlineSeconds: START_SECONDS_MAX,
       template: { metadata: { labels }, spec: pod }
     }
   }

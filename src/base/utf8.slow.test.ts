@@ -47,7 +47,10 @@ describe("UTF-8", () => {
     fc.assert(
       fc.property(text, fc.integer({ min: 3, max: 40 }), (value, bytesMax) => {
         const cut = truncateUtf8(value, bytesMax)
-        if (getUtf8Length(value) <= bytesMax) return void expect(cut).toBe(value)
+        if (getUtf8Length(value) <= bytesMax) {
+          expect(cut).toBe(value)
+          return
+        }
         const { length } = cut.slice(0, -1)
         expect(cut).toBe(`${value.slice(0, length)}…`)
         expect(getUtf8Length(cut)).toBeLessThanOrEqual(bytesMax)

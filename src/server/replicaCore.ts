@@ -397,7 +397,10 @@ export class ReplicaCore {
   private process(input: Input): void {
     const { budget } = this
     const sender = budget && getSender(input)
-    if (sender === undefined) return void this.step(input)
+    if (sender === undefined) {
+      this.step(input)
+      return
+    }
     if (input.kind === "request" && budget!.isOverrun(sender)) {
       budget!.chargeRejected(sender, input, 0)
       return this.rejectOverloaded(input.route, input.request)
@@ -738,7 +741,8 @@ export class ReplicaCore {
       case "interrupt":
         return ports.interrupt(output.token)
       case "expiryWatermark":
-        return void (this.expiryWatermarkMs = output.expiryWatermarkMs)
+        this.expiryWatermarkMs = output.expiryWatermarkMs
+        return
       case "epoch":
         return ports.epoch?.(output.of, output.status)
       case "report":

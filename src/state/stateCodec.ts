@@ -572,7 +572,10 @@ const skipEntry = (from: Reader): undefined => {
 /** Advances the reader past one value without decoding it. */
 const skipValue = (from: Reader, depth = 0): void => {
   const tag = from.byte()
-  if (depth > DEPTH_MAX) return void from.fail()
+  if (depth > DEPTH_MAX) {
+    from.fail()
+    return
+  }
   switch (tag) {
     case TAG.undefined:
     case TAG.null:
@@ -581,7 +584,8 @@ const skipValue = (from: Reader, depth = 0): void => {
       return
     case TAG.uint:
     case TAG.negative:
-      return void from.uint()
+      from.uint()
+      return
     case TAG.float:
     case TAG.date:
       return from.advance(8)

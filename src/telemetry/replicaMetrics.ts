@@ -248,7 +248,10 @@ export class ReplicaMetrics {
   private trackCall(key: string, { row, atMs }: CallStart): void {
     this.pendingCalls.set(key, { row, atMs })
     if (this.pendingCalls.size <= TIMED_CALLS_MAX) return
-    for (const oldest of this.pendingCalls.keys()) return void this.pendingCalls.delete(oldest)
+    for (const oldest of this.pendingCalls.keys()) {
+      this.pendingCalls.delete(oldest)
+      return
+    }
   }
 }
 

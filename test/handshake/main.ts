@@ -46,7 +46,10 @@ const main = (): void => {
       }
     })
   )
-  if (help) return void process.stdout.write(HELP)
+  if (help) {
+    process.stdout.write(HELP)
+    return
+  }
   const count = makeIntegerParser(usage)("sessions", sessions, 1, 16)
   // Without `--fail-on-attack`, Verifpal exits with code 0 even if it finds an attack.
   const options = ["--fail-on-attack", "--quiet", "--sessions", `${count}`]

@@ -68,7 +68,10 @@ const check = (file: string, format: Format, seconds: number, explain: boolean):
 
 const main = (): void => {
   const { values, positionals } = parseOrExit(usage, () => ({ values: readOptions() }))
-  if (values.help) return void process.stdout.write(HELP)
+  if (values.help) {
+    process.stdout.write(HELP)
+    return
+  }
   const names = Object.keys(FORMATS).join(", ")
   if (values.model === undefined) return usage(`missing option --model: expected one of ${names}`)
   const format = Object.hasOwn(FORMATS, values.model) ? FORMATS[values.model] : undefined

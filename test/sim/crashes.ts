@@ -64,7 +64,10 @@ const readOptions = () => {
 
 const main = (): void => {
   const { help, names, seed, again, every, first } = readOptions()
-  if (help) return void process.stdout.write(HELP)
+  if (help) {
+    process.stdout.write(HELP)
+    return
+  }
   let failures = 0
   let tried = 0
   for (const name of names) {

@@ -302,7 +302,8 @@ const printTotals = (label: RunLabel, values: Values, totals: Totals, seconds: n
     virtualSeconds
   }
   if (values.json) {
-    return void process.stdout.write(`${JSON.stringify({ ...line, logHash, traffic, recovery })}\n`)
+    process.stdout.write(`${JSON.stringify({ ...line, logHash, traffic, recovery })}\n`)
+    return
   }
   process.stdout.write(
     `${formatRunName(protocol, network)}: ${runs} runs, ${failures} failures, ` +
@@ -359,7 +360,10 @@ const groupTargets = (file: string, { protocol, nodes }: Values): ReadonlyArray<
 
 const main = async (): Promise<void> => {
   const values = readOptions()
-  if (values.help) return void process.stdout.write(HELP)
+  if (values.help) {
+    process.stdout.write(HELP)
+    return
+  }
   const { protocol, group, faults } = values
   if (values["model-check"])
     return modelCheck(protocol, parseInteger("seconds", values.seconds, 1, 86_400))

@@ -75,7 +75,11 @@ describe.each([
     )
     const { failure, nodes } = simulate({
       ...run,
-      ...{ seed: 1, faults: "none", crash: false, byzantine: [faulty], byzantineSpec }
+      seed: 1,
+      faults: "none",
+      crash: false,
+      byzantine: [faulty],
+      byzantineSpec
     })
     expect(failure).toBeUndefined()
     expect(nodes[3]!.core!.engine.counters["bad_signature"]).toBeGreaterThan(0)

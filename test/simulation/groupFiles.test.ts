@@ -27,9 +27,17 @@ describe("the shipped group files", () => {
 
   it.each(Object.keys(GROUP_FILES))("%s passes simulated runs with all faults", async (group) => {
     const { failures, answered } = await runSeeds({
-      ...{ group, protocol: undefined, nodes: undefined, first: 2, count: scaleSeeds(2) },
-      ...{ faults: "all", network: "envelopes", drop: new Set() },
-      ...{ shrink: false, trace: false, record: false }
+      group,
+      protocol: undefined,
+      nodes: undefined,
+      first: 2,
+      count: scaleSeeds(2),
+      faults: "all",
+      network: "envelopes",
+      drop: new Set(),
+      shrink: false,
+      trace: false,
+      record: false
     })
     expect(failures).toEqual([])
     expect(answered).toBeGreaterThan(0)

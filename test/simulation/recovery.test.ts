@@ -15,9 +15,19 @@ import { SteppedGroup } from "../support/stepped/steppedGroup.ts"
 const quiet = (protocol: string): SimulateOptions => {
   const { spec, model, nodes, guarantees, calls, limits = {}, recoveryBound } = RUNS[protocol]!
   return {
-    ...{ spec, model, nodes, guarantees, limits, recovery: recoveryBound },
-    ...{ choices: encodeCalls(spec, calls), clients: 1, callsPerClient: 1 },
-    ...{ seed: 2, faults: "none", crash: false, byzantine: 0 }
+    spec,
+    model,
+    nodes,
+    guarantees,
+    limits,
+    recovery: recoveryBound,
+    choices: encodeCalls(spec, calls),
+    clients: 1,
+    callsPerClient: 1,
+    seed: 2,
+    faults: "none",
+    crash: false,
+    byzantine: 0
   }
 }
 

@@ -94,7 +94,10 @@ const main = (): void => {
       }
     })
   )
-  if (help) return void process.stdout.write(HELP)
+  if (help) {
+    process.stdout.write(HELP)
+    return
+  }
   const name = basename(specification)
   const target = TLA_TARGETS[basename(name, ".tla")]
   if (target === undefined)

@@ -24,7 +24,10 @@ const EXPIRY_DIGITS = 16
 /** Writes an item, and restarts its TTL if it has one. */
 export const putItem = (state: State, { key, value = "", revision, ttl }: Change): void => {
   clearExpiry(state, key)
-  if (ttl === undefined) return void state.items.set(key, { value, revision })
+  if (ttl === undefined) {
+    state.items.set(key, { value, revision })
+    return
+  }
   // The next tick may arrive immediately, so it does not count as a full second.
   const expiresAt = state.seconds + 1 + ttl
   state.items.set(key, { value, revision, ttl, expiresAt })

@@ -108,11 +108,13 @@ export const connectClients = async (
   let failures = 0
   const operation: Operation = (done, client) => {
     const run = runners[client]
-    if (run !== undefined)
-      return void run(effect).addObserver((exit) => {
+    if (run !== undefined) {
+      run(effect).addObserver((exit) => {
         if (Exit.isFailure(exit) && failures++ === 0) console.error(Cause.pretty(exit.cause))
         done(Exit.isFailure(exit))
       })
+      return
+    }
     connecting[client] ??= connect().then((it) => (runners[client] = Effect.runForkWith(it)))
     void connecting[client].then(() => operation(done, client))
   }

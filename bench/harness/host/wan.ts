@@ -58,7 +58,10 @@ const DELAYED_BYTES_MAX = 64 * 2 ** 20
 
 const pipe = (from: Socket, to: Socket, path: WanPath | undefined): void => {
   from.on("error", () => {})
-  if (path === undefined) return void from.on("close", () => to.destroySoon()).pipe(to)
+  if (path === undefined) {
+    from.on("close", () => to.destroySoon()).pipe(to)
+    return
+  }
   const waiting: Array<() => void> = []
   let delayedBytes = 0
   // Timers with different delays may fire out of order. To keep the stream in order, each timer

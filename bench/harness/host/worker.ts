@@ -59,7 +59,8 @@ const waitForListener = async (address: string): Promise<void> => {
   for (;;) {
     const socket = dialSocket(address)
     try {
-      return void (await once(socket, "connect"))
+      await once(socket, "connect")
+      return
     } catch {
       await sleep(50)
     } finally {

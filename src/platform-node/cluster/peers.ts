@@ -135,7 +135,8 @@ export class Peers {
       // A node closes one connection when it stops waiting, so only a repetition is a sign of TLS.
       if (mayRequireTls(error) && this.problems.get(address) === problem)
         this.report(address, problem)
-      return void this.problems.set(address, problem)
+      this.problems.set(address, problem)
+      return
     }
     const mismatch = this.findMismatch(address, status)
     if (mismatch === undefined) {
@@ -143,7 +144,7 @@ export class Peers {
       return status
     }
     this.report(address, mismatch)
-    return void this.problems.set(address, mismatch)
+    this.problems.set(address, mismatch)
   }
 
   private findMismatch(dialed: string, { name, address, epochs }: NodeStatus): string | undefined {

@@ -307,7 +307,10 @@ class NodeServer implements Listener {
 
   private handleConnection(socket: Socket): void {
     // A socket that has already closed has no address.
-    if (socket.remoteAddress === undefined) return void socket.destroy()
+    if (socket.remoteAddress === undefined) {
+      socket.destroy()
+      return
+    }
     const remote = formatRemote(socket)
     const evict = (): void => {
       this.host.onProtocolError(remote, "evicted a connection without a link to free capacity")

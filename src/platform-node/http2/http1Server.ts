@@ -46,7 +46,10 @@ export class Http1Server {
   }
 
   accept(socket: Socket): void {
-    if (this.isDraining || socket.destroyed) return void socket.destroy()
+    if (this.isDraining || socket.destroyed) {
+      socket.destroy()
+      return
+    }
     const { helloTimeoutMs } = this.options.limits
     const timer = setTimeout(() => this.drop(socket, NO_REQUEST_MESSAGE), helloTimeoutMs)
     const connection = { pending: 0, timer }

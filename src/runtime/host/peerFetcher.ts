@@ -181,7 +181,10 @@ export class PeerFetcher {
     decode: (bytes: Uint8Array) => A | undefined
   ): A | undefined {
     const goodbye = this.charge(channel.id)
-    if (goodbye !== undefined) return void channel.close(goodbye, false)
+    if (goodbye !== undefined) {
+      channel.close(goodbye, false)
+      return
+    }
     channel.release()
     // A transfer channel accepts no other kind of message.
     const { body, left } = part as TransferPart

@@ -373,7 +373,10 @@ export class ReplicaEpochs implements Reconfigurator {
   }
 
   private open(plan: GroupPlan): void {
-    if (this.starting) return void this.unopened.push(plan)
+    if (this.starting) {
+      this.unopened.push(plan)
+      return
+    }
     if (this.releasing.has(plan.number)) return
     try {
       if (this.store?.mayHaveDeleted(plan.number) === true) {

@@ -103,8 +103,14 @@ const collectFacts = (root: object): ReadonlyMap<string, unknown> => {
   const seen = new Set<unknown>()
   const visit = (value: unknown, path: string): void => {
     if (typeof value === "function" || seen.has(value)) return
-    if (typeof value !== "object" || value === null) return void facts.set(path, value)
-    if (value instanceof Uint8Array) return void facts.set(path, toHex(value))
+    if (typeof value !== "object" || value === null) {
+      facts.set(path, value)
+      return
+    }
+    if (value instanceof Uint8Array) {
+      facts.set(path, toHex(value))
+      return
+    }
     seen.add(value)
     const isMap = value instanceof Map || value instanceof Set
     for (const [key, it] of isMap ? value.entries() : Object.entries(value))

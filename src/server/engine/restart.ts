@@ -117,13 +117,15 @@ const replayEntry = (state: EngineState, entry: WalEntry): void => {
     case "lowWatermark":
       return raiseLowWatermark(state, entry)
     case "expiryWatermark":
-      return void sessions.raiseWatermark(entry.expiryWatermarkMs)
+      sessions.raiseWatermark(entry.expiryWatermarkMs)
+      return
     case "part":
       return state.machines.get(entry.protocol)?.decoder.addPart(entry)
     case "installed":
       return replayInstalled(state, entry)
     case "snapshotDue":
-      return void state.machines.get(entry.protocol)?.snapshotsAt.add(entry.index)
+      state.machines.get(entry.protocol)?.snapshotsAt.add(entry.index)
+      return
     case "offered": {
       const machine = state.machines.get(entry.protocol)
       if (machine === undefined) return

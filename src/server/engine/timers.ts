@@ -41,8 +41,10 @@ export class Timers {
 
   /** Arms a timer to fire `timer.ms` after `atMs`, replacing any earlier deadline. */
   set(timer: ArmedTimer, atMs: number): void {
-    if (timer.method.spec.name.endsWith(TURN_END))
-      return void this.turnEnds.set(getName(timer), timer)
+    if (timer.method.spec.name.endsWith(TURN_END)) {
+      this.turnEnds.set(getName(timer), timer)
+      return
+    }
     this.pending.set(getName(timer), { timer, dueMs: atMs + timer.ms })
     if (timer.owner === undefined) this.last.set(timer.method, timer)
   }

@@ -325,7 +325,10 @@ export class Epochs {
     const limit = 2 * this.limits.epochsMax
     if (this.live.size + this.foreign.size >= limit) return this.reportFull(plan, limit)
     this.suspended.delete(number)
-    if (system.rank(this.self) < 0) return void this.foreign.set(number, plan)
+    if (system.rank(this.self) < 0) {
+      this.foreign.set(number, plan)
+      return
+    }
     this.live.set(number, new LiveEpoch(plan, this.nowMs()))
     this.ports.open(plan)
   }

@@ -25,7 +25,10 @@ export class ThresholdSigner {
   /** Sets the `signature` of this node's message, which must be durable, and then calls `done`. */
   sign(message: PhaseMessage, done: () => void): void {
     const waiting = this.signing.get(message)
-    if (waiting !== undefined) return void waiting.push(done)
+    if (waiting !== undefined) {
+      waiting.push(done)
+      return
+    }
     const callbacks = [done]
     this.signing.set(message, callbacks)
     const { scheme, keyShare } = this.keyring

@@ -57,7 +57,11 @@ export const runScenario = (
     const { reason } = checkRun(
       {
         ...options,
-        ...{ seed, faults: "none", crash: false, byzantine: 0, choices: [] },
+        seed,
+        faults: "none",
+        crash: false,
+        byzantine: 0,
+        choices: [],
         sites: { names: ["here"], roundTripMs: [[10]] },
         ...(hold && toHoldingOptions(hold)),
         ...scenario

@@ -23,7 +23,9 @@ const makeBlock = (
   const parents = parent ? [{ round: parent[0], digest: parent[1] }] : []
   return {
     ...({ kind: "phase", sequence: ++sequence, lane: "dag", round: 0, ackedBelow: 0 } as const),
-    ...{ index: round, author, method: getMethodId("mysticeti.v1.Mysticeti/Propose") },
+    index: round,
+    author,
+    method: getMethodId("mysticeti.v1.Mysticeti/Propose"),
     signature: new Uint8Array(64).fill(author),
     body: getCodec(BlockSchema).encode({ round, timeMs, parents })
   }

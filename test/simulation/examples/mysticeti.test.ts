@@ -34,12 +34,17 @@ const observe = (
   })
   const { model, guarantees, nodes, limits } = RUNS["mysticeti"]!
   const { failure, errors, completed } = simulate({
-    ...{ spec, model, guarantees, nodes, seed: 1, faults: "none", crash: false, byzantine: 0 },
-    ...{
-      limits: limits!,
-      choices: [],
-      programs: toPrograms(protocol, [client])
-    },
+    spec,
+    model,
+    guarantees,
+    nodes,
+    seed: 1,
+    faults: "none",
+    crash: false,
+    byzantine: 0,
+    limits: limits!,
+    choices: [],
+    programs: toPrograms(protocol, [client]),
     sites: { names: ["here"], roundTripMs: [[10]] },
     script: ({ nodes }) => {
       for (const replica of nodes) replica.limitDiskLatency(1)
@@ -86,8 +91,11 @@ describe("Mysticeti", () => {
 
   it("splits a large commit across indexes, even if only one index is open at a time", () => {
     const sink: StateMachine.StateMachine<object, typeof OperationSchema, typeof SumSchema> = {
-      ...{ operation: OperationSchema, result: SumSchema },
-      ...{ initial: () => ({}), apply: () => ({}), read: () => ({}) }
+      operation: OperationSchema,
+      result: SumSchema,
+      initial: () => ({}),
+      apply: () => ({}),
+      read: () => ({})
     }
     const { spec, ...protocol } = mysticeti(sink)
     const lanes = { ...spec.stateful!.lanes, log: { window: 1 } }

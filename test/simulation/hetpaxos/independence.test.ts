@@ -71,7 +71,10 @@ const outage = (
       indexes = engine.learnerIndexes
     }
     const crashAfterFirstAnswer = (): void => {
-      if (answers.length === 0) return void time.after(10, crashAfterFirstAnswer)
+      if (answers.length === 0) {
+        time.after(10, crashAfterFirstAnswer)
+        return
+      }
       downAtMs = time.nowMs
       for (let ms = 0; ms < OUTAGE_MS; ms += 100) time.after(ms, observe)
       for (const node of down) {

@@ -15,7 +15,10 @@ const TYPES: { readonly [extension: string]: string } = {
 export const serveStatic = async (folder: string, base: string) => {
   const server = createServer(({ url }, response) => {
     const path = decodeURI(new URL(url!, "http://host").pathname).replace(/\/$/, "/index.html")
-    if (!path.startsWith(base)) return void response.writeHead(404).end()
+    if (!path.startsWith(base)) {
+      response.writeHead(404).end()
+      return
+    }
     readFile(join(folder, path.slice(base.length))).then(
       (file) => response.writeHead(200, { "content-type": TYPES[extname(path)] ?? "" }).end(file),
       () => response.writeHead(404).end()

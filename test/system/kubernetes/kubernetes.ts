@@ -45,7 +45,10 @@ export class Kubernetes {
       ${this.buildah} add "$container" ${this.folder}/base /
       ${this.buildah} config --env PATH=/usr/local/bin:/usr/bin:/bin "$container"
       ${this.buildah} commit --rm "$container" node:24-slim`)
-    if (process.env["KUBECONFIG"] !== undefined) return void (await base)
+    if (process.env["KUBECONFIG"] !== undefined) {
+      await base
+      return
+    }
     // The kernel kills the cluster if this process dies without stopping it.
     this.local = spawn("setpriv", ["--pdeathsig", "KILL", SCRIPT, "up"], { env: this.env })
     let errors = ""

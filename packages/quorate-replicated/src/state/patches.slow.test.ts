@@ -43,9 +43,14 @@ const act = (draft: any, { path, how, key, ...write }: Write): void => {
     if (typeof inner !== "object" || inner === null || inner instanceof Uint8Array) break
     place = inner
   }
-  if (place instanceof Date) return void place.setTime(key.length)
-  if (place instanceof Table)
-    return void (how === "delete" ? place.delete(key) : place.set(key, value))
+  if (place instanceof Date) {
+    place.setTime(key.length)
+    return
+  }
+  if (place instanceof Table) {
+    how === "delete" ? place.delete(key) : place.set(key, value)
+    return
+  }
   if (Array.isArray(place)) {
     if (how === "shift") place.shift()
     else if (how === "splice") place.splice(1, 1, value, value)

@@ -172,7 +172,9 @@ const describeInstance = (
       },
       after: (number: number) => getPending().slice(number),
       hasSeen: () => getInput() !== undefined,
-      ...{ endedCount: 0, endedBytes: 0, waitedMs: 0 }
+      endedCount: 0,
+      endedBytes: 0,
+      waitedMs: 0
     },
     lanes: mapValues(lanes, ({ window = 1 }) => makeFixedLane(window)),
     quorums: mapValues(quorums, (_, quorum) => parent.quorums[`${name}.${quorum}`]),
@@ -188,7 +190,11 @@ const mapValues = <A>(record: { readonly [name: string]: A }, map: (it: A, name:
 
 /** A child's indexes never finish, so its window never moves. */
 const makeFixedLane = (window: number): object => ({
-  ...{ window, last: window, lowWatermark: 1, applied: 0, fetching: 0 },
+  window,
+  last: window,
+  lowWatermark: 1,
+  applied: 0,
+  fetching: 0,
   get next() {
     throw new InvalidStepError("read the next index of a lane, which a subprotocol cannot advance")
   }

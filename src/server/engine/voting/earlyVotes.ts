@@ -122,7 +122,10 @@ export class MessageBuffer<T> {
 
   remove(entry: BufferedMessage<T>): void {
     const others = this.at(entry.name, entry.index).filter((other) => other !== entry)
-    if (others.length === 0) return void this.takeAt(entry.name, entry.index)
+    if (others.length === 0) {
+      this.takeAt(entry.name, entry.index)
+      return
+    }
     this.waiting.get(entry.name)!.set(entry.index, others)
     this.release(entry)
   }

@@ -96,7 +96,11 @@ export class Adversary {
           bodyBytesMax: parts.limits.bodyBytesMax,
           epoch: number,
           log: this.log,
-          ...{ spec, network, proofs, behaviors, formatInstance }
+          spec,
+          network,
+          proofs,
+          behaviors,
+          formatInstance
         })
     )
   }
@@ -141,8 +145,20 @@ export class Adversary {
     const systems = epochs.map(({ plan }) => plan.system)
     const stops = crash && durable && !strategies.hasTimed && strategies.allows("stop")
     const triggered = new TriggeredFaults({
-      ...{ time, networks, hosts, nodes, crashing, byzantine, twins, coalitions },
-      ...{ clients: endpoints, observer, timers, strategies, log, onEnd: end },
+      time,
+      networks,
+      hosts,
+      nodes,
+      crashing,
+      byzantine,
+      twins,
+      coalitions,
+      clients: endpoints,
+      observer,
+      timers,
+      strategies,
+      log,
+      onEnd: end,
       stopping: stops ? losingDisk : [],
       deferred: this.deferred ?? [],
       canSpare: (absent) => systems.every((system) => hasQuorumWithout(system, absent)),

@@ -126,7 +126,11 @@ export const drawStrategies = (options: {
   const [isMalformed, isTwins] = [random.chance(hasTriggered ? 0 : 500), random.chance(100)]
   const timedEndMs = hasTimed ? 2750 + 750 * epochs : 0
   return {
-    ...{ allows, hasTimed, hasTriggered, timedEndMs, random },
+    allows,
+    hasTimed,
+    hasTriggered,
+    timedEndMs,
+    random,
     endMsMax: hasTriggered ? TRIGGERED_MS_MAX : timedEndMs,
     byzantine:
       isMalformed && allows("malformed")

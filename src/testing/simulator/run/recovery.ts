@@ -273,12 +273,13 @@ export class RecoveryCheck {
       }
       if (latencyMs <= boundMs) continue
       const { timeoutMs } = this.options.bound
-      return void this.fail(
+      this.fail(
         `a call ${isAnswered ? "took" : "was still pending after"} ${latencyMs} ms when ` +
           `${node === leader ? `the leader, node ${node},` : `node ${node}`} ` +
           `${isSilent ? "became unresponsive" : "crashed"}; ` +
           `the bound is ${boundMs} ms (${boundMs / timeoutMs} × ${timeoutMs} ms)`
       )
+      return
     }
   }
 

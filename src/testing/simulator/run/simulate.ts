@@ -190,8 +190,14 @@ class Simulator {
       return { abandoned: isAbandoned, ...this.makeEpoch(members, epoch) }
     })
     this.adversary = new Adversary({
-      ...{ options, strategies, losingDisk, decommissions, byzantine: byzantineNodes },
-      ...{ epochs: this.epochs, limits: this.limits, proofs: this.proofs }
+      options,
+      strategies,
+      losingDisk,
+      decommissions,
+      byzantine: byzantineNodes,
+      epochs: this.epochs,
+      limits: this.limits,
+      proofs: this.proofs
     })
     const common = { options, time: this.time, limits: this.limits, signs: this.proofs }
     this.hosts = allNodes.flatMap((node) =>
@@ -418,8 +424,16 @@ class Simulator {
     const { spec, model, choices } = this.options
     const { plan, world, checkers } = epoch
     return new ByzantineClient({
-      ...{ endpoint, world, checkers, random, spec, choices },
-      ...{ system: plan.system, epoch: plan.number, limits: this.limits, proofs: this.proofs },
+      endpoint,
+      world,
+      checkers,
+      random,
+      spec,
+      choices,
+      system: plan.system,
+      epoch: plan.number,
+      limits: this.limits,
+      proofs: this.proofs,
       equivocates: model === "byzantine"
     })
   }
