@@ -22,7 +22,7 @@ describe("a lagging Paxos node", () => {
     const group = new PaxosGroup(3)
     group.put(1)
     group.again(3, 5_000, { ackedBelow: 5_000 })
-    expect(group.engines.get(3)!.counters).not.toHaveProperty("lost")
+    expect(group.engines.get(3)!.status.counters).not.toHaveProperty("lost")
   })
 
   it("catches up and keeps the group available after the leader fails", () => {

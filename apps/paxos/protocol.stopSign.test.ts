@@ -7,7 +7,7 @@ const NEXT = Uint8Array.of(2)
 const close = (group: PaxosGroup, id: number): void =>
   group.input(id, { kind: "epoch", status: { kind: "epoch", state: "closing", next: NEXT } })
 const isOver = (group: PaxosGroup, id: number): boolean => {
-  const { status } = (group.engines.get(id)!.epoch ?? {}) as { status?: { state: string } }
+  const { status } = (group.engines.get(id)!.status.epoch ?? {}) as { status?: { state: string } }
   return status?.state === "over"
 }
 /** Returns a node's most recent reply. */
@@ -30,7 +30,7 @@ it("all members stop at the stop sign, apply nothing after it, and have the same
   close(group, 3)
   group.settle()
   expect(lastAnswer(group, 3)).toMatchObject({ code: "epoch_ended", body: NEXT })
-  for (const id of group.ids) expect(group.engines.get(id)!.pendingCalls[0]!.count).toBe(0)
+  for (const id of group.ids) expect(group.engines.get(id)!.status.pendingCalls[0]!.count).toBe(0)
   const left = group.ids.map((id) => group.engines.get(id)!.stoppedMachines[0]!.snapshot())
   expect(left.map(({ index }) => index)).toEqual([applied, applied, applied])
   for (const { digest } of left) expect(digest).toEqual(left[0]!.digest)

@@ -214,7 +214,7 @@ const measureMemory = (nodes: number) => {
     group.openSession()
   }
   const bytes = measureHeapBytes() - before
-  if (group.engine.size()["instances"] !== instances)
+  if (group.engine.status.size()["instances"] !== instances)
     throw new Error(`failed to measure memory: expected ${instances} open instances`)
   return { bytesPerInstance: Math.round(bytes / instances), votesPerInstance: authors + 1 }
 }

@@ -240,7 +240,7 @@ describe("a node that receives tampered proofs", () => {
         ).toBe(true)
       }
       count += committed.length
-      forged += host.engine.counters["bad_signature"] ?? 0
+      forged += host.engine.status.counters["bad_signature"] ?? 0
       expect(take().filter((it) => typeof it === "string" && it.startsWith("halt"))).toEqual([])
     }
     expect(count).toBeGreaterThan(130)

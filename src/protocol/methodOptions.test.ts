@@ -14,7 +14,7 @@ const abandoning: ProtocolSpec = {
   )
 }
 const broadcast = (more = {}) => makeRequest("rb", "broadcast", { text: "a" }, more)
-const open = (nodes: SteppedGroup, id: number) => nodes.engines.get(id)!.size()["instances"]
+const open = (nodes: SteppedGroup, id: number) => nodes.engines.get(id)!.status.size()["instances"]
 const cancel = { kind: "cancel", route: 1, session: makeSession(1), index: 1 } as const
 
 describe("on_cancel", () => {

@@ -283,7 +283,7 @@ describe.each([
     for (const peer of members.slice(1)) connect(peer)
     drain()
     expect(node.isStalled).toBe(false)
-    expect(node.core.engine.epoch?.status.state).toBe("closing")
+    expect(node.core.engine.status.epoch?.status.state).toBe("closing")
   })
 })
 
@@ -321,7 +321,7 @@ describe("session ownership", () => {
     expect(thief.send(seen)).toBe("aborted")
     expect(thief.send(thief.key.attachNonce(ask(session)))).toBe("aborted")
     expect(victim.send(seen)).toBeUndefined()
-    expect(node.core.engine.size()).toMatchObject({ instances: 1 })
+    expect(node.core.engine.status.size()).toMatchObject({ instances: 1 })
   })
 
   it("ignores a cancellation from a client that does not own the session", () => {
@@ -331,8 +331,8 @@ describe("session ownership", () => {
     victim.send(victim.key.attachNonce(ask(session)))
     const cancel = victim.key.attachNonce({ kind: "cancel", session, index: 1 })
     thief.send(cancel)
-    expect(node.core.engine.size()).toMatchObject({ instances: 1 })
+    expect(node.core.engine.status.size()).toMatchObject({ instances: 1 })
     victim.send(cancel)
-    expect(node.core.engine.size()).toMatchObject({ instances: 0 })
+    expect(node.core.engine.status.size()).toMatchObject({ instances: 0 })
   })
 })

@@ -200,7 +200,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     const { group, ports, self, system } = this.options
     const problem = yield* this.core.bootSteps(false)
     if (problem !== undefined) return problem
-    const { evictedMs, storeIds } = this.core.engine
+    const { evictedMs, storeIds } = this.core.engine.status
     // Evicting a client session proves that cluster time had reached `evictedMs`. The local clock
     // may have been set back since then, so take the later of the two.
     this.clusterClock.record(system.rank(self), Math.max(ports.clock.nowMs(), evictedMs))
@@ -244,7 +244,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   /** The goodbye with which clients are rejected, or `undefined` once the node has started. */
   get notReadyReason(): Goodbye | undefined {
     if (this.core.hasStarted) return undefined
-    const status = this.core.engine.epoch?.status
+    const status = this.core.engine.status.epoch?.status
     if (status?.state !== "over" || !this.startupBarrier.hasTimedOut) return STARTING
     // The other members may have left permanently, in which case the barrier will never open.
     const detail = "epoch has ended and too few of its members remain"
@@ -254,7 +254,9 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   /** Whether the node is running, has links to a quorum, and is not known to be lagging. */
   get isParticipating(): boolean {
     const { hasStarted, stopped, engine } = this.core
-    return hasStarted && !stopped && !this.stopping && !engine.isLagging && this.hasQuorumLinks
+    return (
+      hasStarted && !stopped && !this.stopping && !engine.status.isLagging && this.hasQuorumLinks
+    )
   }
 
   /**
@@ -342,7 +344,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
       incarnation: this.incarnation,
       expiryWatermarkMs: this.core.expiryWatermarkMs,
       protocols: this.protocolsDigest,
-      receivedSequence: group.durable ? this.core.engine.getHeard(to).from : 0,
+      receivedSequence: group.durable ? this.core.engine.status.getHeard(to).from : 0,
       clockMs: this.clusterClock.nowMs(),
       applied: this.applied
     }
@@ -350,7 +352,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
 
   /** The highest index that any of this node's state machines has applied. */
   get applied(): number {
-    return Math.max(0, ...Object.values(this.core.engine.applied))
+    return Math.max(0, ...Object.values(this.core.engine.status.applied))
   }
 
   /** Returns the port for outgoing channels to `dialed`, or by default for incoming channels. */
@@ -426,7 +428,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     if (!group.durable) return undefined
     const changed = checkStoreId(this.storeIds.get(node), peerHello)
     if (changed !== undefined) return changed
-    const rollback = checkRollback(self, peerHello, this.core.engine.getHeard(node).by)
+    const rollback = checkRollback(self, peerHello, this.core.engine.status.getHeard(node).by)
     if (rollback === undefined) return undefined
     if (this.startupBarrier.dispute(system.rank(node))) {
       this.staleWal = rollback

@@ -281,7 +281,7 @@ export class ReplicaCore {
         onFailure: (failure) => this.halt(`failed to write to the write-ahead log: ${failure}`)
       })
     }
-    const { epoch: output } = this.engine
+    const { epoch: output } = this.engine.status
     if (output !== undefined) this.emit({ output, link: 0, requiredRecord: 0 })
     if (begins) this.begin()
     return undefined
@@ -433,7 +433,7 @@ export class ReplicaCore {
 
   /** Whether all calls have finished and every member has received all of this node's messages. */
   get isDrained(): boolean {
-    const { instances, running, effects, sent } = this.engine.size()
+    const { instances, running, effects, sent } = this.engine.status.size()
     return instances! + running! + effects! + sent! + this.inbox.length === 0
   }
 
@@ -461,7 +461,7 @@ export class ReplicaCore {
   tick(): void {
     this.ticked = true
     if (!this.stopped) this.transfer.tick()
-    this.budget?.tick(this.engine.executed)
+    this.budget?.tick(this.engine.status.executed)
     this.wake()
   }
 
@@ -509,7 +509,11 @@ export class ReplicaCore {
       this.readBudgetMs = Math.min(this.readBudgetMs + READ_RETRY_BUDGET_MS, READ_RETRY_BUDGET_MS)
     this.ticked = false
     // A checkpoint allows the previous epoch's WAL to be deleted, so it must contain the state.
-    if (this.wal?.checkpointDue && this.haltReason === undefined && !this.engine.waitsForState)
+    if (
+      this.wal?.checkpointDue &&
+      this.haltReason === undefined &&
+      !this.engine.status.waitsForState
+    )
       this.checkpoint(this.wal)
     if (isTick) this.wal?.requestSync()
     this.wal?.flush()
@@ -597,7 +601,7 @@ export class ReplicaCore {
     this.observers?.beforeStep(input)
     const { replacements } = this.engine
     const outputs = this.engine.step(input)
-    this.observers?.afterStep(outputs, this.engine.counters)
+    this.observers?.afterStep(outputs, this.engine.status.counters)
     this.handleOutputs(outputs, this.engine.replacements > replacements)
     return outputs
   }

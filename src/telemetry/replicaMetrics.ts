@@ -8,9 +8,11 @@
  * step's writes are durable, so `replied` runs later, in the same order. A call's latency is
  * measured from the `before` of its request to the `replied` of its reply.
  */
+
 import { Fifo } from "../base/fifo.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
+import type { EngineStatus } from "../server/engine/status.ts"
 import type { Input } from "../server/engine/types/input.ts"
 import type { Output } from "../server/engine/types/output.ts"
 import {
@@ -284,13 +286,7 @@ export interface HostStats {
     readonly clientCount: number
     readonly channelTo: (member: NodeId) => LinkStats | undefined
     readonly core: {
-      readonly engine: {
-        readonly counters: Counts
-        readonly size: () => Counts
-        readonly applied: Counts
-        readonly learnerIndexes: Counts
-        readonly gauges: Counts
-      }
+      readonly engine: { readonly status: EngineStatus }
       readonly queues: () => Counts
       readonly penalties: { readonly counters: Counts }
       readonly transfer: { readonly counters: Counts }
@@ -315,7 +311,7 @@ export const collectStateMetrics = (
   labels: Labels
 ): ReadonlyArray<Metric> => {
   const singleSample = (value: number) => [{ labels, value }]
-  const { applied, learnerIndexes, gauges } = node.core.engine
+  const { applied, learnerIndexes, gauges } = node.core.engine.status
   const store = log && {
     quorate_node_state_bytes: log.stateBytes,
     quorate_node_state_limit_bytes: stateBytesMax
@@ -387,7 +383,7 @@ const validateGaugeName = (name: string): string => {
 
 export const collectHostMetrics = (host: HostStats, labels: Labels): ReadonlyArray<Metric> => {
   const { core, clientCount } = host.node
-  const tables = toSamples(core.engine.size(), "table", labels)
+  const tables = toSamples(core.engine.status.size(), "table", labels)
   const isBytes = (sample: (typeof tables)[number]): boolean =>
     sample.labels["table"]!.endsWith("Bytes")
   const peers = host.group.system.members.filter((member) => String(member) !== labels["node"])
@@ -400,7 +396,7 @@ export const collectHostMetrics = (host: HostStats, labels: Labels): ReadonlyArr
     makeCounter(
       "quorate_node_dropped_total",
       "Total messages that this node dropped, rejected or reported, by reason.",
-      toSamples(core.engine.counters, "reason", labels)
+      toSamples(core.engine.status.counters, "reason", labels)
     ),
     makeGauge(
       "quorate_node_table_entries",

@@ -7,7 +7,7 @@ const watched = () => {
   const engine = { isLagging: false, leader: 1 as number | undefined, pendingCalls: [calls] }
   const connected = new Set<number>()
   const channelTo = (member: number) => (connected.has(member) ? {} : undefined)
-  const node = { isParticipating: true, channelTo, core: { engine } }
+  const node = { isParticipating: true, channelTo }
   const disk = { writingMs: 0 }
   const lines: Array<string> = []
   const report = (line: string): void => void lines.push(line)
@@ -19,7 +19,8 @@ const watched = () => {
   }
   const others = () => [2, 3]
   const watch = new HealthMonitor({
-    node,
+    endpoint: node,
+    status: engine,
     writingMs: () => disk.writingMs,
     others,
     report,

@@ -9,7 +9,9 @@
  * sample from a second ago was taken, that call has been waiting for at least a second and is slow.
  * The reasons in the samples since then show where the time was spent.
  */
+
 import type { NodeId } from "../base/NodeId.ts"
+import type { EngineStatus } from "../server/engine/status.ts"
 
 /** The `reason` annotation of a line that the monitor logs. */
 type HealthChange = "unreachable" | "reconnected" | "slow" | "recovered"
@@ -26,24 +28,13 @@ const WAIT_REASONS = {
 } as const
 type WaitReason = keyof typeof WAIT_REASONS
 
-/** The parts of a node that the monitor reads. */
-export interface MonitoredReplica {
+/** The parts of a node's endpoint that the monitor reads. */
+interface MonitoredEndpoint {
   readonly isParticipating: boolean
   /** Returns `undefined` if the member is not connected. */
   readonly channelTo: (member: NodeId) => unknown
-  readonly core: {
-    readonly engine: {
-      readonly isLagging: boolean
-      readonly leader: NodeId | 0 | undefined
-      /** The pending calls of each protocol. Calls are numbered in arrival order. */
-      readonly pendingCalls: ReadonlyArray<{
-        readonly count: number
-        readonly newest: number
-        readonly oldest: { readonly number: number } | undefined
-      }>
-    }
-  }
 }
+type MonitoredStatus = Pick<EngineStatus, "isLagging" | "leader" | "pendingCalls">
 
 /**
  * The grace period before a missing leader is reported. A leader with a slow disk can be briefly
@@ -85,7 +76,8 @@ export class HealthMonitor {
   /** The most recent leader, and the last time at which it was observed. */
   private lastLeader: { readonly leader: NodeId; readonly atMs: number } | undefined
   private reason: WaitReason = "no_quorum"
-  private readonly node: MonitoredReplica
+  private readonly endpoint: MonitoredEndpoint
+  private readonly status: MonitoredStatus
   private readonly writingMs: () => number
   private readonly getPeers: () => ReadonlyArray<NodeId>
   private readonly report: (line: string, reason: HealthChange, peer?: NodeId) => void
@@ -98,7 +90,8 @@ export class HealthMonitor {
   private slowMs: Map<WaitReason, number> | undefined
 
   constructor(options: {
-    readonly node: MonitoredReplica
+    readonly endpoint: MonitoredEndpoint
+    readonly status: MonitoredStatus
     /** Returns the age of the WAL write in flight, or 0 if there is none. */
     readonly writingMs: () => number
     /** Returns the peers that should be connected. */
@@ -111,7 +104,8 @@ export class HealthMonitor {
      */
     readonly onLeaderChange: (by: NodeId | 0, replaced?: NodeId) => void
   }) {
-    this.node = options.node
+    this.endpoint = options.endpoint
+    this.status = options.status
     this.writingMs = options.writingMs
     this.getPeers = options.others
     this.report = options.report
@@ -120,7 +114,7 @@ export class HealthMonitor {
 
   /** Takes a sample. Call this every `tickMs`. */
   tick(atMs: number): void {
-    const { pendingCalls } = this.node.core.engine
+    const { pendingCalls } = this.status
     this.checkLeader(atMs)
     this.checkPeers(atMs)
     if (pendingCalls.every(({ count }) => count === 0)) {
@@ -149,14 +143,14 @@ export class HealthMonitor {
    * attributed to the reason in the latest sample.
    */
   get waiting(): { readonly [reason: string]: number } {
-    const { pendingCalls } = this.node.core.engine
+    const { pendingCalls } = this.status
     const count = pendingCalls.reduce((sum, calls) => sum + calls.count, 0)
     const none = Object.fromEntries(Object.keys(WAIT_REASONS).map((reason) => [reason, 0]))
     return { ...none, [this.reason]: count }
   }
 
   private checkLeader(atMs: number): void {
-    const { leader } = this.node.core.engine
+    const { leader } = this.status
     if (leader === undefined) return
     const { lastLeader } = this
     if (leader > 0) this.lastLeader = { leader, atMs }
@@ -174,7 +168,7 @@ export class HealthMonitor {
   private checkPeers(atMs: number): void {
     for (const member of this.getPeers()) {
       const seen = this.seen.get(member)
-      if (this.node.channelTo(member) === undefined) {
+      if (this.endpoint.channelTo(member) === undefined) {
         if (seen === undefined || seen.isUnreachable || atMs - seen.atMs < UNREACHABLE_MS) continue
         seen.isUnreachable = true
         this.report(
@@ -198,10 +192,9 @@ export class HealthMonitor {
   }
 
   private findReason(): WaitReason {
-    const { isParticipating, core } = this.node
-    if (!isParticipating) return core.engine.isLagging ? "catching_up" : "no_quorum"
+    if (!this.endpoint.isParticipating) return this.status.isLagging ? "catching_up" : "no_quorum"
     if (this.writingMs() > SLOW_WRITE_MS) return "disk"
-    return core.engine.leader === 0 ? "no_leader" : "awaiting_peers"
+    return this.status.leader === 0 ? "no_leader" : "awaiting_peers"
   }
 
   private recordSlow(sample: TickSample): void {

@@ -88,9 +88,9 @@ export const runWatched = (
     return overrideEngine(engine, {
       step: (input) => {
         const outputs = engine.step(input)
-        sentBytes.set(node, Math.max(engine.size().sentBytes!, sentBytes.get(node) ?? 0))
+        sentBytes.set(node, Math.max(engine.status.size().sentBytes!, sentBytes.get(node) ?? 0))
         if (input.kind === "message" && input.message.kind === "lagging") seen.lagging++
-        seen.wasLagging ||= engine.isLagging
+        seen.wasLagging ||= engine.status.isLagging
         for (const output of outputs) {
           if (output.kind === "report" && output.type === "truncated") seen.truncated++
           if (output.kind === "report" && output.type === "lost") seen.lost++

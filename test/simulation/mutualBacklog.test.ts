@@ -37,7 +37,7 @@ const runPartitioned = (group: Group, limits: Partial<Limits>, clientsToo: boole
       time.after(HEALED_MS - 1, () => {
         before = network.traffic()
         sentBefore = sent()
-        backlog = nodes.reduce((sum, { core }) => sum + core!.engine.size().sent!, 0)
+        backlog = nodes.reduce((sum, { core }) => sum + core!.engine.status.size().sent!, 0)
       })
       const sent = (): number =>
         nodes.reduce((sum, { core }) => {

@@ -176,7 +176,8 @@ export class EpochRuntime {
     const annotations = { group: group.name, node: member.id }
     const peers = group.system.members.filter((id) => id !== member.id)
     const monitor = new HealthMonitor({
-      node: this.node,
+      endpoint: this.node,
+      status: this.node.core.engine.status,
       writingMs: () => fsyncTimer.writingMs,
       // Once an epoch is ending, the operator may stop the members that are being removed. Report
       // unreachable peers only while the epoch is active, so that this raises no false alarm.

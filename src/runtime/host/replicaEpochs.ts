@@ -219,7 +219,8 @@ export class ReplicaEpochs implements Reconfigurator {
   readonly clients = (): Context.Context<never> | undefined => {
     const started = [...this.runtimes.values()].filter(({ node }) => !node.notReadyReason)
     // An epoch that lacks its predecessor's final state may still be canceled.
-    return (started.findLast(({ node }) => !node.core.engine.lacksState) ?? started.at(-1))?.context
+    return (started.findLast(({ node }) => !node.core.engine.status.lacksState) ?? started.at(-1))
+      ?.context
   }
 
   readonly epochs = (): ReadonlyArray<EpochInfo> => {

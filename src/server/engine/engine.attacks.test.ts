@@ -23,14 +23,14 @@ describe("P8: per-peer resource limits", () => {
     const nodes = new SteppedGroup(bracha, 4, "byzantine", { peerInFlightBytesMax: 10_000 })
     const body = jsonCodec.encode({ text: "x".repeat(1_000) })
     for (let i = 1; i <= 100; i++) receive(nodes, 1, 2, echo(i, { index: i, body }))
-    expect(nodes.engines.get(1)!.size()["earlyVotes"]).toBeLessThan(11)
+    expect(nodes.engines.get(1)!.status.size()["earlyVotes"]).toBeLessThan(11)
   })
 
   it("ignore an unsolicited rewind", () => {
     const nodes = new SteppedGroup(bracha, 4, "byzantine")
     nodes.settle()
     receive(nodes, 1, 2, { kind: "rewind", sequence: 2 ** 40 })
-    expect(nodes.engines.get(1)!.counters["rewind_unasked"]).toBe(1)
+    expect(nodes.engines.get(1)!.status.counters["rewind_unasked"]).toBe(1)
   })
 
   it("coalesce repeated requests for a huge lane range into one pass over the sent log", () => {
@@ -43,17 +43,20 @@ describe("P8: per-peer resource limits", () => {
     for (let i = 0; i < 100; i++) receive(nodes, 1, 2, request)
     expect(nodes.outputs).toEqual([])
     nodes.input(1, { kind: "turnEnd" })
-    expect(nodes.engines.get(1)!.counters["resent"]).toBe(50)
+    expect(nodes.engines.get(1)!.status.counters["resent"]).toBe(50)
   })
 
   it("process at most one truncation notice from a peer per tick", () => {
     const nodes = new SteppedGroup(bracha, 4, "byzantine")
     nodes.settle()
     for (let i = 0; i < 100; i++) receive(nodes, 1, 2, { kind: "truncated", sequence: 1 + i })
-    expect(nodes.engines.get(1)!.counters).toMatchObject({ truncated: 1, truncated_again: 99 })
+    expect(nodes.engines.get(1)!.status.counters).toMatchObject({
+      truncated: 1,
+      truncated_again: 99
+    })
     nodes.input(1, { kind: "tick" })
     receive(nodes, 1, 2, { kind: "truncated", sequence: 200 })
-    expect(nodes.engines.get(1)!.counters["truncated"]).toBe(2)
+    expect(nodes.engines.get(1)!.status.counters["truncated"]).toBe(2)
   })
 })
 
@@ -65,14 +68,14 @@ describe("P8: per-client resource limits", () => {
       const outputs = step(call("ask", i, { ackedBelow: i }))
       expect(outputs.filter((o) => o.kind === "report").length).toBeLessThanOrEqual(1)
     }
-    expect(engine.size()["running"]).toBeLessThanOrEqual(8)
+    expect(engine.status.size()["running"]).toBeLessThanOrEqual(8)
   })
 
   it("apply handlerRunsMax to the Effects of multiparty calls", () => {
     const slow = makeProtocol("w", { ask: ["multiparty", () => ({ effect: 1 })] })
     const { engine, codes, call, step } = makeSingleEngine(slow, { handlerRunsMax: 4 })
     expect([1, 2, 3].flatMap((i) => codes(call("ask", i)))).toEqual(["resource_exhausted"])
-    expect(engine.size()["effects"]).toBe(2)
+    expect(engine.status.size()["effects"]).toBe(2)
     step({ kind: "effectResult", token: 1, result: [] })
     const again = step(call("ask", 3)).map(({ kind }) => kind)
     expect(again).toEqual(["run"])
@@ -84,9 +87,9 @@ describe("P8: per-client resource limits", () => {
       nodes.call(1, makeRequest("ctr", "add", { by: 1 }, { index: i, ackedBelow: i }))
       nodes.settle()
     }
-    expect(nodes.engines.get(2)!.size()["replies"]).toBeLessThanOrEqual(4)
+    expect(nodes.engines.get(2)!.status.size()["replies"]).toBeLessThanOrEqual(4)
     nodes.boot(2)
-    expect(nodes.engines.get(2)!.size()["replies"]).toBeLessThanOrEqual(4)
+    expect(nodes.engines.get(2)!.status.size()["replies"]).toBeLessThanOrEqual(4)
   })
 })
 

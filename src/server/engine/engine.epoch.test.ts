@@ -51,7 +51,7 @@ describe("an engine in a closing epoch", () => {
     setEpochState(nodes, 1, "closing")
     expect(statuses(nodes, 1)).toEqual(["1 over"])
     nodes.boot(1)
-    expect(nodes.engines.get(1)!.epoch).toMatchObject({ of: 1, status: { state: "over" } })
+    expect(nodes.engines.get(1)!.status.epoch).toMatchObject({ of: 1, status: { state: "over" } })
     setEpochState(nodes, 1, "active")
     nodes.call(1, call("a"))
     expect(formatReplies(nodes)).toEqual(["1: epoch_ended two"])

@@ -330,7 +330,7 @@ const findViolation = (seed: number, turns: number): string | undefined => {
     } catch (thrown) {
       return `seed ${seed} turn ${turn}: ${(thrown as Error).stack}`
     }
-    const size = fuzz.engine.size()
+    const size = fuzz.engine.status.size()
     for (const { table, count } of BOUNDS) {
       if (table !== undefined && !(size[table]! <= count))
         return `seed ${seed} turn ${turn}: ${size[table]} ${table}`

@@ -154,7 +154,7 @@ class Schedule {
     for (const id of nodes.ids) {
       const finals = this.finals(id)
       if (String(finals) !== String(all)) return `node ${id} answered ${finals}`
-      const size = nodes.engines.get(id)!.size()
+      const size = nodes.engines.get(id)!.status.size()
       if (size["sent"] !== 0) return `node ${id} keeps ${size["sent"]} sent messages`
       if (size["earlyVotes"] !== 0) return `node ${id} keeps ${size["earlyVotes"]} early votes`
     }

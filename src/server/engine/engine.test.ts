@@ -114,7 +114,7 @@ describe("sessions", () => {
     nodes.call(1, rb("a"))
     expect(nodes.answers()).toEqual(["1: already_acknowledged"])
     nodes.settle()
-    expect(nodes.engines.get(1)!.size()["replies"]).toBe(1)
+    expect(nodes.engines.get(1)!.status.size()["replies"]).toBe(1)
   })
 
   it("reject a session that was opened at or below the expiry watermark", () => {
@@ -173,7 +173,7 @@ describe("sent messages", () => {
     for (const id of nodes.ids) nodes.call(id, rb("a"))
     nodes.settle()
     nodes.settle()
-    for (const id of nodes.ids) expect(nodes.engines.get(id)!.size()["sent"]).toBe(0)
+    for (const id of nodes.ids) expect(nodes.engines.get(id)!.status.size()["sent"]).toBe(0)
   })
 
   it("are delivered locally and not retained when addressed only to their author", () => {
@@ -188,7 +188,7 @@ describe("sent messages", () => {
       nodes.call(id, makeRequest("a", "call", { text: "a" }, { index: 2 }))
     nodes.settle()
     expect(nodes.answers()).toEqual([1, 1, 2, 2, 3, 3, 4, 4].map((n) => `${n}: {"text":"a"}`))
-    for (const id of nodes.ids) expect(nodes.engines.get(id)!.size()["sent"]).toBe(0)
+    for (const id of nodes.ids) expect(nodes.engines.get(id)!.status.size()["sent"]).toBe(0)
   })
 
   it("do not count toward the in-flight limit of a peer that is not a recipient", () => {
@@ -205,7 +205,7 @@ describe("sent messages", () => {
     nodes.settle()
     call(21, "all")
     nodes.settle()
-    expect(nodes.engines.get(3)!.size()).toMatchObject({ replies: 1 })
+    expect(nodes.engines.get(3)!.status.size()).toMatchObject({ replies: 1 })
     // The messages for node 2 also do not count while node 1 is waiting for its next tick.
     for (let index = 22; index <= 60; index++) {
       call(index, 2)
@@ -257,7 +257,7 @@ describe("votes", () => {
     echo("b", 2)
     echo("a", 3)
     const engine = nodes.engines.get(1)!
-    expect(engine.counters).toMatchObject({ equivocation: 1, duplicate: 1 })
+    expect(engine.status.counters).toMatchObject({ equivocation: 1, duplicate: 1 })
     expect(engine.state.equivocations.all).toMatchObject([{ author: 2, index: 1 }])
   })
 
@@ -275,7 +275,7 @@ describe("votes", () => {
       message: { ...envelope("echo", {}, 2), body: latin1Bytes("null") }
     })
     nodes.input(1, { kind: "message", from: 2, message: { ...envelope("nope", {}, 3) } })
-    expect(nodes.engines.get(1)!.counters).toMatchObject({ malformed: 2, agree_on_threw: 1 })
+    expect(nodes.engines.get(1)!.status.counters).toMatchObject({ malformed: 2, agree_on_threw: 1 })
   })
 
   it("from a single member do not open an instance in Byzantine mode", () => {
@@ -287,7 +287,7 @@ describe("votes", () => {
         message: { ...envelope("echo", { text: "a" }, i), lane: makeSession(3), index: i }
       })
     }
-    expect(nodes.engines.get(1)!.size()).toMatchObject({
+    expect(nodes.engines.get(1)!.status.size()).toMatchObject({
       sessions: 0,
       instances: 0,
       earlyVotes: 2048
@@ -300,7 +300,7 @@ describe("votes", () => {
       for (const id of [1, 2, 3]) nodes.call(id, rb(`m${index}`, { index }))
     }
     nodes.settle((from, to) => to !== 4 || from === 1)
-    expect(nodes.engines.get(4)!.counters["early_dropped"]).toBeGreaterThan(0)
+    expect(nodes.engines.get(4)!.status.counters["early_dropped"]).toBeGreaterThan(0)
     nodes.settle()
     const finals = nodes.logs
       .get(4)!
@@ -326,7 +326,7 @@ describe("handlers", () => {
     nodes.call(1, rb("boom"))
     nodes.call(1, rb("fine", { index: 2 }))
     expect(nodes.answers()).toEqual(["1: handler_threw"])
-    expect(nodes.engines.get(1)!.counters).toMatchObject({ handler_threw: 1 })
+    expect(nodes.engines.get(1)!.status.counters).toMatchObject({ handler_threw: 1 })
   })
 
   it("have none of their directives executed if one forwards to an unknown phase", () => {

@@ -239,7 +239,7 @@ describe("a checkpoint", () => {
       request: makeRequest("rb", "broadcast", { text: "b" })
     })
     expect(step.filter(({ kind }) => kind === "store")).toEqual([])
-    expect(again.counters["other_value"]).toBe(1)
+    expect(again.status.counters["other_value"]).toBe(1)
   })
 
   it("preserves the next sequence number, even if the sent log is empty", () => {

@@ -76,8 +76,10 @@ class Host {
       preEncodeStates: () => this.encoded,
       getHandoffSnapshots: () => new Map([[number, STATE]]),
       isNextEpoch: (next: Uint8Array) => this.chosen?.encodedConfig.join() === next.join(),
-      lacksState:
-        this.lacking.has(number) || (this.waiting.has(number) && !this.checkpointed.has(number))
+      status: {
+        lacksState:
+          this.lacking.has(number) || (this.waiting.has(number) && !this.checkpointed.has(number))
+      }
     }
     return {
       awaitsState: this.waiting.has(number),

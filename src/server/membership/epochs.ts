@@ -55,8 +55,8 @@ export interface EpochEndpoint
   readonly core: Pick<ReplicaCore, "advanceEpoch" | "ensureCheckpoint" | "isDrained"> & {
     readonly engine: Pick<
       Engine,
-      "stoppedMachines" | "preEncodeStates" | "getHandoffSnapshots" | "isNextEpoch" | "lacksState"
-    >
+      "stoppedMachines" | "preEncodeStates" | "getHandoffSnapshots" | "isNextEpoch"
+    > & { readonly status: Pick<Engine["status"], "lacksState"> }
     readonly transfer: Pick<StateTransfer, "offer" | "hasFetched">
   }
 }
@@ -568,9 +568,9 @@ export class Epochs {
   private getEndpoint({ plan }: LiveEpoch): EpochEndpoint | undefined {
     return this.ports.getEndpoint(plan.number)
   }
-  /** See `Engine.lacksState`. */
+  /** See `EngineStatus.lacksState`. */
   private lacksState(live: LiveEpoch): boolean {
-    return this.getEndpoint(live)?.core.engine.lacksState !== false
+    return this.getEndpoint(live)?.core.engine.status.lacksState !== false
   }
 
   /** Switches to the successor that the decided stop sign names, overriding any earlier choice. */

@@ -230,7 +230,7 @@ describe("message verification", () => {
     host.receive(2, slot(1, "show", { proofs }))
     host.drain()
     expect([received, later.length]).toEqual([[], 0])
-    expect(host.engine.counters["bad_signature"]).toBe(1)
+    expect(host.engine.status.counters["bad_signature"]).toBe(1)
   })
 })
 

@@ -175,7 +175,7 @@ describe("a threshold-signed phase", () => {
     host.receive(4, vote)
     settle()
     expect(coins).toEqual([])
-    expect([...take(), ...Object.keys(host.engine.counters)].join()).toContain(fault)
+    expect([...take(), ...Object.keys(host.engine.status.counters)].join()).toContain(fault)
   })
 
   it("does not count a signed message that a handler passes to countVotes", () => {
@@ -183,7 +183,7 @@ describe("a threshold-signed phase", () => {
     const { host, settle } = start({ begin: ({ countVotes }) => countVotes(proof) })
     host.receive(4, makeMessage("begin"))
     settle()
-    expect(host.engine.counters["no_proof"]).toBe(1)
+    expect(host.engine.status.counters["no_proof"]).toBe(1)
   })
 
   it("halts if the keys do not belong together", () => {

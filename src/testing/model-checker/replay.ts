@@ -127,7 +127,7 @@ const recordSteps =
     return epoch === 1 ? { engine: instrument } : {}
   }
 
-const toEvent = (input: Input, { timers }: Engine, self: NodeId): Event | undefined => {
+const toEvent = (input: Input, { state }: Engine, self: NodeId): Event | undefined => {
   switch (input.kind) {
     case "message": {
       const { message } = input
@@ -142,7 +142,7 @@ const toEvent = (input: Input, { timers }: Engine, self: NodeId): Event | undefi
     }
     case "tick":
     case "turnEnd": {
-      const due = [...timers].filter(([, dueMs]) => dueMs <= input.atMs)
+      const due = [...state.timers.all].filter(([, dueMs]) => dueMs <= input.atMs)
       const [first] = due.sort(([, a], [, b]) => a - b)
       return first && { kind: "timer", name: first[0] }
     }

@@ -16,11 +16,13 @@ import { LIMITS, type Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import { Engine } from "../../server/engine/engine.ts"
+import { computeFingerprint } from "../../server/engine/fingerprint.ts"
 import type { Sign } from "../../server/engine/handlers/method.ts"
 import type { Input } from "../../server/engine/types/input.ts"
 import type { Output, ReportKind } from "../../server/engine/types/output.ts"
 import type { ProtocolSpec } from "../../server/engine/types/protocol.ts"
 import type { DecidedEntry, FinalEntry, WalRecord } from "../../server/engine/types/walRecord.ts"
+import { encodeState } from "../../state/stateCodec.ts"
 import { getMethodId, type PhaseMessage } from "../../wire/messages/message.ts"
 import type { ProofVerifier } from "../../wire/messages/signedMessage.ts"
 import { Automaton, type Event, type EventTable } from "./automaton.ts"
@@ -349,22 +351,24 @@ export class ReplicaAutomaton extends Automaton {
     const { events, timers, clock } = this.options
     const { engine, fired } = running
     const endMs = this.getTimeMs({ ...running, clock: clock.steps })
+    const deadlines = engine.state.timers.all
+    const fingerprint = encodeState(computeFingerprint(engine.state))
     // Deadlines after the last clock step are never reached, so they are all equivalent.
-    const due = [...engine.timers.values()].map((dueMs) => Math.min(dueMs, endMs + 1))
+    const due = [...deadlines.values()].map((dueMs) => Math.min(dueMs, endMs + 1))
     const sent = [...running.sent].sort((a, b) => a - b)
     const observationId = this.observe(running)
     const times = `${fired} ${running.clock} ${due}`
     return this.internState(
-      `${sent} ${times} ${observationId} ${latin1.decode(engine.fingerprint)}`,
+      `${sent} ${times} ${observationId} ${latin1.decode(fingerprint)}`,
       () => {
         const mayFire = fired < timers
-        const armed = mayFire ? [...engine.timers.keys()] : []
+        const armed = mayFire ? [...deadlines.keys()] : []
         return {
           parent,
           event,
           sent,
           timers: armed.map((name) => events.intern({ kind: "timer", name })),
-          hasSuppressedTimer: !mayFire && clock.steps === 0 && engine.timers.size > 0,
+          hasSuppressedTimer: !mayFire && clock.steps === 0 && deadlines.size > 0,
           clock: running.clock,
           observationId,
           history: []

@@ -27,7 +27,7 @@ it("a HotStuff node that a leader has excluded fetches a checkpoint despite its 
   }
   group.later(1000, () => false)
   expect(group.state(4)).toMatchObject({ view: 6 })
-  expect(group.engines.get(4)!.awaitsTransfer).toBe(true)
+  expect(group.engines.get(4)!.status.awaitsTransfer).toBe(true)
 })
 
 it("a HotStuff node rejects a command that is too large to propose or relay", () => {

@@ -91,7 +91,7 @@ const runSeeds = (options: Omit<SimulateOptions, "seed">) => {
     expect(run.failure, `seed ${seed}`).toBeUndefined()
     expect(watch.inventedFor(run.correct), `seed ${seed}`).toEqual([])
     votes += watch.counted.length
-    for (const { counters } of engines) {
+    for (const { counters } of engines.map(({ status }) => status)) {
       forged += (counters["bad_signature"] ?? 0) + (counters["unsigned_author"] ?? 0)
       relayed += counters["relayed_dropped"] ?? 0
     }
@@ -116,7 +116,7 @@ describe("P2: authenticated senders", () => {
     nodes.call(1, makeRequest("rb", "broadcast", { text: "a" }))
     // Node 1 would send a ready after three echoes, so the forged echoes must not count.
     for (const author of [2, 3, 4]) receive(nodes, 1, 2, echo(author, { author, round: 0 }))
-    const { counters } = nodes.engines.get(1)!
+    const { counters } = nodes.engines.get(1)!.status
     expect(counters["unsigned_author"]).toBe(2)
     expect(getLogEntries(nodes, 1, "phase").map(({ method }) => method)).toEqual([
       getMethodId("rb/echo")

@@ -45,7 +45,7 @@ describe("P8: bounded memory", () => {
     const rows = computeMemoryBounds(LIMITS, GROUP).flatMap(({ table }) => table ?? [])
     const sizes: Array<string> = []
     const engine: ReplicaDecorator["engine"] = (it) => {
-      sizes.push(...Object.keys(it.size()))
+      sizes.push(...Object.keys(it.status.size()))
       return it
     }
     simulate({ ...RUN, seed: 1, decorate: { engine } })
@@ -69,7 +69,7 @@ describe("P8: bounded memory", () => {
     const engine = (it: Engine) =>
       wrapStep((step) => (input) => {
         const outputs = step(input)
-        const size = it.size()
+        const size = it.status.size()
         for (const { table, count } of rows) {
           if (table === undefined) continue
           peaks[table] = Math.max(peaks[table] ?? 0, size[table]!)
@@ -94,7 +94,7 @@ describe("P8: bounded memory", () => {
     for (let seed = 1; seed <= scaleSeeds(8); seed++) {
       const { failure, nodes } = simulate({ ...RUN, seed, choices, limits })
       expect(failure, `seed ${seed}`).toBeUndefined()
-      for (const { core } of nodes) dropped += core?.engine.counters["over_budget"] ?? 0
+      for (const { core } of nodes) dropped += core?.engine.status.counters["over_budget"] ?? 0
     }
     expect(dropped).toBeGreaterThan(0)
   })

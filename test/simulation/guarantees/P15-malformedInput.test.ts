@@ -78,7 +78,7 @@ describe("P15: malformed input", () => {
       const message = echo(i + 1, { lane: "slots", ackedBelow: 0, body: latin1Bytes(text) })
       nodes.input(1, { kind: "message", from: 2, message })
     }
-    const { counters } = nodes.engines.get(1)!
+    const { counters } = nodes.engines.get(1)!.status
     expect(counters).toMatchObject({ malformed: 4, key_mismatch: 1, agree_on_threw: 1 })
   })
 
@@ -88,7 +88,7 @@ describe("P15: malformed input", () => {
     )
     const message = { kind: "oneWay", method: getMethodId("w/hint"), body: latin1Bytes("{") }
     expect(step({ kind: "oneWay", route: 1, message })).toEqual([])
-    expect(engine.counters).toEqual({ malformed: 1 })
+    expect(engine.status.counters).toEqual({ malformed: 1 })
     const asked = { ...makeRequest("w", "hint", {}), method: 7 }
     expect(codes({ kind: "request", route: 1, request: asked })).toEqual(["unimplemented"])
   })

@@ -55,7 +55,7 @@ export const runSimulated = (scenario: Scenario, seed: number): CheckedRun => {
     crash: throws === undefined,
     allowHandlerThrows: throws !== undefined
   })
-  for (const { counters } of engines) {
+  for (const { counters } of engines.map(({ status }) => status)) {
     for (const [reason, count] of Object.entries(counters)) {
       dropped[reason] = (dropped[reason] ?? 0) + count
     }

@@ -66,9 +66,9 @@ const outage = (
   const script = ({ world: { time }, nodes }: ScriptContext): void => {
     const observe = () => {
       const { engine } = nodes[observer - 1]!.core!
-      peak.sentBytes = Math.max(peak.sentBytes, engine.size()["sentBytes"]!)
+      peak.sentBytes = Math.max(peak.sentBytes, engine.status.size()["sentBytes"]!)
       peak.logBytes = Math.max(peak.logBytes, log!.bytes)
-      indexes = engine.learnerIndexes
+      indexes = engine.status.learnerIndexes
     }
     const crashAfterFirstAnswer = (): void => {
       if (answers.length === 0) {

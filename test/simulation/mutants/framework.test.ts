@@ -214,7 +214,9 @@ const oneStore = wrapStep(
 
 /** Forgets how many messages each peer has sent, which disables stale-disk detection. */
 const nothingHeard: NonNullable<ReplicaDecorator["engine"]> = (engine) =>
-  overrideEngine(engine, { getHeard: () => ({ from: 0, by: 0 }) })
+  overrideEngine(engine, {
+    status: Object.create(engine.status, { getHeard: { value: () => ({ from: 0, by: 0 }) } })
+  })
 
 interface Bug {
   readonly bug: string

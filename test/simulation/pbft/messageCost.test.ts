@@ -32,7 +32,7 @@ const receive = (phase: string, lane: string, round: number, body: Uint8Array) =
     body
   })
   host.drain()
-  return { counters: host.engine.counters, decoded }
+  return { counters: host.engine.status.counters, decoded }
 }
 
 it("a replica neither decodes nor keeps a vote that exceeds its phase's max_bytes", () => {

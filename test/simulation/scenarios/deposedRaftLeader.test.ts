@@ -5,7 +5,7 @@ import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
 it("a Raft leader steps down when a committed entry replaces one of its own", () => {
   const group = new SteppedGroup(RaftNode.spec, 3, "crash")
-  const getLeaders = () => group.ids.filter((id) => group.engines.get(id)!.leader === id)
+  const getLeaders = () => group.ids.filter((id) => group.engines.get(id)!.status.leader === id)
   // Node 1 leads term 1, but its entries reach no other node.
   group.later(500, ({ phase }) => phase !== "appendEntries")
   group.call(1, "add", { amount: 1 })

@@ -231,7 +231,7 @@ class Run {
   private count(id: NodeId): void {
     const binding = this.group.running.get(id)?.binding
     if (binding === undefined) return
-    for (const [reason, count] of Object.entries(binding.node.core.engine.counters)) {
+    for (const [reason, count] of Object.entries(binding.node.core.engine.status.counters)) {
       this.dropped[reason] = (this.dropped[reason] ?? 0) + count
     }
     const { linksRejected, linksDropped, protocolErrors } = binding.counters
@@ -241,7 +241,11 @@ class Run {
   private checkSizes(): void {
     for (const [id, { binding }] of this.group.running) {
       this.tally.sizeChecks++
-      this.checkers.checkSizes(id, binding.node.core.engine.size(), this.group.network.limits)
+      this.checkers.checkSizes(
+        id,
+        binding.node.core.engine.status.size(),
+        this.group.network.limits
+      )
     }
   }
 

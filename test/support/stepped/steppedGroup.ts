@@ -432,11 +432,11 @@ export class SteppedGroup {
   }
   /** Returns a node's counters of dropped and rejected inputs, by reason. */
   counts(node: NodeId): { readonly [reason: string]: number } {
-    return this.engines.get(node)!.counters
+    return this.engines.get(node)!.status.counters
   }
   /** Returns the number of entries in each of a node's tables. */
   sizes(node: NodeId): { readonly [table: string]: number } {
-    return this.engines.get(node)!.size()
+    return this.engines.get(node)!.status.size()
   }
   /** Returns the equivocations that a node has detected: each author and its two messages. */
   evidence(node: NodeId): ReadonlyArray<readonly [author: NodeId, one: unknown, other: unknown]> {

@@ -137,7 +137,7 @@ export class WalGroup extends SteppedGroup {
   }
 
   private refuses(id: NodeId, peer: NodeId): boolean {
-    const known = this.disks.has(id) && this.cores.get(id)?.engine.storeIds.get(peer)
+    const known = this.disks.has(id) && this.cores.get(id)?.engine.status.storeIds.get(peer)
     if (typeof known !== "string") return false
     const goodbye = checkStoreId(known, { ...HELLO, node: peer, storeId: this.storeIds.get(peer)! })
     if (goodbye !== undefined) this.refused.push(`${id} refuses ${peer}: ${goodbye.code}`)

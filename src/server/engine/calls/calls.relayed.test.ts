@@ -113,12 +113,12 @@ describe("a relayed request", () => {
     nodes.call(2, other)
     nodes.call(1, run())
     nodes.settle(toNode2)
-    expect(nodes.engines.get(2)!.counters).toMatchObject({ resource_exhausted: 1 })
-    expect(nodes.engines.get(2)!.counters["session_evicted"]).toBeUndefined()
+    expect(nodes.engines.get(2)!.status.counters).toMatchObject({ resource_exhausted: 1 })
+    expect(nodes.engines.get(2)!.status.counters["session_evicted"]).toBeUndefined()
     nodes.boot(2, 60_000)
     nodes.link(1, 2)
     nodes.settle(toNode2)
-    expect(nodes.engines.get(2)!.counters).toMatchObject({ session_expired: 1 })
+    expect(nodes.engines.get(2)!.status.counters).toMatchObject({ session_expired: 1 })
     expect(entries(nodes, 2, "phase")).toBe(1)
   })
 
@@ -153,8 +153,8 @@ describe("a relayed request", () => {
       )
       nodes.call(1, run())
       nodes.settle(toNode2)
-      expect(nodes.engines.get(2)!.counters["ignored"], JSON.stringify(junk)).toBe(1)
-      expect(nodes.engines.get(2)!.counters["handler_threw"]).toBeUndefined()
+      expect(nodes.engines.get(2)!.status.counters["ignored"], JSON.stringify(junk)).toBe(1)
+      expect(nodes.engines.get(2)!.status.counters["handler_threw"]).toBeUndefined()
     }
   })
 

@@ -55,7 +55,7 @@ describe("sequential handlers", () => {
     expect(ran(1)).toEqual(["run 2"])
     expect(ran(2, { failure: "it threw" })).toEqual(["run 3"])
     for (const token of [3, 4, 5]) expect(ran(token)).toEqual([])
-    expect(engine.size()).toMatchObject({ effects: 0 })
+    expect(engine.status.size()).toMatchObject({ effects: 0 })
     expect(effectEvents(make("write", 6))).toEqual(["run 6"])
   })
 
@@ -83,7 +83,7 @@ describe("sequential handlers", () => {
     expect(cancel(1)).toEqual(["interrupt 1", "run 3"])
     expect(ran(3)).toEqual(["run 4"])
     expect(ran(4)).toEqual([])
-    expect(engine.size()).toMatchObject({ effects: 0 })
+    expect(engine.status.size()).toMatchObject({ effects: 0 })
   })
 
   it("queue one-way messages with calls, unless the client is unidentified", () => {

@@ -14,7 +14,7 @@ const callTwice = (leader: () => number) => {
   expect(nodes.answers()).toEqual(['1: {"text":"a"}', '1: {"text":"a"}'])
   return {
     hints: nodes.replies.map(({ reply }) => reply.leader ?? 0),
-    monitored: nodes.engines.get(1)!.leader,
+    monitored: nodes.engines.get(1)!.status.leader,
     reports: nodes.reports(1).join()
   }
 }

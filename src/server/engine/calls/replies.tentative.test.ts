@@ -58,7 +58,7 @@ describe("a node that replies tentatively", () => {
     nodes.settle()
     // The `tell` request has not arrived yet.
     expect(takeReplies(nodes)).toEqual([])
-    expect(nodes.engines.get(1)!.counters["tentative_without_call"]).toBe(1)
+    expect(nodes.engines.get(1)!.status.counters["tentative_without_call"]).toBe(1)
     nodes.call(1, tell, 7)
     for (const id of nodes.ids) nodes.call(id, makeAskRequest(2, { text: "a", ...other }))
     nodes.settle()

@@ -112,7 +112,7 @@ describe("the per-client open call quota", () => {
     // The calls that are pending in the evicted session fail.
     expect(codes("a", 2)).toEqual(["session_expired", "session_expired"])
     expect(codes("a", 2, { index: 2 })).toEqual([])
-    expect(engine.size()["instances"]).toBe(2)
+    expect(engine.status.size()["instances"]).toBe(2)
   })
 })
 
@@ -120,7 +120,7 @@ describe("the node-wide open call limit", () => {
   it("defers calls that members vote on until the node has capacity", () => {
     const limits = { windowCalls: 1, callsPerClientMax: 2, callsMax: 2 }
     const nodes = new SteppedGroup(bracha, 4, "byzantine", limits)
-    const opened = () => nodes.engines.get(1)!.size()["instances"]
+    const opened = () => nodes.engines.get(1)!.status.size()["instances"]
     const stuck = [8, 9].map((n) => broadcastRequest(1, { session: makeSession(n) }))
     for (const request of stuck) nodes.input(1, { kind: "request", route: 7, request, client: "a" })
     expect(opened()).toBe(2)
@@ -135,7 +135,7 @@ describe("the node-wide open call limit", () => {
     const request = broadcastRequest(20, { session: makeSession(8), ackedBelow: 9 })
     nodes.input(1, { kind: "request", route: 1, request, client: "a" })
     nodes.input(1, { kind: "tick" })
-    expect(nodes.engines.get(1)!.size()).toMatchObject({ deferred: 0, earlyVotes: 0 })
+    expect(nodes.engines.get(1)!.status.size()).toMatchObject({ deferred: 0, earlyVotes: 0 })
   })
 })
 
@@ -164,7 +164,7 @@ describe("client memory quotas", () => {
   it("send but do not cache a reply that exceeds the quota, and never rerun its call", () => {
     const { ask, codes, engine } = node(limits)
     for (const index of [1, 2, 3]) codes("a", 1, { index, bytes: 900 })
-    expect(engine.size()["clientBytes"]).toBe(2 * 911)
+    expect(engine.status.size()["clientBytes"]).toBe(2 * 911)
     for (const index of [1, 2]) expect(codes("a", 1, { index, bytes: 900 })).toEqual(["answer"])
     expect(codes("a", 1, { index: 3, bytes: 900 })).toEqual(["outcome_unknown"])
     expect(ask("a", 1, { index: 4, ackedBelow: 3, bytes: 9 })).toMatchObject([{ index: 4 }])
@@ -175,7 +175,7 @@ describe("client memory quotas", () => {
     for (const index of [1, 2]) codes("a", 1, { index, bytes: 900 })
     expect(codes("a", 2, { body: body(900) })).toEqual([])
     expect(codes("a", 2, { index: 2, bytes: 900 })).toEqual(["answer"])
-    expect(engine.size()["clientBytes"]).toBeLessThanOrEqual(2_000)
+    expect(engine.status.size()["clientBytes"]).toBeLessThanOrEqual(2_000)
     expect(codes("a", 2, { index: 2, bytes: 900 })).toEqual(["answer"])
     expect(codes("a", 1, { bytes: 900 })).toEqual(["outcome_unknown"])
   })
@@ -184,17 +184,17 @@ describe("client memory quotas", () => {
     const { codes, engine } = node({ ...limits, sessionsMax: 1, sessionEvictAgeMs: -1_000 })
     codes("a", 1, { bytes: 900 })
     codes("a", 1, { index: 2, body: body(900) })
-    expect(engine.size()["clientBytes"]).toBe(911 + 911)
+    expect(engine.status.size()["clientBytes"]).toBe(911 + 911)
     codes("a", 1, { index: 3, ackedBelow: 3, bytes: 9 })
-    expect(engine.size()["clientBytes"]).toBe(911 + 20)
+    expect(engine.status.size()["clientBytes"]).toBe(911 + 20)
     codes("b", 2, { bytes: 9 })
-    expect(engine.size()["clientBytes"]).toBe(20)
+    expect(engine.status.size()["clientBytes"]).toBe(20)
   })
 
   it("evict the oldest replies at the node-wide limit and never rerun their calls", () => {
     const { ask, codes, engine } = node(limits)
     for (let n = 1; n <= 8; n++) expect(codes(`c${n}`, n, { bytes: 900 })).toEqual(["answer"])
-    expect(engine.size()["clientBytes"]).toBeLessThanOrEqual(6_000)
+    expect(engine.status.size()["clientBytes"]).toBeLessThanOrEqual(6_000)
     expect(ask("c1", 1, { bytes: 900 })).toMatchObject([
       {
         code: "outcome_unknown",

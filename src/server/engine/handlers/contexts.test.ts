@@ -115,7 +115,7 @@ describe("forwarding one message to members individually", () => {
     for (const id of [2, 3]) nodes.link(1, id)
     nodes.settle()
     expect(nodes.ids.map((id) => seen(nodes, id).length)).toEqual([0, 1, 1])
-    expect(nodes.engines.get(1)!.size()["sent"]).toBe(2)
+    expect(nodes.engines.get(1)!.status.size()["sent"]).toBe(2)
   })
 })
 

@@ -18,10 +18,10 @@ it("a checkpoint taken while disconnected does not make a current WAL appear rol
   nodes.logs.set(1, [nodes.engines.get(1)!.checkpoint()])
   for (const id of [2, 3, 4]) nodes.link(1, id)
   say(2)
-  const heard = nodes.engines.get(2)!.getHeard(1).from
+  const heard = nodes.engines.get(2)!.status.getHeard(1).from
   expect(heard).toBe(2)
   nodes.boot(1)
-  expect(nodes.engines.get(1)!.getHeard(2).by).toBeGreaterThanOrEqual(heard)
+  expect(nodes.engines.get(1)!.status.getHeard(2).by).toBeGreaterThanOrEqual(heard)
 })
 
 it("a crash during a checkpoint does not make a current WAL appear rolled back", () => {
@@ -33,10 +33,10 @@ it("a crash during a checkpoint does not make a current WAL appear rolled back",
   // The checkpoint never becomes durable, so the restart replays the records before it.
   nodes.engines.get(1)!.checkpoint()
   nodes.settle()
-  const heard = nodes.engines.get(2)!.getHeard(1).from
+  const heard = nodes.engines.get(2)!.status.getHeard(1).from
   expect(heard).toBeGreaterThan(0)
   nodes.boot(1)
-  expect(nodes.engines.get(1)!.getHeard(2).by).toBeGreaterThanOrEqual(heard)
+  expect(nodes.engines.get(1)!.status.getHeard(2).by).toBeGreaterThanOrEqual(heard)
 })
 
 it("a crash during a checkpoint does not lose the evidence of a peer's rollback", () => {
@@ -45,12 +45,12 @@ it("a crash during a checkpoint does not lose the evidence of a peer's rollback"
   nodes.settle()
   nodes.call(2, "broadcast", { text: "b" }, { index: 2 })
   nodes.settle()
-  const heard = nodes.engines.get(1)!.getHeard(2).from
+  const heard = nodes.engines.get(1)!.status.getHeard(2).from
   nodes.engines.get(1)!.checkpoint()
   nodes.call(1, "broadcast", { text: "c" }, { index: 3 })
   nodes.settle()
   nodes.boot(1)
-  expect(nodes.engines.get(1)!.getHeard(2).from).toBe(heard)
+  expect(nodes.engines.get(1)!.status.getHeard(2).from).toBe(heard)
 })
 
 it("after a restart, a peer can have received only messages from before its link failed", () => {
@@ -60,5 +60,5 @@ it("after a restart, a peer can have received only messages from before its link
   nodes.call(1, "broadcast", { text: "b" }, { index: 2 })
   nodes.settle()
   nodes.boot(1)
-  expect(nodes.engines.get(1)!.getHeard(2).by).toBe(1)
+  expect(nodes.engines.get(1)!.status.getHeard(2).by).toBe(1)
 })

@@ -59,7 +59,7 @@ describe("a node that receives lagging notices", () => {
       nodes.input(1, { kind: "message", from, message: lagging(lowWatermark) })
     }
     for (let i = 0; i < 3; i++) nodes.input(1, { kind: "tick" })
-    expect(nodes.engines.get(1)!.isLagging).toBe(heard.length > 0)
+    expect(nodes.engines.get(1)!.status.isLagging).toBe(heard.length > 0)
     return heard
   }
 
@@ -94,7 +94,8 @@ describe("a full sent log", () => {
 
   it("deletes messages that n - f members have finished, and every call is answered", () => {
     const nodes = group()
-    for (const id of [1, 2, 3]) expect(nodes.engines.get(id)!.size().sentBytes).toBeLessThan(2_000)
+    for (const id of [1, 2, 3])
+      expect(nodes.engines.get(id)!.status.size().sentBytes).toBeLessThan(2_000)
     expect(nodes.answers().filter((answer) => answer.startsWith("1:"))).toHaveLength(60)
   })
 
@@ -164,7 +165,7 @@ describe("a member that reconnects after truncation", () => {
     calls(1, 120, () => nodes.settle())
     for (const id of [1, 2, 3]) nodes.link(id, 4)
     nodes.settle()
-    expect(nodes.engines.get(4)!.counters["truncated"]).toBe(3)
+    expect(nodes.engines.get(4)!.status.counters["truncated"]).toBe(3)
     const toOthers = (_: number, to: number): boolean => to !== 4
     calls(121, 140, () => nodes.settle(toOthers))
     const more = { session: makeSession(2) }

@@ -170,7 +170,7 @@ describe("state machine deduplication", () => {
   it("counts a duplicate as executed, because the work budget must cover its leader", () => {
     const nodes = new SteppedGroup(spec, 1, "crash")
     for (const slot of [1, 2]) nodes.call(1, put(slot, { slot, answers: 1, values: ["a"] }))
-    expect([allOf(nodes), nodes.engines.get(1)!.executed.commands]).toEqual(["a", 2])
+    expect([allOf(nodes), nodes.engines.get(1)!.status.executed.commands]).toEqual(["a", 2])
   })
 
   it("skips the same calls in tentative execution as in final execution", () => {

@@ -56,7 +56,7 @@ it("a node takes a requested snapshot even if it restarts before applying that i
     expect(taken, `${restarts} restarts`).toEqual([2])
     nodes.boot(1)
     expect(taken).toEqual([2])
-    expect(nodes.engines.get(1)!.applied).toEqual({ slots: 3 })
+    expect(nodes.engines.get(1)!.status.applied).toEqual({ slots: 3 })
   }
 })
 

@@ -73,7 +73,7 @@ const state = (nodes: SteppedGroup): string | undefined => {
   nodes.call(3, ask(nodes.atMs++ % 1000, { prefix: "" }))
   return nodes.answers().at(-1)
 }
-const counters = (nodes: SteppedGroup) => nodes.engines.get(3)!.counters
+const counters = (nodes: SteppedGroup) => nodes.engines.get(3)!.status.counters
 
 describe("state transfer", () => {
   it("fetches an offered snapshot and installs it durably", () => {
@@ -86,10 +86,10 @@ describe("state transfer", () => {
     expect(fetch).toMatchObject({ digest, length: bytes.length, from: [1] })
     expect(state(nodes)).toBe('3: {"all":""}')
     expect(fetching).toBe(3)
-    expect(nodes.engines.get(3)!.isLagging).toBe(true)
+    expect(nodes.engines.get(3)!.status.isLagging).toBe(true)
     nodes.input(3, { kind: "fetched", protocol: fetch!.protocol, digest, result: bytes })
     expect(hookCalls).toEqual([["installed", "slots", 3]])
-    expect(nodes.engines.get(3)!.isLagging).toBe(false)
+    expect(nodes.engines.get(3)!.status.isLagging).toBe(false)
     expect(state(nodes)).toBe('3: {"all":"abc"}')
     nodes.boot(3)
     expect(state(nodes)).toBe('3: {"all":"abc"}')

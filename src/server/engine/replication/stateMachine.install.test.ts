@@ -100,7 +100,7 @@ describe("a state machine read", () => {
       const request = { ...ask(index, message), ...of }
       nodes.input(1, { kind: "request", route: 1, request, client })
     }
-    const waiting = () => nodes.engines.get(1)!.size()["reads"]
+    const waiting = () => nodes.engines.get(1)!.status.size()["reads"]
     return { nodes, call, waiting, take: () => looked.splice(0) }
   }
 
@@ -252,7 +252,7 @@ describe("a snapshot", () => {
       nodes.settle()
     }
     expect(readLedger(nodes, 3)).toBe('3: {"all":"ab"}')
-    expect(nodes.engines.get(3)!.counters).toMatchObject({ install_old: 1, ignored: 2 })
+    expect(nodes.engines.get(3)!.status.counters).toMatchObject({ install_old: 1, ignored: 2 })
   })
 
   it("interrupts the Effect of a command that it covers", () => {

@@ -16,10 +16,10 @@ it("a node reports a nearly full state once, and again only after it shrinks and
     nodes.call(1, makeRequest("ctr", "add", { by }, { index: ++index }))
     nodes.settle()
     for (let i = 0; i < 3; i++) engine.step({ kind: "tick", atMs: 0 })
-    return engine.counters["state_nearly_full"] ?? 0
+    return engine.status.counters["state_nearly_full"] ?? 0
   }
   expect([79, 1, 10, -15, 10, -20, 20].map(reportsAfter)).toEqual([0, 1, 1, 1, 1, 1, 2])
-  expect(engine.gauges).toEqual({
+  expect(engine.status.gauges).toEqual({
     quorate_node_state_bytes: 85,
     quorate_node_state_limit_bytes: 100
   })

@@ -88,7 +88,7 @@ describe("a stop sign", () => {
     }
     const replies = run(CLOSE).flatMap((output) => (output.kind === "reply" ? [output.reply] : []))
     expect(replies.filter(({ code }) => code === "epoch_ended")).toMatchObject([{ index: 2 }])
-    expect(engine.pendingCalls[0]).toMatchObject({ count: 1, oldest: { index: 1 } })
+    expect(engine.status.pendingCalls[0]).toMatchObject({ count: 1, oldest: { index: 1 } })
   })
 
   it("is ordered by every other state machine before the epoch is over", () => {
@@ -99,7 +99,7 @@ describe("a stop sign", () => {
     )
     run(CLOSE)
     expect(observed[0]).toEqual(encodeLane(STOP_SIGN.session))
-    expect(engine.epoch).toMatchObject({ status: { state: "closing" } })
+    expect(engine.status.epoch).toMatchObject({ status: { state: "closing" } })
     expect(engine.stoppedMachines.map(({ protocol }) => protocol.id)).toEqual([getMethodId("a")])
   })
 
@@ -107,7 +107,7 @@ describe("a stop sign", () => {
     const { engine, run } = startStopped(makeUndecided("a"), makeUndecided("b"))
     run(CLOSE)
     run({ kind: "tick" })
-    expect(engine.pendingCalls.map(({ count }) => count)).toEqual([0, 1])
+    expect(engine.status.pendingCalls.map(({ count }) => count)).toEqual([0, 1])
   })
 
   it("carries the closing members' signatures if the protocol's calls are signed", () => {
@@ -125,7 +125,7 @@ it("a later epoch applies nothing to the initial state, even if its members deci
   // After a restart, a node replays its activation before it copies the previous epoch's state.
   const active = { kind: "epoch", state: "active", next: NO_BYTES } as const
   restarted!.step({ kind: "replay", record: { entries: [active] } })
-  expect([running!.lacksState, restarted!.lacksState]).toEqual([true, true])
+  expect([running!.status.lacksState, restarted!.status.lacksState]).toEqual([true, true])
 })
 
 it("Engine.getHandoffSnapshots returns a snapshot of every reconfigurable state machine", () => {

@@ -121,13 +121,13 @@ describe("an instance of a subprotocol", () => {
     const engine = nodes.engines.get(1)!
     const [protocol] = engine.state.handlers.protocols.values()
     expect(Object.values(protocol!.state as object).map(({ size }) => size)).toEqual([2, 2])
-    expect(engine.timers.size).toBe(0)
+    expect(engine.state.timers.all.size).toBe(0)
   })
 
   it("can have children of its own, each with its own state and timers", () => {
     const middle = makeParent(tickers, startTickers, replyWithBoth)
     const nodes = run(makeParent({ spec: middle, key: { slot: 2 } }, startTickers, replyWithBoth))
-    expect([...nodes.engines.get(1)!.timers.keys()]).toContainEqual(
+    expect([...nodes.engines.get(1)!.state.timers.all.keys()]).toContainEqual(
       expect.stringContaining("child.child.add[slot=1, slot=0]")
     )
     tick(nodes, 2)

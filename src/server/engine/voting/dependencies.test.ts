@@ -109,7 +109,7 @@ const store = (nodes: SteppedGroup, message: AuthoredMessage) => {
   const { messages } = protocol!.state as { messages: Messages }
   messages.set(decodeLane(digestMessage(message)), signed)
 }
-const waiting = (nodes: SteppedGroup, id: number) => nodes.engines.get(id)!.size()["orphans"]
+const waiting = (nodes: SteppedGroup, id: number) => nodes.engines.get(id)!.status.size()["orphans"]
 const listDigestRequests = (nodes: SteppedGroup, by: number) =>
   nodes.outputs.flatMap(({ from, output }) =>
     from === by && output.kind === "send" && output.message.kind === "retransmitByDigest"
@@ -298,7 +298,7 @@ describe("a message with parents at earlier indexes", () => {
   it.each([3, 1.5, -1])("is malformed at index 2 if a parent has the index %d", (index) => {
     const nodes = makeGroup()
     receiveAll(nodes, 1, block(2, 2, [{ index, digest: new Uint8Array(32) }]))
-    expect([nodes.engines.get(1)!.counters["malformed"], waiting(nodes, 1)]).toEqual([1, 0])
+    expect([nodes.engines.get(1)!.status.counters["malformed"], waiting(nodes, 1)]).toEqual([1, 0])
   })
 
   it("stays an orphan if it states a false index, and does not delay other requests", () => {
@@ -441,7 +441,10 @@ describe("a parent in an unsigned phase with a digest function", () => {
     receive(nodes, 1, 2, toMessage(a, 0))
     receive(nodes, 1, 4, toMessage(b))
     receive(nodes, 1, 2, toMessage({ ...a, text: "forged" }, 0))
-    expect([handled(nodes), nodes.engines.get(1)!.counters["relayed_dropped"]]).toEqual([[], 2])
+    expect([handled(nodes), nodes.engines.get(1)!.status.counters["relayed_dropped"]]).toEqual([
+      [],
+      2
+    ])
   })
 
   it("does not hang the node if the digest function lets a message be its own parent", () => {
@@ -513,7 +516,7 @@ describe("an equivocation among parents", () => {
     receiveAll(nodes, 2, ...chain)
     receiveAll(nodes, 1, signedBy(2, 0, "last", chain.at(-1)!))
     advanceTicks(nodes)
-    const { counters } = nodes.engines.get(1)!
+    const { counters } = nodes.engines.get(1)!.status
     expect([waiting(nodes, 1), counters["second_value_dropped"]]).toEqual([1, 5])
     advanceTicks(nodes, 32)
     expect(texts(nodes, 1).slice(8)).toEqual([...rounds.map(String), "last"])
@@ -590,13 +593,15 @@ describe("invalid use of parents", () => {
       "byzantine"
     )
     receiveAll(nodes, 1, signedBy(3, 0, "b", signedBy(2, 0, "a")))
-    expect([waiting(nodes, 1), nodes.engines.get(1)!.counters["handler_threw"]]).toEqual([1, 1])
+    expect([waiting(nodes, 1), nodes.engines.get(1)!.status.counters["handler_threw"]]).toEqual([
+      1, 1
+    ])
   })
 
   it("rejects a message as malformed if a parent digest has the wrong length", () => {
     const nodes = makeGroup()
     const body = jsonCodec.encode({ slot: 1, round: 0, text: "a", refs: [new Uint8Array(31)] })
     receive(nodes, 1, 2, { ...signedBy(2, 0, "a"), body })
-    expect(nodes.engines.get(1)!.counters["malformed"]).toBe(1)
+    expect(nodes.engines.get(1)!.status.counters["malformed"]).toBe(1)
   })
 })

@@ -58,7 +58,7 @@ const agreed = (nodes: SteppedGroup, id: number): ReadonlyArray<string> =>
     .flatMap((e) => (e.kind === "phase" && e.lane === "log" ? [jsonCodec.decode(e.body)] : []))
     .map((m: any) => `${m.round}${m.value}`)
 const counted = (nodes: SteppedGroup, id: number, reason: string) =>
-  nodes.engines.get(id)!.counters[reason] ?? 0
+  nodes.engines.get(id)!.status.counters[reason] ?? 0
 const started = (n = 3): SteppedGroup => {
   calls = 0
   return new SteppedGroup(views, n, "crash")
@@ -137,7 +137,7 @@ describe("a lane that keeps only the latest round", () => {
       nodes.settle()
     }
     for (const id of nodes.ids) {
-      expect(nodes.engines.get(id)!.size()).toMatchObject({ sent: 0 })
+      expect(nodes.engines.get(id)!.status.size()).toMatchObject({ sent: 0 })
       const { lanes } = (nodes.engines.get(id) as any).state
       expect([...lanes.get("views").open.values()[0].voteSets.keys()]).toHaveLength(1)
     }

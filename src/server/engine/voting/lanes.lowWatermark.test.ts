@@ -114,10 +114,10 @@ describe("a manual low watermark", () => {
   it("retains messages in the sent log until every node's watermark has passed them", () => {
     const nodes = start()
     decide(nodes, 1, 2)
-    expect(nodes.engines.get(1)!.size()).toMatchObject({ sent: 2 })
+    expect(nodes.engines.get(1)!.status.size()).toMatchObject({ sent: 2 })
     for (const id of nodes.ids) raise(nodes, id, 3)
     nodes.settle()
-    expect(nodes.engines.get(1)!.size()).toMatchObject({ sent: 0, instances: 3 })
+    expect(nodes.engines.get(1)!.status.size()).toMatchObject({ sent: 0, instances: 3 })
   })
 
   it("rejects forwards above the window, which moves with the watermark", () => {

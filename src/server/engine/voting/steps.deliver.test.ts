@@ -81,7 +81,7 @@ describe("deliver in a session", () => {
       expect(delivered(nodes, id)).toEqual(["1 a"])
       expect(nodes.logged(id)).toEqual(["phase", "phase", "delivered", "final"])
     }
-    expect(nodes.engines.get(1)!.size()["instances"]).toBe(0)
+    expect(nodes.engines.get(1)!.status.size()["instances"]).toBe(0)
   })
 
   it("uses a reply from the same step as the call's result", () => {

@@ -2,6 +2,7 @@
  * The order of the directives in a list must not matter, unless that order is part of their
  * meaning. In particular, no order may silently lose a message, a reply or a record.
  */
+
 import { describe, expect, it } from "vitest"
 import {
   jsonCodec,
@@ -12,6 +13,7 @@ import {
 import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
 import { encodeLane } from "../../../wire/messages/laneKey.ts"
 import { getMethodId } from "../../../wire/messages/message.ts"
+import { EngineStatus } from "../status.ts"
 
 const call = { session: encodeLane(makeSession(1)), index: 1, method: "ask" }
 const other = { ...call, index: 2 }
@@ -121,7 +123,7 @@ const collectEffects = (method: string, makes: ReadonlyArray<Make>) => {
         ? output.record.entries.map((entry) => ({ ...entry, sequence: 0 }))
         : [output]
   )
-  const size = { ...state.size(), sentBytes: 0 }
+  const size = { ...new EngineStatus(state).size(), sentBytes: 0 }
   const [protocol] = state.handlers.protocols.values()
   const all = [...effects, ...Object.entries(protocol!.state as object), size, state.timers.dueMs]
   return { told, effects: all.map((one) => JSON.stringify(one)).sort() }

@@ -9,7 +9,7 @@ const countersAfter = (reasons: ReadonlyArray<string>) => {
   const nodes = new SteppedGroup(protocol, 1, "crash")
   for (const [at, reason] of reasons.entries())
     nodes.call(1, makeRequest("p", "ask", { reason }, { index: at + 1 }))
-  return nodes.engines.get(1)!.counters
+  return nodes.engines.get(1)!.status.counters
 }
 
 describe("the ignore directive", () => {

@@ -39,7 +39,7 @@ const inSlot = (sequence: number, more = {}) => echo(sequence, { lane: "slots", 
 const setUp = (signed: boolean) => {
   votes.length = 0
   const nodes = new SteppedGroup(listening(signed), 4, "byzantine", LIMITS)
-  const counted = () => nodes.engines.get(1)!.counters
+  const counted = () => nodes.engines.get(1)!.status.counters
   return { nodes, counted }
 }
 
@@ -158,7 +158,7 @@ describe("proofs in handlers", () => {
     expect([counted, seen]).toEqual([[1, 3, 4], [2]])
     receive(nodes, 1, 3, echo(1, { signature }))
     expect(counted).toEqual([1, 3, 4])
-    expect(nodes.engines.get(1)!.counters["duplicate"]).toBe(1)
+    expect(nodes.engines.get(1)!.status.counters["duplicate"]).toBe(1)
   })
 
   it("do not count if they belong to another call or an unsigned method", () => {
@@ -174,7 +174,7 @@ describe("proofs in handlers", () => {
       const more = { method: getMethodId("rb/show"), body: jsonCodec.encode({ proof }), signature }
       receive(nodes, 1, 2 + i, { ...echo(1), ...more })
     }
-    const { counters } = nodes.engines.get(1)!
+    const { counters } = nodes.engines.get(1)!.status
     expect([counters["proof_dropped"], counters["no_proof"]]).toEqual([1, 1])
   })
 

@@ -67,7 +67,7 @@ it("a vote for which isValid fails or throws is counted as malformed, not as a v
   go(nodes, 2, 1, "good", "bad")
   go(nodes, 3, 1, "good", "throw")
   expect(getState(nodes, 4)).toEqual({})
-  expect(nodes.engines.get(4)!.counters).toMatchObject({ malformed: 2 })
+  expect(nodes.engines.get(4)!.status.counters).toMatchObject({ malformed: 2 })
   go(nodes, 1, 1, "bad")
   expect(getState(nodes, 4)).toEqual({ oneCorrect: 0, quorum: 0 })
 })

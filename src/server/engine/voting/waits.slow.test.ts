@@ -56,7 +56,7 @@ const delivered = (nodes: SteppedGroup, id = 1) =>
   nodes.outputs.flatMap(({ from, output }) =>
     from === id && output.kind === "deliver" ? [output.delivered.index] : []
   )
-const waiting = (nodes: SteppedGroup, id = 1) => nodes.engines.get(id)!.size()["waits"]
+const waiting = (nodes: SteppedGroup, id = 1) => nodes.engines.get(id)!.status.size()["waits"]
 const change = (nodes: SteppedGroup, record: object) => {
   nodes.call(1, call("change", record))
   nodes.settle()
@@ -261,7 +261,7 @@ it("P15: a handler that forwards to itself endlessly poisons only its own instan
   )
   const nodes = new SteppedGroup(spec, 1, "crash")
   nodes.call(1, makeRequest("climb", "ask", { round: 1 }))
-  expect(nodes.engines.get(1)!.counters["handler_threw"]).toBe(1)
+  expect(nodes.engines.get(1)!.status.counters["handler_threw"]).toBe(1)
   expect(nodes.answers()).toEqual(["1: {}"])
 })
 

@@ -48,7 +48,7 @@ it.each([
   const call = (method: string) =>
     nodes.call(1, makeRequest("gate", method, {}, { index: ++index }))
   for (let votes = 0; votes < HANDLERS; votes += VOTES_PER_CALL) call("fill")
-  expect(nodes.engines.get(1)!.size()["waits"]).toBe(HANDLERS)
+  expect(nodes.engines.get(1)!.status.size()["waits"]).toBe(HANDLERS)
   call("open")
   for (let turn = 0; turn < 5; turn++) nodes.input(1, { kind: "turnEnd" })
   expect(woken).toBe(HANDLERS)

@@ -332,7 +332,7 @@ export class SimReplica {
       wake: () =>
         later(random.below(2), () => {
           this.endpoint?.drain()
-          observer?.onLeader(this.node, this.options.epoch ?? 1, this.core?.engine.leader)
+          observer?.onLeader(this.node, this.options.epoch ?? 1, this.core?.engine.status.leader)
           this.reportWatermark()
         }),
       // A real timer may fire late, but not early.

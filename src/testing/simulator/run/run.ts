@@ -201,7 +201,7 @@ const checkNoPendingCalls = (
 ): Verdict => {
   for (const { node, core } of nodes) {
     const running =
-      correct.includes(node) && isShown(node) ? (core?.engine.size()["running"] ?? 0) : 0
+      correct.includes(node) && isShown(node) ? (core?.engine.status.size()["running"] ?? 0) : 0
     if (running === 0) continue
     return {
       holds: false,

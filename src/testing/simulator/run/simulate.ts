@@ -494,7 +494,7 @@ class Simulator {
     for (const { node, nodes } of this.hosts) {
       for (const [number, { core }] of nodes) {
         const { checkers } = this.epochs[number - 1]!
-        if (core !== undefined) checkers.checkSizes(node, core.engine.size(), this.limits)
+        if (core !== undefined) checkers.checkSizes(node, core.engine.status.size(), this.limits)
       }
     }
   }
