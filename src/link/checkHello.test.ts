@@ -51,7 +51,8 @@ describe("checkHello", () => {
   for (const [reason, theirs, code, detail] of refused) {
     it(`rejects a peer with a reason and a hint (${reason})`, () => {
       const protocols = new Uint8Array(32).fill(0xcd)
-      expect(checkHello(makeHello(1, { protocols }), theirs)).toEqual({ code, detail })
+      const goodbye = { code, detail, ...(reason === "digests" && { groupFileDiffers: true }) }
+      expect(checkHello(makeHello(1, { protocols }), theirs)).toEqual(goodbye)
     })
   }
 })

@@ -33,7 +33,8 @@ export const checkHello = (local: Hello, peer: Hello): Goodbye | undefined => {
     const differs = "the epoch, faults, f, durable, node IDs, keys or weights differ"
     return {
       code: "wrong_group",
-      detail: `${reason} (${differs}); use the same group file everywhere`
+      detail: `${reason} (${differs}); use the same group file everywhere`,
+      groupFileDiffers: true
     }
   }
   if (peer.transfer !== local.transfer)

@@ -23,6 +23,11 @@ export interface Goodbye {
    * epoch's members may then hold writes that the recovered group has lost.
    */
   readonly recovered?: boolean
+  /**
+   * Whether the two hosts have different group files: the group's digest or a member's key is not
+   * the expected one. This is normal during a membership change.
+   */
+  readonly groupFileDiffers?: boolean
 }
 
 const DETAIL_BYTES_MAX = 512
@@ -30,12 +35,19 @@ const DETAIL_BYTES_MAX = 512
 const NEXT_EPOCH_BYTES_MAX = 65_536
 
 export const encodeGoodbye = (goodbye: Goodbye): Uint8Array => {
-  const { code, detail, nextEpoch = NO_BYTES, recovered = false } = goodbye
+  const {
+    code,
+    detail,
+    nextEpoch = NO_BYTES,
+    recovered = false,
+    groupFileDiffers = false
+  } = goodbye
   const message = create(GoodbyeSchema, {
     code: toErrorNumber(code) as WireErrorCode,
     detail: truncateUtf8(detail, DETAIL_BYTES_MAX),
     nextEpoch: nextEpoch.length > NEXT_EPOCH_BYTES_MAX ? NO_BYTES : nextEpoch,
-    recovered
+    recovered,
+    groupFileDiffers
   })
   return toBinary(GoodbyeSchema, message)
 }
@@ -44,13 +56,14 @@ export const decodeGoodbye = (bytes: Uint8Array): Goodbye | undefined => {
   const message = decodeStrict(GoodbyeSchema, bytes)
   const code = message && fromErrorNumber(message.code)
   if (message === undefined || code === undefined) return undefined
-  const { detail, nextEpoch, recovered } = message
+  const { detail, nextEpoch, recovered, groupFileDiffers } = message
   if (getUtf8Length(detail) > DETAIL_BYTES_MAX || nextEpoch.length > NEXT_EPOCH_BYTES_MAX)
     return undefined
   return {
     code,
     detail,
     ...(nextEpoch.length > 0 && { nextEpoch: new Uint8Array(nextEpoch) }),
-    ...(recovered && { recovered })
+    ...(recovered && { recovered }),
+    ...(groupFileDiffers && { groupFileDiffers })
   }
 }

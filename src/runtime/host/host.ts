@@ -37,9 +37,6 @@ export interface HostOptions {
   readonly print: LogPrinter
 }
 
-/** The rejections of a peer that is in another epoch or cluster, whose hints blame a group file. */
-const UNEXPECTED_PEER = /^(host key|group file) mismatch/
-
 interface Tickable {
   /** Called every `tickMs`, or less often while the whole host is idle. */
   readonly tick: () => void
@@ -151,7 +148,7 @@ export class Host {
     if (goodbye === undefined || isGraceful(goodbye) || goodbye.code === "epoch_gone") return
     if (wasOpen) this.counters.linksDropped++
     else this.counters.linksRejected++
-    const isUnexpectedPeer = UNEXPECTED_PEER.test(goodbye.detail)
+    const isUnexpectedPeer = goodbye.groupFileDiffers === true
     if (isUnexpectedPeer && this.explainsPeers) return
     const isChanging = isUnexpectedPeer && [...this.tickables].some((it) => it.isChanging)
     const note = isChanging ? " (this is normal for up to two minutes in a membership change)" : ""

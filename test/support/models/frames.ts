@@ -102,7 +102,8 @@ export const encodeFrameProtobuf = ({ sequence, credit, content }: Frame): Uint8
             goodbye: create(GoodbyeSchema, {
               code: toWireCode(content.goodbye.code),
               detail: content.goodbye.detail,
-              recovered: content.goodbye.recovered === true
+              recovered: content.goodbye.recovered === true,
+              groupFileDiffers: content.goodbye.groupFileDiffers === true
             })
           }
         : {}),

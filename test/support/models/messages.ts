@@ -169,7 +169,12 @@ export const arbHello: fc.Arbitrary<Hello> = fc.oneof(
   })
 )
 export const arbGoodbye: fc.Arbitrary<Goodbye> = fc.record(
-  { code, detail: fc.oneof(detail, fc.constant("")), recovered: fc.constant(true) },
+  {
+    code,
+    detail: fc.oneof(detail, fc.constant("")),
+    recovered: fc.constant(true),
+    groupFileDiffers: fc.constant(true)
+  },
   { requiredKeys: ["code", "detail"] }
 )
 
