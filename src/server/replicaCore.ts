@@ -34,7 +34,6 @@
  *
  * See docs/decisions/0004-log-before-send.md for the rationale.
  */
-import { DECODED } from "../base/binary.ts"
 import { NO_BYTES } from "../base/bytes.ts"
 import { mark } from "../base/coverageMark.ts"
 import { formatThrown } from "../base/errorMessage.ts"
@@ -58,7 +57,7 @@ import { getClientIdentity } from "./engine/calls/sessions.ts"
 import { Engine } from "./engine/engine.ts"
 import type { EngineOptions } from "./engine/engineState.ts"
 import { CallView } from "./engine/types/batch.ts"
-import type { IncomingInput, Input, Route } from "./engine/types/input.ts"
+import { hasSender, type IncomingInput, type Input, type Route } from "./engine/types/input.ts"
 import type { Output, ThresholdVote } from "./engine/types/output.ts"
 import { type EffectOutcome, type ProtocolSpec, sendsBeforeSync } from "./engine/types/protocol.ts"
 import type { DeliveredEntry, WalEntry, WalRecord } from "./engine/types/walRecord.ts"
@@ -123,12 +122,6 @@ interface HeldOutput {
   /** The number of the link for which the engine produced the message, or 0 for other outputs. */
   readonly link: number
   readonly output: Output
-}
-
-/** The standard clients of a node share one route, and therefore one budget. */
-const getSender = (input: Input): Sender | undefined => {
-  if (input.kind === "message") return input.from
-  return input.kind === "request" || input.kind === "oneWay" ? (input.client ?? "") : undefined
 }
 
 export class ReplicaCore {
@@ -257,7 +250,8 @@ export class ReplicaCore {
       listsClients: keyring.isListed !== undefined
     }
     const hasWal = this.wal !== undefined
-    const make = (): Engine => new Engine({ ...options, hasWal, ...keyOptions })
+    const reportsWork = this.budget !== undefined
+    const make = (): Engine => new Engine({ ...options, hasWal, reportsWork, ...keyOptions })
     this.engine = options.makeEngine === undefined ? make() : options.makeEngine(make)
   }
 
@@ -289,7 +283,7 @@ export class ReplicaCore {
 
   /** See {@link Engine.inherit}. Halts the node if it cannot apply its replayed decisions. */
   inherit(ended: Engine["stoppedMachines"]): void {
-    this.handleOutputs(this.engine.inherit(ended), false)
+    this.handleOutputs(this.engine.inherit(ended))
     if (this.haltReason !== undefined) this.release()
   }
 
@@ -379,41 +373,19 @@ export class ReplicaCore {
   private admit(sender: Sender, input: IncomingInput): void {
     if (this.verifier === undefined || this.stopped) return this.push(input)
     this.wake()
-    const before = this.workDone
-    const isQueued = this.verifier.enqueue(
-      input.kind === "message" ? input.from : -input.route,
-      input
-    )
-    this.budget?.charge(sender, this.workDone - before)
+    const from = input.kind === "message" ? input.from : -input.route
+    const isQueued = this.verifier.enqueue(from, input)
+    const work = this.verifier.takeWork()
+    this.budget?.charge(sender, work)
     if (!isQueued && input.kind === "request") this.rejectOverloaded(input.route, input.request)
   }
 
-  /** The work of all decoding and verification so far. Only differences are meaningful. */
-  private get workDone(): number {
-    return WORK.varint * DECODED.varints + (this.verifier?.work ?? 0)
-  }
-
-  /** Passes an input to the engine, and charges its sender for the work. */
+  /** Passes a queued input to the engine, unless it is a request that the node cannot afford. */
   private process(input: Input): void {
-    const { budget } = this
-    const sender = budget && getSender(input)
-    if (sender === undefined) {
-      this.step(input)
-      return
-    }
-    if (input.kind === "request" && budget!.isOverrun(sender)) {
-      budget!.chargeRejected(sender, input, 0)
-      return this.rejectOverloaded(input.route, input.request)
-    }
-    const before = this.workDone
-    const { supplied } = this.engine
-    const outputs = this.step(input)
-    const work = this.workDone - before
-    budget!.charge(sender, work)
-    if (this.engine.supplied > supplied) budget!.refundRelayed(sender, input, work)
-    if (input.kind !== "request") return
-    if (outputs.some((it) => it.kind === "reply" && it.reply.code !== undefined))
-      budget!.chargeRejected(sender, input, work + (input.request.proof ? WORK.signature : 0))
+    if (input.kind === "request" && this.budget?.isOverrun(input.client ?? "") === true) {
+      this.budget.chargeRejected(input.client ?? "", input, 0)
+      this.rejectOverloaded(input.route, input.request)
+    } else this.step(input)
   }
 
   /** Handles the outcome of an Effect that {@link ReplicaPorts.run} started. */
@@ -597,29 +569,25 @@ export class ReplicaCore {
     this.ports.wake()
   }
 
-  private step(input: Input): ReadonlyArray<Output> {
+  private step(input: Input): void {
     this.observers?.beforeStep(input)
-    const { replacements } = this.engine
     const outputs = this.engine.step(input)
     this.observers?.afterStep(outputs, this.engine.status.counters)
-    this.handleOutputs(outputs, this.engine.replacements > replacements)
-    return outputs
+    this.handleOutputs(outputs)
+    const verifying = this.verifier?.takeWork() ?? 0
+    if (hasSender(input)) this.budget?.chargeStep(input, outputs, verifying)
   }
 
-  /**
-   * Appends the engine's records to the WAL, and holds its other outputs at the durability barrier.
-   * @param isReplacing whether a new message supersedes one of this node's messages from a lower
-   * round; see {@link getRequiredRecord}
-   */
-  private handleOutputs(outputs: ReadonlyArray<Output>, isReplacing: boolean): void {
+  /** Appends the engine's record to the WAL, and holds its other outputs at the barrier. */
+  private handleOutputs(outputs: ReadonlyArray<Output>): void {
     for (const output of outputs) {
       if (output.kind === "halt") this.haltReason = output.reason
       if (output.kind === "store") {
         this.persist(output.record)
-        if (isReplacing) this.lastReplacing = this.wal?.appended ?? 0
+        if (output.replacesSent) this.lastReplacing = this.wal?.appended ?? 0
       } else if (output.kind === "barrier") {
         this.barriers.push({ needs: this.lastMustSync, token: output.token })
-      } else if (!this.isUnaffordable(output)) {
+      } else if (output.kind !== "work" && !this.isUnaffordable(output)) {
         const link = output.kind === "send" ? (this.engineLinks.get(output.to) ?? 0) : 0
         const requiredRecord = this.getRequiredRecord(output)
         if (output.kind === "reply") this.budget?.chargeReply(output.route, output.reply)
@@ -759,6 +727,7 @@ export class ReplicaCore {
         return this.halt(output.reason, undefined, false, output.thrown)
       case "store":
       case "barrier":
+      case "work":
         return
     }
   }

@@ -16,6 +16,7 @@
  * granted no flow-control credit until they have been admitted. The same holds for a client, but a
  * client's request can also be rejected; see `fromClient` and `isOverrun`.
  */
+
 import { withinFairShare } from "../base/fairShare.ts"
 import { Fifo } from "../base/fifo.ts"
 import type { Limits } from "../base/limits.ts"
@@ -23,7 +24,13 @@ import type { NodeId } from "../base/NodeId.ts"
 import { getQuorumValue, type QuorumSystem } from "../quorum/QuorumSystem.ts"
 import { getPayloadBytes, type Reply } from "../wire/messages/message.ts"
 import type { ExecutedTotals } from "./engine/replication/stateMachine.ts"
-import { getInputBytes, type IncomingInput, type Route } from "./engine/types/input.ts"
+import {
+  getInputBytes,
+  type IncomingInput,
+  type Route,
+  type SentInput
+} from "./engine/types/input.ts"
+import type { Output } from "./engine/types/output.ts"
 
 /** The cost of each kind of work. One unit takes about a microsecond. */
 export const WORK = { message: 20, byte: 1 / 150, varint: 1 / 10, hash: 5, signature: 200 } as const
@@ -121,6 +128,21 @@ export class WorkBudget {
     account.debt += work
     account.peakDebt += work
     account.recent += work
+  }
+
+  /**
+   * Charges the sender for the engine step that processed its input.
+   * @param verifying the work of the signatures that the step's handlers verified
+   */
+  chargeStep(input: SentInput, outputs: ReadonlyArray<Output>, verifying: number): void {
+    const sender = getSender(input)
+    const report = outputs.findLast((output) => output.kind === "work")
+    const work = verifying + WORK.varint * (report?.varints ?? 0)
+    this.charge(sender, work)
+    if (report?.hasSupplied === true) this.refundRelayed(sender, input, work)
+    if (input.kind !== "request") return
+    if (outputs.some((it) => it.kind === "reply" && it.reply.code !== undefined))
+      this.chargeRejected(sender, input, work + (input.request.proof ? WORK.signature : 0))
   }
 
   /** @param work what the request has cost so far, apart from its size */
@@ -303,6 +325,10 @@ export class WorkBudget {
     return account
   }
 }
+
+/** The standard clients of a node share one route, and therefore one budget. */
+const getSender = (input: SentInput): Sender =>
+  input.kind === "message" ? input.from : (input.client ?? "")
 
 const getArrivalWork = (input: IncomingInput, bytesFactor = 1): number =>
   WORK.message + bytesFactor * WORK.byte * getInputBytes(input)

@@ -33,6 +33,10 @@ export class Outbox {
   halted = false
   /** Whether any WAL entry has been added in this turn. `logHeard` resets it. */
   logged = false
+  /** Whether this step has withdrawn a sent message. See `replacesSent` in {@link Output}. */
+  replacesSent = false
+  /** Whether this step has accepted a relayed message. See `hasSupplied` in {@link Output}. */
+  hasSupplied = false
   private readonly ignoreReasons = new Set<string>()
   private token = 0
   private entries: Array<WalEntry> = []
@@ -55,11 +59,17 @@ export class Outbox {
 
   /** Removes and returns the step's outputs, preceded by a `store` output if it logged entries. */
   takeOutputs(): ReadonlyArray<Output> {
-    const { entries, outputs = NO_OUTPUTS } = this
+    const { entries, outputs = NO_OUTPUTS, replacesSent } = this
     this.outputs = undefined
+    this.replacesSent = false
+    this.hasSupplied = false
     if (entries.length === 0) return outputs
     this.entries = []
-    return [{ kind: "store", record: { entries } }, ...outputs]
+    const record = { entries }
+    const store: Output = replacesSent
+      ? { kind: "store", record, replacesSent }
+      : { kind: "store", record }
+    return [store, ...outputs]
   }
 
   count(reason: string, times = 1): void {

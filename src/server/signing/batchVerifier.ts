@@ -14,6 +14,7 @@
  * not send it again. The queue is instead bounded by withholding flow-control credit.
  */
 
+import { DECODED } from "../../base/binary.ts"
 import { Fifo } from "../../base/fifo.ts"
 import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
@@ -81,8 +82,8 @@ export class BatchVerifier {
   waiting = 0
   /** The number of queued messages that come from clients. */
   clientsWaiting = 0
-  /** The work of all signatures so far, in the units of workBudget.ts. */
-  work = 0
+  /** See {@link takeWork}. */
+  private work = 0
   private readonly options: BatchVerifierOptions
   private readonly senders = new Map<number, Sender>()
   private readonly verified: VerifiedCache
@@ -106,7 +107,9 @@ export class BatchVerifier {
    * @returns false if the sender is a client whose queue is at capacity
    */
   enqueue(from: number, input: IncomingInput): boolean {
+    const { varints } = DECODED
     const signed = this.collectJobs(input)
+    this.work += WORK.varint * (DECODED.varints - varints)
     const forged = signed === undefined
     let sender = this.senders.get(from)
     const bytes = EXTRA_BYTES + getInputBytes(input)
@@ -135,6 +138,13 @@ export class BatchVerifier {
       } else sender.due.push({ waiting, job })
     }
     return true
+  }
+
+  /** Returns the work that has been done since the last call, in the units of workBudget.ts. */
+  takeWork(): number {
+    const { work } = this
+    this.work = 0
+    return work
   }
 
   /** Verifies proofs that a handler has decoded itself, blocking until it is done. */

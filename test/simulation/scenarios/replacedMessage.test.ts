@@ -101,8 +101,12 @@ describe.each([1, 2, 3])("a message with sendBeforeSync (seed %d)", (seed) => {
   })
 
   it("violates FIFO order in a mutant that does not report replacements", () => {
-    const { failure } = runScenario(seed, (engine) =>
-      Object.create(engine, { replacements: { value: 0 } })
+    const { failure } = runScenario(
+      seed,
+      wrapStep(
+        (step) => (input) =>
+          step(input).map((it) => (it.kind === "store" ? { kind: "store", record: it.record } : it))
+      )
     )
     expect(failure).toContain(`message ${BACKLOG + 2} from node 1 before message ${BACKLOG + 1}`)
   })

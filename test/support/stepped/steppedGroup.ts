@@ -147,7 +147,8 @@ export class SteppedGroup {
       isEffect: (value: any) => value?.effect !== undefined,
       epoch: this.announced.includes(node) ? 2 : 1,
       sign: (message) => new Uint8Array(64).fill(message.index),
-      verifier: () => true
+      verifier: () => true,
+      reportsWork: this.system.model === "byzantine"
     })
     const log = this.logs.get(node) ?? []
     this.logs.set(node, log)

@@ -16,8 +16,6 @@ export const getMessageBytes = (message: PhaseMessage): number =>
  * valid only until messages are deleted.
  */
 export class SentLog {
-  /** The number of messages that a higher round has replaced since the node started. */
-  replacements = 0
   /** The sequence number of the newest message, or 0 before the first. */
   last = 0
   /** The messages up to this sequence number were created before the node last started. */
@@ -101,7 +99,6 @@ export class SentLog {
    * leave a gap in the log, so it is readdressed to `self`, and no peer receives it.
    */
   supersede(message: PhaseMessage, self: NodeId): void {
-    this.replacements++
     const slot = this.findPosition(message.sequence)
     if (this.list[slot]?.sequence === message.sequence) this.list[slot] = { ...message, to: [self] }
   }

@@ -121,6 +121,12 @@ export type Input =
 /** The inputs that come from a member or a client. */
 export type IncomingInput = Extract<Input, { kind: "message" | "request" | "oneWay" | "cancel" }>
 
+/** The inputs that run handlers on behalf of a member or a client, which pays for the work. */
+export type SentInput = Exclude<IncomingInput, { kind: "cancel" }>
+
+export const hasSender = (input: Input): input is SentInput =>
+  input.kind === "message" || input.kind === "request" || input.kind === "oneWay"
+
 /** Returns the size of an input's payload. */
 export const getInputBytes = (input: IncomingInput): number => {
   if (input.kind === "cancel") return 0

@@ -15,7 +15,12 @@ import type { DeliveredEntry, WalRecord } from "./walRecord.ts"
 
 export type Output =
   /** Appends a record to the WAL. A step emits at most one record, as its first output. */
-  | { readonly kind: "store"; readonly record: WalRecord }
+  | {
+      readonly kind: "store"
+      readonly record: WalRecord
+      /** Set if a message in the record replaces this node's message from a lower round. */
+      readonly replacesSent?: true
+    }
   | { readonly kind: "send"; readonly to: NodeId; readonly message: PeerMessage }
   | { readonly kind: "reply"; readonly route: Route; readonly reply: Reply }
   /** Requests a `durable` input, which the host delays just as it would delay a reply. */
@@ -55,6 +60,17 @@ export type Output =
   | { readonly kind: "expiryWatermark"; readonly expiryWatermarkMs: number }
   /** A member's epoch status: either this node's own, or a status that a peer has reported. */
   | { readonly kind: "epoch"; readonly of: NodeId; readonly status: EpochStatus }
+  /**
+   * What a member's or client's input has cost, for the sender's work budget. The engine emits it
+   * last, and only if the option `reportsWork` is set.
+   */
+  | {
+      readonly kind: "work"
+      /** The number of varints that the engine and the handlers decoded. */
+      readonly varints: number
+      /** Whether the sender relayed another author's message, which was new to this node. */
+      readonly hasSupplied: boolean
+    }
   /** An event for the operator. */
   | {
       readonly kind: "report"

@@ -433,7 +433,10 @@ describe("a parent in an unsigned phase with a digest function", () => {
     advanceTicks(nodes, 2)
     expect(handled(nodes)).toEqual(["each other", "fetched a", "fetched b", "each c"])
     // The work budget refunds these messages to the members that supplied them.
-    expect(nodes.engines.get(1)!.supplied).toBe(2)
+    const work = nodes.outputs.filter(
+      ({ from, output }) => from === 1 && output.kind === "work" && output.hasSupplied
+    )
+    expect(work).toHaveLength(2)
   })
 
   it("is dropped unless an orphan references its digest", () => {

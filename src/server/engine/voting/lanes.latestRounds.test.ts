@@ -1,4 +1,5 @@
 /** Tests lanes with `rounds: "latest"`, whose never-ending instance carries views or ballots. */
+
 import { describe, expect, it } from "vitest"
 import {
   jsonCodec,
@@ -7,7 +8,7 @@ import {
 } from "../../../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
 import { isSession } from "../../../wire/messages/laneKey.ts"
-import { SentLog } from "../peers/sentLog.ts"
+import type { EngineState } from "../engineState.ts"
 import { ProtocolLane } from "./lanes.ts"
 
 /** `vote` sends a value in a view. Each node sends `two` when two votes agree on a value. */
@@ -78,7 +79,7 @@ describe("a lane that keeps only the latest round", () => {
 
   it.each([2 ** 32, 2 ** 43, 2 ** 52 - 2])("keeps phases and rounds apart at round %i", (round) => {
     const instance = new ProtocolLane("views", { rounds: "latest" }).instance(1)
-    const node = { self: 1, rank: 0, sent: new SentLog(), system: { size: 3 } }
+    const node = { rank: 0, system: { size: 3 } } as EngineState
     const phase = (number: number) => ({ number, latestKeys: 1, spec: { input: {} as never } })
     instance.voteSet(phase(0), round + 1, 0, node)
     instance.voteSet(phase(1), round, 1, node)
