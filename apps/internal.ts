@@ -63,7 +63,7 @@ export { type HostServices, makeUnaryError } from "../src/runtime/transport/Tran
 export { NODE_TASKS } from "../src/runtime/transport/turn.ts"
 export { ReplyCache } from "../src/server/engine/replication/replyCache.ts"
 export { buildRestoreWal } from "../src/server/membership/recovery.ts"
-export { ReplicaCore, type ReplicaCoreOptions } from "../src/server/replicaCore.ts"
+export type { CoreOptions } from "../src/server/node.ts"
 export { parseSegmentName } from "../src/server/wal/format.ts"
 export { encodeMetadataFile } from "../src/server/wal/metadataFile.ts"
 export {

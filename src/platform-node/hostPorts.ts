@@ -27,7 +27,7 @@ export interface HostPorts {
   readonly openDisk: (options: FileDiskOptions) => LockedDisk | StorageProblem
   readonly listenForSighup: typeof listenForSighup
   /** Adjusts every node, so that a short simulation reaches states that take days in production. */
-  readonly member?: Pick<Member["Service"], "limits" | "makeCore">
+  readonly member?: Pick<Member["Service"], "limits" | "decorateCore">
 }
 
 export const nodeHostPorts: HostPorts = {

@@ -228,7 +228,7 @@ describe("a node that receives tampered proofs", () => {
     for (let i = 0; i < 400; i++) {
       const wires = [asked, proposal, committing].map((it) => encodeMessage(it))
       const which = random.below(3)
-      const { host, take } = tried(committed, (binding) => {
+      const { engine, take } = tried(committed, (binding) => {
         for (const [j, wire] of wires.entries()) {
           receive(binding, j === which ? garble(random, wire) : wire)
         }
@@ -240,7 +240,7 @@ describe("a node that receives tampered proofs", () => {
         ).toBe(true)
       }
       count += committed.length
-      forged += host.engine.status.counters["bad_signature"] ?? 0
+      forged += engine.status.counters["bad_signature"] ?? 0
       expect(take().filter((it) => typeof it === "string" && it.startsWith("halt"))).toEqual([])
     }
     expect(count).toBeGreaterThan(130)

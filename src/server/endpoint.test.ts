@@ -18,7 +18,8 @@ import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { LaneKey } from "../wire/messages/laneKey.ts"
 import type { Cancel, Message, Reply, Request } from "../wire/messages/message.ts"
 import type { DialTarget } from "./dialOrder.ts"
-import { type EndpointOptions, ReplicaEndpoint } from "./endpoint.ts"
+import type { EndpointChannel } from "./endpoint.ts"
+import { makeNode, type NodeOptions } from "./node.ts"
 import { encodeRecord } from "./wal/recordCodec.ts"
 import { Wal } from "./wal/wal.ts"
 
@@ -30,8 +31,8 @@ const waits = makeProtocol("p", { ask: ["multiparty", ({ wait }) => wait] })
 /** A protocol whose calls stay pending until their client cancels them. */
 const slow = { ...waits, methods: waits.methods.map((it) => ({ ...it, abandon: true })) }
 
-const makeEndpoint = (nowMs: () => number, overrides: Partial<EndpointOptions<never>> = {}) =>
-  new ReplicaEndpoint({
+const makeTestNode = (nowMs: () => number, overrides: Partial<NodeOptions<EndpointChannel>> = {}) =>
+  makeNode({
     group: { name: "g", digest, durable: false, keys: new Map() },
     self: 1,
     system: makeQuorumSystem([1], "crash"),
@@ -48,48 +49,48 @@ const makeEndpoint = (nowMs: () => number, overrides: Partial<EndpointOptions<ne
       wakeAt: () => {}
     },
     ...overrides
-  } as unknown as EndpointOptions<never>)
+  } as unknown as NodeOptions<EndpointChannel>)
 
 const start = (limits = LIMITS) => {
   let nowMs = NOW_MS
-  const node = makeEndpoint(() => nowMs, { limits })
-  node.boot()
-  node.drain()
+  const node = makeTestNode(() => nowMs, { limits })
+  node.endpoint.boot()
+  node.endpoint.drain()
   nowMs = OPENED_MS
   return node
 }
 
 it("ReplicaEndpoint does not count routes without a link toward clientLinksMax", () => {
   const node = start({ ...LIMITS, clientLinksMax: 2 })
-  for (let call = 0; call < 5; call++) node.openRoute({ send: () => {} })
-  const channel = { localHello: node.makeHello(), session: undefined }
-  expect(node.makePort().check(makeHello(0), channel as never)).toBeUndefined()
+  for (let call = 0; call < 5; call++) node.endpoint.openRoute({ send: () => {} })
+  const channel = { localHello: node.endpoint.makeHello(), session: undefined }
+  expect(node.endpoint.makePort().check(makeHello(0), channel as never)).toBeUndefined()
 })
 
 it("ReplicaEndpoint becomes ready only after peers have had time to report their progress", () => {
   let nowMs = OPENED_MS
-  const node = makeEndpoint(() => nowMs, { system: makeQuorumSystem([1, 2, 3], "crash") })
-  node.boot()
-  node.drain()
-  const channel = { localHello: node.makeHello(), session: undefined, send: () => {} }
-  node.makePort().onOpen(channel as never, makeHello(2))
-  expect(node.isReady).toBe(false)
+  const node = makeTestNode(() => nowMs, { system: makeQuorumSystem([1, 2, 3], "crash") })
+  node.endpoint.boot()
+  node.endpoint.drain()
+  const channel = { localHello: node.endpoint.makeHello(), session: undefined, send: () => {} }
+  node.endpoint.makePort().onOpen(channel as never, makeHello(2))
+  expect(node.endpoint.isReady).toBe(false)
   nowMs += 1_500
-  expect(node.isReady).toBe(true)
+  expect(node.endpoint.isReady).toBe(true)
 })
 
 it("ReplicaEndpoint withholds credit, and drops nothing, while verification lags", () => {
   const batches: Array<() => void> = []
   const verify = (jobs: ReadonlyArray<unknown>, done: (valid: Array<boolean>) => void): void =>
     void batches.push(() => done(jobs.map(() => true)))
-  const node = makeEndpoint(() => OPENED_MS, {
+  const node = makeTestNode(() => OPENED_MS, {
     system: makeQuorumSystem(MEMBERS, "byzantine"),
     protocols: [{ ...bracha, methods: bracha.methods.map((it) => ({ ...it, signed: true })) }],
     limits: { ...LIMITS, peerInFlightBytesMax: 200, inboxMax: 10 },
     keyring: { ...makeKeyring(1), verifier: { ...makeKeyring(1).verifier, verify } }
   })
-  node.boot()
-  const port = node.makePort()
+  node.endpoint.boot()
+  const port = node.endpoint.makePort()
   const released: Array<number> = []
   const channels = [2, 3, 4].map((peer) => {
     const channel = { client: "", send: () => {}, release: () => released.push(peer) }
@@ -99,23 +100,23 @@ it("ReplicaEndpoint withholds credit, and drops nothing, while verification lags
   for (let index = 1; index <= 20; index++)
     port.receive(channels[0]!, signAs(2, echo(index, { sequence: index })))
   port.receive(channels[1]!, signAs(3, echo(1)))
-  node.drain()
+  node.endpoint.drain()
   expect(node.core.queues()["verifying"]).toBe(21)
   expect(released).toEqual([3])
   // A member's backlog must not cause the node to reject clients.
   const replies: Array<Reply> = []
-  const route = node.openRoute({ send: (reply) => replies.push(reply) })
-  node.handleClientMessage(route, makeRequest("p", "ask", {}))
+  const route = node.endpoint.openRoute({ send: (reply) => replies.push(reply) })
+  node.endpoint.handleClientMessage(route, makeRequest("p", "ask", {}))
   expect(replies).toEqual([])
   for (const finish of batches) finish()
   expect(node.core.queues()["inbox"]).toBe(22)
-  node.drain()
+  node.endpoint.drain()
   expect(released).toEqual([3, 2])
 })
 
 it("P8: ReplicaEndpoint closes the channels with the most unread replies at the limit", () => {
   const node = start({ ...LIMITS, repliesUnreadBytesMax: 1_000 })
-  const port = node.makePort()
+  const port = node.endpoint.makePort()
   const closed: Array<number> = []
   const channels = [300, 900, 400].map((queuedBytes) => {
     const channel = { queuedBytes, send() {}, release() {}, close: () => closed.push(queuedBytes) }
@@ -124,24 +125,26 @@ it("P8: ReplicaEndpoint closes the channels with the most unread replies at the 
   })
   for (let index = 1; closed.length === 0 && index < 20; index++) {
     port.receive(channels[0]!, makeRequest("p", "unknown", {}, { index }))
-    node.drain()
+    node.endpoint.drain()
   }
   expect(closed).toEqual([900])
 })
 
 it("ReplicaEndpoint raises its expiry watermark if it started alone with a slow clock", () => {
   let nowMs = NOW_MS
-  const node = makeEndpoint(() => nowMs, { system: makeQuorumSystem([1, 2, 3], "crash") })
+  const node = makeTestNode(() => nowMs, { system: makeQuorumSystem([1, 2, 3], "crash") })
   const connect = (peer: number, aheadMs: number): number => {
-    const channel = { localHello: node.makeHello(), session: undefined, send: () => {} }
-    node.makePort().onOpen(channel as never, { ...makeHello(peer), clockMs: nowMs + aheadMs })
-    node.drain()
-    return node.makeHello().expiryWatermarkMs - NOW_MS - LIMITS.sessionAheadMsMax
+    const channel = { localHello: node.endpoint.makeHello(), session: undefined, send: () => {} }
+    node.endpoint
+      .makePort()
+      .onOpen(channel as never, { ...makeHello(peer), clockMs: nowMs + aheadMs })
+    node.endpoint.drain()
+    return node.endpoint.makeHello().expiryWatermarkMs - NOW_MS - LIMITS.sessionAheadMsMax
   }
-  node.boot()
+  node.endpoint.boot()
   nowMs += LIMITS.startWaitMs
-  node.drain()
-  expect(node.notReadyReason).toBeUndefined()
+  node.endpoint.drain()
+  expect(node.endpoint.notReadyReason).toBeUndefined()
   expect(connect(2, 180_000)).toBe(180_000)
   // A quorum has now reported its time, so later peers do not expire any sessions.
   expect(connect(3, 500_000)).toBe(180_000)
@@ -151,15 +154,15 @@ it("ReplicaEndpoint redirects clients to the next epoch if an ended epoch has no
   let nowMs = NOW_MS
   const next = new Uint8Array(8).fill(2)
   const over = encodeRecord({ entries: [{ kind: "epoch", state: "over", next }] })
-  const node = makeEndpoint(() => nowMs, {
+  const node = makeTestNode(() => nowMs, {
     group: { name: "g", digest, durable: true, keys: new Map() },
     system: makeQuorumSystem([1, 2, 3], "crash"),
     wal: openWithoutReplay(new SteppedDisk(writeWalFiles([[...over]]))) as Wal
   })
-  node.boot()
+  node.endpoint.boot()
   const checkClientHello = () => {
-    const channel = { localHello: node.makeHello(), session: undefined }
-    return node.makePort().check(makeHello(0), channel as never)
+    const channel = { localHello: node.endpoint.makeHello(), session: undefined }
+    return node.endpoint.makePort().check(makeHello(0), channel as never)
   }
   // The other members may still connect, in which case the node can answer old calls.
   expect(checkClientHello()).toMatchObject({ code: "not_ready" })
@@ -171,28 +174,32 @@ it("ReplicaEndpoint logs the store ID of a peer that has activated the epoch", (
   const disk = new MemoryDisk({ later: (run) => run() })
   const boot = (init: boolean) => {
     const storeId = new Uint8Array(16)
-    const node = makeEndpoint(() => OPENED_MS, {
+    const node = makeTestNode(() => OPENED_MS, {
       group: { name: "g", digest, durable: true, keys: new Map() },
       system: makeQuorumSystem([1, 2], "crash"),
       epoch: 2,
       wal: Wal.open({ disk, limits: LIMITS, init, storeId, owner: "node 1" }) as Wal
     })
-    node.boot()
+    node.endpoint.boot()
     const channel = {
-      localHello: node.makeHello(2),
+      localHello: node.endpoint.makeHello(2),
       client: "",
       send() {},
       release() {},
       close() {}
     }
-    return { node, port: node.makePort({ node: 2, address: "" }), channel: channel as never }
+    return {
+      node,
+      port: node.endpoint.makePort({ node: 2, address: "" }),
+      channel: channel as never
+    }
   }
   const first = boot(true)
-  const hello = { ...first.node.makeHello(), node: 2 }
+  const hello = { ...first.node.endpoint.makeHello(), node: 2 }
   first.port.onOpen(first.channel, hello)
   first.port.receive(first.channel, { kind: "epoch", state: "active", next: NO_BYTES })
-  first.node.drain()
-  first.node.stop()
+  first.node.endpoint.drain()
+  first.node.endpoint.stop()
   const { port, channel } = boot(false)
   const replaced = { ...hello, storeId: new Uint8Array(16).fill(1) }
   expect(port.check(replaced, channel)?.code).toBe("wrong_store")
@@ -211,23 +218,23 @@ describe.each([
     const sent: Array<string> = []
     const disk = new MemoryDisk({ later: (run) => run() })
     const storeId = new Uint8Array(16)
-    const node = makeEndpoint(() => time.nowMs, {
+    const node = makeTestNode(() => time.nowMs, {
       group: { name: "g", digest, durable: true, keys: new Map() },
       system: makeQuorumSystem(members, model),
       epoch,
       wal: Wal.open({ disk, limits: LIMITS, init: true, storeId, owner: "node 1" }) as Wal
     })
-    node.boot()
+    node.endpoint.boot()
     if (epoch > 1) node.core.advanceEpoch({ kind: "epoch", state: "active", next: NO_BYTES })
     const send = ({ kind }: Message) => void sent.push(kind)
     const session = makeSession(1, NOW_MS)
     const request = makeRequest("rb", "broadcast", { text: "b" }, { session })
-    node.handleClientMessage(node.openRoute({ send }), request)
+    node.endpoint.handleClientMessage(node.endpoint.openRoute({ send }), request)
     const connect = (peer: number, receivedSequence = 0): void => {
-      const port = node.makePort({ node: peer, address: "" } as DialTarget)
-      const hello = { ...node.makeHello(), node: peer, receivedSequence }
+      const port = node.endpoint.makePort({ node: peer, address: "" } as DialTarget)
+      const hello = { ...node.endpoint.makeHello(), node: peer, receivedSequence }
       const channel = {
-        localHello: node.makeHello(peer),
+        localHello: node.endpoint.makeHello(peer),
         client: "",
         send,
         release: () => {}
@@ -238,7 +245,7 @@ describe.each([
     }
     const drain = (laterMs = 0): ReadonlyArray<string> => {
       time.nowMs += laterMs
-      for (let turn = 0; turn < 3; turn++) node.drain()
+      for (let turn = 0; turn < 3; turn++) node.endpoint.drain()
       return sent
     }
     return { node, connect, drain }
@@ -247,11 +254,11 @@ describe.each([
   it("does not wait for members on which the epoch has ended", () => {
     const { node, drain } = boot()
     drain(LIMITS.startWaitMs)
-    expect(node.isStalled).toBe(true)
+    expect(node.endpoint.isStalled).toBe(true)
     for (const peer of members.slice(1))
-      node.handleEpochEnded(peer, { code: "epoch_gone", detail: "" })
+      node.endpoint.handleEpochEnded(peer, { code: "epoch_gone", detail: "" })
     drain()
-    expect(node.isStalled).toBe(false)
+    expect(node.endpoint.isStalled).toBe(false)
   })
 
   it("does not vote from a stale WAL when its epoch starts closing", () => {
@@ -277,13 +284,13 @@ describe.each([
   it("applies a queued membership change once the barrier opens", () => {
     const { node, connect, drain } = boot()
     node.core.advanceEpoch({ kind: "epoch", state: "closing", next })
-    expect(node.isStalled).toBe(false)
+    expect(node.endpoint.isStalled).toBe(false)
     drain(LIMITS.startWaitMs)
-    expect(node.isStalled).toBe(true)
+    expect(node.endpoint.isStalled).toBe(true)
     for (const peer of members.slice(1)) connect(peer)
     drain()
-    expect(node.isStalled).toBe(false)
-    expect(node.core.engine.status.epoch?.status.state).toBe("closing")
+    expect(node.endpoint.isStalled).toBe(false)
+    expect(node.engine.status.epoch?.status.state).toBe("closing")
   })
 })
 
@@ -302,10 +309,10 @@ describe("session ownership", () => {
       send: (reply: Reply) => replies.push(reply),
       release: () => {}
     } as never
-    node.makePort().onOpen(channel, peerHello)
+    node.endpoint.makePort().onOpen(channel, peerHello)
     const send = (message: Request | Cancel): string | undefined => {
-      node.makePort().receive(channel, message)
-      node.drain()
+      node.endpoint.makePort().receive(channel, message)
+      node.endpoint.drain()
       return replies.splice(0)[0]?.code
     }
     return { key, send }
@@ -321,7 +328,7 @@ describe("session ownership", () => {
     expect(thief.send(seen)).toBe("aborted")
     expect(thief.send(thief.key.attachNonce(ask(session)))).toBe("aborted")
     expect(victim.send(seen)).toBeUndefined()
-    expect(node.core.engine.status.size()).toMatchObject({ instances: 1 })
+    expect(node.engine.status.size()).toMatchObject({ instances: 1 })
   })
 
   it("ignores a cancellation from a client that does not own the session", () => {
@@ -331,8 +338,8 @@ describe("session ownership", () => {
     victim.send(victim.key.attachNonce(ask(session)))
     const cancel = victim.key.attachNonce({ kind: "cancel", session, index: 1 })
     thief.send(cancel)
-    expect(node.core.engine.status.size()).toMatchObject({ instances: 1 })
+    expect(node.engine.status.size()).toMatchObject({ instances: 1 })
     victim.send(cancel)
-    expect(node.core.engine.status.size()).toMatchObject({ instances: 0 })
+    expect(node.engine.status.size()).toMatchObject({ instances: 0 })
   })
 })

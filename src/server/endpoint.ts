@@ -4,8 +4,7 @@
  * The core knows peers only by node ID, and clients only by route. The endpoint maps both to
  * channels, decides who may open a channel, and feeds the peers' hellos to the startup barrier and
  * to the estimate of cluster time. It also applies backpressure, by granting flow-control credit
- * only while the core is keeping up. Both the production host and the simulator drive this class.
- * Each epoch has its own endpoint.
+ * only while the core is keeping up. Each epoch has its own endpoint.
  *
  * Invariants:
  * - A peer has at most one open channel. A new channel replaces the old channel.
@@ -16,9 +15,11 @@
  * - In a durable group, a peer is rejected if its store ID has changed. That peer has lost its WAL
  *   and could equivocate.
  */
+
 import { assert } from "../base/assert.ts"
 import { bytesEqual, NO_BYTES, toHex } from "../base/bytes.ts"
 import { mark } from "../base/coverageMark.ts"
+import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import { RankSet } from "../base/rankSet.ts"
 import { runToEnd } from "../base/runToEnd.ts"
@@ -27,6 +28,7 @@ import { type Channel, type ChannelPort, isPeerViolation, type LinkEnd } from ".
 import { checkHello, checkNodeId, checkRollback, checkStoreId } from "../link/checkHello.ts"
 import type { LinkSession } from "../link/security/handshake.ts"
 import { ClusterClock } from "../quorum/clusterClock.ts"
+import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import {
   type Hello,
   INCARNATION_BYTES,
@@ -47,14 +49,17 @@ import { type DialTarget, shouldDial } from "./dialOrder.ts"
 import { ANONYMOUS_CLIENTS, getProxiedIdentity } from "./engine/calls/sessions.ts"
 import type { Engine } from "./engine/engine.ts"
 import { digestProtocols } from "./engine/protocolsDigest.ts"
+import type { EngineStatus } from "./engine/status.ts"
 import type { Route } from "./engine/types/input.ts"
-import { inheritsState } from "./engine/types/protocol.ts"
-import { getMeteredBytes, type Penalty } from "./penalties.ts"
+import { inheritsState, type ProtocolSpec } from "./engine/types/protocol.ts"
+import { getMeteredBytes, type Penalties, type Penalty } from "./penalties.ts"
 import type { ReplicaPorts } from "./ports.ts"
-import { ReplicaCore, type ReplicaCoreOptions } from "./replicaCore.ts"
+import type { ReplicaCore } from "./replicaCore.ts"
 import { SessionOwnerCache } from "./signing/verifiedCache.ts"
 import { StartupBarrier } from "./startupBarrier.ts"
+import type { StateTransfer } from "./transfer/stateTransfer.ts"
 import type { StorageProblem } from "./wal/wal.ts"
+import type { WorkBudget } from "./workBudget.ts"
 
 export const STOPPING: Goodbye = { code: "not_ready", detail: "node is shutting down" }
 
@@ -70,8 +75,7 @@ export type EndpointChannel = Pick<
 > &
   Pick<ReplySink, "queuedBytes">
 
-export interface EndpointPorts
-  extends Omit<ReplicaPorts, "sendToPeer" | "sendToClient" | "penalize"> {
+export interface EndpointPorts extends Pick<ReplicaPorts, "clock" | "wake"> {
   readonly randomBytes: (length: number) => Uint8Array
   /** Called when a channel is closed or rejected. */
   readonly onChannelClosed?: (remote: string, end: LinkEnd, wasOpen: boolean) => void
@@ -79,8 +83,22 @@ export interface EndpointPorts
   readonly onEpochEnded?: (member: NodeId, goodbye: Goodbye) => void
 }
 
-export interface EndpointOptions<C extends EndpointChannel>
-  extends Omit<ReplicaCoreOptions, "ports"> {
+export interface EndpointParts {
+  readonly core: ReplicaCore
+  readonly status: EngineStatus
+  readonly transfer: StateTransfer
+  readonly penalties: Penalties
+  readonly budget: WorkBudget | undefined
+}
+
+export interface EndpointOptions<C extends EndpointChannel> {
+  readonly self: NodeId
+  readonly system: QuorumSystem
+  readonly epoch: number
+  readonly protocols: ReadonlyArray<ProtocolSpec>
+  readonly limits: Limits
+  /** The WAL's store ID, or `undefined` if there is no WAL. */
+  readonly storeId: Uint8Array | undefined
   readonly group: {
     readonly name: string
     readonly digest: Uint8Array
@@ -94,10 +112,8 @@ export interface EndpointOptions<C extends EndpointChannel>
    * Returns a goodbye unless the link authenticates the identity that the hello claims. If this is
    * absent, links are treated as unauthenticated.
    */
-  readonly checkLink?: (peerHello: Hello, channel: C) => Goodbye | undefined
+  readonly checkLink?: ((peerHello: Hello, channel: C) => Goodbye | undefined) | undefined
   readonly ports: EndpointPorts
-  /** Lets the simulator intercept the core's ports. */
-  readonly makeCore?: ((options: ReplicaCoreOptions) => ReplicaCore) | undefined
 }
 
 /** Receives the replies of one client. */
@@ -106,8 +122,6 @@ export interface ReplySink {
   readonly close?: (goodbye: Goodbye) => void
   readonly queuedBytes?: number
 }
-
-const COIN_SECRET_BYTES = 16
 
 /**
  * The time that a restarted node is given, once it has links to a quorum, to learn whether it is
@@ -131,7 +145,11 @@ const NOT_MOUNTED =
   'set "allowAnonymous": "mounted" in every group file'
 
 export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
-  readonly core: ReplicaCore
+  private readonly core: ReplicaCore
+  private readonly status: EngineStatus
+  private readonly transfer: StateTransfer
+  private readonly penalties: Penalties
+  private readonly budget: WorkBudget | undefined
   private readonly options: EndpointOptions<C>
   private readonly protocolsDigest: Uint8Array
   /** The WAL's store ID, or a random ID if there is no WAL. */
@@ -164,31 +182,24 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   private readonly scope: SigningScope
   private readonly sessions: SessionOwnerCache
 
-  /** @throws ProtocolDefinitionError */
-  constructor(options: EndpointOptions<C>) {
+  constructor(parts: EndpointParts, options: EndpointOptions<C>) {
+    this.core = parts.core
+    this.status = parts.status
+    this.transfer = parts.transfer
+    this.penalties = parts.penalties
+    this.budget = parts.budget
     this.options = options
-    const { ports, protocols, makeCore = (core) => new ReplicaCore(core) } = options
+    const { self, system, epoch, protocols, limits, ports } = options
     this.protocolsDigest = digestProtocols(protocols)
     this.scope = { digest: options.group.digest, epoch: 0 }
     this.sessions = new SessionOwnerCache(this.scope)
-    this.storeId = options.wal?.storeId ?? ports.randomBytes(STORE_ID_BYTES)
+    this.storeId = options.storeId ?? ports.randomBytes(STORE_ID_BYTES)
     this.incarnation = ports.randomBytes(INCARNATION_BYTES)
-    const { system, self, limits, epoch = 1 } = options
     const { clock } = ports
     this.clusterClock = new ClusterClock(system, clock)
     const { durable } = options.group
     this.startupBarrier = new StartupBarrier(system, system.rank(self), limits, clock, durable)
     this.startupBarrier.awaitsState = epoch > 1 && inheritsState(protocols)
-    this.core = makeCore({
-      ...options,
-      secret: () => ports.randomBytes(COIN_SECRET_BYTES),
-      ports: {
-        ...ports,
-        sendToPeer: (peer, message) => this.peers.get(peer)?.send(message),
-        sendToClient: (route, reply) => this.sendReply(route, this.toDigestReply(reply)),
-        penalize: (penalty) => this.penalize(penalty)
-      }
-    })
   }
 
   /** Replays the WAL. Call this once, before any other method. */
@@ -200,7 +211,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     const { group, ports, self, system } = this.options
     const problem = yield* this.core.bootSteps(false)
     if (problem !== undefined) return problem
-    const { evictedMs, storeIds } = this.core.engine.status
+    const { evictedMs, storeIds } = this.status
     // Evicting a client session proves that cluster time had reached `evictedMs`. The local clock
     // may have been set back since then, so take the later of the two.
     this.clusterClock.record(system.rank(self), Math.max(ports.clock.nowMs(), evictedMs))
@@ -218,14 +229,14 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     const ended = previous?.stoppedMachines
     assert(ended?.length !== 0, "an ended epoch must leave a state to inherit")
     if (ended !== undefined) this.core.inherit(ended)
-    this.core.transfer.release()
+    this.transfer.release()
     this.startupBarrier.awaitsState = false
     this.tryBegin()
   }
 
   /** Lets a new member download the snapshots that its peers offer before the epoch begins. */
   prefetch(): void {
-    this.core.transfer.prefetch([...this.peers.keys()].sort((a, b) => a - b))
+    this.transfer.prefetch([...this.peers.keys()].sort((a, b) => a - b))
   }
 
   /** Whether the startup barrier is still closed although `startWaitMs` has elapsed. */
@@ -244,7 +255,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   /** The goodbye with which clients are rejected, or `undefined` once the node has started. */
   get notReadyReason(): Goodbye | undefined {
     if (this.core.hasStarted) return undefined
-    const status = this.core.engine.status.epoch?.status
+    const status = this.status.epoch?.status
     if (status?.state !== "over" || !this.startupBarrier.hasTimedOut) return STARTING
     // The other members may have left permanently, in which case the barrier will never open.
     const detail = "epoch has ended and too few of its members remain"
@@ -253,10 +264,8 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
 
   /** Whether the node is running, has links to a quorum, and is not known to be lagging. */
   get isParticipating(): boolean {
-    const { hasStarted, stopped, engine } = this.core
-    return (
-      hasStarted && !stopped && !this.stopping && !engine.status.isLagging && this.hasQuorumLinks
-    )
+    const { hasStarted, stopped } = this.core
+    return hasStarted && !stopped && !this.stopping && !this.status.isLagging && this.hasQuorumLinks
   }
 
   /**
@@ -314,8 +323,8 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   }
   closeRoute(route: Route): void {
     this.routes.delete(route)
-    this.core.penalties.forgetClient(route)
-    this.core.budget?.forgetRoute(route)
+    this.penalties.forgetClient(route)
+    this.budget?.forgetRoute(route)
   }
 
   /** The members whose store IDs this node has recorded. */
@@ -344,7 +353,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
       incarnation: this.incarnation,
       expiryWatermarkMs: this.core.expiryWatermarkMs,
       protocols: this.protocolsDigest,
-      receivedSequence: group.durable ? this.core.engine.status.getHeard(to).from : 0,
+      receivedSequence: group.durable ? this.status.getHeard(to).from : 0,
       clockMs: this.clusterClock.nowMs(),
       applied: this.applied
     }
@@ -352,7 +361,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
 
   /** The highest index that any of this node's state machines has applied. */
   get applied(): number {
-    return Math.max(0, ...Object.values(this.core.engine.status.applied))
+    return Math.max(0, ...Object.values(this.status.applied))
   }
 
   /** Returns the port for outgoing channels to `dialed`, or by default for incoming channels. */
@@ -387,10 +396,10 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     const { group, self, limits, system } = this.options
     const { node } = peerHello
     if (this.stopping) return STOPPING
-    const banReason = this.core.penalties.getBanReason(node, this.options.ports.clock.nowMs())
+    const banReason = this.penalties.getBanReason(node, this.options.ports.clock.nowMs())
     if (banReason !== undefined) return { code: "resource_exhausted", detail: banReason }
     // A new channel would give the member new credit.
-    if (this.core.budget?.isInDebt(node) === true)
+    if (this.budget?.isInDebt(node) === true)
       return { code: "resource_exhausted", detail: `node ${node} is exceeding its work budget` }
     if (dialed !== undefined) {
       const mismatch = checkNodeId(dialed.node, dialed.address, peerHello)
@@ -428,7 +437,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     if (!group.durable) return undefined
     const changed = checkStoreId(this.storeIds.get(node), peerHello)
     if (changed !== undefined) return changed
-    const rollback = checkRollback(self, peerHello, this.core.engine.status.getHeard(node).by)
+    const rollback = checkRollback(self, peerHello, this.status.getHeard(node).by)
     if (rollback === undefined) return undefined
     if (this.startupBarrier.dispute(system.rank(node))) {
       this.staleWal = rollback
@@ -544,18 +553,23 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
       this.peers.delete(channel.id)
       this.core.peerDown(channel.id)
       if (isPeerViolation(channel, end)) {
-        this.core.penalties.recordFault(channel.id, "bad_link", this.options.ports.clock.nowMs())
+        this.penalties.recordFault(channel.id, "bad_link", this.options.ports.clock.nowMs())
       }
     }
     // The link pool reports a closed link once, on behalf of all its channels.
     if (end.scope === "channel") this.options.ports.onChannelClosed?.(channel.remote, end, wasOpen)
   }
 
-  /** Closes the channels with the most unread replies, if those exceed the node's limit. */
-  private sendReply(route: Route, reply: Reply): void {
+  sendToPeer(peer: NodeId, message: PeerMessage): void {
+    this.peers.get(peer)?.send(message)
+  }
+
+  /** Also closes the channels with the most unread replies, if those exceed the node's limit. */
+  sendToClient(route: Route, fullReply: Reply): void {
+    const reply = this.toDigestReply(fullReply)
     const { repliesUnreadBytesMax: max, creditBytes } = this.options.limits
     const sink = this.routes.get(route)
-    if ((sink?.queuedBytes ?? 0) > 2 * creditBytes) this.core.budget?.chargeUnread(route, reply)
+    if ((sink?.queuedBytes ?? 0) > 2 * creditBytes) this.budget?.chargeUnread(route, reply)
     sink?.send(reply)
     this.unreadBytes += getMeteredBytes(reply)
     if (this.unreadBytes <= max) return
@@ -578,7 +592,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     return { ...reply, body: digest }
   }
 
-  private penalize(penalty: Penalty): void {
+  penalize(penalty: Penalty): void {
     if (penalty.kind === "throttle") {
       this.throttled.set(penalty.member, penalty.untilMs)
       return

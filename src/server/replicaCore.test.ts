@@ -13,7 +13,9 @@ import { getMethodId } from "../wire/messages/message.ts"
 import type { Engine } from "./engine/engine.ts"
 import type { Input } from "./engine/types/input.ts"
 import type { Output } from "./engine/types/output.ts"
-import { READ_RETRY_BUDGET_MS, ReplicaCore, type ReplicaCoreOptions } from "./replicaCore.ts"
+import type { CoreOptions } from "./node.ts"
+import { makeCore } from "./node.ts"
+import { READ_RETRY_BUDGET_MS, type ReplicaCore } from "./replicaCore.ts"
 import { Wal } from "./wal/wal.ts"
 
 /** A disk whose writes stay pending until the test completes them. */
@@ -45,19 +47,23 @@ const openLog = (disk: Disk): Wal => {
 
 const nodeOn = (
   wal: Wal | undefined,
-  overrides: Partial<Pick<ReplicaCoreOptions, "limits" | "makeEngine" | "protocols">> = {},
+  overrides: Partial<Pick<CoreOptions, "limits" | "decorateEngine" | "protocols">> = {},
   nowMs = (): number => 2_000
 ) => {
   const out: Array<string> = []
   let wakes = 0
-  const node = new ReplicaCore({
+  const {
+    core: node,
+    engine,
+    budget
+  } = makeCore({
     self: 1,
     system: makeQuorumSystem([1, 2, 3, 4], "byzantine"),
     protocols: overrides.protocols ?? [bracha],
     limits: overrides.limits ?? LIMITS,
     wal,
     isEffect: () => false,
-    ...(overrides.makeEngine && { makeEngine: overrides.makeEngine }),
+    decorateEngine: overrides.decorateEngine,
     ports: {
       clock: { nowMs },
       sendToPeer: (peer, message) => out.push(`${message.kind} to ${peer}`),
@@ -71,7 +77,7 @@ const nodeOn = (
     }
   })
   const take = () => out.splice(0)
-  return { node, take, wakes: () => wakes }
+  return { node, engine, budget, take, wakes: () => wakes }
 }
 const broadcast = makeRequest("rb", "broadcast", { text: "a" })
 const up = (node: ReplicaCore, peer: number) => {
@@ -86,9 +92,9 @@ it("ReplicaCore fails to boot, without reporting data loss, if replay halts its 
   node.handleClientMessage(7, broadcast)
   node.drain()
   disk.writes.shift()!()
-  const makeEngine = (make: () => Engine): Engine =>
-    Object.create(make(), { step: { value: () => [{ kind: "halt", reason: "too old" }] } })
-  const problem = nodeOn(openLog(disk), { makeEngine }).node.boot()
+  const decorateEngine = (engine: Engine): Engine =>
+    Object.create(engine, { step: { value: () => [{ kind: "halt", reason: "too old" }] } })
+  const problem = nodeOn(openLog(disk), { decorateEngine }).node.boot()
   expect([problem?.reason, problem?.dataLoss]).toEqual(["too old", undefined])
 })
 
@@ -161,13 +167,12 @@ describe("ReplicaCore durability barrier", () => {
       { kind: "store", record: { entries } },
       { kind: "reply", route: 7, reply: { kind: "reply", session, index, body } }
     ]
-    const makeEngine = (make: () => Engine): Engine => {
-      const engine = make()
+    const decorateEngine = (engine: Engine): Engine => {
       const step = (input: Input) => (input.kind === "request" ? outputs : engine.step(input))
       return Object.create(engine, { step: { value: step } })
     }
     const disk = new SlowDisk()
-    const { node, take } = nodeOn(openLog(disk), { makeEngine })
+    const { node, take } = nodeOn(openLog(disk), { decorateEngine })
     node.boot()
     node.handleClientMessage(7, broadcast)
     node.drain()
@@ -451,17 +456,16 @@ it("ReplicaCore fetches no parents from a member that has used up its work budge
     body: new Uint8Array(32)
   } as const
   const fetches = [2, 3].map((to): Output => ({ kind: "send", to, message }))
-  const makeEngine = (make: () => Engine): Engine => {
-    const engine = make()
+  const decorateEngine = (engine: Engine): Engine => {
     const step = (input: Input) => (input.kind === "oneWay" ? fetches : engine.step(input))
     return Object.create(engine, { step: { value: step } })
   }
-  const { node, take } = nodeOn(undefined, { makeEngine })
+  const { node, budget, take } = nodeOn(undefined, { decorateEngine })
   node.boot()
   for (const peer of [2, 3]) up(node, peer)
   node.drain()
   take()
-  node.budget!.charge(2, LIMITS.workBurst)
+  budget!.charge(2, LIMITS.workBurst)
   node.handleClientMessage(7, { kind: "oneWay", method: 1, body: new Uint8Array(0) })
   node.drain()
   expect(take().filter((it) => it.startsWith(message.kind))).toEqual(["retransmitByDigest to 3"])
@@ -471,15 +475,14 @@ describe("ReplicaCore turns", () => {
   /** Returns a node whose engine takes 1 ms to process each input. */
   const slowNode = () => {
     let now = 2_000
-    const makeEngine = (make: () => Engine): Engine => {
-      const engine = make()
+    const decorateEngine = (engine: Engine): Engine => {
       const step = (input: Input) => {
         now++
         return engine.step(input)
       }
       return Object.create(engine, { step: { value: step } })
     }
-    const { node } = nodeOn(undefined, { makeEngine }, () => now)
+    const { node } = nodeOn(undefined, { decorateEngine }, () => now)
     node.boot()
     return node
   }
@@ -511,8 +514,7 @@ it.each([5, 0])("ReplicaCore spreads durable decisions over turns of %d ms", (tu
   const perTurn = Math.max(turnMs, 1)
   // Executing a decision takes 1 ms.
   let executed = 0
-  const makeEngine = (make: () => Engine): Engine => {
-    const engine = make()
+  const decorateEngine = (engine: Engine): Engine => {
     const step = (input: Input): ReadonlyArray<Output> => {
       if (input.kind === "durable") executed = input.token
       if (input.kind !== "tick") return engine.step(input)
@@ -523,7 +525,7 @@ it.each([5, 0])("ReplicaCore spreads durable decisions over turns of %d ms", (tu
     }
     return Object.create(engine, { step: { value: step } })
   }
-  const options = { makeEngine, limits: { ...LIMITS, turnMs } }
+  const options = { decorateEngine, limits: { ...LIMITS, turnMs } }
   const { node } = nodeOn(openLog(new SlowDisk()), options, () => 2_000 + executed)
   node.boot()
   node.tick()
@@ -534,8 +536,7 @@ it.each([5, 0])("ReplicaCore spreads durable decisions over turns of %d ms", (tu
 
 it("ReplicaCore spends at most READ_RETRY_BUDGET_MS per tick on retrying waiting reads", () => {
   let [atMs, retries] = [2_000, 0]
-  const makeEngine = (make: () => Engine): Engine => {
-    const engine = make()
+  const decorateEngine = (engine: Engine): Engine => {
     const step = (input: Input) => {
       if (input.kind !== "retryReads") return engine.step(input)
       retries++
@@ -544,7 +545,7 @@ it("ReplicaCore spends at most READ_RETRY_BUDGET_MS per tick on retrying waiting
     }
     return Object.create(engine, { readsDue: { value: true }, step: { value: step } })
   }
-  const { node } = nodeOn(undefined, { makeEngine }, () => atMs)
+  const { node } = nodeOn(undefined, { decorateEngine }, () => atMs)
   node.boot()
   for (let ticks = 0; ticks < 100; ticks++) {
     node.tick()
@@ -567,10 +568,10 @@ it("ReplicaCore halts if a replayed decision fails on the previous epoch's state
     const items = [{ command: jsonCodec.encode({ isSupported }) }]
     const at = { protocol: getMethodId("log"), lane: "slots", index }
     const record = { entries: [{ kind: "decided", ...at, items } as const] }
-    expect(replica.node.engine.step({ kind: "replay", record })).toEqual([])
+    expect(replica.engine.step({ kind: "replay", record })).toEqual([])
     return replica
   }
-  const previous = replayDecision(1, true).node.engine as Engine
+  const previous = replayDecision(1, true).engine
   const { node, take } = replayDecision(2, false)
   node.inherit([...previous.state.machines.values()])
   expect(take()).toEqual([expect.stringMatching(/^halt: .*too old/)])

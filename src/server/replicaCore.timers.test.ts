@@ -2,7 +2,7 @@ import { expect, it } from "vitest"
 import { makeProtocol, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
 import { LIMITS } from "../base/limits.ts"
 import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
-import { ReplicaCore } from "./replicaCore.ts"
+import { makeCore } from "./node.ts"
 
 it("ReplicaCore schedules a wakeup for its earliest timer and ignores an early wakeup", () => {
   const fired: Array<string> = []
@@ -12,7 +12,7 @@ it("ReplicaCore schedules a wakeup for its earliest timer and ignores an early w
   }
   const asked: Array<number> = []
   let nowMs = 2_000
-  const node = new ReplicaCore({
+  const { core: node } = makeCore({
     self: 1,
     system: makeQuorumSystem([1], "crash"),
     protocols: [

@@ -1,30 +1,11 @@
 /**
  * The replica core, which runs the protocol engine and persists its state before anything that
- * depends on that state leaves the node. Start here to read src/server.
+ * depends on that state leaves the node. node.ts shows how it fits among the node's other parts.
  *
  * The engine (src/server/engine/engine.ts) is a state machine that maps each input to a list of
  * outputs. {@link ReplicaCore} queues the inputs in an inbox and processes them each turn. It
  * appends the engine's records to the WAL, and holds the other outputs at the durability barrier
- * until the records that they depend on are synced. All I/O goes through ports.ts, so the
- * production host and the simulator run the same code.
- *
- * A message passes through the modules of this directory in this order:
- * 1. endpoint.ts receives it on a channel, and manages flow-control credit.
- * 2. penalties.ts and duplicateFilter.ts detect floods and protocol violations, and workBudget.ts
- *    delays a sender that causes too much work.
- * 3. signing/batchVerifier.ts verifies its signatures.
- * 4. This file passes it to the engine, and observers.ts reports the step to telemetry.
- * 5. wal/ persists the resulting records with group commit.
- * 6. signing/batchSigner.ts signs the messages that the barrier releases, and endpoint.ts sends
- *    them. signing/thresholdSigner.ts creates and combines the shares of threshold signatures.
- *
- * The other modules support the node's lifecycle and its streams:
- * - startupBarrier.ts keeps a starting node out of the protocol until its peers have checked in.
- * - dialOrder.ts decides which of two members opens their link.
- * - transfer/ serves and downloads snapshots for lagging and new members.
- * - membership/epochs.ts reconfigures the group, and runs one endpoint and core for each epoch.
- * - membership/recovery.ts builds a new WAL after permanent quorum loss, or from a backup.
- * - streamBuffer.ts retains a stream's items until the reader acknowledges them.
+ * until the records that they depend on are synced.
  *
  * Invariants:
  * - No output is released until the records that it depends on are durable (P11), so a node cannot
@@ -43,56 +24,54 @@ import type { NodeId } from "../base/NodeId.ts"
 import { runToEnd } from "../base/runToEnd.ts"
 import { isControl } from "../link/sendQueue.ts"
 import type { EpochStatus } from "../wire/messages/epochStatus.ts"
-import { formatLane, isSession, type LaneKey } from "../wire/messages/laneKey.ts"
+import { formatLane, isSession } from "../wire/messages/laneKey.ts"
 import {
   type ClientMessage,
   getMethodId,
   type MethodId,
-  type PeerMessage,
-  type PhaseMessage
+  type PeerMessage
 } from "../wire/messages/message.ts"
-import { encodeStopSignPreimage, type Keyring } from "../wire/signedBytes.ts"
 import { DuplicateFilter } from "./duplicateFilter.ts"
 import { getClientIdentity } from "./engine/calls/sessions.ts"
-import { Engine } from "./engine/engine.ts"
-import type { EngineOptions } from "./engine/engineState.ts"
+import type { Engine } from "./engine/engine.ts"
 import { CallView } from "./engine/types/batch.ts"
 import { hasSender, type IncomingInput, type Input, type Route } from "./engine/types/input.ts"
 import type { Output, ThresholdVote } from "./engine/types/output.ts"
-import { type EffectOutcome, type ProtocolSpec, sendsBeforeSync } from "./engine/types/protocol.ts"
+import type { EffectOutcome, ProtocolSpec } from "./engine/types/protocol.ts"
 import type { DeliveredEntry, WalEntry, WalRecord } from "./engine/types/walRecord.ts"
 import type { ReplicaObservers } from "./observers.ts"
-import { getMeteredBytes, Penalties, type PenaltyOptions } from "./penalties.ts"
+import { getMeteredBytes, type Penalties } from "./penalties.ts"
 import type { ReplicaPorts } from "./ports.ts"
-import {
-  BatchSigner,
-  indexMethods,
-  type OutgoingMessage,
-  requireKeys
-} from "./signing/batchSigner.ts"
-import { BatchVerifier, toIncomingInput } from "./signing/batchVerifier.ts"
-import { ThresholdSigner } from "./signing/thresholdSigner.ts"
-import { StateTransfer } from "./transfer/stateTransfer.ts"
+import type { BatchSigner, OutgoingMessage } from "./signing/batchSigner.ts"
+import { type BatchVerifier, toIncomingInput } from "./signing/batchVerifier.ts"
+import type { ThresholdSigner } from "./signing/thresholdSigner.ts"
+import type { StateTransfer } from "./transfer/stateTransfer.ts"
 import { Dedup } from "./wal/dedup.ts"
 import { decodeRecord, encodeParts, encodeRecord } from "./wal/recordCodec.ts"
 import { describeBadRecord } from "./wal/scan.ts"
 import type { StorageProblem, Wal } from "./wal/wal.ts"
-import { type Sender, WORK, WorkBudget } from "./workBudget.ts"
+import { type Sender, WORK, type WorkBudget } from "./workBudget.ts"
 
-/** The part of an {@link Engine} that a {@link ReplicaCore} uses. */
-export type ReplicaEngine = Omit<Engine, "state">
-
-export interface ReplicaCoreOptions
-  extends Omit<EngineOptions, "sign" | "verifier" | "signStopSign" | "listsClients" | "hasWal"> {
+export interface ReplicaCoreParts {
+  readonly engine: Engine
   /** Absent in a group without durability. */
   readonly wal: Wal | undefined
   readonly ports: ReplicaPorts
-  /** Required if any method is signed or carries proofs. */
-  readonly keyring?: Keyring | undefined
-  readonly observers?: ReplicaObservers | undefined
-  readonly penalties?: PenaltyOptions | undefined
-  /** Lets the simulator wrap the engine. */
-  readonly makeEngine?: ((make: () => Engine) => ReplicaEngine) | undefined
+  readonly limits: Limits
+  /** The IDs of the phases, and of the protocols with state machines, that set `sendBeforeSync`. */
+  readonly sentBeforeSync: ReadonlySet<MethodId>
+  readonly deliveries: DeliveryDispatcher
+  readonly transfer: StateTransfer
+  readonly penalties: Penalties
+  /** Absent in a crash-tolerant group, and if the operator has turned throttling off. */
+  readonly budget: WorkBudget | undefined
+  /** Absent if no method is signed. */
+  readonly signer: BatchSigner | undefined
+  /** Absent if the node has no keyring. */
+  readonly verifier: BatchVerifier | undefined
+  /** Absent if the node has no threshold keys. */
+  readonly thresholdSigner: ThresholdSigner | undefined
+  readonly observers: ReplicaObservers | undefined
 }
 
 /**
@@ -125,28 +104,25 @@ interface HeldOutput {
 }
 
 export class ReplicaCore {
-  readonly engine: ReplicaEngine
-  readonly penalties: Penalties
-  /** Absent in a crash-tolerant group, and if the operator has turned throttling off. */
-  readonly budget: WorkBudget | undefined
-  readonly transfer: StateTransfer
-  private readonly limits: Limits
+  private readonly engine: Engine
   private readonly wal: Wal | undefined
-  private readonly dedup = new Dedup()
   private readonly ports: ReplicaPorts
-  private readonly observers: ReplicaObservers | undefined
-  private readonly deliveries: DeliveryDispatcher
-  /** The IDs of the phases, and of the protocols with state machines, that set `sendBeforeSync`. */
+  private readonly limits: Limits
   private readonly sentBeforeSync: ReadonlySet<MethodId>
+  private readonly deliveries: DeliveryDispatcher
+  private readonly transfer: StateTransfer
+  private readonly penalties: Penalties
+  private readonly budget: WorkBudget | undefined
+  private readonly signer: BatchSigner | undefined
+  private readonly verifier: BatchVerifier | undefined
+  private readonly thresholdSigner: ThresholdSigner | undefined
+  private readonly observers: ReplicaObservers | undefined
+
+  private readonly dedup = new Dedup()
   /** The number of the last record that must be durable before a reply or decision takes effect. */
   private lastMustSync = 0
   /** The number of the last record that replaced a sent message with one of a higher round. */
   private lastReplacing = 0
-  /** Absent if no method is signed. */
-  private readonly signer: BatchSigner | undefined
-  /** Absent if the node has no keyring. */
-  private readonly verifier: BatchVerifier | undefined
-  private readonly thresholdSigner: ThresholdSigner | undefined
   private readonly inbox = new Fifo<Input>()
   private readonly held = new Fifo<HeldOutput>()
   /** The number of messages for each peer that are waiting at the durability barrier. */
@@ -188,71 +164,20 @@ export class ReplicaCore {
    */
   expiryWatermarkMs = 0
 
-  /** @throws ProtocolDefinitionError */
-  constructor(options: ReplicaCoreOptions) {
-    const { keyring, limits, ports, self, system, epoch = 1 } = options
-    this.limits = limits
-    this.wal = options.wal
-    this.ports = ports
-    this.observers = options.observers
-    this.deliveries = new DeliveryDispatcher(options.self, options.protocols)
-    const methods = indexMethods(options.protocols)
-    const phases = [...methods.values()].filter(sendsBeforeSync).map(({ fullName }) => fullName)
-    const decided = options.protocols.filter(
-      (it) => it.stateful?.stateMachine?.sendBeforeSync === true
-    )
-    this.sentBeforeSync = new Set([...phases, ...decided.map(({ name }) => name)].map(getMethodId))
-    requireKeys(methods, keyring)
-    const { clock, requestRange } = ports
-    const deliver = (input: Input): void => this.push(input)
-    const withStateMachine = options.protocols.filter(
-      ({ stateful }) => stateful?.stateMachine !== undefined
-    )
-    const fetched = withStateMachine.map(({ name }) => getMethodId(name))
-    this.transfer = new StateTransfer({
-      protocols: fetched,
-      limits,
-      clock,
-      request: requestRange,
-      deliver
-    })
-    this.penalties = new Penalties({
-      system,
-      limits,
-      options: options.penalties ?? {},
-      penalize: (penalty) => ports.penalize?.(penalty),
-      report: (detail, about) =>
-        ports.report(about === undefined ? "penalty" : "event", detail, about)
-    })
-    if (system.model === "byzantine" && options.penalties?.onSpam !== "report")
-      this.budget = new WorkBudget({
-        system,
-        limits,
-        admit: (sender, input) => this.admit(sender, input),
-        onDelay: (member) => this.penalties.recordDelay(member, clock.nowMs())
-      })
-    if (keyring !== undefined) {
-      const send = (message: OutgoingMessage): void => this.send(message)
-      const { scope, threshold } = keyring
-      const shares = threshold && new ThresholdSigner(scope, threshold)
-      const signShare =
-        shares && ((message: PhaseMessage) => shares.sign(message, () => this.wake()))
-      this.thresholdSigner = shares
-      if ([...methods.values()].some(({ signed }) => signed === true))
-        this.signer = new BatchSigner({ self, keyring, methods, send, signShare })
-      this.verifier = new BatchVerifier({ limits, keyring, system, epoch, methods, deliver })
-    }
-    const keyOptions = keyring && {
-      sign: (envelope: PhaseMessage) => this.signer!.signNow(envelope),
-      verifier: this.verifier!.verifySync,
-      signStopSign: (session: LaneKey) =>
-        keyring.signer.sign(encodeStopSignPreimage(keyring.scope, session, epoch)),
-      listsClients: keyring.isListed !== undefined
-    }
-    const hasWal = this.wal !== undefined
-    const reportsWork = this.budget !== undefined
-    const make = (): Engine => new Engine({ ...options, hasWal, reportsWork, ...keyOptions })
-    this.engine = options.makeEngine === undefined ? make() : options.makeEngine(make)
+  constructor(parts: ReplicaCoreParts) {
+    this.engine = parts.engine
+    this.wal = parts.wal
+    this.ports = parts.ports
+    this.limits = parts.limits
+    this.sentBeforeSync = parts.sentBeforeSync
+    this.deliveries = parts.deliveries
+    this.transfer = parts.transfer
+    this.penalties = parts.penalties
+    this.budget = parts.budget
+    this.signer = parts.signer
+    this.verifier = parts.verifier
+    this.thresholdSigner = parts.thresholdSigner
+    this.observers = parts.observers
   }
 
   /**
@@ -370,7 +295,7 @@ export class ReplicaCore {
   }
 
   /** Queues an input, after verifying any signatures. */
-  private admit(sender: Sender, input: IncomingInput): void {
+  admit(sender: Sender, input: IncomingInput): void {
     if (this.verifier === undefined || this.stopped) return this.push(input)
     this.wake()
     const from = input.kind === "message" ? input.from : -input.route
@@ -547,7 +472,8 @@ export class ReplicaCore {
     }
   }
 
-  private push(input: Input): void {
+  /** Queues an input for the next turn. */
+  push(input: Input): void {
     if (this.stopped) return
     const kind = input.kind === "message" ? input.message.kind : input.kind
     if (kind !== "phase" && kind !== "progress" && "atMs" in input) this.lastActiveMs = input.atMs
@@ -563,7 +489,8 @@ export class ReplicaCore {
     this.ports.wakeAt(dueMs)
   }
 
-  private wake(): void {
+  /** Asks the host for a turn, unless one is already scheduled. */
+  wake(): void {
     if (this.isWakeScheduled) return
     this.isWakeScheduled = true
     this.ports.wake()
@@ -675,7 +602,8 @@ export class ReplicaCore {
     this.signer?.flush()
   }
 
-  private send({ to, link, message }: OutgoingMessage): void {
+  /** Sends a message that has passed the durability barrier and, if necessary, the signer. */
+  send({ to, link, message }: OutgoingMessage): void {
     // Drop a message that was produced for an earlier link. The peer requests what it is missing on
     // the new link.
     if (this.links.get(to) !== link || this.stopped) return

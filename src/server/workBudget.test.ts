@@ -8,7 +8,8 @@ import { LIMITS } from "../base/limits.ts"
 import { getCodec } from "../protocol/codec.ts"
 import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { ProtocolSpec } from "./engine/types/protocol.ts"
-import { ReplicaCore, type ReplicaCoreOptions } from "./replicaCore.ts"
+import type { CoreOptions } from "./node.ts"
+import { makeCore } from "./node.ts"
 import { type Sender, WORK, WorkBudget } from "./workBudget.ts"
 
 const system = makeQuorumSystem([1, 2, 3, 4], "byzantine")
@@ -175,7 +176,7 @@ describe("WorkBudget", () => {
 })
 
 describe("ReplicaCore charges a member", () => {
-  const makeCore = (phaseOptions: object, overrides: object, keyring?: object) => {
+  const makeByzantineCore = (phaseOptions: object, overrides: object, keyring?: object) => {
     const methods = bracha.methods.map((it) =>
       it.call === "phase" ? { ...it, ...phaseOptions } : it
     )
@@ -183,12 +184,12 @@ describe("ReplicaCore charges a member", () => {
     const ports = { clock: { nowMs: () => 0 }, report() {}, wake() {}, wakeAt() {} }
     const options = { self: 1, system, protocols, ports, keyring, isEffect: () => false }
     const limits = { ...LIMITS, ...overrides }
-    return new ReplicaCore({ ...options, limits } as unknown as ReplicaCoreOptions)
+    return makeCore({ ...options, limits } as unknown as CoreOptions)
   }
 
   /** Returns whether one message makes the next one wait. */
   const delays = (change: object, message: ReturnType<typeof echo>, keyring?: object) => {
-    const core = makeCore(change, { workPerTick: 50 }, keyring)
+    const { core } = makeByzantineCore(change, { workPerTick: 50 }, keyring)
     core.boot()
     core.receive(2, message)
     core.drain()
@@ -205,7 +206,7 @@ describe("ReplicaCore charges a member", () => {
   })
 
   it("for a relayed message only if the node did not need it", () => {
-    const core = makeCore({ signed: true }, { workBurst: 1 }, makeKeyring(1))
+    const { core, budget } = makeByzantineCore({ signed: true }, { workBurst: 1 }, makeKeyring(1))
     core.boot(false)
     core.begin(0, -LIMITS.sessionAheadMsMax)
     core.handleClientMessage(1, makeRequest("rb", "broadcast", { text: "a" }))
@@ -213,7 +214,7 @@ describe("ReplicaCore charges a member", () => {
     const relay = () => {
       core.receive(4, { ...signAs(2, echo(1)), author: 2, sequence: 0 })
       core.drain()
-      return core.budget!.isInDebt(4)
+      return budget!.isInDebt(4)
     }
     expect([relay(), relay()]).toEqual([false, true])
   })

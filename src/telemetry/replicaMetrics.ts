@@ -282,15 +282,15 @@ export interface HostStats {
   readonly counters: Counts
   readonly incidents: { readonly counts: ReadonlyArray<EventCount> }
   readonly node: {
-    readonly isReady: boolean
-    readonly clientCount: number
-    readonly channelTo: (member: NodeId) => LinkStats | undefined
-    readonly core: {
-      readonly engine: { readonly status: EngineStatus }
-      readonly queues: () => Counts
-      readonly penalties: { readonly counters: Counts }
-      readonly transfer: { readonly counters: Counts }
+    readonly endpoint: {
+      readonly isReady: boolean
+      readonly clientCount: number
+      readonly channelTo: (member: NodeId) => LinkStats | undefined
     }
+    readonly core: { readonly queues: () => Counts }
+    readonly engine: { readonly status: EngineStatus }
+    readonly penalties: { readonly counters: Counts }
+    readonly transfer: { readonly counters: Counts }
   }
 }
 
@@ -311,7 +311,7 @@ export const collectStateMetrics = (
   labels: Labels
 ): ReadonlyArray<Metric> => {
   const singleSample = (value: number) => [{ labels, value }]
-  const { applied, learnerIndexes, gauges } = node.core.engine.status
+  const { applied, learnerIndexes, gauges } = node.engine.status
   const store = log && {
     quorate_node_state_bytes: log.stateBytes,
     quorate_node_state_limit_bytes: stateBytesMax
@@ -320,7 +320,7 @@ export const collectStateMetrics = (
     makeGauge(
       "quorate_node_ready",
       "Whether the node is connected to a quorum and has caught up (1) or not (0).",
-      singleSample(node.isReady ? 1 : 0)
+      singleSample(node.endpoint.isReady ? 1 : 0)
     ),
     ...(monitor.leader === undefined
       ? []
@@ -382,21 +382,21 @@ const validateGaugeName = (name: string): string => {
 }
 
 export const collectHostMetrics = (host: HostStats, labels: Labels): ReadonlyArray<Metric> => {
-  const { core, clientCount } = host.node
-  const tables = toSamples(core.engine.status.size(), "table", labels)
+  const { endpoint, core, engine, penalties, transfer } = host.node
+  const tables = toSamples(engine.status.size(), "table", labels)
   const isBytes = (sample: (typeof tables)[number]): boolean =>
     sample.labels["table"]!.endsWith("Bytes")
   const peers = host.group.system.members.filter((member) => String(member) !== labels["node"])
   const byPeer = (count: (link: LinkStats | undefined) => number) =>
     peers.map((peer) => ({
       labels: { ...labels, peer: String(peer) },
-      value: count(host.node.channelTo(peer))
+      value: count(endpoint.channelTo(peer))
     }))
   return [
     makeCounter(
       "quorate_node_dropped_total",
       "Total messages that this node dropped, rejected or reported, by reason.",
-      toSamples(core.engine.status.counters, "reason", labels)
+      toSamples(engine.status.counters, "reason", labels)
     ),
     makeGauge(
       "quorate_node_table_entries",
@@ -417,7 +417,7 @@ export const collectHostMetrics = (host: HostStats, labels: Labels): ReadonlyArr
       "quorate_node_penalties_total",
       "Total penalties imposed on members and clients for flooding or protocol violations, " +
         "by type.",
-      toSamples(core.penalties.counters, "type", labels)
+      toSamples(penalties.counters, "type", labels)
     ),
     makeCounter(
       "quorate_node_events_total",
@@ -432,10 +432,10 @@ export const collectHostMetrics = (host: HostStats, labels: Labels): ReadonlyArr
       "quorate_node_state_transfer_events_total",
       "Total state transfer events, by type: " +
         "snapshot parts sent or received, invalid data and slow peers.",
-      toSamples(core.transfer.counters, "type", labels)
+      toSamples(transfer.counters, "type", labels)
     ),
     makeGauge("quorate_node_connected_clients", "Number of connected clients.", [
-      { labels, value: clientCount }
+      { labels, value: endpoint.clientCount }
     ]),
     makeCounter(
       "quorate_node_link_errors_total",

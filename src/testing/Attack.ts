@@ -4,13 +4,14 @@
  * An attacking node runs the correct protocol, but its replies and phase messages are altered as
  * they leave.
  */
+
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { getCodec } from "../protocol/codec.ts"
 import type { Input, InputInit, KeyOf, ServiceOf } from "../protocol/method.ts"
 import { getMethods } from "../protocol/methodOptions.ts"
 import { Member } from "../runtime/host/Member.ts"
-import { ReplicaCore, type ReplicaCoreOptions } from "../server/replicaCore.ts"
+import type { CoreOptions } from "../server/node.ts"
 import { type Attack, type AttackedMessage, makeAttackPorts } from "./attackPorts.ts"
 
 export type { Attack }
@@ -105,17 +106,14 @@ export const equivocate = <M>(
  * )
  * ```
  */
-export const layer = (attack: Attack): Layer.Layer<Member, never, Member> =>
-  Layer.effect(
+export const layer = (attack: Attack): Layer.Layer<Member, never, Member> => {
+  const decorateCore = (options: CoreOptions): CoreOptions => ({
+    ...options,
+    // biome-ignore lint/style/noRestrictedGlobals: this layer runs in a real node
+    ports: makeAttackPorts(attack, options, (delayMs, send) => setTimeout(send, delayMs))
+  })
+  return Layer.effect(
     Member,
-    Effect.map(Member, (member) => Member.of({ ...member, makeCore: makeAttackingCore(attack) }))
+    Effect.map(Member, (member) => Member.of({ ...member, decorateCore }))
   )
-
-const makeAttackingCore =
-  (attack: Attack) =>
-  (options: ReplicaCoreOptions): ReplicaCore => {
-    const schedule = (delayMs: number, callback: () => void): void =>
-      // biome-ignore lint/style/noRestrictedGlobals: this core runs in a real node
-      void setTimeout(callback, delayMs)
-    return new ReplicaCore({ ...options, ports: makeAttackPorts(attack, options, schedule) })
-  }
+}

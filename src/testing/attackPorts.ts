@@ -2,8 +2,8 @@
 
 import type { NodeId } from "../base/NodeId.ts"
 import type { ProtocolSpec } from "../server/engine/types/protocol.ts"
+import type { CoreOptions } from "../server/node.ts"
 import type { ReplicaPorts } from "../server/ports.ts"
-import type { ReplicaCoreOptions } from "../server/replicaCore.ts"
 import { getMethodId, type MethodId } from "../wire/messages/message.ts"
 import { encodePhasePreimage, isThresholdSignature } from "../wire/signedBytes.ts"
 
@@ -71,7 +71,7 @@ export interface AttackedMessage {
  */
 export const makeAttackPorts = (
   { toMember, toClient, delayMs = 0, copies = 1, isActive = () => true }: Attack,
-  { ports, self, system, keyring, protocols }: ReplicaCoreOptions,
+  { ports, self, system, keyring, protocols }: CoreOptions,
   schedule: (delayMs: number, callback: () => void) => void
 ): ReplicaPorts => {
   const names = getPhaseNames(protocols)

@@ -3,6 +3,7 @@
  * the clock advances only by the configured costs. The result does not depend on the machine, which
  * can therefore measure groups that are far too large for it to run in real time.
  */
+
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -18,7 +19,9 @@ import type { Protocol } from "../protocol/protocol.ts"
 import type { FaultModel } from "../quorum/FaultModel.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { ProtocolSpec } from "../server/engine/types/protocol.ts"
-import { ReplicaCore, type ReplicaCoreOptions } from "../server/replicaCore.ts"
+import type { CoreOptions } from "../server/node.ts"
+import { makeCore } from "../server/node.ts"
+import type { ReplicaCore } from "../server/replicaCore.ts"
 import {
   LoadGenerator,
   type LoadResult,
@@ -443,7 +446,7 @@ class MeasuredReplica {
     this.group = group
     const { time, clock, system, random, limits } = group
     const keyring = group.proofs?.makeMemberKeyring(id, system, (then) => time.at(time.nowMs, then))
-    const options: ReplicaCoreOptions = {
+    const options: CoreOptions = {
       self: id,
       system,
       protocols: [spec],
@@ -474,7 +477,7 @@ class MeasuredReplica {
           time.at(Math.max(atMs - START_MS, time.nowMs), () => this.core.handleTimer())
       }
     }
-    this.core = new ReplicaCore({ ...options, ports: this.makePorts(options) })
+    this.core = makeCore({ ...options, ports: this.makePorts(options) }).core
     const tick = (): void => {
       this.core.tick()
       time.at(time.nowMs + limits.tickMs, tick)
@@ -482,7 +485,7 @@ class MeasuredReplica {
     time.at((limits.tickMs * id) / system.size, tick)
   }
 
-  private makePorts(options: ReplicaCoreOptions): ReplicaCoreOptions["ports"] {
+  private makePorts(options: CoreOptions): CoreOptions["ports"] {
     const { time } = this.group
     const attack = this.group.options.faults?.find(({ node }) => node === this.id)?.attack
     if (attack === undefined) return options.ports

@@ -16,5 +16,5 @@ it("nodes become idle despite leader heartbeats, and wake when a peer fails", as
   await eventually(() => assert.deepEqual(idleFlags(), [false, false]))
   // The broken link would wake the nodes only briefly, so check that the engines stay active.
   for (const { binding } of group.running.values())
-    await eventually(() => assert.isFalse(binding.node.core.engine.isIdle))
+    await eventually(() => assert.isFalse(binding.node.engine.isIdle))
 })

@@ -196,7 +196,7 @@ it("a node's own clients ignore a later epoch that has started without the state
   await Effect.runPromise(reconfigurator.announce({ ...group, epoch: 2 }))
   // Start epoch 2 without the state, as a node does if its earlier epochs appear abandoned.
   const { node } = (reconfigurator as ReplicaEpochs).runtimes.get(2)!
-  node.inherit(undefined)
-  await eventually(() => assert.isUndefined(node.notReadyReason))
+  node.endpoint.inherit(undefined)
+  await eventually(() => assert.isUndefined(node.endpoint.notReadyReason))
   assert.isTrue(reconfigurator.clients() === before)
 })

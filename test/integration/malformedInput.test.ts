@@ -390,7 +390,7 @@ describe("a node with tight limits", () => {
     const small = await startNode({ clientLinksMax: 1 })
     onTestFinished(() => small.stop())
     const first = post(opening(), {}, small.port)
-    while (small.binding.node.clientCount < 1) await new Promise(setImmediate)
+    while (small.binding.node.endpoint.clientCount < 1) await new Promise(setImmediate)
     const { frames } = await post(opening(), {}, small.port)
     assert.strictEqual(lastCode(frames), "resource_exhausted")
     const late = new Promise<string>((resolve) => setImmediate(resolve, "stays"))

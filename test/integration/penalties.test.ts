@@ -63,7 +63,7 @@ const open = async (
       keyring: { scope, keys: group.keys, signer, verifier: nodeVerifier },
       penalties: toPenaltyOptions(penalties(id), true)
     })
-    host.node.boot()
+    host.node.endpoint.boot()
     const listener = await Effect.runPromise(
       transport.listen(group.addresses.get(id)!, {
         accept: (connection) => process.accept(connection),
@@ -99,11 +99,11 @@ const broadcast = async (hosts: ReadonlyArray<HostBinding>, count: number): Prom
       assert.isUndefined(code)
       missing--
     }
-    const route = host.node.openRoute({ send: ({ code }) => answer(code) })
+    const route = host.node.endpoint.openRoute({ send: ({ code }) => answer(code) })
     for (let index = 1; index <= count; index++) {
       const call = { session, index, ackedBelow: 1, deadlineMs: 0, body }
       const method = getMethodId(BROADCAST.fullName)
-      host.node.handleClientMessage(route, { kind: "request", ...call, method })
+      host.node.endpoint.handleClientMessage(route, { kind: "request", ...call, method })
     }
   }
   await until(() => missing === 0)
@@ -114,7 +114,7 @@ it("a node throttles members that exceed their rate without losing messages", as
   const narrow = { batchBytesTarget: 1024, fragmentBytes: 4096 }
   const { hosts } = await open(() => ({ onSpam: "throttle" }), { ...slow, ...narrow })
   await broadcast(hosts, 200)
-  const slowed = hosts.map(({ node }) => node.core.penalties.counters.throttled)
+  const slowed = hosts.map(({ node }) => node.penalties.counters.throttled)
   assert.isAbove(Math.max(...slowed), 0)
   assert.deepStrictEqual(
     hosts.map(({ counters }) => counters.linksDropped),
@@ -124,7 +124,7 @@ it("a node throttles members that exceed their rate without losing messages", as
 
 it("a node bans a member that violates the protocol, and the group continues", async () => {
   const { hosts, printed } = await open(() => ({}), { faultsMax: 3, penaltyMsMin: 60_000 })
-  const { penalties } = hosts[0]!.node.core
+  const { penalties } = hosts[0]!.node
   for (let i = 0; i <= 3; i++) penalties.recordFault(4, "malformed", Date.now())
   await until(() =>
     printed.some((line) => line.includes("resource_exhausted: node 4 is temporarily banned"))
@@ -162,8 +162,8 @@ describe("a member that equivocates with signed messages", () => {
     // Open a call on the first node only.
     const body = BROADCAST.input.encode({ text: "c" })
     const call = { session, index: 1, ackedBelow: 1, deadlineMs: 0, body }
-    const route = first!.node.openRoute({ send: () => {} })
-    first!.node.handleClientMessage(route, {
+    const route = first!.node.endpoint.openRoute({ send: () => {} })
+    first!.node.endpoint.handleClientMessage(route, {
       kind: "request",
       ...call,
       method: getMethodId(BROADCAST.fullName)

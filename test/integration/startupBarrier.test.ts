@@ -9,7 +9,7 @@ it("a node rejects clients until it has reached a quorum", async () => {
   const group = await SocketGroup.make({ ...BYZANTINE, durable: true, limits: SHORT_TIMEOUTS })
   await group.start(1, Bracha)
   const { node } = group.running.get(1)!.binding
-  assert.include(node.notReadyReason, { code: "not_ready" })
+  assert.include(node.endpoint.notReadyReason, { code: "not_ready" })
   for (const id of [2, 3]) await group.start(id, Bracha)
-  await eventually(() => node.notReadyReason === undefined)
+  await eventually(() => node.endpoint.notReadyReason === undefined)
 })

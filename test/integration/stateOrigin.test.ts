@@ -8,7 +8,6 @@ import { NodeGroup } from "quorate/platform-node"
 import { assert, it, vi } from "vitest"
 import { AmountSchema, SumSchema } from "../../gen/pbft/v1/normal_pb.ts"
 import type { ReplicaEpochs } from "../../src/runtime/host/replicaEpochs.ts"
-import type { Engine } from "../../src/server/engine/engine.ts"
 import { runRecover } from "../support/cli.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
@@ -36,17 +35,17 @@ it("members that start an epoch without the state do not begin a second history"
   const nodes = await Promise.all(group.ids.map((id) => group.deploy(id, paxos(counter))))
   await add(group.config, 5)
   const next = { ...group.config, epoch: 2 }
-  const endpoints = []
+  const nextNodes = []
   for (const node of nodes) {
     await Effect.runPromise(node.announce(next))
-    endpoints.push((node as ReplicaEpochs).runtimes.get(2)!.node)
+    nextNodes.push((node as ReplicaEpochs).runtimes.get(2)!.node)
   }
-  for (const endpoint of endpoints) endpoint.inherit(undefined)
+  for (const { endpoint } of nextNodes) endpoint.inherit(undefined)
   // The new leader fills the first slot.
-  for (const { core } of endpoints) {
-    const [machine] = (core.engine as Engine).state.machines.values()
+  for (const { core, engine } of nextNodes) {
+    const [machine] = engine.state.machines.values()
     await eventually(() => machine!.isDecided(1))
-    const checkpoint = vi.spyOn(core.engine, "checkpoint")
+    const checkpoint = vi.spyOn(engine, "checkpoint")
     core.ensureCheckpoint()
     core.drain()
     assert.isEmpty(checkpoint.mock.calls, "a checkpoint would stand in for the missing state")

@@ -82,8 +82,8 @@ describe("crash point scenarios", () => {
     const prepared = senders("leader change", "counter.v1.Counter/Prepare")
     expect(prepared.filter((node) => node !== 1)).not.toEqual([])
     const { nodes } = marksOf("large state", 7).run
-    expect(nodes[2]!.core!.transfer.counters.chunks).toBeGreaterThan(2)
-    for (const i of [0, 1]) expect(nodes[i]!.core!.transfer.counters.served).toBeGreaterThan(3)
+    expect(nodes[2]!.running!.transfer.counters.chunks).toBeGreaterThan(2)
+    for (const i of [0, 1]) expect(nodes[i]!.running!.transfer.counters.served).toBeGreaterThan(3)
     let waits = 0
     simulate({ ...SCENARIOS["waiting"]!(6), decorate: { spec: counting(() => waits++) } })
     expect(waits).toBeGreaterThan(2)

@@ -82,6 +82,6 @@ describe.each([
       byzantineSpec
     })
     expect(failure).toBeUndefined()
-    expect(nodes[3]!.core!.engine.status.counters["bad_signature"]).toBeGreaterThan(0)
+    expect(nodes[3]!.running!.engine.status.counters["bad_signature"]).toBeGreaterThan(0)
   })
 })

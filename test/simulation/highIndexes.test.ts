@@ -32,7 +32,7 @@ describe("simulation with highIndexes", () => {
   ])("%s applies slots beyond 2^%i under injected faults", (protocol, bits) => {
     const { failure, nodes } = simulate(startingBelow(2 ** bits, protocol))
     expect(failure).toBeUndefined()
-    const applied = nodes.map(({ core }) => core?.engine.status.applied["slots"] ?? 0)
+    const applied = nodes.map(({ running }) => running?.engine.status.applied["slots"] ?? 0)
     expect(Math.max(...applied)).toBeGreaterThan(2 ** bits)
   })
 

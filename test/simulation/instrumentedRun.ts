@@ -111,8 +111,8 @@ export const isolate = ({ world, nodes }: ScriptContext, node: NodeId, ms: numbe
 }
 
 /** Returns the application snapshot from a new checkpoint of the node. */
-export const getSnapshot = ({ core }: SimReplica): Uint8Array | undefined =>
-  core!.engine.checkpoint().entries.flatMap((e) => (e.kind === "installed" ? [e.body] : []))[0]
+export const getSnapshot = ({ running }: SimReplica): Uint8Array | undefined =>
+  running!.engine.checkpoint().entries.flatMap((e) => (e.kind === "installed" ? [e.body] : []))[0]
 
 /** Returns the mean latency of the successful calls that began in [fromMs, toMs). */
 export const meanLatencyMs = (

@@ -75,7 +75,7 @@ describe("an outage that outlasts the peers' sent logs", () => {
   it("marks the member as lagging only until it has caught up", () => {
     const { run, events } = runWithOutage(PAXOS)
     expect(events.get(3)!.wasLagging).toBe(true)
-    expect(run.nodes.map(({ core }) => core!.engine.status.isLagging)).toEqual([
+    expect(run.nodes.map(({ running }) => running!.engine.status.isLagging)).toEqual([
       false,
       false,
       false

@@ -13,14 +13,13 @@ import type { EndpointChannel } from "../../src/server/endpoint.ts"
 import type { Engine } from "../../src/server/engine/engine.ts"
 import type { Input } from "../../src/server/engine/types/input.ts"
 import type { Output } from "../../src/server/engine/types/output.ts"
-import type { ReplicaEngine } from "../../src/server/replicaCore.ts"
 import { makeHello, type PortFactory } from "../../src/testing/simulator/network/endpoints.ts"
 import { encodeMessage } from "../../src/wire/envelope.ts"
 
 type Step = (input: Input) => ReadonlyArray<Output>
 
 /** Replaces methods of an engine. */
-export const overrideEngine = (engine: Engine, changed: Partial<ReplicaEngine>): ReplicaEngine =>
+export const overrideEngine = (engine: Engine, changed: Partial<Engine>): Engine =>
   Object.assign(Object.create(engine) as Engine, changed)
 
 /** Returns a decorator that wraps an engine's `step` method. */

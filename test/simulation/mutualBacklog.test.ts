@@ -37,11 +37,11 @@ const runPartitioned = (group: Group, limits: Partial<Limits>, clientsToo: boole
       time.after(HEALED_MS - 1, () => {
         before = network.traffic()
         sentBefore = sent()
-        backlog = nodes.reduce((sum, { core }) => sum + core!.engine.status.size().sent!, 0)
+        backlog = nodes.reduce((sum, { running }) => sum + running!.engine.status.size().sent!, 0)
       })
       const sent = (): number =>
-        nodes.reduce((sum, { core }) => {
-          const first = core!.engine.checkpoint().entries[0]
+        nodes.reduce((sum, { running }) => {
+          const first = running!.engine.checkpoint().entries[0]
           return sum + (first?.kind === "checkpoint" ? first.lastSent : 0)
         }, 0)
       const sample = (): void => {

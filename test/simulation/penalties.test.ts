@@ -156,10 +156,10 @@ describe("rate limiting", () => {
     for (let seed = 1; seed <= scaleSeeds(2); seed++) {
       const run = simulate({ ...options, seed, script: spam(SPAMMER, 4, calls) })
       expect(run.failure, `seed ${seed}`).toBeUndefined()
-      for (const { core, node } of run.nodes) {
+      for (const { running, node } of run.nodes) {
         if (!run.correct.includes(node)) continue
-        total.refused += core!.penalties.counters.refused
-        total.clientsDisconnected += core!.penalties.counters.clientsDisconnected
+        total.refused += running!.penalties.counters.refused
+        total.clientsDisconnected += running!.penalties.counters.clientsDisconnected
       }
     }
     expect(total.refused).toBeGreaterThan(1_000)

@@ -122,8 +122,8 @@ describe("simulating request proofs", () => {
       seen.waited += watch.waited.size
       seen.acted += watch.acted.size
       seen.relayed += watch.ran.filter(({ node }) => node === CUT_OFF).length
-      for (const { core } of run.nodes)
-        seen.forged += core?.engine.status.counters["bad_signature"] ?? 0
+      for (const { running } of run.nodes)
+        seen.forged += running?.engine.status.counters["bad_signature"] ?? 0
     }
     // Messages that reference fabricated calls wait indefinitely.
     expect(seen.acted).toBeGreaterThan(SEEDS / 2)

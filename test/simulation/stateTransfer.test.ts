@@ -37,13 +37,13 @@ const LARGE: Group = {
 /** Totals over all nodes and runs. */
 const counts = { fetched: 0, chunks: 0, reused: 0, wrong: 0 }
 const count = (run: SimulationRun): void => {
-  for (const { core } of run.nodes) {
-    if (core === undefined) continue
-    const { chunks, reused, wrong } = core.transfer.counters
+  for (const { running } of run.nodes) {
+    if (running === undefined) continue
+    const { chunks, reused, wrong } = running.transfer.counters
     counts.chunks += chunks
     counts.reused += reused
     counts.wrong += wrong
-    expect(core.transfer.size.offers).toBeLessThanOrEqual(2)
+    expect(running.transfer.size.offers).toBeLessThanOrEqual(2)
   }
 }
 

@@ -57,13 +57,12 @@ const put = async (group: SocketGroup, count: number, bytes: number): Promise<vo
   }
 }
 
-const transfer = (group: SocketGroup, id: number) =>
-  group.running.get(id)!.binding.node.core.transfer
+const transfer = (group: SocketGroup, id: number) => group.running.get(id)!.binding.node.transfer
 const applied = (group: SocketGroup, id: number): number =>
-  (group.running.get(id)!.binding.node.core.engine as any).state.lanes.get("slots").applied
+  (group.running.get(id)!.binding.node.engine as any).state.lanes.get("slots").applied
 /** Returns the application snapshot from a node's checkpoint. */
 const state = (group: SocketGroup, id: number): Uint8Array => {
-  const { entries } = group.running.get(id)!.binding.node.core.engine.checkpoint()
+  const { entries } = group.running.get(id)!.binding.node.engine.checkpoint()
   return entries.flatMap((e) => (e.kind === "installed" ? [e.body] : []))[0]!
 }
 const until = (condition: () => boolean): Promise<void> =>
@@ -155,12 +154,12 @@ describe("state transfer to a lagging member", () => {
     const group = await small(2 ** 30, "encrypted")
     await until(() => applied(group, 3) >= 100)
     const { node } = group.running.get(2)!.binding
-    const ordinary = node.channelTo(1)!
+    const ordinary = node.endpoint.channelTo(1)!
     /** Opens a channel from node 2 to node 1, and resolves to the reason for which it closes. */
     const attack = (claimed: number, act: (channel: Channel) => void) =>
       new Promise<string>((resolve) =>
         ordinary.openSibling({
-          hello: () => ({ ...node.makeHello(1), node: claimed, transfer: true }),
+          hello: () => ({ ...node.endpoint.makeHello(1), node: claimed, transfer: true }),
           check: () => undefined,
           onOpen: act,
           receive: act,
@@ -190,15 +189,15 @@ describe("state transfer to a lagging member", () => {
     const group = await SocketGroup.make({ size: 4, faults: "byzantine", keys: true, limits })
     for (const id of [1, 2]) await group.start(id, Bracha)
     const { node } = group.running.get(2)!.binding
-    await until(() => node.channelTo(1) !== undefined)
+    await until(() => node.endpoint.channelTo(1) !== undefined)
     const list = { digest: new Uint8Array(), manifest: true, offset: 0, length: 0 }
     const ask = (channel: Channel) => {
       channel.release()
       channel.send({ kind: "transfer", body: encodeFetchRequest(list), left: 0 })
     }
     const reason = await new Promise<string>((resolve) =>
-      node.channelTo(1)!.openSibling({
-        hello: () => ({ ...node.makeHello(1), transfer: true }),
+      node.endpoint.channelTo(1)!.openSibling({
+        hello: () => ({ ...node.endpoint.makeHello(1), transfer: true }),
         check: () => undefined,
         onOpen: (channel) => Array.from({ length: 1_000 }, () => ask(channel)),
         receive: ask,

@@ -3,7 +3,7 @@ import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Disk, Signer, Verifier } from "../../base/ports.ts"
 import type { ReplicaError } from "../../group/errors.ts"
-import type { ReplicaCore, ReplicaCoreOptions } from "../../server/replicaCore.ts"
+import type { CoreOptions } from "../../server/node.ts"
 import type { PenaltyConfig } from "./penaltyOptions.ts"
 import type { Reconfigurator } from "./Reconfigurator.ts"
 
@@ -91,8 +91,11 @@ export class Member extends Context.Service<
     readonly onStart?: ((reconfigurator: Reconfigurator) => void) | undefined
     /** Overrides individual resource limits on this node. */
     readonly limits?: Partial<Limits> | undefined
-    /** Replaces the node's protocol core. Tests use it to run a Byzantine node. */
-    readonly makeCore?: (options: ReplicaCoreOptions) => ReplicaCore
+    /**
+     * Changes the options of the node's core. `Attack.layer` uses it to run a Byzantine node.
+     * @internal
+     */
+    readonly decorateCore?: (options: CoreOptions) => CoreOptions
     /**
      * Called when the node halts, for example because its disk failed or its state machine threw.
      */

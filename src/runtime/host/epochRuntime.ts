@@ -25,13 +25,13 @@ import { applyGroupLimits } from "../../group/groupLimits.ts"
 import { checkUnaryAccess } from "../../group/hostIdentity.ts"
 import { getCaller, isLoopback, type Requesters } from "../../group/linkPolicy.ts"
 import type { Channel } from "../../link/channel.ts"
-import type { EndpointPorts, ReplicaEndpoint } from "../../server/endpoint.ts"
 import { ANONYMOUS_CLIENTS, LOCAL_CLIENT } from "../../server/engine/calls/sessions.ts"
 import { ProtocolDefinitionError } from "../../server/engine/handlers/registry.ts"
 import {
   withDeterminismCheck,
   withMutationCheck
 } from "../../server/engine/handlers/wrapHandlers.ts"
+import type { NodePorts, ReplicaNode } from "../../server/node.ts"
 import { WalScrubber } from "../../server/wal/scrubber.ts"
 import { Wal } from "../../server/wal/wal.ts"
 import { FsyncTimer } from "../../telemetry/diskLatency.ts"
@@ -70,11 +70,11 @@ export interface EpochRuntimeOptions {
   /** Whether to create an empty WAL if none exists. */
   readonly init: boolean
   readonly state: () => EpochState | undefined
-  readonly ports: Pick<EndpointPorts, "halt" | "epoch" | "onEpochEnded">
+  readonly ports: Pick<NodePorts, "halt" | "epoch" | "onEpochEnded">
 }
 
 export class EpochRuntime {
-  readonly node: ReplicaEndpoint<Channel>
+  readonly node: ReplicaNode<Channel>
   readonly group: Group["Service"]
   readonly log: Wal | undefined
   readonly disk: Disk | undefined
@@ -105,7 +105,7 @@ export class EpochRuntime {
     const runtime = new EpochRuntime(options, openWal(options, fsyncTimer))
     // Boot outside the constructor. A single-node group has no peers to wait for, so booting can
     // already run handlers, and their Effects need fields that the constructor assigns last.
-    const invalid = yield* runtime.node.bootSteps()
+    const invalid = yield* runtime.node.endpoint.bootSteps()
     if (invalid !== undefined) throw new ReplicaError(invalid)
     if (runtime.log?.repairWarning !== undefined)
       runtime.warn("wal_truncated", runtime.log.repairWarning)
@@ -135,7 +135,8 @@ export class EpochRuntime {
     this.binding = this.makeBinding(this.observed)
     this.node = this.binding.node
     const { signer } = member
-    const clientOptions = { ...common, node: this.node, transport, observers, signer }
+    const { endpoint } = this.node
+    const clientOptions = { ...common, endpoint, transport, observers, signer }
     this.client = new ReplicaClient({ ...clientOptions, name: LOCAL_CLIENT })
     // Anonymous calls use a key derived from the node's key. Under the node's own key, peers would
     // give them a member's privileges, which in a crash-tolerant group include operator access.
@@ -176,8 +177,8 @@ export class EpochRuntime {
     const annotations = { group: group.name, node: member.id }
     const peers = group.system.members.filter((id) => id !== member.id)
     const monitor = new HealthMonitor({
-      endpoint: this.node,
-      status: this.node.core.engine.status,
+      endpoint: this.node.endpoint,
+      status: this.node.engine.status,
       writingMs: () => fsyncTimer.writingMs,
       // Once an epoch is ending, the operator may stop the members that are being removed. Report
       // unreachable peers only while the epoch is active, so that this raises no false alarm.
@@ -254,7 +255,7 @@ export class EpochRuntime {
       services: protocols.map(({ descriptor }) => descriptor),
       allowsReflection: checkUnaryAccess(group, "own port") === undefined,
       // An epoch that is over rejects calls, even if its successor has not started yet.
-      isReady: () => this.node.isReady && state() !== "over",
+      isReady: () => this.node.endpoint.isReady && state() !== "over",
       checkUnary: (method) => this.gateway.check({ method }),
       unary: (call, done) => this.gateway.call(call, done)
     })
@@ -278,7 +279,7 @@ export class EpochRuntime {
 
   /** Rejects new calls and channels from now on. */
   stopAccepting(): void {
-    this.node.stopAccepting()
+    this.node.endpoint.stopAccepting()
     this.gateway.close()
     this.client.close()
     this.anonymousClient.close()
@@ -311,7 +312,7 @@ export class EpochRuntime {
     const { deps, group, ports, requesters } = this.options
     const { member, transport, limits, sharedHost } = deps
     const location = `node ${member.id} of group "${group.name}"`
-    const { signer, verifier, makeCore } = member
+    const { signer, verifier, decorateCore } = member
     const { digest, keys } = group
     const threshold = resolveThresholdKeyring(deps, group)
     if (threshold !== undefined && "reason" in threshold)
@@ -332,7 +333,7 @@ export class EpochRuntime {
         transport,
         wal: this.log,
         keyring,
-        makeCore,
+        decorateCore,
         penalties: toPenaltyOptions(member.penalties ?? {}, group.security !== "plaintext"),
         getCaller: (name) => getCaller(access, name, signer?.publicKey),
         ports: {

@@ -1,7 +1,7 @@
 /**
  * Attaches a node to the `Host` that owns the process's links.
  *
- * The node's `ReplicaEndpoint` is pure, and reaches the outside world only through ports. The
+ * The `ReplicaNode` is pure, and reaches the outside world only through ports. The
  * binding implements those ports with the real clock, timers, state transfer and logging. It also
  * keeps a channel open to every other member. Of each pair of members, one dials and the other
  * accepts; see `shouldDial`.
@@ -14,12 +14,8 @@ import { checkAdmitted, checkIdentity, makeDialHandshake } from "../../group/hos
 import type { Channel } from "../../link/channel.ts"
 import type { PersistentChannelPort } from "../../link/linkPool.ts"
 import { type DialTarget, shouldDial } from "../../server/dialOrder.ts"
-import {
-  type EndpointOptions,
-  type EndpointPorts,
-  ReplicaEndpoint,
-  STOPPING
-} from "../../server/endpoint.ts"
+import { STOPPING } from "../../server/endpoint.ts"
+import { makeNode, type NodeOptions, type NodePorts, type ReplicaNode } from "../../server/node.ts"
 import type { Hello } from "../../wire/channelHello.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import { DELAY_MS_MAX } from "../duration.ts"
@@ -32,16 +28,16 @@ import { PeerDialer } from "./peerDialer.ts"
 import { PeerFetcher } from "./peerFetcher.ts"
 
 export interface HostBindingOptions
-  extends Omit<EndpointOptions<Channel>, "group" | "system" | "epoch" | "isEffect" | "ports"> {
+  extends Omit<NodeOptions<Channel>, "group" | "system" | "epoch" | "isEffect" | "ports"> {
   readonly host: Host
   readonly group: Group["Service"]
   readonly transport: Transport["Service"]
   /** The ports that the caller implements. The binding supplies the remaining ports. */
-  readonly ports: Pick<EndpointPorts, "run" | "interrupt" | "halt" | "epoch" | "onEpochEnded">
+  readonly ports: Pick<NodePorts, "run" | "interrupt" | "halt" | "epoch" | "onEpochEnded">
 }
 
 export class HostBinding {
-  readonly node: ReplicaEndpoint<Channel>
+  readonly node: ReplicaNode<Channel>
   readonly fetches: PeerFetcher
   readonly dialer: PeerDialer
   readonly incidents: IncidentReporter
@@ -69,7 +65,7 @@ export class HostBinding {
     })
     this.dialer = new PeerDialer(options)
     this.fetches = new PeerFetcher(options.limits, () => this.node)
-    this.node = new ReplicaEndpoint<Channel>({
+    this.node = makeNode<Channel>({
       ...options,
       system: group.system,
       epoch: group.epoch,
@@ -116,7 +112,7 @@ export class HostBinding {
    */
   private probeInboundPeers(): void {
     for (const [node, address] of this.inboundPeers) {
-      const isLinked = this.node.channelTo(node) !== undefined
+      const isLinked = this.node.endpoint.channelTo(node) !== undefined
       if (!isLinked && !this.probes.has(node)) this.probes.set(node, this.dial(node, address))
       if (!isLinked) continue
       this.probes.get(node)?.()
@@ -131,12 +127,12 @@ export class HostBinding {
     this.fetches.stop()
     for (const cleanup of [...this.cleanups.splice(0), ...this.probes.values()]) cleanup()
     this.probes.clear()
-    this.node.stop(goodbye)
+    this.node.endpoint.stop(goodbye)
     this.options.host.leave(this)
   }
 
   drain(): void {
-    this.node.drain()
+    this.node.endpoint.drain()
   }
   tick(): void {
     this.probeInboundPeers()
@@ -158,10 +154,10 @@ export class HostBinding {
   }
 
   private port(dialTarget?: DialTarget): PersistentChannelPort {
-    return { ...this.node.makePort(dialTarget), onDialFailed: () => {} }
+    return { ...this.node.endpoint.makePort(dialTarget), onDialFailed: () => {} }
   }
 
-  private ports(): EndpointPorts {
+  private ports(): NodePorts {
     const { group, self, host, ports } = this.options
     return {
       ...ports,

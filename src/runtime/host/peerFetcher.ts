@@ -12,13 +12,15 @@
  * - A member has at most one transfer channel in each direction, with a limited number of requests.
  * - Each part, and each channel that a member opens, counts against the member's work budget.
  */
+
 import { Fifo } from "../../base/fifo.ts"
 import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Channel, ChannelPort } from "../../link/channel.ts"
 import { checkHello } from "../../link/checkHello.ts"
 import { Reassembler } from "../../link/reassembler.ts"
-import { type ReplicaEndpoint, STOPPING } from "../../server/endpoint.ts"
+import { STOPPING } from "../../server/endpoint.ts"
+import type { ReplicaNode } from "../../server/node.ts"
 import type { FetchResult, PeerFetch } from "../../server/transfer/download.ts"
 import { getRangeBytesMax } from "../../server/transfer/offers.ts"
 import { WORK } from "../../server/workBudget.ts"
@@ -74,14 +76,14 @@ class Transfer {
 
 export class PeerFetcher {
   private readonly limits: Limits
-  private readonly getNode: () => ReplicaEndpoint<Channel>
+  private readonly getNode: () => ReplicaNode<Channel>
   private readonly downloads = new Map<NodeId, Transfer>()
   private readonly uploads = new Map<NodeId, Transfer>()
   /** The limit on a channel's requests. It leaves room for those that have timed out. */
   private readonly requestsMax: number
   private stopped = false
 
-  constructor(limits: Limits, getNode: () => ReplicaEndpoint<Channel>) {
+  constructor(limits: Limits, getNode: () => ReplicaNode<Channel>) {
     this.limits = limits
     this.getNode = getNode
     this.requestsMax = 2 * limits.fetchRequestsMax
@@ -135,7 +137,7 @@ export class PeerFetcher {
 
   private openDownload(peer: NodeId): Transfer | undefined {
     const channel = this.getNode()
-      .channelTo(peer)
+      .endpoint.channelTo(peer)
       ?.openSibling({
         hello: () => this.makeHello(peer),
         check: (peerHello, { localHello }) => checkHello(localHello, peerHello),
@@ -160,7 +162,7 @@ export class PeerFetcher {
       const detail = `too many unread state transfer replies (limit: ${this.requestsMax})`
       return channel.close({ code: "resource_exhausted", detail }, false)
     }
-    unsent.push(encodeFetchReply(this.getNode().core.transfer.serve(channel.id, range)))
+    unsent.push(encodeFetchReply(this.getNode().transfer.serve(channel.id, range)))
     upload.flush(this.limits)
   }
 
@@ -198,7 +200,7 @@ export class PeerFetcher {
 
   /** Charges one message to a member. The parts of the largest transfer fit in its burst. */
   private charge(member: NodeId): Goodbye | undefined {
-    const { budget } = this.getNode().core
+    const { budget } = this.getNode()
     if (budget?.isInDebt(member) === true) return OVER_BUDGET
     budget?.charge(member, WORK.message)
     return undefined
@@ -210,14 +212,14 @@ export class PeerFetcher {
   }
 
   private report(id: number, result: FetchResult): void {
-    if (!this.stopped) this.getNode().core.transfer.handleResult(id, result)
+    if (!this.stopped) this.getNode().transfer.handleResult(id, result)
   }
 
   private isLinked(member: NodeId, { session }: Channel): boolean {
-    return session !== undefined && this.getNode().channelTo(member)?.session === session
+    return session !== undefined && this.getNode().endpoint.channelTo(member)?.session === session
   }
 
   private makeHello(to: NodeId): Hello {
-    return { ...this.getNode().makeHello(to), transfer: true }
+    return { ...this.getNode().endpoint.makeHello(to), transfer: true }
   }
 }

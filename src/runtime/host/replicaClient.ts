@@ -17,7 +17,7 @@ import { makeSiblingOpener } from "../client/sharedChannel.ts"
 import { makeClock } from "../transport/clocks.ts"
 
 export interface ReplicaClientOptions extends GroupClientOptions {
-  readonly node: ReplicaEndpoint<Channel>
+  readonly endpoint: ReplicaEndpoint<Channel>
   readonly self: NodeId
   /**
    * The name under which this node accounts for the client's calls. Handlers and anonymous clients
@@ -58,7 +58,7 @@ export class ReplicaClient implements CallPort {
   }
 
   private open(): GroupClient {
-    const { group, node, self, name, signer } = this.options
+    const { group, endpoint, self, name, signer } = this.options
     const client = new GroupClient({
       ...this.options,
       followsEpochs: false,
@@ -67,8 +67,8 @@ export class ReplicaClient implements CallPort {
       signer: group.security === "plaintext" ? undefined : signer,
       open: (_, member, options) =>
         member === self
-          ? new LocalChannel(node, name, options)
-          : makeSiblingOpener(makeClock(), () => node.channelTo(member))(group, member, options)
+          ? new LocalChannel(endpoint, name, options)
+          : makeSiblingOpener(makeClock(), () => endpoint.channelTo(member))(group, member, options)
     })
     if (this.closed) client.close()
     return client
@@ -77,14 +77,14 @@ export class ReplicaClient implements CallPort {
 
 /** An in-process channel from a node to itself. */
 class LocalChannel implements ClientChannel {
-  private readonly node: ReplicaEndpoint<Channel>
+  private readonly endpoint: ReplicaEndpoint<Channel>
   private readonly name: string
   private readonly options: ClientChannelOptions
   /** The number by which the node addresses replies to this channel, or 0 while it is closed. */
   private route = 0
 
-  constructor(node: ReplicaEndpoint<Channel>, name: string, options: ClientChannelOptions) {
-    this.node = node
+  constructor(endpoint: ReplicaEndpoint<Channel>, name: string, options: ClientChannelOptions) {
+    this.endpoint = endpoint
     this.name = name
     this.options = options
     this.tick()
@@ -94,17 +94,17 @@ class LocalChannel implements ClientChannel {
   }
   send(message: ClientMessage): boolean {
     if (!this.isOpen) return false
-    this.node.handleClientMessage(this.route, message, this.name)
+    this.endpoint.handleClientMessage(this.route, message, this.name)
     return true
   }
   /** Opens the channel as soon as the node is ready for clients. */
   tick(): void {
-    if (this.isOpen || this.node.notReadyReason !== undefined) return
-    this.route = this.node.openRoute({ send: this.options.onReply })
-    this.options.onUp(this.node.makeHello())
+    if (this.isOpen || this.endpoint.notReadyReason !== undefined) return
+    this.route = this.endpoint.openRoute({ send: this.options.onReply })
+    this.options.onUp(this.endpoint.makeHello())
   }
   close(): void {
-    this.node.closeRoute(this.route)
+    this.endpoint.closeRoute(this.route)
     this.route = 0
   }
 }

@@ -88,7 +88,7 @@ export class ReplicaEpochs implements Reconfigurator {
       inheritsState: inheritsState(parts.protocols.map(({ spec }) => spec)),
       // If an epoch assigns this node a new address, the epoch has no endpoint until the operator
       // restarts the node at that address.
-      getEndpoint: (number) => this.runtimes.get(number)?.node,
+      getNode: (number) => this.runtimes.get(number)?.node,
       parsePlan: (description) => this.resolvePlan(description),
       // Every plan in `core` comes from `announce` below or from `parsePlan`, so it is a GroupPlan.
       open: (plan) => this.open(plan as GroupPlan),
@@ -217,9 +217,9 @@ export class ReplicaEpochs implements Reconfigurator {
   }
 
   readonly clients = (): Context.Context<never> | undefined => {
-    const started = [...this.runtimes.values()].filter(({ node }) => !node.notReadyReason)
+    const started = [...this.runtimes.values()].filter(({ node }) => !node.endpoint.notReadyReason)
     // An epoch that lacks its predecessor's final state may still be canceled.
-    return (started.findLast(({ node }) => !node.core.engine.status.lacksState) ?? started.at(-1))
+    return (started.findLast(({ node }) => !node.engine.status.lacksState) ?? started.at(-1))
       ?.context
   }
 
@@ -228,8 +228,10 @@ export class ReplicaEpochs implements Reconfigurator {
     const describe = (plan: EpochPlan, state: EpochInfo["state"]): EpochInfo => {
       const { number: epoch, system } = plan
       const node = this.runtimes.get(epoch)?.node
-      const connected = system.members.filter((member) => node?.channelTo(member) !== undefined)
-      const seen = node?.knownMembers ?? []
+      const connected = system.members.filter(
+        (member) => node?.endpoint.channelTo(member) !== undefined
+      )
+      const seen = node?.endpoint.knownMembers ?? []
       const starting = connected.filter((it) => this.core.getState(epoch, it) === "announced")
       return { epoch, state, connected, seen, starting, group: toGroupConfig(plan) }
     }
@@ -537,7 +539,7 @@ export class ReplicaEpochs implements Reconfigurator {
     const cause = this.endNotices.get(number)?.detail ?? "the other members ended it"
     const summary =
       `data quarantined: epoch ${number} has ended (${cause}) while this ` +
-      `node was at index ${ended.node.applied}`
+      `node was at index ${ended.node.endpoint.applied}`
     const line = `${summary}; its data was moved to ${directory}, for the recover command`
     this.warn(line)
     this.notifyLeft(line)

@@ -96,7 +96,7 @@ export const observeNode = (
         ],
         {
           name: `node ${self} of group ${name}`,
-          isReady: () => host.node.isReady,
+          isReady: () => host.node.endpoint.isReady,
           config: {
             ...toGroupConfig(toEpochPlan(host.group)),
             nodes: Object.fromEntries(host.group.addresses)

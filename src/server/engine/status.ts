@@ -1,3 +1,8 @@
+/**
+ * A read-only view of an engine, for readiness checks, link handshakes and telemetry. Each property
+ * is computed when it is read, because most readers need only one, and some read it on every tick.
+ */
+
 import type { NodeId } from "../../base/NodeId.ts"
 import { getLeader } from "./calls/replies.ts"
 import type { EngineState } from "./engineState.ts"

@@ -6,7 +6,7 @@ import type { EpochPlan } from "../../wire/messages/epochState.ts"
 import type { EpochState, EpochStatus } from "../../wire/messages/epochStatus.ts"
 import type { EndpointChannel } from "../endpoint.ts"
 import type { Snapshot } from "../engine/types/snapshot.ts"
-import { type EpochEndpoint, Epochs } from "./epochs.ts"
+import { type EpochNode, Epochs } from "./epochs.ts"
 
 const makePlan = (number: number, ...members: ReadonlyArray<NodeId>): EpochPlan => ({
   number,
@@ -55,7 +55,7 @@ class Host {
       {
         clock: { nowMs: () => this.nowMs },
         inheritsState,
-        getEndpoint: (number) => (this.stopped.has(number) ? undefined : this.nodeOf(number, self)),
+        getNode: (number) => (this.stopped.has(number) ? undefined : this.nodeOf(number, self)),
         parsePlan: (text) => PLANS.find((plan) => plan.encodedConfig.join() === text.join()),
         open: ({ number }) => this.events.push(`open ${number}`),
         suspend: ({ number }) => this.events.push(`cancel ${number}`),
@@ -69,7 +69,7 @@ class Host {
     )
   }
 
-  private nodeOf(number: number, self: NodeId): EpochEndpoint {
+  private nodeOf(number: number, self: NodeId): EpochNode {
     const engine = {
       number,
       stoppedMachines: [],
@@ -82,21 +82,23 @@ class Host {
       }
     }
     return {
-      awaitsState: this.waiting.has(number),
-      isStalled: this.stalled.has(number),
-      inherit: (before) => {
-        this.waiting.delete(number)
-        this.events.push(`begin ${number} after ${(before as typeof engine | undefined)?.number}`)
-      },
-      prefetch: () => void this.events.push(`fetch for ${number}`),
-      channelTo: (member) =>
-        this.up.has(`${number} ${member}`) ? ({} as EndpointChannel) : undefined,
-      core: {
-        engine,
-        transfer: {
-          offer: (before) => void this.events.push(`offer ${before} to ${number}`),
-          hasFetched: (member) => this.fetched.get(member)
+      endpoint: {
+        awaitsState: this.waiting.has(number),
+        isStalled: this.stalled.has(number),
+        inherit: (before) => {
+          this.waiting.delete(number)
+          this.events.push(`begin ${number} after ${(before as typeof engine | undefined)?.number}`)
         },
+        prefetch: () => void this.events.push(`fetch for ${number}`),
+        channelTo: (member) =>
+          this.up.has(`${number} ${member}`) ? ({} as EndpointChannel) : undefined
+      },
+      engine,
+      transfer: {
+        offer: (before) => void this.events.push(`offer ${before} to ${number}`),
+        hasFetched: (member) => this.fetched.get(member)
+      },
+      core: {
         isDrained: this.idle,
         ensureCheckpoint: () => this.secured,
         advanceEpoch: (to) => {

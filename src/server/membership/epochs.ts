@@ -46,19 +46,18 @@ import type { Engine } from "../engine/engine.ts"
 import type { ReplicaCore } from "../replicaCore.ts"
 import type { StateTransfer } from "../transfer/stateTransfer.ts"
 
-/** The part of a {@link ReplicaEndpoint} that its epoch uses. */
-export interface EpochEndpoint
-  extends Pick<
+/** The part of a `ReplicaNode` that its epoch uses. */
+export interface EpochNode {
+  readonly endpoint: Pick<
     ReplicaEndpoint,
     "awaitsState" | "isStalled" | "inherit" | "prefetch" | "channelTo"
-  > {
-  readonly core: Pick<ReplicaCore, "advanceEpoch" | "ensureCheckpoint" | "isDrained"> & {
-    readonly engine: Pick<
-      Engine,
-      "stoppedMachines" | "preEncodeStates" | "getHandoffSnapshots" | "isNextEpoch"
-    > & { readonly status: Pick<Engine["status"], "lacksState"> }
-    readonly transfer: Pick<StateTransfer, "offer" | "hasFetched">
-  }
+  >
+  readonly core: Pick<ReplicaCore, "advanceEpoch" | "ensureCheckpoint" | "isDrained">
+  readonly engine: Pick<
+    Engine,
+    "stoppedMachines" | "preEncodeStates" | "getHandoffSnapshots" | "isNextEpoch"
+  > & { readonly status: Pick<Engine["status"], "lacksState"> }
+  readonly transfer: Pick<StateTransfer, "offer" | "hasFetched">
 }
 
 export interface EpochPorts {
@@ -73,7 +72,7 @@ export interface EpochPorts {
    */
   readonly open: (plan: EpochPlan) => void
   /** Returns an epoch's endpoint, or `undefined` if the epoch is not running. */
-  readonly getEndpoint: (number: number) => EpochEndpoint | undefined
+  readonly getNode: (number: number) => EpochNode | undefined
   /** Stops an epoch's replica and links, but keeps its WAL so that {@link open} can resume it. */
   readonly suspend: (plan: EpochPlan) => void
   /** Forgets a suspended epoch's plan. Its WAL stays, because the group may yet choose it. */
@@ -472,7 +471,7 @@ export class Epochs {
     if (!this.needsEstablishing(live) || own === undefined || own.isEstablished) return
     const begun = live.membersAt("active").unionWith(live.ended)
     if (this.isSelfSufficient(system, begun) || system.oneCorrect.has(live.established))
-      this.getEndpoint(live)?.core.advanceEpoch({ ...own, isEstablished: true })
+      this.getNode(live)?.core.advanceEpoch({ ...own, isEstablished: true })
   }
 
   /** Returns true if every member of `live` can learn that it no longer needs earlier epochs. */
@@ -495,7 +494,7 @@ export class Epochs {
     if (this.nowMs() < live.establishedMs + 2 * this.lingerMs) return
     // Until this epoch has a checkpoint, a restart rebuilds its state from the earlier logs.
     const needsCheckpoint = this.ports.inheritsState && this.getEarlier(number).length > 0
-    if (!needsCheckpoint || this.getEndpoint(live)?.core.ensureCheckpoint() === true)
+    if (!needsCheckpoint || this.getNode(live)?.core.ensureCheckpoint() === true)
       this.endBefore(live)
   }
 
@@ -530,14 +529,14 @@ export class Epochs {
 
   /** Starts an epoch from its predecessor's final state, or without it if that is not needed. */
   private tryBegin(live: LiveEpoch): void {
-    const endpoint = this.getEndpoint(live)
+    const endpoint = this.getNode(live)?.endpoint
     if (endpoint === undefined || live.hasInherited) return
     const earlier = this.getEarlier(live.plan.number)
     const predecessor = earlier.find((it) => this.isFollowedBy(it, live.plan))
     if (predecessor !== undefined && this.hasFinalState(predecessor)) {
       if (endpoint.awaitsState) {
         live.hasInherited = true
-        endpoint.inherit(this.getEndpoint(predecessor)!.core.engine)
+        endpoint.inherit(this.getNode(predecessor)!.engine)
       } else if (live.requested === undefined && this.lacksState(live)) {
         // The replica is waiting for a state transfer whose sources may have failed. Restart it,
         // because it can take this node's own copy of the state only before it starts.
@@ -557,20 +556,22 @@ export class Epochs {
   private mustFetch(live: LiveEpoch): boolean {
     if (this.durableState(live) !== "announced" || !hasBegunElsewhere(live)) return false
     const last = this.getEarlier(live.plan.number).findLast(({ plan }) => this.isTakingOver(plan))
-    return last === undefined || this.isCutOff(last) || this.getEndpoint(last)?.isStalled === true
+    return (
+      last === undefined || this.isCutOff(last) || this.getNode(last)?.endpoint.isStalled === true
+    )
   }
 
   private hasFinalState(live: LiveEpoch): boolean {
     const isOver = this.durableState(live) === "over"
-    return isOver && this.getEndpoint(live)?.awaitsState === false && !this.lacksState(live)
+    return isOver && this.getNode(live)?.endpoint.awaitsState === false && !this.lacksState(live)
   }
 
-  private getEndpoint({ plan }: LiveEpoch): EpochEndpoint | undefined {
-    return this.ports.getEndpoint(plan.number)
+  private getNode({ plan }: LiveEpoch): EpochNode | undefined {
+    return this.ports.getNode(plan.number)
   }
   /** See `EngineStatus.lacksState`. */
   private lacksState(live: LiveEpoch): boolean {
-    return this.getEndpoint(live)?.core.engine.status.lacksState !== false
+    return this.getNode(live)?.engine.status.lacksState !== false
   }
 
   /** Switches to the successor that the decided stop sign names, overriding any earlier choice. */
@@ -579,7 +580,7 @@ export class Epochs {
     const known = [...this.plans, ...this.suspended.values()].map(
       ({ encodedConfig }) => encodedConfig
     )
-    const engine = this.getEndpoint(live)?.core.engine
+    const engine = this.getNode(live)?.engine
     const chosen = [...reported, ...known].find((it) => engine?.isNextEpoch(it))
     if (chosen === undefined || bytesEqual(chosen, getNextEpoch(live))) return
     const [next, previousChoice] = [
@@ -608,7 +609,7 @@ export class Epochs {
       const state = this.durableState(live)
       return (
         (state === "active" || state === "closing") &&
-        this.getEndpoint(live)?.isStalled === true &&
+        this.getNode(live)?.endpoint.isStalled === true &&
         this.plans.some((plan) => plan.number > number && this.hasPassed(live, plan))
       )
     }
@@ -697,7 +698,7 @@ export class Epochs {
 
   /** Returns true if the epoch has an open channel to the member. */
   private isUp(number: number, member: NodeId): boolean {
-    return this.ports.getEndpoint(number)?.channelTo(member) !== undefined
+    return this.ports.getNode(number)?.endpoint.channelTo(member) !== undefined
   }
 
   /**
@@ -743,14 +744,14 @@ export class Epochs {
     const { number } = live.plan
     const later = [...this.live.values()].filter(({ plan }) => plan.number > number)
     if (!this.ports.inheritsState || later.length === 0) return
-    const engine = this.getEndpoint(live)?.core.engine
+    const engine = this.getNode(live)?.engine
     // Each call encodes part of the state, and the last call returns true.
     if (engine?.preEncodeStates() === true) live.encoded = true
     if (!live.encoded) return
     // Offer the state in every later epoch, because the successor is not certain until the stop
     // sign has been applied.
     for (const next of later) {
-      const transfer = this.getEndpoint(next)?.core.transfer
+      const transfer = this.getNode(next)?.transfer
       const isRequested = next.plan.system.members.some((it) => transfer?.hasFetched(it) === false)
       const states = isRequested && !next.offered ? engine?.getHandoffSnapshots() : undefined
       if (states === undefined) continue
@@ -763,7 +764,7 @@ export class Epochs {
   private prefetch(live: LiveEpoch): void {
     if (!this.ports.inheritsState || this.canFollow(live.plan.number) || !this.lacksState(live))
       return
-    if (!hasBegunElsewhere(live)) this.getEndpoint(live)?.prefetch()
+    if (!hasBegunElsewhere(live)) this.getNode(live)?.endpoint.prefetch()
   }
 
   /** Returns true if a member of `next` is new or has lost its disk, and still needs the state. */
@@ -771,7 +772,7 @@ export class Epochs {
     const { number, system } = next.plan
     return system.members.some((node) => {
       if (node === this.self) return false
-      const hasFetched = this.getEndpoint(next)?.core.transfer.hasFetched(node)
+      const hasFetched = this.getNode(next)?.transfer.hasFetched(node)
       // The wait is bounded, or a faulty member could block reconfiguration by fetching forever.
       if (hasFetched === false && this.isUp(number, node))
         return !this.hasLingered(next, FETCH_LINGERS_MAX)
@@ -887,7 +888,7 @@ export class Epochs {
     if (!this.hasNextQuorum(live, over, next) && !this.hasPassed(live, this.ports.parsePlan(next)))
       return
     // An epoch with state machines has no work left after its stop sign.
-    const isIdle = this.ports.inheritsState || this.getEndpoint(live)?.core.isDrained !== false
+    const isIdle = this.ports.inheritsState || this.getNode(live)?.core.isDrained !== false
     const isFullyDrained = system.all.has(over) && isIdle && this.getEarlier(number).length === 0
     if (!isFullyDrained && this.nowMs() < live.closedMs + 2 * this.lingerMs) return
     if (!this.isNextCheckpointed(live, next)) return
@@ -922,7 +923,7 @@ export class Epochs {
     const staggerMs = (this.lingerMs * system.rank(this.self)) / system.size
     if (this.nowMs() < closedMs + this.lingerMs + staggerMs) return false
     // Until the next epoch has its own checkpoint, a restart needs the previous epoch's state.
-    return this.ports.getEndpoint(next.number)?.core.ensureCheckpoint() === true
+    return this.ports.getNode(next.number)?.core.ensureCheckpoint() === true
   }
 
   /** Ends every epoch up to `last`, and quarantines those that have had a state here. */
@@ -1002,7 +1003,7 @@ export class Epochs {
   /** Tells the engine to enter a state. {@link handleStatus} is called once that is durable. */
   private enter(live: LiveEpoch, to: Omit<EpochStatus, "kind">): void {
     live.requested = to
-    this.getEndpoint(live)?.core.advanceEpoch({ kind: "epoch", ...to })
+    this.getNode(live)?.core.advanceEpoch({ kind: "epoch", ...to })
   }
 
   private nowMs(): number {

@@ -1,4 +1,5 @@
 /** Tests that a node signs each turn's messages as a batch and verifies peer messages in order. */
+
 import { describe, expect, it } from "vitest"
 import {
   DIGEST,
@@ -26,7 +27,7 @@ import {
   encodeRequestPreimage,
   makeProofJobs
 } from "../../wire/signedBytes.ts"
-import { ReplicaCore } from "../replicaCore.ts"
+import { makeCore } from "../node.ts"
 
 const received: Array<string> = []
 const listening = makeProtocol(
@@ -222,7 +223,7 @@ describe("message verification", () => {
 
   it("P8: drops a message with too many signatures without verifying it", () => {
     const phaseMessage = { ...signAs(3, slot(1, "slot", { text: "a" })), author: 3 }
-    const { host, later } = startHost()
+    const { host, engine, later } = startHost()
     const proofs = Array.from({ length: LIMITS.signaturesPerMessageMax + 1 }, () => ({
       kind: "message",
       ...toSignedMessage(phaseMessage)
@@ -230,7 +231,7 @@ describe("message verification", () => {
     host.receive(2, slot(1, "show", { proofs }))
     host.drain()
     expect([received, later.length]).toEqual([[], 0])
-    expect(host.engine.status.counters["bad_signature"]).toBe(1)
+    expect(engine.status.counters["bad_signature"]).toBe(1)
   })
 })
 
@@ -277,7 +278,7 @@ describe("signed requests", () => {
 
 describe("ReplicaCore without keys", () => {
   it("throws if a protocol requires signatures", () => {
-    expect(() => new ReplicaCore({ self: 1, protocols: [spec] } as never)).toThrow(
+    expect(() => makeCore({ self: 1, protocols: [spec] } as never)).toThrow(
       "rb/echo requires signatures, but this node has no keys"
     )
   })

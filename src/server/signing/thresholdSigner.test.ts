@@ -170,20 +170,20 @@ describe("a threshold-signed phase", () => {
     ["an Ed25519 signature", signAs(4, toss), "bad_signature"],
     ["a valid share that it relays", { ...shareOf(1), author: 1 }, "unsigned_author"]
   ])("does not count a vote with %s", (_, vote, fault) => {
-    const { host, take, settle, coins } = start()
+    const { host, engine, take, settle, coins } = start()
     for (const author of [2, 3]) host.receive(author, shareOf(author))
     host.receive(4, vote)
     settle()
     expect(coins).toEqual([])
-    expect([...take(), ...Object.keys(host.engine.status.counters)].join()).toContain(fault)
+    expect([...take(), ...Object.keys(engine.status.counters)].join()).toContain(fault)
   })
 
   it("does not count a signed message that a handler passes to countVotes", () => {
     const proof = toSignedMessage({ ...signAs(4, toss), author: 4 })
-    const { host, settle } = start({ begin: ({ countVotes }) => countVotes(proof) })
+    const { host, engine, settle } = start({ begin: ({ countVotes }) => countVotes(proof) })
     host.receive(4, makeMessage("begin"))
     settle()
-    expect(host.engine.status.counters["no_proof"]).toBe(1)
+    expect(engine.status.counters["no_proof"]).toBe(1)
   })
 
   it("halts if the keys do not belong together", () => {

@@ -12,7 +12,6 @@ import type { MethodsOf } from "../../runtime/Service.ts"
 import type { Engine } from "../../server/engine/engine.ts"
 import type { Input } from "../../server/engine/types/input.ts"
 import type { ProtocolSpec } from "../../server/engine/types/protocol.ts"
-import type { ReplicaEngine } from "../../server/replicaCore.ts"
 import { getMethodId } from "../../wire/messages/message.ts"
 import { toCallKey } from "../invariants/callKey.ts"
 import { HOLDS, type Verdict } from "../linearizability/properties.ts"
@@ -109,20 +108,20 @@ const toStateProperty =
 const recordSteps =
   (recorded: Array<RecordedStep>, spec: ProtocolSpec): NonNullable<SimulateOptions["decorate"]> =>
   (epoch) => {
-    const instrument = (engine: Engine, to: NodeId): ReplicaEngine => {
+    const instrument = (engine: Engine, to: NodeId): Engine => {
       const begin = (event: Event): Array<Input> => {
         const inputs: Array<Input> = []
         recorded.push({ to, event, inputs })
         return inputs
       }
       let inputs = begin({ kind: "restart" })
-      const step: ReplicaEngine["step"] = (input) => {
+      const step: Engine["step"] = (input) => {
         const event = toEvent(input, engine, to)
         if (event !== undefined && isDecodable(spec, event)) inputs = begin(event)
         inputs.push(input)
         return engine.step(input)
       }
-      return Object.assign(Object.create(engine) as ReplicaEngine, { step })
+      return Object.assign(Object.create(engine) as Engine, { step })
     }
     return epoch === 1 ? { engine: instrument } : {}
   }

@@ -1,4 +1,5 @@
 /** A correct node, or the attacker. An attacking member is correct until its attack starts. */
+
 import { randomBytes } from "node:crypto"
 import { readFileSync } from "node:fs"
 import { connect } from "node:http2"
@@ -13,7 +14,7 @@ import { ClientKey } from "../../../src/client/clientKey.ts"
 import { Channel } from "../../../src/link/channel.ts"
 import { parseSigner } from "../../../src/platform-node/keys/nodeKeys.ts"
 import { Member } from "../../../src/runtime/host/Member.ts"
-import { ReplicaCore, type ReplicaCoreOptions } from "../../../src/server/replicaCore.ts"
+import type { CoreOptions } from "../../../src/server/node.ts"
 import type { Message, Request } from "../../../src/wire/messages/message.ts"
 import { encodePhasePreimage } from "../../../src/wire/signedBytes.ts"
 import { serve } from "../core/workerApi.ts"
@@ -121,10 +122,10 @@ const attackAsClient = async ({ setup, signature, ignoresReplies, ...call }: Cli
   })
 }
 
-const startNode = (makeCore = (options: ReplicaCoreOptions) => new ReplicaCore(options)) => {
+const startNode = (decorateCore = (options: CoreOptions) => options) => {
   const member = Layer.effect(
     Member,
-    Effect.map(Member, (member) => Member.of({ ...member, makeCore }))
+    Effect.map(Member, (member) => Member.of({ ...member, decorateCore }))
   ).pipe(Layer.provideMerge(NodeGroup.layerMember(groupFile, id, { dataDir: `data-${id}` })))
   return ManagedRuntime.make(Layer.provide(Replica.layer(pbft(store)), member)).context()
 }
@@ -133,7 +134,7 @@ const startNode = (makeCore = (options: ReplicaCoreOptions) => new ReplicaCore(o
 const startMember = async (makeAttack: (typeof MEMBER_ATTACKS)[keyof typeof MEMBER_ATTACKS]) => {
   const started = Promise.withResolvers<() => void>()
   let [isAttacking, sequence, slot] = [false, 0, 1]
-  const makeCore = (options: ReplicaCoreOptions) => {
+  const decorateCore = (options: CoreOptions) => {
     const { ports, keyring } = options
     const sendToPeer: typeof ports.sendToPeer = (to, message) => {
       if (message.kind !== "phase") return ports.sendToPeer(to, message)
@@ -154,9 +155,9 @@ const startMember = async (makeAttack: (typeof MEMBER_ATTACKS)[keyof typeof MEMB
         return message.kind === "phase" ? { ...message, sequence: ++sequence } : message
       })
     })
-    return new ReplicaCore({ ...options, ports: { ...ports, sendToPeer } })
+    return { ...options, ports: { ...ports, sendToPeer } }
   }
-  await startNode(makeCore)
+  await startNode(decorateCore)
   return started.promise
 }
 

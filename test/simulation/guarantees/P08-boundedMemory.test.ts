@@ -94,7 +94,8 @@ describe("P8: bounded memory", () => {
     for (let seed = 1; seed <= scaleSeeds(8); seed++) {
       const { failure, nodes } = simulate({ ...RUN, seed, choices, limits })
       expect(failure, `seed ${seed}`).toBeUndefined()
-      for (const { core } of nodes) dropped += core?.engine.status.counters["over_budget"] ?? 0
+      for (const { running } of nodes)
+        dropped += running?.engine.status.counters["over_budget"] ?? 0
     }
     expect(dropped).toBeGreaterThan(0)
   })

@@ -1,10 +1,12 @@
 /** P11: A node sends nothing until the WAL records that it depends on are durable. */
+
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../../../src/base/limits.ts"
 import { Prng } from "../../../src/base/prng.ts"
 import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
 import type { WalEntry } from "../../../src/server/engine/types/walRecord.ts"
-import { ReplicaCore } from "../../../src/server/replicaCore.ts"
+import { makeCore } from "../../../src/server/node.ts"
+import type { ReplicaCore } from "../../../src/server/replicaCore.ts"
 import { Dedup } from "../../../src/server/wal/dedup.ts"
 import { decodeRecord } from "../../../src/server/wal/recordCodec.ts"
 import { Wal } from "../../../src/server/wal/wal.ts"
@@ -26,7 +28,7 @@ class ManualDiskNode {
     const wal = Wal.open({ ...open, storeId: new Uint8Array(16) })
     if (!(wal instanceof Wal)) throw new Error(wal.reason)
     this.log = wal
-    this.core = new ReplicaCore({
+    this.core = makeCore({
       self: 1,
       system: makeQuorumSystem([1, 2, 3, 4], "byzantine"),
       protocols: [protocol],
@@ -44,7 +46,7 @@ class ManualDiskNode {
         wake: () => {},
         wakeAt: () => {}
       }
-    })
+    }).core
     this.core.boot()
   }
 

@@ -65,7 +65,7 @@ const outage = (
 
   const script = ({ world: { time }, nodes }: ScriptContext): void => {
     const observe = () => {
-      const { engine } = nodes[observer - 1]!.core!
+      const { engine } = nodes[observer - 1]!.running!
       peak.sentBytes = Math.max(peak.sentBytes, engine.status.size()["sentBytes"]!)
       peak.logBytes = Math.max(peak.logBytes, log!.bytes)
       indexes = engine.status.learnerIndexes

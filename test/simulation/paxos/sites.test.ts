@@ -19,8 +19,8 @@ const collectLeaders = (
   const ballots = new Set<number>()
   const script = ({ world: { time }, nodes }: ScriptContext): void => {
     const look = (): void => {
-      for (const { core } of nodes) {
-        const { handlers } = (core?.engine as any)?.state ?? { handlers: { protocols: new Map() } }
+      for (const { running } of nodes) {
+        const { handlers } = running?.engine.state ?? { handlers: { protocols: new Map() } }
         for (const { state } of handlers.protocols.values())
           if (isLeader(state)) ballots.add(state.leading)
       }

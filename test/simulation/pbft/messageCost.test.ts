@@ -19,7 +19,7 @@ const receive = (phase: string, lane: string, round: number, body: Uint8Array) =
     }
     return { ...method, input: { ...method.input, decode } }
   })
-  const { host } = makeSigningHost({ ...spec, methods })
+  const { host, engine } = makeSigningHost({ ...spec, methods })
   const method = getMethodId(`pbft.v1.Pbft/${phase}`)
   host.receive(4, {
     kind: "phase",
@@ -32,7 +32,7 @@ const receive = (phase: string, lane: string, round: number, body: Uint8Array) =
     body
   })
   host.drain()
-  return { counters: host.engine.status.counters, decoded }
+  return { counters: engine.status.counters, decoded }
 }
 
 it("a replica neither decodes nor keeps a vote that exceeds its phase's max_bytes", () => {

@@ -185,7 +185,7 @@ describe("an exception between two writes to the state", () => {
     return nodes
   }
   const stateOf = (nodes: WalGroup, kind: "state" | "installed"): any =>
-    decodeEntries(nodes.cores.get(1)!.engine.checkpoint(), kind)
+    decodeEntries(nodes.engines.get(1)!.checkpoint(), kind)
 
   it("halts the node with a reason, and stops all replies, if evolve throws", () => {
     const nodes = new WalGroup(pairs(), 1)

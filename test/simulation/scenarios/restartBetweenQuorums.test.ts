@@ -45,7 +45,7 @@ class Attack extends WalGroup {
 
   /** Returns the phase messages in a node's WAL. */
   votes(id: number): ReadonlyArray<string> {
-    const { entries } = this.cores.get(id)!.engine.checkpoint()
+    const { entries } = this.engines.get(id)!.checkpoint()
     return entries.flatMap((e) => {
       if (e.kind !== "phase") return []
       const phase = ["echo", "ready"].find((name) => e.method === getMethodId(`rb/${name}`))

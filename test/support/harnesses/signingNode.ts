@@ -1,8 +1,10 @@
 /** Simulated keys, and a node whose asynchronous cryptography runs when the test calls `work`. */
+
 import { LIMITS } from "../../../src/base/limits.ts"
 import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
 import type { ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
-import { ReplicaCore, type ReplicaCoreOptions } from "../../../src/server/replicaCore.ts"
+import type { CoreOptions } from "../../../src/server/node.ts"
+import { makeCore } from "../../../src/server/node.ts"
 import { type Defer, SimKeys } from "../../../src/testing/simulator/network/simKeys.ts"
 import type { PeerMessage, PhaseMessage } from "../../../src/wire/messages/message.ts"
 import { encodePhasePreimage, type Keyring } from "../../../src/wire/signedBytes.ts"
@@ -47,13 +49,13 @@ export const withAllSigned = (spec: ProtocolSpec, ...but: ReadonlyArray<string>)
 /** Creates node 1's core with its links up. `later` holds the pending cryptographic jobs. */
 export const makeSigningHost = (
   protocol: ProtocolSpec,
-  override?: (later: Defer) => Partial<ReplicaCoreOptions>
+  override?: (later: Defer) => Partial<CoreOptions>
 ) => {
   const sent: Array<{ readonly to: number; readonly message: PeerMessage }> = []
   const out: Array<string> = []
   const later: Array<() => void> = []
   let nowMs = 2_000
-  const host = new ReplicaCore({
+  const { core: host, engine } = makeCore({
     self: 1,
     system: SYSTEM,
     protocols: [protocol],
@@ -87,5 +89,5 @@ export const makeSigningHost = (
   const work = () => {
     for (const then of later.splice(0)) then()
   }
-  return { host, take, later, work }
+  return { host, engine, take, later, work }
 }

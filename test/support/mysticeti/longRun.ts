@@ -2,8 +2,9 @@
  * Runs four Mysticeti nodes for many rounds in virtual time, with an outage of one node.
  *
  * The simulator's checkers remember every message, so they would hide a leak in the nodes. This
- * harness connects the production replica cores and WALs directly, and itself retains nothing.
+ * harness connects the production replica nodes and WALs directly, and itself retains nothing.
  */
+
 import { StateMachine } from "quorate"
 import { counter } from "../../../examples/mysticeti/counter.ts"
 import { mysticeti } from "../../../examples/mysticeti/mysticeti.ts"
@@ -11,8 +12,8 @@ import { assert } from "../../../src/base/assert.ts"
 import { LIMITS, type Limits } from "../../../src/base/limits.ts"
 import { Prng } from "../../../src/base/prng.ts"
 import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
-import type { Engine } from "../../../src/server/engine/engine.ts"
-import { ReplicaCore } from "../../../src/server/replicaCore.ts"
+import type { CoreParts } from "../../../src/server/node.ts"
+import { makeCore } from "../../../src/server/node.ts"
 import { Wal } from "../../../src/server/wal/wal.ts"
 import { encodeState } from "../../../src/state/stateCodec.ts"
 import { START_MS } from "../../../src/testing/simulator/network/world.ts"
@@ -22,7 +23,6 @@ import { getMethodId, type Reply } from "../../../src/wire/messages/message.ts"
 import { MemoryDisk } from "../storage/memoryDisk.ts"
 
 const IDS = [1, 2, 3, 4]
-const getState = ({ engine }: ReplicaCore) => (engine as Engine).state
 
 class LongRun {
   private readonly time = new VirtualTime()
@@ -32,7 +32,7 @@ class LongRun {
   private readonly key = this.proofs.makeClientKey("client", this.random)
   private readonly session = this.key.createSession(START_MS)
   private readonly disks = IDS.map(() => new MemoryDisk({ later: (run) => this.later(run) }))
-  private readonly cores = new Map<number, ReplicaCore>()
+  private readonly nodes = new Map<number, CoreParts>()
   private readonly limits: Limits
   /** The nodes that have replied to the latest call. */
   private readonly replied = new Set<number>()
@@ -46,13 +46,13 @@ class LongRun {
   }
 
   start(self: number): void {
-    const { time, cores, limits } = this
+    const { time, nodes, limits } = this
     const disk = this.disks[self - 1]!
     const storeId = new Uint8Array(16).fill(self)
     const wal = Wal.open({ disk, limits, init: disk.list().length === 0, storeId, owner: "node" })
     assert(wal instanceof Wal, "failed to open the WAL")
-    const ifAlive = (run: () => void) => () => void (cores.get(self) === core && run())
-    const core: ReplicaCore = new ReplicaCore({
+    const ifAlive = (run: () => void) => () => void (nodes.get(self)?.core === core && run())
+    const node: CoreParts = makeCore({
       self,
       system: makeQuorumSystem(IDS, "byzantine"),
       protocols: [this.spec],
@@ -63,12 +63,12 @@ class LongRun {
       ports: {
         clock: { nowMs: () => START_MS + time.nowMs },
         sendToPeer: (peer, message) =>
-          this.later(ifAlive(() => cores.get(peer)?.receive(self, message))),
+          this.later(ifAlive(() => nodes.get(peer)?.core.receive(self, message))),
         sendToClient: (_, reply) => this.onReply(self, reply),
         requestRange: (range) => {
           this.fetchers.add(self)
-          const { transfer } = cores.get(range.peer)!
-          this.later(() => core.transfer.handleResult(range.id, transfer.serve(self, range)))
+          const { transfer } = nodes.get(range.peer)!
+          this.later(() => node.transfer.handleResult(range.id, transfer.serve(self, range)))
         },
         run: () => {},
         interrupt: () => {},
@@ -86,12 +86,13 @@ class LongRun {
           )
       }
     })
+    const { core } = node
     assert(core.boot() === undefined, "failed to replay the WAL")
-    for (const [peer, other] of cores) {
+    for (const [peer, other] of nodes) {
       core.peerUp(peer, `${peer}`)
-      other.peerUp(self, `${self}`)
+      other.core.peerUp(self, `${self}`)
     }
-    cores.set(self, core)
+    nodes.set(self, node)
     const tick: () => void = ifAlive(() => {
       core.tick()
       time.at(time.nowMs + limits.tickMs, tick)
@@ -100,9 +101,9 @@ class LongRun {
   }
 
   stop(node: number): void {
-    this.cores.get(node)!.stop()
-    this.cores.delete(node)
-    for (const core of this.cores.values()) core.peerDown(node)
+    this.nodes.get(node)!.core.stop()
+    this.nodes.delete(node)
+    for (const { core } of this.nodes.values()) core.peerDown(node)
   }
 
   /** Makes one call after another until node 1 has reached `round`. Throws if the group stalls. */
@@ -114,7 +115,7 @@ class LongRun {
       // A call completes once f + 1 nodes have executed it. Nodes may reject an attempt.
       for (let attempts = 0; replied.size < 2; attempts++) {
         assert(attempts < 20, "the group has stalled")
-        for (const core of this.cores.values()) core.handleClientMessage(1, request, "client")
+        for (const { core } of this.nodes.values()) core.handleClientMessage(1, request, "client")
         const retryAtMs = time.nowMs + 500
         while (replied.size < 2 && time.nowMs < retryAtMs) time.next()
       }
@@ -123,12 +124,12 @@ class LongRun {
 
   /** Returns node 1's round and sizes, and the progress of the other nodes. */
   sample() {
-    const getMachine = (core: ReplicaCore) => [...getState(core).machines.values()][0]!
-    const sums = [...this.cores.values()].map((it) => (getMachine(it).state as { sum: number }).sum)
+    const getMachine = ({ engine }: CoreParts) => [...engine.state.machines.values()][0]!
+    const sums = [...this.nodes.values()].map((it) => (getMachine(it).state as { sum: number }).sum)
     const disk = this.disks[0]!
     return {
       round: this.round,
-      stateBytes: encodeState(getMachine(this.cores.get(1)!).protocol.durable).length,
+      stateBytes: encodeState(getMachine(this.nodes.get(1)!).protocol.durable).length,
       walBytes: disk.list().reduce((bytes, name) => bytes + disk.read(name).length, 0),
       /** The number of calls that the slowest running node has yet to execute. */
       callsBehind: this.calls - Math.min(...sums),
@@ -137,7 +138,7 @@ class LongRun {
   }
 
   private get round(): number {
-    return getState(this.cores.get(1)!).lanes.get("dag")!.lastUsed
+    return this.nodes.get(1)!.engine.state.lanes.get("dag")!.lastUsed
   }
 
   private later(run: () => void): void {

@@ -12,7 +12,6 @@ import type { GroupClient } from "../../../src/runtime/client/groupClient.ts"
 import type { Input } from "../../../src/server/engine/types/input.ts"
 import type { MethodSpec, ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
 import { ReplicaObservers } from "../../../src/server/observers.ts"
-import { ReplicaCore } from "../../../src/server/replicaCore.ts"
 import { Dedup } from "../../../src/server/wal/dedup.ts"
 import { toCallKey } from "../../../src/testing/invariants/callKey.ts"
 import type { Guarantees } from "../../../src/testing/invariants/checkerContext.ts"
@@ -207,15 +206,14 @@ class Run {
     const known = new Set<string>()
     await this.group.start(id, options.protocol, {
       syncDisk: (done) => void setTimeout(done, this.random.below(SYNC_MS_MAX)),
-      makeCore: (core) =>
-        new ReplicaCore({
-          ...core,
-          protocols: core.protocols.map((spec) =>
-            checkers.wrap(id === throws?.node ? throws.wrapProtocol(spec) : spec, id)
-          ),
-          wal: this.getWalChecker(id).wrap(core.wal!),
-          observers: new Checking(checkers, id, (input) => this.onInput(input, known))
-        }),
+      decorateCore: (core) => ({
+        ...core,
+        protocols: core.protocols.map((spec) =>
+          checkers.wrap(id === throws?.node ? throws.wrapProtocol(spec) : spec, id)
+        ),
+        wal: this.getWalChecker(id).wrap(core.wal!),
+        observers: new Checking(checkers, id, (input) => this.onInput(input, known))
+      }),
       onHalt: ({ message }) => {
         if (checkers.isCorrect(id)) checkers.fail(message)
       }
@@ -231,7 +229,7 @@ class Run {
   private count(id: NodeId): void {
     const binding = this.group.running.get(id)?.binding
     if (binding === undefined) return
-    for (const [reason, count] of Object.entries(binding.node.core.engine.status.counters)) {
+    for (const [reason, count] of Object.entries(binding.node.engine.status.counters)) {
       this.dropped[reason] = (this.dropped[reason] ?? 0) + count
     }
     const { linksRejected, linksDropped, protocolErrors } = binding.counters
@@ -241,11 +239,7 @@ class Run {
   private checkSizes(): void {
     for (const [id, { binding }] of this.group.running) {
       this.tally.sizeChecks++
-      this.checkers.checkSizes(
-        id,
-        binding.node.core.engine.status.size(),
-        this.group.network.limits
-      )
+      this.checkers.checkSizes(id, binding.node.engine.status.size(), this.group.network.limits)
     }
   }
 

@@ -2,12 +2,14 @@
  * A `SteppedGroup` whose engines run inside replica cores with real WALs, for tests in which the
  * order of disk writes matters. Disk writes complete during `settle`.
  */
+
 import { toHex } from "../../../src/base/bytes.ts"
 import type { Limits } from "../../../src/base/limits.ts"
 import type { NodeId } from "../../../src/base/NodeId.ts"
 import { checkStoreId } from "../../../src/link/checkHello.ts"
 import type { ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
-import { ReplicaCore } from "../../../src/server/replicaCore.ts"
+import { makeCore } from "../../../src/server/node.ts"
+import type { ReplicaCore } from "../../../src/server/replicaCore.ts"
 import { type StorageProblem, Wal } from "../../../src/server/wal/wal.ts"
 import type { Hello } from "../../../src/wire/channelHello.ts"
 import { SteppedDisk } from "../storage/wal.ts"
@@ -68,7 +70,7 @@ export class WalGroup extends SteppedGroup {
     const wal = disk && Wal.open({ disk, limits, init, storeId, owner: `node ${id}` })
     if (wal !== undefined && !(wal instanceof Wal)) return wal
     let isLive = true
-    const core = new ReplicaCore({
+    const { core, engine } = makeCore({
       self: id,
       system,
       protocols: [this.protocol],
@@ -94,6 +96,7 @@ export class WalGroup extends SteppedGroup {
     })
     this.storeIds.set(id, wal?.storeId ?? storeId)
     this.cores.set(id, core)
+    this.engines.set(id, engine)
     return core.boot()
   }
 
@@ -102,6 +105,7 @@ export class WalGroup extends SteppedGroup {
     this.isolate(id)
     this.disks.get(id)?.settle()
     this.cores.delete(id)
+    this.engines.delete(id)
   }
 
   /** Passes an input to the node's core, if the node is running. */
@@ -137,7 +141,7 @@ export class WalGroup extends SteppedGroup {
   }
 
   private refuses(id: NodeId, peer: NodeId): boolean {
-    const known = this.disks.has(id) && this.cores.get(id)?.engine.status.storeIds.get(peer)
+    const known = this.disks.has(id) && this.engines.get(id)?.status.storeIds.get(peer)
     if (typeof known !== "string") return false
     const goodbye = checkStoreId(known, { ...HELLO, node: peer, storeId: this.storeIds.get(peer)! })
     if (goodbye !== undefined) this.refused.push(`${id} refuses ${peer}: ${goodbye.code}`)

@@ -10,12 +10,11 @@
  * See docs/decisions/0047-replicated-simulation.md for the design and its limits.
  */
 import {
+  type CoreOptions,
   drawSkipped,
   type InjectedFault,
   type Limits,
   type Prng,
-  ReplicaCore,
-  type ReplicaCoreOptions,
   skipAhead
 } from "quorate/internal"
 import type { Operation } from "quorate/testing"
@@ -85,7 +84,7 @@ export const simulateService = async (options: ServiceSimulation): Promise<Servi
     service: previous,
     member: {
       limits: drawLimits(random.fork()),
-      makeCore: makeSkippingCore(drawSkipped({ seed, highIndexes: true }))
+      decorateCore: makeSkipping(drawSkipped({ seed, highIndexes: true }))
     },
     guard: options.guard?.((violation) => scheduler.fail(violation)) ?? ((_, run) => run()),
     onStarted: (running) => observer.watch(running),
@@ -229,11 +228,11 @@ const drawLimits = (random: Prng): Partial<Limits> => ({
 })
 
 /** Starts every node as if it had already applied `skipped` slots, to exercise large indexes. */
-const makeSkippingCore = (skipped: number) => (options: ReplicaCoreOptions) =>
-  new ReplicaCore({
+const makeSkipping =
+  (skipped: number) =>
+  (options: CoreOptions): CoreOptions => ({
     ...options,
-    makeEngine: (make) => {
-      const engine = make()
+    decorateEngine: (engine) => {
       if (skipped > 0) skipAhead(engine, skipped)
       return engine
     }

@@ -101,9 +101,9 @@ export interface RegistryOptions {
   /** The epoch number. Defaults to 1. Later epochs start in the `announced` state. */
   readonly epoch?: number
   /** Signs a message of this node for a proof. Absent if no phase is signed. */
-  readonly sign?: Sign
+  readonly sign?: Sign | undefined
   /** Absent if the node has no keys, in which case no proof is valid. */
-  readonly verifier?: ProofVerifier
+  readonly verifier?: ProofVerifier | undefined
 }
 
 /** The protocols of a node and their methods, checked when the node starts. */

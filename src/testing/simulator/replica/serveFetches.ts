@@ -1,7 +1,7 @@
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
-import type { ReplicaCore } from "../../../server/replicaCore.ts"
 import type { RangeReply } from "../../../server/transfer/offers.ts"
+import type { StateTransfer } from "../../../server/transfer/stateTransfer.ts"
 import { garble } from "../adversary/forgedMessages.ts"
 import type { ServeFetch } from "../network/simFetches.ts"
 import type { ReplicaDecorator } from "./simReplicaOptions.ts"
@@ -9,7 +9,7 @@ import type { ReplicaDecorator } from "./simReplicaOptions.ts"
 /** Serves peers' state transfer requests. A Byzantine node falsifies half of its responses. */
 export const serveFetches =
   (
-    core: ReplicaCore,
+    transfer: StateTransfer,
     {
       node,
       corrupter,
@@ -23,7 +23,7 @@ export const serveFetches =
     }
   ): ServeFetch =>
   (peer, range) => {
-    const answer = core.transfer.serve(peer, range)
+    const answer = transfer.serve(peer, range)
     if (corrupter !== undefined && random.chance(500)) return forgeFetchReply(random, answer)
     return decorate.fetch === undefined ? answer : decorate.fetch(answer, node)
   }

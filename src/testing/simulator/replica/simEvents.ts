@@ -1,9 +1,10 @@
 /** Records node and client events in the run's event log, with virtual timestamps. */
+
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import type { ProtocolSpec } from "../../../server/engine/types/protocol.ts"
+import type { CoreOptions } from "../../../server/node.ts"
 import { ReplicaObservers } from "../../../server/observers.ts"
-import type { ReplicaCoreOptions } from "../../../server/replicaCore.ts"
 import { ClientEventRecorder, ReplicaEventRecorder } from "../../../telemetry/eventRecorders.ts"
 import { recordHandlers } from "../../../telemetry/recordHandlers.ts"
 import type { World } from "../network/world.ts"
@@ -14,7 +15,7 @@ export const observeNode = (
   node: NodeId,
   spec: ProtocolSpec,
   system: QuorumSystem
-): Pick<ReplicaCoreOptions, "protocols" | "observers"> => {
+): Pick<CoreOptions, "protocols" | "observers"> => {
   if (eventLog === undefined) return { protocols: [spec] }
   const nowMs = (): number => time.nowMs
   const nodeEvents = new ReplicaEventRecorder({

@@ -242,7 +242,7 @@ export class SimHost {
     return {
       inheritsState,
       // This is `undefined` while a node that was killed on its own is waiting to restart.
-      getEndpoint: (number) => this.nodes.get(number)?.endpoint,
+      getNode: (number) => this.nodes.get(number)?.running,
       clock: { nowMs: () => START_MS + time.nowMs },
       parsePlan: (description) => findPlan(epochs, description),
       open: ({ number }) => {

@@ -1,6 +1,6 @@
 /**
- * One simulated node in one epoch. It runs the production `ReplicaEndpoint` and `ReplicaCore`, and
- * connects their ports to virtual time, the simulated network and a simulated disk.
+ * One simulated node in one epoch. It runs the production node (src/server/node.ts), and
+ * connects its ports to virtual time, the simulated network and a simulated disk.
  *
  * The simulator also uses the ports to observe and interfere. Every message is reported to the
  * checkers, and the adversary may rewrite a Byzantine node's messages (corrupter.ts, coalition.ts).
@@ -13,15 +13,11 @@ import { idleTickMs } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { ChannelPort, LinkEnd } from "../../../link/channel.ts"
 import { isGraceful } from "../../../link/linkPool.ts"
-import {
-  type EndpointChannel,
-  type EndpointPorts,
-  ReplicaEndpoint
-} from "../../../server/endpoint.ts"
+import type { EndpointChannel } from "../../../server/endpoint.ts"
 import type { Engine } from "../../../server/engine/engine.ts"
+import { makeNode, type NodePorts, type ReplicaNode } from "../../../server/node.ts"
 import type { Penalty } from "../../../server/penalties.ts"
 import type { ReplicaPorts } from "../../../server/ports.ts"
-import { ReplicaCore, type ReplicaEngine } from "../../../server/replicaCore.ts"
 import type { Wal } from "../../../server/wal/wal.ts"
 import { encodeMessage } from "../../../wire/envelope.ts"
 import type { PeerMessage } from "../../../wire/messages/message.ts"
@@ -48,7 +44,7 @@ export class SimReplica {
   /** The members that this node has disconnected, and the total time that it throttled each. */
   readonly penalties = { disconnected: [] as NodeId[], slowedMs: new Map<NodeId, number>() }
   /** The running node, or `undefined` while the process is down. */
-  endpoint: ReplicaEndpoint | undefined
+  running: ReplicaNode | undefined
   private isAlive = false
   private skewMs: number
   private failedDownMs = 0
@@ -81,9 +77,6 @@ export class SimReplica {
   get boots(): number {
     return this.bootCount
   }
-  get core(): ReplicaCore | undefined {
-    return this.endpoint?.core
-  }
 
   /** Starts the process from the contents of its disk. */
   boot(): void {
@@ -102,9 +95,9 @@ export class SimReplica {
     this.lostWal = log === undefined && this.storage !== undefined
     if (this.lostWal) return this.crash()
     checkers.onStart(this.node)
-    const group = this.makeNode(incarnation, log)
-    const { core } = group
-    const invalid = group.boot()
+    const running = this.assemble(incarnation, log)
+    const { endpoint, core, transfer } = running
+    const invalid = endpoint.boot()
     // The process may have been killed while it was truncating a torn write.
     disk?.throwIfKilled()
     if (invalid !== undefined) {
@@ -112,9 +105,9 @@ export class SimReplica {
         `node ${this.node} failed to start: ${invalid.location}: ${invalid.reason}`
       )
     }
-    this.endpoint = group
+    this.running = running
     network.attach(this.node, (node) => {
-      const port = group.makePort(node === undefined ? node : { node, address: `node ${node}` })
+      const port = endpoint.makePort(node === undefined ? node : { node, address: `node ${node}` })
       const hello: typeof port.hello = (peerHello) => {
         // The seeds that tests and documentation record depend on this draw.
         this.options.random.bytes(16)
@@ -122,7 +115,7 @@ export class SimReplica {
       }
       return this.withChannelChecks({ ...port, hello })
     })
-    world.fetches.attach(this.node, this, serveFetches(core, this.options))
+    world.fetches.attach(this.node, this, serveFetches(transfer, this.options))
     let skippedMs = 0
     const tick = (): void => {
       if (incarnation !== this.incarnation) return
@@ -140,7 +133,7 @@ export class SimReplica {
     const { world, network, disk, checkers } = this.options
     this.incarnation++
     this.isAlive = false
-    this.endpoint = undefined
+    this.running = undefined
     world.record("crash", this.node, disk?.unsyncedBytes ?? 0)
     recordCrash(world, this.node)
     disk?.crash()
@@ -199,7 +192,7 @@ export class SimReplica {
   }
 
   onEpochEnded(member: NodeId): void {
-    this.endpoint?.handleEpochEnded(member, { code: "epoch_gone", detail: "" })
+    this.running?.endpoint.handleEpochEnded(member, { code: "epoch_gone", detail: "" })
   }
 
   restoreDisk(): void {
@@ -225,7 +218,7 @@ export class SimReplica {
     return log && (decorate.log?.(log, this.node) ?? log)
   }
 
-  private makeNode(incarnation: number, wal: Wal | undefined): ReplicaEndpoint {
+  private assemble(incarnation: number, wal: Wal | undefined): ReplicaNode {
     const { system, limits, decorate, checkers, proofs, random } = this.options
     const { spec: plain, world, disk, epoch = 1, policy, attack } = this.options
     const spec = decorate.spec?.(plain, this.node, checkers.isCorrect(this.node)) ?? plain
@@ -237,8 +230,7 @@ export class SimReplica {
       else later(delayMs, then)
     }
     const keyring = proofs?.makeMemberKeyring(this.node, system, verifyLater, epoch)
-    const makeEngine = this.wrapEngine()
-    return new ReplicaEndpoint({
+    return makeNode({
       self: this.node,
       system: decorate.system?.(system, this.node) ?? system,
       ...observeNode(world, this.node, checkers.wrap(spec, this.node), system),
@@ -250,35 +242,28 @@ export class SimReplica {
       keyring,
       group: { ...GROUP, durable: disk !== undefined, keys: new Map() },
       ports: this.makePorts(incarnation),
-      makeCore: (core) => {
+      decorateEngine: (engine) => this.decorateEngine(engine),
+      decorateCore: (core) => {
         const checked = { ...core, ports: this.withSendChecks(core.ports) }
         const ports = attack === undefined ? checked.ports : makeAttackPorts(attack, checked, later)
-        return new ReplicaCore({
-          ...core,
-          ports: decorate.ports?.(ports, this.node) ?? ports,
-          makeEngine: makeEngine && ((make) => makeEngine(make()))
-        })
+        return { ...core, ports: decorate.ports?.(ports, this.node) ?? ports }
       }
     })
   }
 
   /** Wraps the engine to inject bugs, observe a node without a WAL, or kill the process. */
-  private wrapEngine(): ((engine: Engine) => ReplicaEngine) | undefined {
+  private decorateEngine(engine: Engine): Engine {
     const { decorate, kills, disk, checkers } = this.options
-    const decorateEngine = (engine: Engine): ReplicaEngine =>
-      decorate.engine?.(engine, this.node) ?? engine
-    if (kills === undefined && disk !== undefined) return decorate.engine && decorateEngine
-    return (engine) => {
-      const inner = decorateEngine(engine)
-      const step: ReplicaEngine["step"] = (input) => {
-        const outputs = inner.step(input)
-        for (const output of disk === undefined ? outputs : [])
-          if (output.kind === "store") checkers.onDiscarded(this.node, output.record)
-        if (this.maybeKill("step", ++this.steps)) throw new ProcessKilledError()
-        return outputs
-      }
-      return Object.assign(Object.create(inner) as ReplicaEngine, { step })
+    const inner = decorate.engine?.(engine, this.node) ?? engine
+    if (kills === undefined && disk !== undefined) return inner
+    const step: Engine["step"] = (input) => {
+      const outputs = inner.step(input)
+      for (const output of disk === undefined ? outputs : [])
+        if (output.kind === "store") checkers.onDiscarded(this.node, output.record)
+      if (this.maybeKill("step", ++this.steps)) throw new ProcessKilledError()
+      return outputs
     }
+    return Object.assign(Object.create(inner) as Engine, { step })
   }
 
   /** Runs `then` after a delay, unless this incarnation has ended by then. */
@@ -288,7 +273,7 @@ export class SimReplica {
     })
   }
 
-  private makePorts(incarnation: number): EndpointPorts {
+  private makePorts(incarnation: number): NodePorts {
     const { world, checkers, random, services, allowHandlerThrows, observer } = this.options
     const correct = (): boolean => checkers.isCorrect(this.node)
     // As in production, a jump of the machine's clock takes effect only at the next start.
@@ -307,12 +292,12 @@ export class SimReplica {
           checkers.fail(
             "an entry handler's Effect is asynchronous: the simulator runs only synchronous Effects"
           )
-        } else later(random.below(5), () => this.core?.handleEffectResult(token, result))
+        } else later(random.below(5), () => this.running?.core.handleEffectResult(token, result))
       },
       interrupt: () => {},
       requestRange: (ask) =>
         world.fetches.request(this.node, ask, random, (result) =>
-          later(0, () => this.core?.transfer.handleResult(ask.id, result))
+          later(0, () => this.running?.transfer.handleResult(ask.id, result))
         ),
       report: (type, detail, about) => {
         world.record(`${type} ${detail}`, this.node, 0)
@@ -331,14 +316,14 @@ export class SimReplica {
       },
       wake: () =>
         later(random.below(2), () => {
-          this.endpoint?.drain()
-          observer?.onLeader(this.node, this.options.epoch ?? 1, this.core?.engine.status.leader)
+          this.running?.endpoint.drain()
+          observer?.onLeader(this.node, this.options.epoch ?? 1, this.running?.engine.status.leader)
           this.reportWatermark()
         }),
       // A real timer may fire late, but not early.
       wakeAt: (atMs) => {
         const delayMs = Math.max(0, Math.ceil(atMs) - nowMs())
-        later(delayMs + random.below(5), () => this.core?.handleTimer())
+        later(delayMs + random.below(5), () => this.running?.core.handleTimer())
       }
     }
   }
@@ -348,7 +333,7 @@ export class SimReplica {
    * its expiry watermark. The watermark can rise after startup, so it is reported repeatedly.
    */
   private reportWatermark(): void {
-    const { core } = this
+    const core = this.running?.core
     if (this.storage !== undefined || core?.hasStarted !== true) return
     this.options.checkers.onStartWithoutWal(this.node, core.expiryWatermarkMs)
   }

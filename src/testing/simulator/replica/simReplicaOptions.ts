@@ -4,9 +4,9 @@ import type { Prng } from "../../../base/prng.ts"
 import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import type { Engine } from "../../../server/engine/engine.ts"
 import type { ProtocolSpec } from "../../../server/engine/types/protocol.ts"
+import type { CoreOptions } from "../../../server/node.ts"
 import type { PenaltyPolicy } from "../../../server/penalties.ts"
 import type { ReplicaPorts } from "../../../server/ports.ts"
-import type { ReplicaCoreOptions, ReplicaEngine } from "../../../server/replicaCore.ts"
 import type { RangeReply } from "../../../server/transfer/offers.ts"
 import type { Wal } from "../../../server/wal/wal.ts"
 import type { Attack } from "../../Attack.ts"
@@ -26,7 +26,7 @@ export interface ReplicaDecorator {
   readonly system?: (system: QuorumSystem, node: NodeId) => QuorumSystem
   readonly log?: (log: Wal, node: NodeId) => Wal
   readonly ports?: (ports: ReplicaPorts, node: NodeId) => ReplicaPorts
-  readonly engine?: (engine: Engine, node: NodeId) => ReplicaEngine
+  readonly engine?: (engine: Engine, node: NodeId) => Engine
   /** Rewrites the response to a snapshot download. Returning `undefined` drops the response. */
   readonly fetch?: (answer: RangeReply, node: NodeId) => RangeReply | undefined
 }
@@ -37,7 +37,7 @@ export interface ReplicaDecorator {
  */
 export type KillPoint = "step" | "disk" | "message"
 
-export interface SimReplicaOptions extends Pick<ReplicaCoreOptions, "epoch" | "limits" | "system"> {
+export interface SimReplicaOptions extends Pick<CoreOptions, "epoch" | "limits" | "system"> {
   readonly world: World
   /** The world's network, or a view of it if the node runs as two copies (twins.ts). */
   readonly network: ReplicaNetwork

@@ -296,7 +296,7 @@ export class RecoveryCheck {
     const { hosts, epoch, faulty } = this.options
     const reported = hosts
       .filter(({ node }) => !faulty.includes(node))
-      .flatMap(({ nodes }) => nodes.get(epoch.plan.number)?.core?.engine.status.leader ?? [])
+      .flatMap(({ nodes }) => nodes.get(epoch.plan.number)?.running?.engine.status.leader ?? [])
       .filter((it) => it !== 0)
     const votes = (node: NodeId): number => reported.filter((it) => it === node).length
     return reported.toSorted((a, b) => votes(b) - votes(a))[0]
@@ -314,7 +314,7 @@ export class RecoveryCheck {
     const { hosts, epoch, faulty } = this.options
     return hosts
       .filter(({ node }) => !faulty.includes(node))
-      .some(({ nodes }) => nodes.get(epoch.plan.number)?.core?.engine.status.awaitsTransfer)
+      .some(({ nodes }) => nodes.get(epoch.plan.number)?.running?.engine.status.awaitsTransfer)
   }
 
   private crash(node: NodeId, downMs: number): void {

@@ -199,13 +199,13 @@ const checkNoPendingCalls = (
   { nodes, correct }: SimulationRun,
   isShown: (node: NodeId) => boolean
 ): Verdict => {
-  for (const { node, core } of nodes) {
-    const running =
-      correct.includes(node) && isShown(node) ? (core?.engine.status.size()["running"] ?? 0) : 0
-    if (running === 0) continue
+  for (const { node, running } of nodes) {
+    const calls =
+      correct.includes(node) && isShown(node) ? (running?.engine.status.size()["running"] ?? 0) : 0
+    if (calls === 0) continue
     return {
       holds: false,
-      reason: `liveness: node ${node} still has pending calls (${running})`,
+      reason: `liveness: node ${node} still has pending calls (${calls})`,
       mayHoldLater: true
     }
   }

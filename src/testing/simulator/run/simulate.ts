@@ -492,9 +492,10 @@ class Simulator {
 
   private checkSizes(): void {
     for (const { node, nodes } of this.hosts) {
-      for (const [number, { core }] of nodes) {
+      for (const [number, { running }] of nodes) {
         const { checkers } = this.epochs[number - 1]!
-        if (core !== undefined) checkers.checkSizes(node, core.engine.status.size(), this.limits)
+        if (running !== undefined)
+          checkers.checkSizes(node, running.engine.status.size(), this.limits)
       }
     }
   }
@@ -606,10 +607,10 @@ class Simulator {
     const { checkers: first } = this.epochs[0]!
     if (this.livenessFailure !== undefined) return first.fail(this.livenessFailure)
     for (const { node, nodes } of this.options.durable === false ? [] : this.hosts) {
-      for (const [number, { core }] of nodes) {
+      for (const [number, { running }] of nodes) {
         const { checkers } = this.epochs[number - 1]!
         if (!checkers.live.includes(node)) continue
-        for (const entry of core?.engine.checkpoint().entries ?? []) {
+        for (const entry of running?.engine.checkpoint().entries ?? []) {
           if (entry.kind === "installed")
             checkers.getAgreement(node).decisions.onFinalState(node, entry)
         }
