@@ -449,6 +449,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   private handleOpened(channel: C, peerHello: Hello): void {
     this.channels.add(channel)
     if (peerHello.node === 0) {
+      assert(this.core.hasStarted, "a client must not connect before the node has started")
       channel.id = this.openRoute(channel)
       const key = toHex(peerHello.clientKey)
       channel.client = this.hasClientKey(channel, peerHello.clientKey)
@@ -456,6 +457,9 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
         : getProxiedIdentity(key)
       return
     }
+    const { system, self } = this.options
+    const rank = system.rank(peerHello.node)
+    assert(rank >= 0 && peerHello.node !== self, "a peer must be another member of the group")
     const storeId = toHex(peerHello.storeId)
     if (this.options.group.durable && !this.storeIds.has(peerHello.node)) {
       this.storeIds.set(peerHello.node, storeId)
@@ -469,8 +473,6 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
       mark("node: channel replaced")
       old.close({ code: "replaced", detail: "replaced by a newer link" })
     }
-    const { system, self } = this.options
-    const rank = system.rank(peerHello.node)
     // A node without a WAL rejects the client sessions that were opened before it started, because
     // it may have executed their calls and forgotten them. If the node started without a quorum, it
     // took that cutoff (the expiry watermark) from its own clock. A slow clock would let old

@@ -15,6 +15,7 @@
  *
  * See docs/decisions/0004-log-before-send.md for the rationale.
  */
+import { assert } from "../base/assert.ts"
 import { NO_BYTES } from "../base/bytes.ts"
 import { mark } from "../base/coverageMark.ts"
 import { formatThrown } from "../base/errorMessage.ts"
@@ -219,6 +220,7 @@ export class ReplicaCore {
    * @param startMs the cluster time at which this process started
    */
   begin(clusterTimeMs = this.ports.clock.nowMs(), startMs = clusterTimeMs): void {
+    assert(!this.hasStarted, "a node must begin only once")
     const atMs = this.ports.clock.nowMs()
     const expiryWatermarkMs = this.watermarkAt(startMs)
     this.hasStarted = true
@@ -307,6 +309,12 @@ export class ReplicaCore {
 
   /** Passes a queued input to the engine, unless it is a request that the node cannot afford. */
   private process(input: Input): void {
+    if (input.kind === "peerUp") {
+      // This link may already have closed, so its number cannot be looked up in `links`.
+      const link = this.linksUp.shift()
+      assert(link !== undefined, "every queued peerUp input must have a link number")
+      this.engineLinks.set(input.peer, link)
+    }
     if (input.kind === "request" && this.budget?.isOverrun(input.client ?? "") === true) {
       this.budget.chargeRejected(input.client ?? "", input, 0)
       this.rejectOverloaded(input.route, input.request)
@@ -331,7 +339,7 @@ export class ReplicaCore {
   /** Whether all calls have finished and every member has received all of this node's messages. */
   get isDrained(): boolean {
     const { instances, running, effects, sent } = this.engine.status.size()
-    return instances! + running! + effects! + sent! + this.inbox.length === 0
+    return instances + running + effects + sent + this.inbox.length === 0
   }
 
   /** Whether the inbox is empty and few outputs are held, so that senders may be granted credit. */
@@ -394,8 +402,6 @@ export class ReplicaCore {
       const input = this.inbox.shift()
       if (input === undefined) break
       bytesSinceClockRead += INPUT_BYTES + ("message" in input ? getMeteredBytes(input.message) : 0)
-      // This link may already have closed, so its number cannot be looked up in `links`.
-      if (input.kind === "peerUp") this.engineLinks.set(input.peer, this.linksUp.shift()!)
       this.process(input)
       this.passBarriers(untilMs)
     }
@@ -424,7 +430,12 @@ export class ReplicaCore {
 
   private get isBarrierDue(): boolean {
     const next = this.barriers.peek()
-    return next !== undefined && next.needs <= this.wal!.durable
+    return next !== undefined && next.needs <= this.durable
+  }
+
+  /** The number of the last durable record. Without a WAL, no output requires a record. */
+  private get durable(): number {
+    return this.wal?.durable ?? 0
   }
 
   /**
@@ -439,7 +450,12 @@ export class ReplicaCore {
     }
   }
   private passBarrier(atMs: number): void {
-    this.step({ kind: "durable", atMs, token: this.barriers.shift()!.token })
+    const barrier = this.barriers.shift()
+    assert(
+      barrier !== undefined && barrier.needs <= this.durable,
+      "a decision must be durable before it is applied"
+    )
+    this.step({ kind: "durable", atMs, token: barrier.token })
   }
 
   /** Retries waiting reads after all other work in the turn, within `READ_RETRY_BUDGET_MS`. */
@@ -513,6 +529,7 @@ export class ReplicaCore {
         this.persist(output.record)
         if (output.replacesSent) this.lastReplacing = this.wal?.appended ?? 0
       } else if (output.kind === "barrier") {
+        assert(this.wal !== undefined, "an engine without a WAL must not wait for durability")
         this.barriers.push({ needs: this.lastMustSync, token: output.token })
       } else if (output.kind !== "work" && !this.isUnaffordable(output)) {
         const link = output.kind === "send" ? (this.engineLinks.get(output.to) ?? 0) : 0
@@ -533,6 +550,10 @@ export class ReplicaCore {
   /** Holds an output. A message that needs no record skips the queue if its peer has none held. */
   private hold(heldOutput: HeldOutput): void {
     const { requiredRecord, output } = heldOutput
+    assert(
+      requiredRecord <= (this.wal?.appended ?? 0),
+      "an output must not wait for a record that does not exist"
+    )
     if (output.kind === "send") {
       const waiting = this.heldByPeer.get(output.to) ?? 0
       if (requiredRecord === 0 && waiting === 0 && this.held.length > 0 && this.wal !== undefined)
@@ -552,8 +573,7 @@ export class ReplicaCore {
     // When a message of a higher round replaces an earlier message, the earlier one is no longer
     // sent. Suppose that a later message went out before the replacement was durable. A crash could
     // then undo the replacement, and the peer would receive the earlier message out of order.
-    if (mayPrecedeSync)
-      return this.lastReplacing > (this.wal?.durable ?? 0) ? this.lastReplacing : 0
+    if (mayPrecedeSync) return this.lastReplacing > this.durable ? this.lastReplacing : 0
     // A step's `store` output comes first, so this covers the step's own record and all before it.
     return this.wal?.appended ?? 0
   }
@@ -590,13 +610,16 @@ export class ReplicaCore {
 
   /** Releases held outputs in order, stopping at the first whose record is not durable. */
   private release(): void {
-    const durable = this.wal?.durable ?? 0
+    const { durable } = this
     for (let next = this.held.peek(); next !== undefined; next = this.held.peek()) {
       if (next.requiredRecord > durable || this.stopped) break
       this.held.shift()
       const { output } = next
-      if (output.kind === "send")
-        this.heldByPeer.set(output.to, this.heldByPeer.get(output.to)! - 1)
+      if (output.kind === "send") {
+        const held = this.heldByPeer.get(output.to) ?? 0
+        assert(held > 0, "a released message must have been held")
+        this.heldByPeer.set(output.to, held - 1)
+      }
       this.emit(next)
     }
     this.signer?.flush()
@@ -607,15 +630,22 @@ export class ReplicaCore {
     // Drop a message that was produced for an earlier link. The peer requests what it is missing on
     // the new link.
     if (this.links.get(to) !== link || this.stopped) return
-    this.filters.get(to)!.recordSent(message)
+    const filter = this.filters.get(to)
+    assert(filter !== undefined, "an open link must have a duplicate filter")
+    filter.recordSent(message)
     this.ports.sendToPeer(to, this.observers?.onSend(to, message) ?? message)
   }
 
-  private emit({ output, link }: HeldOutput): void {
+  private emit({ output, link, requiredRecord }: HeldOutput): void {
+    assert(requiredRecord <= this.durable, "an output must not leave before its record is durable")
     const { ports } = this
     switch (output.kind) {
       case "send": {
         const { to, message } = output
+        assert(
+          link <= (this.links.get(to) ?? link),
+          "the engine must not know a newer link than the core"
+        )
         if (this.signer === undefined) return this.send({ to, link, message })
         return this.signer.enqueue({ to, link, message })
       }
@@ -661,7 +691,11 @@ export class ReplicaCore {
   }
 
   private combine(votes: ReadonlyArray<ThresholdVote>): void {
-    this.thresholdSigner!.combine(votes, (signature) => {
+    assert(
+      this.thresholdSigner !== undefined,
+      "a node with a threshold-signed phase must have its keys"
+    )
+    this.thresholdSigner.combine(votes, (signature) => {
       if (signature === undefined) {
         return this.halt(
           "failed to combine signature shares: the result does not match the group's public key",

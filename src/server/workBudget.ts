@@ -17,6 +17,7 @@
  * client's request can also be rejected; see `fromClient` and `isOverrun`.
  */
 
+import { assert } from "../base/assert.ts"
 import { withinFairShare } from "../base/fairShare.ts"
 import { Fifo } from "../base/fifo.ts"
 import type { Limits } from "../base/limits.ts"
@@ -303,6 +304,7 @@ export class WorkBudget {
     this.held += sign
     const bytes = sign * (HELD_BYTES + getInputBytes(input))
     account.heldBytes += bytes
+    assert(this.held >= 0 && account.heldBytes >= 0, "an admitted input must have been held")
     if (typeof sender === "string") this.clientsHeldBytes += bytes
   }
 

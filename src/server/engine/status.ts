@@ -129,7 +129,7 @@ export class EngineStatus {
   }
 
   /** Returns the size of each table. */
-  size(): { readonly [table: string]: number } {
+  size() {
     const { state } = this
     const sum = (counts: ReadonlyArray<number>): number => counts.reduce((a, b) => a + b, 0)
     const sessions = state.sessions.all()

@@ -14,6 +14,7 @@
  * not send it again. The queue is instead bounded by withholding flow-control credit.
  */
 
+import { assert } from "../../base/assert.ts"
 import { DECODED } from "../../base/binary.ts"
 import { Fifo } from "../../base/fifo.ts"
 import type { Limits } from "../../base/limits.ts"
@@ -255,6 +256,7 @@ export class BatchVerifier {
   private charge(from: number, sender: Sender, count: number, bytes: number): void {
     sender.bytes += bytes
     this.waiting += count
+    assert(sender.bytes >= 0 && this.waiting >= 0, "a released message must have been queued")
     if (from >= 0) return
     this.clientsBytes += bytes
     this.clientsWaiting += count
