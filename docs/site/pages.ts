@@ -1,14 +1,17 @@
 /**
  * Generates the site's pages from the repository's Markdown files, which are written for GitHub.
  * Every linked source file or directory also becomes a page, so that the site is self-contained.
+ * Decision records are the exception: they are for contributors, and stay in the repository.
  */
 import { cpSync, existsSync, mkdirSync, readdirSync, statSync, writeFileSync } from "node:fs"
 import { dirname, extname, join, posix } from "node:path"
+import { findOrigin, rewriteLinks } from "../../tools/release/links.ts"
 import { PAGES, ROOT, readRepoFile } from "./folders.ts"
 
 const LANGUAGES = /^(ts|js|json|proto|yaml|go|sh|html)$/
 /** Directory listings omit generated code and tests. */
 const UNLISTED = /^(gen|testdata)$|\.test\.ts$/
+const RECORD_LINK = /\[[^\]]*\]\([./\w]*decisions\/[^)]*\)/g
 
 const isDirectory = (path: string): boolean => statSync(join(ROOT, path)).isDirectory()
 
@@ -24,7 +27,10 @@ export const toRoute = (path: string): string => {
 
 const renderPage = (path: string): string => {
   if (path === "README.md") return renderHome()
-  if (path.endsWith(".md")) return readRepoFile(path)
+  if (path.endsWith(".md")) {
+    const origin = findOrigin(readRepoFile("package.json"), posix.dirname(path))
+    return readRepoFile(path).replace(RECORD_LINK, (link) => rewriteLinks(link, origin))
+  }
   // These pages are half of the site and do not appear in the sidebar, which is slow to render.
   const head = `---\nsearch: false\naside: false\nsidebar: false\n---\n# ${path}\n`
   if (isDirectory(path)) {

@@ -43,7 +43,7 @@ const toStem = (word: string): string | null => {
  * words, so contributor pages and the API reference can safely rank below every user guide.
  */
 const weighPage = (url: string): number => {
-  if (/^\/(decisions|project\/(?!benchmarks))|CHANGELOG|CONTRIBUTING/.test(url)) return 1e-8
+  if (/^\/project\/(?!benchmarks)|CHANGELOG|CONTRIBUTING/.test(url)) return 1e-8
   if (/^\/(reference\/(api\/|wire-protocol)|source\/(bench|test|tools)\/|project\/)/.test(url))
     return 1e-4
   // These sections are lists of links.

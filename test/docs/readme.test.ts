@@ -31,6 +31,11 @@ describe("the documentation", () => {
     expect(names.filter((name) => !text.includes(`"${name}"`))).toEqual([])
   })
 
+  it("does not refer users to decision records, which the site omits", () => {
+    const linking = readmes.filter(({ text }) => text.includes("decisions/"))
+    expect(linking.map(({ path }) => path)).toEqual([])
+  })
+
   it("mentions only npm scripts and tools that exist", () => {
     const tools = Object.keys(JSON.parse(readSource("tools/tools.json").text))
     const known = new Set([...Object.keys(scripts), ...tools.map((name) => `tool -- ${name}`)])

@@ -11,6 +11,13 @@ export interface Origin {
   readonly directory: string
 }
 
+/** Returns the origin of the pages in a directory, given the text of the package's package.json. */
+export const findOrigin = (manifest: string, directory: string): Origin => {
+  const { version, repository } = JSON.parse(manifest)
+  const address = repository?.url.replace(/^git\+|\.git$/g, "")
+  return { repository: address, tag: `v${version}`, directory }
+}
+
 const CODE_OR_LINK = /^```.*?^```|\[([^\]\n]*)\]\(([^)\s]+)\)|<img src="([^"]+)"[^>]*>/gms
 const RELATIVE = /^(?![a-z]+:|#)/
 

@@ -2,7 +2,7 @@
 import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import { tmpdir } from "node:os"
 import { dirname, join, resolve } from "node:path"
-import { rewriteLinks } from "./links.ts"
+import { findOrigin, rewriteLinks } from "./links.ts"
 import { ROOT, sh } from "./shell.ts"
 
 /** Repacks an archive with links that work outside the repository. */
@@ -10,12 +10,9 @@ const rewritePages = async (archive: string): Promise<void> => {
   const cwd = mkdtempSync(join(tmpdir(), "quorate-pack-"))
   const shell = { cwd, env: process.env }
   await sh(`tar -xzf '${archive}' --strip-components 1`, shell)
-  const { name, version, repository } = JSON.parse(readFileSync(join(cwd, "package.json"), "utf8"))
-  const origin = {
-    repository: repository?.url.replace(/^git\+|\.git$/g, ""),
-    tag: `v${version}`,
-    directory: name === "quorate" ? "." : `packages/${name}`
-  }
+  const manifest = readFileSync(join(cwd, "package.json"), "utf8")
+  const { name } = JSON.parse(manifest)
+  const origin = findOrigin(manifest, name === "quorate" ? "." : `packages/${name}`)
   for (const page of globSync("*.md", { cwd }).map((file) => join(cwd, file)))
     writeFileSync(page, rewriteLinks(readFileSync(page, "utf8"), origin))
   await sh(`npm pack --ignore-scripts --pack-destination '${dirname(archive)}'`, shell)

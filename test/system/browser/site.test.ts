@@ -84,6 +84,10 @@ describe("the site", () => {
     expect(dead).toEqual([])
   })
 
+  it("publishes no decision record", () => {
+    expect(listPages().filter((path) => path.includes("decisions/"))).toEqual([])
+  })
+
   it.each([...ENTRY_POINTS.keys()])("introduces %s and lists its exports", async (entry) => {
     const page = `reference/api/${entry.replace(/\.js$/, "")}`
     const file = existsSync(join(DIST, `${page}.html`)) ? `${page}.html` : `${page}/index.html`
@@ -141,8 +145,7 @@ describe("the site", () => {
     const search = await loadSearch()
     const isGuide = (link: string) =>
       /^(getting-started|tutorials|concepts|guides|services|operations)\//.test(link)
-    const isSecondary = (link: string) =>
-      /^(project|decisions|reference\/api)\/|CONTRIBUTING/.test(link)
+    const isSecondary = (link: string) => /^(project|reference\/api)\/|CONTRIBUTING/.test(link)
     for (const query of [...Object.keys(SEARCH_QUERIES), "testing", "Replica", "decision"]) {
       const links = search(query)
       expect(links.slice(0, links.findLastIndex(isGuide) + 1).filter(isSecondary), query).toEqual(
