@@ -7,8 +7,6 @@
  *   for each node and each load generator (host/worker.ts).
  * - measureRun.ts directs the workers through one run, with addresses from network.ts. results.ts
  *   stores the outcome, and report/ presents it.
- *
- * See docs/decisions/0093-benchmark-command.md.
  */
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"

@@ -3,15 +3,14 @@
  *
  * A value is nested in a batch, a proposal, an envelope and a log record, each of which adds a few
  * bytes. The first encoding therefore leaves free space at both ends of its buffer, and the next
- * encoding writes its own bytes into that space.
+ * encoding writes its own bytes into that space. The saving is the allocation rather than the copy,
+ * because V8 runs a full collection whenever `ArrayBuffer` memory has grown by 64 MiB.
  *
  * Invariants:
  * - A writer never changes bytes that it has returned. Only the latest and widest result in a
  *   buffer can be wrapped, so wrapping the same array a second time copies it.
  * - A result of `take` shares memory only with earlier results of `take`, and never with the
  *   application's own arrays.
- *
- * See docs/decisions/0083-large-values.md.
  */
 import { SHARED_BYTES_MAX, Writer } from "./binary.ts"
 import { LARGE_BYTES_MIN, Slab } from "./buffers.ts"

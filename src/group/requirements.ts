@@ -51,6 +51,7 @@ export const deriveGroup = (
   return { model, nodes, f: chosen.f ?? tolerated }
 }
 
+/** A lane outlives a restart, so a node without a disk could vote twice at one of its indexes. */
 export const requiresDisk = ({ stateful }: ProtocolSpec): boolean =>
   stateful?.requires?.durable === true || Object.keys(stateful?.lanes ?? {}).length > 0
 

@@ -15,7 +15,6 @@
  * - Tables and concurrent probes are bounded, and each member has its own quota of probes.
  *
  * The book compares no timestamps from other hosts, so a wrong clock cannot hide a member.
- * See docs/decisions/0057-discovery.md.
  */
 import { toHex } from "../base/bytes.ts"
 import { LIMITS } from "../base/limits.ts"

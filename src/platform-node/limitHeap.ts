@@ -1,4 +1,10 @@
-/** Sizes V8's heap, for programs that own their process. See docs/decisions/0094-heap-size.md. */
+/**
+ * Sizes V8's heap, for programs that own their process.
+ *
+ * Under sustained load, V8's defaults give 25 MiB of live objects a heap of about 250 MiB. A fixed
+ * limit costs about 30% of the throughput with 1,024 calls in flight, so the limits here adapt.
+ * Library code must not call this, because it runs inside other people's programs.
+ */
 import * as nodeModule from "node:module"
 import { PerformanceObserver } from "node:perf_hooks"
 import { getHeapSpaceStatistics, setFlagsFromString } from "node:v8"

@@ -9,7 +9,8 @@
  * - The generated code and the library accept the same bytes and produce the same messages.
  * - Encoding is deterministic, because Quorate compares, hashes and signs the bytes.
  *
- * See docs/decisions/0034-compiled-codecs.md.
+ * Generating the codecs in `protoc-gen-quorate` would be equally fast, but would add hundreds of
+ * lines to each service, and messages from other packages would remain slow.
  */
 
 import {

@@ -246,7 +246,8 @@ export type Handlers<
 // TypeScript fixes a type parameter as a whole when it first needs it. With one parameter for all
 // phases, typing the first `agreed` would fix it before the later `agreeOn` functions were seen.
 // The types below therefore assign each phase one of twelve separate type parameters, in an
-// arbitrary order. Any further phases use `VoteValue`.
+// arbitrary order. Any further phases use `VoteValue`. A wrapper such as `phase({ ... })` would
+// avoid these types, but would add boilerplate to every handler.
 type ToIntersection<U> = (U extends unknown ? (u: U) => void : never) extends (i: infer I) => void
   ? I
   : never

@@ -1,6 +1,9 @@
 /**
  * Role-based access control. A role grants a client read or write access to a key prefix. The roles
  * and their audit log are part of the replicated state, so every node reaches the same decision.
+ *
+ * Operators are listed in the group file instead, because members must recognize them before the
+ * first command and while the store is unavailable.
  */
 
 import type { ReadOnly, StateMachine } from "quorate"

@@ -1,5 +1,6 @@
 /**
- * Finalization, the step with which an operator ends a rolling upgrade.
+ * Finalization, the step with which an operator ends a rolling upgrade. It is not automatic,
+ * because many bugs appear only once every replica is upgraded, and must still allow a rollback.
  *
  * Until that step, every replica runs the previous version's code on the unmigrated state (see
  * versions.ts). Finalization checks that the replicas have the new program, pauses commands with a

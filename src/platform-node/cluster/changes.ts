@@ -4,6 +4,9 @@
  * Each membership is a numbered epoch, which is first announced to the members and then activated.
  * The group's own protocol makes a change safe. These functions make it complete: every step can be
  * repeated, and no change undoes a concurrent one.
+ *
+ * An unresponsive member may be restarting, so it stays until an operator removes it or a joining
+ * node replaces it.
  */
 import { setTimeout as sleep } from "node:timers/promises"
 import type { NodeStatus } from "../../../gen/quorate/v1/cluster_pb.ts"

@@ -3,6 +3,9 @@
  *
  * The secret only admits a caller. It identifies no member of a durable group, so it can be rotated
  * without a membership change.
+ *
+ * The secret is an alternative to certificates, which many users would skip because they need a
+ * certificate authority, per-machine files and renewal.
  */
 import { createHash, createHmac, scryptSync } from "node:crypto"
 import type { Signer } from "../../base/ports.ts"

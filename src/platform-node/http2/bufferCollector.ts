@@ -4,7 +4,7 @@
  * V8 starts a minor collection when its young generation is full, which does not count the contents
  * of `ArrayBuffer`s. It starts a full collection when those contents have grown by 64 MiB. With
  * large messages, the second condition is always met first, so every collection would be a full
- * collection. See docs/decisions/0083-large-values.md.
+ * collection.
  */
 import { getHeapStatistics, setFlagsFromString } from "node:v8"
 import { runInNewContext } from "node:vm"

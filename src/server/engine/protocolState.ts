@@ -10,8 +10,6 @@
  *   only state that `evolve` and checkpoints receive.
  * - A volatile field changes only through `update`, and has its initial value after a restart.
  * - No field belongs to both parts, so handlers read both through one object.
- *
- * See docs/decisions/0053-volatile-state.md.
  */
 import { type Fields, isPlainObject, type WaitingRules } from "./voting/waits.ts"
 

@@ -7,7 +7,6 @@
  * healed, the cluster must serve commands and reads, converge, and end all of its old epochs.
  *
  * Invariant: the options determine the run, including its hash.
- * See docs/decisions/0047-replicated-simulation.md for the design and its limits.
  */
 import {
   type CoreOptions,

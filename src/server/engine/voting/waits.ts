@@ -18,8 +18,7 @@
  * - Suspended handlers are never persisted. After a restart, they are recreated as the node replays
  *   its own votes and its peers retransmit theirs.
  *
- * The clock is not tracked, so a handler that is waiting for a deadline must rely on a timer. See
- * docs/decisions/0042-triggers-and-wait.md for the alternatives that were rejected.
+ * The clock is not tracked, so a handler that is waiting for a deadline must rely on a timer.
  *
  * @source Cachin, Guerraoui and Rodrigues, Introduction to Reliable and Secure Distributed
  * Programming, 2nd edition, 2011, section 1.4 (the "upon" notation)

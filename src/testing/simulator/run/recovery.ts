@@ -15,8 +15,6 @@
  * Invariants:
  * - The check does not change the events that precede it, and has its own random numbers.
  * - During the measurement, the crashed node and the faulty nodes stay within the fault budget.
- *
- * See docs/decisions/0054-bounded-recovery.md.
  */
 
 import { formatCount } from "../../../base/formatCount.ts"

@@ -34,8 +34,7 @@
  * - A run is a pure function of its options, which include the seed. Shrinking and reporting depend
  *   on this, because they replay the run. Adding or reordering a random draw changes existing runs.
  * - Tracing and recording events do not change a run.
- *
- * See docs/decisions/0015-simulator.md for the design and its limits.
+ * - The checkers share no logic with the engine, so one bug cannot affect both.
  */
 import * as Context from "effect/Context"
 import type { Limits } from "../../../base/limits.ts"
