@@ -16,14 +16,14 @@ import { createInterface } from "node:readline"
 import { fileURLToPath } from "node:url"
 import { parseArgs } from "node:util"
 
-const HELP = `Usage: npm create quorate [service|protocol] [DIRECTORY] -- [options]
+const HELP = `Usage: npm create quorate [protocol|service] [DIRECTORY] -- [options]
 
 Create a project in a new directory, install its dependencies and run its tests.
 Prompts for any argument that you omit.
 
 Templates:
-  service    A replicated service that tolerates the failure of a machine
-  protocol   A multiparty protocol with a deterministic simulation test
+  protocol   A multiparty protocol with a deterministic simulation test (default)
+  service    A Node.js service whose state is replicated by quorate-replicated
 
 Options:
   --no-install     Write the files without installing dependencies or running tests
@@ -31,8 +31,8 @@ Options:
   -h, --help       Show this help
 
 Examples:
-  npm create quorate service my-service
-  npm create quorate protocol my-protocol -- --no-install
+  npm create quorate protocol my-protocol
+  npm create quorate service my-service -- --no-install
 `
 
 const fail = (text, code = 1) => {
@@ -69,9 +69,9 @@ const promptForProject = async ([kind, folder]) => {
         )
       : value.trim() || defaultAnswer
   }
-  kind ??= await ask("Template (service or protocol):", "service")
-  if (kind !== "service" && kind !== "protocol")
-    fail(`unknown template "${kind}": expected service or protocol`, 2)
+  kind ??= await ask("Template (protocol or service):", "protocol")
+  if (kind !== "protocol" && kind !== "service")
+    fail(`unknown template "${kind}": expected protocol or service`, 2)
   folder ??= await ask("Project directory:", `my-${kind}`)
   terminal.close()
   return { kind, folder }

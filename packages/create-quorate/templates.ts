@@ -20,13 +20,6 @@ const pinVersions = (...names: ReadonlyArray<string>) =>
 const GENERATE = "node copyProtos.js && buf generate"
 
 const TEMPLATES = {
-  service: {
-    source: "examples/booking",
-    files: ["seats.ts", "booking.test.ts", "server.ts", "page.html", "demo.ts"],
-    scripts: { start: "node demo.ts", test: "tsc && vitest run" },
-    dependencies: ["quorate-replicated"],
-    tools: []
-  },
   protocol: {
     source: "apps/reliable-broadcast",
     files: [
@@ -61,6 +54,13 @@ const TEMPLATES = {
       "echarts",
       "rolldown"
     ]
+  },
+  service: {
+    source: "examples/booking",
+    files: ["seats.ts", "booking.test.ts", "server.ts", "page.html", "demo.ts"],
+    scripts: { start: "node demo.ts", test: "tsc && vitest run" },
+    dependencies: ["quorate-replicated"],
+    tools: []
   }
 }
 

@@ -125,7 +125,8 @@ it.each([
 it("create-quorate prompts for missing arguments and rejects a non-empty directory", async () => {
   const create = (answers: string) =>
     sh(`printf '${answers}' | npm create quorate -- --no-install`, newcomer.shell)
-  expect(await create("protocol\\nasked\\n")).toContain("Created a protocol project in asked")
+  // An empty answer selects the default template.
+  expect(await create("\\nasked\\n")).toContain("Created a protocol project in asked")
   await expect(create("protocol\\nasked\\n")).rejects.toThrow("asked is not an empty directory")
 })
 
