@@ -8,4 +8,4 @@ hero:
   actions:
     - { theme: brand, text: Get started, link: /getting-started/introduction }
     - { theme: alt, text: Open the playground, link: /playground }
-    - { theme: alt, text: Replicate a service, link: /tutorials/replicated-service }
+    - { theme: alt, text: Write a protocol, link: /tutorials/first-protocol }
