@@ -21,8 +21,6 @@ const evaluateConstraints = (l: Limits): { readonly [constraint: string]: boolea
     "callsPerClientMax must be at most half of callsMax": l.callsMax >= 2 * l.callsPerClientMax,
     "callsPerClientMax must fit an abandoned call window and a new one":
       l.callsPerClientMax >= 2 * l.windowCalls,
-    "streamIdleMsMax must be at least 10 times streamWaitMs":
-      l.streamIdleMsMax >= 10 * l.streamWaitMs,
     "streamsMax must be at most half of handlerRunsMax": l.handlerRunsMax >= 2 * l.streamsMax,
     "unverifiedBytesMax must fit four requests of bodyBytesMax":
       l.unverifiedBytesMax >= 4 * l.bodyBytesMax,

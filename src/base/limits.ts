@@ -1,35 +1,21 @@
 /**
- * The default resource limits of nodes and clients. Each comment states what is limited and what
- * happens at the limit. Names that contain `Ms` are in milliseconds.
+ * The defaults of the resource limits that a user, a test or the simulator can set. Any other bound
+ * is a constant beside its code. Each comment states what is limited and what happens at the limit.
+ * Names that contain `Ms` are in milliseconds.
  */
 export const LIMITS = {
   // ---------------------------------------------------------------- Groups
   /** The maximum number of members in a group. A larger group is rejected. */
   membersMax: 1024,
   /**
-   * The maximum weight of a member, which keeps all sums of weights exact. A group file with a
-   * larger weight is rejected.
-   */
-  weightMax: 2 ** 42,
-  /** The maximum number of clients that a group file may list. Each takes about 150 bytes. */
-  clientsListedMax: 65_536,
-  /**
-   * The maximum number of a group's epochs that a node runs concurrently, each with its own memory
-   * limits. At the limit, announcing another epoch fails. A lagging node runs up to twice as many
-   * epochs to catch up.
-   */
-  epochsMax: 4,
-  /**
    * How long an epoch continues to accept calls once it has a successor, for clients that have not
    * learned of the change. After that, nodes keep the epoch for a second period of the same length,
    * in which they only retransmit its messages and replies. The second period shrinks to
-   * `callTimeoutMs` if the protocol has a state machine and `epochsMax` epochs are running.
+   * `CALL_TIMEOUT_MS` if the protocol has a state machine and `EPOCHS_MAX` epochs are running.
    */
   epochLingerMs: 60_000,
   /** The largest window that a lane may declare. A node refuses to start with a larger window. */
   laneWindowMax: 4096,
-  /** The maximum number of rounds per instance. A node refuses to start with more rounds. */
-  roundsMax: 128,
 
   // ---------------------------------------------------------------- Client calls
   /**
@@ -37,20 +23,6 @@ export const LIMITS = {
    * that receives such a message closes the link.
    */
   bodyBytesMax: 1_048_576,
-  /**
-   * The maximum encoded size of a call's or reply's metadata. Sending more fails with
-   * `invalid_argument`, and a node that receives more closes the link.
-   */
-  metadataBytesMax: 4_096,
-  /**
-   * The maximum encoded size of a caller's identity. A mounted call with a larger identity fails
-   * with `resource_exhausted`, and a node that receives a larger identity closes the link.
-   */
-  identityBytesMax: 1_024,
-  /** The default timeout of a call, after which it fails with `deadline_exceeded`. */
-  callTimeoutMs: 5_000,
-  /** The maximum timeout of a call. A call with a longer timeout fails with `invalid_argument`. */
-  callTimeoutMsMax: 3_600_000,
   /**
    * The maximum number of calls that a client keeps pending. Further calls fail with
    * `resource_exhausted`.
@@ -98,19 +70,11 @@ export const LIMITS = {
   handlerRunsMax: 2048,
   /**
    * The maximum number of streams that a node serves concurrently, each of which buffers up to
-   * `streamBytesMax` plus one item. A client may open a stream only while it holds fewer streams
+   * `STREAM_BYTES_MAX` plus one item. A client may open a stream only while it holds fewer streams
    * than remain free. A stream counts once more for each `bodyBytesMax` of its decoded request.
    * Further streaming calls receive `resource_exhausted`.
    */
   streamsMax: 512,
-  /** The maximum size of a stream's unacknowledged items. At the limit, the handler is paused. */
-  streamBytesMax: 262_144,
-  /**
-   * How long a poll waits for a stream's next item before it returns and the client polls again.
-   */
-  streamWaitMs: 1_000,
-  /** The time after which a node ends a stream that its client has stopped reading. */
-  streamIdleMsMax: 30_000,
   /**
    * The maximum number of reads that are waiting for a state machine to reach an index or to
    * change. A client may start a read only while it has fewer waiting than remain free. Further
@@ -123,11 +87,6 @@ export const LIMITS = {
    * `resource_exhausted`, and one-way messages are dropped.
    */
   unverifiedBytesMax: 67_108_864,
-  /**
-   * The size of a node's cache of verified signatures, which holds up to 14,000 Merkle roots or
-   * small messages by default. An evicted signature is verified again if it arrives again.
-   */
-  verifiedBytesMax: 8_388_608,
 
   // ---------------------------------------------------------------- Sessions
   /**
@@ -191,28 +150,11 @@ export const LIMITS = {
    */
   earlyVotesMax: 4096,
   /**
-   * The maximum number of calls that a node in a Byzantine group keeps pending because one member
-   * has relayed them, up to `peerInFlightBytesMax` in total. At the limit, the oldest call stays
-   * pending only if its client's session holds it too.
-   */
-  relayedCallsMax: 4096,
-  /**
    * The maximum number of one author's conflicting messages that a node buffers until the messages
    * that they reference arrive, up to `peerInFlightBytesMax` in total. At the limit, the node drops
    * the oldest message, which is retransmitted later.
    */
   unresolvedMessagesMax: 1024,
-  /**
-   * The maximum number of signatures in one message, including its certificates. Verifying 8,192
-   * signatures takes a second on one core. A node neither sends nor accepts a message with more.
-   */
-  signaturesPerMessageMax: 8192,
-  /**
-   * The maximum number of equivocations that a node keeps as evidence, each with two message
-   * bodies. At the limit, new evidence replaces an entry about the member that has the most
-   * entries. Entries without signatures are replaced first.
-   */
-  evidenceMax: 64,
   /**
    * The maximum number of a lane's decisions that are waiting to be applied. At the limit, the lane
    * stops finishing instances, which fills the leader's window and applies backpressure.
@@ -255,8 +197,6 @@ export const LIMITS = {
   keepAliveMs: 15_000,
   /** The time without incoming data after which a host closes a link. */
   silenceMsMax: 45_000,
-  /** The maximum number of frames in flight on a unary link. Further frames wait. */
-  unaryInFlight: 64,
   /** The time after which a unary link is closed if a frame has received no response. */
   unaryTimeoutMs: 5_000,
   /** The keepalive interval of unary links, which can detect a failure only by making a call. */
@@ -308,8 +248,6 @@ export const LIMITS = {
    * rejections are delayed, and a client that keeps canceling is disconnected.
    */
   resetsPerSecond: 128,
-  /** The maximum delay that an address incurs for exceeding `resetsPerSecond`. */
-  resetPenaltyMsMax: 10_000,
   /**
    * The maximum number of partially received requests from clients that do not use a link. Each
    * request buffers up to one message body. A further request resets the oldest request.
@@ -331,12 +269,6 @@ export const LIMITS = {
    * read each message of the reply. After that, the request is reset.
    */
   requestTimeoutMs: 30_000,
-  /**
-   * The maximum size of a health or reflection request, before and after decompression. A larger
-   * request receives `resource_exhausted`. A node buffers at most four times this size for such a
-   * request or for a call that it rejects, and discards the rest.
-   */
-  smallRequestBytesMax: 4_096,
   /** The maximum number of pending handshakes from one address. Further links are rejected. */
   handshakesOpenPerAddressMax: 256,
   /**
@@ -357,11 +289,6 @@ export const LIMITS = {
    * further clients receive `resource_exhausted`.
    */
   addressesMax: 8192,
-  /**
-   * The maximum size of a frame during the handshake. A larger frame closes the connection, and so
-   * does more than `HANDSHAKE_FRAMES_MAX` times this size in total.
-   */
-  handshakeFrameBytesMax: 4_096,
   /** The timeout for each step of connection setup: HTTP/2, the hello and the handshake. */
   helloTimeoutMs: 5_000,
   /** The idle time after which a node closes a connection that has no open streams. */
@@ -527,9 +454,6 @@ export const LIMITS = {
 
 /** The resource limits of a node or client. Names that contain `Ms` are in milliseconds. */
 export type Limits = Readonly<typeof LIMITS>
-
-/** The number of maximum-size frames that a node reads from a link before it is authenticated. */
-export const HANDSHAKE_FRAMES_MAX = 8
 
 /**
  * The limits of the reply cache, which deduplicates an application's calls. They are not

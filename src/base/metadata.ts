@@ -3,7 +3,12 @@
 import { Reader, Writer } from "./binary.ts"
 import { NO_BYTES } from "./bytes.ts"
 import { prepareForKey } from "./integerKeys.ts"
-import { LIMITS } from "./limits.ts"
+
+/**
+ * The maximum encoded size of a call's or reply's metadata. Sending more fails with
+ * `invalid_argument`, and a node that receives more closes the link.
+ */
+export const METADATA_BYTES_MAX = 4_096
 
 /**
  * String key-value pairs that accompany a call or a reply, like gRPC metadata. The encoded size of
@@ -13,7 +18,7 @@ export type Metadata = { readonly [name: string]: string }
 
 export const NO_METADATA: Metadata = Object.freeze(Object.create(null))
 
-/** Encodes metadata. The caller must check the result's length against `metadataBytesMax`. */
+/** Encodes metadata. The caller must check the result's length against `METADATA_BYTES_MAX`. */
 export const encodeMetadata = (metadata: Metadata): Uint8Array => {
   const entries = Object.entries(metadata)
   if (entries.length === 0) return NO_BYTES
@@ -49,13 +54,13 @@ const decode = (bytes: Uint8Array): Metadata | undefined => {
       continue
     }
     const entry = new Reader()
-    const body = reader.view(reader.blockLength(LIMITS.metadataBytesMax))
+    const body = reader.view(reader.blockLength(METADATA_BYTES_MAX))
     entry.set(body, 0, body.length)
     let [name, text] = ["", ""]
     while (entry.hasMore) {
       const field = entry.tag()
-      if (field === NAME) name = entry.text(LIMITS.metadataBytesMax)
-      else if (field === TEXT) text = entry.text(LIMITS.metadataBytesMax)
+      if (field === NAME) name = entry.text(METADATA_BYTES_MAX)
+      else if (field === TEXT) text = entry.text(METADATA_BYTES_MAX)
       else entry.skip(field & 7)
     }
     if (!entry.ok) return undefined

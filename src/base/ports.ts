@@ -5,8 +5,8 @@
  * can reproduce a run.
  *
  * Start reading src/base here. The directory depends on no other part of Quorate, and contains:
- * - Shared definitions: NodeId.ts, errorCode.ts, version.ts, and limits.ts, which bounds every
- *   table and queue. checkLimits.ts verifies that the limits are consistent with each other.
+ * - Shared definitions: NodeId.ts, errorCode.ts, version.ts, and limits.ts, which holds the
+ *   configurable limits. checkLimits.ts verifies that the limits are consistent with each other.
  * - Encodings: binary.ts implements the protobuf wire format on top of bytes.ts and utf8.ts, and
  *   metadata.ts uses it for call metadata. byteAccumulator.ts reassembles fragmented messages.
  * - Allocation: buffers.ts pools memory, and wrappingWriter.ts avoids copies of large values.
@@ -18,6 +18,15 @@
  * - runToEnd.ts, which runs an incremental computation synchronously.
  */
 import type { NodeId } from "./NodeId.ts"
+
+/**
+ * The maximum size of a frame during the handshake. A larger frame closes the connection, and so
+ * does more than `HANDSHAKE_FRAMES_MAX` times this size in total.
+ */
+export const HANDSHAKE_FRAME_BYTES_MAX = 4_096
+
+/** The number of maximum-size frames that a node reads from a link before it is authenticated. */
+export const HANDSHAKE_FRAMES_MAX = 8
 
 export interface Clock {
   /** Returns the Unix time in whole milliseconds. The result never decreases. */
@@ -274,7 +283,7 @@ export interface Connection {
    */
   readonly sendParts?: (parts: ReadonlyArray<Uint8Array>) => void
   /**
-   * Marks the handshake as complete. Until then, a frame larger than `handshakeFrameBytesMax` (4
+   * Marks the handshake as complete. Until then, a frame larger than `HANDSHAKE_FRAME_BYTES_MAX` (4
    * KiB by default) closes the connection, which limits the memory that an unauthenticated peer can
    * consume.
    */

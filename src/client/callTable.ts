@@ -37,7 +37,7 @@ import type { RankSet } from "../base/rankSet.ts"
 import { RingMap } from "../base/ringMap.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { TentativePosition } from "../quorum/Vote.ts"
-import type { Reply } from "../wire/messages/message.ts"
+import { CALL_TIMEOUT_MS_MAX, type Reply } from "../wire/messages/message.ts"
 import {
   describeMissingQuorum,
   findEvicted,
@@ -184,7 +184,7 @@ export class CallTable {
     const spec = typedSpec as unknown as CallSpec<unknown, unknown>
     assert(spec.call !== "phase", "a client cannot call a PHASE method")
     const targets = this.targets.get(spec.targets)
-    const { callTimeoutMsMax, callsOpenMax } = this.limits
+    const { callsOpenMax } = this.limits
     if (this.closed) return rejectCall(spec, targets, "canceled", "client is closed")
     if (this.calls.size >= callsOpenMax) {
       this.counters.resourceExhausted++
@@ -195,10 +195,10 @@ export class CallTable {
         `too many pending calls (limit: ${callsOpenMax}); reduce the concurrency`
       )
     }
-    if (!(spec.timeoutMs > 0 && spec.timeoutMs <= callTimeoutMsMax)) {
+    if (!(spec.timeoutMs > 0 && spec.timeoutMs <= CALL_TIMEOUT_MS_MAX)) {
       const range =
         `invalid timeout ${spec.timeoutMs} ms: expected more than 0 ` +
-        `and at most ${callTimeoutMsMax} ms`
+        `and at most ${CALL_TIMEOUT_MS_MAX} ms`
       return rejectCall(spec, targets, "invalid_argument", range)
     }
     const nowMs = this.ports.clock.nowMs()

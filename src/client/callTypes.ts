@@ -60,7 +60,7 @@ export interface CallSpec<R, A> {
   /** Decodes a reply. If it throws, the call fails on that node with `malformed`. */
   readonly decode: (body: Uint8Array) => R
   readonly policy: Policy<R, A>
-  /** The timeout, relative to the call's start. It must be in (0, `callTimeoutMsMax`]. */
+  /** The timeout, relative to the call's start. It must be in (0, `CALL_TIMEOUT_MS_MAX`]. */
   readonly timeoutMs: number
   /**
    * Whether the caller set no deadline, so that `timeoutMs` is only a safeguard and is not sent to

@@ -19,7 +19,7 @@ import { recordMarks } from "../base/coverageMark.ts"
 import { LIMITS } from "../base/limits.ts"
 import { all, first } from "../quorum/Policy.ts"
 import { CALL_INDEX_MAX } from "../wire/messages/laneKey.ts"
-import type { CallKind } from "../wire/messages/message.ts"
+import { CALL_TIMEOUT_MS_MAX, type CallKind } from "../wire/messages/message.ts"
 import { type ClientSession, IDLE_MS_MAX, SessionPool } from "./clientSession.ts"
 
 const AHEAD = LIMITS.sessionAheadMsMax
@@ -372,7 +372,7 @@ describe("a session", () => {
     expect(second).not.toBe(firstSession)
     expect(client.core.size()).toEqual({ ...EMPTY_SIZE, sessions: 1 })
     // An open call keeps its session in use.
-    client.call({ call: "multiparty", timeoutMs: LIMITS.callTimeoutMsMax })
+    client.call({ call: "multiparty", timeoutMs: CALL_TIMEOUT_MS_MAX })
     client.take()
     client.pass(2 * IDLE_MS_MAX)
     expect(call()).toBe(second)

@@ -13,9 +13,13 @@ import * as SchemaParser from "effect/SchemaParser"
 import { LIMITS } from "../base/limits.ts"
 import { NODE_ID_MAX } from "../base/NodeId.ts"
 import { getFaultsMax } from "../quorum/FaultModel.ts"
+import { WEIGHT_MAX } from "../quorum/QuorumSystem.ts"
 import type { QuorumRule } from "../quorum/quorumRule.ts"
 import { formatValue, type GroupConfigError, makeConfigError } from "./errors.ts"
 import type { GroupConfig } from "./groupConfig.ts"
+
+/** The maximum number of clients that a group file may list. Each takes about 150 bytes. */
+const CLIENTS_LISTED_MAX = 65_536
 
 const NAMES_MAX = 64
 const RULE_DEPTH_MAX = 8
@@ -59,8 +63,8 @@ const byName = <S extends Schema.Top>(item: S, example: string, min: number) =>
 const Flag = Schema.Boolean.annotate({ expected: "true or false" })
 const NodeId = integer("node ID", 1, NODE_ID_MAX)
 const PublicKey = text("public key", /^[0-9a-fA-F]{64}$/u, "64 hexadecimal digits")
-const PublicKeys = list(PublicKey, `a list of up to ${LIMITS.clientsListedMax} public keys`).check(
-  Schema.isMaxLength(LIMITS.clientsListedMax, { expected: `at most ${LIMITS.clientsListedMax}` })
+const PublicKeys = list(PublicKey, `a list of up to ${CLIENTS_LISTED_MAX} public keys`).check(
+  Schema.isMaxLength(CLIENTS_LISTED_MAX, { expected: `at most ${CLIENTS_LISTED_MAX}` })
 )
 
 export const describeNeeded = ({ of }: QuorumRule): string =>
@@ -112,7 +116,7 @@ const Node = Schema.Struct({
   ),
   tls: Schema.optional(Flag),
   key: Schema.optional(PublicKey),
-  weight: Schema.optional(integer("weight", 1, LIMITS.weightMax))
+  weight: Schema.optional(integer("weight", 1, WEIGHT_MAX))
 })
 
 /** Returns the sum of the nodes' weights, which is their number if they have no weights. */
@@ -153,7 +157,7 @@ export const GroupFile = Schema.Struct({
   security: Schema.optional(choice("security level", "plaintext", "encrypted")),
   clients: Schema.optional(
     Schema.Union([PublicKeys, Schema.Literal("any")]).annotate({
-      expected: `a list of up to ${LIMITS.clientsListedMax} public keys, or "any"`
+      expected: `a list of up to ${CLIENTS_LISTED_MAX} public keys, or "any"`
     })
   ),
   operators: Schema.optional(PublicKeys),

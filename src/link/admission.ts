@@ -16,6 +16,9 @@
 import { getPortConnectionsMax, type Limits } from "../base/limits.ts"
 import { RateLimiter } from "../base/rateLimiter.ts"
 
+/** The maximum delay that an address incurs for exceeding `resetsPerSecond`. */
+export const RESET_PENALTY_MS_MAX = 10_000
+
 interface AddressState {
   connections: number
   /** The number of streams whose handshake is still pending. */
@@ -172,7 +175,7 @@ export class Admission {
 
   private take(limiter: RateLimiter, atMs: number): number {
     const waitMs = limiter.waitMs(atMs)
-    return waitMs < this.limits.resetPenaltyMsMax ? limiter.take(0, atMs) : waitMs
+    return waitMs < RESET_PENALTY_MS_MAX ? limiter.take(0, atMs) : waitMs
   }
 
   /** Returns true while the address is over the rate limit of {@link recordReset}. */

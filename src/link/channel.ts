@@ -16,9 +16,10 @@
 import { NO_BYTES } from "../base/bytes.ts"
 import { mark } from "../base/coverageMark.ts"
 import type { Limits } from "../base/limits.ts"
+import { METADATA_BYTES_MAX } from "../base/metadata.ts"
 import type { UnaryEndpoints } from "../base/ports.ts"
 import { type Hello, LINK_VERSION } from "../wire/channelHello.ts"
-import { decodeMessage } from "../wire/envelope.ts"
+import { decodeMessage, IDENTITY_BYTES_MAX } from "../wire/envelope.ts"
 import type { FrameContent } from "../wire/frame.ts"
 import type { Goodbye } from "../wire/goodbye.ts"
 import type { Message } from "../wire/messages/message.ts"
@@ -329,9 +330,9 @@ export class Channel {
     readonly bytes: Uint8Array
     readonly left: number
   }): ReadonlyArray<Message> | string {
-    const { bodyBytesMax, metadataBytesMax, identityBytesMax } = this.limits
+    const { bodyBytesMax } = this.limits
     // A reply's status needs no term, because one that accompanies a body fits the metadata limit.
-    const bytesMax = bodyBytesMax + metadataBytesMax + identityBytesMax + ENVELOPE_BYTES_MAX
+    const bytesMax = bodyBytesMax + METADATA_BYTES_MAX + IDENTITY_BYTES_MAX + ENVELOPE_BYTES_MAX
     const envelope = this.reassembly.take(fragment.bytes, fragment.left, bytesMax)
     if (envelope === undefined) return []
     if (typeof envelope === "string") return envelope

@@ -17,6 +17,7 @@ import {
 } from "../../test/support/harnesses/link.ts"
 import { recordMarks } from "../base/coverageMark.ts"
 import { LIMITS } from "../base/limits.ts"
+import { METADATA_BYTES_MAX } from "../base/metadata.ts"
 
 describe("Link flow control", () => {
   it("blocks everything but control messages until the receiver grants more credit", () => {
@@ -118,7 +119,7 @@ describe("Link channels", () => {
     const [client, node] = makeLinkPair({ hello: makeHello(0) }, { hello: makeHello(2) })
     deliverAll(client, node)
     const body = new Uint8Array(LIMITS.bodyBytesMax)
-    const metadata = new Uint8Array(LIMITS.metadataBytesMax)
+    const metadata = new Uint8Array(METADATA_BYTES_MAX)
     client.channel!.send({ kind: "oneWay", method: 1, body, metadata })
     deliverAll(client, node)
     expect(node.core.end).toBeUndefined()

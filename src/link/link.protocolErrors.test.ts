@@ -20,8 +20,10 @@ import { mutate } from "../../test/support/models/messages.ts"
 import { scaleSeeds } from "../../test/support/seeds.ts"
 import { recordMarks } from "../base/coverageMark.ts"
 import { LIMITS } from "../base/limits.ts"
+import { METADATA_BYTES_MAX } from "../base/metadata.ts"
 import type { Packet } from "../base/ports.ts"
 import { Prng } from "../base/prng.ts"
+import { IDENTITY_BYTES_MAX } from "../wire/envelope.ts"
 import type { Frame, FrameContent } from "../wire/frame.ts"
 import type { Message } from "../wire/messages/message.ts"
 
@@ -85,7 +87,7 @@ describe("Link closes with a goodbye on receiving", () => {
       "fragments of an envelope that is too large",
       makePacket(
         3,
-        fragment(9, LIMITS.bodyBytesMax + LIMITS.metadataBytesMax + LIMITS.identityBytesMax + 1024)
+        fragment(9, LIMITS.bodyBytesMax + METADATA_BYTES_MAX + IDENTITY_BYTES_MAX + 1024)
       ),
       "envelope is too large: 1054729 bytes (limit: 1054720)"
     ],

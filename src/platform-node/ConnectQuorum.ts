@@ -11,7 +11,6 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Scope from "effect/Scope"
 import { CODES } from "../base/errorCode.ts"
-import { LIMITS } from "../base/limits.ts"
 import type { Metadata } from "../base/metadata.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { CallError } from "../client/effect/CallError.ts"
@@ -22,6 +21,7 @@ import { type Policy, type PolicyResult, quorum } from "../quorum/Policy.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { Vote } from "../quorum/Vote.ts"
 import { formatDuration, toMillis } from "../runtime/duration.ts"
+import { CALL_TIMEOUT_MS, CALL_TIMEOUT_MS_MAX } from "../wire/messages/message.ts"
 import { HEADER } from "./http2/callHeaders.ts"
 
 /**
@@ -137,7 +137,7 @@ const makeCall = (
     Effect.suspend(() => {
       if (isPolicy(options)) throw new RangeError(MISPLACED_POLICY)
       const { policy = quorum(), to = servers.keys(), metadata } = options
-      const timeoutMs = parseTimeout(options.timeout ?? LIMITS.callTimeoutMs)
+      const timeoutMs = parseTimeout(options.timeout ?? CALL_TIMEOUT_MS)
       // A Quorate node would otherwise make a quorum call of its own.
       const headers = { ...metadata, [HEADER.singleNode]: "true" }
       const requests = new Map<NodeId, Effect.Effect<unknown, ConnectError>>()
@@ -170,7 +170,7 @@ const listIds = (servers: ReadonlyMap<NodeId, Transport>): string => [...servers
 /** Returns whole milliseconds for the timeout header. Connect would treat 0 as no timeout. */
 const parseTimeout = (timeout: Duration.Input): number => {
   const timeoutMs = toMillis(timeout)
-  if (timeoutMs > 0 && timeoutMs <= LIMITS.callTimeoutMsMax) return Math.ceil(timeoutMs)
+  if (timeoutMs > 0 && timeoutMs <= CALL_TIMEOUT_MS_MAX) return Math.ceil(timeoutMs)
   throw new RangeError(
     `invalid timeout ${formatDuration(timeout)}: expected a positive duration of at most one hour`
   )

@@ -12,6 +12,7 @@ import { encodeMetadata, type Metadata } from "../base/metadata.ts"
 import { getMethods } from "../protocol/methodOptions.ts"
 import { getMountKey, Mount } from "../runtime/host/mount.ts"
 import type { UnaryHandler } from "../runtime/transport/Transport.ts"
+import { IDENTITY_BYTES_MAX } from "../wire/envelope.ts"
 import { makeStreamRoute, makeUnaryRoute } from "./http2/anonymousCalls.ts"
 import { PROCESS_STOPPING } from "./runMain.ts"
 
@@ -146,7 +147,7 @@ const encodeIdentity = (values: Metadata): Uint8Array => {
     throw new ConnectError(`${problem}; "identify" must return strings`, Code.Internal)
   }
   const bytes = encodeMetadata(values)
-  if (bytes.length <= LIMITS.identityBytesMax) return bytes
-  const problem = `identity is too large: ${bytes.length} bytes (limit: ${LIMITS.identityBytesMax})`
+  if (bytes.length <= IDENTITY_BYTES_MAX) return bytes
+  const problem = `identity is too large: ${bytes.length} bytes (limit: ${IDENTITY_BYTES_MAX})`
   throw new ConnectError(problem, Code.ResourceExhausted)
 }

@@ -1,6 +1,7 @@
 import { Effect, Stream } from "effect"
 import { afterEach, beforeEach, expect, it, vi } from "vitest"
 import { LIMITS } from "../base/limits.ts"
+import { STREAM_IDLE_MS_MAX, STREAM_WAIT_MS } from "../server/streamBuffer.ts"
 import { ResponseBuilder } from "../wire/status.ts"
 import { OpenStreams } from "./handlerStreams.ts"
 
@@ -29,14 +30,14 @@ it("OpenStreams closes an idle stream unless its client sends keep-alives", asyn
     )
   const answers = [read(1), read(2)]
   expect(streams.count).toBe(2)
-  vi.advanceTimersByTime(LIMITS.streamWaitMs)
+  vi.advanceTimersByTime(STREAM_WAIT_MS)
   expect(await Promise.all(answers)).toEqual(Array(2).fill({ items: [], ended: false }))
   // A client that is too busy to read sends keep-alives instead.
-  vi.advanceTimersByTime(LIMITS.streamIdleMsMax / 2)
+  vi.advanceTimersByTime(STREAM_IDLE_MS_MAX / 2)
   streams.keepAlive({ stream: makeStreamId(2), client: "a" })
-  vi.advanceTimersByTime(LIMITS.streamIdleMsMax / 2)
+  vi.advanceTimersByTime(STREAM_IDLE_MS_MAX / 2)
   expect(streams.count).toBe(1)
-  vi.advanceTimersByTime(LIMITS.streamIdleMsMax)
+  vi.advanceTimersByTime(STREAM_IDLE_MS_MAX)
   expect(streams.count).toBe(0)
   // The expired stream's handler must not run again, even though it produced no items.
   const late = streams.read({

@@ -8,7 +8,7 @@
  *
  * Items stay in a bounded buffer until a later read acknowledges them, and a full buffer suspends
  * the handler's stream. A stream is closed if its client sends neither a read nor a keep-alive for
- * `streamIdleMsMax`.
+ * `STREAM_IDLE_MS_MAX`.
  *
  * Interceptors authorize only the call that opens a stream. Later calls are safe because they can
  * reach only their own client's streams, and must know the stream's random ID.
@@ -22,7 +22,12 @@ import * as Stream from "effect/Stream"
 import { toHex } from "../base/bytes.ts"
 import { withinFairShare } from "../base/fairShare.ts"
 import { LIMITS } from "../base/limits.ts"
-import { StreamBuffer } from "../server/streamBuffer.ts"
+import {
+  STREAM_BYTES_MAX,
+  STREAM_IDLE_MS_MAX,
+  STREAM_WAIT_MS,
+  StreamBuffer
+} from "../server/streamBuffer.ts"
 import { type CallResponse, ResponseBuilder } from "../wire/status.ts"
 import { HandlerError } from "./HandlerError.ts"
 
@@ -73,7 +78,7 @@ class OpenStream {
   /** How many streams this one counts as, which is more than one if its request is large. */
   readonly weight: number
   private readonly encode: StreamRead["encode"]
-  private readonly buffer = new StreamBuffer(LIMITS.streamBytesMax)
+  private readonly buffer = new StreamBuffer(STREAM_BYTES_MAX)
   private readonly close: () => void
   private readonly response = new ResponseBuilder()
   /** Whether a read should return at once to deliver the headers, even without items. */
@@ -126,10 +131,10 @@ class OpenStream {
   /** Restarts the idle timeout. */
   keepAlive(): void {
     clearTimeout(this.idleTimer)
-    this.idleTimer = setTimeout(this.close, LIMITS.streamIdleMsMax)
+    this.idleTimer = setTimeout(this.close, STREAM_IDLE_MS_MAX)
   }
 
-  /** Acknowledges `received` items, and waits up to `streamWaitMs` for further items. */
+  /** Acknowledges `received` items, and waits up to `STREAM_WAIT_MS` for further items. */
   read({ received, response }: StreamRead): Effect.Effect<StreamBatch, HandlerError> {
     return Effect.callback((resume) => {
       // A new read means that the client has abandoned any earlier read.
@@ -141,7 +146,7 @@ class OpenStream {
         this.areHeadersDue = false
         resume(this.next(response, received))
       }
-      const timer = setTimeout(respond, LIMITS.streamWaitMs)
+      const timer = setTimeout(respond, STREAM_WAIT_MS)
       const stop = (): void => {
         clearTimeout(timer)
         if (this.wakeReader === respond) this.wakeReader = noop

@@ -35,6 +35,12 @@ import type { Quorum } from "./quorumPredicate.ts"
 import { type QuorumRule, RuleQuorum, toBlockingRule } from "./quorumRule.ts"
 
 /**
+ * The maximum weight of a member, which keeps all sums of weights exact. A group file with a
+ * larger weight is rejected.
+ */
+export const WEIGHT_MAX = 2 ** 42
+
+/**
  * Custom quorum rules, keyed by the name that protocols and clients use to look them up.
  * @inline
  */
@@ -184,7 +190,7 @@ export const makeQuorumSystem = (
   assert(ranks.size === size, "duplicate member")
   const rank = (node: NodeId) => ranks.get(node) ?? -1
   const weights = sorted.map(getWeight)
-  assert(weights.every(isWeight), "every weight must be an integer from 1 to weightMax")
+  assert(weights.every(isWeight), "every weight must be an integer from 1 to WEIGHT_MAX")
   const totalWeight = weights.reduce((sum, weight) => sum + weight, 0)
   const isWeighted = totalWeight > size
   assert(!isWeighted || learners === undefined, "a group with learners must not have weights")
@@ -263,14 +269,14 @@ export const makeQuorumSystem = (
 }
 
 const isWeight = (weight: number): boolean =>
-  Number.isInteger(weight) && weight >= 1 && weight <= LIMITS.weightMax
+  Number.isInteger(weight) && weight >= 1 && weight <= WEIGHT_MAX
 
 /** @throws RangeError unless a `weights` option has one valid weight for each node */
 export const checkWeights = (weights: ReadonlyArray<number>, nodes: number): void => {
   if (weights.length === nodes && weights.every(isWeight)) return
   throw new RangeError(
     `invalid weights [${weights.join(", ")}]: expected an integer from 1 to ` +
-      `${LIMITS.weightMax} for each of the ${nodes} nodes`
+      `${WEIGHT_MAX} for each of the ${nodes} nodes`
   )
 }
 

@@ -10,7 +10,8 @@ import {
   checkIntersection,
   makeQuorumSystem,
   type QuorumRules,
-  sumWeights
+  sumWeights,
+  WEIGHT_MAX
 } from "./QuorumSystem.ts"
 
 const makeSystem = (weights: ReadonlyArray<number>, model: FaultModel, rules: QuorumRules = {}) => {
@@ -24,7 +25,7 @@ const intersect = (a: ReadonlyArray<number>, b: ReadonlyArray<number>) =>
 
 const anyWeights = fc
   .tuple(fc.array(fc.integer({ min: 1, max: 5 }), { minLength: 1, maxLength: 5 }), fc.boolean())
-  .map(([small, isHuge]) => small.map((it) => (isHuge ? LIMITS.weightMax + 1 - it : it)))
+  .map(([small, isHuge]) => small.map((it) => (isHuge ? WEIGHT_MAX + 1 - it : it)))
 const anyModel = fc.constantFrom<FaultModel>("crash", "byzantine")
 
 describe("a weighted quorum system", () => {
@@ -64,7 +65,7 @@ describe("a weighted quorum system", () => {
   })
 
   it("accepts two standard quorums of the largest group without a search", () => {
-    const weights = Array.from({ length: LIMITS.membersMax }, (_, i) => LIMITS.weightMax - i * i)
+    const weights = Array.from({ length: LIMITS.membersMax }, (_, i) => WEIGHT_MAX - i * i)
     expect(checkIntersection(makeSystem(weights, "byzantine"), ["a", "b"])).toBeUndefined()
   })
 

@@ -1,5 +1,15 @@
 import { assert } from "../base/assert.ts"
 
+/** The maximum size of a stream's unacknowledged items. At the limit, the handler is paused. */
+export const STREAM_BYTES_MAX = 262_144
+
+/** How long a poll waits for the next item before it returns and the client polls again. */
+export const STREAM_WAIT_MS = 1_000
+
+/** The time after which a node ends a stream that its client has stopped reading. */
+export const STREAM_IDLE_MS_MAX = 30_000
+assert(STREAM_IDLE_MS_MAX >= 10 * STREAM_WAIT_MS, "a stream must outlast several empty polls")
+
 /**
  * The fixed overhead that is added to each item's encoded size when checking the size limits of a
  * buffer or a response.

@@ -1,6 +1,6 @@
 import { DurationSchema, StringValueSchema } from "@bufbuild/protobuf/wkt"
 import { describe, expect, it } from "vitest"
-import { LIMITS } from "../base/limits.ts"
+import { METADATA_BYTES_MAX } from "../base/metadata.ts"
 import {
   addResponse,
   encodeDetail,
@@ -52,7 +52,7 @@ describe("ResponseBuilder", () => {
       for (;;) response.trailer("x", "a".repeat(length))
     }
     expect(fill).toThrow(/too large: \d+ bytes \(limit: 4096\)/)
-    expect(addResponse(undefined, response)!.length).toBeLessThanOrEqual(LIMITS.metadataBytesMax)
+    expect(addResponse(undefined, response)!.length).toBeLessThanOrEqual(METADATA_BYTES_MAX)
   })
 })
 

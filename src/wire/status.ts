@@ -16,8 +16,7 @@ import {
 import { StatusSchema } from "../../gen/quorate/v1/link_pb.ts"
 import { concatBytes } from "../base/bytes.ts"
 import { CODES, type Code, ERROR_CODES, type ErrorCode } from "../base/errorCode.ts"
-import { LIMITS } from "../base/limits.ts"
-import { type Metadata, NO_METADATA } from "../base/metadata.ts"
+import { METADATA_BYTES_MAX, type Metadata, NO_METADATA } from "../base/metadata.ts"
 
 /** An encoded Protobuf message that describes an error to programs, as in Connect and gRPC. */
 export interface ErrorDetail {
@@ -45,8 +44,8 @@ export interface Status {
 }
 const NO_STATUS: Status = { details: [], headers: [], trailers: [] }
 
-/** The code and details may take up `metadataBytesMax`, and so may the headers and trailers. */
-export const STATUS_BYTES_MAX = 2 * LIMITS.metadataBytesMax
+/** The code and details may take up `METADATA_BYTES_MAX`, and so may the headers and trailers. */
+export const STATUS_BYTES_MAX = 2 * METADATA_BYTES_MAX
 
 /** Returns the Connect code of a reply that failed with `reason`. */
 export const toCode = (reason: ErrorCode, status?: Uint8Array): Code =>
@@ -141,10 +140,10 @@ export class ResponseBuilder implements CallResponse {
     const problem = checkHeader(header)
     if (problem !== undefined) throw new RangeError(`invalid response header "${name}": ${problem}`)
     const bytes = this.bytes + ENTRY_OVERHEAD_BYTES + name.length + value.length
-    if (bytes > LIMITS.metadataBytesMax) {
+    if (bytes > METADATA_BYTES_MAX) {
       throw new RangeError(
         `response headers and trailers are too large: ${bytes} bytes ` +
-          `(limit: ${LIMITS.metadataBytesMax}); move the data into the reply`
+          `(limit: ${METADATA_BYTES_MAX}); move the data into the reply`
       )
     }
     this.bytes = bytes

@@ -2,7 +2,6 @@
 import { describe, expect, it } from "vitest"
 import { Envelope_KindSchema } from "../../gen/quorate/v1/link_pb.ts"
 import { ERROR_CODES } from "../../src/base/errorCode.ts"
-import { LIMITS, type Limits } from "../../src/base/limits.ts"
 import { GroupConfigError } from "../../src/group/errors.ts"
 import { parseGroup } from "../../src/group/Group.ts"
 import { toEpochPlan } from "../../src/group/groupPlan.ts"
@@ -14,6 +13,7 @@ import { getMethodId } from "../../src/wire/messages/message.ts"
 import { readSource } from "../repository/sources.ts"
 import { linkHello } from "../support/harnesses/link.ts"
 import { RED_AND_BLUE } from "../support/hetpaxos/learners.ts"
+import { DOCUMENTED_LIMITS } from "./documentedLimits.ts"
 
 const { text } = readSource("docs/reference/wire-protocol.md")
 /** The rows of the table in section `title`, with cells trimmed and backticks removed. */
@@ -65,7 +65,7 @@ describe("the wire protocol page", () => {
     const rows = parseRows("11.")
     for (const [, name, value] of rows) {
       const number = Number.parseInt(value!.replaceAll(",", ""), 10)
-      expect(number, name).toBe(LIMITS[name as keyof Limits])
+      expect(number, name).toBe(DOCUMENTED_LIMITS[name!])
     }
     expect(rows.length).toBeGreaterThan(10)
   })

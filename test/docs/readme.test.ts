@@ -1,8 +1,8 @@
 /** Checks the code, commands and limits in the READMEs and guides against the repository. */
 import { describe, expect, it } from "vitest"
 import { ERROR_CODES } from "../../src/base/errorCode.ts"
-import { INPUT_KEY_LIMITS, LIMITS } from "../../src/base/limits.ts"
 import { formatViolations, PATHS, readSource, type Violation } from "../repository/sources.ts"
+import { DOCUMENTED_LIMITS } from "./documentedLimits.ts"
 import { checkCodeBlocks, checkCommands, checkDocumentedLimits, parseCodeBlocks } from "./pages.ts"
 
 const docs = PATHS.filter((path) => /\.md$/.test(path)).map(readSource)
@@ -95,9 +95,7 @@ it("the error reference lists every error code with its retry behavior and resol
 it("every documented limit has the value that the code uses", () => {
   expect(readSource("docs/reference/limits.md").text).toMatch(/^\| `bodyBytesMax` \|/m)
   expect(
-    formatViolations(
-      docs.flatMap((source) => checkDocumentedLimits(source, { ...LIMITS, ...INPUT_KEY_LIMITS }))
-    )
+    formatViolations(docs.flatMap((source) => checkDocumentedLimits(source, DOCUMENTED_LIMITS)))
   ).toEqual([])
 })
 

@@ -10,7 +10,7 @@ import {
   SignedRequestSchema
 } from "../../gen/quorate/v1/proof_pb.ts"
 import { LIMITS } from "../../src/base/limits.ts"
-import type { Packet } from "../../src/base/ports.ts"
+import { HANDSHAKE_FRAME_BYTES_MAX, type Packet } from "../../src/base/ports.ts"
 import { Prng } from "../../src/base/prng.ts"
 import { decodeUtf8, getUtf8Length } from "../../src/base/utf8.ts"
 import { FrameStream } from "../../src/platform-node/http2/frameStream.ts"
@@ -98,7 +98,7 @@ const readPackets = (bytes: Uint8Array, pieces: ReadonlyArray<number>): Received
     onClose: () => {}
   } as never
   // Before the handshake, a connection ends after a few KiB, at a point that depends on the chunks.
-  if (bytes.length > LIMITS.handshakeFrameBytesMax) connection.markAuthenticated()
+  if (bytes.length > HANDSHAKE_FRAME_BYTES_MAX) connection.markAuthenticated()
   for (let at = 0, i = 0; at < bytes.length; i++) {
     const next = at + pieces[i % pieces.length]!
     stream.emit("data", bytes.subarray(at, next))

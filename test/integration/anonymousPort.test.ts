@@ -11,6 +11,7 @@ import { Effect, Stream } from "effect"
 import { Service } from "quorate"
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from "vitest"
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
+import { METADATA_BYTES_MAX } from "../../src/base/metadata.ts"
 import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
 import type { ListenTls } from "../../src/platform-node/http2/tls.ts"
 import type { UnaryCall } from "../../src/runtime/transport/Transport.ts"
@@ -218,7 +219,7 @@ describe("a node's port", () => {
 
   it.each(VERSIONS)("fails a call whose headers are too large over HTTP/%s", async (version) => {
     const client = makeClient(node.address, version)
-    const headers = { large: "a".repeat(LIMITS.metadataBytesMax) }
+    const headers = { large: "a".repeat(METADATA_BYTES_MAX) }
     expect(await getCode(client.total({}, { headers }))).toBe("ResourceExhausted")
     expect(await getCode(readAll(client.follow({}, { headers })))).toBe("ResourceExhausted")
   })

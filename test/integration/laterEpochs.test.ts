@@ -13,9 +13,9 @@ import { assert, it } from "vitest"
 import { put } from "../../apps/paxos/kv/commands.ts"
 import { store } from "../../apps/paxos/kv/store.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_pb.ts"
-import { LIMITS } from "../../src/base/limits.ts"
 import { FORGOTTEN_EPOCHS_MAX } from "../../src/runtime/host/epochStore.ts"
 import type { ReplicaEpochs } from "../../src/runtime/host/replicaEpochs.ts"
+import { EPOCHS_MAX } from "../../src/server/membership/epochs.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
@@ -119,7 +119,7 @@ it.each([
   const getSecond = (node: Reconfigurator) => node.epochs().find(({ epoch }) => epoch === 2)
   for (const node of nodes) await Effect.runPromise(node.announce({ ...group.config, epoch: 2 }))
   await eventually(() => nodes.every((node) => getSecond(node)!.connected.length === size - 1))
-  for (let epoch = 3; epoch <= 3 + LIMITS.epochsMax; epoch++)
+  for (let epoch = 3; epoch <= 3 + EPOCHS_MAX; epoch++)
     await Effect.runPromise(late!.announce({ ...group.config, epoch }))
   assert.isUndefined(getSecond(late!))
 
@@ -129,7 +129,7 @@ it.each([
 
 it("a node does not resume an epoch whose WAL it has deleted", async () => {
   const { group, reconfigurator } = await start({})
-  for (let epoch = 2; epoch <= 3 + LIMITS.epochsMax + FORGOTTEN_EPOCHS_MAX; epoch++)
+  for (let epoch = 2; epoch <= 3 + EPOCHS_MAX + FORGOTTEN_EPOCHS_MAX; epoch++)
     await Effect.runPromise(reconfigurator.announce({ ...group, epoch }))
   for (const epoch of [2, 3]) reconfigurator.follow({ ...group, epoch })
   const { runtimes } = reconfigurator as ReplicaEpochs
@@ -139,7 +139,7 @@ it("a node does not resume an epoch whose WAL it has deleted", async () => {
 
 it("only an epoch that has begun replaces a forgotten one with the same number", async () => {
   const { node, group, reconfigurator } = await start({})
-  for (let epoch = 2; epoch <= 3 + LIMITS.epochsMax; epoch++)
+  for (let epoch = 2; epoch <= 3 + EPOCHS_MAX; epoch++)
     await Effect.runPromise(reconfigurator.announce({ ...group, epoch }))
   await node.stop(1)
   const groupFile = { ...group, epoch: 2, stateBytesMax: 2 ** 20 }
@@ -162,7 +162,7 @@ it("a stale group file does not start an epoch that precedes the node's first", 
   )
 })
 
-it.each([3, 3 + LIMITS.epochsMax])("a group file resumes epoch 2 after epoch %d", async (last) => {
+it.each([3, 3 + EPOCHS_MAX])("a group file resumes epoch 2 after epoch %d", async (last) => {
   const { node, group, reconfigurator } = await start({})
   for (let epoch = 2; epoch <= last; epoch++)
     await Effect.runPromise(reconfigurator.announce({ ...group, epoch }))

@@ -5,7 +5,7 @@ import { Effect } from "effect"
 import { assert, describe, it, onTestFinished } from "vitest"
 import { Peer } from "../../gen/quorate/v1/link_pb.ts"
 import { LIMITS } from "../../src/base/limits.ts"
-import type { Packet } from "../../src/base/ports.ts"
+import { HANDSHAKE_FRAME_BYTES_MAX, type Packet } from "../../src/base/ports.ts"
 import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
 import { forceHttp2 } from "../../src/platform-node/http2/tcpLinks.ts"
 import type { Transport } from "../../src/runtime/transport/Transport.ts"
@@ -53,11 +53,11 @@ describe.each([
   })
 
   it("closes a connection that sends an oversized frame before authenticating", async () => {
-    for (const size of [LIMITS.handshakeFrameBytesMax, LIMITS.handshakeFrameBytesMax + 30]) {
+    for (const size of [HANDSHAKE_FRAME_BYTES_MAX, HANDSHAKE_FRAME_BYTES_MAX + 30]) {
       const { near, far, dialled } = await connectPair(make(), false)
       dialled.send(frame(size))
       await far.until(() => far.packets.length + far.closes.length === 2)
-      if (size === LIMITS.handshakeFrameBytesMax) continue
+      if (size === HANDSHAKE_FRAME_BYTES_MAX) continue
       assert.match(far.closes[0]!, /message is too large: [0-9]+ bytes/)
       await near.until(() => near.closes.length === 1)
     }

@@ -1,7 +1,6 @@
-/** Draws the weights of a simulated group from the run's seed. */
-import { LIMITS } from "../../src/base/limits.ts"
 import { Prng } from "../../src/base/prng.ts"
 import { validateGroup } from "../../src/group/requirements.ts"
+import { WEIGHT_MAX } from "../../src/quorum/QuorumSystem.ts"
 import { buildQuorumSystem } from "../../src/testing/simulator/run/randomGroup.ts"
 import type { SimulatedProtocol } from "./protocols.ts"
 
@@ -13,7 +12,7 @@ const DISTRIBUTIONS: ReadonlyArray<(random: Prng) => number> = [
   // Uneven stakes, with which most nodes may be faulty, or one node is a quorum by itself.
   (random) => 2 ** random.below(6),
   // The largest weights test that sums are exact.
-  (random) => LIMITS.weightMax / random.pick([1, 2, 4]) - random.below(2)
+  (random) => WEIGHT_MAX / random.pick([1, 2, 4]) - random.below(2)
 ]
 
 /**

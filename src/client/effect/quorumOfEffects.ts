@@ -13,6 +13,7 @@ import { RankSet } from "../../base/rankSet.ts"
 import { type FaultModel, resolveFaults } from "../../quorum/FaultModel.ts"
 import type { Collector, Policy } from "../../quorum/Policy.ts"
 import { makeQuorumSystem, type QuorumSystem } from "../../quorum/QuorumSystem.ts"
+import { CALL_TIMEOUT_MS } from "../../wire/messages/message.ts"
 import type { MemberOutcome } from "../callTypes.ts"
 import { CallError } from "./CallError.ts"
 
@@ -99,7 +100,7 @@ export const quorumOfEffects = <A, E, R, B>(
       Deferred.doneUnsafe(decision.result, exit)
       const isDecided = Exit.isSuccess(exit) || isExpectedFailure(exit.cause)
       if (isFinalizer && isDecided)
-        yield* Effect.timeoutOption(Fiber.awaitAll(fibers), LIMITS.callTimeoutMs)
+        yield* Effect.timeoutOption(Fiber.awaitAll(fibers), CALL_TIMEOUT_MS)
       if (finishIn === undefined || !isDecided) yield* Fiber.interruptAll(fibers)
       return yield* exit
     })

@@ -15,6 +15,7 @@ import type { SecurityLevel } from "../../wire/linkHello.ts"
 import { getMethodId, type Message } from "../../wire/messages/message.ts"
 import type { Channel } from "../channel.ts"
 import type { LinkCall } from "./unaryHeaders.ts"
+import { UNARY_IN_FLIGHT } from "./unaryLink.ts"
 
 const method = getMethodId(PHASE)
 const makeMessage = (sequence: number, length = 10): Message =>
@@ -136,12 +137,12 @@ const checkHealed = (net: UnaryNet): void => {
 }
 
 describe("UnaryLink", () => {
-  it("keeps at most unaryInFlight calls in flight", () => {
+  it("keeps at most UNARY_IN_FLIGHT calls in flight", () => {
     const net = open()
     net.made.splice(0)
     for (const i of upTo(200)) net.dialer.channel!.send(makeMessage(i))
     net.turn()
-    expect(net.made.length).toBe(LIMITS.unaryInFlight)
+    expect(net.made.length).toBe(UNARY_IN_FLIGHT)
     net.settle()
     expect(receivedSequences(net.acceptor)).toEqual(upTo(200))
   })

@@ -13,8 +13,14 @@ import { NO_BYTES } from "../../base/bytes.ts"
 import { mark } from "../../base/coverageMark.ts"
 import type { ErrorCode } from "../../base/errorCode.ts"
 import { Fifo } from "../../base/fifo.ts"
-import { HANDSHAKE_FRAMES_MAX, type Limits } from "../../base/limits.ts"
-import type { Connection, ConnectionEvents, Packet } from "../../base/ports.ts"
+import type { Limits } from "../../base/limits.ts"
+import {
+  type Connection,
+  type ConnectionEvents,
+  HANDSHAKE_FRAME_BYTES_MAX,
+  HANDSHAKE_FRAMES_MAX,
+  type Packet
+} from "../../base/ports.ts"
 import {
   decodePacket,
   encodeFrame,
@@ -31,6 +37,9 @@ import {
   type ReceivedCall,
   type UnaryRoute
 } from "./unaryHeaders.ts"
+
+/** The maximum number of frames in flight on a unary link. Further frames wait. */
+export const UNARY_IN_FLIGHT = 64
 
 export interface LinkReply {
   readonly body: Uint8Array
@@ -108,8 +117,10 @@ export class UnaryLink implements Connection {
 
   /** The largest body that the next call may have. */
   get bodyBytesMax(): number {
-    const { batchBytesMax, handshakeFrameBytesMax } = this.limits
-    return (this.isAuthenticated ? batchBytesMax : handshakeFrameBytesMax) + PACKET_EXTRA_BYTES_MAX
+    const { batchBytesMax } = this.limits
+    return (
+      (this.isAuthenticated ? batchBytesMax : HANDSHAKE_FRAME_BYTES_MAX) + PACKET_EXTRA_BYTES_MAX
+    )
   }
 
   get backlogBytes(): number {
@@ -152,7 +163,7 @@ export class UnaryLink implements Connection {
     // A proxy may retry a call whose frame was already delivered.
     if (sequence <= this.received) return respond(OK_REPLY)
     if (this.state !== "open") return respond(CLOSED_REPLY)
-    const windowSize = this.isAuthenticated ? this.limits.unaryInFlight : HANDSHAKE_FRAMES_MAX
+    const windowSize = this.isAuthenticated ? UNARY_IN_FLIGHT : HANDSHAKE_FRAMES_MAX
     if (sequence > this.received + windowSize) {
       const reason = `frame ${sequence} is too far ahead of frame ${this.received + 1}`
       return respond(
@@ -182,11 +193,11 @@ export class UnaryLink implements Connection {
   }
 
   private get full(): boolean {
-    return this.inFlight >= this.limits.unaryInFlight || this.queue.length > 0
+    return this.inFlight >= UNARY_IN_FLIGHT || this.queue.length > 0
   }
 
   private makeCalls(): void {
-    while (this.inFlight < this.limits.unaryInFlight && this.state !== "over") {
+    while (this.inFlight < UNARY_IN_FLIGHT && this.state !== "over") {
       const next = this.queue.shift()
       if (next === undefined) return
       const { sequence, packet } = next

@@ -52,7 +52,7 @@ import { type Answer, type Change, makeStatus, withClusterService } from "./serv
 import type { ClusterSettings } from "./settings.ts"
 import { dialWithTls } from "./sharedSecret.ts"
 
-/** A group runs at most `epochsMax` epochs at once, so a removal may wait for an old one to end. */
+/** A group runs at most `EPOCHS_MAX` epochs at once, so a removal may wait for one to end. */
 const WITHDRAW_TIMEOUT_MS = 30_000
 /** The shorter timeout after an abort, whose caller is waiting. A removal takes about a second. */
 const ABORTED_WITHDRAW_MS_MAX = 3_000

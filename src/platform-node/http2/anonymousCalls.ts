@@ -3,11 +3,11 @@ import { type DescMethod, fromBinary, toBinary } from "@bufbuild/protobuf"
 import { Code, ConnectError, createContextKey, type HandlerContext } from "@connectrpc/connect"
 import * as Stream from "effect/Stream"
 import { UINT32_MAX } from "../../base/binary.ts"
-import { LIMITS } from "../../base/limits.ts"
-import { encodeMetadata } from "../../base/metadata.ts"
+import { encodeMetadata, METADATA_BYTES_MAX } from "../../base/metadata.ts"
 import type { CallPort } from "../../client/callTypes.ts"
 import { readStreams } from "../../runtime/client/streamCalls.ts"
 import type { UnaryHandler, UnaryReply } from "../../runtime/transport/Transport.ts"
+import { CALL_TIMEOUT_MS } from "../../wire/messages/message.ts"
 import { parseTraceparent } from "../../wire/traceContext.ts"
 import { copyHeaders, StreamResponse, toConnectError } from "./anonymousReplies.ts"
 import { HEADER } from "./callHeaders.ts"
@@ -55,7 +55,7 @@ export const makeStreamRoute =
       targets: [LOCAL_NODE],
       body: () => body,
       decode: (item) => fromBinary(method.output, item),
-      timeoutMs: LIMITS.callTimeoutMs,
+      timeoutMs: CALL_TIMEOUT_MS,
       deadlineMs: Math.min(getTimeoutMs(context) ?? 0, UINT32_MAX)
     })
     const messages = items.pipe(
@@ -152,9 +152,9 @@ export const extractMetadata = (
       !CREDENTIAL_HEADER.test(name)
   )
   const metadata = encodeMetadata(Object.fromEntries(applicationHeaders))
-  if (metadata.length <= LIMITS.metadataBytesMax) return metadata.length > 0 ? metadata : undefined
+  if (metadata.length <= METADATA_BYTES_MAX) return metadata.length > 0 ? metadata : undefined
   throw new ConnectError(
-    `request headers are too large: ${metadata.length} bytes (limit: ${LIMITS.metadataBytesMax})`,
+    `request headers are too large: ${metadata.length} bytes (limit: ${METADATA_BYTES_MAX})`,
     Code.ResourceExhausted
   )
 }

@@ -33,6 +33,7 @@ import { SEND_HEADERS, toConnectError } from "./anonymousReplies.ts"
 import { LINK_CONTENT_TYPE } from "./frameStream.ts"
 import { makeGzip } from "./gzip.ts"
 import { makeHealthService } from "./health.ts"
+import { SMALL_REQUEST_BYTES_MAX } from "./partialRequests.ts"
 import { collectImports, Reflection } from "./reflection.ts"
 import { checkElements, shareBody } from "./requestElements.ts"
 
@@ -129,7 +130,7 @@ export class AnonymousServer {
           }
           // Reflection lists exactly the services that standard clients may call.
           const isOpen = host.reflectedServices?.some((it) => it.typeName === service.typeName)
-          const readMaxBytes = isOpen ? limits.batchBytesMax + 16 : limits.smallRequestBytesMax
+          const readMaxBytes = isOpen ? limits.batchBytesMax + 16 : SMALL_REQUEST_BYTES_MAX
           const requestGate = (context: HandlerContext) => {
             checkHeaders(context)
             return checkElements(context, gzip, readMaxBytes)
@@ -156,7 +157,7 @@ export class AnonymousServer {
           .set(REJECTION, rejection)
           .set(SEND_HEADERS, (headers) => sendHeaders(response, headers))
       },
-      readMaxBytes: limits.smallRequestBytesMax,
+      readMaxBytes: SMALL_REQUEST_BYTES_MAX,
       writeMaxBytes: limits.batchBytesMax + 16,
       acceptCompression: [gzip],
       jsonOptions: makeJsonOptions(host.services)

@@ -15,8 +15,14 @@ import type { Duplex } from "node:stream"
 import { LARGE_BYTES_MIN, releaseBytes } from "../../base/buffers.ts"
 import { ByteAccumulator } from "../../base/byteAccumulator.ts"
 import { sumLengths } from "../../base/bytes.ts"
-import { HANDSHAKE_FRAMES_MAX, type Limits } from "../../base/limits.ts"
-import type { Connection, ConnectionEvents, Packet } from "../../base/ports.ts"
+import type { Limits } from "../../base/limits.ts"
+import {
+  type Connection,
+  type ConnectionEvents,
+  HANDSHAKE_FRAME_BYTES_MAX,
+  HANDSHAKE_FRAMES_MAX,
+  type Packet
+} from "../../base/ports.ts"
 import {
   decodePacket,
   PACKET_EXTRA_BYTES_MAX,
@@ -73,12 +79,12 @@ export class FrameStream implements Connection {
     this.options = options
     this.remote = options.remote
     const reader = new MessageReader({
-      bytesMax: options.limits.handshakeFrameBytesMax + PACKET_EXTRA_BYTES_MAX,
+      bytesMax: HANDSHAKE_FRAME_BYTES_MAX + PACKET_EXTRA_BYTES_MAX,
       onMessage: (flags, bytes, release) => this.onMessage(flags, bytes, release),
       onTooLarge: (bytes) => this.fail(`message is too large: ${bytes} bytes`)
     })
     this.reader = reader
-    this.allowance = HANDSHAKE_FRAMES_MAX * options.limits.handshakeFrameBytesMax
+    this.allowance = HANDSHAKE_FRAMES_MAX * HANDSHAKE_FRAME_BYTES_MAX
     stream.on("data", (chunk: Uint8Array) => {
       reader.push(chunk)
       // Count afterward, because a chunk can contain the end of the handshake and what follows it.

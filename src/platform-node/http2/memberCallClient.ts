@@ -5,6 +5,7 @@
 import { type ClientHttp2Stream, constants } from "node:http2"
 import type { ErrorCode } from "../../base/errorCode.ts"
 import type { Limits } from "../../base/limits.ts"
+import { HANDSHAKE_FRAME_BYTES_MAX } from "../../base/ports.ts"
 import { LINK_HEADER, type LinkCall } from "../../link/unary/unaryHeaders.ts"
 import type { LinkReply } from "../../link/unary/unaryLink.ts"
 import { makeUnaryError } from "../../runtime/transport/Transport.ts"
@@ -73,7 +74,7 @@ export class LinkCaller {
     onReply: (reply: LinkReply) => void,
     onNoResponse: (reason: string) => void
   ): ClientHttp2Stream {
-    const { unaryTimeoutMs, handshakeFrameBytesMax } = this.limits
+    const { unaryTimeoutMs } = this.limits
     const { sessions } = this
     const stream = sessions.request({
       ...makeRequestHeaders(`/${method}`, unaryTimeoutMs),
@@ -88,7 +89,7 @@ export class LinkCaller {
     stream.once("response", (responseHeaders) => {
       isFromNode = responseHeaders[":status"] === 200 || responseHeaders[HEADER.code] !== undefined
     })
-    readReply(stream, 2 * handshakeFrameBytesMax, (reply) => {
+    readReply(stream, 2 * HANDSHAKE_FRAME_BYTES_MAX, (reply) => {
       if (isSettled) return
       if (!isFromNode) return fail(reply.detail ?? "")
       isSettled = true

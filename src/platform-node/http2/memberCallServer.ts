@@ -7,8 +7,12 @@
 import type { IncomingHttpHeaders, ServerHttp2Stream } from "node:http2"
 import { constants } from "node:http2"
 import { toHex } from "../../base/bytes.ts"
-import { HANDSHAKE_FRAMES_MAX, type Limits } from "../../base/limits.ts"
-import type { ConnectionEvents } from "../../base/ports.ts"
+import type { Limits } from "../../base/limits.ts"
+import {
+  type ConnectionEvents,
+  HANDSHAKE_FRAME_BYTES_MAX,
+  HANDSHAKE_FRAMES_MAX
+} from "../../base/ports.ts"
 import {
   LINK_HEADER,
   LINK_ID_BYTES,
@@ -98,10 +102,10 @@ export class UnaryLinks {
     stream.on("data", (chunk: Uint8Array) => {
       bytes += chunk.length
       served.bytes += chunk.length
-      const { linkQueueBytesMax, handshakeFrameBytesMax } = this.limits
+      const { linkQueueBytesMax } = this.limits
       const bytesMax = served.link.isAuthenticated
         ? linkQueueBytesMax
-        : HANDSHAKE_FRAMES_MAX * handshakeFrameBytesMax
+        : HANDSHAKE_FRAMES_MAX * HANDSHAKE_FRAME_BYTES_MAX
       if (served.bytes <= bytesMax) return
       const detail = `too many request bytes in flight (limit: ${bytesMax})`
       respond(makeUnaryError("resource_exhausted", detail))

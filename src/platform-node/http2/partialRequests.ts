@@ -8,6 +8,13 @@ import { constants, type Http2ServerResponse, type ServerHttp2Stream } from "nod
 import type { Writable } from "node:stream"
 import type { Limits } from "../../base/limits.ts"
 
+/**
+ * The maximum size of a health or reflection request, before and after decompression. A larger
+ * request receives `resource_exhausted`. A node buffers at most four times this size for such a
+ * request or for a call that it rejects, and discards the rest.
+ */
+export const SMALL_REQUEST_BYTES_MAX = 4_096
+
 type Request = ServerHttp2Stream | IncomingMessage
 
 /** Called for every `DISCARD_BYTES` of a body that are discarded. Returns false to reset it. */
@@ -34,14 +41,14 @@ export class PartialRequests {
   /** Limits a call that the node will serve, until its body has arrived. */
   add(request: Request, onDiscard: DiscardListener): void {
     if (!hasBody(request)) return
-    const { batchBytesMax, smallRequestBytesMax } = this.limits
-    this.limitBody(request, batchBytesMax + smallRequestBytesMax, onDiscard)
+    const { batchBytesMax } = this.limits
+    this.limitBody(request, batchBytesMax + SMALL_REQUEST_BYTES_MAX, onDiscard)
     request.once("end", () => this.release(request))
   }
 
   /**
    * Limits a request that any host may send, until the caller has received the reply. Its reader
-   * must reject a message that exceeds `smallRequestBytesMax`, because the body may be truncated.
+   * must reject a message that exceeds `SMALL_REQUEST_BYTES_MAX`, since the body may be truncated.
    */
   addSmall(request: Request, onDiscard: DiscardListener): void {
     if (request instanceof IncomingMessage) {
@@ -50,7 +57,7 @@ export class PartialRequests {
       request.once("end", () => this.release(request))
     }
     // A reflection stream contains many messages.
-    this.limitBody(request, 4 * this.limits.smallRequestBytesMax, onDiscard)
+    this.limitBody(request, 4 * SMALL_REQUEST_BYTES_MAX, onDiscard)
   }
 
   /** Stops limiting a request whose body has arrived. */

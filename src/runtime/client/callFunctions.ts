@@ -15,8 +15,7 @@ import * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import { findBytes } from "../../base/bytes.ts"
 import { getErrorMessage } from "../../base/errorMessage.ts"
-import { LIMITS } from "../../base/limits.ts"
-import { encodeMetadata, NO_METADATA } from "../../base/metadata.ts"
+import { encodeMetadata, METADATA_BYTES_MAX, NO_METADATA } from "../../base/metadata.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { CallPort } from "../../client/callTypes.ts"
 import { CallError, toCallError } from "../../client/effect/CallError.ts"
@@ -33,6 +32,7 @@ import { getCodec } from "../../protocol/codec.ts"
 import { getMethods, type MethodInfo } from "../../protocol/methodOptions.ts"
 import { first, matching, type Policy, quorum } from "../../quorum/Policy.ts"
 import type { Codec } from "../../server/engine/types/protocol.ts"
+import { CALL_TIMEOUT_MS, CALL_TIMEOUT_MS_MAX } from "../../wire/messages/message.ts"
 import { joinHeaders, readStatus, toCode } from "../../wire/status.ts"
 import { formatDuration, toMillis } from "../duration.ts"
 import { traceCall } from "../telemetry/spans.ts"
@@ -159,7 +159,7 @@ class MethodCaller {
     start: (args: CallArgs) => Effect.Effect<A, CallError>
   ): Effect.Effect<A, CallError> {
     const { to = this.port.system.members, metadata = NO_METADATA } = options ?? {}
-    const timeoutMs = toMillis(options?.timeout ?? LIMITS.callTimeoutMs)
+    const timeoutMs = toMillis(options?.timeout ?? CALL_TIMEOUT_MS)
     const call = { method: this.info.fullName, request, metadata, to, timeoutMs }
     return interceptCall(interceptors, call, ({ request, onOutcome, timeoutMs, ...changed }) => {
       // Restore the options that no interceptor changed. An omitted `to` follows a membership
@@ -356,9 +356,9 @@ const findLoneSurrogate = (value: unknown, name = "the request"): string | undef
 const encodeCallMetadata = ({ metadata }: CallOptions = {}): Uint8Array | undefined => {
   if (metadata === undefined) return undefined
   const bytes = encodeMetadata(metadata)
-  if (bytes.length <= LIMITS.metadataBytesMax) return bytes.length === 0 ? undefined : bytes
+  if (bytes.length <= METADATA_BYTES_MAX) return bytes.length === 0 ? undefined : bytes
   throw new InvalidCallError(
-    `metadata is too large: ${bytes.length} bytes (limit: ${LIMITS.metadataBytesMax})`
+    `metadata is too large: ${bytes.length} bytes (limit: ${METADATA_BYTES_MAX})`
   )
 }
 
@@ -380,12 +380,12 @@ const readHeaders = (status: Uint8Array | undefined) => {
 }
 
 /** @throws InvalidCallError if `timeout` is malformed, not positive or above the limit */
-const parseTimeoutMs = ({ timeout = LIMITS.callTimeoutMs }: CallOptions = {}): number => {
+const parseTimeoutMs = ({ timeout = CALL_TIMEOUT_MS }: CallOptions = {}): number => {
   const timeoutMs = toMillis(timeout)
-  if (timeoutMs > 0 && timeoutMs <= LIMITS.callTimeoutMsMax) return timeoutMs
+  if (timeoutMs > 0 && timeoutMs <= CALL_TIMEOUT_MS_MAX) return timeoutMs
   throw new InvalidCallError(
     `invalid timeout ${formatDuration(timeout)}: expected more than 0 and at most ` +
-      `${LIMITS.callTimeoutMsMax} ms, such as "2 seconds"`
+      `${CALL_TIMEOUT_MS_MAX} ms, such as "2 seconds"`
   )
 }
 

@@ -16,7 +16,6 @@ import {
   ReadStreamRequestSchema,
   ReadStreamResponseSchema
 } from "../../../gen/quorate/v1/stream_pb.ts"
-import { LIMITS } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import { selectFailure } from "../../client/callOutcome.ts"
 import type {
@@ -31,12 +30,18 @@ import type { QuorumCallSpec } from "../../client/effect/quorumCall.ts"
 import { STREAM_ID_BYTES } from "../../protocol/streamMethod.ts"
 import { first } from "../../quorum/Policy.ts"
 import type { Vote } from "../../quorum/Vote.ts"
-import { ITEM_OVERHEAD_BYTES } from "../../server/streamBuffer.ts"
+import {
+  ITEM_OVERHEAD_BYTES,
+  STREAM_BYTES_MAX,
+  STREAM_IDLE_MS_MAX,
+  STREAM_WAIT_MS
+} from "../../server/streamBuffer.ts"
+import { CALL_TIMEOUT_MS_MAX } from "../../wire/messages/message.ts"
 import { readStatus } from "../../wire/status.ts"
 import { randomBytes } from "../transport/clocks.ts"
 
 /** The maximum number of items that a correct node sends in one response. */
-const ITEMS_MAX = 1 + LIMITS.streamBytesMax / ITEM_OVERHEAD_BYTES
+const ITEMS_MAX = 1 + STREAM_BYTES_MAX / ITEM_OVERHEAD_BYTES
 
 /**
  * A streaming call. Its `timeoutMs` limits how long a node may be unreachable, not how long the
@@ -98,7 +103,7 @@ class StreamReader<R> {
   read(emit: ItemSink<R>): Effect.Effect<void, FailedCall> {
     // Keep-alives stop the node from expiring the stream while `emit` waits for a slow consumer.
     const startKeepAlive = () =>
-      setInterval(() => this.sendControl(Action.KEEP_ALIVE), LIMITS.streamIdleMsMax / 3)
+      setInterval(() => this.sendControl(Action.KEEP_ALIVE), STREAM_IDLE_MS_MAX / 3)
     return Effect.acquireUseRelease(
       Effect.sync(startKeepAlive),
       () => this.readAll(emit),
@@ -176,7 +181,7 @@ class StreamReader<R> {
       body: () => encoded,
       // A node delays its response while it has no new items.
       isLongPoll: true,
-      timeoutMs: Math.min(timeoutMs + LIMITS.streamWaitMs, LIMITS.callTimeoutMsMax),
+      timeoutMs: Math.min(timeoutMs + STREAM_WAIT_MS, CALL_TIMEOUT_MS_MAX),
       policy: FIRST,
       decode: (bytes: Uint8Array): StreamBatch<R> => {
         const { items, ended } = fromBinary(ReadStreamResponseSchema, bytes)

@@ -4,8 +4,9 @@ import { Exit, Tracer } from "effect"
 import { expect, it } from "vitest"
 import { bracha, makeProtocol } from "../../../test/support/stepped/jsonProtocol.ts"
 import { NO_BYTES } from "../../base/bytes.ts"
-import { LIMITS } from "../../base/limits.ts"
+import { METADATA_BYTES_MAX } from "../../base/metadata.ts"
 import { makeQuorumSystem } from "../../quorum/QuorumSystem.ts"
+import { CALL_TIMEOUT_MS_MAX } from "../../wire/messages/message.ts"
 import { Gateway, type GatewayOptions } from "./gateway.ts"
 
 const system = makeQuorumSystem([1], "crash")
@@ -31,7 +32,6 @@ it("Gateway moves an address's excess pending calls to separate sessions until t
     group,
     observers: {},
     self: 1,
-    limits: LIMITS,
     protocols: [protocol]
   } as unknown as GatewayOptions)
   const call = (address: string) => {
@@ -58,7 +58,6 @@ it("Gateway passes the caller's address for quota accounting", () => {
     },
     observers: {},
     self: 1,
-    limits: LIMITS,
     protocols: [bracha]
   } as unknown as GatewayOptions)
   for (const address of ["10.0.0.1", ""])
@@ -77,7 +76,6 @@ it("Gateway rejects a standard client's call to a signed method instead of signi
     },
     observers: {},
     self: 1,
-    limits: LIMITS,
     protocols: [{ ...bracha, methods: bracha.methods.map((it) => ({ ...it, signed: true })) }]
   } as unknown as GatewayOptions)
   const details: Array<string | undefined> = []
@@ -86,27 +84,25 @@ it("Gateway rejects a standard client's call to a signed method instead of signi
   expect(details[0]).toMatch(/requires a signed request, but this client has no key/)
 })
 
-it("Gateway limits a standard client's missing or excessive timeout to callTimeoutMsMax", () => {
+it("Gateway limits a standard client's missing or excessive timeout to CALL_TIMEOUT_MS_MAX", () => {
   const timeouts: Array<number> = []
   const gateway = new Gateway({
     client: { start: ({ timeoutMs }: { readonly timeoutMs: number }) => timeouts.push(timeoutMs) },
     group: { clients: "any", allowAnonymous: true, system },
     observers: {},
-    limits: LIMITS,
     protocols: [bracha]
   } as unknown as GatewayOptions)
   for (const deadlineMs of [0, 7, 2 ** 31])
     gateway.call({ method: "rb/broadcast", body: NO_BYTES, deadlineMs }, () => {})
-  expect(timeouts).toEqual([LIMITS.callTimeoutMsMax, 7, LIMITS.callTimeoutMsMax])
+  expect(timeouts).toEqual([CALL_TIMEOUT_MS_MAX, 7, CALL_TIMEOUT_MS_MAX])
 })
 
 it("Gateway rejects a call whose metadata is too large", () => {
   const gateway = new Gateway({
     group: { security: "plaintext", clients: "any", allowAnonymous: true, epoch: 1 },
-    limits: LIMITS,
     protocols: [bracha]
   } as unknown as GatewayOptions)
-  const metadata = new Uint8Array(LIMITS.metadataBytesMax + 1)
+  const metadata = new Uint8Array(METADATA_BYTES_MAX + 1)
   const call = { method: "rb/broadcast", body: NO_BYTES, deadlineMs: 0, metadata }
   const details: Array<string | undefined> = []
   gateway.call(call, ({ detail }) => details.push(detail))
@@ -131,7 +127,6 @@ it("Gateway ends the span of a standard client's call once, even if the client c
     },
     observers: { tracer, sampleRate: 1 },
     self: 1,
-    limits: LIMITS,
     protocols: [bracha]
   } as unknown as GatewayOptions)
   const call = { method: "rb/broadcast", address: "", body: NO_BYTES, deadlineMs: 0 }

@@ -6,6 +6,7 @@
 import * as Exit from "effect/Exit"
 import { NO_BYTES } from "../../base/bytes.ts"
 import type { ErrorCode } from "../../base/errorCode.ts"
+import { METADATA_BYTES_MAX } from "../../base/metadata.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import { isThenable } from "../../base/realm.ts"
 import { tookEffect } from "../../client/callOutcome.ts"
@@ -14,7 +15,7 @@ import { checkUnaryAccess } from "../../group/hostIdentity.ts"
 import { first, type Policy } from "../../quorum/Policy.ts"
 import { getAddressIdentity } from "../../server/engine/calls/sessions.ts"
 import type { MethodSpec } from "../../server/engine/types/protocol.ts"
-import { getMethodId } from "../../wire/messages/message.ts"
+import { CALL_TIMEOUT_MS_MAX, getMethodId } from "../../wire/messages/message.ts"
 import type { Observers } from "../telemetry/attachObservers.ts"
 import { traceIncoming } from "../telemetry/spans.ts"
 import {
@@ -27,8 +28,7 @@ import type { HostBindingOptions } from "./hostBinding.ts"
 import { RelayedCall, type RelayedResult } from "./relayedCall.ts"
 import type { ReplicaClient } from "./replicaClient.ts"
 
-export interface GatewayOptions
-  extends Pick<HostBindingOptions, "group" | "self" | "limits" | "protocols"> {
+export interface GatewayOptions extends Pick<HostBindingOptions, "group" | "self" | "protocols"> {
   /** Makes calls on behalf of standard gRPC and Connect clients. */
   readonly client: ReplicaClient
   readonly observers: Observers
@@ -91,9 +91,9 @@ export class Gateway {
       const problem = `${call.method} returns one stream per node, which cannot be combined`
       return makeUnaryError("unimplemented", `${problem}; send "Quorate-Single-Node: true"`)
     }
-    const [metadataBytes, { metadataBytesMax }] = [call.metadata?.length ?? 0, this.options.limits]
-    if (metadataBytes > metadataBytesMax) {
-      const detail = `metadata is too large: ${metadataBytes} bytes (limit: ${metadataBytesMax})`
+    const metadataBytes = call.metadata?.length ?? 0
+    if (metadataBytes > METADATA_BYTES_MAX) {
+      const detail = `metadata is too large: ${metadataBytes} bytes (limit: ${METADATA_BYTES_MAX})`
       return makeUnaryError("invalid_argument", detail)
     }
     return undefined
@@ -130,7 +130,7 @@ export class Gateway {
   }
 
   private callAnonymously(call: UnaryCall, method: MethodSpec, done: ReplyCallback): () => void {
-    const { group, client, limits, observers } = this.options
+    const { group, client, observers } = this.options
     const { tracer, sampleRate } = observers
     const span = traceIncoming(tracer, sampleRate, method.fullName, call.trace)
     const isBroadcast = method.call === "multiparty" || method.call === "multicast"
@@ -190,7 +190,7 @@ export class Gateway {
       },
       ...(relayed?.spec ?? { policy: firstReply, onReply: (_, __, sent) => (status = sent) }),
       omitsDeadline: !isBroadcast && call.deadlineMs === 0,
-      timeoutMs: Math.min(call.deadlineMs || limits.callTimeoutMsMax, limits.callTimeoutMsMax),
+      timeoutMs: Math.min(call.deadlineMs || CALL_TIMEOUT_MS_MAX, CALL_TIMEOUT_MS_MAX),
       done: respond
     })
     return () => {

@@ -43,6 +43,7 @@ import { type EpochPorts, Epochs } from "../../server/membership/epochs.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { EpochPlan } from "../../wire/messages/epochState.ts"
 import type { EpochStatus } from "../../wire/messages/epochStatus.ts"
+import { CALL_TIMEOUT_MS } from "../../wire/messages/message.ts"
 import { makeClock } from "../transport/clocks.ts"
 import { makeEndedEpochPort } from "./endedEpoch.ts"
 import { EpochRuntime, type ReplicaDeps } from "./epochRuntime.ts"
@@ -283,8 +284,8 @@ export class ReplicaEpochs implements Reconfigurator {
     const specs = parts.protocols.map(({ spec }) => spec)
     const inherits = inheritsState(specs)
     if (existing === undefined && !this.core.canAnnounce(plan)) {
-      const { callTimeoutMs, epochLingerMs } = parts.limits
-      const seconds = (inherits ? callTimeoutMs : epochLingerMs) / 1_000
+      const { epochLingerMs } = parts.limits
+      const seconds = (inherits ? CALL_TIMEOUT_MS : epochLingerMs) / 1_000
       return fail(
         `too many live epochs (${this.core.plans.length})`,
         `try again after ${seconds} seconds`

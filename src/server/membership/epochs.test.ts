@@ -4,9 +4,10 @@ import type { NodeId } from "../../base/NodeId.ts"
 import { makeQuorumSystem } from "../../quorum/QuorumSystem.ts"
 import type { EpochPlan } from "../../wire/messages/epochState.ts"
 import type { EpochState, EpochStatus } from "../../wire/messages/epochStatus.ts"
+import { CALL_TIMEOUT_MS } from "../../wire/messages/message.ts"
 import type { EndpointChannel } from "../endpoint.ts"
 import type { Snapshot } from "../engine/types/snapshot.ts"
-import { type EpochNode, Epochs } from "./epochs.ts"
+import { EPOCHS_MAX, type EpochNode, Epochs } from "./epochs.ts"
 
 const makePlan = (number: number, ...members: ReadonlyArray<NodeId>): EpochPlan => ({
   number,
@@ -651,7 +652,7 @@ describe("Epochs: handing off state machines", () => {
     host.hearEstablished(2, 2, 3, 5)
     expect(host.tick()).toEqual(["begin 2 after 1"])
     host.epochs.add(makePlan(11, 2, 3, 4, 5))
-    expect(host.tick(2 * LIMITS.callTimeoutMs)).toEqual(["open 11"])
+    expect(host.tick(2 * CALL_TIMEOUT_MS)).toEqual(["open 11"])
     host.epochs.add(makePlan(12, 2, 3, 4, 5))
     expect(host.tick()).toEqual(["open 12", "drop 1"])
   })
@@ -706,10 +707,10 @@ describe("Epochs: handing off state machines", () => {
   })
 })
 
-it("Epochs keeps at most epochsMax canceled epochs, and does not claim that others ended", () => {
+it("Epochs keeps at most EPOCHS_MAX canceled epochs, and does not claim that others ended", () => {
   const host = new Host(2)
   host.epochs.announce(ONE)
-  const count = LIMITS.epochsMax + 2
+  const count = EPOCHS_MAX + 2
   for (let number = 2; number < 2 + count; number++) {
     const encodedConfig = Uint8Array.of(number)
     host.epochs.announce({ ...TWO, number, encodedConfig })
@@ -1023,7 +1024,7 @@ describe("Epochs: conflicting announcements with the same number", () => {
   })
 })
 
-describe("Epochs: epochsMax", () => {
+describe("Epochs: EPOCHS_MAX", () => {
   const later = (number: number): EpochPlan => makePlan(number, 2, 3, 4, 5)
 
   it("rejects an announcement, but leaves room for epochs that the group has chosen", () => {

@@ -23,7 +23,7 @@
  *
  * Invariant: every old epoch ends. Its members may have been shut down, so ending it must never
  * depend on them: a quorum of any later epoch suffices (see `supersede`). Otherwise old epochs
- * would accumulate until `epochsMax` blocks every further membership change.
+ * would accumulate until `EPOCHS_MAX` blocks every further membership change.
  *
  * Invariant: a host ends an epoch only if a later one has begun. Peers take its word for this and
  * give the epoch up, so an epoch that was merely canceled here must never end (see `isPassed`).
@@ -41,10 +41,18 @@ import { RankSet } from "../../base/rankSet.ts"
 import { listQuorums, type QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import { type EpochPlan, findMatchingRanks } from "../../wire/messages/epochState.ts"
 import { type EpochState, type EpochStatus, hasReached } from "../../wire/messages/epochStatus.ts"
+import { CALL_TIMEOUT_MS } from "../../wire/messages/message.ts"
 import type { ReplicaEndpoint } from "../endpoint.ts"
 import type { Engine } from "../engine/engine.ts"
 import type { ReplicaCore } from "../replicaCore.ts"
 import type { StateTransfer } from "../transfer/stateTransfer.ts"
+
+/**
+ * The maximum number of a group's epochs that a node runs concurrently, each with its own memory
+ * limits. At the limit, announcing another epoch fails. A lagging node runs up to twice as many
+ * epochs to catch up.
+ */
+export const EPOCHS_MAX = 4
 
 /** The part of a `ReplicaNode` that its epoch uses. */
 export interface EpochNode {
@@ -222,17 +230,17 @@ export class Epochs {
 
   /** Announces an epoch on an operator's behalf, canceling earlier announcements where possible. */
   announce(plan: EpochPlan): void {
-    if (!this.canAnnounce(plan)) return this.reportFull(plan, this.limits.epochsMax)
+    if (!this.canAnnounce(plan)) return this.reportFull(plan, EPOCHS_MAX)
     for (const { number } of this.plans) if (number < plan.number) this.cancel(number)
     this.add(plan)
   }
 
-  /** Returns true if announcing the epoch leaves at most `epochsMax` epochs at this host. */
+  /** Returns true if announcing the epoch leaves at most `EPOCHS_MAX` epochs at this host. */
   canAnnounce({ number }: EpochPlan): boolean {
     const remaining = this.plans.filter(
       (it) => it.number > number || (it.number < number && !this.canCancel(it))
     )
-    return remaining.length < this.limits.epochsMax
+    return remaining.length < EPOCHS_MAX
   }
 
   private reportFull({ number }: EpochPlan, limit: number): void {
@@ -291,7 +299,7 @@ export class Epochs {
     this.foreign.delete(number)
     this.live.delete(number)
     this.ports.suspend(plan)
-    if (this.suspended.size <= this.limits.epochsMax) return
+    if (this.suspended.size <= EPOCHS_MAX) return
     // The highest number must stay known, or the next change could reuse it.
     const lowest = Math.min(...this.suspended.keys())
     this.suspended.delete(lowest)
@@ -321,7 +329,7 @@ export class Epochs {
       return this.ports.report(
         `ignoring stale configuration: epoch ${number} has already ended on this node`
       )
-    const limit = 2 * this.limits.epochsMax
+    const limit = 2 * EPOCHS_MAX
     if (this.live.size + this.foreign.size >= limit) return this.reportFull(plan, limit)
     this.suspended.delete(number)
     if (system.rank(this.self) < 0) {
@@ -899,14 +907,14 @@ export class Epochs {
 
   /**
    * How long an epoch that is over waits for clients and unreachable members. When the host already
-   * has `epochsMax` epochs, a lingering epoch blocks the next change. The epoch then waits only
+   * has `EPOCHS_MAX` epochs, a lingering epoch blocks the next change. The epoch then waits only
    * until calls with the default deadline expire.
    */
   private get lingerMs(): number {
-    const { epochsMax, epochLingerMs, callTimeoutMs } = this.limits
-    const isFull = this.live.size + this.foreign.size >= epochsMax
+    const { epochLingerMs } = this.limits
+    const isFull = this.live.size + this.foreign.size >= EPOCHS_MAX
     return this.ports.inheritsState && isFull
-      ? Math.min(callTimeoutMs, epochLingerMs)
+      ? Math.min(CALL_TIMEOUT_MS, epochLingerMs)
       : epochLingerMs
   }
 

@@ -17,7 +17,6 @@ import {
   makeRequest,
   makeSession
 } from "../../../test/support/stepped/jsonProtocol.ts"
-import { LIMITS } from "../../base/limits.ts"
 import { decodeMessage, encodeMessage } from "../../wire/envelope.ts"
 import { decodeLane, encodeLane, makeSessionKey } from "../../wire/messages/laneKey.ts"
 import { getMethodId, type PhaseMessage, type Request } from "../../wire/messages/message.ts"
@@ -27,6 +26,7 @@ import {
   encodeRequestPreimage,
   makeProofJobs
 } from "../../wire/signedBytes.ts"
+import { SIGNATURES_PER_MESSAGE_MAX } from "../engine/types/nestedProofs.ts"
 import { makeCore } from "../node.ts"
 
 const received: Array<string> = []
@@ -224,7 +224,7 @@ describe("message verification", () => {
   it("P8: drops a message with too many signatures without verifying it", () => {
     const phaseMessage = { ...signAs(3, slot(1, "slot", { text: "a" })), author: 3 }
     const { host, engine, later } = startHost()
-    const proofs = Array.from({ length: LIMITS.signaturesPerMessageMax + 1 }, () => ({
+    const proofs = Array.from({ length: SIGNATURES_PER_MESSAGE_MAX + 1 }, () => ({
       kind: "message",
       ...toSignedMessage(phaseMessage)
     }))

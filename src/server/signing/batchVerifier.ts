@@ -37,10 +37,16 @@ import {
 } from "../../wire/signedBytes.ts"
 import type { Position } from "../engine/types/directive.ts"
 import { getInputBytes, type IncomingInput, type Route } from "../engine/types/input.ts"
-import { collectProofs } from "../engine/types/nestedProofs.ts"
+import { collectProofs, SIGNATURES_PER_MESSAGE_MAX } from "../engine/types/nestedProofs.ts"
 import { fitsMethod, type MethodSpec } from "../engine/types/protocol.ts"
 import { WORK } from "../workBudget.ts"
 import { isSameJob, SessionOwnerCache, VerifiedCache } from "./verifiedCache.ts"
+
+/**
+ * The size of a node's cache of verified signatures, which holds up to 14,000 Merkle roots or
+ * small messages. An evicted signature is verified again if it arrives again.
+ */
+const VERIFIED_BYTES_MAX = 8_388_608
 
 interface PendingMessage {
   readonly input: IncomingInput
@@ -94,7 +100,7 @@ export class BatchVerifier {
 
   constructor(options: BatchVerifierOptions) {
     this.options = options
-    this.verified = new VerifiedCache(options.limits.verifiedBytesMax)
+    this.verified = new VerifiedCache(VERIFIED_BYTES_MAX)
     const { scope, keys, threshold, isListed } = options.keyring
     const { ownsSession } = new SessionOwnerCache(scope, isListed)
     this.keys = { scope, keys, ownsSession, thresholdKeys: threshold?.keys, system: options.system }
@@ -338,12 +344,12 @@ export class BatchVerifier {
     isShallow = false,
     at?: Position
   ): ReadonlyArray<VerifyJob> | undefined {
-    const { limits, methods } = this.options
+    const { methods } = this.options
     const proofs = collectProofs(
       (id) => (isShallow ? undefined : methods.get(id)),
       method,
       message,
-      limits.signaturesPerMessageMax,
+      SIGNATURES_PER_MESSAGE_MAX,
       at
     )
     if (proofs === undefined) return undefined
@@ -354,7 +360,7 @@ export class BatchVerifier {
       for (const job of proofJobs) jobs.push(job)
     }
     // `collectProofs` has counted each stop sign as only one signature.
-    return jobs.length <= limits.signaturesPerMessageMax ? jobs : undefined
+    return jobs.length <= SIGNATURES_PER_MESSAGE_MAX ? jobs : undefined
   }
 }
 

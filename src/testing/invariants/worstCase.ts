@@ -5,8 +5,12 @@
  * For the meaning of each limit, see src/base/limits.ts.
  */
 import { DECODING_LIMITS, type Limits } from "../../base/limits.ts"
+import { RELAYED_CALLS_MAX } from "../../server/engine/calls/relayedCalls.ts"
 import { VIEWS_MAX } from "../../server/engine/calls/sessions.ts"
+import { EVIDENCE_MAX } from "../../server/engine/voting/evidence.ts"
 import { EXEMPT_CALLS, SMALL_VOTE_BYTES } from "../../server/engine/voting/voteBudget.ts"
+import { EPOCHS_MAX } from "../../server/membership/epochs.ts"
+import { STREAM_BYTES_MAX } from "../../server/streamBuffer.ts"
 import { getRangeBytesMax } from "../../server/transfer/offers.ts"
 
 export interface GroupShape {
@@ -88,7 +92,7 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
     ["frames that retained messages refer to", viewedFrames, 2 * l.batchBytesTarget],
     [
       "relayed calls, excluding bodies",
-      applies * group.members * l.relayedCallsMax,
+      applies * group.members * RELAYED_CALLS_MAX,
       8 * ENTRY_BYTES,
       "relayed"
     ],
@@ -124,7 +128,7 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
     // The factor is 2 because a new fetch keeps the previous fetch's blob to reuse its chunks.
     ["blobs being fetched", 2 * group.applications, l.fetchBytesMax],
     ["running handler Effects", l.handlerRunsMax, 4 * ENTRY_BYTES, "effects"],
-    ["streams, with their requests and items", l.streamsMax, l.streamBytesMax + 2 * l.bodyBytesMax],
+    ["streams, with their requests and items", l.streamsMax, STREAM_BYTES_MAX + 2 * l.bodyBytesMax],
     ["bytes in flight to and from members", peers, l.linkQueueBytesMax + l.creditBytes],
     ["bytes in flight from clients", l.clientLinksMax, l.creditBytes + l.bodyBytesMax],
     ["bytes of replies that wait on clients' links", l.repliesUnreadBytesMax, 1],
@@ -143,8 +147,8 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
     ["bytes of replies that standard clients have not read", l.repliesUnreadBytesMax, 1],
     ["tracked remote addresses", l.addressesMax, 2 * ENTRY_BYTES],
     ["events of traced calls", l.tracesMax * l.traceEventsMax, ENTRY_BYTES],
-    ["equivocations kept as evidence", l.evidenceMax, 2 * l.bodyBytesMax],
-    ["announced epoch configurations, per member", group.members * l.epochsMax, l.bodyBytesMax]
+    ["equivocations kept as evidence", EVIDENCE_MAX, 2 * l.bodyBytesMax],
+    ["announced epoch configurations, per member", group.members * EPOCHS_MAX, l.bodyBytesMax]
   ]
   return rows.map(toRow)
 }

@@ -12,6 +12,12 @@ import type { TentativePosition } from "../../quorum/Vote.ts"
 import type { EpochStatus } from "./epochStatus.ts"
 import type { LaneKey } from "./laneKey.ts"
 
+/** The default timeout of a call, after which it fails with `deadline_exceeded`. */
+export const CALL_TIMEOUT_MS = 5_000
+
+/** The maximum timeout of a call. A call with a longer timeout fails with `invalid_argument`. */
+export const CALL_TIMEOUT_MS_MAX = 3_600_000
+
 /**
  * A method's ID: the 32-bit FNV-1a hash of `package.Service/Method`. It is unique within a node.
  */

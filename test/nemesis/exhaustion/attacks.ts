@@ -8,8 +8,8 @@ import { WINDOW } from "../../../apps/pbft/checkpoints.ts"
 import { store } from "../../../apps/pbft/store.ts"
 import { NewViewMessageSchema, ViewChangeMessageSchema } from "../../../gen/pbft/v1/pbft_pb.ts"
 import { NO_BYTES } from "../../../src/base/bytes.ts"
-import { LIMITS } from "../../../src/base/limits.ts"
 import { encodeFetchRequest } from "../../../src/runtime/host/fetchMessage.ts"
+import { SIGNATURES_PER_MESSAGE_MAX } from "../../../src/server/engine/types/nestedProofs.ts"
 import {
   getMethodId,
   type PeerMessage,
@@ -132,7 +132,7 @@ export const MEMBER_ATTACKS = {
   // A certificate without votes needs no signature, but its body is decoded in search of proofs.
   "member-decode": () => {
     const body = Buffer.concat([
-      repeatField(3, WireType.LengthDelimited, 2 * (LIMITS.signaturesPerMessageMax - 1)),
+      repeatField(3, WireType.LengthDelimited, 2 * (SIGNATURES_PER_MESSAGE_MAX - 1)),
       makeUnknownFields(LARGE_BYTES)
     ])
     const viewChanges = { index: 1, method: toId("ViewChange"), body }

@@ -24,6 +24,7 @@ import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
 import { CertificateSchema } from "../../../gen/quorate/v1/proof_pb.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
 import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
+import { SIGNATURES_PER_MESSAGE_MAX } from "../../../src/server/engine/types/nestedProofs.ts"
 import { SIGNING_BATCH_SIZE } from "../../../src/server/signing/batchSigner.ts"
 import { START_MS } from "../../../src/testing/simulator/network/world.ts"
 import { buildMerkleBatch, SIGNATURE_BYTES_MAX } from "../../../src/wire/merkleBatch.ts"
@@ -271,5 +272,5 @@ const expectNewViewFits = (window: number, needed: number): void => {
     create(NewViewMessageSchema, { view, viewChanges })
   ).length
   assert.isAtMost(bytes, bodyBytesMax)
-  assert.isAtMost(needed * (1 + needed * (1 + window)), LIMITS.signaturesPerMessageMax)
+  assert.isAtMost(needed * (1 + needed * (1 + window)), SIGNATURES_PER_MESSAGE_MAX)
 }

@@ -1,7 +1,12 @@
 /** An in-memory transport, for tests and for groups whose nodes all run in one process. */
 import * as Effect from "effect/Effect"
 import { LIMITS } from "../../../src/base/limits.ts"
-import type { Connection, ConnectionEvents, Packet } from "../../../src/base/ports.ts"
+import {
+  type Connection,
+  type ConnectionEvents,
+  HANDSHAKE_FRAME_BYTES_MAX,
+  type Packet
+} from "../../../src/base/ports.ts"
 import type {
   HostServices,
   Listener,
@@ -34,7 +39,7 @@ class MemoryConnection implements Connection {
   /** The reason for closing, which is reported after the packets in `incoming` are delivered. */
   closeReason: string | undefined
   private readonly network: Network
-  private frameBytesMax = LIMITS.handshakeFrameBytesMax
+  private frameBytesMax = HANDSHAKE_FRAME_BYTES_MAX
   private isDraining = false
   private isClosed = false
 

@@ -38,6 +38,9 @@ import { type BatchId, BatchSender, getRequestBytes } from "./forwarding.ts"
 import { decodeResponses, encodeBatch, encodeResponses } from "./outcomes.ts"
 import { makeLogMachine } from "./protocol.ts"
 
+/** The timeout of a call to a single replica. */
+const DIRECT_CALL_TIMEOUT_MS = 5_000
+
 const logMachine = makeLogMachine(() => {})
 const log = makePaxosClient(logMachine)
 
@@ -268,7 +271,7 @@ export class PaxosGroupPort implements GroupPort {
         body: () => body,
         decode: getCodec(method.desc.output).decode,
         policy: FIRST_REPLY,
-        timeoutMs: LIMITS.callTimeoutMs,
+        timeoutMs: DIRECT_CALL_TIMEOUT_MS,
         done: (result) => {
           this.directCalls.delete(abort)
           if (result.ok) resolve(result.value)

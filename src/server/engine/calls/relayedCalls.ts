@@ -19,6 +19,13 @@ import type { CallRef } from "../types/reply.ts"
 import { MessageBuffer } from "../voting/earlyVotes.ts"
 import { Session, type Sessions } from "./sessions.ts"
 
+/**
+ * The maximum number of calls that a node in a Byzantine group keeps pending because one member
+ * has relayed them, up to `peerInFlightBytesMax` in total. At the limit, the oldest call stays
+ * pending only if its client's session holds it too.
+ */
+export const RELAYED_CALLS_MAX = 4096
+
 /** A request from an `admit` directive, and the rank of the member whose message contained it. */
 export interface RelayedRequest {
   readonly request: Request
@@ -30,7 +37,7 @@ export class RelayedCalls {
   private readonly sessions: Sessions<CallState>
 
   constructor(limits: Limits, sessions: Sessions<CallState>) {
-    this.held = new MessageBuffer(limits.relayedCallsMax, limits.peerInFlightBytesMax)
+    this.held = new MessageBuffer(RELAYED_CALLS_MAX, limits.peerInFlightBytesMax)
     this.sessions = sessions
   }
 

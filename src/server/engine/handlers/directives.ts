@@ -1,7 +1,8 @@
 /** The functions with which handlers create directives, and the errors for invalid directives. */
 import { NO_BYTES } from "../../../base/bytes.ts"
 import { CODES, type Code } from "../../../base/errorCode.ts"
-import { LIMITS, type Limits } from "../../../base/limits.ts"
+import type { Limits } from "../../../base/limits.ts"
+import { METADATA_BYTES_MAX } from "../../../base/metadata.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import { truncateUtf8 } from "../../../base/utf8.ts"
 import { DETAIL_BYTES_MAX } from "../../../wire/envelope.ts"
@@ -247,10 +248,10 @@ export const toFailureReply = ({ code, detail, details = [] }: Failure): FinalRe
   if (typeof detail !== "string")
     throw new InvalidStepError("failed the call with a non-string detail")
   const status = encodeStatus({ code, details: details.map(encodeDetail) })
-  if (status.length > LIMITS.metadataBytesMax) {
+  if (status.length > METADATA_BYTES_MAX) {
     throw new InvalidStepError(
       `failed the call with error details that are too large: ${status.length} bytes ` +
-        `(limit: ${LIMITS.metadataBytesMax})`
+        `(limit: ${METADATA_BYTES_MAX})`
     )
   }
   const text = truncateUtf8(detail, DETAIL_BYTES_MAX)

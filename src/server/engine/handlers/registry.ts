@@ -50,6 +50,9 @@ import {
 import type { CallState, Method, PhaseRule, Protocol, ReceivedVote, Sign } from "./method.ts"
 import { getRules, type Rule } from "./rules.ts"
 
+/** The maximum number of rounds per instance. A node refuses to start with more rounds. */
+const ROUNDS_MAX = 128
+
 /**
  * Thrown when a protocol definition is invalid in a way that types cannot detect, such as a lane
  * whose window is out of range. A node checks its protocols at startup, and `Replica.layer` reports
@@ -269,10 +272,9 @@ export class Registry {
       )
     }
     const { rounds = 1 } = spec.nested ?? phaseSpec
-    if (rounds !== "latest" && !isInRange(rounds, this.limits.roundsMax)) {
+    if (rounds !== "latest" && !isInRange(rounds, ROUNDS_MAX)) {
       throw new ProtocolDefinitionError(
-        `invalid "rounds" for ${spec.fullName}: expected 1 to ` +
-          `${this.limits.roundsMax}, got ${rounds}`
+        `invalid "rounds" for ${spec.fullName}: expected 1 to ${ROUNDS_MAX}, got ${rounds}`
       )
     }
     // A signature does not cover the recipient, so two parts would be evidence of equivocation.
@@ -367,10 +369,10 @@ const checkLane = (description: string, lane: LaneSpec, limits: Limits): void =>
       `${description} already allows any round; remove "grows", or set "rounds" to a number`
     )
   }
-  if (lane.rounds !== "latest" && !isInRange(lane.rounds ?? 1, limits.roundsMax)) {
+  if (lane.rounds !== "latest" && !isInRange(lane.rounds ?? 1, ROUNDS_MAX)) {
     throw new ProtocolDefinitionError(
       `invalid "rounds" for ${description}: expected 1 to ` +
-        `${limits.roundsMax} or "latest", got ${lane.rounds}`
+        `${ROUNDS_MAX} or "latest", got ${lane.rounds}`
     )
   }
   const window = isStanding(lane) ? (lane.window ?? 1) : lane.window

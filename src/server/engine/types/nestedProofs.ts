@@ -4,6 +4,12 @@ import type { Proof } from "../../../wire/messages/signedMessage.ts"
 import type { Position } from "./directive.ts"
 import { fitsMethod, type MethodSpec, tryDecode } from "./protocol.ts"
 
+/**
+ * The maximum number of signatures in one message, including its certificates. Verifying 8,192
+ * signatures takes a second on one core. A node neither sends nor accepts a message with more.
+ */
+export const SIGNATURES_PER_MESSAGE_MAX = 8192
+
 type MethodLookup = (
   id: MethodId
 ) => Pick<MethodSpec, "input" | "proofs" | "maxBytes" | "nested"> | undefined

@@ -10,6 +10,13 @@
  */
 import type { Evidence } from "../../../wire/messages/signedMessage.ts"
 
+/**
+ * The maximum number of equivocations that a node keeps as evidence, each with two message
+ * bodies. At the limit, new evidence replaces an entry about the member that has the most
+ * entries. Entries without signatures are replaced first.
+ */
+export const EVIDENCE_MAX = 64
+
 /** Stores one piece of evidence per author, lane, index, phase and round. */
 export class EvidenceStore {
   private readonly max: number

@@ -1,5 +1,6 @@
 import type { Limits } from "../../../base/limits.ts"
 import type { Prng } from "../../../base/prng.ts"
+import { CALL_TIMEOUT_MS_MAX } from "../../../wire/messages/message.ts"
 import type { History } from "../../History.ts"
 import type { Trust } from "../../invariants/trust.ts"
 import type { Adversary } from "../adversary/adversary.ts"
@@ -48,7 +49,7 @@ export const makeClient = (
     ...shared
   }: ClientContext
 ): SimClient => {
-  const { time, random, limits, epochs } = shared
+  const { time, random, epochs } = shared
   const { spec, choices } = options
   const trustsFaulty = trust.getClass(endpoint) < 0
   const mustProgress = trust.mustProgress(endpoint)
@@ -56,7 +57,7 @@ export const makeClient = (
   const behavior = drawBehavior(random, options, strategies)
   const makeWorkload = (client: SimClient): Workload => {
     if (program === undefined) {
-      const timeoutMs = limits.callTimeoutMsMax
+      const timeoutMs = CALL_TIMEOUT_MS_MAX
       const first = Math.abs(options.seed) + endpoint
       return new RandomWorkload({ client, time, random, behavior, choices, first, timeoutMs, pace })
     }

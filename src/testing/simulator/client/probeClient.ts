@@ -3,6 +3,8 @@
  * other clients are unsuitable, because they may have been killed, may equivocate, or may already
  * have as many pending calls as they are allowed.
  */
+
+import { CALL_TIMEOUT_MS_MAX } from "../../../wire/messages/message.ts"
 import { type CallChoice, makeCallSpec } from "./randomCalls.ts"
 import { SimClient, type SimClientOptions } from "./simClient.ts"
 
@@ -38,7 +40,7 @@ export const connectProbe = (
       {
         ...makeCallSpec(method, client),
         body: () => request,
-        timeoutMs: limits.callTimeoutMsMax,
+        timeoutMs: CALL_TIMEOUT_MS_MAX,
         done: ({ ok }) =>
           ok ? answered() : world.time.after(limits.retryMsMin, () => call(answered))
       },

@@ -322,7 +322,6 @@ export class SimLinks implements Network {
       random,
       timing,
       paths: [makePath(timing, a, b), makePath(timing, b, a)],
-      handshakeFrameBytesMax: limits.handshakeFrameBytesMax,
       remotes: [`${b}`, `${a}`],
       bytesPerMs: () => (time.nowMs < pair.slow.untilMs ? pair.slow.bytesPerMs : plan.bytesPerMs),
       mutedUntilMs: (side) => pair.mutedUntilMs[side],

@@ -7,7 +7,12 @@
  */
 import { assert } from "../../../base/assert.ts"
 import { Fifo } from "../../../base/fifo.ts"
-import type { Connection, ConnectionEvents, Packet } from "../../../base/ports.ts"
+import {
+  type Connection,
+  type ConnectionEvents,
+  HANDSHAKE_FRAME_BYTES_MAX,
+  type Packet
+} from "../../../base/ports.ts"
 import type { Prng } from "../../../base/prng.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
 import { computeDepartureMs, type LinkDelay } from "./linkDelay.ts"
@@ -24,7 +29,6 @@ export interface StreamOptions {
   readonly timing: NetworkTiming
   /** Each side's outgoing WAN path, if the run has sites. */
   readonly paths: readonly [WanPath | undefined, WanPath | undefined]
-  readonly handshakeFrameBytesMax: number
   /** The address of the other end, for each side. */
   readonly remotes: readonly [string, string]
   /** Returns the socket's current bandwidth. */
@@ -298,7 +302,7 @@ export class SimStream {
     for (const packet of packets) {
       for (const arrived of this.options.intercept(to, packet)) {
         if (end.isClosed) return
-        if (!end.isAuthenticated && arrived.frame.length > this.options.handshakeFrameBytesMax) {
+        if (!end.isAuthenticated && arrived.frame.length > HANDSHAKE_FRAME_BYTES_MAX) {
           return this.break()
         }
         end.events?.onPacket(arrived)

@@ -169,7 +169,7 @@ export class SimOperator {
     for (const host of hosts) {
       for (const old of host.liveEpochs) {
         // A host also tracks epochs of which it is not a member. Such an epoch counts toward the
-        // host's `epochsMax`, which matters only if the host is a correct member of the new epoch.
+        // host's `EPOCHS_MAX`, which matters only if the host is a correct member of the new epoch.
         const { live } = epochs[(host.nodes.has(old) ? old : number) - 1]!.checkers
         if (old >= number || !live.includes(host.node)) continue
         const state = host.getEpochState(old) ?? "announced"

@@ -46,6 +46,7 @@ import { getBlockingSize } from "../../../quorum/FaultModel.ts"
 import { type QuorumSystem, sumWeights } from "../../../quorum/QuorumSystem.ts"
 import { resolveQuorums } from "../../../quorum/requirements.ts"
 import { inheritsState } from "../../../server/engine/types/protocol.ts"
+import { EPOCHS_MAX } from "../../../server/membership/epochs.ts"
 import { History } from "../../History.ts"
 import type { EpochOptions } from "../../invariants/checkEpochs.ts"
 import { Checkers } from "../../invariants/checkers.ts"
@@ -175,9 +176,9 @@ class Simulator {
       ? drawAbandoned(random, members, !options.weights && faultBudget > this.faulty.size)
       : members.map((epochMembers) => ({ members: epochMembers, isAbandoned: false }))
     this.epochs = changes.map(({ members, isAbandoned }, i) => {
-      const { epochLingerMs, epochsMax } = this.limits
-      // Once `epochsMax` is reached, the oldest epochs end early to make room for new ones.
-      const makesRoom = inheritsState([spec]) && changes.length >= epochsMax
+      const { epochLingerMs } = this.limits
+      // Once `EPOCHS_MAX` is reached, the oldest epochs end early to make room for new ones.
+      const makesRoom = inheritsState([spec]) && changes.length >= EPOCHS_MAX
       const mayBeCutShort =
         isAbandoned || makesRoom || decommissions || epochLingerMs < strategies.endMsMax
       const epoch = {
