@@ -134,7 +134,6 @@ export interface KeyExchange {
   readonly deriveSecret: (peerPublicKey: Uint8Array) => Uint8Array | undefined
 }
 
-export const CIPHER_KEY_BYTES = 32
 export const NONCE_BYTES = 12
 export const TAG_BYTES = 16
 
