@@ -15,7 +15,7 @@
  * These modules are independent tools for operators:
  *
  * - Metrics.ts serves metrics, health checks and the debug report (debugPage.ts), which
- *   readDebug.ts fetches.
+ *   `quorate debug` fetches.
  * - Backup.ts reads and writes backup files.
  *
  * Three modules integrate Quorate with other servers:

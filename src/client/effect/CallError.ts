@@ -4,7 +4,10 @@ import { CODES, ERROR_CODES, type ErrorCode } from "../../base/errorCode.ts"
 import { findDetails, joinHeaders, readStatus, toCode } from "../../wire/status.ts"
 import { describeEffect, isRetryableFailure, tookEffect } from "../callOutcome.ts"
 import type { FailedCall, MemberOutcome, TargetOutcome } from "../callTypes.ts"
-import { listNodes, toSingleLine } from "./errorText.ts"
+
+// These bounds keep the message of an error that concerns many nodes on one short line.
+const NODES_SHOWN_MAX = 16
+const DETAIL_SHOWN_MAX = 200
 
 const Code = Schema.Literals(CODES)
 const Reason = Schema.Literals(Object.keys(ERROR_CODES) as ReadonlyArray<ErrorCode>)
@@ -158,4 +161,20 @@ const formatOutcome = ({ node, outcome, code, reason, detail }: MemberOutcome): 
     (w) => w !== undefined
   )
   return `node ${node} ${outcome}${reasons.length === 0 ? "" : ` (${reasons.join(": ")})`}`
+}
+
+/** Formats the first entries of a list with one entry per node, and counts the omitted entries. */
+const listNodes = <A>(
+  entries: ReadonlyArray<A>,
+  format: (entry: A) => string
+): ReadonlyArray<string> => {
+  const shown = entries.slice(0, NODES_SHOWN_MAX).map(format)
+  const omitted = entries.length - shown.length
+  return omitted > 0 ? [...shown, `and ${omitted} more`] : shown
+}
+
+/** Truncates a peer's untrusted string and replaces its line breaks and control characters. */
+const toSingleLine = (text: string): string => {
+  const truncated = text.length > DETAIL_SHOWN_MAX ? `${text.slice(0, DETAIL_SHOWN_MAX)}…` : text
+  return truncated.replaceAll(/[\u0000-\u001f\u007f-\u009f\u2028\u2029]+/g, " ")
 }
