@@ -8,14 +8,7 @@
  * Invariant: numbers only increase, so a call that is removed and added again gets a new number.
  */
 import { RingMap } from "../../../base/ringMap.ts"
-
-export interface NumberedCall {
-  /** The call's number in its protocol's {@link PendingCalls}, from 1, or 0 if it is not there. */
-  number: number
-  /** The number of members for which the call must stay pending. See relayedCalls.ts. */
-  holders: number
-  readonly body: Uint8Array
-}
+import type { CallState } from "../handlers/method.ts"
 
 /** The ring's capacity. More pending calls than this are supported, but are rare and slower. */
 const RING_CALLS = 4_096
@@ -24,8 +17,8 @@ const RING_CALLS = 4_096
  * The calls that a protocol has accepted but not yet answered, in arrival order. A call whose
  * latest attempt was rejected is excluded, because its client will retry it.
  */
-export class PendingCalls<Call extends NumberedCall = NumberedCall> {
-  private readonly byNumber = new RingMap<Call>(RING_CALLS)
+export class PendingCalls {
+  private readonly byNumber = new RingMap<CallState>(RING_CALLS)
   /** The number of the oldest pending call, or of the next call if none is pending. */
   private first = 1
   /** The number of the most recently added call. */
@@ -46,13 +39,13 @@ export class PendingCalls<Call extends NumberedCall = NumberedCall> {
     this.sampledCount = this.count
   }
 
-  add(call: Call): void {
+  add(call: CallState): void {
     if (call.number > 0) return
     call.number = ++this.newest
     this.byNumber.set(call.number, call)
   }
 
-  delete(call: Call, isAnswered = false): void {
+  delete(call: CallState, isAnswered = false): void {
     if (call.number === 0 || call.holders > 0) return
     if (isAnswered) {
       this.endedCount++
@@ -73,12 +66,12 @@ export class PendingCalls<Call extends NumberedCall = NumberedCall> {
   get count(): number {
     return this.byNumber.size
   }
-  get oldest(): Call | undefined {
+  get oldest(): CallState | undefined {
     return this.byNumber.get(this.first)
   }
 
   /** Yields the pending calls whose numbers are greater than `number`, oldest first. */
-  *after(number: number): Generator<Call> {
+  *after(number: number): Generator<CallState> {
     for (let at = Math.max(number + 1, this.first); at <= this.newest; at++) {
       const call = this.byNumber.get(at)
       if (call !== undefined) yield call

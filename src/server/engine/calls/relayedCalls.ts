@@ -11,8 +11,8 @@
  * this applies only to protocols with a state machine.
  */
 import type { Limits } from "../../../base/limits.ts"
-import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import type { Request } from "../../../wire/messages/message.ts"
+import type { EngineState } from "../engineState.ts"
 import type { CallState, Method } from "../handlers/method.ts"
 import { tryDecodeRequest, tryMeasure } from "../types/protocol.ts"
 import type { CallRef } from "../types/reply.ts"
@@ -34,9 +34,9 @@ export interface RelayedRequest {
 
 export class RelayedCalls {
   private readonly held: MessageBuffer<CallState>
-  private readonly sessions: Sessions<CallState>
+  private readonly sessions: Sessions
 
-  constructor(limits: Limits, sessions: Sessions<CallState>) {
+  constructor(limits: Limits, sessions: Sessions) {
     this.held = new MessageBuffer(RELAYED_CALLS_MAX, limits.peerInFlightBytesMax)
     this.sessions = sessions
   }
@@ -91,7 +91,7 @@ export class RelayedCalls {
 
 /** Creates a call outside the session table. Returns `undefined` if the request is malformed. */
 export const makeDetachedCall = (
-  { system, sessions }: { readonly system: QuorumSystem; readonly sessions: Sessions<CallState> },
+  { system, sessions }: EngineState,
   method: Method,
   {
     session,

@@ -19,31 +19,12 @@ import { NO_BYTES } from "../../../base/bytes.ts"
 import type { Limits } from "../../../base/limits.ts"
 import { RingMap } from "../../../base/ringMap.ts"
 import { getOpenedMs, type LaneKey } from "../../../wire/messages/laneKey.ts"
-import type { CallKind, RelayedIdentity } from "../../../wire/messages/message.ts"
-import type { Route } from "../types/input.ts"
+import type { RelayedIdentity } from "../../../wire/messages/message.ts"
+import type { CallState } from "../handlers/method.ts"
 import type { FinalReply } from "../types/reply.ts"
 import type { SessionEntry, WalEntry } from "../types/walRecord.ts"
-import { type Instance, type InstanceCall, Lane } from "../voting/lanes.ts"
+import { type Instance, Lane } from "../voting/lanes.ts"
 import { VoteBudget } from "../voting/voteBudget.ts"
-import type { NumberedCall } from "./pendingCalls.ts"
-
-/** What a session needs to know about an open call. */
-export interface SessionCall extends InstanceCall, NumberedCall {
-  readonly index: number
-  readonly method: InstanceCall["method"] & {
-    readonly call: CallKind
-    /** A session removes the calls that it closes from their protocol's pending calls. */
-    readonly protocol: {
-      readonly calls: { delete(call: NumberedCall, isAnswered?: boolean): void }
-    }
-  }
-  /** What the call counts against quotas, including the memory of its decoded request. */
-  readonly bytes: number
-  /** The encoded metadata. The handler's context contains the decoded form. */
-  readonly metadata: Uint8Array | undefined
-  /** The client connection that receives the reply, or 0 if no client is waiting. */
-  route: Route
-}
 
 /** Calls that can no longer finish on this node. `low` is a lower bound on their indexes. */
 export interface LostCalls {
@@ -55,7 +36,7 @@ export interface LostCalls {
  * One client's numbered calls. A session is a lane (lanes.ts), with one instance per multiparty
  * call. An index below `ackedBelow` is unfinished if and only if it is in `late`.
  */
-export class Session<Call extends SessionCall = SessionCall> extends Lane<Call> {
+export class Session extends Lane {
   readonly openedMs: number
   /** The local time at which a request created the session on this node. */
   sinceMs = 0
@@ -67,16 +48,16 @@ export class Session<Call extends SessionCall = SessionCall> extends Lane<Call> 
   /** The size of the session's requests and replies, also charged to the client and the node. */
   bytes = 0
   /** The open calls that have no phases (`rpc` and `quorum` methods). */
-  readonly running: RingMap<Call>
+  readonly running: RingMap<CallState>
   /** The highest `ackedBelow` that each peer has reported, by rank. */
   readonly ackedByPeer: Array<number>
   /** Up to `window` unfinished indexes below `ackedBelow`, ascending. They still accept votes. */
   private readonly late = new Set<number>()
   /** Whether the session holds only calls without phases. */
   readonly isLocal: boolean
-  private readonly owner: Sessions<Call>
+  private readonly owner: Sessions
 
-  constructor(key: LaneKey, isLocal: boolean, members: number, owner: Sessions<Call>) {
+  constructor(key: LaneKey, isLocal: boolean, members: number, owner: Sessions) {
     super(key, owner.limits.windowCalls)
     const { window } = this
     this.isLocal = isLocal
@@ -168,7 +149,7 @@ export class Session<Call extends SessionCall = SessionCall> extends Lane<Call> 
   }
 
   /** Opens a call. Its request counts against the quotas until the call finishes. */
-  beginCall(call: Call): void {
+  beginCall(call: CallState): void {
     this.charge(call.bytes)
     this.client.calls++
     if (call.method.call === "multiparty") return
@@ -176,7 +157,7 @@ export class Session<Call extends SessionCall = SessionCall> extends Lane<Call> 
     this.running.set(call.index, call)
   }
 
-  override instance(index: number): Instance<Call> {
+  override instance(index: number): Instance {
     if (!this.open.has(index)) this.owner.openCount++
     return super.instance(index)
   }
@@ -205,7 +186,7 @@ export class Session<Call extends SessionCall = SessionCall> extends Lane<Call> 
     }
   }
 
-  private close(index: number, isAnswered: boolean): Call | undefined {
+  private close(index: number, isAnswered: boolean): CallState | undefined {
     const instance = this.open.get(index)
     const running = this.running.get(index)
     const call = this.call(index)
@@ -283,12 +264,12 @@ export class Session<Call extends SessionCall = SessionCall> extends Lane<Call> 
   }
 
   /** Returns the open call at this index. */
-  call(index: number): Call | undefined {
+  call(index: number): CallState | undefined {
     return this.running.get(index) ?? this.open.get(index)?.call
   }
 
   /** The open calls. */
-  calls(): ReadonlyArray<Call> {
+  calls(): ReadonlyArray<CallState> {
     const called = this.open.values().flatMap(({ call }) => (call === undefined ? [] : [call]))
     return [...called, ...this.running.values()]
   }
@@ -307,9 +288,9 @@ export class Session<Call extends SessionCall = SessionCall> extends Lane<Call> 
  * Calls without phases are tracked in separate *local* sessions, even if they use the same key.
  * Such a call concerns only this node, and must never finish an instance that the group shares.
  */
-export class Sessions<Call extends SessionCall = SessionCall> {
-  readonly table = new Map<LaneKey, Session<Call>>()
-  private readonly local = new Map<LaneKey, Session<Call>>()
+export class Sessions {
+  readonly table = new Map<LaneKey, Session>()
+  private readonly local = new Map<LaneKey, Session>()
   expiryWatermarkMs = 0
   /**
    * Whether sessions that are dated in the future may open. It is false on a node without a WAL.
@@ -340,20 +321,20 @@ export class Sessions<Call extends SessionCall = SessionCall> {
     this.clusterOffsetMs = Math.max(this.clusterOffsetMs, clusterTimeMs - atMs)
   }
 
-  get(key: LaneKey, isLocal = false): Session<Call> | undefined {
+  get(key: LaneKey, isLocal = false): Session | undefined {
     return this.getTable(isLocal).get(key)
   }
 
-  private getTable(isLocal: boolean): Map<LaneKey, Session<Call>> {
+  private getTable(isLocal: boolean): Map<LaneKey, Session> {
     return isLocal ? this.local : this.table
   }
 
-  all(): ReadonlyArray<Session<Call>> {
+  all(): ReadonlyArray<Session> {
     return [...this.table.values(), ...this.local.values()]
   }
 
   /** Returns the open call with this ID, whether or not it has phases. */
-  call(key: LaneKey, index: number): Call | undefined {
+  call(key: LaneKey, index: number): CallState | undefined {
     return this.local.get(key)?.running.get(index) ?? this.table.get(key)?.open.get(index)?.call
   }
 
@@ -362,7 +343,7 @@ export class Sessions<Call extends SessionCall = SessionCall> {
   }
 
   /** @returns `undefined` if the session is expired or the table is full */
-  open(key: LaneKey, isLocal = false): Session<Call> | undefined {
+  open(key: LaneKey, isLocal = false): Session | undefined {
     const known = this.get(key, isLocal)
     if (known !== undefined) return known
     return this.isExpired(key) || this.isFull ? undefined : this.add(key, isLocal)
@@ -372,7 +353,7 @@ export class Sessions<Call extends SessionCall = SessionCall> {
    * Opens a session that this node knows about only from another member. It creates a session only
    * while the table is less than half full, so that a Byzantine member cannot crowd out clients.
    */
-  openRelayed(key: LaneKey): Session<Call> | undefined {
+  openRelayed(key: LaneKey): Session | undefined {
     return 2 * this.table.size < this.limits.sessionsMax ? this.open(key) : this.get(key)
   }
 
@@ -406,7 +387,7 @@ export class Sessions<Call extends SessionCall = SessionCall> {
   }
 
   /** Raises the expiry watermark. Returns the sessions that are evicted. */
-  raiseWatermark(expiryWatermarkMs: number): ReadonlyArray<Session<Call>> {
+  raiseWatermark(expiryWatermarkMs: number): ReadonlyArray<Session> {
     this.expiryWatermarkMs = Math.max(this.expiryWatermarkMs, expiryWatermarkMs)
     const evicted = this.all().filter((it) => it.openedMs <= this.expiryWatermarkMs)
     for (const session of evicted) {
@@ -448,7 +429,7 @@ export class Sessions<Call extends SessionCall = SessionCall> {
     return false
   }
 
-  add(key: LaneKey, isLocal = false): Session<Call> {
+  add(key: LaneKey, isLocal = false): Session {
     const session = new Session(key, isLocal, this.members, this)
     this.getTable(isLocal).set(key, session)
     return session
@@ -470,7 +451,7 @@ const REPLY_DELETED: FinalReply = {
 }
 
 /** A client's use of its quotas: sessions, open calls, and bytes of requests and cached replies. */
-export class ClientUsage {
+class ClientUsage {
   readonly name: string
   readonly caller: Caller
   sessions = 0

@@ -84,12 +84,12 @@ const getSignedRequest = ({ session, index, method, body, proof }: CallState): u
 
 /** A protocol's pending calls. Implements `Service.PendingCalls`. */
 export class PendingCallsView {
-  private readonly open: PendingCalls<CallState>
+  private readonly open: PendingCalls
   private readonly trackRead: () => void
   readonly hasSeen: (call: Pick<CallId, "session" | "index">) => boolean
 
   constructor(
-    open: PendingCalls<CallState>,
+    open: PendingCalls,
     hasSeenCall: (session: LaneKey, index: number) => boolean,
     trackRead: () => void
   ) {
@@ -100,7 +100,7 @@ export class PendingCallsView {
       return hasSeenCall(decodeLane(session), index)
     }
   }
-  private get calls(): PendingCalls<CallState> {
+  private get calls(): PendingCalls {
     this.trackRead()
     return this.open
   }

@@ -47,7 +47,7 @@ import {
   makeReply,
   makeUpdateFields
 } from "./directives.ts"
-import type { CallState, Method, PhaseRule, Protocol, ReceivedVote, Sign } from "./method.ts"
+import type { Method, Protocol, Sign } from "./method.ts"
 import { getRules, type Rule } from "./rules.ts"
 
 /** The maximum number of rounds per instance. A node refuses to start with more rounds. */
@@ -156,9 +156,9 @@ export class Registry {
     if (stateMachine !== undefined)
       checkSerializable(`the state machine of ${spec.name}`, stateMachine.initial())
     const id = getMethodId(spec.name)
-    const calls = new PendingCalls<CallState>()
+    const calls = new PendingCalls()
     const ownLanes = Object.keys(lanes).map((name) => this.lanes.get(name)!)
-    const waits = new WaitingRules<PhaseRule, ReceivedVote>(this.reads, ownLanes, calls)
+    const waits = new WaitingRules(this.reads, ownLanes, calls)
     const { engine, node } = this
     const { clock, random, isConnected } = engine
     const hasSeen = (session: LaneKey, index: number) => engine.hasSeen(id, session, index)

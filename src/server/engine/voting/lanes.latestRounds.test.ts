@@ -9,6 +9,7 @@ import {
 import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
 import { isSession } from "../../../wire/messages/laneKey.ts"
 import type { EngineState } from "../engineState.ts"
+import type { Method } from "../handlers/method.ts"
 import { ProtocolLane } from "./lanes.ts"
 
 /** `vote` sends a value in a view. Each node sends `two` when two votes agree on a value. */
@@ -80,7 +81,7 @@ describe("a lane that keeps only the latest round", () => {
   it.each([2 ** 32, 2 ** 43, 2 ** 52 - 2])("keeps phases and rounds apart at round %i", (round) => {
     const instance = new ProtocolLane("views", { rounds: "latest" }).instance(1)
     const node = { rank: 0, system: { size: 3 } } as EngineState
-    const phase = (number: number) => ({ number, latestKeys: 1, spec: { input: {} as never } })
+    const phase = (number: number) => ({ number, latestKeys: 1 }) as Method
     instance.voteSet(phase(0), round + 1, 0, node)
     instance.voteSet(phase(1), round, 1, node)
     instance.voteSet(phase(0), round, 1, node)

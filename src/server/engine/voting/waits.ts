@@ -26,37 +26,18 @@
 
 import type { TallyGroup } from "../../../quorum/tally.ts"
 import type { PendingCalls } from "../calls/pendingCalls.ts"
-import type { Rule } from "../handlers/rules.ts"
-import type { Instance, ProtocolLane, StoredVote, VoteSet } from "./lanes.ts"
-
-/** What dependency tracking needs to know about a rule. */
-export interface TrackedRule {
-  /** The rule's zero-based number among all rules on this node. */
-  readonly number: number
-  readonly trigger: Rule["trigger"]
-}
-
-/** The position at which a vote was counted. */
-export interface CountedVote {
-  readonly instance: Instance
-  readonly voteSet: VoteSet
-  readonly round: number
-  /** The author's rank. */
-  readonly rank: number
-  readonly envelope: { readonly body: Uint8Array }
-  /** Set if the vote conflicts with the one that counts. See dependencies.ts. */
-  readonly isSecondValue?: true
-}
+import type { PhaseRule, ReceivedVote } from "../handlers/method.ts"
+import type { ProtocolLane, StoredVote } from "./lanes.ts"
 
 /** A handler invocation, with everything that the engine needs to run it again. */
-export interface RuleRun<R extends TrackedRule = TrackedRule, V extends CountedVote = CountedVote> {
-  readonly rule: R
+export interface RuleRun {
+  readonly rule: PhaseRule
   /** The vote that triggered the handler. */
-  readonly received: V
+  readonly received: ReceivedVote
   /** The votes for the same value as `received`. */
   readonly group: TallyGroup<StoredVote>
 }
-interface Suspended<R extends TrackedRule, V extends CountedVote> extends RuleRun<R, V> {
+interface Suspended extends RuleRun {
   /** The bitmask of everything that the handler read before it returned `wait`. */
   readonly reads: number
   /** The number of votes that the instance had counted at that point. */
@@ -90,15 +71,12 @@ const OVERFLOW_POSITION = 30
 const PURGE_BYTES = 4_194_304
 
 /** Tracks the suspended handlers of one protocol and determines which of them must run again. */
-export class WaitingRules<
-  R extends TrackedRule = TrackedRule,
-  V extends CountedVote = CountedVote
-> {
+export class WaitingRules {
   /** The protocol state as phase handlers see it. Accessing a field adds it to the read set. */
   view: unknown
   /** The durable state as `evolve` sees it. Modifying a field marks it dirty. */
   writable: unknown
-  private suspended: Array<Suspended<R, V>> = []
+  private suspended: Array<Suspended> = []
   /** The bitmask of everything that may have changed since the last scan. */
   private dirty = 0
   /**
@@ -215,7 +193,7 @@ export class WaitingRules<
   }
 
   /** Resets the read set. Call this before each run of a phase handler. */
-  beginRule({ rule, received }: RuleRun<R, V>): void {
+  beginRule({ rule, received }: RuleRun): void {
     // An author can sign any number of second values, so only its latest may wait. The node fetches
     // the others again.
     if (received.isSecondValue === true)
@@ -226,7 +204,7 @@ export class WaitingRules<
   }
 
   /** Suspends the handler that has just returned `wait`, with its reads since {@link beginRule}. */
-  add({ rule, received, group }: RuleRun<R, V>): void {
+  add({ rule, received, group }: RuleRun): void {
     const reads = this.currentReads.bits
     // Nothing could ever wake a handler that has no dependencies.
     if (reads === 0) return
@@ -246,14 +224,14 @@ export class WaitingRules<
    *
    * @param limit the maximum number of handlers to return; the remainder stay due for the next call
    */
-  takeDue(limit: number): ReadonlyArray<RuleRun<R, V>> {
+  takeDue(limit: number): ReadonlyArray<RuleRun> {
     if (this.suspended.length === 0) return NONE
     this.detectChanges()
     const { dirty: changed, combinedReadSet: allReads, suspended: candidates } = this
     this.dirty = 0
     if ((changed & allReads) === 0 && !this.hasDue) return NONE
     this.hasDue = false
-    const due: Array<Suspended<R, V>> = []
+    const due: Array<Suspended> = []
     this.suspended = []
     this.combinedReadSet = 0
     for (const entry of candidates) {
@@ -307,7 +285,7 @@ export class WaitingRules<
 
 const NONE: ReadonlyArray<never> = []
 
-const isSecondValueAt = (run: RuleRun, rule: TrackedRule, { voteSet, rank }: CountedVote) =>
+const isSecondValueAt = (run: RuleRun, rule: PhaseRule, { voteSet, rank }: ReceivedVote) =>
   run.rule === rule &&
   run.received.isSecondValue === true &&
   run.received.voteSet === voteSet &&
