@@ -134,15 +134,27 @@ describe("state transfer", () => {
     expect(state(nodes)).toBe('3: {"all":""}')
   })
 
-  it("decodes a large snapshot incrementally and serves reads between steps", () => {
+  /** Builds a group in which node 3 has begun to decode a snapshot that takes several ticks. */
+  const decoding = () => {
     const nodes = group({ logPartBytes: 1_000 })
     offers(nodes, 1)
     const [{ protocol, digest } = {} as Of<"fetch">] = outputs(nodes, 3, "fetch")
     const parts = decodeState(outputs(nodes, 1, "offer")[0]!.blob.bytes) as Array<unknown>
     const large = new Table<string>()
     for (let at = 0; at < 10_000; at++) large.set(String(at).padStart(6, "0"), "x")
-    const result = encodeState(parts.with(2, large))
-    nodes.input(3, { kind: "fetched", protocol, digest, result })
+    nodes.input(3, { kind: "fetched", protocol, digest, result: encodeState(parts.with(2, large)) })
+    return { nodes, protocol, digest }
+  }
+
+  it("installs a snapshot even if a second download of it fails during decoding", () => {
+    const { nodes, protocol, digest } = decoding()
+    nodes.input(3, { kind: "fetched", protocol, digest, result: "state transfer timed out" })
+    for (let ticks = 0; ticks < 100; ticks++) nodes.input(3, { kind: "tick" })
+    expect(hookCalls).toEqual([["installed", "slots", 3]])
+  })
+
+  it("decodes a large snapshot incrementally and serves reads between steps", () => {
+    const { nodes } = decoding()
     offers(nodes, 2)
     expect(counters(nodes)).toMatchObject({ fetch_busy: 1 })
     let ticks = 0
