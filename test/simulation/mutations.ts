@@ -74,8 +74,17 @@ export const ignoresRetransmits: ReplicaDecorator = {
 
 /** A node whose state machine does not deduplicate calls that are decided twice. */
 export const reexecutesCalls: NonNullable<ReplicaDecorator["engine"]> = (engine) => {
-  for (const machine of engine.state.machines.values())
+  for (const machine of engine.state.machines.values()) {
+    const { finish } = machine
     Object.assign(machine, { isDuplicate: () => false })
+    // Hide the duplicate from the assertion in `finish` too, so that a checker has to find it.
+    machine.finish = (run, result) => {
+      machine.replyCache.canExecute = () => true
+      const outcome = finish.call(machine, run, result)
+      Reflect.deleteProperty(machine.replyCache, "canExecute")
+      return outcome
+    }
+  }
   return engine
 }
 

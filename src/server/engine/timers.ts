@@ -78,7 +78,9 @@ export class Timers {
   /** Fires an armed timer regardless of its deadline. */
   fireNow(name: string, fired: (timer: ArmedTimer) => void): void {
     const armed = this.pending.get(name)
-    if (this.pending.delete(name)) fired(armed!.timer)
+    if (armed === undefined) return
+    this.pending.delete(name)
+    fired(armed.timer)
   }
 
   get hasTurnEnds(): boolean {

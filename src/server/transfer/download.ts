@@ -9,6 +9,7 @@
  * overdue at another peer. An unresponsive peer therefore does not delay a fetch by a full timeout.
  */
 
+import { assert } from "../../base/assert.ts"
 import { bytesEqual } from "../../base/bytes.ts"
 import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
@@ -290,6 +291,7 @@ export class Downloader {
     range: Omit<FetchRange, "digest">,
     nowMs: number
   ): void {
+    assert(source.dropped === undefined, "a dropped source must receive no requests")
     const id = ++this.lastId
     source.inFlight++
     // Move the source to the back, so that sources rotate even if the rate allows only one request.
@@ -300,6 +302,7 @@ export class Downloader {
   }
 
   private forget(id: number, { source }: PendingRequest): void {
+    assert(source.inFlight > 0, "a forgotten request must have been in flight")
     this.pending.delete(id)
     source.inFlight--
   }

@@ -1,5 +1,6 @@
 /** The state of one download: its sources, and the chunks that have been verified so far. */
 
+import { assert } from "../../base/assert.ts"
 import { bytesEqual, toHex } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import { sha256 } from "../../base/sha256.ts"
@@ -85,12 +86,18 @@ export class PartialBlob {
     return [this.parts, this.earlier].filter((parts) => parts !== undefined)
   }
 
+  private get allocated(): BlobParts {
+    assert(this.parts !== undefined, "chunks must be fetched only after the manifest")
+    return this.parts
+  }
+
   get isComplete(): boolean {
     return this.parts !== undefined && this.missingChunks === 0
   }
 
   /** Allocates the blob from a verified manifest. Returns false if it does not match `length`. */
   begin(manifest: Uint8Array, chunkBytesMax: number): boolean {
+    assert(this.parts === undefined, "a blob must be allocated only once")
     const ends = parseChunkEnds(manifest, this.length, chunkBytesMax)
     if (ends === undefined) return false
     this.missingChunks = ends.length
@@ -102,7 +109,7 @@ export class PartialBlob {
 
   /** Verifies and stores a span. Returns false if the bytes do not match the manifest. */
   accept(span: Span, bytes: Uint8Array): boolean {
-    const parts = this.parts!
+    const parts = this.allocated
     const { offset, length } = this.toByteRange(span)
     if (bytes.length !== length) return false
     for (let chunk = span.first; chunk < span.end; chunk++) {
@@ -117,10 +124,10 @@ export class PartialBlob {
   take(bytesMax: number): Span | undefined {
     const retry = this.retries.pop()
     if (retry !== undefined) return retry
-    const { arrived, ends } = this.parts!
+    const { arrived, ends } = this.allocated
     while (arrived[this.next] === 1) this.next++
     const first = this.next
-    const endOffsetMax = getChunkStart(this.parts!, first) + bytesMax
+    const endOffsetMax = getChunkStart(this.allocated, first) + bytesMax
     while (arrived[this.next] === 0 && ends[this.next]! <= endOffsetMax) this.next++
     return first < this.next ? { first, end: this.next } : undefined
   }
@@ -131,12 +138,13 @@ export class PartialBlob {
   }
 
   toByteRange({ first, end }: Span): { readonly offset: number; readonly length: number } {
-    const offset = getChunkStart(this.parts!, first)
-    return { offset, length: this.parts!.ends[end - 1]! - offset }
+    const offset = getChunkStart(this.allocated, first)
+    return { offset, length: this.allocated.ends[end - 1]! - offset }
   }
 
   private put({ first, end }: Span, bytes: Uint8Array): void {
-    const parts = this.parts!
+    const parts = this.allocated
+    assert(parts.arrived[first] === 0, "a span must be stored only once")
     parts.bytes.set(bytes, getChunkStart(parts, first))
     parts.arrived.fill(1, first, end)
     this.missingChunks -= end - first

@@ -10,6 +10,7 @@
  * members' snapshots share most of their chunks, however. Once correct members have supplied most
  * of the manifests, the prefetcher keeps or fetches a snapshot that shares those chunks.
  */
+import { assert } from "../../base/assert.ts"
 import { bytesEqual, NO_BYTES, toHex } from "../../base/bytes.ts"
 import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
@@ -122,7 +123,7 @@ export class Prefetcher {
     const ends = parseChunkEnds(bytes, length, this.limits.fetchRangeBytes)
     if (ends === undefined || !bytesEqual(sha256(bytes), digest)) return this.stop()
     const chunks = new Set(ends.map((_, chunk) => toHex(getChunkDigest(bytes, chunk))))
-    this.manifests.get(protocol)!.set(this.source, { digest, chunks })
+    this.getManifests(protocol).set(this.source, { digest, chunks })
     this.fetchNext()
   }
 
@@ -133,7 +134,9 @@ export class Prefetcher {
     const [done] = this.remainingOffers
     if (done === undefined || this.pollId !== 0 || !bytesEqual(done.digest, digest)) return
     if (typeof result === "string") return this.stop()
-    this.fetched.set(done.protocol, this.manifests.get(done.protocol)!.get(this.source)!)
+    const manifest = this.getManifests(done.protocol).get(this.source)
+    assert(manifest !== undefined, "a download must start only after its manifest has arrived")
+    this.fetched.set(done.protocol, manifest)
     this.fetchNext()
   }
 
@@ -146,7 +149,7 @@ export class Prefetcher {
   private fetchNext(): void {
     for (let [next] = this.remainingOffers; next !== undefined; [next] = this.remainingOffers) {
       const { protocol, digest, length } = next
-      const offered = this.manifests.get(protocol)!.get(this.source)
+      const offered = this.getManifests(protocol).get(this.source)
       if (offered === undefined || !bytesEqual(offered.digest, digest)) {
         const range = { digest, manifest: true, offset: 0, length: getRangeBytesMax(this.limits) }
         this.pollId = this.sendRequest(range)
@@ -168,7 +171,7 @@ export class Prefetcher {
     const held = this.fetched.get(protocol)
     if (held === undefined) return true
     if (bytesEqual(held.digest, offered.digest)) return false
-    const known = this.members.flatMap((member) => this.manifests.get(protocol)!.get(member) ?? [])
+    const known = this.members.flatMap((member) => this.getManifests(protocol).get(member) ?? [])
     // With two manifests, the node cannot tell which of them is genuine, so it tries each member.
     if (known.length < 3) return !this.tried.has(`${protocol}/${this.source}`)
     // A minority of Byzantine members cannot move the median beyond a correct member's value.
@@ -177,6 +180,12 @@ export class Prefetcher {
         .map((other) => [...other.chunks].filter((chunk) => chunks.has(chunk)).length)
         .sort((a, b) => a - b)[known.length >> 1]!
     return 2 * countUseful(held) < countUseful(offered)
+  }
+
+  private getManifests(protocol: MethodId): Map<NodeId, Manifest> {
+    const manifests = this.manifests.get(protocol)
+    assert(manifests !== undefined, "only the offers of needed protocols may be fetched")
+    return manifests
   }
 
   private sendRequest(range: FetchRange, peer = this.source): number {

@@ -229,7 +229,8 @@ export class Wal {
     }
     const scan = yield* readStore(disk, found, each)
     if ("reason" in scan) return scan
-    const end = scan.ends.get(number)!
+    const end = scan.ends.get(number)
+    assert(end !== undefined, "a successful scan must reach the last segment")
     if (end < scan.lastSize) {
       try {
         disk.truncate(name, end)
@@ -300,6 +301,7 @@ export class Wal {
 
   /** Requests that the records up to `sequence`, or by default all records, be made durable. */
   requestSync(sequence = this.lastAppended): void {
+    assert(sequence <= this.lastAppended, "only appended records can be synced")
     if (sequence > this.syncTarget) this.syncTarget = sequence
   }
 
@@ -334,6 +336,7 @@ export class Wal {
    * @returns the sequence number that the parts share, which is durable once the last part is
    */
   queueParts(parts: Iterable<Uint8Array>): number {
+    assert(this.unreplayedStore === undefined, "cannot append before the log is replayed")
     this.lastAppended += 1
     this.requestSync()
     if (this.failed === undefined) this.waiting.push(new PartIterator(parts))
@@ -469,8 +472,10 @@ export class Wal {
   private dequeue(count: number): void {
     if (count === this.waiting.length) this.waiting = []
     else this.waiting.splice(0, count)
-    if (this.activeCheckpoint !== undefined && this.activeCheckpoint.before > 0)
-      this.activeCheckpoint.before -= count
+    const checkpoint = this.activeCheckpoint
+    if (checkpoint === undefined || checkpoint.start > 0) return
+    assert(count <= checkpoint.before, "a checkpoint must start before any later record is written")
+    checkpoint.before -= count
   }
 
   private takePart(
@@ -520,6 +525,13 @@ export class Wal {
     count: number,
     { ofCheckpoint = false, isLast = false, isPooled = false } = {}
   ): void {
+    assert(!this.writing, "only one write may be in flight")
+    assert(this.failed === undefined, "a failed log must not be written")
+    assert(records.length > 0, "a block must not be empty")
+    assert(
+      this.lastDurable + count + this.waiting.length === this.lastAppended,
+      "every record must be durable, in this block or queued"
+    )
     const chunks = [...encodeBlock(records, this.block, this.seed, ofCheckpoint)]
     const length = sumLengths(chunks)
     const overflows = this.segmentBytes + length > this.limits.logSegmentBytes
@@ -551,6 +563,7 @@ export class Wal {
     assert(this.writing, "no write is in flight")
     if (failure !== undefined) return this.fail(failure)
     this.lastDurable += count
+    assert(this.lastDurable <= this.lastAppended, "only appended records can be durable")
     this.sizes.set(this.segment, this.segmentBytes)
     this.writing = false
     if (isCheckpoint) this.dropOldSegments()
@@ -571,7 +584,9 @@ export class Wal {
 
   /** Deletes the segments that precede the checkpoint that has just become durable. */
   private dropOldSegments(): void {
-    this.checkpointBytes = this.activeCheckpoint!.bytes
+    assert(this.activeCheckpoint?.start === this.start, "the log must start at the new checkpoint")
+    assert(this.sizes.has(this.start), "a checkpoint's first segment must be durable")
+    this.checkpointBytes = this.activeCheckpoint.bytes
     this.activeCheckpoint = undefined
     for (const [number, bytes] of this.sizes) {
       if (number >= this.start) continue
@@ -591,6 +606,7 @@ export class Wal {
       if (failure !== undefined) return this.fail(failure)
       this.obsoleteSegments.shift()
       this.totalBytes -= next.bytes
+      assert(this.totalBytes >= this.segmentBytes, "the log's size must include its newest segment")
       this.deleteOld()
     })
   }

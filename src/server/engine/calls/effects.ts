@@ -10,6 +10,7 @@
  *   marked with `MAYBE_PER_CLIENT`, which runs its interceptors and then waits until it is oldest.
  */
 
+import { assert } from "../../../base/assert.ts"
 import { withinFairShare } from "../../../base/fairShare.ts"
 import type { Invocation } from "../handlers/method.ts"
 import type { Outbox } from "../outbox.ts"
@@ -46,6 +47,7 @@ export class HandlerEffects {
    * @param client if set, the Effect is queued behind this client's earlier Effects
    */
   start(invocation: Invocation, effect: unknown, client: string | undefined): number {
+    assert(this.size < this.max, "Effects must not exceed handlerRunsMax")
     const token = this.outbox.nextToken()
     this.byToken.set(token, invocation)
     if (client === undefined) this.run(token, effect)
@@ -71,6 +73,7 @@ export class HandlerEffects {
 
   /** Removes an Effect that has ended or was interrupted. */
   end(token: number): void {
+    assert(this.byToken.has(token), "an Effect must end only once")
     this.byToken.delete(token)
     this.startNext(token)
   }

@@ -7,6 +7,7 @@
  *
  * Invariant: numbers only increase, so a call that is removed and added again gets a new number.
  */
+import { assert } from "../../../base/assert.ts"
 import { RingMap } from "../../../base/ringMap.ts"
 import type { CallState } from "../handlers/method.ts"
 
@@ -47,6 +48,10 @@ export class PendingCalls {
 
   delete(call: CallState, isAnswered = false): void {
     if (call.number === 0 || call.holders > 0) return
+    assert(
+      this.byNumber.get(call.number) === call,
+      "a numbered call must be in its protocol's queue"
+    )
     if (isAnswered) {
       this.endedCount++
       this.endedBytes += call.body.length

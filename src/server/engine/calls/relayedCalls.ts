@@ -10,6 +10,7 @@
  * members that relayed it exceed their own quotas. The reply cache prevents a second execution, so
  * this applies only to protocols with a state machine.
  */
+import { assert } from "../../../base/assert.ts"
 import type { Limits } from "../../../base/limits.ts"
 import type { Request } from "../../../wire/messages/message.ts"
 import type { EngineState } from "../engineState.ts"
@@ -68,6 +69,7 @@ export class RelayedCalls {
     call.holders++
     const evicted = this.held.evictOverflow(rank)
     for (const other of evicted) {
+      assert(other.holders > 0, "an evicted call must have been held")
       other.holders--
       if (other.isRejected || this.sessions.call(other.session.key, other.index) !== other)
         other.method.protocol.calls.delete(other)
@@ -79,6 +81,7 @@ export class RelayedCalls {
   end({ session, index }: CallRef, isAnswered = true): void {
     if (this.held.isEmpty) return
     for (const { message: call } of this.held.takeAt(session, index)) {
+      assert(call.holders > 0, "a released call must have been held")
       call.holders--
       call.method.protocol.calls.delete(call, isAnswered)
     }

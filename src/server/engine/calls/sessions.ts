@@ -72,8 +72,8 @@ export class Session extends Lane {
   /** Returns the entries for a checkpoint. */
   entries(): ReadonlyArray<WalEntry> {
     const { key: session, ackedBelow, replies } = this
-    const finals = replies.keys().map((index): WalEntry => {
-      return { kind: "final", session, index, ...replies.get(index)! }
+    const finals = Array.from(replies, ([index, reply]): WalEntry => {
+      return { kind: "final", session, index, ...reply }
     })
     return [{ kind: "session", session, ackedBelow, unfinished: [...this.late] }, ...finals]
   }
@@ -102,6 +102,8 @@ export class Session extends Lane {
 
   /** Finishes a call, and caches its reply unless the client has already acknowledged the call. */
   finish(index: number, reply: FinalReply): void {
+    assert(!this.isFinished(index), "a call must have only one final reply")
+    assert(index < this.ackedBelow + this.window, "cached replies must fit in the window")
     this.close(index, true)
     if (index < this.ackedBelow) {
       this.late.delete(index)
@@ -135,10 +137,14 @@ export class Session extends Lane {
     this.bytes += bytes
     this.client.bytes += bytes
     this.owner.bytes += bytes
+    assert(this.bytes >= 0, "a session must not be refunded more than it was charged")
+    assert(this.client.bytes >= this.bytes, "a client's usage must include its session's")
+    assert(this.owner.bytes >= this.client.bytes, "the node's usage must include its client's")
   }
 
   assignClient(client: ClientUsage): void {
     const { bytes, client: before } = this
+    assert(before.name === "", "a session's client must never change")
     const calls = this.calls().length
     before.calls -= calls
     this.charge(-bytes)
@@ -150,14 +156,22 @@ export class Session extends Lane {
 
   /** Opens a call. Its request counts against the quotas until the call finishes. */
   beginCall(call: CallState): void {
+    assert(!this.isFinished(call.index), "a finished call must not reopen")
+    assert(this.call(call.index) === undefined, "an index must have only one open call")
+    assert(this.inWindow(call.index), "a call must open within the window")
     this.charge(call.bytes)
     this.client.calls++
+    assert(
+      this.isLocal === (call.method.call !== "multiparty"),
+      "a session must be local exactly if its calls have no phases"
+    )
     if (call.method.call === "multiparty") return
     this.owner.openCount++
     this.running.set(call.index, call)
   }
 
   override instance(index: number): Instance {
+    assert(!this.isLocal, "a local session must have no instances")
     if (!this.open.has(index)) this.owner.openCount++
     return super.instance(index)
   }
@@ -168,20 +182,15 @@ export class Session extends Lane {
     for (const call of calls) call.method.protocol.calls.delete(call)
     for (const instance of this.open.values()) this.owner.voteBudget.release(instance)
     this.owner.voteBudget.forget(this)
-    this.client.calls -= calls.length
-    this.owner.openCount -= this.open.size + this.running.size
+    this.uncount(calls.length, this.open.size + this.running.size)
     this.charge(-this.bytes)
-    assert(
-      this.client.calls >= 0 && this.owner.openCount >= 0,
-      "pending call count must not be negative"
-    )
   }
 
   /** Replaces the cached replies with tombstones, which still prevent reexecution. */
   deleteReplies(): void {
     if (this.bytes === 0) return
-    for (const index of this.replies.keys()) {
-      this.charge(-getQuotaBytes(this.replies.get(index)!))
+    for (const [index, reply] of this.replies) {
+      this.charge(-getQuotaBytes(reply))
       this.replies.set(index, REPLY_DELETED)
     }
   }
@@ -196,13 +205,20 @@ export class Session extends Lane {
     }
     if (call !== undefined) {
       this.charge(-call.bytes)
-      this.client.calls--
       call.method.protocol.calls.delete(call, isAnswered)
     }
-    this.owner.openCount -= (instance === undefined ? 0 : 1) + (running === undefined ? 0 : 1)
+    this.uncount(call ? 1 : 0, (instance ? 1 : 0) + (running ? 1 : 0))
     this.open.delete(index)
     this.running.delete(index)
     return call
+  }
+
+  /** @param open the number of closed indexes, which includes instances that had no call */
+  private uncount(calls: number, open: number): void {
+    this.client.calls -= calls
+    this.owner.openCount -= open
+    assert(this.client.calls >= 0, "a client's call count must not be negative")
+    assert(this.owner.openCount >= 0, "the node's count of open calls must not be negative")
   }
 
   /**
@@ -240,9 +256,9 @@ export class Session extends Lane {
   /** Discards the indexes in [from, to), and counts those that are unfinished as lost. */
   private skip(from: number, to: number, lost: { low: number; count: number }): void {
     lost.count += to - from
-    for (const index of this.replies.keys()) {
+    for (const [index, reply] of this.replies) {
       if (index >= to) continue
-      this.forget(index, this.replies.get(index)!)
+      this.forget(index, reply)
       lost.count--
     }
     for (const index of [...this.open.keys(), ...this.running.keys()]) {

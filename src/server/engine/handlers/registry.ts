@@ -4,6 +4,7 @@
  * part of each handler context is built once.
  */
 
+import { assert } from "../../../base/assert.ts"
 import { LANE_GROWTH_MAX, type Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
@@ -132,6 +133,13 @@ export class Registry {
     this.verifier = options.verifier ?? ((proofs) => proofs.length === 0)
     this.engine = engine
     for (const spec of options.protocols) this.add(spec, epoch)
+  }
+
+  /** Returns the method of a message that this node has created or validated. */
+  getMethod(id: MethodId): Method {
+    const method = this.byId.get(id)
+    assert(method !== undefined, "a validated message must have a known method")
+    return method
   }
 
   private add(spec: ProtocolSpec, epoch: number): void {

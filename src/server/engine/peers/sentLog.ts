@@ -105,6 +105,8 @@ export class SentLog {
 
   /** Deletes the messages up to `sequence`, which every peer has finished. */
   trim(sequence: number): void {
+    assert(sequence <= this.last, "trimming must not pass the end of the sent log")
+    assert(this.count > this.last - this.first, "the sent log must have no gaps from `first` on")
     if (sequence >= this.first) this.first = sequence + 1
     const { list } = this
     while (this.head < list.length && list[this.head]!.sequence <= sequence) {

@@ -251,8 +251,13 @@ export class ReplyCache {
 
   private deleteSession(key: LaneKey): void {
     const name = getOwner(key)
-    if (this.sessions.delete(key) && --this.owners.get(name)!.sessions === 0)
-      this.owners.delete(name)
+    if (this.sessions.delete(key) && --this.getRecord(name).sessions === 0) this.owners.delete(name)
+  }
+
+  private getRecord(name: string): Owner {
+    const owner = this.owners.get(name)
+    assert(owner !== undefined, "a client with cached sessions must have a record")
+    return owner
   }
 
   /** Returns the client with the most sessions, if it exceeds its share. */
@@ -272,9 +277,10 @@ export class ReplyCache {
     for (const key of this.sessions.keys())
       if ((oldest === undefined || key < oldest) && (name ?? getOwner(key)) === getOwner(key))
         oldest = key
-    this.deleteSession(oldest!)
-    if (name === undefined) this.expiredMs = Math.max(this.expiredMs, getOpenedMs(oldest!))
-    else this.owners.get(name)!.expiredMs = getOpenedMs(oldest!)
+    assert(oldest !== undefined, "a full cache must have a session to evict")
+    this.deleteSession(oldest)
+    if (name === undefined) this.expiredMs = Math.max(this.expiredMs, getOpenedMs(oldest))
+    else this.getRecord(name).expiredMs = getOpenedMs(oldest)
   }
 
   private addReply(session: LaneKey, index: number, reply: FinalReply): void {

@@ -6,6 +6,7 @@
  * Invariant: malformed bytes yield `undefined` and never throw, because they may come from a peer.
  */
 
+import { assert } from "../../../base/assert.ts"
 import { runToEnd } from "../../../base/runToEnd.ts"
 import { decodeSteps } from "../../../state/stateCodec.ts"
 import type { SnapshotPartEntry } from "../types/walRecord.ts"
@@ -48,8 +49,9 @@ export class SnapshotDecoder {
    * @param stepBytes the number of bytes that the node could encode in the same time
    */
   advance(stepBytes: number): { readonly parts: unknown } | undefined {
+    assert(this.steps !== undefined, "decoding must have begun")
     for (let left = DECODE_SPEEDUP * stepBytes; left > 0; ) {
-      const { done, value } = this.steps!.next()
+      const { done, value } = this.steps.next()
       if (done === true) {
         this.steps = undefined
         return { parts: value }

@@ -11,6 +11,7 @@
  * - At most one digest is in progress, and one step hashes a bounded number of bytes.
  */
 
+import { assert } from "../../../base/assert.ts"
 import { concatBytes, NO_BYTES } from "../../../base/bytes.ts"
 import type { Sha256 } from "../../../state/blob.ts"
 import { type CapturedPart, captureState, encodeCaptured } from "../../../state/stateCodec.ts"
@@ -56,6 +57,7 @@ export class StateHasher {
    * @throws NotSerializableError if the state is not plain data
    */
   begin(index: number, state: unknown): void {
+    assert(!this.isHashing, "only one digest may be in progress")
     this.hashing = this.steps(index, captureState(state, { sortKeys: true }))
   }
 

@@ -1,3 +1,5 @@
+import { assert } from "../../../base/assert.ts"
+
 /** A buffered message, filed under the `name` and `index` that it is waiting for. */
 export interface BufferedMessage<T> {
   /** The lane of the awaited instance, or the digest of the awaited parent message. */
@@ -73,9 +75,9 @@ export class MessageBuffer<T> {
 
   /** Removes and returns the messages that are waiting for `name` and `index`, in arrival order. */
   takeAt(name: string, index: number): ReadonlyArray<BufferedMessage<T>> {
-    const entries = this.at(name, index)
-    if (entries.length === 0) return entries
-    const byIndex = this.waiting.get(name)!
+    const byIndex = this.waiting.get(name)
+    const entries = byIndex?.get(index)
+    if (byIndex === undefined || entries === undefined) return []
     byIndex.delete(index)
     if (byIndex.size === 0) this.waiting.delete(name)
     for (const entry of entries) this.release(entry)
@@ -131,7 +133,8 @@ export class MessageBuffer<T> {
   }
 
   private release(entry: BufferedMessage<T>): void {
-    const quota = this.quotas[entry.rank]!
+    const quota = this.quotas[entry.rank]
+    assert(quota?.entries.has(entry) === true, "a released message must have been buffered")
     quota.entries.delete(entry)
     quota.bytes -= entry.bytes
   }
