@@ -13,6 +13,7 @@ import { jsonCodec, latin1Bytes } from "../../../test/support/stepped/jsonProtoc
 import { LIMITS, type Limits } from "../../base/limits.ts"
 import { Prng } from "../../base/prng.ts"
 import { makeQuorumSystem } from "../../quorum/QuorumSystem.ts"
+import type { Counts } from "../../telemetry/metrics.ts"
 import { computeMemoryBounds } from "../../testing/invariants/worstCase.ts"
 import { encodeMessage } from "../../wire/envelope.ts"
 import type { EpochStatus } from "../../wire/messages/epochStatus.ts"
@@ -330,7 +331,7 @@ const findViolation = (seed: number, turns: number): string | undefined => {
     } catch (thrown) {
       return `seed ${seed} turn ${turn}: ${(thrown as Error).stack}`
     }
-    const size = fuzz.engine.status.size()
+    const size: Counts = fuzz.engine.status.size()
     for (const { table, count } of BOUNDS) {
       if (table !== undefined && !(size[table]! <= count))
         return `seed ${seed} turn ${turn}: ${size[table]} ${table}`

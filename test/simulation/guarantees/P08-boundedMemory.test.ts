@@ -1,9 +1,11 @@
 /** P8: Every queue and table in a node has a documented limit, regardless of what peers send. */
+
 import { describe, expect, it } from "vitest"
 import { encodeCalls, type ReplicaDecorator, simulate } from "#internal/testing"
 import { Bracha } from "../../../apps/reliable-broadcast/bracha.ts"
 import { LIMITS, type Limits } from "../../../src/base/limits.ts"
 import type { Engine } from "../../../src/server/engine/engine.ts"
+import type { Counts } from "../../../src/telemetry/metrics.ts"
 import { computeMemoryBounds, type MemoryBound } from "../../../src/testing/invariants/worstCase.ts"
 import { readSource } from "../../repository/sources.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
@@ -69,7 +71,7 @@ describe("P8: bounded memory", () => {
     const engine = (it: Engine) =>
       wrapStep((step) => (input) => {
         const outputs = step(input)
-        const size = it.status.size()
+        const size: Counts = it.status.size()
         for (const { table, count } of rows) {
           if (table === undefined) continue
           peaks[table] = Math.max(peaks[table] ?? 0, size[table]!)
