@@ -11,7 +11,7 @@ import { type CallError, Group, type NodeId, Quorum, type QuorumSystem } from "q
 import type { Result } from "quorate/gen/quorate/v1/application_pb.js"
 import { Backup, formatSystemError, getSystemErrorHint } from "#internal/platform-node"
 import { SnapshotAssembler } from "#internal/runtime"
-import { Pbft, type Snapshot } from "../../gen/pbft/v1/pbft_quorate.ts"
+import { Pbft, type Snapshot } from "../../../gen/pbft/v1/pbft_quorate.ts"
 
 /** The error for a backup that cannot be written. Downloading it again would not help. */
 class BackupWriteError extends Data.TaggedError("BackupWriteError")<{ readonly message: string }> {}
