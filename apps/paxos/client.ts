@@ -39,7 +39,7 @@ type CallOptions = {
  * ```ts
  * import { Effect } from "effect"
  * import type { StateMachine } from "quorate"
- * import { makePaxosClient, Paxos } from "quorate/consensus/client"
+ * import { makePaxosClient, Paxos } from "quorate/paxos"
  * import { NodeGroup, runMain } from "quorate/platform-node"
  * import type { AmountSchema, TotalSchema } from "./gen/counter/v1/counter_pb.ts"
  *

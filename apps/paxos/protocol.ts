@@ -117,7 +117,7 @@ export const makePaxosParts = <State, Op extends DescMessage, Res extends DescMe
  * ```ts
  * import { Layer } from "effect"
  * import type { StateMachine } from "quorate"
- * import { paxos } from "quorate/consensus"
+ * import { paxos } from "quorate/paxos"
  * import { NodeGroup, runMain } from "quorate/platform-node"
  * import { Replica } from "quorate/runtime"
  * import type { AmountSchema, TotalSchema } from "./gen/counter/v1/counter_pb.ts"

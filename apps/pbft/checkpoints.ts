@@ -143,7 +143,7 @@ export const stable: On<"stable"> = {
   ]
 }
 
-// ---------------------------------------------------------------- Backups (see backup.ts)
+// ---------------------------------------------------------------- Backups (see backup/index.ts)
 
 export const getSnapshot: On<"getSnapshot"> = ({ offeredSnapshot, reply }) => {
   const state = offeredSnapshot()

@@ -25,7 +25,7 @@ const READ_OPTIONS = { timeout: 1_000 }
  * ```ts
  * import { Effect } from "effect"
  * import type { StateMachine } from "quorate"
- * import { makePbftClient, Pbft } from "quorate/consensus/client"
+ * import { makePbftClient, Pbft } from "quorate/pbft"
  * import { NodeGroup, runMain } from "quorate/platform-node"
  * import type { AmountSchema, TotalSchema } from "./gen/counter/v1/counter_pb.ts"
  *

@@ -61,7 +61,7 @@ export interface PbftOptions {
  * ```ts
  * import { Layer } from "effect"
  * import type { StateMachine } from "quorate"
- * import { pbft } from "quorate/consensus"
+ * import { pbft } from "quorate/pbft"
  * import { NodeGroup, runMain } from "quorate/platform-node"
  * import { Replica } from "quorate/runtime"
  * import type { AmountSchema, TotalSchema } from "./gen/counter/v1/counter_pb.ts"

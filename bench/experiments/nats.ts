@@ -1,6 +1,6 @@
 /** Durable publishing to the event bus in examples/bus, and to NATS JetStream. */
 import { defineExperiment, defineSystem } from "quorate/bench"
-import { Paxos } from "quorate/consensus"
+import { Paxos } from "quorate/paxos"
 import { publish } from "../../examples/bus/bus.ts"
 import { BusNode } from "../../examples/bus/node.ts"
 import { nats } from "../peers/peers.ts"

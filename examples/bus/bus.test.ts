@@ -1,7 +1,6 @@
 import { create } from "@bufbuild/protobuf"
 import { expect, it } from "@effect/vitest"
-import { pbft } from "quorate/consensus"
-import { makePbftClient } from "quorate/consensus/client"
+import { makePbftClient, pbft } from "quorate/pbft"
 import { linearizable, Simulation } from "quorate/testing"
 import { makeBusClient, publish, subscribe } from "./bus.ts"
 import { RequestSchema } from "./gen/bus/v1/bus_pb.ts"

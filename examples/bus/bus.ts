@@ -2,7 +2,7 @@
 import type { MessageInitShape } from "@bufbuild/protobuf"
 import { Data, Effect, Option, Schedule, Stream } from "effect"
 import type { CallError } from "quorate"
-import { makePaxosClient } from "quorate/consensus/client"
+import { makePaxosClient } from "quorate/paxos"
 import type { RequestSchema, Response } from "./gen/bus/v1/bus_pb.ts"
 import { bus } from "./node.ts"
 

@@ -1,6 +1,6 @@
 /** Publishes with `node client.ts TOPIC TEXT`, and subscribes with `node client.ts TOPIC`. */
 import { Console, Effect, Stream } from "effect"
-import { Paxos } from "quorate/consensus"
+import { Paxos } from "quorate/paxos"
 import { NodeGroup, runMain } from "quorate/platform-node"
 import { publish, subscribe } from "./bus.ts"
 

@@ -1,6 +1,6 @@
 /** The state machine of the event bus: a bounded log of events, replicated with Multi-Paxos. */
 import { type ReadOnly, type StateMachine, Table } from "quorate"
-import { paxos } from "quorate/consensus"
+import { paxos } from "quorate/paxos"
 import { type Request, RequestSchema, ResponseSchema } from "./gen/bus/v1/bus_pb.ts"
 
 /** The retention limit. The bus deletes its oldest events when their total size exceeds it. */

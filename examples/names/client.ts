@@ -1,6 +1,6 @@
 /** Binds a name, or looks it up. Usage: node client.ts KEY_FILE NAME [ADDRESS] */
 import { Console, Effect } from "effect"
-import { makePbftClient, Pbft } from "quorate/consensus/client"
+import { makePbftClient, Pbft } from "quorate/pbft"
 import { NodeGroup, runMain } from "quorate/platform-node"
 import { names } from "./names.ts"
 

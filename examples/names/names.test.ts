@@ -1,7 +1,6 @@
 import { it } from "@effect/vitest"
 import { Effect } from "effect"
-import { pbft } from "quorate/consensus"
-import { makePbftClient } from "quorate/consensus/client"
+import { makePbftClient, pbft } from "quorate/pbft"
 import { atMostOnce, operation, Simulation } from "quorate/testing"
 import { names } from "./names.ts"
 

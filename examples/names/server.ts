@@ -1,6 +1,6 @@
 /** Runs one replica. Usage: node server.ts ID */
 import { Layer } from "effect"
-import { pbft } from "quorate/consensus"
+import { pbft } from "quorate/pbft"
 import { NodeGroup, runMain } from "quorate/platform-node"
 import { Replica } from "quorate/runtime"
 import { names } from "./names.ts"

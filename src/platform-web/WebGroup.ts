@@ -51,7 +51,7 @@ export interface Options {
  * ```ts
  * import { Layer } from "effect"
  * import type { GroupConfig } from "quorate"
- * import { Pbft } from "quorate/consensus/client"
+ * import { Pbft } from "quorate/pbft"
  * import { WebGroup } from "quorate/platform-web"
  *
  * declare const group: GroupConfig

@@ -9,7 +9,7 @@ import type { ReadOnly } from "./stateful.ts"
 export { OperationRejectedError }
 
 /**
- * A deterministic application that any protocol in `quorate/consensus` can replicate.
+ * A deterministic application that Multi-Paxos, PBFT or Heterogeneous Paxos can replicate.
  *
  * @typeParam State the replicated state
  * @typeParam Op the Protobuf schema of operations

@@ -69,11 +69,12 @@ const MOST_USED: { readonly [entry: string]: ReadonlyArray<string> } = {
     "snapshot"
   ],
   "quorate-replicated/testing": ["checkReplicated"],
-  "quorate/consensus": ["hetpaxos", "paxos", "pbft"],
-  "quorate/consensus/client": ["makePaxosClient", "makePbftClient"],
+  "quorate/paxos": ["makePaxosClient", "paxos"],
+  "quorate/pbft": ["makePbftClient", "pbft"],
+  "quorate/hetpaxos": ["hetpaxos"],
   "quorate/bench": ["defineExperiment", "defineSystem"],
   "quorate/blocks": ["Bracha"],
-  "quorate/kv": ["layer"],
+  "quorate/paxos/kv": ["layer"],
   "quorate/testing": [
     "Attack.equivocate",
     "History",

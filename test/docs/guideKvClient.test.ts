@@ -1,6 +1,6 @@
-/** Runs the `quorate/kv` program that apps/paxos/README.md shows, against a real node. */
+/** Runs the `quorate/paxos/kv` program that apps/paxos/README.md shows, against a real node. */
 import { Effect, Stream } from "effect"
-import * as Kv from "quorate/kv"
+import * as Kv from "quorate/paxos/kv"
 import { afterAll, beforeAll, expect, it } from "vitest"
 import { ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { keygenWith } from "../support/cli.ts"

@@ -1,7 +1,16 @@
-import { resolve } from "node:path"
+import { posix, resolve } from "node:path"
 import { build } from "rolldown"
 import { expect, it } from "vitest"
 import { listEntryPoints } from "./sources.ts"
+
+it("each entry point is named after the folder that implements it", () => {
+  for (const [name, path] of listEntryPoints(".")) {
+    const expected = name.startsWith("quorate/gen/")
+      ? [name.replace(/^quorate\/(.*)js$/, "$1ts")]
+      : ["src", "apps", "."].map((root) => posix.join(name.replace("quorate", root), "index.ts"))
+    expect(expected, name).toContain(path)
+  }
+})
 
 it("optional peer dependencies and Node.js modules load only where they are needed", async () => {
   const input = Object.fromEntries(listEntryPoints("."))
@@ -34,11 +43,14 @@ it("optional peer dependencies and Node.js modules load only where they are need
   expect(listImporters(/^@noble\/(curves|ciphers)/)).toEqual(["quorate/platform-web"])
   expect(listImporters(/^mcl-wasm$/)).toEqual(["quorate/bls"])
   const needNode = listImporters(/^node:/)
-  expect(needNode).toContain("quorate/consensus")
+  expect(needNode).toContain("quorate/pbft/backup")
   for (const name of [
     "quorate",
     "quorate/platform-web",
-    "quorate/consensus/client",
+    "quorate/consensus",
+    "quorate/paxos",
+    "quorate/pbft",
+    "quorate/hetpaxos",
     "quorate/blocks"
   ])
     expect(needNode).not.toContain(name)

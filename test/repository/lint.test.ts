@@ -103,7 +103,7 @@ describe("Biome", () => {
       importFolder("apps/reliable-broadcast", "apps/blocks"),
       ["examples/bus/*.ts", 'import "#internal/runtime"'],
       ["src/runtime/*.ts", 'import "node:http2"'],
-      ["src/server/*.test.ts", 'import "../../apps/index.ts"'],
+      ["src/server/*.test.ts", 'import "../../apps/paxos/index.ts"'],
       ["apps/paxos/*.ts", 'import "effect"'],
       ["test/*.ts", 'import "node:timers/promises"']
     ]

@@ -1,8 +1,9 @@
 /** The protocols that the simulator's tools and tests run. */
 import type * as Effect from "effect/Effect"
 import { type Protocol, type QuorumRule, StateMachine } from "quorate"
-import { paxos } from "quorate/consensus"
-import { makeHetPaxosClient, makePaxosClient, makePbftClient } from "quorate/consensus/client"
+import { makeHetPaxosClient } from "quorate/hetpaxos"
+import { makePaxosClient, paxos } from "quorate/paxos"
+import { makePbftClient } from "quorate/pbft"
 import {
   encodeCalls,
   type FAULT_KINDS,

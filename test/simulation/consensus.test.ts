@@ -1,9 +1,10 @@
-/** Replicates the same state machine with each protocol in `quorate/consensus`. */
+/** Replicates the same state machine with each consensus protocol. */
 import { assert, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
 import type { StateMachine } from "quorate"
-import { hetpaxos, paxos, pbft } from "quorate/consensus"
-import { makeHetPaxosClient, makePaxosClient, makePbftClient } from "quorate/consensus/client"
+import { hetpaxos, makeHetPaxosClient } from "quorate/hetpaxos"
+import { makePaxosClient, paxos } from "quorate/paxos"
+import { makePbftClient, pbft } from "quorate/pbft"
 import { Simulation } from "quorate/testing"
 import { compareAndSet, get, put } from "../../apps/paxos/kv/commands.ts"
 import { store } from "../../apps/paxos/kv/store.ts"

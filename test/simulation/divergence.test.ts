@@ -1,8 +1,9 @@
 /** Replicas with different versions or different states, under each consensus protocol. */
 import * as Effect from "effect/Effect"
 import type { CallError, NodeId, Protocol } from "quorate"
-import { hetpaxos, paxos, pbft } from "quorate/consensus"
-import { makeHetPaxosClient, makePaxosClient, makePbftClient } from "quorate/consensus/client"
+import { hetpaxos, makeHetPaxosClient } from "quorate/hetpaxos"
+import { makePaxosClient, paxos } from "quorate/paxos"
+import { makePbftClient, pbft } from "quorate/pbft"
 import { describe, expect, it } from "vitest"
 import { encodeCalls, type SimulateOptions, simulate, toPrograms } from "#internal/testing"
 import { DISPUTE_TIMEOUT_MS } from "../../apps/paxos/divergence.ts"

@@ -1,17 +1,11 @@
-/** Runs each protocol of `quorate/consensus` end to end, with real sockets, keys and disks. */
+/** Runs each consensus protocol end to end, with real sockets, keys and disks. */
 
 import { assert, it } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import type { GroupConfig, StateMachine } from "quorate"
-import { hetpaxos, paxos, pbft } from "quorate/consensus"
-import {
-  HetPaxos,
-  makeHetPaxosClient,
-  makePaxosClient,
-  makePbftClient,
-  Paxos,
-  Pbft
-} from "quorate/consensus/client"
+import { HetPaxos, hetpaxos, makeHetPaxosClient } from "quorate/hetpaxos"
+import { makePaxosClient, Paxos, paxos } from "quorate/paxos"
+import { makePbftClient, Pbft, pbft } from "quorate/pbft"
 import { NodeGroup } from "quorate/platform-node"
 import { AmountSchema, SumSchema } from "../../gen/pbft/v1/normal_pb.ts"
 import type { Protocol } from "../../src/protocol/protocol.ts"

@@ -23,8 +23,10 @@ import {
   StateMachine,
   type Transport
 } from "quorate"
-import { hetpaxos, paxos, pbft, pbftBackup } from "quorate/consensus"
-import { makeHetPaxosClient, makePaxosClient, makePbftClient } from "quorate/consensus/client"
+import { hetpaxos, makeHetPaxosClient } from "quorate/hetpaxos"
+import { makePaxosClient, paxos } from "quorate/paxos"
+import { makePbftClient, pbft } from "quorate/pbft"
+import { pbftBackup } from "quorate/pbft/backup"
 import { ConnectRoutes, NodeGroup } from "quorate/platform-node"
 import { WebGroup } from "quorate/platform-web"
 import { Replica } from "quorate/runtime"

@@ -12,7 +12,7 @@ import { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
  * @example
  * ```ts
  * import { Effect } from "effect"
- * import * as Kv from "quorate/kv"
+ * import * as Kv from "quorate/paxos/kv"
  *
  * const program = Effect.gen(function* () {
  *   yield* Kv.submit(Kv.put("users/ann", "admin"))

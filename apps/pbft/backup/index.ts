@@ -1,6 +1,10 @@
 /**
- * Online backups. The client orders a backup request, after which every replica takes a checkpoint.
- * A quorum must agree on the snapshot's digest, so a Byzantine replica cannot alter the download.
+ * Online backups of a group that runs `quorate/pbft`. This entry point requires Node.js.
+ *
+ * The client orders a backup request, after which every replica takes a checkpoint. A quorum must
+ * agree on the snapshot's digest, so a Byzantine replica cannot alter the download.
+ *
+ * @packageDocumentation
  */
 import type * as Cause from "effect/Cause"
 import * as Data from "effect/Data"
@@ -67,7 +71,8 @@ const RETRY_POLICY = {
  * @example
  * ```ts
  * import { Effect } from "effect"
- * import { Pbft, pbftBackup } from "quorate/consensus"
+ * import { Pbft } from "quorate/pbft"
+ * import { pbftBackup } from "quorate/pbft/backup"
  * import { NodeGroup, runMain } from "quorate/platform-node"
  *
  * pbftBackup("ledger.backup").pipe(
@@ -77,7 +82,7 @@ const RETRY_POLICY = {
  * )
  * ```
  */
-export const backup: (
+export const pbftBackup: (
   file: string
 ) => Effect.Effect<
   { index: number; bytes: number; isFile: boolean },

@@ -9,7 +9,7 @@ import { failIfInterrupted } from "../../../cli/shared/errors.ts"
 import { stringFlag } from "../../../cli/shared/flags.ts"
 import { withHelp } from "../../../cli/shared/help.ts"
 import { EXIT_CODES_HELP, runCli } from "../../../cli/shared/run.ts"
-import { backup } from "../backup/index.ts"
+import { pbftBackup } from "../backup/index.ts"
 import { Pbft } from "../protocol.ts"
 import { ATTACK, SERVE } from "./serve.ts"
 import { SHELL } from "./shell.ts"
@@ -45,7 +45,7 @@ const BACKUP = Command.make(
   "backup",
   { file: stringFlag("file", "FILE", 'The backup file, or "-" for standard output') },
   Effect.fnUntraced(function* ({ file }) {
-    const { index, bytes, isFile } = yield* backup(file)
+    const { index, bytes, isFile } = yield* pbftBackup(file)
     const report = isFile ? Console.log : Console.error
     yield* report(`backed up ${bytes} bytes at slot ${index}`)
   }, failIfInterrupted)

@@ -1,6 +1,6 @@
 import { Layer, ManagedRuntime } from "effect"
 import type { GroupConfig } from "quorate"
-import { Pbft } from "quorate/consensus/client"
+import { Pbft } from "quorate/pbft"
 import { WebGroup } from "quorate/platform-web"
 
 // The page trusts this file, because its keys determine whose replies count.

@@ -2,7 +2,7 @@
 import type { MessageInitShape } from "@bufbuild/protobuf"
 import { Deferred, Effect, Stream } from "effect"
 import { Group, type NodeId, StateMachine } from "quorate"
-import { makePbftClient, Pbft } from "quorate/consensus/client"
+import { makePbftClient, Pbft } from "quorate/pbft"
 import {
   LedgerOperationSchema,
   type LedgerResult,

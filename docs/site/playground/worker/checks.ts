@@ -5,13 +5,12 @@ import * as wkt from "@bufbuild/protobuf/wkt"
 import * as Effect from "effect/Effect"
 import * as quorate from "quorate"
 import * as blocks from "quorate/blocks"
+import * as consensus from "quorate/consensus"
 import * as testing from "quorate/testing"
 import * as application from "../../../../gen/quorate/v1/application_pb.ts"
 import * as call from "../../../../gen/quorate/v1/call_pb.ts"
 import * as options from "../../../../gen/quorate/v1/options_pb.ts"
 import * as proof from "../../../../gen/quorate/v1/proof_pb.ts"
-import * as Batches from "../../../../src/consensus/Batches.ts"
-import * as Replication from "../../../../src/consensus/Replication.ts"
 import type { Files } from "../examples.ts"
 import * as effect from "./effect.ts"
 import * as vitest from "./vitest.ts"
@@ -41,8 +40,7 @@ export const collectChecks = (program: Files): Checks => {
       effect,
       quorate,
       "quorate/blocks": blocks,
-      // The playground offers these helpers, but not Paxos, PBFT or Heterogeneous Paxos.
-      "quorate/consensus": { Batches, Replication },
+      "quorate/consensus": consensus,
       "quorate/gen/quorate/v1/application_pb.js": application,
       "quorate/gen/quorate/v1/call_pb.js": call,
       "quorate/gen/quorate/v1/options_pb.js": options,

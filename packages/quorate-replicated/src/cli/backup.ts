@@ -6,7 +6,6 @@
  */
 import { join } from "node:path"
 import * as Command from "effect/cli/Command"
-import { Paxos } from "quorate/consensus/client"
 import {
   AUTHENTICATION_HELP,
   Backup,
@@ -40,6 +39,7 @@ import {
   withHelp,
   writeEpoch
 } from "quorate/internal"
+import { Paxos } from "quorate/paxos"
 import type { StateInfo } from "../gen/replicated/v1/inspection_pb.ts"
 import { makeMachine } from "../stateMachine.ts"
 import { ENDPOINT_HELP } from "./dialReplica.ts"

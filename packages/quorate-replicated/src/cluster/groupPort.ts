@@ -10,7 +10,6 @@ import { setTimeout as sleep } from "node:timers/promises"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import { CallError, type GroupConfig, StateMachine } from "quorate"
-import { makePaxosClient, Paxos } from "quorate/consensus/client"
 import type { Result } from "quorate/gen/quorate/v1/application_pb.js"
 import {
   encodeState,
@@ -23,6 +22,7 @@ import {
   randomBytes,
   toCallError
 } from "quorate/internal"
+import { makePaxosClient, Paxos } from "quorate/paxos"
 import type { EpochInfo, Reconfigurator } from "quorate/runtime"
 import { pause, startTimer } from "../clock.ts"
 import { CpuLimiter } from "../cpuLimit.ts"

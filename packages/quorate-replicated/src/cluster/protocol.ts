@@ -4,8 +4,8 @@
  */
 import * as Effect from "effect/Effect"
 import type { StateMachine } from "quorate"
-import { Paxos } from "quorate/consensus/client"
 import { getLeader, makePaxosParts, type When } from "quorate/internal"
+import { Paxos } from "quorate/paxos"
 import {
   AppliedIndexSchema,
   EntriesSchema,
