@@ -9,7 +9,7 @@ import { getCodec } from "../protocol/codec.ts"
 import { encodeOperation } from "../protocol/StateMachine.ts"
 import { encodeRecord } from "../server/wal/recordCodec.ts"
 import { encodePhaseMessage } from "../wire/envelope.ts"
-import { takeBatch } from "./commandBatch.ts"
+import { takeBatch } from "./Commands.ts"
 
 const id = { session: new Uint8Array(22), index: 1, method: "submit" }
 const caller = { clientKey: new Uint8Array(32).fill(3), isOperator: true }
