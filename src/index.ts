@@ -18,7 +18,7 @@
  *
  * @packageDocumentation
  */
-export type { Code, ErrorCode as ErrorReason } from "./base/errorCode.ts"
+export type { Code } from "./base/errorCode.ts"
 export type { NodeId } from "./base/NodeId.ts"
 export type { MemberOutcome, PeerStatus } from "./client/callTypes.ts"
 export { CallError } from "./client/effect/CallError.ts"

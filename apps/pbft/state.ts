@@ -176,8 +176,7 @@ export const getBatchKey = ({ slot, digest }: BatchId): string => `${slot}/${bas
 export const NULL_BATCH = Proof.assumeVerified(create(BatchSchema))
 
 /** Returns a batch's encoding, and the digest that identifies the batch in later messages. */
-export const packBatch = (batch: Batch = NULL_BATCH): Batches.Packed =>
-  Batches.pack(BatchSchema, batch)
+export const packBatch = (batch: Batch = NULL_BATCH) => Batches.pack(BatchSchema, batch)
 export const NULL_DIGEST = packBatch().digest
 
 /** The decoded batches of the slots in flight, which every phase reads. */

@@ -102,6 +102,7 @@ export const ERROR_CODES = {
  * The precise reason why a call failed or a connection was closed. It is `handler_failed` if a
  * handler failed the call, and Quorate produces the other reasons. The client automatically retries
  * transient reasons, such as `redirect` and `not_ready`, until the call's deadline.
+ * @inline
  */
 export type ErrorCode = keyof typeof ERROR_CODES
 

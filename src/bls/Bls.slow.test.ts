@@ -28,7 +28,7 @@ const combine = (shares: ReadonlyArray<SignatureShare>) =>
 const MESSAGE = new TextEncoder().encode("round 7")
 const MEMBERS = [1, 2, 9, 65_535]
 const dealing = await Bls.deal(3, MEMBERS)
-const signAll = ({ shares }: Bls.Dealing) =>
+const signAll = ({ shares }: Awaited<ReturnType<typeof Bls.deal>>) =>
   Promise.all(
     [...shares].map(async ([author, { keyShare }]) => ({
       author,

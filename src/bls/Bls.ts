@@ -46,8 +46,11 @@ interface MemberShare {
   readonly publicShare: Uint8Array
 }
 
-/** A threshold key, as returned by {@link deal}. */
-export interface Dealing {
+/**
+ * A threshold key, as returned by {@link deal}.
+ * @inline
+ */
+type Dealing = {
   /** The public key under which combined signatures verify (96 bytes). */
   readonly publicKey: Uint8Array
   /** The share of each member. */

@@ -25,8 +25,11 @@ export interface Batch {
   readonly timeMs: number
 }
 
-/** A batch or a block in the form in which a protocol should store it. */
-export interface Packed {
+/**
+ * A batch or a block in the form in which a protocol should store it.
+ * @inline
+ */
+type Packed = {
   /** The deterministic Protobuf encoding. */
   readonly bytes: Uint8Array
   /** The SHA-256 digest of `bytes`. */

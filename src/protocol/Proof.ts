@@ -77,8 +77,11 @@ export const verify = <Schema extends DescMessage>(
  */
 export const assumeVerified = <T>(message: T): Verified<T> => message as Verified<T>
 
-/** The decoded content of a signed message or certificate. */
-export interface SignedContent<Message> {
+/**
+ * The decoded content of a signed message or certificate.
+ * @inline
+ */
+type SignedContent<Message> = {
   /** The decoded phase message. */
   readonly message: Message
   /** The index of the instance within its lane or session. */
@@ -117,8 +120,9 @@ export const digestOf = ({ lane, ...message }: Omit<SignedMessage, "signature">)
  * The decoded content of a quorum certificate. `message` is the decoded `body` of the certificate.
  * If the phase's `agreeOn` compares only part of a message, individual signers may have signed
  * messages that differ from `message` in the other parts. `votes` contains what each one signed.
+ * @inline
  */
-export interface CertifiedContent<Message> extends SignedContent<Message> {
+type CertifiedContent<Message> = SignedContent<Message> & {
   /**
    * Each signer's message, sorted by node ID. The messages differ only if `agreeOn` allows it. The
    * list is empty for a threshold certificate, which does not name its signers.

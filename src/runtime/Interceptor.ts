@@ -20,7 +20,7 @@ import { CurrentInterceptors, compose } from "./client/interceptorChain.ts"
 import type { Class } from "./Service.ts"
 
 export type { Metadata } from "../base/metadata.ts"
-export type { Call, ClientCall, ClientInterceptor } from "./client/interceptedCall.ts"
+export type { ClientCall, ClientInterceptor } from "./client/interceptedCall.ts"
 
 /**
  * The request of an intercepted call: a message or, in a `perNode` call, a function that returns

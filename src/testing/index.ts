@@ -20,10 +20,7 @@ export * as Attack from "./Attack.ts"
 export type { AttackedMessage } from "./attackPorts.ts"
 export { History, operation } from "./History.ts"
 export { formatViolation } from "./linearizability/formatViolation.ts"
-export {
-  checkLinearizability,
-  type LinearizabilityResult
-} from "./linearizability/linearizability.ts"
+export { checkLinearizability } from "./linearizability/linearizability.ts"
 /** Sequential specifications of common objects, for linearizability checking. */
 export * as Models from "./linearizability/Models.ts"
 export type { Model } from "./linearizability/model.ts"

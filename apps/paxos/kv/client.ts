@@ -189,7 +189,10 @@ export const REVISION_QUERY = makeCommand({ case: "range", value: { end: Uint8Ar
 
 const keyAfter = (key: Uint8Array): Uint8Array => Buffer.concat([key, Buffer.of(0)])
 
-/** A revision of a particular store. Every result carries the revision after its command. */
+/**
+ * A revision of a particular store. Every result carries the revision after its command.
+ * @inline
+ */
 export interface Revision {
   /** A counter that increases with each command that modifies the store. */
   readonly revision: bigint

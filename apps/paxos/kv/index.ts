@@ -16,7 +16,6 @@ export {
 export {
   AccessDeniedError,
   CompactedError,
-  type Revision,
   read,
   readLeased,
   readPages,
@@ -31,7 +30,6 @@ export {
   compareAndSet,
   del,
   get,
-  type OperationInit,
   put,
   putWithTtl
 } from "./commands.ts"

@@ -6,7 +6,10 @@ import type { NodeId } from "../../base/NodeId.ts"
 import type { CallError } from "../../client/effect/CallError.ts"
 import type { HandlerError } from "../../protocol/HandlerError.ts"
 
-/** The properties of an intercepted call that are available on both clients and servers. */
+/**
+ * The properties of an intercepted call that are available on both clients and servers.
+ * @inline
+ */
 export interface Call<Request = object> {
   /** The method's full name, in the form `package.Service/Method`. */
   readonly method: string

@@ -14,8 +14,9 @@ import { findLinearization, type Violation } from "./search.ts"
 /**
  * The result of {@link checkLinearizability}. The kind `"unknown"` means that the search reached
  * one of its limits before it could decide.
+ * @inline
  */
-export type LinearizabilityResult =
+type LinearizabilityResult =
   | { readonly kind: "linearizable" }
   | {
       readonly kind: "not-linearizable"
