@@ -20,6 +20,8 @@
  */
 export type { Code } from "./base/errorCode.ts"
 export type { NodeId } from "./base/NodeId.ts"
+export { sha256Parts as sha256 } from "./base/sha256.ts"
+export { VERSION } from "./base/version.ts"
 export type { MemberOutcome, PeerStatus } from "./client/callTypes.ts"
 export { CallError } from "./client/effect/CallError.ts"
 /**
@@ -81,6 +83,7 @@ export type { Subprotocol } from "./protocol/subprotocolTypes.ts"
 export * as Ballot from "./quorum/Ballot.ts"
 export type { Correctable } from "./quorum/correctable.ts"
 export type { FaultModel } from "./quorum/FaultModel.ts"
+export { findDisjointQuorums } from "./quorum/intersection.ts"
 export type { QuorumSystem } from "./quorum/QuorumSystem.ts"
 export type { QuorumRule } from "./quorum/quorumRule.ts"
 export type { VoteValue } from "./quorum/tally.ts"

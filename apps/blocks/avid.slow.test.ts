@@ -2,7 +2,7 @@ import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { AvidNode } from "quorate/blocks"
 import { Simulation } from "quorate/testing"
-import { bytesEqual } from "#internal/runtime"
+import { bytesEqual } from "../../src/base/bytes.ts"
 import { EquivocatingDealer } from "./faultyDealers.ts"
 
 const values = ["a value that spans several fragments", "another value", ""].map((text) => ({

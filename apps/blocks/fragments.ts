@@ -1,8 +1,7 @@
 /** Converts between a value and its fragments: erasure-coded shards with Merkle proofs. */
 import type { NodeId, QuorumSystem, Vote } from "quorate"
-import { bytesEqual } from "#internal/runtime"
 import type { Fragment } from "../../gen/avid/v1/avid_quorate.ts"
-import { commit, verify } from "./merkle.ts"
+import { commit, isSameHash, verify } from "./merkle.ts"
 import { decode, encode, getShardBytes } from "./reedSolomon.ts"
 
 type Echoes = ReadonlyArray<Vote<Fragment>>
@@ -46,5 +45,5 @@ export const reconstruct = (echoes: Echoes, system: QuorumSystem): Uint8Array =>
 export const isConsistent = (echoes: Echoes, { system, parameters }: Group): boolean => {
   const value = reconstruct(echoes, system)
   if (value.length > parameters.valueBytesMax) return false
-  return bytesEqual(toFragments(value, system)[0]!.root, echoes[0]!.message.root)
+  return isSameHash(toFragments(value, system)[0]!.root, echoes[0]!.message.root)
 }

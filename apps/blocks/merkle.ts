@@ -1,5 +1,5 @@
 /** A Merkle tree, whose root commits to the contents and the position of each fragment. */
-import { bytesEqual, sha256Parts } from "#internal/runtime"
+import { sha256 } from "quorate"
 import type { Fragment } from "../../gen/avid/v1/avid_quorate.ts"
 
 type ProvenLeaf = Pick<Fragment, "root" | "data" | "path">
@@ -31,10 +31,13 @@ export const verify = ({ root, data, path }: ProvenLeaf, position: number, count
       (position >> height) % 2 === 0 ? hashPair(own, sibling) : hashPair(sibling, own),
     hashLeaf(data)
   )
-  return bytesEqual(computed, root)
+  return isSameHash(computed, root)
 }
 
+export const isSameHash = (a: Uint8Array, b: Uint8Array): boolean =>
+  a.length === b.length && a.every((byte, i) => byte === b[i])
+
 // As in RFC 6962, the prefixes prevent an inner node from being passed off as a leaf.
-const hashLeaf = (data: Uint8Array): Uint8Array => sha256Parts(Uint8Array.of(0), data)
+const hashLeaf = (data: Uint8Array): Uint8Array => sha256(Uint8Array.of(0), data)
 const hashPair = (left: Uint8Array, right: Uint8Array): Uint8Array =>
-  sha256Parts(Uint8Array.of(1), left, right)
+  sha256(Uint8Array.of(1), left, right)

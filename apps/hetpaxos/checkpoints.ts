@@ -7,7 +7,7 @@
  */
 
 import type { Service } from "quorate"
-import { Batches, checkDivergence } from "#internal/runtime"
+import { Batches, Replication } from "quorate/consensus"
 import { recordProgress } from "./progress.ts"
 import type { Context, On, Volatile, When } from "./state.ts"
 
@@ -34,7 +34,7 @@ export const checkpoint: On<"checkpoint"> = {
   round: (m) => m.slot,
   each: (context) => {
     const { votes, round: slot, self, system, lanes, halt, persist, setLowWatermark } = context
-    const diverged = checkDivergence(self, system, votes.all)
+    const diverged = Replication.checkDivergence(self, system, votes.all)
     if (diverged !== undefined) return halt(diverged)
     const progress = recordProgress(context, votes.author, slot)
     if (!votes.agreed(system.oneCorrect) || slot < lanes.slots.lowWatermark) return progress

@@ -8,7 +8,7 @@
  * @source Sheff, Wang, van Renesse, Myers, Heterogeneous Paxos, OPODIS 2020: the learner graph
  */
 import type { GroupProblem } from "quorate"
-import { findDisjointQuorums, makeIntersectionBudget, toBlockingRule } from "#internal/runtime"
+import { findDisjointQuorums } from "quorate"
 import {
   allOf,
   anyOf,
@@ -17,6 +17,7 @@ import {
   minimize,
   type SetFamily,
   toBits,
+  toBlocking,
   toRanks
 } from "./sets.ts"
 
@@ -72,7 +73,8 @@ export const makeTooComplexError = (): LearnerGraphError =>
  * throws LearnerGraphError when the budget runs out.
  */
 const makeSearch = () => {
-  const budget = makeIntersectionBudget()
+  // About one second of CPU time.
+  const budget = { remaining: 12_000_000 }
   const results = new Map<string, ReadonlyArray<Bits> | undefined>()
   return (
     families: ReadonlyArray<SetFamily>,
@@ -155,7 +157,7 @@ export const findClash = (graph: LearnerGraph): InvalidEdge | undefined => {
   for (const [a, row] of trust.entries()) {
     for (const [b, safe] of row.entries()) {
       if (b < a || !areConnected(graph, a, b)) continue
-      const found = search([quorums[a]!, quorums[b]!], toBlockingRule(safe))
+      const found = search([quorums[a]!, quorums[b]!], toBlocking(safe))
       if (found === undefined) continue
       const [first, second] = [minimize(quorums[a]!, found[0]!), minimize(quorums[b]!, found[1]!)]
       const correct = minimize(safe, getMembers(safe) & ~(first & second))

@@ -7,7 +7,6 @@
  * for timeouts and monitoring, and never to decide a value.
  */
 import type { NodeId, ReadOnly } from "quorate"
-import { formatCount } from "#internal/runtime"
 import { formatAcceptors } from "./describe.ts"
 import { type Bits, containsSet, type SetFamily, toBits } from "./learnerGraph.ts"
 import { getVotedValues } from "./slot.ts"
@@ -56,9 +55,10 @@ const describeBlockage = ({ state, clock }: Context, slot: number): string => {
     return `no live quorum has joined the request for ballot ${waiting.ballot + 1}`
   const open = state.open.get(slot)
   const values = open === undefined ? 0 : getVotedValues(open.slot).length
+  const ballots = waiting.ballot === 1 ? "1 ballot" : `${waiting.ballot} ballots`
   return values > 1
-    ? `conflicting votes for ${values} values after ${formatCount(waiting.ballot, "ballot")}`
-    : `${formatCount(waiting.ballot, "ballot")} timed out`
+    ? `conflicting votes for ${values} values after ${ballots}`
+    : `${ballots} timed out`
 }
 
 /**

@@ -6,7 +6,6 @@
  * Invariant: a family of sets is upward closed, so it contains every superset of its sets.
  */
 import type { QuorumRule } from "quorate"
-import { satisfiesRule } from "#internal/runtime"
 
 /**
  * A set of acceptors or learners as a non-negative bitmask. Bit r represents the member with rank
@@ -28,11 +27,23 @@ export const toBits = (ranks: ReadonlyArray<number>): Bits =>
   ranks.reduce((set, rank) => set | (1 << rank), 0)
 
 /** Returns true if the family contains the set. */
-export const containsSet = (sets: SetFamily, set: Bits): boolean =>
-  satisfiesRule(sets, (rank) => hasBit(set, rank))
+export const containsSet = ({ needed, of }: SetFamily, set: Bits): boolean => {
+  let missing = needed
+  for (const part of of) {
+    if (missing <= 0) break
+    if (typeof part === "number" ? hasBit(set, part) : containsSet(part, set)) missing--
+  }
+  return missing <= 0
+}
 
 /** Returns true if `set` intersects every set of the family. */
 export const intersectsAll = (sets: SetFamily, set: Bits): boolean => !containsSet(sets, ~set)
+
+/** Returns the family of the sets for which {@link intersectsAll} holds. */
+export const toBlocking = ({ needed, of }: SetFamily): SetFamily => ({
+  needed: of.length - needed + 1,
+  of: of.map((part) => (typeof part === "number" ? part : toBlocking(part)))
+})
 
 /** Returns the acceptors that appear in the rule. */
 export const getMembers = ({ of }: SetFamily): Bits =>

@@ -3,8 +3,8 @@
  * rebuilds each slot's DAG and decisions. A message's name is its digest in hexadecimal.
  */
 import { type NodeId, Proof, type QuorumSystem, type ReadOnly, type Service } from "quorate"
+import type { Replication } from "quorate/consensus"
 import type { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
-import { getMethodId, type Replication } from "#internal/runtime"
 import {
   type Batch,
   type ClockSample,
@@ -51,7 +51,7 @@ export interface Dispute {
 export const PAGE_ROUNDS = 16
 /** The IDs of the signed phases, in the order in which a claim lists their messages. */
 export const PHASES = ["Propose", "PromiseOrVote"].map((name) =>
-  getMethodId(`${HetPaxos.descriptor.typeName}/${name}`)
+  Proof.getMethodId(`${HetPaxos.descriptor.typeName}/${name}`)
 )
 
 /** Returns where a claim lists the message. */

@@ -12,7 +12,7 @@
  *   because any of them could be wrong.
  */
 import type { NodeId, Service } from "quorate"
-import { formatDivergence } from "#internal/runtime"
+import { Replication } from "quorate/consensus"
 import type { On, When } from "./state.ts"
 
 /** How long a mismatch may wait for the digests of slow or restarting replicas. */
@@ -40,7 +40,7 @@ export const checkpoint: On<"checkpoint"> = {
     if (mismatches.length === 0) return []
     const nodes = mismatches.map(({ from }) => from)
     if (mismatches.some(({ message }) => votes.for(message).agreed(system.quorum)))
-      return halt(formatDivergence(slot, nodes))
+      return halt(Replication.formatDivergence(slot, nodes))
     return state.disputed
       ? []
       : [update.disputed(true), setTimer("dispute", DISPUTE_TIMEOUT_MS, { slot, nodes })]
@@ -51,4 +51,4 @@ export const checkpoint: On<"checkpoint"> = {
 export const dispute = (
   { state, halt }: Parameters<When>[0],
   { slot, nodes }: { readonly slot: number; readonly nodes: ReadonlyArray<NodeId> }
-) => (state.disputed ? halt(formatDivergence(slot, nodes)) : [])
+) => (state.disputed ? halt(Replication.formatDivergence(slot, nodes)) : [])

@@ -23,7 +23,7 @@
  * @source Ongaro, Consensus: bridging theory and practice, 2014, section 9.6 (pre-vote)
  */
 import { Ballot, type NodeId, type QuorumSystem, type ReadOnly } from "quorate"
-import { decodeBatch } from "#internal/runtime"
+import { Commands } from "quorate/consensus"
 import type { Proposal } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { getNextTickDelayMs } from "./idle.ts"
 import { isFollowing, LEASE_MS, renewLease } from "./lease.ts"
@@ -354,6 +354,6 @@ export const chosen: On<"chosen"> = {
   each: ({ message, state: { progress }, persist, update, apply }) => [
     persist.accepted(message),
     update.progress({ ...progress, applied: Math.max(progress.applied, message.slot) }),
-    apply(decodeBatch(message.batch))
+    apply(Commands.decodeBatch(message.batch))
   ]
 }

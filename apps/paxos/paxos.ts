@@ -12,7 +12,7 @@
  * @source Howard, Malkhi and Spiegelman, Flexible Paxos, OPODIS 2016
  */
 import type { NodeId, QuorumSystem } from "quorate"
-import { decodeBatch } from "#internal/runtime"
+import { Commands } from "quorate/consensus"
 import { compareFields } from "./knownFields.ts"
 import { grantLease, isFollowing } from "./lease.ts"
 import { isLeader, NO_PROPOSAL, type On } from "./state.ts"
@@ -154,7 +154,7 @@ export const learn: On<"learn"> = {
       if (slot <= lanes.slots.applied) return []
       const proposal = state.accepted.get(slot)
       // If the proposal is missing, the node waits for it or requests the slot (see election.ts).
-      return proposal?.ballot === ballot ? apply(decodeBatch(proposal.batch)) : wait
+      return proposal?.ballot === ballot ? apply(Commands.decodeBatch(proposal.batch)) : wait
     }
   }
 }

@@ -3,13 +3,7 @@
  * happen at the end of each turn, so that operations that arrive together share a slot.
  */
 import type { DescMessage } from "@bufbuild/protobuf"
-import {
-  checkPeerSupport,
-  fitsBatch,
-  Replication,
-  shouldPropose,
-  takeBatch
-} from "#internal/runtime"
+import { Commands, Replication } from "quorate/consensus"
 import { completeTransfer } from "./election.ts"
 import { recordActivity } from "./idle.ts"
 import { renewLease } from "./lease.ts"
@@ -23,7 +17,7 @@ const PROPOSAL_OVERHEAD_BYTES = 64
 export const submit =
   <Op extends DescMessage>(stateMachine: Replication.OperationValidator<Op>): On<"submit"> =>
   ({ message, bodyBytesMax, fail, wait }) => {
-    if (!fitsBatch(message, bodyBytesMax - PROPOSAL_OVERHEAD_BYTES)) {
+    if (!Commands.fitsBatch(message, bodyBytesMax - PROPOSAL_OVERHEAD_BYTES)) {
       const { length } = message.content
       return fail("invalid_argument", `operation is too large for one message: ${length} bytes`)
     }
@@ -56,11 +50,11 @@ const propose = <Op extends DescMessage>(
   const { next: slot, proposed } = state
   if (!canPropose(state, slots)) return wait
   const atMs = clock.nowMs
-  if (!shouldPropose(slot - 1 - slots.applied, proposed.atMs, atMs)) return wait
+  if (!Replication.shouldPropose(slot - 1 - slots.applied, proposed.atMs, atMs)) return wait
   const limits = { bytes: bodyBytesMax - PROPOSAL_OVERHEAD_BYTES, countMax: BATCH_MAX }
   const waiting = calls.after(proposed.lastCall)
-  const { batch, last: lastCall } = takeBatch(waiting, limits, atMs, (operation) =>
-    checkPeerSupport(stateMachine.operation, operation.content, state.unknownFields)
+  const { batch, last: lastCall } = Commands.takeBatch(waiting, limits, atMs, (operation) =>
+    Replication.checkPeerSupport(stateMachine.operation, operation.content, state.unknownFields)
   )
   if (lastCall === 0) return wait
   return [

@@ -7,7 +7,8 @@
  */
 import type { DescMessage } from "@bufbuild/protobuf"
 import type { StateMachine } from "quorate"
-import { listFieldIds, Replication, VERSION } from "#internal/runtime"
+import { VERSION } from "quorate"
+import { Replication } from "quorate/consensus"
 import { Paxos, RecordSchema } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { checkpoint, dispute, onDigest } from "./divergence.ts"
 import {
@@ -80,7 +81,10 @@ export const makePaxosParts = <State, Op extends DescMessage, Res extends DescMe
       hasLeaderTimedOut(node.state, node.system) ? 0 : getLeader(node),
     routeToLeader: true,
     onStart: (context: Parameters<When>[0]) =>
-      [announceFields(context, listFieldIds(stateMachine.operation)), onStart(context)].flat(),
+      [
+        announceFields(context, Replication.listFieldIds(stateMachine.operation)),
+        onStart(context)
+      ].flat(),
     onLagging,
     onSnapshotInstalled,
     onStateDigest: onDigest,

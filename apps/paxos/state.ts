@@ -1,7 +1,7 @@
 /** The durable and volatile state of a Paxos node. The engine stores the votes separately. */
 import { Ballot, type NodeId, type ReadOnly, type Service } from "quorate"
+import type { Replication } from "quorate/consensus"
 import type { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
-import type { Replication } from "#internal/runtime"
 import type { Paxos, Proposal, RecordSchema } from "../../gen/paxos/v1/paxos_quorate.ts"
 
 /** The maximum number of open slots. Up to half of them may be applied slots kept for catch-up. */

@@ -15,7 +15,7 @@
  */
 import * as Stream from "effect/Stream"
 import { HandlerError, Proof, type QuorumSystem, type Service } from "quorate"
-import { Batches, checkDivergence, toDownloadParts } from "#internal/runtime"
+import { Batches, Replication } from "quorate/consensus"
 import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
 import type { On, When } from "./state.ts"
 
@@ -120,7 +120,7 @@ export const checkpoint: On<"checkpoint"> = {
   ...checkpoints,
   round: (m) => m.slot,
   each: ({ votes, round: slot, self, system, halt, ...context }) => {
-    const diverged = checkDivergence(self, system, votes.all)
+    const diverged = Replication.checkDivergence(self, system, votes.all)
     if (diverged !== undefined) return halt(diverged)
     if (!votes.agreed(system.oneCorrect)) return []
     if (slot > context.lanes.slots.applied) return recordOffer(votes.certificate, context)
@@ -168,6 +168,6 @@ export const download: On<"download"> = ({ message: { slot }, call, offeredSnaps
     return Stream.fail(new HandlerError({ code: "unavailable", detail }))
   }
   // The stream retains this snapshot even after the replica has replaced it.
-  const parts = Stream.fromIterable(toDownloadParts(state), { chunkSize: 1 })
+  const parts = Stream.fromIterable(Replication.toDownloadParts(state), { chunkSize: 1 })
   return Stream.map(parts, (content) => ({ content }))
 }

@@ -15,7 +15,7 @@
  */
 import type { DescMessage } from "@bufbuild/protobuf"
 import { type NodeId, Proof, type QuorumSystem, type ReadOnly, type Vote } from "quorate"
-import { Batches, Replication, shouldPropose } from "#internal/runtime"
+import { Batches, Replication } from "quorate/consensus"
 import { type Batch, Pbft, type Proposal as PrePrepare } from "../../gen/pbft/v1/pbft_quorate.ts"
 import { getLastProvableSlot, getWatermarks, mayTakeCheckpoint } from "./checkpoints.ts"
 import {
@@ -112,7 +112,8 @@ export const propose: When = (context) => {
   // The primary of a new view proposes all pending calls again.
   const { lastCall: previousCall, atMs: previousMs } =
     state.proposed.view === view ? state.proposed : NO_PROPOSAL
-  if (slot > last || !shouldPropose(slot - 1 - applied, previousMs, clock.nowMs)) return steps
+  if (slot > last || !Replication.shouldPropose(slot - 1 - applied, previousMs, clock.nowMs))
+    return steps
   const { requests, last: lastCall } = takeBatch(calls.after(previousCall), bodyBytesMax)
   if (requests.length === 0) return steps
   const proposed = { view, lastCall, atMs: clock.nowMs }

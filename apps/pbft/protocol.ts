@@ -7,7 +7,7 @@
  */
 import type { DescMessage } from "@bufbuild/protobuf"
 import type { StateMachine } from "quorate"
-import { Replication } from "#internal/runtime"
+import { Replication } from "quorate/consensus"
 import { Pbft, RecordSchema } from "../../gen/pbft/v1/pbft_quorate.ts"
 import {
   checkpoint,

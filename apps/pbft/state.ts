@@ -2,9 +2,9 @@
 import { create } from "@bufbuild/protobuf"
 import { base64Encode } from "@bufbuild/protobuf/wire"
 import { type NodeId, Proof, type QuorumSystem, type ReadOnly, type Service } from "quorate"
+import { Batches, type Replication } from "quorate/consensus"
 import type { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import type { Certificate } from "quorate/gen/quorate/v1/proof_pb.js"
-import { Batches, type Replication } from "#internal/runtime"
 import {
   type Accepted,
   type Batch,

@@ -16,7 +16,7 @@
  * DISC 2022 (view synchronization)
  */
 import type { QuorumSystem, ReadOnly } from "quorate"
-import { Batches } from "#internal/runtime"
+import { Batches } from "quorate/consensus"
 import { acceptStable, getWindow, onSnapshotInstalled } from "./checkpoints.ts"
 import { findTimeToAdopt, takeBatch } from "./ordering.ts"
 import { computeNewView, dropSurplusVotes, isValidViewChange, trimCertificate } from "./proofs.ts"

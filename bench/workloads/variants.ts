@@ -3,7 +3,7 @@
  * code, so a benchmark isolates the effect of the voting pattern.
  */
 import { Ballot } from "quorate"
-import { decodeBatch } from "#internal/runtime"
+import { Commands } from "quorate/consensus"
 import { store } from "../../apps/paxos/kv/store.ts"
 import { slots } from "../../apps/paxos/paxos.ts"
 import { makePaxosParts, Paxos } from "../../apps/paxos/protocol.ts"
@@ -31,7 +31,10 @@ const learn: On<"learn"> = {
     accept: ({ index: slot, round: ballot, state, apply, forward, wait }) => {
       const proposal = state.accepted.get(slot)
       if (proposal?.ballot !== ballot) return wait
-      return [apply(decodeBatch(proposal.batch)), forward.chosen(proposal, { to: "others" })]
+      return [
+        apply(Commands.decodeBatch(proposal.batch)),
+        forward.chosen(proposal, { to: "others" })
+      ]
     }
   }
 }
@@ -41,7 +44,7 @@ const chosen: On<"chosen"> = {
   ...slots,
   each: ({ message, persist, apply }) => [
     persist.accepted(message),
-    apply(decodeBatch(message.batch))
+    apply(Commands.decodeBatch(message.batch))
   ]
 }
 

@@ -1,7 +1,7 @@
 import { execFileSync } from "node:child_process"
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
-import { hasInvalidUtf8 } from "#internal/platform-node"
+import { hasInvalidUtf8 } from "../../src/platform-node/files/readText.ts"
 import { formatValue, split } from "./quoting.ts"
 
 const texts = fc.string({ unit: "binary" }).filter((text) => !hasInvalidUtf8(text))

@@ -4,7 +4,7 @@
  * bash and {@link split} can read back.
  */
 import * as Effect from "effect/Effect"
-import { hasInvalidUtf8 } from "#internal/platform-node"
+import { hasInvalidUtf8 } from "../../src/platform-node/files/readText.ts"
 import { makeUsageError } from "./errors.ts"
 
 const ESCAPES = new Map([

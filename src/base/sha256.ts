@@ -13,7 +13,11 @@ export const sha256 = (bytes: Uint8Array): Uint8Array => {
   return digest
 }
 
-/** Returns the digest of the concatenated parts. On Node.js, it does not copy large inputs. */
+/**
+ * Returns the SHA-256 digest (32 bytes) of the concatenated parts. It is synchronous and also runs
+ * in browsers, so handlers can call it. On Node.js, it uses the native implementation and does not
+ * copy large inputs.
+ */
 export const sha256Parts = (...parts: ReadonlyArray<Uint8Array>): Uint8Array => {
   if (nativeCreateHash === undefined || sumLengths(parts) < LARGE_BYTES_MIN)
     return sha256(concatAll(parts))

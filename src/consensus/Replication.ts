@@ -15,6 +15,11 @@ import { OperationRejectedError } from "../server/engine/types/operationRejected
 import { exceedsStateLimit, formatStateFull } from "../state/stateLimit.ts"
 import { isMadeOfTables } from "../state/Table.ts"
 
+export { checkPeerSupport, listFieldIds } from "../protocol/knownFields.ts"
+export { toDownloadParts } from "../state/blobStream.ts"
+export { checkDivergence, formatDivergence } from "./divergence.ts"
+export { shouldPropose } from "./pipelining.ts"
+
 /** The part of a `StateMachine` that decodes and validates operations. */
 export type OperationValidator<Op extends DescMessage> = Pick<
   StateMachine<never, Op, never>,

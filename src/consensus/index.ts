@@ -10,5 +10,10 @@
  * checkpoints.
  */
 export * as Batches from "./Batches.ts"
-/** Building blocks for consensus protocols: state machine hosting and validation. */
+/** Building blocks for crash-tolerant consensus protocols: batches of unsigned commands. */
+export * as Commands from "./Commands.ts"
+/**
+ * Building blocks for any consensus protocol: state machine hosting, validation, pipelining,
+ * divergence checks and rolling upgrades.
+ */
 export * as Replication from "./Replication.ts"

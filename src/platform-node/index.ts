@@ -24,3 +24,4 @@ export * as Metrics from "./Metrics.ts"
 /** Layers that connect a client or a node to its group, and helpers for keys and discovery. */
 export * as NodeGroup from "./NodeGroup.ts"
 export { runMain } from "./runMain.ts"
+export { saveBackup } from "./saveBackup.ts"

@@ -36,6 +36,7 @@ import type { KeyOf, Received, ServiceOf } from "./method.ts"
 import { getMethods } from "./methodOptions.ts"
 import type { Verified } from "./verified.ts"
 
+export { getMethodId } from "../wire/messages/message.ts"
 export type {
   Certificate,
   SignedMessage,

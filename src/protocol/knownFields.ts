@@ -20,7 +20,11 @@ import { getErrorMessage } from "../base/errorMessage.ts"
 import { DECODING_LIMITS } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
 
-/** Returns the ID of every field and enum value that a message of this type can contain. */
+/**
+ * Returns an ID for every field and enum value that a message of this type can contain. Nodes
+ * exchange the IDs of the operation type to learn what their peers can interpret. See
+ * {@link checkPeerSupport}.
+ */
 export const listFieldIds = (schema: DescMessage): Array<number> => {
   const types = new Set<DescMessage | DescEnum>([schema])
   const ids: Array<number> = []
@@ -322,6 +326,8 @@ const getScalarWireType = (scalar: ScalarType): WireType => {
  * Checks that every node can interpret an operation, so that committing it during a rolling upgrade
  * cannot halt a node that is running an older version.
  *
+ * @param schema the operation's type
+ * @param operation the encoded operation
  * @param lacking for each other node, the IDs from this node's {@link listFieldIds} that the other
  * node does not know
  * @returns an error message to reject the operation, or `undefined` to accept it

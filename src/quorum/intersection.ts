@@ -17,16 +17,19 @@
 import type { NodeId } from "../base/NodeId.ts"
 import { type QuorumRule, toBlockingRule } from "./quorumRule.ts"
 
-/** A limit on the total work of one or more calls to {@link findDisjointQuorums}. */
+/**
+ * A limit on the total work of one or more calls to {@link findDisjointQuorums}.
+ * @inline
+ */
 export interface IntersectionBudget {
   /** The remaining work, which is roughly the number of rule entries that may still be visited. */
   remaining: number
 }
 
-/** Creates a budget that allows about one second of CPU time. */
-export const makeIntersectionBudget = (): IntersectionBudget => ({ remaining: 12_000_000 })
-
-/** A rule in which each entry of `of` counts with the weight at the same index, or else once. */
+/**
+ * A rule in which each entry of `of` counts with the weight at the same index, or else once.
+ * @inline
+ */
 export interface WeightedRule extends QuorumRule {
   readonly weights?: ReadonlyArray<number> | undefined
 }
@@ -132,8 +135,8 @@ const listPaths = ({ of }: QuorumRule, node: NodeId, path = ""): string =>
  * @param members all members that appear in the rules
  * @param rules the rules whose quorums must intersect
  * @param common the rule that the intersection must satisfy, such as `{ needed: 1, of: members }`
- * @param budget limits the search, by default to about one second. Pass the same budget to several
- * searches to limit their total work.
+ * @param budget limits the search, by default to 12 million steps or about one second. Pass the
+ * same budget to several searches to limit their total work.
  * @returns the counterexample, whose quorums need not be minimal; `undefined` if the quorums always
  * intersect; or `"unknown"` if the budget ran out
  */
@@ -141,7 +144,7 @@ export const findDisjointQuorums = <Rules extends ReadonlyArray<WeightedRule>>(
   members: ReadonlyArray<NodeId>,
   rules: readonly [...Rules],
   common: WeightedRule,
-  budget: IntersectionBudget = makeIntersectionBudget()
+  budget: IntersectionBudget = { remaining: 12_000_000 }
 ): { readonly [Rule in keyof Rules]: ReadonlyArray<NodeId> } | undefined | "unknown" => {
   // Assigning the members of one nested rule together keeps the number of residuals small.
   const order = members

@@ -12,6 +12,12 @@ import { type Blob, getChunkDigest, getManifestBytesMax, parseChunkEnds } from "
 
 const MANIFEST_PART_BYTES = 131_072
 
+/**
+ * Splits a snapshot into the parts that a node streams to a client for a backup. The client passes
+ * them to `saveBackup` from `quorate/platform-node`, which verifies each part as it arrives.
+ *
+ * @param blob a snapshot, such as the result of `offeredSnapshot()` in a handler
+ */
 export function* toDownloadParts(blob: Blob): Generator<Uint8Array, void> {
   const { manifest, length } = blob
   for (let at = 0; at < manifest.length; at += MANIFEST_PART_BYTES)

@@ -1,10 +1,10 @@
 import type { MessageInitShape } from "@bufbuild/protobuf"
 import { assert, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
+import { Replication } from "quorate/consensus"
 import { makePaxosClient, paxos } from "quorate/paxos"
 import { makePbftClient, pbft } from "quorate/pbft"
 import { Simulation } from "quorate/testing"
-import { Replication } from "#internal/runtime"
 import { store } from "../../apps/pbft/store.ts"
 import type { StoreOperationSchema } from "../../gen/pbft/v1/applications_pb.ts"
 

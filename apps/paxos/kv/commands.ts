@@ -1,6 +1,5 @@
 /** Builds and validates the key-value store's commands. */
 import type { MessageInitShape } from "@bufbuild/protobuf"
-import { encodeAscii } from "#internal/runtime"
 import type {
   Command,
   CommandSchema,
@@ -31,7 +30,11 @@ const SHORT_ASCII = /^[ -~]{0,64}$/
  */
 export const toBytes = (data: Data): Uint8Array => {
   if (typeof data !== "string") return data
-  if (SHORT_ASCII.test(data)) return encodeAscii(data)
+  if (SHORT_ASCII.test(data)) {
+    const bytes = new Uint8Array(data.length)
+    for (let i = 0; i < bytes.length; i++) bytes[i] = data.charCodeAt(i)
+    return bytes
+  }
   if (data.isWellFormed()) return encoder.encode(data)
   throw new TypeError(
     `invalid string ${JSON.stringify(data)}: it contains a lone surrogate; pass bytes instead`

@@ -44,7 +44,6 @@ const makeBrowserPlugin = (): Plugin => ({
   resolveId: (name, importer = "") => {
     if (NODE_ONLY_MODULES.test(name) && importer.includes("/src/testing/"))
       return join(ROOT, "docs/site/playground/worker/platform.ts")
-    if (name === "#internal/runtime") return join(ROOT, "src/runtime/internal.ts")
     const entry = manifest.exports[name.replace(/^quorate/, ".") as "."]
     return name.startsWith("quorate") ? join(ROOT, entry["quorate-source"]) : undefined
   }

@@ -261,7 +261,10 @@ export const getPayloadBytes = (message: Message): number => {
 }
 
 /**
- * Hashes a method name with 32-bit FNV-1a. Names are ASCII, so code units are equivalent to bytes.
+ * Returns the ID by which the `method` field of a signed message or certificate names its phase.
+ * The ID is the 32-bit FNV-1a hash of the name.
+ *
+ * @param fullName the method's ASCII name, such as `"pbft.v1.Pbft/Prepare"`
  * @source Fowler, Noll, Vo 1991
  */
 export const getMethodId = (fullName: string): MethodId => {

@@ -1,7 +1,7 @@
 /** AVID with a correct dealer, whose calls must complete. See also avid-faulty-dealer.ts. */
 
-import { bytesEqual } from "#internal/runtime"
 import { AvidNode } from "../../../apps/blocks/avid.ts"
+import { bytesEqual } from "../../../src/base/bytes.ts"
 import { defineSuite } from "../bug.ts"
 
 const AVID = "apps/blocks/avid.ts"

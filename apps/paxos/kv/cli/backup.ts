@@ -15,8 +15,6 @@ import * as Command from "effect/cli/Command"
 import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
-import { Backup } from "#internal/platform-node"
-import { formatCount } from "#internal/runtime"
 import { failIfInterrupted } from "../../../../cli/shared/errors.ts"
 import { stringArgument } from "../../../../cli/shared/flags.ts"
 import { withHelp } from "../../../../cli/shared/help.ts"
@@ -26,6 +24,8 @@ import {
   ItemSchema,
   Result_Outcome
 } from "../../../../gen/paxos/v1/store_pb.ts"
+import { formatCount } from "../../../../src/base/formatCount.ts"
+import * as Backup from "../../../../src/platform-node/Backup.ts"
 import { formatRevision, readInOrder, readPages, submit } from "../client.ts"
 import {
   COMMAND_BYTES_MAX,

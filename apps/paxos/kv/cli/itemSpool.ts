@@ -8,8 +8,8 @@
 import { mkdtempSync, rmSync } from "node:fs"
 import { join } from "node:path"
 import { toJsonString } from "@bufbuild/protobuf"
-import { Backup } from "#internal/platform-node"
 import { type Item, ItemSchema } from "../../../../gen/paxos/v1/store_pb.ts"
+import * as Backup from "../../../../src/platform-node/Backup.ts"
 import { toLatin1 } from "../commands.ts"
 
 /** The size of the changes that are sorted in memory. */

@@ -1,9 +1,10 @@
 /** Explains a failed call to the operator when the cause is a lost quorum. */
 import * as Effect from "effect/Effect"
 import { Group, type PeerStatus, type QuorumSystem } from "quorate"
-import { formatCount, RankSet } from "#internal/runtime"
 import { CommandError, NO_QUORUM_HINT } from "../../../../cli/shared/errors.ts"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
+import { formatCount } from "../../../../src/base/formatCount.ts"
+import { RankSet } from "../../../../src/base/rankSet.ts"
 import { isTransient } from "../client.ts"
 
 /**

@@ -7,7 +7,6 @@ import * as Layer from "effect/Layer"
 import { Group } from "quorate"
 import { Cluster } from "quorate/platform-node"
 import { Member, Replica } from "quorate/runtime"
-import { findMemberKey } from "#internal/platform-node"
 import { layerGroup } from "../../../../cli/shared/connect.ts"
 import { booleanFlag } from "../../../../cli/shared/flags.ts"
 import {
@@ -18,6 +17,7 @@ import {
   withServeHelp
 } from "../../../../cli/shared/serve.ts"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
+import { findMemberKey } from "../../../../src/platform-node/dataDirectory.ts"
 import { paxos } from "../../protocol.ts"
 import { observeTtlKeys, runTtlTicker } from "../ttlTicker.ts"
 import { layerTraceToParent } from "./trace.ts"

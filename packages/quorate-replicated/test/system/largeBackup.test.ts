@@ -4,7 +4,7 @@ import { join } from "node:path"
 import { Table } from "quorate"
 import { replicated } from "quorate-replicated"
 import { expect, it, onTestFinished } from "vitest"
-import { Backup } from "../../../../src/platform-node/internal.ts"
+import * as Backup from "../../../../src/platform-node/Backup.ts"
 import { encodePieces } from "../../../../src/state/stateCodec.ts"
 import { eventually } from "../../../../test/support/eventually.ts"
 import {
