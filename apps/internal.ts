@@ -109,7 +109,7 @@ export {
 // The cluster lifecycle
 
 export {
-  ChangeRequestSchema,
+  Cluster,
   type NodeStatus,
   NodeStatusSchema
 } from "../gen/quorate/v1/cluster_pb.ts"
@@ -123,7 +123,6 @@ export {
 export { removeMembers } from "../src/platform-node/cluster/operator.ts"
 export {
   type CallNode,
-  CHANGE_METHOD,
   getTimeoutMs,
   STATUS_METHOD
 } from "../src/platform-node/cluster/service.ts"
@@ -161,7 +160,7 @@ export {
   createDataDirectory,
   parsePlan,
   RECOVERY_NAME_BYTES,
-  writeEpoch
+  writeRestoredEpoch
 } from "../cli/epochDirectory.ts"
 export { recoverMember } from "../cli/recoverMember.ts"
 export { ADDRESS_FLAG, SURVIVOR_HELP } from "../cli/recoverSurvivor.ts"

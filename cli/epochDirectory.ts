@@ -4,7 +4,7 @@
  */
 import { appendFileSync, existsSync, readdirSync, renameSync, rmdirSync, rmSync } from "node:fs"
 import { join } from "node:path"
-import { concatAll, NO_BYTES } from "../src/base/bytes.ts"
+import { concatAll, NO_BYTES, toHex } from "../src/base/bytes.ts"
 import { LIMITS } from "../src/base/limits.ts"
 import type { NodeId } from "../src/base/NodeId.ts"
 import type { Disk } from "../src/base/ports.ts"
@@ -23,7 +23,11 @@ import { formatOwner } from "../src/runtime/host/epochRuntime.ts"
 import { EpochStore, MANIFEST_FILE } from "../src/runtime/host/epochStore.ts"
 import { randomBytes } from "../src/runtime/transport/clocks.ts"
 import type { WalRecord } from "../src/server/engine/types/walRecord.ts"
-import type { AppliedIndex } from "../src/server/membership/recovery.ts"
+import {
+  type AppliedIndex,
+  buildRestoreWal,
+  type SavedState
+} from "../src/server/membership/recovery.ts"
 import { encodeRecord } from "../src/server/wal/recordCodec.ts"
 import { OTHER_FILES } from "../src/server/wal/scan.ts"
 import { type StorageProblem as Problem, Wal } from "../src/server/wal/wal.ts"
@@ -152,6 +156,27 @@ export const writeEpoch = <A extends ReadonlyArray<AppliedIndex> | undefined>(
 }
 /** The number of queued bytes at which the WAL is flushed. */
 const WRITE_BYTES = 1_048_576
+
+/**
+ * Writes an epoch that starts from the snapshot in a backup.
+ *
+ * @param epoch its recovery is named after the first bytes of `nameBytes`
+ */
+export const writeRestoredEpoch = (
+  directory: string,
+  {
+    nameBytes,
+    ...epoch
+  }: Omit<RecoveredEpoch, "recoveryName"> & { readonly nameBytes: Uint8Array },
+  saved: SavedState,
+  snapshot: Iterable<Uint8Array>
+): void => {
+  const recoveryName = toHex(nameBytes.subarray(0, RECOVERY_NAME_BYTES))
+  writeEpoch(directory, { ...epoch, recoveryName }, (append) => {
+    for (const record of buildRestoreWal(saved, snapshot)) append(record)
+    return [saved]
+  })
+}
 
 /**
  * Opens a data directory, which stays locked until the disk is closed.

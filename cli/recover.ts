@@ -7,7 +7,7 @@ import { readFileSync, writeFileSync } from "node:fs"
 import { basename, dirname } from "node:path"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
-import { bytesEqual, toHex } from "../src/base/bytes.ts"
+import { bytesEqual } from "../src/base/bytes.ts"
 import { sha256 } from "../src/base/sha256.ts"
 import type { GroupConfig } from "../src/group/Group.ts"
 import { toGroupConfig } from "../src/group/groupPlan.ts"
@@ -16,16 +16,11 @@ import { findMemberKey } from "../src/platform-node/dataDirectory.ts"
 import { openDirectory } from "../src/platform-node/files/fileDisk.ts"
 import { readJson, readKeyFile } from "../src/platform-node/files/readText.ts"
 import { QUARANTINED_EPOCHS_DIR } from "../src/runtime/host/epochStore.ts"
-import { buildRestoreWal, peekSnapshot } from "../src/server/membership/recovery.ts"
+import { peekSnapshot } from "../src/server/membership/recovery.ts"
 import { KEY_FILE } from "../src/server/wal/scan.ts"
 import { encodeState } from "../src/state/stateCodec.ts"
 import { toHandler } from "./command.ts"
-import {
-  createDataDirectory,
-  parsePlan,
-  RECOVERY_NAME_BYTES,
-  writeEpoch
-} from "./epochDirectory.ts"
+import { createDataDirectory, parsePlan, writeRestoredEpoch } from "./epochDirectory.ts"
 import { recoverMember } from "./recoverMember.ts"
 import { ADDRESS_FLAG, recoverSurvivor, SURVIVOR_HELP, type Survivor } from "./recoverSurvivor.ts"
 import { CommandError, UsageError } from "./shared/errors.ts"
@@ -130,15 +125,8 @@ const restoreBackup = (
   const plan = parsePlan({ ...group, epoch })
   // The recovery's name is derived from the inputs, so that every member computes the same name.
   const inputs = encodeState([backup.index, replyCache.data, digest])
-  const recoveryName = sha256(inputs).subarray(0, RECOVERY_NAME_BYTES)
-  writeEpoch(
-    staging,
-    { id, plan, previous: [before], recoveryName: toHex(recoveryName) },
-    (append) => {
-      for (const record of buildRestoreWal(backup, pieces())) append(record)
-      return [backup]
-    }
-  )
+  const restored = { id, plan, previous: [before], nameBytes: sha256(inputs) }
+  writeRestoredEpoch(staging, restored, backup, pieces())
   writeJson(`${out}.json`, toGroupConfig(plan))
   return `Restored node ${id} of group "${name}" from the backup.
 Applied: ${backup.lane} 1 to ${backup.index}

@@ -5,7 +5,9 @@
  * once, by the replica or client whose method was invoked. An *execution* is one run of the
  * command's function at the leader.
  */
-import { Histogram, type Metric, makeCounter, toSamples } from "quorate/internal"
+
+import { type Telemetry } from "quorate"
+import { Histogram, makeCounter, toSamples } from "quorate/internal"
 import { OutcomeUnknownError, RejectedError } from "./errors.ts"
 import type { CommandSpan, CommandTracer } from "./openTelemetry.ts"
 import type { ExecutionObserver, Program } from "./versions.ts"
@@ -113,7 +115,7 @@ export class CommandTelemetry {
     }
   }
 
-  readonly readMetrics = (): ReadonlyArray<Metric> => [
+  readonly readMetrics = (): ReadonlyArray<Telemetry.Metric> => [
     ...this.toMetrics("call", this.calls, "Command calls that this process made"),
     ...this.toMetrics("execution", this.executions, "Commands that this replica executed")
   ]
@@ -122,7 +124,7 @@ export class CommandTelemetry {
     kind: string,
     byCommand: ReadonlyMap<string, CommandStats>,
     what: string
-  ): ReadonlyArray<Metric> {
+  ): ReadonlyArray<Telemetry.Metric> {
     if (byCommand.size === 0) return []
     const all = [...byCommand].map(([command, stats]) => {
       return { ...stats, labels: { group: this.service, command } }

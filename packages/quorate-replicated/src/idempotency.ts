@@ -13,13 +13,12 @@
  */
 
 import type { Table } from "quorate"
+import { sha256 } from "quorate"
 import {
-  concatBytes,
   decodeUnpacked,
   encodeSorted,
   encodeState,
   NotSerializableError,
-  sha256,
   toHex
 } from "quorate/internal"
 import { Refusal, RejectedError } from "./errors.ts"
@@ -62,7 +61,7 @@ type KeyRecord = readonly [bytes: number, digest: string, index: number, outcome
  * differ only in the order of object keys are equal.
  */
 const digestCall = (name: string, input: Uint8Array): string =>
-  ` ${toHex(sha256(concatBytes(encodeState(name), withSortedKeys(input))))}`
+  ` ${toHex(sha256(encodeState(name), withSortedKeys(input)))}`
 
 /** Returns malformed bytes, which only a faulty client sends, unchanged. */
 const withSortedKeys = (input: Uint8Array): Uint8Array => {

@@ -1,5 +1,7 @@
 /** Exports the metrics of any number of replicas and remote clients together. */
-import { formatPrometheus, listSeries, type Metric, mergeMetrics } from "quorate/internal"
+
+import { Telemetry } from "quorate"
+import { formatPrometheus, listSeries } from "quorate/internal"
 
 /** A replica or a remote client. */
 export interface MetricsSource {
@@ -8,10 +10,11 @@ export interface MetricsSource {
 }
 
 /** The application exports the metrics of the process itself. */
-const readMetrics = (sources: ReadonlyArray<MetricsSource>): ReadonlyArray<Metric> =>
-  mergeMetrics(sources.flatMap((it) => it["~metrics"]() as ReadonlyArray<Metric>)).filter(
-    ({ name }) => !name.startsWith("process_")
-  )
+const readMetrics = (sources: ReadonlyArray<MetricsSource>): ReadonlyArray<Telemetry.Metric> => {
+  const registry = new Telemetry.Metrics()
+  for (const it of sources) registry.add(() => it["~metrics"]() as ReadonlyArray<Telemetry.Metric>)
+  return registry.read().filter(({ name }) => !name.startsWith("process_"))
+}
 
 /**
  * Returns the metrics of replicas and remote clients in the Prometheus text format, for your
@@ -72,8 +75,8 @@ export const registerMetrics = (
   const registration = registrations.get(registry) ?? { sources: new Set(), metrics: new WeakSet() }
   registrations.set(registry, registration)
   // A scrape requests all metrics in one turn, so they share one reading.
-  let reading: ReadonlyArray<Metric> | undefined
-  const read = (): ReadonlyArray<Metric> => {
+  let reading: ReadonlyArray<Telemetry.Metric> | undefined
+  const read = (): ReadonlyArray<Telemetry.Metric> => {
     if (reading !== undefined) return reading
     reading = readMetrics([...registration.sources])
     queueMicrotask(() => (reading = undefined))

@@ -9,7 +9,7 @@
  * `@opentelemetry/api` is an optional dependency, so the exported types must not mention it.
  */
 import type * as Api from "@opentelemetry/api"
-import { VERSION } from "quorate/internal"
+import { VERSION } from "quorate"
 
 type Attributes = { readonly [name: string]: string | number | undefined }
 

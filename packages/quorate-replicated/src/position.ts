@@ -7,7 +7,9 @@
  *
  * Invariant: two positions are equal only if the same commands led up to them.
  */
-import { encodeState, sha256, toHex } from "quorate/internal"
+
+import { sha256 } from "quorate"
+import { encodeState, toHex } from "quorate/internal"
 
 /** Identifies a group's history since its bootstrap or its latest recovery. */
 export interface Lineage {

@@ -9,21 +9,19 @@ import * as Layer from "effect/Layer"
 import * as Logger from "effect/Logger"
 import * as ManagedRuntime from "effect/ManagedRuntime"
 import type { GroupConfig, ReadOnly } from "quorate"
+import { Telemetry } from "quorate"
 import {
-  type ClusterSettings,
-  CurrentMetrics,
   decodeState,
   isLocalGroup,
   isLoopback,
   LIMITS,
-  Metrics,
   makeTemplate,
   parseNodes,
   readSecretFromEnv,
   splitHostPort,
   startMember
 } from "quorate/internal"
-import { Metrics as NodeMetrics } from "quorate/platform-node"
+import { Metrics } from "quorate/platform-node"
 import { connectService, type ServiceClient } from "./client/connect.ts"
 import type { ConnectOptions } from "./client/connectOptions.ts"
 import { joinGroup } from "./cluster/join.ts"
@@ -389,7 +387,7 @@ export const replicated = <
       if (isLocal) log.info(line, { reason: "plaintext_local" })
       else log.warn(line, { reason: "plaintext" })
     }
-    const settings: ClusterSettings = {
+    const settings = {
       template: makeTemplate({ name, faults: "crash", durable: true, stateBytesMax }, addresses),
       address,
       listen,
@@ -421,14 +419,14 @@ export const replicated = <
       const log = makeLog(options.logger, source)
       const telemetry = new CommandTelemetry(source, listCommands(program), platform.loadTracer?.())
       await telemetry.loading
-      const registry = new Metrics()
+      const registry = new Telemetry.Metrics()
       registry.add(telemetry.readMetrics)
       signal?.throwIfAborted()
       const startup = new Startup(log.warn, signal)
       const observers = Layer.mergeAll(
         Layer.succeed(CurrentStartup, startup),
-        metrics === undefined ? Layer.empty : NodeMetrics.layerPrometheus({ listen: metrics })
-      ).pipe(Layer.provideMerge(Layer.succeed(CurrentMetrics, registry)))
+        metrics === undefined ? Layer.empty : Metrics.layerPrometheus({ listen: metrics })
+      ).pipe(Layer.provideMerge(Telemetry.layerMetrics(registry)))
       const logName = `replica ${id}`
       const secretLayer = secret === undefined ? Layer.empty : layerSecret(secret, logName)
       const securityLayer = tls === undefined ? secretLayer : layerTls(tls, logName)
@@ -507,7 +505,7 @@ const resolveSecret = (
 const makeReplica = <State>(
   { replica, staleness, stopping, stop, stopped, finalizeUpgrade }: RunningReplica<State>,
   telemetry: CommandTelemetry,
-  registry: Metrics
+  registry: Telemetry.Metrics
 ): Replica<State, any, any, any> => {
   const { program } = replica
   const makeCall: MakeCall = (name) => (input, options) =>

@@ -8,7 +8,8 @@ import * as Exit from "effect/Exit"
 import * as Layer from "effect/Layer"
 import * as Scope from "effect/Scope"
 import type { GroupConfig, Protocol } from "quorate"
-import { type ClusterMember, CurrentMetrics } from "quorate/internal"
+import { Telemetry } from "quorate"
+import { type ClusterMember } from "quorate/internal"
 import { type Reconfigurator, Replica } from "quorate/runtime"
 import { StalenessTracker } from "./cluster/staleness.ts"
 import { OutcomeUnknownError } from "./errors.ts"
@@ -88,7 +89,7 @@ export const runReplica = async <State>({
   // The node becomes ready before `start` resolves, so the replica adds its own readiness check.
   let isReady = (): boolean => false
   const status = { name: "this replica", isReady: () => isReady(), config: { nodes: {} } }
-  const unobserve = Context.get(context, CurrentMetrics)?.add(() => [], status)
+  const unobserve = Context.get(context, Telemetry.CurrentMetrics)?.add(() => [], status)
   stopping.signal.addEventListener("abort", () => unobserve?.())
   const node = Layer.provide(Replica.layer(...protocols, upgrades.protocol), layer)
   const startup = Context.get(context, CurrentStartup)

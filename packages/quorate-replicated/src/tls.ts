@@ -5,7 +5,6 @@ import * as Layer from "effect/Layer"
 import type { GroupConfigError } from "quorate"
 import {
   type DialTlsFiles,
-  type LiveTls,
   makeLogPrinter,
   makeSecretTls,
   openTls,
@@ -35,9 +34,12 @@ const CLIENT_PATH = `/${Clients.typeName}/`
 const READ_ONLY_PATH = `/${Inspection.typeName}/`
 
 /** The current credentials for new connections, or `undefined` if the replica uses plaintext. */
-export const ReplicaTls = Context.Reference<Required<LiveTls> | undefined>("quorate/ReplicaTls", {
-  defaultValue: () => undefined
-})
+export const ReplicaTls = Context.Reference<ReturnType<typeof makeSecretTls> | undefined>(
+  "quorate/ReplicaTls",
+  {
+    defaultValue: () => undefined
+  }
+)
 
 /**
  * Provides TLS from certificate files, and reloads the files when they change. TLS is mutual,

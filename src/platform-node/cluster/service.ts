@@ -37,7 +37,7 @@ export const makeHttpCaller =
   }
 
 export const STATUS_METHOD = `${Cluster.typeName}/${Cluster.method.getStatus.name}`
-export const CHANGE_METHOD = `${Cluster.typeName}/${Cluster.method.change.name}`
+const CHANGE_METHOD = `${Cluster.typeName}/${Cluster.method.change.name}`
 const isClusterMethod = (method: string) => method === STATUS_METHOD || method === CHANGE_METHOD
 
 export const makeStatus = (fields: Parameters<typeof create<typeof NodeStatusSchema>>[1]) =>

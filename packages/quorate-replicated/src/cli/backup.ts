@@ -4,12 +4,12 @@
  * A backup is a linearizable snapshot that is streamed from one replica. Restoring it creates a
  * single-member group, which the other replicas then join. Neither command decodes the state.
  */
+import { randomBytes } from "node:crypto"
 import { join } from "node:path"
 import * as Command from "effect/cli/Command"
 import {
   AUTHENTICATION_HELP,
   Backup,
-  buildRestoreWal,
   CommandError,
   createDataDirectory,
   EncodedValue,
@@ -22,13 +22,10 @@ import {
   makeSeed,
   makeTemplate,
   nodeClusterPorts,
-  type Output,
   openDirectory,
   optional,
   parsePlan,
-  RECOVERY_NAME_BYTES,
   ReplyCache,
-  randomBytes,
   saveIdentity,
   stringArgument,
   stringFlag,
@@ -37,7 +34,7 @@ import {
   toHandler,
   toHex,
   withHelp,
-  writeEpoch
+  writeRestoredEpoch
 } from "quorate/internal"
 import { Paxos } from "quorate/paxos"
 import type { StateInfo } from "../gen/replicated/v1/inspection_pb.ts"
@@ -59,7 +56,7 @@ export const BACKUP = Command.make(
     file: stringArgument("file", 'The file to write, or "-" for standard output'),
     ...TLS_FLAGS
   },
-  toHandler(async ({ address, file, ...flags }): Promise<Output> => {
+  toHandler(async ({ address, file, ...flags }) => {
     const source = new Inspector(address, flags)
     const { description, bytes, isFile } = await saveState(file, source)
     const summary = `Backed up ${description} (${bytes} bytes).\n`
@@ -194,16 +191,8 @@ const initDataDir = (
     }
   }
   const installed = { service: Paxos.descriptor.typeName, lane: "slots", index: 1 }
-  const epoch = {
-    id: 1,
-    plan,
-    previous: [parsePlan(first)],
-    recoveryName: toHex(randomBytes(RECOVERY_NAME_BYTES))
-  }
-  writeEpoch(join(directory, "1"), epoch, (append) => {
-    for (const record of buildRestoreWal(installed, pieces())) append(record)
-    return [installed]
-  })
+  const epoch = { id: 1, plan, previous: [parsePlan(first)], nameBytes: randomBytes(32) }
+  writeRestoredEpoch(join(directory, "1"), epoch, installed, pieces())
   const identity = { cluster: makeClusterId(Date.now(), first), id: 1, seed, hasJoined: true }
   saveIdentity(openDirectory(directory), { ...identity, group: toGroupConfig(plan) })
 }

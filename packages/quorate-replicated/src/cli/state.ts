@@ -12,8 +12,6 @@ import {
   decodeState,
   formatSystemError,
   formatValue,
-  getSystemErrorCode,
-  type Output,
   printKey,
   stringArgument,
   TLS_FLAGS,
@@ -47,7 +45,7 @@ export const STATE = Command.make(
     readOnlyKey: booleanFlag("read-only-key", "Print a read-only key derived from QUORATE_SECRET"),
     ...TLS_FLAGS
   },
-  toHandler(async ({ address, path, ...flags }): Promise<Output> => {
+  toHandler(async ({ address, path, ...flags }) => {
     if (flags.readOnlyKey) return printKey("read-only")
     if (address === undefined) throw new UsageError("missing required argument: endpoint")
     const source = new Inspector(address, flags)
@@ -93,7 +91,7 @@ which works as a value of QUORATE_SECRET until the secret changes.`,
   })
 )
 
-const exportLines = (source: Inspector, path: ReadonlyArray<string>): Promise<Output> =>
+const exportLines = (source: Inspector, path: ReadonlyArray<string>) =>
   source.stream({ path }, async ({ info, state }) => {
     if (info.size === undefined)
       throw new CommandError(`${path.join(" ") || "the state"} is not a collection: use --json`)
@@ -101,7 +99,7 @@ const exportLines = (source: Inspector, path: ReadonlyArray<string>): Promise<Ou
   })
 
 /** Prints the text, and returns the summary unless the reader has closed the pipe. */
-const printAll = async (text: AsyncIterable<string>, summary: string): Promise<Output> => {
+const printAll = async (text: AsyncIterable<string>, summary: string) => {
   for await (const part of text) if (!(await print(part))) return {}
   return { stderr: summary }
 }
@@ -111,8 +109,10 @@ const printAll = async (text: AsyncIterable<string>, summary: string): Promise<O
  * @throws CommandError if the write fails for any other reason
  */
 const print = async (text: string): Promise<boolean> => {
-  const error = await new Promise((written) => process.stdout.write(text, written))
-  if (error && getSystemErrorCode(error) !== "EPIPE")
+  const error = await new Promise<NodeJS.ErrnoException | null | undefined>((written) =>
+    process.stdout.write(text, written)
+  )
+  if (error && error.code !== "EPIPE")
     throw new CommandError(`failed to write to standard output: ${formatSystemError(error)}`)
   return !error
 }
@@ -127,7 +127,7 @@ const ROLES: { readonly [role: number]: string } = {
 const formatSummary = ({ name, address, index, timeMs }: StateInfo): string =>
   `${formatValue(name)} at ${address}, after command ${index}, ${new Date(timeMs).toISOString()}\n`
 
-const showOverview = async (source: Inspector): Promise<Output> => {
+const showOverview = async (source: Inspector) => {
   const info = await source.describe()
   const parts = info.parts.map(({ name, size, value }) => ({
     field: name,
@@ -151,7 +151,7 @@ const showOverview = async (source: Inspector): Promise<Output> => {
   return { stderr: formatSummary(info), stdout }
 }
 
-const follow = async (source: Inspector): Promise<Output> => {
+const follow = async (source: Inspector) => {
   for await (const { index, command, result } of source.follow()) {
     const description =
       command === ""

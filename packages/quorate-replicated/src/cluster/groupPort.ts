@@ -9,7 +9,7 @@
 import { setTimeout as sleep } from "node:timers/promises"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import { CallError, type GroupConfig, StateMachine } from "quorate"
+import { CallError, type GroupConfig, Quorum, StateMachine } from "quorate"
 import type { Result } from "quorate/gen/quorate/v1/application_pb.js"
 import {
   encodeState,
@@ -17,9 +17,6 @@ import {
   getCodec,
   getMethods,
   LIMITS,
-  type MethodInfo,
-  Policy,
-  randomBytes,
   toCallError
 } from "quorate/internal"
 import { makePaxosClient, Paxos } from "quorate/paxos"
@@ -46,7 +43,7 @@ const log = makePaxosClient(logMachine)
 
 const SUBMIT = getMethods(Paxos.descriptor).find(({ name }) => name === "submit")!
 const FORWARD = getMethods(Replicas.descriptor).find(({ name }) => name === "forward")!
-const FIRST_REPLY = Policy.first<object>()
+const FIRST_REPLY = Quorum.first<object>()
 
 /**
  * The maximum number of entry batches in flight. With two, a busy group performs more and smaller
@@ -80,7 +77,7 @@ export class PaxosGroupPort implements GroupPort {
   /** The last target of a direct call. The client caches its work by this array's identity. */
   private targets: ReadonlyArray<number> = []
   /** Identifies this process with 96 random bits. */
-  private readonly processId = Buffer.from(randomBytes(12)).toString("base64url")
+  private readonly processId = crypto.getRandomValues(Buffer.alloc(12)).toString("base64url")
   private idCount = 0
 
   constructor(self: number, group: GroupConfig, stopping: AbortSignal) {
@@ -248,7 +245,7 @@ export class PaxosGroupPort implements GroupPort {
    * Calls one node through the client's call table, bypassing the generated Effect client. Every
    * slot makes these calls, and {@link call} would add a fiber and an `AbortSignal` to each.
    */
-  private callDirectly(method: MethodInfo, node: number, request: object): Promise<object> {
+  private callDirectly(method: typeof SUBMIT, node: number, request: object): Promise<object> {
     return new Promise((resolve, reject) => {
       const clients = this.reconfigurator?.clients() as Context.Context<Replicas> | undefined
       // The clients of all services share one port.

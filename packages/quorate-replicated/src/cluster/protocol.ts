@@ -4,7 +4,7 @@
  */
 import * as Effect from "effect/Effect"
 import type { StateMachine } from "quorate"
-import { getLeader, makePaxosParts, type When } from "quorate/internal"
+import { getLeader, makePaxosParts } from "quorate/internal"
 import { Paxos } from "quorate/paxos"
 import {
   AppliedIndexSchema,
@@ -81,7 +81,9 @@ export const makeProtocols = <State>(port: ReplicaPort<State>) => {
   // can reopen after its successor.
   let newest = 0
   const volatile = ({ epoch }: InEpoch) => ({ ...declarations.volatile(), epoch })
-  const onTurnEnd = (context: Parameters<When>[0] & { readonly state: InEpoch }) => {
+  const onTurnEnd = (
+    context: Parameters<typeof declarations.onTurnEnd>[0] & { readonly state: InEpoch }
+  ) => {
     const { epoch } = context.state
     // An epoch that lacks its predecessor's final state may still be canceled.
     const hasState = epoch === 1 || context.lanes.slots.applied > 0

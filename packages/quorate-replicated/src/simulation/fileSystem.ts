@@ -7,7 +7,8 @@
  *
  * Invariant: a byte whose sync has completed changes only through `corrupt` or `wipe`.
  */
-import { assert, type LockedDisk, NO_BYTES, type Prng, parseSegmentName } from "quorate/internal"
+import assert from "node:assert"
+import { type LockedDisk, type Prng, parseSegmentName } from "quorate/internal"
 import type { SimProcess } from "./scheduler.ts"
 
 /** Files are immutable, so that a copy of a directory can share them. */
@@ -25,7 +26,7 @@ const makeSyncedFile = (bytes: Uint8Array): File => ({
   synced: bytes.length,
   lastAppendAt: 0
 })
-const EMPTY = makeSyncedFile(NO_BYTES)
+const EMPTY = makeSyncedFile(new Uint8Array())
 
 /** The arrays that are followed by unused space in their buffer. */
 const extensible = new WeakSet<Uint8Array>()

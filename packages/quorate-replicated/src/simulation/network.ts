@@ -11,25 +11,16 @@ import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
 import { ConnectError, createClient, type Transport as RpcTransport } from "@connectrpc/connect"
 import * as Effect from "effect/Effect"
 import type { Transport } from "quorate"
-import {
-  type CallNode,
-  CHANGE_METHOD,
-  ChangeRequestSchema,
-  type Connection,
-  type ConnectionEvents,
-  getTimeoutMs,
-  type HostServices,
-  NO_BYTES,
-  NODE_TASKS,
-  NodeStatusSchema,
-  type Packet,
-  type Prng,
-  STATUS_METHOD
-} from "quorate/internal"
+import { type CallNode, Cluster, getTimeoutMs, NODE_TASKS, type Prng } from "quorate/internal"
 import type { Dial } from "../client/channel.ts"
 import { Clients } from "../gen/replicated/v1/clients_pb.ts"
 import { raceSignal } from "../signals.ts"
 import type { Scheduler, SimProcess } from "./scheduler.ts"
+
+type Connection = ReturnType<Transport["Service"]["dial"]>
+type ConnectionEvents = Parameters<Transport["Service"]["dial"]>[1]
+type HostServices = Parameters<Transport["Service"]["listen"]>[1]
+type Packet = Parameters<Connection["send"]>[0]
 
 /** A process, and the address of its machine. */
 export interface Endpoint {
@@ -118,12 +109,11 @@ export class SimNetwork {
 
   caller(local: Endpoint): CallNode {
     return async (address, change) => {
-      const method = change ? CHANGE_METHOD : STATUS_METHOD
-      const body = change
-        ? toBinary(ChangeRequestSchema, create(ChangeRequestSchema, change))
-        : NO_BYTES
+      const { name, input, output } = change ? Cluster.method.change : Cluster.method.getStatus
+      const method = `${Cluster.typeName}/${name}`
+      const body = toBinary(input, create(input, change))
       const call = { method, body, deadlineMs: getTimeoutMs(change) }
-      return fromBinary(NodeStatusSchema, await this.request(local, this.resolve(address), call))
+      return fromBinary(output, await this.request(local, this.resolve(address), call))
     }
   }
 

@@ -7,7 +7,7 @@
  */
 
 import * as Effect from "effect/Effect"
-import { type Crypto, getErrorMessage, type SimKeys } from "quorate/internal"
+import { getErrorMessage, type SimCrypto, type SimKeys } from "quorate/internal"
 import { UNEXPECTED_ERROR } from "../errors.ts"
 import { formatEntry, type ServiceLogger } from "../log.ts"
 import type { Platform } from "../platform.ts"
@@ -32,7 +32,7 @@ export interface SimEnvironment {
   readonly scheduler: Scheduler
   readonly network: SimNetwork
   readonly keys: SimKeys
-  readonly crypto: Crypto
+  readonly crypto: SimCrypto
   readonly member: NonNullable<Platform["member"]>
   readonly guard: CommandGuard
   readonly optionsFor: (replica: SimReplica) => StartOptions

@@ -12,7 +12,6 @@ import {
   type CoreOptions,
   drawSkipped,
   type InjectedFault,
-  type Limits,
   type Prng,
   skipAhead
 } from "quorate/internal"
@@ -219,7 +218,7 @@ const instrument = (
 }
 
 /** Shortens waits and files, so that a short run reaches checkpoints and the end of an epoch. */
-const drawLimits = (random: Prng): Partial<Limits> => ({
+const drawLimits = (random: Prng) => ({
   epochLingerMs: random.pick([1_600, 3_000]),
   startWaitMs: random.pick([100, 2_000]),
   scrubPauseMs: random.pick([1_000, 60_000]),

@@ -15,8 +15,7 @@ import {
   encodePieces,
   encodeState,
   exceedsStateLimit,
-  formatStateFull,
-  sumLengths
+  formatStateFull
 } from "quorate/internal"
 import type { Patch, Path } from "../entry.ts"
 import { RejectedError } from "../errors.ts"
@@ -38,8 +37,10 @@ export const measure = (value: unknown): number => {
   if (value instanceof Uint8Array) return HEADER_BYTES + value.length
   // Measure a table by its encoding, which is cheap as its pages are cached. The encoded header
   // varies in length with the entry count, so count a fixed header instead to keep sizes additive.
-  if (value instanceof Table)
-    return HEADER_BYTES + sumLengths(encodePieces(value)) - encodeState(value.size).length
+  if (value instanceof Table) {
+    const encodedBytes = encodePieces(value).reduce((sum, { length }) => sum + length, 0)
+    return HEADER_BYTES + encodedBytes - encodeState(value.size).length
+  }
   let bytes = HEADER_BYTES
   if (Array.isArray(value)) for (const item of value) bytes += measure(item)
   else for (const [key, item] of Object.entries(value)) bytes += measure(key) + measure(item)
