@@ -23,8 +23,6 @@
  * - ConnectRoutes.ts mounts a service on an application's Connect router.
  * - ConnectQuorum.ts calls ordinary Connect servers as a quorum.
  * - bridge/ relays the WebSockets of browser clients to the nodes.
- *
- * index.ts lists the public API, and internal.ts lists what only this repository imports.
  */
 import { existsSync } from "node:fs"
 import { dirname, join, resolve } from "node:path"

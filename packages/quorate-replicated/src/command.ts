@@ -1,8 +1,8 @@
 /** Validates the input of commands against their schemas and the size limit. */
 
-import { decodeState, decodeUnpacked, encodeState, NotSerializableError } from "quorate/internal"
 import { FIELDS_BYTES_MAX, RejectedError, type ValidationIssue } from "./errors.ts"
 import { findSubclass, readAll, trackReads } from "./inputFields.ts"
+import { decodeState, decodeUnpacked, encodeState, NotSerializableError } from "./internal/pure.ts"
 import { type InputSchema, type Issue, runSchema } from "./runSchema.ts"
 
 /** A command with an input schema, which {@link command} returns. */

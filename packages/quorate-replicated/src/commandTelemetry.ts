@@ -6,9 +6,9 @@
  * command's function at the leader.
  */
 
-import { type Telemetry } from "quorate"
-import { Histogram, makeCounter, toSamples } from "quorate/internal"
+import type { Telemetry } from "quorate"
 import { OutcomeUnknownError, RejectedError } from "./errors.ts"
+import { Histogram, makeCounter, toSamples } from "./internal/node.ts"
 import type { CommandSpan, CommandTracer } from "./openTelemetry.ts"
 import type { ExecutionObserver, Program } from "./versions.ts"
 

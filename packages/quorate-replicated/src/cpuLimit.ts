@@ -8,8 +8,8 @@
  * watchdog, and it excludes the indexes that a new leader must build first.
  */
 import { type Context, createContext, Script } from "node:vm"
-import { isError } from "quorate/internal"
 import { RejectedError } from "./errors.ts"
+import { isError } from "./internal/pure.ts"
 
 /** Followers would elect a new leader if the leader were unresponsive for much longer. */
 const COMMAND_MS_MAX = 300

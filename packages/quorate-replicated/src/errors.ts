@@ -6,8 +6,8 @@
  * the leader.
  */
 import type { Code } from "quorate"
-import { decodeState, encodeState, HTTP_STATUS } from "quorate/internal"
 import { findSubclass } from "./inputFields.ts"
+import { decodeState, encodeState, HTTP_STATUS } from "./internal/pure.ts"
 
 /**
  * The error for a call that was rejected and did not change the state. Throw it from a command to

@@ -10,8 +10,8 @@
  */
 
 import { Table } from "quorate"
-import { decodeState, encodeState } from "quorate/internal"
 import type { Failure } from "./errors.ts"
+import { decodeState, encodeState } from "./internal/pure.ts"
 import { measure } from "./state/stateSize.ts"
 
 /** The final outcome of a call: its result or its failure, and the version that produced it. */

@@ -14,14 +14,14 @@
 
 import type { Table } from "quorate"
 import { sha256 } from "quorate"
+import { Refusal, RejectedError } from "./errors.ts"
 import {
   decodeUnpacked,
   encodeSorted,
   encodeState,
   NotSerializableError,
   toHex
-} from "quorate/internal"
-import { Refusal, RejectedError } from "./errors.ts"
+} from "./internal/pure.ts"
 import { measure } from "./state/stateSize.ts"
 
 export const KEY_TTL_MS_DEFAULT = 600_000

@@ -10,7 +10,7 @@
  * Invariant: a replica that runs the same code as the caller never reports a mismatch.
  */
 import { Table } from "quorate"
-import { crc32, encodeState, isPlainObject } from "quorate/internal"
+import { crc32, encodeState, isPlainObject } from "./internal/pure.ts"
 import { describeSubclass } from "./state/frozen.ts"
 
 export interface TrackedInput {

@@ -7,7 +7,6 @@ import type { MessageInitShape } from "@bufbuild/protobuf"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import { type GroupConfig, HandlerError, type Protocol, Table } from "quorate"
-import { concatAll, encodeState, encodeSteps } from "quorate/internal"
 import { RejectedError } from "./errors.ts"
 import {
   type ExecutedCommandSchema,
@@ -19,6 +18,7 @@ import {
   type StateInfoSchema
 } from "./gen/replicated/v1/inspection_quorate.ts"
 import { type Export, Exports, makeExport, type Throttle } from "./inspectionLimits.ts"
+import { concatAll, encodeState, encodeSteps } from "./internal/pure.ts"
 import { type ServiceReplica, STALENESS_MS_MAX } from "./replica.ts"
 import { makeCancelable } from "./signals.ts"
 import { isRecord } from "./state/patches.ts"

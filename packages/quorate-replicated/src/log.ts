@@ -6,8 +6,9 @@
  */
 import { Console } from "node:console"
 import * as Cause from "effect/Cause"
-import { formatLogCause, formatThrown } from "quorate/internal"
 import type { ExceptionHandler } from "./errors.ts"
+import { formatLogCause } from "./internal/node.ts"
+import { formatThrown } from "./internal/pure.ts"
 
 /**
  * A logger such as pino, Fastify's `app.log` or `console`. Each method receives the structured

@@ -1,7 +1,7 @@
 /** Exports the metrics of any number of replicas and remote clients together. */
 
 import { Telemetry } from "quorate"
-import { formatPrometheus, listSeries } from "quorate/internal"
+import { formatPrometheus, listSeries } from "./internal/node.ts"
 
 /** A replica or a remote client. */
 export interface MetricsSource {

@@ -6,7 +6,7 @@
  * files and the metrics port, which the simulator does not enable. Timers, clocks and randomness
  * need no port, because the simulator intercepts their globals.
  */
-import { type ClusterPorts, nodeClusterPorts } from "quorate/internal"
+import { type ClusterPorts, nodeClusterPorts } from "./internal/node.ts"
 import { loadTracer } from "./openTelemetry.ts"
 import type { CommandGuard } from "./versions.ts"
 

@@ -9,7 +9,7 @@
  */
 
 import { sha256 } from "quorate"
-import { encodeState, toHex } from "quorate/internal"
+import { encodeState, toHex } from "./internal/pure.ts"
 
 /** Identifies a group's history since its bootstrap or its latest recovery. */
 export interface Lineage {

@@ -4,10 +4,11 @@
  * Invariant: a query can neither change a replica's state nor block the replica. It runs on a
  * draft, and always under the watchdog, because its client would retry it at every replica.
  */
-import { encodeState } from "quorate/internal"
+
 import { runAtTime } from "./clusterDate.ts"
 import { CpuLimitError } from "./cpuLimit.ts"
 import { type Failure, hideException, RejectedError, toFailure } from "./errors.ts"
+import { encodeState } from "./internal/pure.ts"
 import type { CommandRequest, ServiceReplica } from "./replica.ts"
 import type { ReadOptions } from "./signals.ts"
 import { runInBox } from "./state/draft.ts"

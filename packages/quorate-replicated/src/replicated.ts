@@ -10,17 +10,6 @@ import * as Logger from "effect/Logger"
 import * as ManagedRuntime from "effect/ManagedRuntime"
 import type { GroupConfig, ReadOnly } from "quorate"
 import { Telemetry } from "quorate"
-import {
-  decodeState,
-  isLocalGroup,
-  isLoopback,
-  LIMITS,
-  makeTemplate,
-  parseNodes,
-  readSecretFromEnv,
-  splitHostPort,
-  startMember
-} from "quorate/internal"
 import { Metrics } from "quorate/platform-node"
 import { connectService, type ServiceClient } from "./client/connect.ts"
 import type { ConnectOptions } from "./client/connectOptions.ts"
@@ -38,6 +27,16 @@ import { declareErrors, type ErrorClasses, toError } from "./errors.ts"
 import { Inspection } from "./gen/replicated/v1/inspection_pb.ts"
 import { Upgrades } from "./gen/replicated/v1/upgrades_pb.ts"
 import { KEY_TTL_MS_DEFAULT, KEY_TTL_MS_MAX } from "./idempotency.ts"
+import {
+  isLocalGroup,
+  isLoopback,
+  makeTemplate,
+  parseNodes,
+  readSecretFromEnv,
+  splitHostPort,
+  startMember
+} from "./internal/node.ts"
+import { decodeState, LIMITS } from "./internal/pure.ts"
 import { type Log, makeLog } from "./log.ts"
 import type { MetricsSource } from "./metrics.ts"
 import { makeNodeLogger } from "./nodeLog.ts"

@@ -5,7 +5,7 @@
  * Invariant: an asynchronous schema fails the call, and leaves no rejection to end the process.
  */
 
-import { isThenable } from "quorate/internal"
+import { isThenable } from "./internal/pure.ts"
 import { InvalidStateError } from "./state/validState.ts"
 
 /**

@@ -2,7 +2,7 @@
  * Scheduled commands. Their due times are computed from the replicated state rather than kept in
  * timers, so they survive restarts and failover, and they follow every change to the state.
  */
-import { encodeState, formatThrown } from "quorate/internal"
+import { encodeState, formatThrown } from "./internal/pure.ts"
 import type { ServiceReplica } from "./replica.ts"
 import type { DueTime, Program, Schedules } from "./versions.ts"
 

@@ -7,7 +7,7 @@
  */
 import * as Context from "effect/Context"
 import * as Logger from "effect/Logger"
-import { REPORT_AFTER_MS } from "quorate/internal"
+import { REPORT_AFTER_MS } from "./internal/node.ts"
 
 const REPORT_EVERY_MS = 30_000
 /** The number of recent node warnings that a report includes as possible causes. */

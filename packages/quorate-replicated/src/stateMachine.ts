@@ -13,7 +13,6 @@
  */
 
 import { Table } from "quorate"
-import { concatAll } from "quorate/internal"
 import { decodePatches } from "./cluster/entries.ts"
 import type { Entry, Patch, Pause } from "./entry.ts"
 import {
@@ -28,6 +27,7 @@ import {
   type RecordedOutcome
 } from "./history.ts"
 import { findRetained, type KeyStore, retain } from "./idempotency.ts"
+import { concatAll } from "./internal/pure.ts"
 import { advanceLineage, BOOTSTRAPPED, type Lineage } from "./position.ts"
 import { type Box, makeBox } from "./state/draft.ts"
 import { applyPatches } from "./state/patches.ts"

@@ -10,7 +10,7 @@
  * Invariant: a command's failure is a log entry, just like its result. A failure on the stale state
  * of a deposed leader is therefore never reported, and no other attempt of a failed call executes.
  */
-import { encodeState, packPages } from "quorate/internal"
+
 import { runAtTime } from "./clusterDate.ts"
 import type { Entry, Patch } from "./entry.ts"
 import { type ExceptionHandler, type Failure, hideException, Refusal, toFailure } from "./errors.ts"
@@ -23,6 +23,7 @@ import {
   isKeyPending,
   type PendingKey
 } from "./idempotency.ts"
+import { encodeState, packPages } from "./internal/pure.ts"
 import { type Box, makeBox, runInBox } from "./state/draft.ts"
 import { diffStates } from "./state/patches.ts"
 import { digestShape } from "./state/shape.ts"

@@ -7,8 +7,8 @@
  * @packageDocumentation
  */
 
-import { formatReproduction } from "quorate/internal"
 import { CpuLimitError, runWithCpuLimit } from "./cpuLimit.ts"
+import { formatReproduction } from "./internal/simulator.ts"
 import type { Definition } from "./replicated.ts"
 import type { Draw, Inputs as Draws } from "./simulation/clients.ts"
 import { formatReport } from "./simulation/report.ts"

@@ -3,15 +3,15 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import type { GroupConfigError } from "quorate"
+import { Clients } from "./gen/replicated/v1/clients_pb.ts"
+import { Inspection } from "./gen/replicated/v1/inspection_pb.ts"
 import {
   type DialTlsFiles,
   makeLogPrinter,
   makeSecretTls,
   openTls,
   STATUS_METHOD
-} from "quorate/internal"
-import { Clients } from "./gen/replicated/v1/clients_pb.ts"
-import { Inspection } from "./gen/replicated/v1/inspection_pb.ts"
+} from "./internal/node.ts"
 
 /** The paths of a replica's TLS files, in PEM format. */
 export interface ReplicaTlsFiles extends DialTlsFiles {

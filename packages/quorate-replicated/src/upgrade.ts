@@ -15,11 +15,12 @@
  *
  * Invariant: once a group has a state, only finalization changes the state's version.
  */
-import { getErrorMessage } from "quorate/internal"
+
 import { runAtTime } from "./clusterDate.ts"
 import type { Entry } from "./entry.ts"
 import { OutcomeUnknownError, RejectedError } from "./errors.ts"
 import { isInHistory } from "./history.ts"
+import { getErrorMessage } from "./internal/pure.ts"
 import type { ServiceReplica } from "./replica.ts"
 import { raceSignal } from "./signals.ts"
 import { ENTRY_BYTES_MAX, flushPatches, isPaused, makePauseEntry } from "./stateMachine.ts"

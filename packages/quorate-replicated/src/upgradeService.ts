@@ -2,9 +2,9 @@
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type { GroupConfig } from "quorate"
-import { getErrorMessage } from "quorate/internal"
 import type { Reconfigurator } from "quorate/runtime"
 import { Upgrades } from "./gen/replicated/v1/upgrades_quorate.ts"
+import { getErrorMessage } from "./internal/pure.ts"
 import type { ServiceReplica } from "./replica.ts"
 import { type FinalizeOptions, finalizeUpgrade, type MemberVersion } from "./upgrade.ts"
 

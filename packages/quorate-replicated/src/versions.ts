@@ -8,10 +8,10 @@
  * know, and any caller whose types do not describe its results.
  */
 
-import { decodeUnpacked, encodeState, NotSerializableError } from "quorate/internal"
 import { type CheckedInput, declaresFields, hasSchema, validate } from "./command.ts"
 import { type ErrorClasses, Refusal, RejectedError, serializeRejection } from "./errors.ts"
 import { digestSource, findSubclass, trackReads } from "./inputFields.ts"
+import { decodeUnpacked, encodeState, NotSerializableError } from "./internal/pure.ts"
 import { type Box, runInBox } from "./state/draft.ts"
 import { toReaderView } from "./state/readerView.ts"
 import { describeMismatches, digestShape } from "./state/shape.ts"

@@ -7,21 +7,20 @@
 import { randomBytes } from "node:crypto"
 import { join } from "node:path"
 import * as Command from "effect/cli/Command"
+import { Paxos } from "quorate/paxos"
+import type { StateInfo } from "../gen/replicated/v1/inspection_pb.ts"
 import {
   AUTHENTICATION_HELP,
   Backup,
   CommandError,
   createDataDirectory,
   EncodedValue,
-  encodePieces,
   formatSystemError,
   formatValue,
   getSystemErrorHint,
   integerFlag,
   makeClusterId,
   makeSeed,
-  makeTemplate,
-  nodeClusterPorts,
   openDirectory,
   optional,
   parsePlan,
@@ -32,12 +31,11 @@ import {
   TLS_FLAGS,
   toGroupConfig,
   toHandler,
-  toHex,
   withHelp,
   writeRestoredEpoch
-} from "quorate/internal"
-import { Paxos } from "quorate/paxos"
-import type { StateInfo } from "../gen/replicated/v1/inspection_pb.ts"
+} from "../internal/cli.ts"
+import { makeTemplate, nodeClusterPorts } from "../internal/node.ts"
+import { encodePieces, toHex } from "../internal/pure.ts"
 import { makeMachine } from "../stateMachine.ts"
 import { ENDPOINT_HELP } from "./dialReplica.ts"
 import { Inspector } from "./source.ts"

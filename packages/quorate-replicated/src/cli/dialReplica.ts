@@ -1,5 +1,5 @@
 /** The address at which a command reaches a replica. */
-import { UsageError } from "quorate/internal"
+import { UsageError } from "../internal/cli.ts"
 
 export const ENDPOINT_HELP = 'The HOST:PORT of any replica, as it appears in the "nodes" option'
 

@@ -3,7 +3,7 @@ import { randomUUID } from "node:crypto"
 import { open, rm } from "node:fs/promises"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
-import { CommandError, formatSystemError, type StateToken, TokenDecoder } from "quorate/internal"
+import { CommandError, formatSystemError, type StateToken, TokenDecoder } from "../internal/cli.ts"
 import { formatCsvLine, formatJson, type Row, TableLayout, toRow } from "./print.ts"
 
 type Pieces = AsyncIterable<Uint8Array> | Iterable<Uint8Array>

@@ -1,6 +1,7 @@
 /** The `finalize-upgrade` command, which ends the rolling upgrade of a service. */
 import { createClient } from "@connectrpc/connect"
 import * as Command from "effect/cli/Command"
+import { Upgrades } from "../gen/replicated/v1/upgrades_pb.ts"
 import {
   AUTHENTICATION_HELP,
   booleanFlag,
@@ -11,8 +12,7 @@ import {
   TLS_FLAGS,
   toHandler,
   withHelp
-} from "quorate/internal"
-import { Upgrades } from "../gen/replicated/v1/upgrades_pb.ts"
+} from "../internal/cli.ts"
 import { FINALIZE_TIMEOUT_MS } from "../upgrade.ts"
 import { checkAddress, ENDPOINT_HELP } from "./dialReplica.ts"
 import { describeError } from "./source.ts"

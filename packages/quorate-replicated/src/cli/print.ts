@@ -1,6 +1,6 @@
 /** Formats the values and rows of `quorate-replicated state` as a table, CSV or JSON. */
 
-import { formatIsoDate, formatValue } from "quorate/internal"
+import { formatIsoDate, formatValue } from "../internal/cli.ts"
 import { isRecord } from "../state/patches.ts"
 
 export type Row = Readonly<Record<string, unknown>>

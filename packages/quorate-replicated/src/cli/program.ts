@@ -1,6 +1,11 @@
 /** The `quorate-replicated` command and its subcommands. */
 import * as Command from "effect/cli/Command"
-import { EXIT_CODES_HELP, makeClusterCommands, makeDebugCommand, withHelp } from "quorate/internal"
+import {
+  EXIT_CODES_HELP,
+  makeClusterCommands,
+  makeDebugCommand,
+  withHelp
+} from "../internal/cli.ts"
 import { BACKUP, RESTORE } from "./backup.ts"
 import { FINALIZE_UPGRADE } from "./finalizeUpgrade.ts"
 import { RECOVER } from "./recover.ts"

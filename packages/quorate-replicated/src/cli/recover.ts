@@ -7,7 +7,7 @@ import {
   stringFlag,
   toHandler,
   withHelp
-} from "quorate/internal"
+} from "../internal/cli.ts"
 
 export const RECOVER = Command.make(
   "recover",

@@ -5,22 +5,21 @@
  */
 import { type Client, Code, ConnectError, createClient } from "@connectrpc/connect"
 import {
-  CommandError,
-  type DialTls,
-  formatNetworkError,
-  formatSystemError,
-  makeRpcTransport,
-  mayRequireTls,
-  resolveDialTls,
-  type TlsFlags
-} from "quorate/internal"
-import {
   type ExecutedCommand,
   Inspection,
   Role,
   type StateChunk,
   type StateInfo
 } from "../gen/replicated/v1/inspection_pb.ts"
+import {
+  CommandError,
+  formatNetworkError,
+  formatSystemError,
+  makeRpcTransport,
+  resolveDialTls,
+  type TlsFlags
+} from "../internal/cli.ts"
+import { type DialTls, mayRequireTls } from "../internal/node.ts"
 import { checkAddress } from "./dialReplica.ts"
 
 export interface StateSnapshot {

@@ -5,11 +5,11 @@
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Option from "effect/Option"
+import { Role, type StateInfo } from "../gen/replicated/v1/inspection_pb.ts"
 import {
   AUTHENTICATION_HELP,
   booleanFlag,
   CommandError,
-  decodeState,
   formatSystemError,
   formatValue,
   printKey,
@@ -18,8 +18,8 @@ import {
   toHandler,
   UsageError,
   withHelp
-} from "quorate/internal"
-import { Role, type StateInfo } from "../gen/replicated/v1/inspection_pb.ts"
+} from "../internal/cli.ts"
+import { decodeState } from "../internal/pure.ts"
 import { ENDPOINT_HELP } from "./dialReplica.ts"
 import { toJson, toJsonLines, toRows, withSpool } from "./exportState.ts"
 import { formatJson, formatTable } from "./print.ts"

@@ -12,16 +12,16 @@
  */
 import { type Client, type ConnectError, createClient } from "@connectrpc/connect"
 import type { Code } from "quorate"
+import type { CheckedInput } from "../command.ts"
+import { type Failure, RejectedError } from "../errors.ts"
+import { type Change, Clients } from "../gen/replicated/v1/clients_pb.ts"
 import {
-  CODES,
   type DialTls,
   isCredentialFailure,
   mayRequireTls,
   openRpcConnection
-} from "quorate/internal"
-import type { CheckedInput } from "../command.ts"
-import { type Failure, RejectedError } from "../errors.ts"
-import { type Change, Clients } from "../gen/replicated/v1/clients_pb.ts"
+} from "../internal/node.ts"
+import { CODES } from "../internal/pure.ts"
 import type { Versions } from "../versions.ts"
 import { StallDetector } from "./stallDetector.ts"
 

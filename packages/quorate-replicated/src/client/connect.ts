@@ -1,12 +1,5 @@
 /** Creates remote clients: validates the options and exposes the commands. */
-import {
-  type DialTls,
-  isLoopback,
-  parseClientKey,
-  parseNodes,
-  readTls,
-  TLS_RELOAD_MS
-} from "quorate/internal"
+
 import { checkInput } from "../command.ts"
 import { CommandTelemetry } from "../commandTelemetry.ts"
 import {
@@ -18,6 +11,14 @@ import {
 } from "../commandTypes.ts"
 import { declareErrors, RejectedError } from "../errors.ts"
 import { checkKeyFormat } from "../idempotency.ts"
+import {
+  type DialTls,
+  isLoopback,
+  parseClientKey,
+  parseNodes,
+  readTls,
+  TLS_RELOAD_MS
+} from "../internal/node.ts"
 import type { MetricsSource } from "../metrics.ts"
 import { loadTracer } from "../openTelemetry.ts"
 import { parseStart } from "../position.ts"

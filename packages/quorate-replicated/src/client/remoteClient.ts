@@ -15,7 +15,6 @@
  */
 import { randomUUID } from "node:crypto"
 import { setTimeout as sleep } from "node:timers/promises"
-import { concatAll, decodeState, getErrorMessage, LIMITS } from "quorate/internal"
 import { pause, startTimer } from "../clock.ts"
 import {
   type ErrorClasses,
@@ -26,6 +25,7 @@ import {
   toRefusalError
 } from "../errors.ts"
 import { Change_Kind as Kind } from "../gen/replicated/v1/clients_pb.ts"
+import { concatAll, decodeState, getErrorMessage, LIMITS } from "../internal/pure.ts"
 import { type CallOptions, type ChangeEvent, TIMEOUT_MS } from "../replica.ts"
 import { anySignal, makeCancelable, raceSignal, shareNextCall } from "../signals.ts"
 import type { Attempt, Channel, Location } from "./channel.ts"

@@ -2,8 +2,9 @@
  * Decodes the log entries of a replicated service. A newer release may add fields to an entry. A
  * replica that ignored such a field would diverge from its peers, so unknown fields are invalid.
  */
-import { decodeState, NotSerializableError } from "quorate/internal"
+
 import type { Entry, Patch } from "../entry.ts"
+import { decodeState, NotSerializableError } from "../internal/pure.ts"
 import { isRecord } from "../state/patches.ts"
 
 type Check = (value: unknown) => boolean

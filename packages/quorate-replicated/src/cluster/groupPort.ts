@@ -11,20 +11,14 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import { CallError, type GroupConfig, Quorum, StateMachine } from "quorate"
 import type { Result } from "quorate/gen/quorate/v1/application_pb.js"
-import {
-  encodeState,
-  getCallPort,
-  getCodec,
-  getMethods,
-  LIMITS,
-  toCallError
-} from "quorate/internal"
 import { makePaxosClient, Paxos } from "quorate/paxos"
 import type { EpochInfo, Reconfigurator } from "quorate/runtime"
 import { pause, startTimer } from "../clock.ts"
 import { CpuLimiter } from "../cpuLimit.ts"
 import type { Entry } from "../entry.ts"
 import { Replicas } from "../gen/replicated/v1/replicated_quorate.ts"
+import { getCallPort, getCodec, getMethods, toCallError } from "../internal/node.ts"
+import { encodeState, LIMITS } from "../internal/pure.ts"
 import type { CommandRequest, GroupPort, Outcome } from "../replica.ts"
 import { anySignal } from "../signals.ts"
 import { TooLargeError } from "../state/validState.ts"

@@ -1,9 +1,9 @@
 /** Connects a `ServiceReplica` to the Multi-Paxos node of a cluster's member, and starts it. */
 import type * as Context from "effect/Context"
-import type { ClusterMember } from "quorate/internal"
 import { serveClients } from "../client/serveClients.ts"
 import { makeInspection } from "../inspection.ts"
 import { makeThrottle } from "../inspectionLimits.ts"
+import type { ClusterMember } from "../internal/node.ts"
 import type { Log } from "../log.ts"
 import { ServiceReplica } from "../replica.ts"
 import { type RunningReplica, runReplica } from "../runReplica.ts"

@@ -4,13 +4,13 @@
  */
 import * as Effect from "effect/Effect"
 import type { StateMachine } from "quorate"
-import { getLeader, makePaxosParts } from "quorate/internal"
 import { Paxos } from "quorate/paxos"
 import {
   AppliedIndexSchema,
   EntriesSchema,
   Replicas
 } from "../gen/replicated/v1/replicated_quorate.ts"
+import { getLeader, makePaxosParts } from "../internal/node.ts"
 import type { CommandRequest, Outcome } from "../replica.ts"
 import { applyEntry, flushPatches, type Machine, makeMachine, recover } from "../stateMachine.ts"
 import type { Gauges } from "../versions.ts"

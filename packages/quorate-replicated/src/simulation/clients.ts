@@ -4,10 +4,11 @@
  *
  * Invariant that they check: until its key expires, a call never has two different outcomes.
  */
-import type { Prng } from "quorate/internal"
+
 import type { Operation, Outcome } from "quorate/testing"
 import type { InternalConnectOptions, ServiceClient } from "../client/connect.ts"
 import { OutcomeUnknownError, RejectedError } from "../errors.ts"
+import type { Prng } from "../internal/simulator.ts"
 import type { Cluster } from "./cluster.ts"
 import { formatValue, type Observer } from "./observer.ts"
 import type { AnyService, ReplicaProcess } from "./replica.ts"

@@ -5,7 +5,8 @@
  * new epoch.
  */
 
-import { EpochStore, getErrorMessage, removeMembers, SimCrypto, SimKeys } from "quorate/internal"
+import { getErrorMessage } from "../internal/pure.ts"
+import { EpochStore, removeMembers, SimCrypto, SimKeys } from "../internal/simulator.ts"
 import type { StartOptions } from "../startOptions.ts"
 import { SimNetwork } from "./network.ts"
 import {

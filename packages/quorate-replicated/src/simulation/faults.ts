@@ -8,7 +8,7 @@
  * Invariant: a schedule stays within the documented fault model, so every failure is a bug. At most
  * one member is without its data at any time.
  */
-import { Prng } from "quorate/internal"
+import { Prng } from "../internal/simulator.ts"
 import { getDueCommands } from "../scheduled.ts"
 import { findProgram } from "../versions.ts"
 import { SIZE_MIN } from "./cluster.ts"

@@ -8,7 +8,7 @@
  * Invariant: a byte whose sync has completed changes only through `corrupt` or `wipe`.
  */
 import assert from "node:assert"
-import { type LockedDisk, type Prng, parseSegmentName } from "quorate/internal"
+import { type LockedDisk, type Prng, parseSegmentName } from "../internal/simulator.ts"
 import type { SimProcess } from "./scheduler.ts"
 
 /** Files are immutable, so that a copy of a directory can share them. */

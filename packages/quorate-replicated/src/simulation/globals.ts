@@ -9,7 +9,7 @@
 import crypto from "node:crypto"
 import { syncBuiltinESMExports } from "node:module"
 import timers from "node:timers/promises"
-import { toHex } from "quorate/internal"
+import { toHex } from "../internal/pure.ts"
 import { currentProcess, type SimProcess } from "./scheduler.ts"
 
 /** The virtual duration of one turn of the event loop. */

@@ -11,9 +11,15 @@ import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
 import { ConnectError, createClient, type Transport as RpcTransport } from "@connectrpc/connect"
 import * as Effect from "effect/Effect"
 import type { Transport } from "quorate"
-import { type CallNode, Cluster, getTimeoutMs, NODE_TASKS, type Prng } from "quorate/internal"
 import type { Dial } from "../client/channel.ts"
 import { Clients } from "../gen/replicated/v1/clients_pb.ts"
+import {
+  type CallNode,
+  Cluster,
+  getTimeoutMs,
+  NODE_TASKS,
+  type Prng
+} from "../internal/simulator.ts"
 import { raceSignal } from "../signals.ts"
 import type { Scheduler, SimProcess } from "./scheduler.ts"
 

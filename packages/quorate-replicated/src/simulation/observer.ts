@@ -14,7 +14,7 @@
 
 import { once } from "node:events"
 import { crc32 } from "node:zlib"
-import { formatCount } from "quorate/internal"
+import { formatCount } from "../internal/simulator.ts"
 import type { AnyService, ReplicaProcess } from "./replica.ts"
 import type { Scheduler } from "./scheduler.ts"
 import type { VersionObserver } from "./versionObserver.ts"

@@ -7,8 +7,9 @@
  */
 
 import * as Effect from "effect/Effect"
-import { getErrorMessage, type SimCrypto, type SimKeys } from "quorate/internal"
 import { UNEXPECTED_ERROR } from "../errors.ts"
+import { getErrorMessage } from "../internal/pure.ts"
+import type { SimCrypto, SimKeys } from "../internal/simulator.ts"
 import { formatEntry, type ServiceLogger } from "../log.ts"
 import type { Platform } from "../platform.ts"
 import type { Replica, ReplicatedService } from "../replicated.ts"

@@ -1,7 +1,7 @@
 /** Writes the report of a failed run. The caller appends the code that reproduces the run. */
 
-import { formatCount, formatFaults } from "quorate/internal"
 import type { Operation } from "quorate/testing"
+import { formatCount, formatFaults } from "../internal/simulator.ts"
 import { PROBE, READ } from "./clients.ts"
 import { formatValue } from "./observer.ts"
 import type { ServiceRun } from "./simulateService.ts"

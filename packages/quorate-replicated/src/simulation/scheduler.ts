@@ -11,7 +11,8 @@
  * - No event of a process fires after the process has been killed.
  */
 import { AsyncLocalStorage } from "node:async_hooks"
-import { EventHash, isError, Prng, VirtualTime } from "quorate/internal"
+import { isError } from "../internal/pure.ts"
+import { EventHash, Prng, VirtualTime } from "../internal/simulator.ts"
 
 /** A run that needs more events is in a livelock. */
 const EVENTS_MAX = 2_000_000

@@ -8,15 +8,16 @@
  *
  * Invariant: the options determine the run, including its hash.
  */
+
+import type { Operation } from "quorate/testing"
+import { RejectedError } from "../errors.ts"
 import {
   type CoreOptions,
   drawSkipped,
   type InjectedFault,
   type Prng,
   skipAhead
-} from "quorate/internal"
-import type { Operation } from "quorate/testing"
-import { RejectedError } from "../errors.ts"
+} from "../internal/simulator.ts"
 import { replicated } from "../replicated.ts"
 import { hasSchedules } from "../scheduled.ts"
 import { type CommandGuard, describeShapeMismatch, type Program } from "../versions.ts"

@@ -3,8 +3,9 @@
  * rolling it back, and finalizing it too early, too often, or with a fault in the middle. The
  * schedule mixes these steps with all other faults, and versionObserver.ts checks their effect.
  */
-import type { Prng } from "quorate/internal"
+
 import { OutcomeUnknownError, RejectedError } from "../errors.ts"
+import type { Prng } from "../internal/simulator.ts"
 import type { Clients } from "./clients.ts"
 import type { Cluster } from "./cluster.ts"
 import type { AnyService, Release, SimReplica } from "./replica.ts"

@@ -14,6 +14,7 @@
  */
 
 import { Table } from "quorate"
+import type { Path } from "../entry.ts"
 import {
   bytesEqual,
   type Cursor,
@@ -23,8 +24,7 @@ import {
   isPlainObject,
   isThenable,
   packPages
-} from "quorate/internal"
-import type { Path } from "../entry.ts"
+} from "../internal/pure.ts"
 import {
   describeSubclass,
   freezeDate,

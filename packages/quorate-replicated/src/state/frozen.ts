@@ -4,7 +4,7 @@
  * The mark is a private field. A `WeakSet` would be simpler, but once it has held a million
  * objects, the first insertion after a garbage collection pauses the process for seconds.
  */
-import { isDate } from "quorate/internal"
+import { isDate } from "../internal/pure.ts"
 
 /** Returns the object itself, so that a class can add a private field to it. */
 class Passthrough {

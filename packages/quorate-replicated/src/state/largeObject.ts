@@ -5,7 +5,7 @@
  * large object is therefore stored as a shared base plus an overlay, a linked list of later writes.
  * It is flattened into a plain object when a reader needs one or when the overlay grows too long.
  */
-import { copyFields, INSPECT, prepareForKey } from "quorate/internal"
+import { copyFields, INSPECT, prepareForKey } from "../internal/pure.ts"
 import { holdsBytes, markHoldsBytes, markInState } from "./frozen.ts"
 
 export type FrozenRecord = Readonly<Record<string, unknown>>

@@ -6,8 +6,8 @@
  */
 
 import { Table } from "quorate"
-import { bytesEqual, packPages } from "quorate/internal"
 import type { Patch, Path } from "../entry.ts"
+import { bytesEqual, packPages } from "../internal/pure.ts"
 import {
   freeze,
   getChangedKeys,

@@ -8,7 +8,7 @@
  * Invariant: no byte array that a reader can reach shares its memory with a state.
  */
 import { Table } from "quorate"
-import { copyFields, INSPECT } from "quorate/internal"
+import { copyFields, INSPECT } from "../internal/pure.ts"
 import { getView, holdsBytes, markView } from "./frozen.ts"
 import { getProperty, LargeObject } from "./largeObject.ts"
 

@@ -7,8 +7,8 @@
  */
 
 import { Table } from "quorate"
-import { type Cursor, packPages } from "quorate/internal"
 import { excludeFromLimit } from "../cpuLimit.ts"
+import { type Cursor, packPages } from "../internal/pure.ts"
 import { isSameEntry } from "./draft.ts"
 
 /**

@@ -7,7 +7,7 @@
  */
 
 import { Table } from "quorate"
-import { crc32, encodeState, isDate } from "quorate/internal"
+import { crc32, encodeState, isDate } from "../internal/pure.ts"
 
 /** The initial state, and the paths in it whose shape may vary. */
 export interface Shaped {

@@ -1,7 +1,7 @@
 /** Copies drafts, which are proxies that stop working when their command returns. */
 
 import { Table } from "quorate"
-import { type Cursor, isDate, isPlainObject } from "quorate/internal"
+import { type Cursor, isDate, isPlainObject } from "../internal/pure.ts"
 import { isInState } from "./frozen.ts"
 
 /**

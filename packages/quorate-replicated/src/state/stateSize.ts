@@ -10,15 +10,15 @@
  */
 
 import { Table } from "quorate"
+import type { Patch, Path } from "../entry.ts"
+import { RejectedError } from "../errors.ts"
 import {
   encodeEntry,
   encodePieces,
   encodeState,
   exceedsStateLimit,
   formatStateFull
-} from "quorate/internal"
-import type { Patch, Path } from "../entry.ts"
-import { RejectedError } from "../errors.ts"
+} from "../internal/pure.ts"
 import { type Box, materialize } from "./draft.ts"
 import { getProperty, hasProperty } from "./largeObject.ts"
 

@@ -8,9 +8,9 @@
  * Invariant: every replica can decode and apply the changes that {@link checkChanges} accepts.
  */
 import { Table } from "quorate"
-import { isDate, isPlainObject } from "quorate/internal"
 import type { Patch, Path } from "../entry.ts"
 import { RejectedError } from "../errors.ts"
+import { isDate, isPlainObject } from "../internal/pure.ts"
 
 /** The maximum number of objects, arrays and tables that may enclose a value. */
 export const DEPTH_MAX = 100

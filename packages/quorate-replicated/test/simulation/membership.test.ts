@@ -1,10 +1,11 @@
 /** Scripted membership changes of `quorate-replicated`, run on the deterministic simulator. */
-import { removeMembers } from "quorate/internal"
+
 import { assert, describe, it } from "vitest"
 import type { NodeStatus } from "../../../../gen/quorate/v1/cluster_pb.ts"
 import { JOIN_JITTER_MS_MAX } from "../../../../src/platform-node/cluster/changes.ts"
 import type { CallNode, Change } from "../../../../src/platform-node/cluster/service.ts"
 import { replicated } from "../../src/index.ts"
+import { removeMembers } from "../../src/internal/simulator.ts"
 import { Cluster } from "../../src/simulation/cluster.ts"
 import { withSimulatedGlobals } from "../../src/simulation/globals.ts"
 import type { AnyService, SimReplica } from "../../src/simulation/replica.ts"
