@@ -24,7 +24,6 @@ import { type CallNode, makeHttpCaller } from "../src/platform-node/cluster/serv
 import { parseNodes } from "../src/platform-node/cluster/settings.ts"
 import { mayRequireTls } from "../src/platform-node/http2/controlTransport.ts"
 import { isCredentialFailure } from "../src/platform-node/http2/tls.ts"
-import { type Output, toHandler } from "./command.ts"
 import {
   AUTHENTICATION_HELP,
   printKey,
@@ -32,6 +31,7 @@ import {
   TLS_FLAGS,
   type TlsFlags
 } from "./credentials.ts"
+import { type Output, toHandler } from "./shared/command.ts"
 import { CommandError, ReportedError, UsageError } from "./shared/errors.ts"
 import { booleanFlag, optional, parseSeconds, stringArgument, stringFlag } from "./shared/flags.ts"
 import { withHelp } from "./shared/help.ts"

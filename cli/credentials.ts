@@ -10,7 +10,7 @@ import {
 } from "../src/platform-node/cluster/sharedSecret.ts"
 import { readTls } from "../src/platform-node/files/tlsFiles.ts"
 import type { DialTls } from "../src/platform-node/http2/tls.ts"
-import type { Output } from "./command.ts"
+import type { Output } from "./shared/command.ts"
 import { CommandError } from "./shared/errors.ts"
 import { tlsFlag } from "./shared/flags.ts"
 

@@ -3,10 +3,10 @@ import * as Command from "effect/cli/Command"
 import { BENCH } from "./bench.ts"
 import { makeClusterCommands } from "./cluster.ts"
 import { DIAGRAM } from "./diagram.ts"
-import { KEYGEN } from "./keygen.ts"
 import { RECOVER } from "./recover.ts"
 import { makeDebugCommand } from "./shared/debug.ts"
 import { withHelp } from "./shared/help.ts"
+import { KEYGEN } from "./shared/keygen.ts"
 import { EXIT_CODES_HELP } from "./shared/run.ts"
 
 export const QUORATE = Command.make("quorate").pipe(

@@ -10,9 +10,9 @@ import {
 import { openDirectory } from "../src/platform-node/files/fileDisk.ts"
 import { QUARANTINED_EPOCHS_DIR } from "../src/runtime/host/epochStore.ts"
 import { readMetadataFile } from "../src/server/wal/metadataFile.ts"
-import type { Output } from "./command.ts"
 import { createDataDirectory, withoutRepairs } from "./epochDirectory.ts"
 import { recoverSurvivor, type Survivor } from "./recoverSurvivor.ts"
+import type { Output } from "./shared/command.ts"
 import { CommandError } from "./shared/errors.ts"
 
 /** @throws CommandError */

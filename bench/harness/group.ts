@@ -3,7 +3,7 @@
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
-import { generateGroup } from "../../cli/keygen.ts"
+import { generateGroup } from "../../cli/shared/keygen.ts"
 import { deriveGroup, requiresDisk } from "../../src/group/requirements.ts"
 import { getSharePath } from "../../src/platform-node/keys/keyShares.ts"
 import { type Point, type ProtocolSystem, resolveAt } from "./experiment.ts"

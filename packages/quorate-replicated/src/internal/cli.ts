@@ -1,6 +1,5 @@
 /** The internals of Quorate that only this package's CLI uses. */
 export { makeClusterCommands } from "../../../../cli/cluster.ts"
-export { toHandler } from "../../../../cli/command.ts"
 export {
   AUTHENTICATION_HELP,
   printKey,
@@ -15,6 +14,7 @@ export {
 } from "../../../../cli/epochDirectory.ts"
 export { recoverMember } from "../../../../cli/recoverMember.ts"
 export { ADDRESS_FLAG, SURVIVOR_HELP } from "../../../../cli/recoverSurvivor.ts"
+export { toHandler } from "../../../../cli/shared/command.ts"
 export { makeDebugCommand } from "../../../../cli/shared/debug.ts"
 export { CommandError, UsageError } from "../../../../cli/shared/errors.ts"
 export {

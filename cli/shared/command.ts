@@ -1,7 +1,7 @@
 /** Adapts the commands of `quorate`, which are plain functions, to Effect. */
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
-import { CommandError, failIfInterrupted, UsageError } from "./shared/errors.ts"
+import { CommandError, failIfInterrupted, UsageError } from "./errors.ts"
 
 /** The text that a successful command prints. Each stream's text ends with a newline. */
 export interface Output {

@@ -2,10 +2,10 @@
 import { resolve } from "node:path"
 import { pathToFileURL } from "node:url"
 import { hasProperty } from "effect/Predicate"
-import { getErrorMessage } from "../src/base/errorMessage.ts"
-import type { Protocol } from "../src/protocol/protocol.ts"
-import type { ProtocolSpec } from "../src/server/engine/types/protocol.ts"
-import { CommandError } from "./shared/errors.ts"
+import { getErrorMessage } from "../../src/base/errorMessage.ts"
+import type { Protocol } from "../../src/protocol/protocol.ts"
+import type { ProtocolSpec } from "../../src/server/engine/types/protocol.ts"
+import { CommandError } from "./errors.ts"
 
 /**
  * @param reference the path of a module, followed by `#NAME` if it exports several protocols
