@@ -67,15 +67,27 @@ describe("Biome", () => {
       ["src/base/*.ts", 'import "@noble/hashes/sha2.js"'],
       ["examples/bus/*.ts", 'import "quorate/runtime"'],
       importFolder(`${SERVICE}/cli`, `${SERVICE}/cluster`),
-      [`${SERVICE}/cli/*.ts`, 'import { openDirectory } from "quorate/internal"'],
-      [`${SERVICE}/state/*.ts`, 'import { sha256 } from "quorate/internal"']
+      importFolder("apps/pbft/cli", "src/base"),
+      ["apps/paxos/*.ts", 'import "quorate/consensus"'],
+      importFolder("cli", "bench/harness"),
+      [`${SERVICE}/cli/*.ts`, 'import "../internal/cli.ts"'],
+      [`${SERVICE}/state/*.ts`, 'import "../internal/pure.ts"']
     ]
     const forbidden: ReadonlyArray<Sample> = [
       ...folders.flatMap((from, i) =>
-        [...folders.slice(i + 1), `${SERVICE}/state`, "test"].map((to) => importFolder(from, to))
+        [...folders.slice(i + 1), `${SERVICE}/state`, "cli", "bench/harness", "test"].map((to) =>
+          importFolder(from, to)
+        )
       ),
       ...inPureFolders('import "effect/Effect"', 'import("node:fs")', 'export * from "quorate"'),
-      importFolder("apps/paxos", "src/server"),
+      ...["apps/paxos", "apps/paxos/kv", "apps/pbft/backup", "apps/hetpaxos"].flatMap((from) =>
+        ["src/base", "cli/shared", "gen/quorate/v1"].map((to) => importFolder(from, to))
+      ),
+      importFolder("apps/pbft", "apps/pbft/cli"),
+      ["apps/pbft/*.ts", 'import "quorate/paxos"'],
+      ["apps/pbft/*.ts", 'import "node:fs"'],
+      ...["cli", "bench/workloads", "tools/lib"].map((to) => importFolder("bench/harness", to)),
+      ...["bench/workloads", "tools/lib", "test"].map((to) => importFolder("cli", to)),
       importFolder("apps/paxos", "apps/pbft"),
       importFolder("apps/pbft", "apps/hetpaxos"),
       importFolder("apps/blocks", "apps/pbft"),
@@ -91,17 +103,16 @@ describe("Biome", () => {
       importFolder(`${SERVICE}/cli`, "cli"),
       importFolder(`${SERVICE}/state`, "src/state"),
       ["cli/*.ts", 'import "quorate-replicated"'],
-      [`${SERVICE}/state/*.ts`, 'import { openDirectory } from "quorate/internal"'],
+      [`${SERVICE}/state/*.ts`, 'import "../internal/node.ts"'],
+      [`${SERVICE}/internal/pure.ts`, 'import "../../../../src/runtime/Service.ts"'],
       [`${SERVICE}/state/*.ts`, 'import { Transport } from "quorate"'],
       [`${SERVICE}/state/*.ts`, 'import "node:fs"'],
-      ["examples/bus/*.ts", 'import "quorate/internal"'],
       importFolder("tools/lib", "bench"),
       importFolder("bench/workloads", "test/support"),
       importFolder("examples/bus", "src/runtime"),
       importFolder("examples/bus", "apps/paxos"),
       importFolder("examples/bus", "examples/raft"),
       importFolder("apps/reliable-broadcast", "apps/blocks"),
-      ["examples/bus/*.ts", 'import "#internal/runtime"'],
       ["src/runtime/*.ts", 'import "node:http2"'],
       ["src/server/*.test.ts", 'import "../../apps/paxos/index.ts"'],
       ["apps/paxos/*.ts", 'import "effect"'],
