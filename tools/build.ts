@@ -19,8 +19,7 @@ rmSync("dist", { recursive: true, force: true })
 cpSync("deploy/chart", "dist/chart", { recursive: true })
 tsc("-p", "tsconfig.build.json", "--emitDeclarationOnly")
 
-const targets = Object.values(manifest.exports).filter((it) => typeof it === "object")
-const published = targets.filter((target) => "types" in target)
+const published = Object.values(manifest.exports).filter((it) => typeof it === "object")
 const indexes = published.map((target) => resolve(target["quorate-source"]))
 /** Each namespace stays a module. Bundled, it would be an object that cannot be tree-shaken. */
 const namespaces = indexes.flatMap((index) =>
@@ -45,7 +44,7 @@ await build({
     {
       name: "externals",
       resolveId: (id, importer) => {
-        if (importer === undefined || id.startsWith("#")) return undefined
+        if (importer === undefined) return undefined
         if (!id.startsWith(".")) return false
         const isNamespace =
           indexes.includes(importer) && namespaces.includes(resolve(importer, "..", id))

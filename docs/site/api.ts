@@ -64,7 +64,7 @@ export const writeApi = async (): Promise<void> => {
   const entryPoints = Object.entries({ ".": manifest, [SERVICE]: service }).flatMap(
     ([folder, { name, exports }]) =>
       Object.entries(exports).flatMap(([entry, target]) => {
-        if (typeof target === "string" || !("types" in target)) return []
+        if (typeof target === "string") return []
         const source = join(folder, target["quorate-source"])
         return [addModuleComment(name + entry.slice(1), join(folder, target.types), source)]
       })

@@ -56,9 +56,7 @@ export const formatViolations = (violations: ReadonlyArray<Violation>): Readonly
 interface PackageJson {
   readonly name: string
   readonly exports: {
-    readonly [entry: string]:
-      | string
-      | { readonly "quorate-source": string; readonly types?: string }
+    readonly [entry: string]: string | { readonly "quorate-source": string }
   }
 }
 
@@ -69,7 +67,7 @@ export const listEntryPoints = (folder: string): ReadonlyMap<string, string> => 
   )
   return new Map(
     Object.entries(exports).flatMap(([entry, target]) =>
-      typeof target === "string" || target.types === undefined
+      typeof target === "string"
         ? []
         : [[posix.join(name, entry), posix.join(folder, target["quorate-source"])] as const]
     )

@@ -150,14 +150,7 @@ it("the packages pass publint and attw", async () => {
   for (const archive of archives) await execute("npx", ["publint", archive, "--strict"])
   const findArchive = (name: string) =>
     archives.find((it) => it.endsWith(`/${name}-${VERSION}.tgz`))!
-  await execute("npx", [
-    "attw",
-    findArchive("quorate"),
-    "--profile",
-    "esm-only",
-    "--exclude-entrypoints",
-    "internal"
-  ])
+  await execute("npx", ["attw", findArchive("quorate"), "--profile", "esm-only"])
   await execute("npx", ["attw", findArchive("quorate-replicated")])
 })
 
@@ -182,12 +175,18 @@ it("the package contains only the build, Quorate's protos and its top-level page
   ])
 })
 
-it("users cannot import internals", async () => {
-  const load = (specifier: string) => `node --input-type=module -e 'import "${specifier}"'`
-  await expect(inProject(load("#internal/runtime"))).rejects.toThrow(
-    "ERR_PACKAGE_IMPORT_NOT_DEFINED"
-  )
-  await expect(inProject(load("quorate/internal"))).rejects.toThrow("ERR_PACKAGE_PATH_NOT_EXPORTED")
+it("the packages have no development scripts, and export only their own files", async () => {
+  const listTargets = (target: object | string): ReadonlyArray<string> =>
+    typeof target === "string" ? [target] : Object.values(target).flatMap(listTargets)
+  for (const archive of archives) {
+    const files = (await sh(`tar -tzf '${archive}'`, newcomer.shell)).split("\n")
+    const text = await sh(`tar -xzOf '${archive}' package/package.json`, newcomer.shell)
+    const { exports = {}, ...rest } = JSON.parse(text)
+    for (const key of ["scripts", "devDependencies", "workspaces", "imports"])
+      expect(rest, archive).not.toHaveProperty(key)
+    expect(exports, archive).not.toHaveProperty(["./internal"])
+    for (const target of listTargets(exports)) expect(files).toContain(join("package", target))
+  }
 })
 
 /** Returns the errors in the declarations of all entry points, without `skipLibCheck`. */
