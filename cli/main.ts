@@ -1,6 +1,6 @@
 #!/usr/bin/env node
-import { QUORATE } from "./quorate.ts"
 /** The entry point of `quorate`. */
+import { QUORATE } from "./quorate.ts"
 import { runCli } from "./shared/run.ts"
 
 runCli(QUORATE)

@@ -6,12 +6,14 @@
  * - Threshold keys: their public parts in the group file, and a secret share for each node.
  * - A single key, or a single data directory.
  */
+
 import { existsSync, mkdirSync, rmSync, writeFileSync } from "node:fs"
 import { createRequire } from "node:module"
 import { dirname, join, relative, resolve, sep } from "node:path"
+import { pathToFileURL } from "node:url"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
-import { isObject } from "effect/Predicate"
+import { hasProperty, isObject } from "effect/Predicate"
 import { getErrorMessage } from "../../src/base/errorMessage.ts"
 import { formatCount } from "../../src/base/formatCount.ts"
 import { LIMITS } from "../../src/base/limits.ts"
@@ -29,6 +31,7 @@ import {
 } from "../../src/platform-node/files/systemError.ts"
 import { formatKeyShare, getSharePath } from "../../src/platform-node/keys/keyShares.ts"
 import { CLIENT_KEY_FILE, generateKey } from "../../src/platform-node/keys/nodeKeys.ts"
+import type { Protocol } from "../../src/protocol/protocol.ts"
 import type { FaultModel } from "../../src/quorum/FaultModel.ts"
 import { MANIFEST_FILE } from "../../src/runtime/host/epochStore.ts"
 import { findThresholdPhase, type ProtocolSpec } from "../../src/server/engine/types/protocol.ts"
@@ -37,7 +40,6 @@ import { type Output, toHandler } from "./command.ts"
 import { CommandError, UsageError } from "./errors.ts"
 import { booleanFlag, integerFlag, optional, stringFlag } from "./flags.ts"
 import { withHelp } from "./help.ts"
-import { loadProtocol } from "./loadProtocol.ts"
 
 const countFlag = (name: string, min: number, description: string) =>
   optional(integerFlag(name, min, LIMITS.membersMax, description))
@@ -170,6 +172,26 @@ interface KeyFile {
   readonly owner: string
   readonly file: string
   readonly publicKey: string
+}
+
+/**
+ * Imports a protocol from the user's project.
+ *
+ * @param reference the path of a module, followed by `#NAME` if it exports several protocols
+ * @throws CommandError unless the reference selects exactly one valid protocol
+ */
+const loadProtocol = async (reference: string): Promise<ProtocolSpec> => {
+  const [file = "", wanted] = reference.split("#")
+  try {
+    const exports = Object.entries(await import(pathToFileURL(resolve(file)).href))
+    const protocols = exports.filter(([, value]) => hasProperty(value, "~quorate/Protocol"))
+    const [found, other] = protocols.filter(([name]) => name === (wanted ?? name))
+    if (found !== undefined && other === undefined) return (found[1] as Protocol<any, any>).spec
+    const names = protocols.map(([name]) => `${file}#${name}`).join(" or ")
+    throw new Error(names === "" ? "the module exports no protocol" : `expected ${names}`)
+  } catch (error) {
+    throw new CommandError(`failed to load a protocol from ${reference}: ${getErrorMessage(error)}`)
+  }
 }
 
 /** Fills in the flags that the protocol's requirements determine. */

@@ -37,8 +37,7 @@ import {
 import { makeTemplate, nodeClusterPorts } from "../internal/node.ts"
 import { encodePieces, toHex } from "../internal/pure.ts"
 import { makeMachine } from "../stateMachine.ts"
-import { ENDPOINT_HELP } from "./dialReplica.ts"
-import { Inspector } from "./source.ts"
+import { ENDPOINT_HELP, Inspector } from "./source.ts"
 
 /** The header of a backup file. */
 interface BackupHeader

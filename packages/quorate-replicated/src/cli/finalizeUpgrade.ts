@@ -14,8 +14,7 @@ import {
   withHelp
 } from "../internal/cli.ts"
 import { FINALIZE_TIMEOUT_MS } from "../upgrade.ts"
-import { checkAddress, ENDPOINT_HELP } from "./dialReplica.ts"
-import { describeError } from "./source.ts"
+import { checkAddress, describeError, ENDPOINT_HELP } from "./source.ts"
 
 /** Exceeds the replica's own timeout, because the replica's error is more informative. */
 const TIMEOUT_MS = FINALIZE_TIMEOUT_MS + 5_000

@@ -3,6 +3,7 @@
  *
  * It makes standard Connect calls, authenticated by the shared secret or by TLS certificates.
  */
+
 import { type Client, Code, ConnectError, createClient } from "@connectrpc/connect"
 import {
   type ExecutedCommand,
@@ -17,10 +18,18 @@ import {
   formatSystemError,
   makeRpcTransport,
   resolveDialTls,
-  type TlsFlags
+  type TlsFlags,
+  UsageError
 } from "../internal/cli.ts"
 import { type DialTls, mayRequireTls } from "../internal/node.ts"
-import { checkAddress } from "./dialReplica.ts"
+
+export const ENDPOINT_HELP = 'The HOST:PORT of any replica, as it appears in the "nodes" option'
+
+/** @throws UsageError unless `address` is a valid `host:port` */
+export const checkAddress = (address: string): void => {
+  if (!/^[^\s/]+:\d+$/.test(address) || !URL.canParse(`http://${address}`))
+    throw new UsageError(`invalid address "${address}": expected the HOST:PORT of a replica`)
+}
 
 export interface StateSnapshot {
   readonly info: StateInfo

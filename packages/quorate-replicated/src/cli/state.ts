@@ -20,10 +20,9 @@ import {
   withHelp
 } from "../internal/cli.ts"
 import { decodeState } from "../internal/pure.ts"
-import { ENDPOINT_HELP } from "./dialReplica.ts"
 import { toJson, toJsonLines, toRows, withSpool } from "./exportState.ts"
 import { formatJson, formatTable } from "./print.ts"
-import { Inspector } from "./source.ts"
+import { ENDPOINT_HELP, Inspector } from "./source.ts"
 
 const ENTRIES_SHOWN = 20
 
