@@ -1,4 +1,4 @@
-/** `#internal/testing`: the simulator's low-level API, for this repository's tools and tests. */
+/** The simulator's low-level API, for this repository's tools and tests. */
 export { EventLog, type LoggedEvent } from "../telemetry/eventLog.ts"
 export { type RecordedRun, serializeRun } from "../telemetry/recordedRun.ts"
 export { renderRunPage } from "../telemetry/runPage.ts"

@@ -2,7 +2,11 @@
 import * as Context from "effect/Context"
 import type { NodeId, Protocol, Service } from "quorate"
 import type { Simulation, Verdict } from "quorate/testing"
-import { type Property, type SimulateOptions, toSimulateOptions } from "#internal/testing"
+import {
+  type Property,
+  type SimulateOptions,
+  toSimulateOptions
+} from "../../src/testing/internal.ts"
 
 /** Replacements by path in the repository. Each `correct` text must occur exactly once. */
 export interface Edits {

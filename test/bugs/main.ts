@@ -1,7 +1,7 @@
 /** `npm run tool -- bugs`: measures how soon the default simulation finds each injected bug. */
 import { parseArgs } from "node:util"
 import * as Effect from "effect/Effect"
-import { STRATEGIES } from "#internal/testing"
+import { STRATEGIES } from "../../src/testing/internal.ts"
 import {
   exitIfHelpRequested,
   formatChoices,

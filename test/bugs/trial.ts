@@ -2,7 +2,7 @@
 import { execFile } from "node:child_process"
 import { fileURLToPath } from "node:url"
 import { promisify } from "node:util"
-import { checkRun, type Strategy } from "#internal/testing"
+import { checkRun, type Strategy } from "../../src/testing/internal.ts"
 import type { Edits } from "./bug.ts"
 import { loadSuite } from "./suites.ts"
 

@@ -1,6 +1,6 @@
 /** `npm run tool -- crash-points`: crashes a node at every step and disk operation in turn. */
 import { parseArgs } from "node:util"
-import { crashAt, listCrashPoints } from "#internal/testing"
+import { crashAt, listCrashPoints } from "../../src/testing/internal.ts"
 import {
   type FailUsage,
   formatChoices,

@@ -5,7 +5,7 @@
  */
 import type { QuorumSystem } from "quorate"
 import { Proof } from "quorate"
-import type { SimulateOptions } from "#internal/testing"
+import type { SimulateOptions } from "../../src/testing/internal.ts"
 import { jsonCodec } from "./sumProtocol.ts"
 
 type Spec = SimulateOptions["spec"]

@@ -8,7 +8,7 @@ import { availableParallelism, tmpdir } from "node:os"
 import { join, relative } from "node:path"
 import { parseArgs } from "node:util"
 import { Worker } from "node:worker_threads"
-import type { NetworkKind } from "#internal/testing"
+import type { NetworkKind } from "../../src/testing/internal.ts"
 import {
   EventHash,
   FAULT_KINDS,
@@ -17,7 +17,7 @@ import {
   renderRunPage,
   serializeRun,
   sumTrafficByKind
-} from "#internal/testing"
+} from "../../src/testing/internal.ts"
 import {
   type FailUsage,
   formatChoices,

@@ -4,13 +4,6 @@ import { type Protocol, type QuorumRule, StateMachine } from "quorate"
 import { makeHetPaxosClient } from "quorate/hetpaxos"
 import { makePaxosClient, paxos } from "quorate/paxos"
 import { makePbftClient } from "quorate/pbft"
-import {
-  encodeCalls,
-  type FAULT_KINDS,
-  type Property,
-  type SimulateOptions,
-  toPrograms
-} from "#internal/testing"
 import { AgreementNode } from "../../apps/blocks/agreement.ts"
 import { AvidNode } from "../../apps/blocks/avid.ts"
 import { CommonSubsetNode } from "../../apps/blocks/commonSubset.ts"
@@ -32,6 +25,13 @@ import { RaftNode } from "../../examples/raft/raft.ts"
 import { counter as simplexCounter, toAddition } from "../../examples/simplex/counter.ts"
 import { simplex } from "../../examples/simplex/simplex.ts"
 import { TendermintNode } from "../../examples/tendermint/tendermint.ts"
+import {
+  encodeCalls,
+  type FAULT_KINDS,
+  type Property,
+  type SimulateOptions,
+  toPrograms
+} from "../../src/testing/internal.ts"
 import { Graph } from "./dagProtocol.ts"
 import { makePrematureClient, newPayments, oldPayments, type Payments } from "./payments.ts"
 import { RECOVERY_BOUNDS } from "./recoveryBounds.ts"

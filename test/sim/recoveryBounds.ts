@@ -7,7 +7,7 @@
  * that has just failed, and `alreadyFaulty` excludes that leader. `stableMs` is the fault-free
  * period that precedes the failure. A "check" below is one firing of the protocol's periodic timer.
  */
-import type { RecoveryBound } from "#internal/testing"
+import type { RecoveryBound } from "../../src/testing/internal.ts"
 
 /** Adds up the timeouts of the first `count` attempts, which are numbered from 0. */
 const sum = (count: number, timeoutsOf: (attempt: number) => number): number =>

@@ -1,7 +1,8 @@
 /** The base scenarios that `npm run tool -- crash-points` replays with a crash at every step. */
-import { encodeCalls, type SimulateOptions } from "#internal/testing"
+
 import { put } from "../../apps/paxos/kv/commands.ts"
 import { encodeCommand } from "../../apps/paxos/kv/replicatedStore.ts"
+import { encodeCalls, type SimulateOptions } from "../../src/testing/internal.ts"
 import { makeFaultFreeRun, PROTOCOLS } from "./protocols.ts"
 
 /** Minimal limits, which make a node write a checkpoint every few calls. */

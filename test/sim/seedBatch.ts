@@ -5,7 +5,7 @@ import type {
   RecordedRun,
   Recovery,
   sumTrafficByKind
-} from "#internal/testing"
+} from "../../src/testing/internal.ts"
 
 /** A range of seeds and their options. It is plain data, so that it can be posted to a worker. */
 export interface SeedBatch {

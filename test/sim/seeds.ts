@@ -1,6 +1,6 @@
 /** Simulates a protocol with a range of consecutive seeds in the current thread. */
 
-import type { Faults } from "#internal/testing"
+import type { Faults } from "../../src/testing/internal.ts"
 import {
   type CheckedRun,
   checkRun,
@@ -14,7 +14,7 @@ import {
   shrink,
   sumTrafficByKind,
   type Traffic
-} from "#internal/testing"
+} from "../../src/testing/internal.ts"
 import { formatDropList } from "./dropList.ts"
 import { loadSimulation } from "./groupFiles.ts"
 import { RUNS, type SimulatedProtocol } from "./protocols.ts"

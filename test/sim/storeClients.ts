@@ -4,7 +4,6 @@ import * as Effect from "effect/Effect"
 import * as Random from "effect/Random"
 import * as Stream from "effect/Stream"
 import { linearizable, operation } from "quorate/testing"
-import type { Property } from "#internal/testing"
 import {
   REVISION_QUERY,
   read,
@@ -31,6 +30,7 @@ import {
   Result_Outcome,
   ResultSchema
 } from "../../gen/paxos/v1/store_pb.ts"
+import type { Property } from "../../src/testing/internal.ts"
 import { CLUSTER_ID, storeModel } from "./storeModel.ts"
 
 /** Runs a command, and records it as an operation of the history. */

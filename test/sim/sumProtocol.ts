@@ -3,7 +3,7 @@
  * is a numbered sequence of consensus instances (slots). Node 1 assigns each call a slot, every
  * node accepts the assignment, and a node applies the command once a quorum has accepted it.
  */
-import type { SimulateOptions } from "#internal/testing"
+import type { SimulateOptions } from "../../src/testing/internal.ts"
 
 type Spec = SimulateOptions["spec"]
 type Method = Spec["methods"][number]

@@ -2,9 +2,9 @@
 import { isDeepStrictEqual } from "node:util"
 import type * as Effect from "effect/Effect"
 import { operation } from "quorate/testing"
-import type { Property } from "#internal/testing"
 import { type Model, trainLocally } from "../../examples/allreduce/model.ts"
 import { type Progress, train } from "../../examples/allreduce/train.ts"
+import type { Property } from "../../src/testing/internal.ts"
 
 /** The model has 35 parameters, so that splitting it into chunks or shards leaves a remainder. */
 export const SMALL_MODEL: Model = { features: 7, classes: 5, learningRate: 1, chunks: 3 }

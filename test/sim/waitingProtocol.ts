@@ -2,7 +2,7 @@
  * A minimal protocol that exercises `wait` and per-call state in the simulator. A node learns of a
  * call only from the client, so the handler for a vote waits until the call's request has arrived.
  */
-import type { SimulateOptions } from "#internal/testing"
+import type { SimulateOptions } from "../../src/testing/internal.ts"
 import { jsonCodec } from "./sumProtocol.ts"
 
 type Spec = SimulateOptions["spec"]

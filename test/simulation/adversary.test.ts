@@ -4,6 +4,11 @@ import { describe, expect, it } from "@effect/vitest"
 import { Context, Effect } from "effect"
 import { Simulation } from "quorate/testing"
 import { onTestFinished, vi } from "vitest"
+import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
+import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+import { checkAgreement } from "../../examples/mistakes/singleValue.ts"
+import { DecreeNode } from "../../examples/single-decree/decree.ts"
+import { DIRECTIVES } from "../../src/server/engine/handlers/directives.ts"
 import {
   EventLog,
   encodeCalls,
@@ -15,12 +20,7 @@ import {
   simulate,
   TRIGGERED_STRATEGIES,
   toSimulateOptions
-} from "#internal/testing"
-import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
-import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
-import { checkAgreement } from "../../examples/mistakes/singleValue.ts"
-import { DecreeNode } from "../../examples/single-decree/decree.ts"
-import { DIRECTIVES } from "../../src/server/engine/handlers/directives.ts"
+} from "../../src/testing/internal.ts"
 import { ProtocolObserver } from "../../src/testing/simulator/adversary/protocolObserver.ts"
 import { getFaultKind } from "../../src/testing/simulator/adversary/strategies.ts"
 import { RUNS } from "../sim/protocols.ts"

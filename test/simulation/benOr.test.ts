@@ -1,7 +1,7 @@
 /** The example's simulations restart crashed nodes, so this test stops two nodes permanently. */
 import { expect, it } from "vitest"
-import { encodeCalls } from "#internal/testing"
 import { BenOrNode } from "../../examples/ben-or/benOr.ts"
+import { encodeCalls } from "../../src/testing/internal.ts"
 import { getMethodId } from "../../src/wire/messages/message.ts"
 import { makeRequest } from "../support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../support/stepped/steppedGroup.ts"

@@ -1,8 +1,8 @@
 /** Tests the simulator's adversaries: Byzantine nodes, twins and rogue clients. */
 import { describe, expect, it } from "vitest"
-import { encodeCalls, type SimulateOptions, simulate } from "#internal/testing"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { Prng } from "../../src/base/prng.ts"
+import { encodeCalls, type SimulateOptions, simulate } from "../../src/testing/internal.ts"
 import { ATTACKS, Corrupter } from "../../src/testing/simulator/adversary/corrupter.ts"
 import { garble } from "../../src/testing/simulator/adversary/forgedMessages.ts"
 import { Twins } from "../../src/testing/simulator/adversary/twins.ts"

@@ -1,8 +1,8 @@
 /** Tests causal dependencies between messages, under all faults and with an equivocating node. */
 import { expect, it } from "vitest"
-import { encodeCalls, simulate } from "#internal/testing"
 import { recordMarks } from "../../src/base/coverageMark.ts"
 import type { Engine } from "../../src/server/engine/engine.ts"
+import { encodeCalls, simulate } from "../../src/testing/internal.ts"
 import { Graph } from "../sim/dagProtocol.ts"
 import { jsonCodec } from "../sim/sumProtocol.ts"
 import { scaleSeeds } from "../support/seeds.ts"

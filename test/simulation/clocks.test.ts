@@ -1,5 +1,5 @@
 import { expect, it } from "vitest"
-import { encodeCalls, simulate } from "#internal/testing"
+import { encodeCalls, simulate } from "../../src/testing/internal.ts"
 import { RUNS } from "../sim/protocols.ts"
 
 const HOUR_MS = 3_600_000

@@ -2,11 +2,11 @@
 
 import { Effect } from "effect"
 import { describe, expect, it } from "vitest"
-import { encodeCalls, type SimulateOptions } from "#internal/testing"
 import { CounterNode } from "../../examples/counter/counter.ts"
 import { wrapHandlers } from "../../src/server/engine/handlers/wrapHandlers.ts"
 import type { MethodSpec, ProtocolSpec } from "../../src/server/engine/types/protocol.ts"
 import { Simulation } from "../../src/testing/index.ts"
+import { encodeCalls, type SimulateOptions } from "../../src/testing/internal.ts"
 import { withAmnesia } from "../support/protocols/amnesia.ts"
 import { scaleSeeds } from "../support/seeds.ts"
 import { findFirstFailure, quorumOneShort } from "./mutations.ts"

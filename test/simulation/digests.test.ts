@@ -2,12 +2,12 @@
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import { describe, expect, it } from "vitest"
-import { encodeCalls, type SimulateOptions, simulate } from "#internal/testing"
 import { makeClient } from "../../apps/pbft/client.ts"
 import { pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
 import { recordMarks } from "../../src/base/coverageMark.ts"
 import { LIMITS } from "../../src/base/limits.ts"
+import { encodeCalls, type SimulateOptions, simulate } from "../../src/testing/internal.ts"
 import { PROTOCOLS } from "../sim/protocols.ts"
 import { wrapStep } from "./mutations.ts"
 

@@ -5,8 +5,13 @@ import { hetpaxos, makeHetPaxosClient } from "quorate/hetpaxos"
 import { makePaxosClient, paxos } from "quorate/paxos"
 import { makePbftClient, pbft } from "quorate/pbft"
 import { describe, expect, it } from "vitest"
-import { encodeCalls, type SimulateOptions, simulate, toPrograms } from "#internal/testing"
 import { DISPUTE_TIMEOUT_MS } from "../../apps/paxos/divergence.ts"
+import {
+  encodeCalls,
+  type SimulateOptions,
+  simulate,
+  toPrograms
+} from "../../src/testing/internal.ts"
 import { newPayments, oldPayments, type Payments } from "../sim/payments.ts"
 import { RUNS, withWindow } from "../sim/protocols.ts"
 import { scaleSeeds } from "../support/seeds.ts"

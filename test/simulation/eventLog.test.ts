@@ -1,14 +1,14 @@
 /** Tests `EventLog` and the events that a simulation records in it. */
 import { describe, expect, it } from "vitest"
+import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
+import { CounterNode } from "../../examples/counter/counter.ts"
 import {
   EventLog,
   encodeCalls,
   type LoggedEvent,
   type SimulateOptions,
   simulate
-} from "#internal/testing"
-import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
-import { CounterNode } from "../../examples/counter/counter.ts"
+} from "../../src/testing/internal.ts"
 
 const OPTIONS: SimulateOptions = {
   spec: Bracha.spec,

@@ -1,17 +1,17 @@
 /** Tests how the simulator plans timed faults, and how they affect networks, disks and groups. */
 import { describe, expect, it } from "vitest"
+import { put } from "../../apps/paxos/kv/commands.ts"
+import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
+import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
+import { LIMITS } from "../../src/base/limits.ts"
+import { Prng } from "../../src/base/prng.ts"
 import {
   encodeCalls,
   type SimulateOptions,
   shrink,
   simulate,
   TRIGGERED_STRATEGIES
-} from "#internal/testing"
-import { put } from "../../apps/paxos/kv/commands.ts"
-import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
-import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
-import { LIMITS } from "../../src/base/limits.ts"
-import { Prng } from "../../src/base/prng.ts"
+} from "../../src/testing/internal.ts"
 import { planFaults } from "../../src/testing/simulator/adversary/timedFaults.ts"
 import { SimLinks } from "../../src/testing/simulator/network/simLinks.ts"
 import { SimNetwork } from "../../src/testing/simulator/network/simNetwork.ts"

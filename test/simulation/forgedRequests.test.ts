@@ -1,10 +1,10 @@
 /** A faulty leader cannot order a request that the group has not authorized, in any protocol. */
 import { describe, expect, it } from "vitest"
-import { encodeCalls, simulate } from "#internal/testing"
 import { concatAll, NO_BYTES, toBigEndian } from "../../src/base/bytes.ts"
 import { sha256 } from "../../src/base/sha256.ts"
 import { ClientKey } from "../../src/client/clientKey.ts"
 import { wrapHandlers } from "../../src/server/engine/handlers/wrapHandlers.ts"
+import { encodeCalls, simulate } from "../../src/testing/internal.ts"
 import { SimKeys } from "../../src/testing/simulator/network/simKeys.ts"
 import { encodeLane, makeStopSignSession } from "../../src/wire/messages/laneKey.ts"
 import type { SignedRequest } from "../../src/wire/messages/signedMessage.ts"

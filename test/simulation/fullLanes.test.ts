@@ -3,9 +3,9 @@
  * must recover once attempts can succeed again, however many have failed.
  */
 import { describe, expect, it } from "vitest"
-import { encodeCalls, type ScriptContext, simulate } from "#internal/testing"
 import { wrapHandlers } from "../../src/server/engine/handlers/wrapHandlers.ts"
 import type { LaneSpec, ProtocolSpec } from "../../src/server/engine/types/protocol.ts"
+import { encodeCalls, type ScriptContext, simulate } from "../../src/testing/internal.ts"
 import { RUNS } from "../sim/protocols.ts"
 
 interface Case {

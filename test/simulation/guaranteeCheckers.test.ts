@@ -1,19 +1,19 @@
 /** Tests the P1, P6 and P8 checkers with injected bugs, and tests P12 and P14 in simulation. */
 
 import { describe, expect, it } from "vitest"
-import {
-  encodeCalls,
-  type ScriptContext,
-  type SimulateOptions,
-  type SimulationRun,
-  simulate
-} from "#internal/testing"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import { DIRECTIVES } from "../../src/server/engine/handlers/directives.ts"
 import { getRules } from "../../src/server/engine/handlers/rules.ts"
 import { wrapHandlers } from "../../src/server/engine/handlers/wrapHandlers.ts"
 import type { ProtocolSpec } from "../../src/server/engine/types/protocol.ts"
+import {
+  encodeCalls,
+  type ScriptContext,
+  type SimulateOptions,
+  type SimulationRun,
+  simulate
+} from "../../src/testing/internal.ts"
 import {
   computeBounds,
   findExceededBound,

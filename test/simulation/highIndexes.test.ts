@@ -1,9 +1,9 @@
 /** Runs the protocols across slots 2^31 and 2^32. */
 import { describe, expect, it } from "vitest"
-import { encodeCalls, type SimulateOptions, simulate } from "#internal/testing"
 import { store } from "../../apps/paxos/kv/store.ts"
 import { makePaxosParts, Paxos } from "../../apps/paxos/protocol.ts"
 import type { Codec } from "../../src/server/engine/types/protocol.ts"
+import { encodeCalls, type SimulateOptions, simulate } from "../../src/testing/internal.ts"
 import { drawSkipped } from "../../src/testing/simulator/run/highIndexes.ts"
 import { RUNS } from "../sim/protocols.ts"
 import { PaxosGroup } from "../support/stepped/paxosGroup.ts"

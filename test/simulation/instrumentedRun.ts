@@ -1,5 +1,10 @@
 /** Runs simulations that count each node's catch-up events and track the size of its sent log. */
 
+import { put } from "../../apps/paxos/kv/commands.ts"
+import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
+import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
+import type { NodeId } from "../../src/base/NodeId.ts"
+import type { Engine } from "../../src/server/engine/engine.ts"
 import {
   encodeCalls,
   type ReplicaDecorator,
@@ -7,12 +12,7 @@ import {
   type SimulateOptions,
   type SimulationRun,
   simulate
-} from "#internal/testing"
-import { put } from "../../apps/paxos/kv/commands.ts"
-import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
-import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
-import type { NodeId } from "../../src/base/NodeId.ts"
-import type { Engine } from "../../src/server/engine/engine.ts"
+} from "../../src/testing/internal.ts"
 import type { SimReplica } from "../../src/testing/simulator/replica/simReplica.ts"
 import { overrideEngine } from "./mutations.ts"
 

@@ -6,9 +6,9 @@ import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
 import type { QuorumRule } from "quorate"
 import { type Attack, Simulation } from "quorate/testing"
-import { encodeCalls, type SimulateOptions, simulate } from "#internal/testing"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+import { encodeCalls, type SimulateOptions, simulate } from "../../src/testing/internal.ts"
 
 const all = (...of: QuorumRule["of"]): QuorumRule => ({ needed: of.length, of })
 const two = (...of: QuorumRule["of"]): QuorumRule => ({ needed: 2, of })

@@ -3,13 +3,6 @@
  * simulator detects bugs injected into it. For longer runs, use `npm run sim -- --network links`.
  */
 import { afterEach, describe, expect, it } from "vitest"
-import {
-  encodeCalls,
-  type ScriptContext,
-  type SimulateOptions,
-  shrink,
-  simulate
-} from "#internal/testing"
 import { recordMarks } from "../../src/base/coverageMark.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import type { Cipher } from "../../src/base/ports.ts"
@@ -18,6 +11,13 @@ import { KeepAlive } from "../../src/link/keepAlive.ts"
 import { LinkCore, LinkDriver } from "../../src/link/link.ts"
 import { Reassembler } from "../../src/link/reassembler.ts"
 import { SendQueue } from "../../src/link/sendQueue.ts"
+import {
+  encodeCalls,
+  type ScriptContext,
+  type SimulateOptions,
+  shrink,
+  simulate
+} from "../../src/testing/internal.ts"
 import { SimCrypto } from "../../src/testing/simulator/network/simCrypto.ts"
 import type { SimLinks } from "../../src/testing/simulator/network/simLinks.ts"
 import { decodeFrame } from "../../src/wire/frame.ts"

@@ -1,7 +1,7 @@
 /** During a member's long outage, its peers must not slow down or buffer without bound. */
 import { describe, expect, it } from "vitest"
-import type { ScriptContext } from "#internal/testing"
 import type { Engine } from "../../src/server/engine/engine.ts"
+import type { ScriptContext } from "../../src/testing/internal.ts"
 import {
   BRACHA,
   type Group,

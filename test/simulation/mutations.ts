@@ -1,11 +1,5 @@
 /** Decorators that inject bugs into a node, and helpers that simulation tests share. */
 
-import {
-  type ReplicaDecorator,
-  type SimulateOptions,
-  type SimulationRun,
-  simulate
-} from "#internal/testing"
 import type { NodeId } from "../../src/base/NodeId.ts"
 import type { QuorumSystem } from "../../src/quorum/QuorumSystem.ts"
 import type { Quorum } from "../../src/quorum/quorumPredicate.ts"
@@ -13,6 +7,12 @@ import type { EndpointChannel } from "../../src/server/endpoint.ts"
 import type { Engine } from "../../src/server/engine/engine.ts"
 import type { Input } from "../../src/server/engine/types/input.ts"
 import type { Output } from "../../src/server/engine/types/output.ts"
+import {
+  type ReplicaDecorator,
+  type SimulateOptions,
+  type SimulationRun,
+  simulate
+} from "../../src/testing/internal.ts"
 import { makeHello, type PortFactory } from "../../src/testing/simulator/network/endpoints.ts"
 import { encodeMessage } from "../../src/wire/envelope.ts"
 

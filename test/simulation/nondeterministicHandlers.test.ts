@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest"
-import { simulate } from "#internal/testing"
 import { withDeterminismCheck } from "../../src/server/engine/handlers/wrapHandlers.ts"
+import { simulate } from "../../src/testing/internal.ts"
 import { bracha, jsonCodec, makeProtocol, makeRequest } from "../support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../support/stepped/steppedGroup.ts"
 

@@ -1,14 +1,14 @@
 /** Simulates Multi-Paxos, and injects engine bugs that the simulator must detect. */
 import { describe, expect, it } from "vitest"
+import { compareAndSet, del, get, put } from "../../apps/paxos/kv/commands.ts"
+import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
+import { recordMarks } from "../../src/base/coverageMark.ts"
 import {
   encodeCalls,
   type ReplicaDecorator,
   type SimulateOptions,
   simulate
-} from "#internal/testing"
-import { compareAndSet, del, get, put } from "../../apps/paxos/kv/commands.ts"
-import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
-import { recordMarks } from "../../src/base/coverageMark.ts"
+} from "../../src/testing/internal.ts"
 import { scaleSeeds } from "../support/seeds.ts"
 import {
   findFirstFailure,

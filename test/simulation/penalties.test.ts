@@ -3,16 +3,16 @@
  * correct member is ever disconnected and that all calls complete.
  */
 import { describe, expect, it } from "vitest"
+import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
+import type { Limits } from "../../src/base/limits.ts"
+import type { PenaltyPolicy } from "../../src/server/penalties.ts"
 import {
   encodeCalls,
   type ScriptContext,
   type SimulateOptions,
   type SimulationRun,
   simulate
-} from "#internal/testing"
-import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
-import type { Limits } from "../../src/base/limits.ts"
-import type { PenaltyPolicy } from "../../src/server/penalties.ts"
+} from "../../src/testing/internal.ts"
 import { makeClientChannels } from "../../src/testing/simulator/network/endpoints.ts"
 import { START_MS } from "../../src/testing/simulator/network/world.ts"
 import { encodeMessage } from "../../src/wire/envelope.ts"

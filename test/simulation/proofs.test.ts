@@ -3,15 +3,15 @@
  * Byzantine nodes reference calls that do not exist, and modify or fabricate requests.
  */
 import { describe, expect, it } from "vitest"
+import type { Engine } from "../../src/server/engine/engine.ts"
+import { wrapRules } from "../../src/server/engine/handlers/rules.ts"
+import type { HandlerFunction, MethodSpec } from "../../src/server/engine/types/protocol.ts"
 import {
   encodeCalls,
   type ReplicaDecorator,
   simulate,
   TRIGGERED_STRATEGIES
-} from "#internal/testing"
-import type { Engine } from "../../src/server/engine/engine.ts"
-import { wrapRules } from "../../src/server/engine/handlers/rules.ts"
-import type { HandlerFunction, MethodSpec } from "../../src/server/engine/types/protocol.ts"
+} from "../../src/testing/internal.ts"
 import { encodeLane } from "../../src/wire/messages/laneKey.ts"
 import { causal } from "../support/protocols/causalBroadcast.ts"
 import { scaleSeeds } from "../support/seeds.ts"

@@ -1,5 +1,5 @@
 import { expect, it } from "vitest"
-import { encodeCalls, simulate } from "#internal/testing"
+import { encodeCalls, simulate } from "../../src/testing/internal.ts"
 import { makeProtocol } from "../support/stepped/jsonProtocol.ts"
 
 const echo = makeProtocol("echo", {

@@ -1,9 +1,9 @@
 /** Tests the real-time order checker on small histories and on a node that replies too early. */
 import { describe, expect, it } from "vitest"
-import { encodeCalls, type SimulateOptions } from "#internal/testing"
 import type { Route } from "../../src/server/engine/types/input.ts"
 import type { Output } from "../../src/server/engine/types/output.ts"
 import type { ProtocolSpec } from "../../src/server/engine/types/protocol.ts"
+import { encodeCalls, type SimulateOptions } from "../../src/testing/internal.ts"
 import { toCallKey } from "../../src/testing/invariants/callKey.ts"
 import {
   findRealTimeViolation,

@@ -1,15 +1,15 @@
 /** Simulates reliable broadcast under all faults, and injects bugs that must be detected. */
 import { Context, Effect } from "effect"
 import { describe, expect, it } from "vitest"
+import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
+import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+import { Simulation } from "../../src/testing/index.ts"
 import {
   encodeCalls,
   type ReplicaDecorator,
   type SimulateOptions,
   simulate
-} from "#internal/testing"
-import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
-import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
-import { Simulation } from "../../src/testing/index.ts"
+} from "../../src/testing/internal.ts"
 import { scaleSeeds } from "../support/seeds.ts"
 import {
   findFirstFailure,

@@ -1,7 +1,7 @@
 /** Simulates partitions that outlast sent logs of only a few dozen messages. */
 import { describe, expect, it } from "vitest"
-import { type ScriptContext, TRIGGERED_STRATEGIES } from "#internal/testing"
 import type { Engine } from "../../src/server/engine/engine.ts"
+import { type ScriptContext, TRIGGERED_STRATEGIES } from "../../src/testing/internal.ts"
 import { scaleSeeds } from "../support/seeds.ts"
 import {
   BRACHA,

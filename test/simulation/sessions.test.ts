@@ -1,7 +1,7 @@
 /** Simulates many clients and a small session table. Evicted calls must never execute again. */
 import { expect, it } from "vitest"
-import { encodeCalls, type SimulateOptions, simulate } from "#internal/testing"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
+import { encodeCalls, type SimulateOptions, simulate } from "../../src/testing/internal.ts"
 import { scaleSeeds } from "../support/seeds.ts"
 import { findFirstFailure, skipOnReplay } from "./mutations.ts"
 

@@ -1,7 +1,7 @@
 /** Simulates a member whose links have a higher latency than those of its peers. */
 import { describe, expect, it } from "vitest"
-import type { ScriptContext } from "#internal/testing"
 import { LIMITS } from "../../src/base/limits.ts"
+import type { ScriptContext } from "../../src/testing/internal.ts"
 import {
   BRACHA,
   type Group,

@@ -3,8 +3,8 @@
  * link delays must find that stall, and the liveness check must report it.
  */
 import { expect, it } from "vitest"
-import { encodeCalls, FAULT_KINDS, loadGroupOptions, simulate } from "#internal/testing"
 import { wrapHandlers } from "../../src/server/engine/handlers/wrapHandlers.ts"
+import { encodeCalls, FAULT_KINDS, loadGroupOptions, simulate } from "../../src/testing/internal.ts"
 import { RUNS } from "../sim/protocols.ts"
 
 /** About one seed in twelve stalls. The search is long so that it survives changed schedules. */

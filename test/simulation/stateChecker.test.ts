@@ -1,13 +1,13 @@
 /** Tests the state checker, which compares each node's state with a sequential execution. */
 import { describe, expect, it } from "vitest"
+import type { ProtocolSpec } from "../../src/server/engine/types/protocol.ts"
 import {
   crashAt,
   encodeCalls,
   listCrashPoints,
   type ReplicaDecorator,
   type SimulateOptions
-} from "#internal/testing"
-import type { ProtocolSpec } from "../../src/server/engine/types/protocol.ts"
+} from "../../src/testing/internal.ts"
 import { PROTOCOLS } from "../sim/protocols.ts"
 import { SCENARIOS } from "../sim/scenarios.ts"
 import { Sum } from "../sim/sumProtocol.ts"

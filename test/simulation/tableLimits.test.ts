@@ -1,7 +1,7 @@
 /** P8: Checks a node's table sizes under small limits while a client floods it. */
 import { expect, it } from "vitest"
-import { encodeCalls, type ScriptContext, simulate } from "#internal/testing"
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
+import { encodeCalls, type ScriptContext, simulate } from "../../src/testing/internal.ts"
 import { computeBounds, toGroupShape } from "../../src/testing/invariants/checkBounds.ts"
 import { makeClientChannels } from "../../src/testing/simulator/network/endpoints.ts"
 import { START_MS } from "../../src/testing/simulator/network/world.ts"

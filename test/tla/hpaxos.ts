@@ -6,7 +6,7 @@
  * The translation therefore infers the receive events from the messages that each sent message
  * references.
  */
-import { encodeCalls } from "#internal/testing"
+
 import { type Ballot, derive, isAbove, isSameBallot, type Vertex } from "../../apps/hetpaxos/dag.ts"
 import { buildGraph } from "../../apps/hetpaxos/groupGraph.ts"
 import {
@@ -18,6 +18,7 @@ import {
   toRanks
 } from "../../apps/hetpaxos/learnerGraph.ts"
 import type { State } from "../../apps/hetpaxos/state.ts"
+import { encodeCalls } from "../../src/testing/internal.ts"
 import { loadSimulation } from "../sim/groupFiles.ts"
 import { type LoggedMessage, recordMessages } from "./loggedMessages.ts"
 import type { TlaTarget } from "./target.ts"

@@ -4,8 +4,12 @@
  * yields every message once, without retransmissions.
  */
 import type { QuorumSystem } from "quorate"
-import { type ReplicaDecorator, type SimulateOptions, simulate } from "#internal/testing"
 import type { WalEntry } from "../../src/server/engine/types/walRecord.ts"
+import {
+  type ReplicaDecorator,
+  type SimulateOptions,
+  simulate
+} from "../../src/testing/internal.ts"
 import { getMethodId } from "../../src/wire/messages/message.ts"
 import { digestMessage } from "../../src/wire/messages/signedMessage.ts"
 

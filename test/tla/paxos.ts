@@ -1,7 +1,8 @@
 /** Translates simulated single-decree Paxos runs into traces for Lamport's TLA+ specification. */
-import { encodeCalls } from "#internal/testing"
+
 import { DecreeNode } from "../../examples/single-decree/decree.ts"
 import { wrapHandlers } from "../../src/server/engine/handlers/wrapHandlers.ts"
+import { encodeCalls } from "../../src/testing/internal.ts"
 import { type LoggedMessage, recordMessages } from "./loggedMessages.ts"
 import type { TlaTarget } from "./target.ts"
 

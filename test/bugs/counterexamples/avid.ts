@@ -1,7 +1,7 @@
 import * as Context from "effect/Context"
-import { simulate, toSimulateOptions } from "#internal/testing"
 import { AvidNode } from "../../../apps/blocks/avid.ts"
 import { InconsistentDealer } from "../../../apps/blocks/faultyDealers.ts"
+import { simulate, toSimulateOptions } from "../../../src/testing/internal.ts"
 
 const SEEDS_MAX = 10
 

@@ -1,8 +1,8 @@
 /** Attacks on binary agreement by one Byzantine node that also controls the network. */
 import type { NodeId } from "quorate"
-import { encodeCalls, simulate } from "#internal/testing"
 import { AgreementNode } from "../../../apps/blocks/agreement.ts"
 import { BinaryAgreement } from "../../../gen/agreement/v1/agreement_quorate.ts"
+import { encodeCalls, simulate } from "../../../src/testing/internal.ts"
 import { getMethodId } from "../../../src/wire/messages/message.ts"
 
 /** `LEFT` and `RIGHT` start with yes, and `VICTIM` starts with no. */

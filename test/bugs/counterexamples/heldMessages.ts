@@ -1,7 +1,11 @@
 /** Runs a suite's protocol on a schedule that is given as the times at which messages leave. */
 import { Effect } from "effect"
 import type { NodeId } from "quorate"
-import { checkRun, type ScriptContext, type SimulateOptions } from "#internal/testing"
+import {
+  checkRun,
+  type ScriptContext,
+  type SimulateOptions
+} from "../../../src/testing/internal.ts"
 import type { PhaseMessage } from "../../../src/wire/messages/message.ts"
 import type { Suite } from "../bug.ts"
 

@@ -1,5 +1,5 @@
-import { encodeCalls } from "#internal/testing"
 import { HotStuffNode } from "../../../examples/hotstuff/hotstuff.ts"
+import { encodeCalls } from "../../../src/testing/internal.ts"
 import { mutateHandlers } from "../../support/protocols/mutateHandlers.ts"
 import { runScript } from "./runScript.ts"
 

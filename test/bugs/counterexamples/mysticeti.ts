@@ -1,8 +1,8 @@
 /** Scripted schedules for Mysticeti. Nodes 2, 3, 4 and 1 lead rounds 1, 2, 3 and 4. */
 import { Effect } from "effect"
-import { toPrograms } from "#internal/testing"
 import { add, counter } from "../../../examples/mysticeti/counter.ts"
 import { mysticeti } from "../../../examples/mysticeti/mysticeti.ts"
+import { toPrograms } from "../../../src/testing/internal.ts"
 import type { Suite } from "../bug.ts"
 import { afterStartup, type Hold, runScenario } from "./heldMessages.ts"
 

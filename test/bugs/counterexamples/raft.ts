@@ -1,6 +1,6 @@
-import { encodeCalls } from "#internal/testing"
 import { Raft } from "../../../examples/raft/gen/raft/v1/raft_quorate.ts"
 import { RaftNode } from "../../../examples/raft/raft.ts"
+import { encodeCalls } from "../../../src/testing/internal.ts"
 import { CONNECTED_MS, type Controls, callOnceConnected, runScript } from "./runScript.ts"
 
 /** Without faults, node 1 wins term 1 after 500 ms, and node 2 is the next node to time out. */

@@ -1,7 +1,12 @@
 /** Runs scripted schedules, in which the simulator injects no faults of its own. */
 import * as Effect from "effect/Effect"
 import type { Protocol } from "quorate"
-import { type ScriptContext, type SimulateOptions, simulate, toPrograms } from "#internal/testing"
+import {
+  type ScriptContext,
+  type SimulateOptions,
+  simulate,
+  toPrograms
+} from "../../../src/testing/internal.ts"
 import { getMethodId, type PhaseMessage } from "../../../src/wire/messages/message.ts"
 
 /** The time at which every link of a scripted run has healed. */

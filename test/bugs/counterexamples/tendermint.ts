@@ -1,6 +1,6 @@
-import { encodeCalls } from "#internal/testing"
 import { Tendermint } from "../../../examples/tendermint/gen/tendermint/v1/tendermint_quorate.ts"
 import { TendermintNode } from "../../../examples/tendermint/tendermint.ts"
+import { encodeCalls } from "../../../src/testing/internal.ts"
 import { TWO_ROUNDS } from "../../sim/smallGroups.ts"
 import { mutateContext, mutateHandlers } from "../../support/protocols/mutateHandlers.ts"
 import { makeModelCheck } from "./makeModelCheck.ts"

@@ -2,12 +2,12 @@
 import { describe, expect, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Simulation } from "quorate/testing"
-import { checkRun, type SimulateOptions, toPrograms } from "#internal/testing"
 import { AllReduce } from "../../../examples/allreduce/gen/allreduce/v1/allreduce_quorate.ts"
 import type { Model } from "../../../examples/allreduce/model.ts"
 import { type Progress, train } from "../../../examples/allreduce/train.ts"
 import { makeWorker } from "../../../examples/allreduce/worker.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
+import { checkRun, type SimulateOptions, toPrograms } from "../../../src/testing/internal.ts"
 import { makeTrainingClient, matchesLocalTraining, SMALL_MODEL } from "../../sim/training.ts"
 
 /** Returns the options of a run with the default limits and without random faults. */

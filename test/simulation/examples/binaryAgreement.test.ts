@@ -2,9 +2,9 @@
 import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { ModelChecker } from "quorate/testing"
-import { simulate, toPrograms } from "#internal/testing"
 import { AgreementNode } from "../../../apps/blocks/agreement.ts"
 import { BinaryAgreement } from "../../../gen/agreement/v1/agreement_quorate.ts"
+import { simulate, toPrograms } from "../../../src/testing/internal.ts"
 import { RUNS } from "../../sim/protocols.ts"
 import { mutateContext } from "../../support/protocols/mutateHandlers.ts"
 

@@ -1,7 +1,6 @@
 import { Effect } from "effect"
 import { StateMachine } from "quorate"
 import { describe, expect, it } from "vitest"
-import { type SimulateOptions, simulate, toPrograms } from "#internal/testing"
 import { add, counter } from "../../../examples/mysticeti/counter.ts"
 import {
   Mysticeti,
@@ -10,6 +9,7 @@ import {
 import { mysticeti } from "../../../examples/mysticeti/mysticeti.ts"
 import { OperationSchema } from "../../../gen/quorate/v1/application_pb.ts"
 import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
+import { type SimulateOptions, simulate, toPrograms } from "../../../src/testing/internal.ts"
 import { RUNS } from "../../sim/protocols.ts"
 import { runWithOutages } from "../../support/mysticeti/longRun.ts"
 import { mutateHandlers } from "../../support/protocols/mutateHandlers.ts"

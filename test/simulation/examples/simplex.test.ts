@@ -1,5 +1,5 @@
 import { describe, expect, it } from "@effect/vitest"
-import { encodeCalls, type SimulateOptions, simulate } from "#internal/testing"
+import { encodeCalls, type SimulateOptions, simulate } from "../../../src/testing/internal.ts"
 import { RUNS } from "../../sim/protocols.ts"
 import { mutateHandlers } from "../../support/protocols/mutateHandlers.ts"
 

@@ -1,9 +1,9 @@
 import { create, toBinary } from "@bufbuild/protobuf"
 import { expect, it } from "@effect/vitest"
-import { encodeCalls, simulate } from "#internal/testing"
 import { CommandSchema } from "../../../examples/tendermint/gen/tendermint/v1/tendermint_pb.ts"
 import { TendermintNode } from "../../../examples/tendermint/tendermint.ts"
 import { concatBytes } from "../../../src/base/bytes.ts"
+import { encodeCalls, simulate } from "../../../src/testing/internal.ts"
 import { RUNS } from "../../sim/protocols.ts"
 import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 

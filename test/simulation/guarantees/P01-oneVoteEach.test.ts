@@ -4,9 +4,9 @@
  * evidence of equivocation.
  */
 import { describe, expect, it } from "vitest"
-import { encodeCalls, type ReplicaDecorator, simulate } from "#internal/testing"
 import { wrapHandlers } from "../../../src/server/engine/handlers/wrapHandlers.ts"
 import type { ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
+import { encodeCalls, type ReplicaDecorator, simulate } from "../../../src/testing/internal.ts"
 import { withAllSigned } from "../../support/harnesses/signingNode.ts"
 import { makeProofProtocol } from "../../support/protocols/signedProtocol.ts"
 import { scaleSeeds } from "../../support/seeds.ts"

@@ -4,12 +4,12 @@
  */
 
 import { describe, expect, it } from "vitest"
-import { encodeCalls, type SimulateOptions, simulate } from "#internal/testing"
 import { Bracha } from "../../../apps/reliable-broadcast/bracha.ts"
 import type { Engine } from "../../../src/server/engine/engine.ts"
 import { wrapHandlers } from "../../../src/server/engine/handlers/wrapHandlers.ts"
 import type { ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
 import type { WalEntry } from "../../../src/server/engine/types/walRecord.ts"
+import { encodeCalls, type SimulateOptions, simulate } from "../../../src/testing/internal.ts"
 import { encodeLane } from "../../../src/wire/messages/laneKey.ts"
 import { getMethodId } from "../../../src/wire/messages/message.ts"
 import { makeProofProtocol } from "../../support/protocols/signedProtocol.ts"

@@ -1,11 +1,11 @@
 /** P8: Every queue and table in a node has a documented limit, regardless of what peers send. */
 
 import { describe, expect, it } from "vitest"
-import { encodeCalls, type ReplicaDecorator, simulate } from "#internal/testing"
 import { Bracha } from "../../../apps/reliable-broadcast/bracha.ts"
 import { LIMITS, type Limits } from "../../../src/base/limits.ts"
 import type { Engine } from "../../../src/server/engine/engine.ts"
 import type { Counts } from "../../../src/telemetry/metrics.ts"
+import { encodeCalls, type ReplicaDecorator, simulate } from "../../../src/testing/internal.ts"
 import { computeMemoryBounds, type MemoryBound } from "../../../src/testing/invariants/worstCase.ts"
 import { readSource } from "../../repository/sources.ts"
 import { scaleSeeds } from "../../support/seeds.ts"

@@ -1,10 +1,10 @@
 /** P13: The same seed produces the same run, byte for byte. */
 import { Clock, Effect, Random } from "effect"
 import { describe, expect, it } from "vitest"
-import { encodeCalls, type SimulateOptions, simulate } from "#internal/testing"
 import { put } from "../../../apps/paxos/kv/commands.ts"
 import { encodeCommand, ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { Bracha } from "../../../apps/reliable-broadcast/bracha.ts"
+import { encodeCalls, type SimulateOptions, simulate } from "../../../src/testing/internal.ts"
 import { makeProtocol } from "../../support/stepped/jsonProtocol.ts"
 
 /** A protocol in which each node replies with its clock and a random number. */

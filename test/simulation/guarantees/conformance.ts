@@ -5,11 +5,11 @@
  * invariant checkers validate every run.
  */
 
-import { encodeCalls } from "#internal/testing"
 import { Bracha } from "../../../apps/reliable-broadcast/bracha.ts"
 import { CounterNode } from "../../../examples/counter/counter.ts"
 import type { Prng } from "../../../src/base/prng.ts"
 import type { ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
+import { encodeCalls } from "../../../src/testing/internal.ts"
 import type { ConnectionFaults, StreamFaults } from "../../../tools/lib/faultProxy.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
 import {

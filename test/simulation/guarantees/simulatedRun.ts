@@ -1,7 +1,11 @@
 /** Runs a conformance scenario in the simulator, adding the simulator's own faults. */
 
-import { type ReplicaDecorator, type ScriptContext, simulate } from "#internal/testing"
 import type { Engine } from "../../../src/server/engine/engine.ts"
+import {
+  type ReplicaDecorator,
+  type ScriptContext,
+  simulate
+} from "../../../src/testing/internal.ts"
 import { toCallKey } from "../../../src/testing/invariants/callKey.ts"
 import { isSession } from "../../../src/wire/messages/laneKey.ts"
 import type { CheckedRun, CheckedRunOptions, Coverage } from "../../support/sockets/checkedRun.ts"

@@ -1,7 +1,7 @@
 import { expect, it } from "vitest"
-import { encodeCalls, simulate } from "#internal/testing"
 import { getLeader, getTimeoutMs } from "../../../apps/hetpaxos/ballots.ts"
 import { wrapHandlers } from "../../../src/server/engine/handlers/wrapHandlers.ts"
+import { encodeCalls, simulate } from "../../../src/testing/internal.ts"
 import { RUNS } from "../../sim/protocols.ts"
 
 it("hetpaxos catches up a restarted node by state transfer, so that it can vote again", () => {

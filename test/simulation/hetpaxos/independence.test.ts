@@ -3,11 +3,11 @@ import { readFileSync } from "node:fs"
 import { Effect } from "effect"
 import type { GroupConfig, QuorumRule } from "quorate"
 import { describe, expect, it } from "vitest"
-import { simulate, toPrograms } from "#internal/testing"
 import { makeClient } from "../../../apps/hetpaxos/client.ts"
 import { log as application } from "../../../apps/hetpaxos/log.ts"
 import { hetpaxos } from "../../../apps/hetpaxos/protocol.ts"
 import { wrapHandlers } from "../../../src/server/engine/handlers/wrapHandlers.ts"
+import { simulate, toPrograms } from "../../../src/testing/internal.ts"
 import type {
   LearnerOptions,
   ScriptContext

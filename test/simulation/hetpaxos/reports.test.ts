@@ -1,7 +1,7 @@
 import { Attack } from "quorate/testing"
 import { describe, expect, it } from "vitest"
-import { encodeCalls, simulate } from "#internal/testing"
 import { HetPaxos } from "../../../apps/hetpaxos/protocol.ts"
+import { encodeCalls, simulate } from "../../../src/testing/internal.ts"
 import { RUNS } from "../../sim/protocols.ts"
 import { recordEvents } from "../../support/telemetry/recordEvents.ts"
 

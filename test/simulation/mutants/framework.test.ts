@@ -3,12 +3,6 @@
  * simulator must detect. This shows that the checkers are capable of failing.
  */
 import { describe, expect, it } from "vitest"
-import {
-  encodeCalls,
-  type ReplicaDecorator,
-  type SimulateOptions,
-  simulate
-} from "#internal/testing"
 import type { NodeId } from "../../../src/base/NodeId.ts"
 import type { Quorum } from "../../../src/quorum/quorumPredicate.ts"
 import { wrapHandlers } from "../../../src/server/engine/handlers/wrapHandlers.ts"
@@ -16,6 +10,12 @@ import type { Input } from "../../../src/server/engine/types/input.ts"
 import type { Output } from "../../../src/server/engine/types/output.ts"
 import type { ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
 import type { WalEntry } from "../../../src/server/engine/types/walRecord.ts"
+import {
+  encodeCalls,
+  type ReplicaDecorator,
+  type SimulateOptions,
+  simulate
+} from "../../../src/testing/internal.ts"
 import type { PeerMessage } from "../../../src/wire/messages/message.ts"
 import { PROTOCOLS } from "../../sim/protocols.ts"
 import {

@@ -5,7 +5,6 @@ import { assert, it } from "@effect/vitest"
 import { Effect, Random } from "effect"
 import { HandlerError } from "quorate"
 import { operation, Simulation } from "quorate/testing"
-import type { Property } from "#internal/testing"
 import { read, submit } from "../../../apps/paxos/kv/client.ts"
 import {
   type CommandInit,
@@ -21,6 +20,7 @@ import { ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { runTtlTicker } from "../../../apps/paxos/kv/ttlTicker.ts"
 import { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
 import { CommandSchema, Result_Outcome } from "../../../gen/paxos/v1/store_pb.ts"
+import type { Property } from "../../../src/testing/internal.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
 
 /** Runs the TTL ticker alongside a client, because simulated replicas do not run it. */

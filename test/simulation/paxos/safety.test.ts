@@ -1,10 +1,10 @@
 /** Checks Paxos with the tools that find its injected bugs, which are in test/bugs/protocols. */
 import { expect, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
-import { encodeCalls } from "#internal/testing"
 import { put } from "../../../apps/paxos/kv/commands.ts"
 import { encodeCommand } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { ModelChecker } from "../../../src/testing/index.ts"
+import { encodeCalls } from "../../../src/testing/internal.ts"
 import { PROTOCOLS } from "../../sim/protocols.ts"
 import { EagerStore } from "../../support/protocols/eagerStore.ts"
 import { scaleSeeds } from "../../support/seeds.ts"

@@ -1,9 +1,9 @@
 /** Tests Paxos leader election over an emulated WAN. */
 import { expect, it } from "vitest"
-import { encodeCalls, type ScriptContext, simulate } from "#internal/testing"
 import { isLeader } from "../../../apps/paxos/state.ts"
 import world from "../../../bench/world.json" with { type: "json" }
 import { Prng } from "../../../src/base/prng.ts"
+import { encodeCalls, type ScriptContext, simulate } from "../../../src/testing/internal.ts"
 import { PROTOCOLS } from "../../sim/protocols.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
 

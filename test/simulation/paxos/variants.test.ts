@@ -2,12 +2,12 @@
 import { Effect } from "effect"
 import { Simulation } from "quorate/testing"
 import { expect, it } from "vitest"
-import { encodeCalls } from "#internal/testing"
 import { compareAndSet, get, put } from "../../../apps/paxos/kv/commands.ts"
 import { encodeCommand } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { Paxos } from "../../../apps/paxos/protocol.ts"
 import { LeaderBasedStore } from "../../../bench/workloads/variants.ts"
 import world from "../../../bench/world.json" with { type: "json" }
+import { encodeCalls } from "../../../src/testing/internal.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
 import { findFirstFailure } from "../mutations.ts"
 

@@ -13,7 +13,6 @@ import {
   operation,
   Simulation
 } from "quorate/testing"
-import type { ReplicaDecorator, SimulateOptions } from "#internal/testing"
 import { makeClient } from "../../../apps/pbft/client.ts"
 import { pbft } from "../../../apps/pbft/protocol.ts"
 import { store } from "../../../apps/pbft/store.ts"
@@ -23,6 +22,7 @@ import { LIMITS, type Limits } from "../../../src/base/limits.ts"
 import { sha256 } from "../../../src/base/sha256.ts"
 import { ClientKey } from "../../../src/client/clientKey.ts"
 import { wrapHandlers } from "../../../src/server/engine/handlers/wrapHandlers.ts"
+import type { ReplicaDecorator, SimulateOptions } from "../../../src/testing/internal.ts"
 import type { Program } from "../../../src/testing/simulator/client/clientProgram.ts"
 import { SimKeys } from "../../../src/testing/simulator/network/simKeys.ts"
 import { START_MS } from "../../../src/testing/simulator/network/world.ts"

@@ -5,12 +5,12 @@
 import { fromBinary } from "@bufbuild/protobuf"
 import { expect, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
-import type { ReplicaDecorator } from "#internal/testing"
 import { ATTACKS } from "../../../apps/pbft/cli/attacks.ts"
 import { makeClient } from "../../../apps/pbft/client.ts"
 import { ledger } from "../../../apps/pbft/ledger.ts"
 import { pbft } from "../../../apps/pbft/protocol.ts"
 import { BatchSchema } from "../../../gen/pbft/v1/pbft_pb.ts"
+import type { ReplicaDecorator } from "../../../src/testing/internal.ts"
 import { ignoresRetransmits, reexecutesCalls, replyBeforeDurable, wrapStep } from "../mutations.ts"
 import {
   ColludingClient,

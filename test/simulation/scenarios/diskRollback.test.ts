@@ -1,6 +1,6 @@
 /** The leader's disk is restored from an older copy while all nodes are down. */
 import { expect, it } from "vitest"
-import { encodeCalls, type ReplicaDecorator, simulate } from "#internal/testing"
+import { encodeCalls, type ReplicaDecorator, simulate } from "../../../src/testing/internal.ts"
 import { PROTOCOLS } from "../../sim/protocols.ts"
 import { skipOnReplay } from "../mutations.ts"
 

@@ -1,16 +1,16 @@
 /** Grows a group from 4 to 7 members and back under load, with and without injected bugs. */
 import { describe, expect, it } from "vitest"
+import { Bracha } from "../../../apps/reliable-broadcast/bracha.ts"
+import type { Limits } from "../../../src/base/limits.ts"
+import type { Output } from "../../../src/server/engine/types/output.ts"
+import type { ReplicaPorts } from "../../../src/server/ports.ts"
 import {
   encodeCalls,
   type ReplicaDecorator,
   type SimulateOptions,
   type SimulationRun,
   simulate
-} from "#internal/testing"
-import { Bracha } from "../../../apps/reliable-broadcast/bracha.ts"
-import type { Limits } from "../../../src/base/limits.ts"
-import type { Output } from "../../../src/server/engine/types/output.ts"
-import type { ReplicaPorts } from "../../../src/server/ports.ts"
+} from "../../../src/testing/internal.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
 import { wrapStep } from "../mutations.ts"
 

@@ -10,7 +10,11 @@
  * which a crash could still restore. Random faults rarely produce this schedule.
  */
 import { describe, expect, it } from "vitest"
-import { type ReplicaDecorator, type ScriptContext, simulate } from "#internal/testing"
+import {
+  type ReplicaDecorator,
+  type ScriptContext,
+  simulate
+} from "../../../src/testing/internal.ts"
 import { getMethodId } from "../../../src/wire/messages/message.ts"
 import { jsonCodec, makeProtocol } from "../../support/stepped/jsonProtocol.ts"
 import { wrapStep } from "../mutations.ts"

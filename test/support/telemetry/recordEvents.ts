@@ -1,4 +1,4 @@
-import type { ReplicaDecorator } from "#internal/testing"
+import type { ReplicaDecorator } from "../../../src/testing/internal.ts"
 
 /** Collects the incidents that simulated nodes report, each as "EVENT PEER". */
 export const recordEvents = () => {
