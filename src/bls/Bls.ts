@@ -39,7 +39,7 @@ export const layer: Layer.Layer<ThresholdCrypto> = Layer.effect(
  * One member's part of a threshold key.
  * @inline
  */
-interface MemberShare {
+type MemberShare = {
   /** The member's secret key share (32 bytes). Give it only to that member. */
   readonly keyShare: Uint8Array
   /** The public key under which the member's signature shares verify (96 bytes). */

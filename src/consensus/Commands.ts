@@ -61,5 +61,7 @@ export const takeBatch = (
  *
  * @throws Error if the bytes are not a valid `quorate.v1.Batch`
  */
-export const decodeBatch = (batch: Uint8Array) =>
+export const decodeBatch = (
+  batch: Uint8Array
+): ReadonlyArray<{ readonly call?: CallId | undefined; readonly command: Uint8Array }> =>
   (getCodec(BatchSchema).decode(batch) as Batch).entries

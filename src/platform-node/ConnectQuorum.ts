@@ -63,8 +63,9 @@ export interface CallOptions<O, A, Kind = unknown> {
  * The client function for a unary method. By default, it returns the responses of a quorum, sorted
  * by server ID. It fails with a `CallError` that contains each server's `ConnectError`.
  * Interrupting it cancels every request.
+ * @inline
  */
-export interface Call<Request, O> {
+type Call<Request, O> = {
   <A = ReadonlyArray<Vote<O>>, Kind = unknown>(
     request: Request,
     options?: CallOptions<O, A, Kind>

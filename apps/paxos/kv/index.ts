@@ -30,6 +30,7 @@ export {
   compareAndSet,
   del,
   get,
+  type OperationInit,
   put,
   putWithTtl
 } from "./commands.ts"
