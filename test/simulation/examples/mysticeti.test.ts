@@ -11,7 +11,6 @@ import { OperationSchema } from "../../../gen/quorate/v1/application_pb.ts"
 import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
 import { type SimulateOptions, simulate, toPrograms } from "../../../src/testing/internal.ts"
 import { RUNS } from "../../sim/protocols.ts"
-import { runWithOutages } from "../../support/mysticeti/longRun.ts"
 import { mutateHandlers } from "../../support/protocols/mutateHandlers.ts"
 
 const node = mysticeti(counter)
@@ -113,16 +112,5 @@ describe("Mysticeti", () => {
     )
     expect(run.completed).toBe(8)
     expect(run.extraIndexes).toBeGreaterThan(0)
-  })
-
-  // mysticeti.longRun.test.ts runs 100,000 rounds, and also measures the heap.
-  it("discards old rounds, and a node that was down catches up by state transfer", () => {
-    const samples = [...runWithOutages(300, 8_192)]
-    for (const { stateBytes, walBytes, callsBehind } of samples) {
-      expect(stateBytes).toBeLessThan(262_144)
-      expect(walBytes).toBeLessThan(524_288)
-      expect(callsBehind).toBeLessThanOrEqual(1)
-    }
-    expect(samples.at(-1)!.fetchers).toContain(4)
   })
 })

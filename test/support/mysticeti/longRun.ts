@@ -168,10 +168,16 @@ class LongRun {
  * Runs `rounds` rounds, and yields a sample after each tenth of them. Node 4 is down from 30% to
  * 50% of the run. Node 3 is down from 70% to 80%, when no call can complete without node 4.
  *
- * @param logBytes the size of a WAL segment, and the limit on the messages kept for retransmission
+ * @param logBytes the size of a WAL segment, and the limit on the messages kept for retransmission.
+ * The signature cache gets twice as much, so that every bounded structure fills early in the run.
  */
 export function* runWithOutages(rounds: number, logBytes: number) {
-  const group = new LongRun({ ...LIMITS, logSegmentBytes: logBytes, sentLogBytesMax: logBytes })
+  const group = new LongRun({
+    ...LIMITS,
+    logSegmentBytes: logBytes,
+    sentLogBytesMax: logBytes,
+    verifiedBytesMax: 2 * logBytes
+  })
   for (let tenths = 0; tenths < 10; tenths++) {
     if (tenths === 3) group.stop(4)
     if (tenths === 5) group.start(4)
