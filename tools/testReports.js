@@ -3,7 +3,7 @@
 import { readFileSync } from "node:fs"
 import { relative } from "node:path"
 
-const SLOWEST_FILES = 10
+const SLOWEST_FILES = 30
 
 const hasFailed = ({ status }) => status === "failed"
 const getSeconds = ({ startTime, endTime }) => Math.round((endTime - startTime) / 1_000)
