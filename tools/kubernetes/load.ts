@@ -18,7 +18,8 @@ import type { seats } from "../../examples/booking/seats.ts"
 
 const CLIENTS = 2
 const KEYS = 5
-const PAUSE_MS = 100
+/** Each operation costs milliseconds at every node, because no pod runs long enough to warm up. */
+const PAUSE_MS = 400
 
 /** Returns the name, the input and the execution of a client's nth operation. */
 type Workload = (client: number, n: number) => readonly [string, unknown, () => Promise<unknown>]

@@ -1,6 +1,7 @@
 /**
  * Operates the Helm chart on real kubelets, under a load whose history must be linearizable. The
  * images come from the Dockerfiles that Quorate ships. Each step prints the load's longest pause.
+ * The releases take each step at the same time, because a step mostly waits for Kubernetes.
  */
 
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs"
@@ -17,6 +18,7 @@ import { Kubernetes } from "./kubernetes.ts"
 const POLL_MS = 500
 const NODE_LABEL = "app.kubernetes.io/component=node"
 const NODES = `--selector ${NODE_LABEL}`
+const WAIT = "--wait --wait-for-jobs"
 const MODEL: Model<{ readonly store: Record<string, string>; readonly bookings: number }> = {
   initial: { store: {}, bookings: 0 },
   operations: {
@@ -66,15 +68,19 @@ beforeAll(async () => {
 })
 for (const template of ["service", "protocol"]) beforeAll(() => buildProject(template))
 
+const runIn = (namespace: string, command: string, cwd?: string) => {
+  const prelude = `kubectl() { command kubectl --namespace ${namespace} "$@"; }
+    export HELM_NAMESPACE=${namespace}`
+  return kubernetes.run(`${prelude}\n${command}`, cwd)
+}
+
 /** Creates a namespace that enforces the `restricted` level, and returns a shell for it. */
 const enterNamespace = async (name: string) => {
   await kubernetes.createNamespace(name)
   await kubernetes.run(
     `kubectl label namespace ${name} pod-security.kubernetes.io/enforce=restricted`
   )
-  const prelude = `kubectl() { command kubectl --namespace ${name} "$@"; }
-    export HELM_NAMESPACE=${name}`
-  return (command: string, cwd?: string) => kubernetes.run(`${prelude}\n${command}`, cwd)
+  return (command: string, cwd?: string) => runIn(name, command, cwd)
 }
 
 it("quorate bench runs on pods, and leaves none behind", async () => {
@@ -115,159 +121,197 @@ it("the chart renders a PodMonitor on request, and rejects an unknown value", as
   await expect(render("replica=5")).rejects.toThrow("replica")
 })
 
-describe.each([
-  { name: "kv", image: "apps", size: 3, values: "" },
-  { name: "pbft", image: "apps", size: 4, values: "--set 'command={pbft,serve,--app,store}'" },
-  {
-    name: "seats",
-    image: "service",
-    size: 3,
-    values: "--values packages/create-quorate/files/service/values.yaml"
-  }
-])("$name", ({ name, image, size, values }) => {
+/** A release of the chart, in a namespace of the same name. */
+const makeRelease = (name: string, image: string, size: number, values: string) => {
   const cli = name === "seats" ? "quorate-replicated" : "quorate"
-  let run: Awaited<ReturnType<typeof enterNamespace>>
+  const run = (command: string) => runIn(name, command)
   const helm = (verb: string, more = "") =>
-    run(`helm ${verb} q deploy/chart ${values} --set image=${images[image]} \\
+    run(`helm ${verb} ${name} deploy/chart ${values} --set image=${images[image]} \\
       --set replicas=${size} ${more}`)
-  const WAIT = "--wait --wait-for-jobs"
-
+  const runCli = (command: string) => run(`kubectl exec ${name}-1 -- ${cli} ${command}`)
   const readHistory = async (): Promise<ReadonlyArray<Operation>> =>
-    (await kubernetes.run(`kubectl logs --namespace ${name}-client load`))
+    (await runIn(`${name}-client`, "kubectl logs load"))
       .split("\n")
       .flatMap((line) => (line.startsWith('{"client"') ? JSON.parse(line) : []))
   const listSuccesses = async () =>
     (await readHistory()).filter(({ outcome }) => outcome.kind === "ok")
-  const waitUntilHealthy = (members: number) =>
-    eventually(async () => {
-      const { nodes } = JSON.parse(await run(`kubectl exec q-1 -- ${cli} status --json`))
-      const states = nodes.filter(({ id }: { id?: number }) => id !== undefined)
-      expect(states).toHaveLength(members)
-    }, POLL_MS)
+  return {
+    name,
+    size,
+    run,
+    helm,
+    runCli,
+    readHistory,
+    listSuccesses,
 
-  /**
-   * Deletes pods and waits until they are gone. kubectl 1.34 would sometimes wait for the pods that
-   * replace them, and so never return: https://github.com/kubernetes/kubernetes/issues/135562.
-   */
-  const deletePods = async (pods: string) => {
-    const uids = "--output custom-columns=:metadata.uid --no-headers"
-    const old = (await run(`kubectl get pods ${pods} ${uids}`)).trim().split("\n")
-    await run(`kubectl delete pods ${pods} --wait=false`)
-    await eventually(async () => {
-      const current = await run(`kubectl get pods ${uids}`)
-      expect(old.filter((uid) => current.includes(uid))).toEqual([])
-    }, POLL_MS)
-  }
+    scale: (replicas: number) =>
+      helm("upgrade", `--set podAnnotations.version=two,replicas=${replicas} ${WAIT}`),
 
-  /** Runs a step, and checks that the load continues and that its history is linearizable. */
-  const step = (title: string, action: () => Promise<unknown>, members = size) =>
-    it(title, async () => {
+    uninstall: () =>
+      run(`helm uninstall ${name} --wait; kubectl wait --for delete pods ${NODES} --timeout 2m`),
+
+    waitForProgress: async () => {
       const before = (await listSuccesses()).length
-      await action()
-      await waitUntilHealthy(members)
-      const after = (await listSuccesses()).length
-      await eventually(async () => (await listSuccesses()).length > after + 4, POLL_MS)
-      expect(checkLinearizability(await readHistory(), MODEL)).toEqual({ kind: "linearizable" })
-      const times = (await listSuccesses()).slice(before - 1).map(({ endedMs }) => endedMs)
-      const pauseMs = Math.max(...times.slice(1).map((time, i) => time - times[i]!))
-      console.log(`${name} ${title}: the longest pause was ${Math.round(pauseMs)} ms`)
-    })
+      await eventually(async () => (await listSuccesses()).length > before + 4, POLL_MS)
+    },
 
-  it("installs, passes its test, and serves a client in another namespace", async () => {
-    run = await enterNamespace(name)
-    await helm("install", WAIT)
-    await run("helm test q")
-    const key = (await run(`kubectl exec q-1 -- ${cli} client-key`)).trim()
-    const nodes = await run("kubectl get configmap q --output jsonpath={.data.QUORATE_NODES}")
-    await kubernetes.createNamespace(`${name}-client`)
-    await kubernetes.run(`kubectl --namespace ${name}-client run load --restart Never \\
-        --image ${images["load"]} \\
-        --env QUORATE_NODES=${nodes} --env QUORATE_CLIENT_KEY=${key} -- node /load.mjs ${name}`)
-    await eventually(async () => (await listSuccesses()).length > 4, POLL_MS)
-  })
+    waitUntilHealthy: (members: number) =>
+      eventually(async () => {
+        const { nodes } = JSON.parse(await runCli("status --json"))
+        const states = nodes.filter(({ id }: { id?: number }) => id !== undefined)
+        expect(states).toHaveLength(members)
+      }, POLL_MS),
 
-  step("upgrades one pod at a time", async () => {
-    await helm("upgrade", "--set podAnnotations.version=two")
-    await run("kubectl rollout status statefulset/q")
-  })
+    /**
+     * Deletes pods and waits until they are gone. kubectl 1.34 would sometimes wait for the pods
+     * that replace them, and so never return: https://github.com/kubernetes/kubernetes/issues/135562.
+     */
+    deletePods: async (pods: string) => {
+      const uids = "--output custom-columns=:metadata.uid --no-headers"
+      const old = (await run(`kubectl get pods ${pods} ${uids}`)).trim().split("\n")
+      await run(`kubectl delete pods ${pods} --wait=false`)
+      await eventually(async () => {
+        const current = await run(`kubectl get pods ${uids}`)
+        expect(old.filter((uid) => current.includes(uid))).toEqual([])
+      }, POLL_MS)
+    }
+  }
+}
+type Release = ReturnType<typeof makeRelease>
 
-  const scale = (replicas: number) =>
-    helm("upgrade", `--set podAnnotations.version=two,replicas=${replicas} ${WAIT}`)
-  step("scales up", () => scale(5), 5)
-  step("scales down", async () => {
-    await scale(size)
-    await run(`kubectl wait --for delete pod/q-5 --timeout 2m`)
-  })
-  step("scales up again over a removed member's volume", () => scale(size + 1), size + 1)
+const RELEASES = [
+  makeRelease("kv", "apps", 3, ""),
+  makeRelease("pbft", "apps", 4, "--set 'command={pbft,serve,--app,store}'"),
+  makeRelease("seats", "service", 3, "--values packages/create-quorate/files/service/values.yaml")
+]
 
-  step("is not harmed by kubectl scale", async () => {
-    await scale(size)
-    await run(`kubectl wait --for delete pod/q-${size + 1} --timeout 2m
-      kubectl scale statefulset q --replicas ${size + 1}`)
-    await eventually(
-      async () => expect(await run(`kubectl logs q-${size + 1}`)).toContain("helm upgrade"),
-      POLL_MS
-    )
-    // Helm owns this field, and takes it back only when it is forced to.
-    await helm("upgrade", `--set podAnnotations.version=two --force-conflicts ${WAIT}`)
-  })
+const testReleases = (
+  title: string,
+  test: (release: Release) => Promise<void>,
+  concurrent = true
+) => describe(`a release ${title}`, () => it.each(RELEASES)("$name", { concurrent }, test))
 
-  step("survives the drain of a node", async () => {
+/** Runs a step, and checks that the load continues and that its history is linearizable. */
+const step = (
+  title: string,
+  action: (release: Release) => Promise<unknown>,
+  { countMembers = (size: number) => size, concurrent = true } = {}
+) => {
+  const test = async (release: Release) => {
+    const { name, size, listSuccesses, readHistory } = release
+    const before = (await listSuccesses()).length
+    await action(release)
+    await release.waitUntilHealthy(countMembers(size))
+    await release.waitForProgress()
+    expect(checkLinearizability(await readHistory(), MODEL)).toEqual({ kind: "linearizable" })
+    const times = (await listSuccesses()).slice(before - 1).map(({ endedMs }) => endedMs)
+    const pauseMs = Math.max(...times.slice(1).map((time, i) => time - times[i]!))
+    console.log(`${name} ${title}: the longest pause was ${Math.round(pauseMs)} ms`)
+  }
+  testReleases(title, test, concurrent)
+}
+
+testReleases("installs, passes its test, and serves another namespace", async (release) => {
+  const { name, helm, runCli, listSuccesses } = release
+  const run = await enterNamespace(name)
+  await helm("install", WAIT)
+  await run(`helm test ${name}`)
+  const key = (await runCli("client-key")).trim()
+  const nodes = await run(`kubectl get configmap ${name} --output jsonpath={.data.QUORATE_NODES}`)
+  await kubernetes.createNamespace(`${name}-client`)
+  await kubernetes.run(`kubectl --namespace ${name}-client run load --restart Never \\
+      --image ${images["load"]} \\
+      --env QUORATE_NODES=${nodes} --env QUORATE_CLIENT_KEY=${key} -- node /load.mjs ${name}`)
+  await eventually(async () => (await listSuccesses()).length > 4, POLL_MS)
+})
+
+step("upgrades one pod at a time", async ({ name, helm, run }) => {
+  await helm("upgrade", "--set podAnnotations.version=two")
+  await run(`kubectl rollout status statefulset/${name}`)
+})
+
+step("scales up", ({ scale }) => scale(5), { countMembers: () => 5 })
+
+step("scales down", async ({ name, size, scale, run }) => {
+  await scale(size)
+  await run(`kubectl wait --for delete pod/${name}-5 --timeout 2m`)
+})
+
+step("scales up again over a removed member's volume", ({ size, scale }) => scale(size + 1), {
+  countMembers: (size) => size + 1
+})
+
+step("is not harmed by kubectl scale", async ({ name, size, scale, helm, run }) => {
+  const pod = `${name}-${size + 1}`
+  await scale(size)
+  await run(`kubectl wait --for delete pod/${pod} --timeout 2m
+    kubectl scale statefulset ${name} --replicas ${size + 1}`)
+  await eventually(
+    async () => expect(await run(`kubectl logs ${pod}`)).toContain("helm upgrade"),
+    POLL_MS
+  )
+  // Helm owns this field, and takes it back only when it is forced to.
+  await helm("upgrade", `--set podAnnotations.version=two --force-conflicts ${WAIT}`)
+})
+
+step(
+  "survives the drain of a node",
+  async ({ name, run, waitForProgress }) => {
     // A drain evicts a second pod only after the first is back, which a local volume prevents.
     const hosts = (
       await run(`kubectl get pods ${NODES} --output jsonpath={.items[*].spec.nodeName}`)
     ).split(" ")
     const host = hosts.find((it) => hosts.indexOf(it) === hosts.lastIndexOf(it))
     onTestFinished(() => run(`kubectl uncordon ${host}`).then(() => {}))
-    await run(`kubectl drain ${host} --pod-selector ${NODE_LABEL},app.kubernetes.io/instance=q`)
-    const during = (await listSuccesses()).length
-    await eventually(async () => (await listSuccesses()).length > during + 4, POLL_MS)
+    const pods = `${NODE_LABEL},app.kubernetes.io/instance=${name}`
+    await run(`kubectl drain ${host} --pod-selector ${pods}`)
+    await waitForProgress()
     await run(`kubectl uncordon ${host}`)
-  })
+  },
+  // One release could otherwise uncordon the node that another one has drained.
+  { concurrent: false }
+)
 
-  step("replaces the leader's volume", async () => {
-    const metrics = await run(
-      `kubectl get --raw /api/v1/namespaces/${name}/pods/q-1:9464/proxy/metrics`
-    )
-    const leader = Number(
-      [...metrics.matchAll(/^quorate_node_leader_id\S* ([1-9]\d*)/gm)].at(-1)![1]
-    )
-    const { nodes } = JSON.parse(await run(`kubectl exec q-1 -- ${cli} status --json`))
-    const [pod] = nodes.find(({ id }: { id: number }) => id === leader).address.split(".")
-    await run(`kubectl delete pvc data-${pod} --wait=false`)
-    await deletePods(pod)
-  })
+step("replaces the leader's volume", async ({ name, run, runCli, deletePods }) => {
+  const metrics = await run(
+    `kubectl get --raw /api/v1/namespaces/${name}/pods/${name}-1:9464/proxy/metrics`
+  )
+  const leader = Number([...metrics.matchAll(/^quorate_node_leader_id\S* ([1-9]\d*)/gm)].at(-1)![1])
+  const { nodes } = JSON.parse(await runCli("status --json"))
+  const [pod] = nodes.find(({ id }: { id: number }) => id === leader).address.split(".")
+  await run(`kubectl delete pvc data-${pod} --wait=false`)
+  await deletePods(pod)
+})
 
-  step("restarts after all pods are deleted", () => deletePods(NODES))
+step("restarts after all pods are deleted", ({ deletePods }) => deletePods(NODES))
 
-  const uninstall = () =>
-    run(`helm uninstall q --wait; kubectl wait --for delete pods ${NODES} --timeout 2m`)
-  step("reinstalls over the retained volumes of a larger cluster", async () => {
-    await scale(size + 1)
-    await uninstall()
-    await helm("install", WAIT)
-  })
+step("reinstalls over the retained volumes of a larger cluster", async (release) => {
+  await release.scale(release.size + 1)
+  await release.uninstall()
+  await release.helm("install", WAIT)
+})
 
-  it("keeps a leftover volume out of a new cluster", async () => {
-    await kubernetes.run(`kubectl delete namespace ${name}-client --wait=false`)
-    await uninstall()
-    // The volumes after the first ones are left over, and are a quorum of the old crash cluster.
-    const fresh = name === "pbft" ? 4 : 1
-    for (let i = 1; i <= fresh; i++) await run(`kubectl delete pvc data-q-${i}`)
-    await helm("install", `--set replicas=${fresh} ${WAIT}`)
-    const grown = Math.max(size, fresh + 1)
-    await helm("upgrade", `--set replicas=${grown}`)
-    for (let i = fresh + 1; i <= grown; i++)
-      await eventually(async () => {
-        expect(await run(`kubectl logs q-${i}`)).toContain(
-          "/var/lib/quorate/data belongs to another cluster"
-        )
-      }, POLL_MS)
-    await run(`kubectl exec q-${grown} -- sh -c 'ls -d /var/lib/quorate/data/[0-9]*/*'`)
-    await waitUntilHealthy(fresh)
-    expect(await run("kubectl get statefulset q --output jsonpath={.status.readyReplicas}")).toBe(
-      `${fresh}`
-    )
-    await run("helm uninstall q")
-  })
+testReleases("keeps a leftover volume out of a new cluster", async (release) => {
+  const { name, size, helm, run } = release
+  await kubernetes.run(`kubectl delete namespace ${name}-client --wait=false`)
+  await release.uninstall()
+  // The volumes after the first ones are left over, and are a quorum of the old crash cluster.
+  const fresh = name === "pbft" ? 4 : 1
+  for (let i = 1; i <= fresh; i++) await run(`kubectl delete pvc data-${name}-${i}`)
+  await helm("install", `--set replicas=${fresh} ${WAIT}`)
+  const grown = Math.max(size, fresh + 1)
+  await helm("upgrade", `--set replicas=${grown}`)
+  for (let i = fresh + 1; i <= grown; i++)
+    await eventually(async () => {
+      expect(await run(`kubectl logs ${name}-${i}`)).toContain(
+        "/var/lib/quorate/data belongs to another cluster"
+      )
+    }, POLL_MS)
+  await run(`kubectl exec ${name}-${grown} -- sh -c 'ls -d /var/lib/quorate/data/[0-9]*/*'`)
+  await release.waitUntilHealthy(fresh)
+  const ready = await run(
+    `kubectl get statefulset ${name} --output jsonpath={.status.readyReplicas}`
+  )
+  expect(ready).toBe(`${fresh}`)
+  await run(`helm uninstall ${name}`)
 })
