@@ -93,6 +93,11 @@ it("bundles no simulator for real nodes, even if the experiment has an attack", 
 })
 
 const SHIPPED = ["examples/*/bench.ts", "bench/micro/link.ts", "bench/experiments/*.ts"]
+/**
+ * Compiling etcd, NATS and Gorums takes far longer than these runs, so it skips optimization. The
+ * Connect conformance runner uses the same flags, so Go compiles its standard library only once.
+ */
+const env = { ...process.env, GOFLAGS: "'-gcflags=all=-N -l -dwarf=false'", GOGC: "800" }
 
 it.each(globSync(SHIPPED, { cwd: ROOT }))("runs every system of %s as processes", async (file) => {
   const { default: experiment } = await import(join(ROOT, file))
@@ -101,7 +106,8 @@ it.each(globSync(SHIPPED, { cwd: ROOT }))("runs every system of %s as processes"
     ...nodes.slice(0, 1).map((it: number) => `--nodes=${Math.min(it, 5)}`),
     ...site.slice(0, 1).map((it: string) => `--site=${it}`)
   ]
-  const { results } = await runBench([file, "--inflight=2", "--fault=none", ...first, ...SHORT])
+  const args = [file, "--inflight=2", "--fault=none", ...first, ...SHORT]
+  const { results } = await runBench(args, { env })
   expect(results).toMatchObject(
     Object.keys(systems).map((system) => ({ system, errors: 0, unfinished: 0 }))
   )
