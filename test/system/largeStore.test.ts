@@ -5,13 +5,16 @@ import { runSource } from "../support/processes/program.ts"
 const KEYS = 25_000
 const VALUE_BYTES = 2_000
 /** A node's memory allowance for everything except its state, including undelivered messages. */
-const EMPTY_MIB = 350
+const EMPTY_MIB = 280
 /** The longest measured pause was 50 ms. A non-incremental checkpoint takes at least 250 ms. */
 const PAUSE_MS = 120
 
 it("a large store causes no long pauses and needs less than 3× its size in memory", async () => {
   const sizes = [KEYS, VALUE_BYTES, 3].map(String)
-  const { code, stdout, stderr } = await runSource("bench/workloads/largeStore.ts", sizes).ended
+  // V8 would otherwise grow the young generation by up to 112 MiB, depending on the machine's load.
+  const env = { NODE_OPTIONS: "--max-semi-space-size=8" }
+  const program = runSource("bench/workloads/largeStore.ts", sizes, { env })
+  const { code, stdout, stderr } = await program.ended
   expect(code, stderr).toBe(0)
   const used = [...stdout.matchAll(/(\d+) ms, (\d+) MiB/g)]
   // Three nodes are filled in four stages. Then one node goes down and catches up by state
