@@ -2,6 +2,7 @@
  * The child's side of the IPC channel between the nemesis and a worker process (see worker.ts). The
  * parent must import only types from this file, because loading it installs an exit handler.
  */
+import { flushCompileCache } from "node:module"
 
 export type Handlers = { readonly [method: string]: (...args: Array<any>) => unknown }
 
@@ -26,5 +27,7 @@ export const serve = (handlers: Handlers): void => {
   process.on("message", async ({ id, method, args }: ToWorker) =>
     send({ kind: "result", id, result: await handlers[method]!(...args) })
   )
+  // Node.js would save the cache on exit, but workers are killed.
+  flushCompileCache()
   send({ kind: "ready" })
 }

@@ -15,6 +15,8 @@ const PROGRAMS = [
   "examples/queue/server.ts",
   "apps/reliable-broadcast/client.ts",
   "apps/reliable-broadcast/server.ts",
+  "apps/reliable-broadcast/cluster.ts",
+  "bench/workloads/largeStore.ts",
   "cli/main.ts",
   "packages/quorate-replicated/src/cli/main.ts",
   "test/sim/crashes.ts",
