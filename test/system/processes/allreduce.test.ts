@@ -1,34 +1,15 @@
-import { mkdirSync, symlinkSync } from "node:fs"
-import { join } from "node:path"
+/** Follows the commands in the allreduce example's README. */
 import { expect, it } from "vitest"
-import { parseCodeBlocks } from "../../docs/pages.ts"
-import { ROOT, readSource } from "../../repository/sources.ts"
-import { ProcessGroup, waitUntilListening } from "../../support/processes/processGroup.ts"
-import { Program } from "../../support/processes/program.ts"
+import { makeTerminal, readScripts } from "../../support/processes/exampleTerminal.ts"
+import { waitUntilListening } from "../../support/processes/processGroup.ts"
 
 const EXAMPLE = "examples/allreduce"
-const [setup, server, client] = parseCodeBlocks(readSource(`${EXAMPLE}/README.md`).text)
-  .filter(({ language }) => language === "sh")
-  .map(({ code }) => code)
-
-/** Returns a function that runs a command in a copy of the example whose ports are free. */
-const makeTerminal = async () => {
-  const shipped = JSON.parse(readSource(`${EXAMPLE}/group.json`).text)
-  const { nodes, ...settings } = shipped
-  const { folder } = await ProcessGroup.make({ ...settings, size: nodes.length })
-  mkdirSync(join(folder, EXAMPLE), { recursive: true })
-  symlinkSync(join(folder, "group.json"), join(folder, EXAMPLE, "group.json"))
-  for (const path of ["node_modules", `${EXAMPLE}/server.ts`, `${EXAMPLE}/client.ts`]) {
-    symlinkSync(join(ROOT, path), join(folder, path))
-  }
-  return (command: string, argument: number) => {
-    const script = `${setup}\nexec ${command.replace(/\d+$/, String(argument))}`
-    return new Program("sh", ["-c", script], { cwd: folder })
-  }
-}
+const [setup, server, client] = readScripts(EXAMPLE)
 
 it("allreduce trains bit-identical weights after a worker and the client are killed", async () => {
-  const run = await makeTerminal()
+  const terminal = await makeTerminal(EXAMPLE)
+  const run = (command: string, argument: number) =>
+    terminal(`${setup}\n${command.replace(/\d+$/, String(argument))}`)
   const workers = [1, 2, 3, 4].map((id) => run(server!, id))
   await waitUntilListening(workers)
 

@@ -1,10 +1,11 @@
-/** Follows the commands in the READMEs of the Simplex, Minimmit and HoneyBadgerBFT examples. */
+/** Follows the commands in the READMEs of the examples that replicate a counter. */
 import { expect, it } from "vitest"
 import { makeTerminal, readScripts } from "../../support/processes/exampleTerminal.ts"
 import { waitUntilListening } from "../../support/processes/processGroup.ts"
 
 it.each([
   { example: "examples/simplex", size: 4, hasGroupFile: true },
+  { example: "examples/mysticeti", size: 4, hasGroupFile: true },
   { example: "examples/minimmit", size: 6, hasGroupFile: false },
   { example: "examples/honey-badger", size: 4, hasGroupFile: false }
 ])("$example keeps its sum while one node after another is down", async (test) => {

@@ -105,13 +105,6 @@ it("quorate-kv reports a group that is not durable", async () => {
   )
 })
 
-it("quorate-kv reports a data directory that was never initialized", async () => {
-  const { folder } = await ProcessGroup.make({ durable: true })
-  const line = await getRejection(KV, paxosArgs("data"), folder)
-  assert.include(line, join(folder, "data"))
-  assert.include(line, "quorate keygen")
-})
-
 it("quorate-kv reports a data directory path that is a file", async () => {
   const { folder } = await ProcessGroup.make({ durable: true })
   writeFileSync(join(folder, "data"), "")
@@ -122,7 +115,9 @@ it("quorate-kv reports a data directory path that is a file", async () => {
 it("quorate-kv leaves a directory of unrelated files untouched", async () => {
   const { folder } = await ProcessGroup.make({ durable: true })
   const files = readdirSync(folder)
-  assert.include(await getRejection(KV, paxosArgs("."), folder), "is empty or missing")
+  const line = await getRejection(KV, paxosArgs("."), folder)
+  assert.include(line, folder)
+  assert.match(line, /is empty or missing.*quorate keygen/)
   assert.deepEqual(readdirSync(folder), files)
 })
 
