@@ -87,6 +87,11 @@ export const LIMITS = {
    * `resource_exhausted`, and one-way messages are dropped.
    */
   unverifiedBytesMax: 67_108_864,
+  /**
+   * The size of a node's cache of verified signatures, which holds up to 14,000 Merkle roots or
+   * small messages by default. An evicted signature is verified again if it arrives again.
+   */
+  verifiedBytesMax: 8_388_608,
 
   // ---------------------------------------------------------------- Sessions
   /**

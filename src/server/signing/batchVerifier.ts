@@ -42,12 +42,6 @@ import { fitsMethod, type MethodSpec } from "../engine/types/protocol.ts"
 import { WORK } from "../workBudget.ts"
 import { isSameJob, SessionOwnerCache, VerifiedCache } from "./verifiedCache.ts"
 
-/**
- * The size of a node's cache of verified signatures, which holds up to 14,000 Merkle roots or
- * small messages. An evicted signature is verified again if it arrives again.
- */
-const VERIFIED_BYTES_MAX = 8_388_608
-
 interface PendingMessage {
   readonly input: IncomingInput
   readonly bytes: number
@@ -100,7 +94,7 @@ export class BatchVerifier {
 
   constructor(options: BatchVerifierOptions) {
     this.options = options
-    this.verified = new VerifiedCache(VERIFIED_BYTES_MAX)
+    this.verified = new VerifiedCache(options.limits.verifiedBytesMax)
     const { scope, keys, threshold, isListed } = options.keyring
     const { ownsSession } = new SessionOwnerCache(scope, isListed)
     this.keys = { scope, keys, ownsSession, thresholdKeys: threshold?.keys, system: options.system }
