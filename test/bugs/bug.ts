@@ -3,10 +3,15 @@ import * as Context from "effect/Context"
 import type { NodeId, Protocol, Service } from "quorate"
 import type { Simulation, Verdict } from "quorate/testing"
 import {
+  checkRun,
   type Property,
   type SimulateOptions,
+  type Strategy,
   toSimulateOptions
 } from "../../src/testing/internal.ts"
+
+/** A bug is rare if the median search on the benchmark's page needs more runs than this. */
+export const USUAL_RUNS_MAX = 20
 
 /** Replacements by path in the repository. Each `correct` text must occur exactly once. */
 export interface Edits {
@@ -24,9 +29,14 @@ export interface Bug {
   readonly edits: Edits
   /** Matches the failures that the bug causes. */
   readonly violation: RegExp
-  /** A seed with which the default simulation finds the bug. */
-  readonly seed?: number
-  /** Other ways to show the bug, by name. A bug without a `seed` needs at least one. */
+  /** The tests do not search for a rare bug. See {@link USUAL_RUNS_MAX}. */
+  readonly isRare?: true
+  /**
+   * A test that fails with the bug. A rare bug that reverts a fix in this repository needs either
+   * such a test or a counterexample.
+   */
+  readonly regressionTest?: { readonly file: string; readonly title: string }
+  /** Ways to show the bug other than the default simulation, by name. */
   readonly counterexamples?: { readonly [name: string]: Counterexample }
 }
 
@@ -34,6 +44,8 @@ export interface Bug {
 export interface Suite {
   readonly options: Omit<SimulateOptions, "seed">
   readonly property: Property | undefined
+  /** Runs the default simulation once, and returns the violation that it finds. */
+  readonly simulate: (seed: number, without?: ReadonlyArray<Strategy>) => string | undefined
   readonly bugs: { readonly [name: string]: Bug }
 }
 
@@ -52,8 +64,10 @@ export const defineSuite = <Self, RC = never>(
     ) => Verdict | ReadonlyArray<Verdict>
   },
   bugs: Suite["bugs"]
-): Suite => ({
-  options: toSimulateOptions(test.protocol, test.options, Context.empty()),
-  property: test.property as Property | undefined,
-  bugs
-})
+): Suite => {
+  const options = toSimulateOptions(test.protocol, test.options, Context.empty())
+  const property = test.property as Property | undefined
+  const simulate: Suite["simulate"] = (seed, without) =>
+    checkRun({ ...options, without, seed }, property).reason
+  return { options, property, simulate, bugs }
+}

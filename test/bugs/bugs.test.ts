@@ -1,17 +1,27 @@
-/** Confirms each bug of the benchmark: what fails with the bug must pass without it. */
-import { describe, expect, it } from "vitest"
-import { listBugs } from "./suites.ts"
-import { runTrial, runTrialWithBug, type Trial } from "./trial.ts"
+/** Searches for the bugs of the benchmark that the default simulation usually finds quickly. */
+import { expect, it } from "vitest"
+import { findSeed } from "../support/seeds.ts"
+import { USUAL_RUNS_MAX } from "./bug.ts"
+import { listBugs, loadSuite } from "./suites.ts"
 
-describe.each(await listBugs())("$name", (bug) => {
-  const { suite, name, edits, violation, seed, counterexamples = {} } = bug
-  const confirm = async (trial: Trial): Promise<void> => {
-    expect((await runTrialWithBug(trial, edits)).violation).toMatch(violation)
-    expect((await runTrial(trial)).violation).toBeUndefined()
-  }
-  // Vitest fails a bug that has neither a seed nor a counterexample, because it has no test.
-  if (seed !== undefined)
-    it("is found by the default simulation", () => confirm({ suite, bug: name, seed, runs: 1 }))
-  for (const counterexample of Object.keys(counterexamples))
-    it(`is found by ${counterexample}`, () => confirm({ suite, bug: name, counterexample }))
-})
+/**
+ * Every change to the simulator draws new runs. If half of the searches of `USUAL_RUNS_MAX` runs
+ * miss a bug, then one in 2^25 searches of this length misses it by chance.
+ */
+const RUNS_MAX = 25 * USUAL_RUNS_MAX
+
+const bugs = await listBugs()
+
+for (const { name, suite, edits, violation } of bugs.filter((bug) => !bug.isRare))
+  it(`the default simulation finds ${name}`, async () => {
+    const [correct, buggy] = [await loadSuite(suite), await loadSuite(suite, edits)]
+    const seed = findSeed(`a failure that matches ${violation}`, RUNS_MAX, (seed) =>
+      violation.test(buggy.simulate(seed) ?? "")
+    )
+    expect(correct.simulate(seed), `seed ${seed} without the bug`).toBeUndefined()
+  })
+
+for (const { name, suite, edits } of bugs.filter((bug) => bug.isRare))
+  it(`the edits of ${name} apply`, async () => {
+    await expect(loadSuite(suite, edits)).resolves.toHaveProperty(["bugs", name])
+  })

@@ -2,6 +2,7 @@ import { execFile } from "node:child_process"
 import { promisify } from "node:util"
 import { expect, it } from "vitest"
 import { readSource } from "../repository/sources.ts"
+import { USUAL_RUNS_MAX } from "./bug.ts"
 import { listBugs } from "./suites.ts"
 
 const PAGE = readSource("docs/project/bug-benchmark.md").text
@@ -13,10 +14,20 @@ it("the documented command finds a bug, and prints its row and the totals", asyn
   expect(stdout).toContain("Found within 60 s: 1 of 1 (100%).")
 })
 
-it("the benchmark's page lists every bug", async () => {
-  const listed = Array.from(PAGE.matchAll(/^\| `(.+?)` \| (.+?) \| (.+?) \|/gm), (it) =>
-    it.slice(1)
+it("the benchmark's page lists every bug, and its runs determine which bugs are rare", async () => {
+  const listed = Array.from(
+    PAGE.matchAll(/^\| `(.+?)` \| (.+?) \| (.+?) \| (\d+|Missed) \|/gm),
+    ([, name, summary, source, runs]) => {
+      const isRare = runs === "Missed" || Number(runs) > USUAL_RUNS_MAX
+      return [name, summary, source, isRare]
+    }
   )
   const bugs = await listBugs()
-  expect(listed).toEqual(bugs.map(({ name, summary, source }) => [name, summary, source]))
+  expect(listed).toEqual(bugs.map((it) => [it.name, it.summary, it.source, it.isRare === true]))
+})
+
+it("every regression test that a bug names exists", async () => {
+  const tests = (await listBugs()).flatMap(({ regressionTest }) => regressionTest ?? [])
+  expect(tests).not.toEqual([])
+  for (const { file, title } of tests) expect(readSource(file).text, file).toContain(title)
 })

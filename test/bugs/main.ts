@@ -1,5 +1,7 @@
 /** `npm run tool -- bugs`: measures how soon the default simulation finds each injected bug. */
-import { parseArgs } from "node:util"
+import { execFile } from "node:child_process"
+import { fileURLToPath } from "node:url"
+import { parseArgs, promisify } from "node:util"
 import * as Effect from "effect/Effect"
 import { STRATEGIES } from "../../src/testing/internal.ts"
 import {
@@ -9,8 +11,8 @@ import {
   makeUsage,
   parseOrExit
 } from "../../tools/lib/options.ts"
-import { type ListedBug, listBugs } from "./suites.ts"
-import { runTrial, runTrialWithBug } from "./trial.ts"
+import type { Search, SearchResult } from "./searchProcess.ts"
+import { type ListedBug, listBugs, loadSuite } from "./suites.ts"
 
 /** The default number of runs of `Simulation.check`. */
 const DEFAULT_RUNS = 100
@@ -56,7 +58,7 @@ const parseInteger = makeIntegerParser(usage)
 const firstSeed = parseInteger("seed", values.seed, 1, 2 ** 48)
 const searches = parseInteger("searches", values.searches, 1, 1000)
 const cpuSecondsMax = parseInteger("seconds", values.seconds, 1, 86_400)
-const runs = parseInteger("runs", values.runs, 1, SEED_STEP)
+const runsMax = parseInteger("runs", values.runs, 1, SEED_STEP)
 const concurrency = parseInteger("workers", values.workers, 1, 1024)
 const without = (values.without?.split(",") ?? []).map(
   (name) => STRATEGIES.find((it) => it === name) ?? usage(`unknown strategy "${name}"`)
@@ -71,14 +73,18 @@ const bugs = all.filter(
 
 const MISSED = { runs: Number.POSITIVE_INFINITY, cpuSeconds: Number.POSITIVE_INFINITY, seed: 0 }
 
-const search = async ({ suite, name, edits }: ListedBug, first: number) => {
-  const trial = { suite, bug: name, seed: first, runs, cpuSecondsMax, without }
-  const result = await runTrialWithBug(trial, edits)
-  if (result.violation === undefined) return MISSED
+const SEARCH_PROCESS = fileURLToPath(new URL("searchProcess.ts", import.meta.url))
+
+const search = async ({ suite, edits }: ListedBug, first: number) => {
+  const request: Search = { suite, edits, seed: first, runsMax, cpuSecondsMax, without }
+  const args = ["--conditions=quorate-source", SEARCH_PROCESS, JSON.stringify(request)]
+  const { stdout } = await promisify(execFile)(process.execPath, args)
+  const result: SearchResult = JSON.parse(stdout)
+  if (!result.isFound) return MISSED
   const seed = first + result.runs - 1
-  const control = await runTrial({ ...trial, seed, runs: 1 })
-  if (control.violation === undefined) return { ...result, seed }
-  console.error(`${suite} fails with seed ${seed} without a bug: ${control.violation}`)
+  const control = (await loadSuite(suite)).simulate(seed, without)
+  if (control === undefined) return { ...result, seed }
+  console.error(`${suite} fails with seed ${seed} without a bug: ${control}`)
   process.exitCode = 1
   return MISSED
 }

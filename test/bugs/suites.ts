@@ -1,11 +1,14 @@
 import { readdirSync } from "node:fs"
-import type { Bug, Suite } from "./bug.ts"
+import type { Bug, Edits, Suite } from "./bug.ts"
+import { importWithEdits } from "./inject.ts"
 
 const DIRECTORY = new URL("protocols/", import.meta.url)
 
-/** Loads `protocols/NAME.ts`. */
-export const loadSuite = async (name: string): Promise<Suite> =>
-  (await import(new URL(`${name}.ts`, DIRECTORY).href)).suite
+/** Loads `protocols/NAME.ts`. With `edits`, the suite runs on an edited copy of the sources. */
+export const loadSuite = async (name: string, edits?: Edits): Promise<Suite> => {
+  const module = new URL(`${name}.ts`, DIRECTORY)
+  return (await (edits ? importWithEdits(module, edits) : import(module.href))).suite
+}
 
 export interface ListedBug extends Bug {
   readonly name: string

@@ -18,6 +18,7 @@ export const suite = defineSuite(
       source: "HoneyBadgerBFT#65",
       edits: { [AVID]: [["isConsistent(votes.matching, group)", "true"]] },
       violation: /agreement/,
+      isRare: true,
       counterexamples: { "a script": dealInconsistently }
     },
     "avid-no-amplification": {
@@ -26,8 +27,7 @@ export const suite = defineSuite(
       edits: {
         [AVID]: [["oneCorrect: ({ votes, forward }) => forward.ready({ root: votes.value }),", ""]]
       },
-      violation: /totality/,
-      seed: 20000029
+      violation: /totality/
     },
     "avid-small-echo-quorum": {
       summary: "A node sends `ready` as soon as it can decode, after f + 1 echoes",
@@ -38,15 +38,13 @@ export const suite = defineSuite(
           ['ignore("inconsistent fragments")', 'ignore("inconsistent fragments") }']
         ]
       },
-      violation: /totality|agreement|conflicting/,
-      seed: 20000002
+      violation: /totality|agreement|conflicting/
     },
     "avid-large-decoding-threshold": {
       summary: "A node waits for 2f + 1 fragments, although only f + 1 are certain to arrive",
       source: "Miller et al., 2016, figure 2",
       edits: { [AVID]: [["< getThreshold(system)", "< 2 * system.faults + 1"]] },
-      violation: /totality/,
-      seed: 20000018
+      violation: /totality/
     }
   }
 )

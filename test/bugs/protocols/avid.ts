@@ -32,8 +32,7 @@ export const suite = defineSuite(
       summary: "A node counts an echo without verifying its Merkle proof",
       source: "erlang-hbbft#9",
       edits: { [AVID]: [["isFragmentOf(author, message, group)", "true"]] },
-      violation: ANY_GUARANTEE,
-      seed: 20000002
+      violation: ANY_GUARANTEE
     },
     "avid-unchecked-position": {
       summary: "A node accepts a fragment whose Merkle proof is for another node's position",
@@ -46,36 +45,32 @@ export const suite = defineSuite(
           ]
         ]
       },
-      violation: ANY_GUARANTEE,
-      seed: 20000002
+      violation: ANY_GUARANTEE
     },
     "avid-unchecked-dealer": {
       summary: "A node echoes a fragment from a node that is not the dealer",
       source: "hbbft, commit babbd2f",
       edits: { [AVID]: [["author === parameters.dealer", "true"]] },
       violation: ANY_GUARANTEE,
-      seed: 20000149
+      isRare: true
     },
     "avid-mixed-roots": {
       summary: "A node decodes from all valid echoes, whatever their root",
       source: "Miller et al., 2016, figure 2",
       edits: { [AVID]: [[".for(votes.value).matching", ".all"]] },
-      violation: ANY_GUARANTEE,
-      seed: 20000005
+      violation: ANY_GUARANTEE
     },
     "avid-early-decoding": {
       summary: "A node decodes after a quorum of `ready` messages, from only f fragments",
       source: "Miller et al., 2016, figure 2",
       edits: { [AVID]: [["< getThreshold(system)", "< system.faults"]] },
-      violation: ANY_GUARANTEE,
-      seed: 20000013
+      violation: ANY_GUARANTEE
     },
     "avid-no-late-decoding": {
       summary: "A node never decodes if a quorum of `ready` messages overtakes the fragments",
       source: "Miller et al., 2016, figure 2",
       edits: { [AVID]: [["getThreshold(system)) return wait", "getThreshold(system)) return []"]] },
-      violation: /liveness|totality|replied/,
-      seed: 20000013
+      violation: /liveness|totality|replied/
     }
   }
 )

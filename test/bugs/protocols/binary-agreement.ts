@@ -32,15 +32,13 @@ export const suite = defineSuite(
       summary: "A node does not relay an estimate that f + 1 nodes have sent",
       source: "Mostéfaoui, Moumen and Raynal, 2014, BV-broadcast",
       edits: { [AGREEMENT]: [["return forward.bval({ round, yes })", "return []"]] },
-      violation: STALL,
-      seed: 20000001
+      violation: STALL
     },
     "binary-agreement-stops-early": {
       summary: "A node stops as soon as it decides, although other nodes need further rounds",
       source: "Miller et al., 2016, figure 11",
       edits: { [AGREEMENT]: [["[forward.term({ yes }), ...estimate]", "context.reply({ yes })"]] },
-      violation: STALL,
-      seed: 20000002
+      violation: STALL
     },
     "binary-agreement-no-confirmation": {
       summary: "A node collects its values from `aux` messages, which can arrive after the coin",
@@ -52,6 +50,7 @@ export const suite = defineSuite(
         ]
       },
       violation: STALL,
+      isRare: true,
       counterexamples: { "a script": steerAgainstCoin }
     },
     "binary-agreement-unaccepted-votes": {
@@ -59,8 +58,7 @@ export const suite = defineSuite(
       source: "hbbft, commit 51ef11b",
       edits: { [AGREEMENT]: [["isQuorum(counted.map", "isQuorum(votes.map"]] },
       // A node that has accepted no value yet fails the `isValid` check of its own `conf` message.
-      violation: /agreement:|validity|conflicting|liveness|totality|isValid/,
-      seed: 20000005
+      violation: /agreement:|validity|conflicting|liveness|totality|isValid/
     },
     "binary-agreement-unaccepted-values": {
       summary: "A node collects values that are not in `bin_values`",
@@ -68,22 +66,21 @@ export const suite = defineSuite(
       edits: {
         [AGREEMENT]: [["VALUES.filter((yes) => isAccepted(context, round, yes))", "VALUES"]]
       },
-      violation: /agreement:|validity|conflicting|liveness|totality/,
-      seed: 20000005
+      violation: /agreement:|validity|conflicting|liveness|totality/
     },
     "binary-agreement-early-coin": {
       summary: "A node discards a coin that arrives before a quorum of `conf` messages",
       source: "hbbft#171",
       edits: { [AGREEMENT]: [["undefined) return wait", "undefined) return []"]] },
       violation: STALL,
+      isRare: true,
       counterexamples: { "a script": revealCoinEarly }
     },
     "binary-agreement-decides-against-coin": {
       summary: "A node decides the only value that it has collected, whatever the coin",
       source: "Mostéfaoui, Moumen and Raynal, 2014, the decision rule",
       edits: { [AGREEMENT]: [[" && yes === coin", ""]] },
-      violation: /agreement:|conflicting|liveness|totality/,
-      seed: 20000002
+      violation: /agreement:|conflicting|liveness|totality/
     },
     "binary-agreement-no-term-relay": {
       summary: "A node does not relay a decision that f + 1 nodes have sent",
@@ -93,8 +90,7 @@ export const suite = defineSuite(
           ["oneCorrect: ({ votes, forward }) => forward.term({ yes: votes.value }),", ""]
         ]
       },
-      violation: STALL,
-      seed: 20000002
+      violation: STALL
     }
   }
 )

@@ -23,7 +23,7 @@ export const suite = defineSuite(
       source: "Lamport, Paxos.tla, action Phase2b",
       edits: { [PAXOS]: [["persist.round(message.round),", ""]] },
       violation: /agreement/,
-      seed: 21000869,
+      isRare: true,
       counterexamples: { "the model checker": checkThreeRounds(15) }
     },
     "classic-paxos-first-proposal": {
@@ -33,7 +33,7 @@ export const suite = defineSuite(
         [PAXOS]: [["persist.proposal(message)", "persist.proposal(state.proposal ?? message)"]]
       },
       violation: /agreement/,
-      seed: 20000095,
+      isRare: true,
       counterexamples: { "the model checker": checkThreeRounds(15) }
     },
     "classic-paxos-stale-round": {
@@ -48,7 +48,7 @@ export const suite = defineSuite(
         ]
       },
       violation: /agreement/,
-      seed: 20001384,
+      isRare: true,
       counterexamples: { "the model checker": checkFourRounds(18) }
     }
   }

@@ -23,7 +23,7 @@ export const suite = defineSuite(
       source: "Lamport, 2001, section 2.2, P2c",
       edits: { [DECREE]: [["b.ballot - a.ballot", "a.ballot - b.ballot"]] },
       violation: /agreement/,
-      seed: 20000135
+      isRare: true
     },
     "decree-promise-not-persisted": {
       summary: "A restarted acceptor remembers only the ballot that it last accepted",
@@ -38,7 +38,7 @@ export const suite = defineSuite(
         ]
       },
       violation: /agreement/,
-      seed: 21000162,
+      isRare: true,
       counterexamples: { "the model checker": checkWithRestart(12) }
     }
   }

@@ -17,7 +17,7 @@ export const suite = defineSuite(
       source: "Lamport, 2006, figure 2",
       edits: { [FAST_PAXOS]: [["values.find(mayBeChosen) ?? values[0]", "values[0]"]] },
       violation: /agreement/,
-      seed: 20000049
+      isRare: true
     }
   }
 )

@@ -40,7 +40,7 @@ export const suite: Suite = defineSuite(
       source: "Sheff et al., 2020, as published; see docs/protocols/hetpaxos.md",
       edits: { [STATE]: [["declared.isMerged ? merge(declared) : declared", "declared"]] },
       violation: /liveness/,
-      seed: 35002004,
+      isRare: true,
       counterexamples: { "a script": () => scripts.decideForCustomerOnly(suite) }
     },
     "hetpaxos-never-buried": {
@@ -48,7 +48,7 @@ export const suite: Suite = defineSuite(
       source: "Sheff et al., 2020, the definition of Buried",
       edits: { [DAG]: [[" && !isBuried(graph, nodes, past, { author, vote, l })", ""]] },
       violation: /liveness/,
-      seed: 36002061,
+      isRare: true,
       counterexamples: { "a script": () => scripts.splitVotesAndFallSilent(suite) }
     },
     "hetpaxos-unjustified-ballot": {
@@ -61,6 +61,7 @@ export const suite: Suite = defineSuite(
         ]
       },
       violation: /liveness/,
+      isRare: true,
       counterexamples: { "a script": () => scripts.equivocateInLateBallot(suite) }
     },
     "hetpaxos-decision-without-votes": {
@@ -68,7 +69,7 @@ export const suite: Suite = defineSuite(
       source: "Sheff et al., 2020: acceptors forward every message that they receive",
       edits: { [PROTOCOL]: [["getDecidingVotes(open.slot).map(fromHex)", "[]"]] },
       violation: /liveness/,
-      seed: 36001313,
+      isRare: true,
       counterexamples: { "a script": () => scripts.showVoteToOneNode(suite) }
     },
     "hetpaxos-caught-disconnects": {
@@ -76,7 +77,7 @@ export const suite: Suite = defineSuite(
       source: "Sheff et al., 2020, the definition of Connected",
       edits: { [DAG]: [["!intersectsAll(trust[a]![b]!, past.caught)", "past.caught === 0"]] },
       violation: DIVERGENCE,
-      seed: 36006003,
+      isRare: true,
       counterexamples: { "a script": () => scripts.getCaughtAfterDecision(suite) }
     },
     "hetpaxos-buried-by-ballot": {
@@ -92,6 +93,7 @@ export const suite: Suite = defineSuite(
         ]
       },
       violation: DIVERGENCE,
+      isRare: true,
       counterexamples: { "a script": () => scripts.proposeAfterDecision(suite) }
     }
   }

@@ -13,15 +13,13 @@ export const suite = defineSuite(
       summary: "The common subset omits a chosen proposal whose broadcast has not finished",
       source: "Miller et al., 2016, figure 4, the last rule",
       edits: { [SUBSET]: [["proposals.length < chosen.length ? wait : ", ""]] },
-      violation: /agreement|conflicting|durability/,
-      seed: 20000001
+      violation: /agreement|conflicting|durability/
     },
     "honey-badger-no-rejection": {
       summary: "A node never votes against a proposal that has not arrived",
       source: "Miller et al., 2016, figure 4, the third rule",
       edits: { [SUBSET]: [["!system.isQuorum(chosen, quorums.enough)", "true"]] },
-      violation: /liveness|totality/,
-      seed: 20000002
+      violation: /liveness|totality/
     }
   }
 )

@@ -27,7 +27,7 @@ export const suite = defineSuite(
         ]
       },
       violation: /agreement|durability|conflicting/,
-      seed: 20000096,
+      isRare: true,
       counterexamples: { "a script": () => forkAfterHiddenProposal(3) }
     },
     "hotstuff-no-lock": {
@@ -35,7 +35,7 @@ export const suite = defineSuite(
       source: "Yin et al., 2019, the safeNode predicate",
       edits: { [HOTSTUFF]: [[" && !isAbove(state.locked, getTip(chain))", ""]] },
       violation: /agreement|durability|conflicting/,
-      seed: 20000020,
+      isRare: true,
       counterexamples: { "a script": () => forkAfterHiddenProposal(4) }
     },
     "hotstuff-lock-not-persisted": {
@@ -50,7 +50,7 @@ export const suite = defineSuite(
         ]
       },
       violation: /agreement|durability|conflicting/,
-      seed: 37002165,
+      isRare: true,
       counterexamples: { "a script": () => forkAfterHiddenProposal(4, [2, 3, 4]) }
     },
     "hotstuff-restart-without-timer": {
@@ -64,8 +64,7 @@ export const suite = defineSuite(
           ]
         ]
       },
-      violation: /never completed|liveness/,
-      seed: 20000016
+      violation: /never completed|liveness/
     }
   }
 )

@@ -23,14 +23,14 @@ export const suite = defineSuite(
           ["query.latest ? getLastAccepted(state, slots) : slots.applied", "slots.applied"]
         ]
       },
-      violation: /not linearizable/,
-      seed: 20000003
+      violation: /not linearizable/
     },
     "kv-restart-forgets-lease": {
       summary: "A restarted node does not wait for the lease that it may have granted to expire",
       source: "Gray and Cheriton, 1989, section 2",
       edits: { [STATE]: [["followedMs: 0,", "followedMs: Number.NEGATIVE_INFINITY,"]] },
       violation: /not linearizable|stale read/,
+      isRare: true,
       counterexamples: { "a script": failOver }
     }
   }

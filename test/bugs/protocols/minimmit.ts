@@ -19,15 +19,13 @@ export const suite = defineSuite(
           ['      intersecting: [["mini", "large"]],\n', ""]
         ]
       },
-      violation: /agreement|durability|conflicting/,
-      seed: 20000003
+      violation: /agreement|durability|conflicting/
     },
     "minimmit-skip-without-proof": {
       summary: "A node votes for a block without checking its parent or the views that it skips",
       source: `${PAPER}, the definition of a valid proposal`,
       edits: { [MINIMMIT]: [["if (!Chain.extendsChain(state, block)) return wait", ""]] },
-      violation: /agreement|durability|conflicting/,
-      seed: 20000005
+      violation: /agreement|durability|conflicting/
     }
   }
 )

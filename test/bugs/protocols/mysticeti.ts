@@ -38,8 +38,7 @@ export const suite: Suite = defineSuite(
           ]
         ]
       },
-      violation: DIVERGENCE,
-      seed: 20000002
+      violation: DIVERGENCE
     },
     "mysticeti-snapshot-without-ordered": {
       summary: "A node that installs a snapshot keeps its old record of which blocks are ordered",
@@ -53,7 +52,7 @@ export const suite: Suite = defineSuite(
         ]
       },
       violation: DIVERGENCE,
-      seed: 37002013
+      isRare: true
     },
     "mysticeti-commit-on-support": {
       summary: "A node commits a leader that a quorum supports, without waiting for certificates",
@@ -61,8 +60,7 @@ export const suite: Suite = defineSuite(
       edits: {
         [DAG]: [['getBlocks(dag, round + 2), "certifies"', 'getBlocks(dag, round + 1), "supports"']]
       },
-      violation: DIVERGENCE,
-      seed: 35002067
+      violation: DIVERGENCE
     },
     "mysticeti-early-anchor": {
       summary:
@@ -70,7 +68,7 @@ export const suite: Suite = defineSuite(
       source: "Babel et al., 2023, the indirect decision rule",
       edits: { [DAG]: [["let anchorRound = round + 3", "let anchorRound = round + 2"]] },
       violation: DIVERGENCE,
-      seed: 37002112,
+      isRare: true,
       counterexamples: { "a script": () => scripts.hideThirdCertificate(suite) }
     },
     "mysticeti-unlinked-certificate": {
@@ -84,29 +82,26 @@ export const suite: Suite = defineSuite(
           ]
         ]
       },
-      violation: DIVERGENCE,
-      seed: 35002051
+      violation: DIVERGENCE
     },
     "mysticeti-local-garbage-collection": {
       summary: "A leader orders every ancestor that the node has not yet discarded",
       source: "Danezis et al., 2022 (Narwhal): nodes must agree on the garbage collection round",
       edits: { [DAG]: [["round > leader.round - depth && ", ""]] },
       violation: DIVERGENCE,
-      seed: 37002028
+      isRare: true
     },
     "mysticeti-no-leader-timeout": {
       summary: "A node waits for a leader's block for as long as the leader is connected",
       source: "Babel et al., 2023, the leader timeout",
       edits: { [MYSTICETI]: [["state.expired < round && isEarly", "isEarly"]] },
-      violation: /liveness/,
-      seed: 20000004
+      violation: /liveness/
     },
     "mysticeti-jump-without-quorum": {
       summary: "A node jumps to the round of any block, even one that lacks a quorum of parents",
       source: "Babel et al., 2023: a valid block references a quorum of the previous round",
       edits: { [MYSTICETI]: [["decided.round + 1)", "decided.round + 1, ...dag.keys())"]] },
-      violation: /liveness/,
-      seed: 20000026
+      violation: /liveness/
     }
   }
 )

@@ -17,15 +17,13 @@ export const suite = defineSuite(
       summary: "A learner applies the value that it accepted in another ballot",
       source: "Lamport, 2001, section 2.3",
       edits: { [PAXOS]: [["proposal?.ballot === ballot ?", "proposal !== undefined ?"]] },
-      violation: DIVERGENCE,
-      seed: 20000003
+      violation: DIVERGENCE
     },
     "paxos-single-vote": {
       summary: "A learner decides a slot with a single vote",
       source: "Lamport, 2001, section 2.3",
       edits: { [PAXOS]: [["accept: ({ index: slot", "oneCorrect: ({ index: slot"]] },
       violation: /agreement|durability|conflicting|at most once|quorum: /,
-      seed: 20000003,
       counterexamples: { "the model checker": checkTwoLeaders(8), "the quorum check": checkQuorums }
     },
     "paxos-single-promise": {
@@ -33,7 +31,6 @@ export const suite = defineSuite(
       source: "Lamport, 2001, section 2.2, phase 2a",
       edits: { [PAXOS]: [["elect: ({", "oneCorrect: ({"]] },
       violation: DIVERGENCE,
-      seed: 20000004,
       counterexamples: { "the model checker": checkTwoLeaders(8) }
     },
     "paxos-accept-old-ballot": {
@@ -41,7 +38,6 @@ export const suite = defineSuite(
       source: "Lamport, 2001, section 2.2, P1a",
       edits: { [PAXOS]: [['if (ballot < state.promised) return ignore("stale ballot")', ""]] },
       violation: /agreement|durability|conflicting|at most once|liveness/,
-      seed: 20000003,
       counterexamples: { "the model checker": checkTwoLeaders(12) }
     },
     "paxos-ignore-reports": {
@@ -49,7 +45,6 @@ export const suite = defineSuite(
       source: "Lamport, 2001, section 2.2, P2c",
       edits: { [PAXOS]: [["highest!.batch", "NO_OP"]] },
       violation: DIVERGENCE,
-      seed: 20000004,
       counterexamples: { "the model checker": checkTwoLeaders(12) }
     },
     "paxos-promise-omits-accepted": {
@@ -57,7 +52,6 @@ export const suite = defineSuite(
       source: "Lamport, 2001, section 2.2, phase 1b",
       edits: { [PAXOS]: [["{ lastAccepted } = state", "lastAccepted = 0"]] },
       violation: DIVERGENCE,
-      seed: 20000003,
       counterexamples: { "the model checker": checkTwoLeaders(12) }
     },
     "paxos-promise-omits-applied": {
@@ -69,15 +63,14 @@ export const suite = defineSuite(
         ]
       },
       violation: DIVERGENCE,
-      seed: 20000005,
+      isRare: true,
       counterexamples: { "the model checker": checkTwoLeaders(12) }
     },
     "paxos-no-failover": {
       summary: "A node that has followed a leader never starts an election",
       source: "Lamport, 2001, section 2.4",
       edits: { [ELECTION]: [["const isDue = ", "const isDue = state.followed === 0 && "]] },
-      violation: /never completed|liveness|totality/,
-      seed: 20000001
+      violation: /never completed|liveness|totality/
     },
     "paxos-promise-not-persisted": {
       summary:
@@ -92,7 +85,6 @@ export const suite = defineSuite(
         ]
       },
       violation: DIVERGENCE,
-      seed: 20000005,
       counterexamples: { "a script": restartAfterPromise }
     },
     "paxos-restart-reuses-ballot": {
@@ -104,8 +96,7 @@ export const suite = defineSuite(
           ["ballot !== state.preparing || ballot !== state.promised", "ballot !== state.promised"]
         ]
       },
-      violation: /agreement|durability|conflicting|at most once|two values|different value/,
-      seed: 20000006
+      violation: /agreement|durability|conflicting|at most once|two values|different value/
     }
   }
 )

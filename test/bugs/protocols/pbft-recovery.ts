@@ -26,8 +26,7 @@ export const suite = defineSuite(
       edits: {
         "src/server/engine/calls/calls.ts": [["!mustHold(state, method, request)", "true"]]
       },
-      violation: /deposed that correct leader/,
-      seed: 20000013
+      violation: /deposed that correct leader/
     }
   }
 )

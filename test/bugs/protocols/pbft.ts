@@ -49,7 +49,6 @@ export const suite = defineSuite(
         ]
       },
       violation: UNSAFE,
-      seed: 20000002,
       counterexamples: show.smallOrderingQuorum
     },
     "pbft-prepared-is-committed": {
@@ -63,8 +62,7 @@ export const suite = defineSuite(
           ]
         ]
       },
-      violation: UNSAFE,
-      seed: 37002003
+      violation: UNSAFE
     },
     "pbft-batch-order-differs": {
       summary: "Half of the replicas execute the requests of a batch in reverse order",
@@ -83,7 +81,6 @@ export const suite = defineSuite(
         ]
       },
       violation: UNSAFE,
-      seed: 20000001,
       counterexamples: show.batchOrderDiffers
     },
     "pbft-no-prepare-echo": {
@@ -91,7 +88,7 @@ export const suite = defineSuite(
       source: "Castro and Liskov, 2002 (request authentication)",
       edits: { [ORDERING]: [["isSupported ? forward.prepare(votes.value) : []", "[]"]] },
       violation: STALLED,
-      seed: 37002495,
+      isRare: true,
       counterexamples: show.noPrepareEcho
     },
     "pbft-votes-in-old-view": {
@@ -104,15 +101,13 @@ export const suite = defineSuite(
           ["if (view < state.view) return []", ""]
         ]
       },
-      violation: UNSAFE,
-      seed: 37002004
+      violation: UNSAFE
     },
     "pbft-read-skips-tentative": {
       summary: "A read does not wait for tentatively executed requests",
       source: "Castro and Liskov, 1999, section 5.1",
       edits: { [ORDERING]: [[", ...state.prepared.keys()", ""]] },
-      violation: /not linearizable/,
-      seed: 20000004
+      violation: /not linearizable/
     },
     "pbft-tentative-any-view": {
       summary: "A client counts tentative replies from different views together",
@@ -121,29 +116,26 @@ export const suite = defineSuite(
         "src/quorum/Policy.ts": [["other.index === index && other.round === round && ", ""]]
       },
       violation: /combined tentative replies|real time|not linearizable/,
-      seed: 37002006,
       counterexamples: show.tentativeAnyView
     },
     "pbft-read-never-ordered": {
       summary: "A client does not order a read on which the replicas disagree",
       source: "Castro and Liskov, 1999, section 5.1",
       edits: { [CLIENT]: [['Effect.catchTag("CallError", () => submit(operation))', ""]] },
-      violation: STALLED,
-      seed: 20000012
+      violation: STALLED
     },
     "pbft-small-read-quorum": {
       summary: "A client accepts the result of an unordered read from f + 1 replicas",
       source: "Castro and Liskov, 1999, section 5.1",
       edits: { [CLIENT]: [["system.quorum", "system.oneCorrect"]] },
       violation: /not linearizable/,
-      seed: 37002017
+      isRare: true
     },
     "pbft-watermark-off-by-one": {
       summary: "A stable checkpoint advances the low water mark one slot too far",
       source: "Castro and Liskov, 1999, section 4.3",
       edits: { [CHECKPOINTS]: [["stable.round + 1", "stable.round + 2"]] },
       violation: /set the low watermark of lane "slots" to \d+, which is beyond the next index/,
-      seed: 20000001,
       counterexamples: show.watermarkOffByOne
     },
     "pbft-small-checkpoint-quorum": {
@@ -151,7 +143,6 @@ export const suite = defineSuite(
       source: "Castro and Liskov, 1999, section 4.3",
       edits: { [CHECKPOINTS]: [["if (!votes.agreed(system.quorum)) return []", ""]] },
       violation: /"isValid" check|liveness/,
-      seed: 20000007,
       counterexamples: show.smallCheckpointQuorum
     },
     "pbft-unvouched-snapshot": {
@@ -163,28 +154,26 @@ export const suite = defineSuite(
         ]
       },
       // The replica stalls, or installs a snapshot and replies from a state that nobody decided.
-      violation: /liveness|P11|hole/,
-      seed: 20000036
+      violation: /liveness|P11|hole/
     },
     "pbft-no-request-timeout": {
       summary: "A replica does not suspect a primary that leaves requests waiting",
       source: "Castro and Liskov, 1999, section 4.4",
       edits: { [VIEW_CHANGE]: [["hasExpired(timer, directives.isConnected(primary)) || ", ""]] },
-      violation: STALLED,
-      seed: 20000005
+      violation: STALLED
     },
     "pbft-no-new-view-timeout": {
       summary: "A replica waits indefinitely for the next primary's NewView message",
       source: "MinBFT#180; Castro and Liskov, 1999, section 4.5.2",
       edits: { [VIEW_CHANGE]: [["hasExpired(timer,", "active && hasExpired(timer,"]] },
-      violation: STALLED,
-      seed: 37002006
+      violation: STALLED
     },
     "pbft-no-backoff": {
       summary: "The view-change timeout does not grow from one view to the next",
       source: "Castro and Liskov, 1999, section 4.5.2",
       edits: { [VIEW_TIMER]: [["Math.min(backoff + 1, BACKOFF_MAX)", "backoff"]] },
       violation: STALLED,
+      isRare: true,
       counterexamples: show.noBackoff
     },
     "pbft-leaves-view-alone": {
@@ -192,13 +181,18 @@ export const suite = defineSuite(
       source: "Bravo, Chockler and Gotsman, 2022",
       edits: { [VIEW_CHANGE]: [["votes.highestRound(system.quorum)", "state.suspected"]] },
       violation: STALLED,
-      seed: 37002090
+      isRare: true,
+      regressionTest: {
+        file: "test/simulation/pbft/failover.test.ts",
+        title: "keeps that replica voting in the current view"
+      }
     },
     "pbft-no-suspicion-echo": {
       summary: "A replica does not echo a suspicion that f + 1 replicas share",
       source: "Bravo, Chockler and Gotsman, 2022",
       edits: { [VIEW_CHANGE]: [["highestRound(system.oneCorrect)", "highestRound(system.all)"]] },
       violation: STALLED,
+      isRare: true,
       counterexamples: show.noSuspicionEcho
     },
     "pbft-view-change-omits-prepared": {
@@ -206,7 +200,6 @@ export const suite = defineSuite(
       source: "Castro and Liskov, 1999, section 4.4",
       edits: { [VIEW_CHANGE]: [["[...prepared]", "[]"]] },
       violation: UNSAFE,
-      seed: 20000001,
       counterexamples: show.viewChangeOmitsPrepared
     },
     "pbft-view-change-omits-executed": {
@@ -220,8 +213,7 @@ export const suite = defineSuite(
           ["[...prepared]", "[...prepared].filter(([slot]) => slot > slots.applied)"]
         ]
       },
-      violation: UNSAFE,
-      seed: 20000001
+      violation: UNSAFE
     },
     "pbft-small-view-change-quorum": {
       summary: "A view starts with f + 1 ViewChange messages",
@@ -230,8 +222,7 @@ export const suite = defineSuite(
         [VIEW_CHANGE]: [["votes.agreed(system.quorum)", "votes.agreed(system.oneCorrect)"]],
         [PROOFS]: [["viewChanges, system, system.quorum", "viewChanges, system, system.oneCorrect"]]
       },
-      violation: UNSAFE,
-      seed: 37002021
+      violation: UNSAFE
     },
     "pbft-unverified-prepared-certificate": {
       summary: "A replica does not verify the prepared certificates in a ViewChange message",
@@ -240,6 +231,7 @@ export const suite = defineSuite(
         [PROOFS]: [['(verifyCertificate(system, "prepare", proof)?.round ?? view)', "proof.round"]]
       },
       violation: UNSAFE,
+      isRare: true,
       counterexamples: show.unverifiedPreparedCertificate
     },
     "pbft-first-prepared-certificate": {
@@ -249,7 +241,7 @@ export const suite = defineSuite(
         [PROOFS]: [["certificate.round >= (highest.get(slot)?.round ?? 0)", "!highest.has(slot)"]]
       },
       violation: UNSAFE,
-      seed: 37002165
+      isRare: true
     },
     "pbft-no-null-requests": {
       summary: "A new primary skips the slots in which nothing was prepared",
@@ -262,15 +254,13 @@ export const suite = defineSuite(
           ]
         ]
       },
-      violation: STALLED,
-      seed: 20000007
+      violation: STALLED
     },
     "pbft-new-view-not-enforced": {
       summary: "A backup accepts a batch that conflicts with the NewView message",
       source: "Castro and Liskov, 1999, section 4.4",
       edits: { [ORDERING]: [['"batch conflicts with the NewView message"', "undefined"]] },
-      violation: UNSAFE,
-      seed: 37002061
+      violation: UNSAFE
     },
     "pbft-proposal-below-checkpoint": {
       summary: "A backup ignores a new view's checkpoint, and accepts proposals below it",
@@ -281,6 +271,7 @@ export const suite = defineSuite(
         [CHECKPOINTS]: [['{ votes: stable }, { to: "others" }', "{ votes: stable }, { to: [] }"]]
       },
       violation: UNSAFE,
+      isRare: true,
       counterexamples: show.proposalBelowCheckpoint
     },
     "pbft-restart-forgets-prepared": {
@@ -302,8 +293,7 @@ export const suite = defineSuite(
           ["[...prepared]", "[...prepared].filter(([n]) => n > (stable?.round ?? 0))"]
         ]
       },
-      violation: UNSAFE,
-      seed: 20000003
+      violation: UNSAFE
     },
     "pbft-restart-resumes-old-view": {
       summary: "A replica that restarts during a view change returns to the view that it has left",
@@ -321,6 +311,7 @@ export const suite = defineSuite(
         ]
       },
       violation: UNSAFE,
+      isRare: true,
       counterexamples: show.restartResumesOldView
     }
   }

@@ -19,7 +19,7 @@ export const suite = defineSuite(
       source: "Ongaro and Ousterhout, 2014, figure 8",
       edits: { "examples/mistakes/raft.ts": [["entry.round < round", "entry.round > round"]] },
       violation: /agreement/,
-      seed: 1792,
+      isRare: true,
       counterexamples: { "the model checker": check(18) }
     }
   }

@@ -18,14 +18,14 @@ export const suite = defineSuite(
       edits: {
         [RAFT]: [["lastLogTerm < ownLastTerm || (lastLogTerm === ownLastTerm && ", "("]]
       },
-      violation: /agreement|durability|conflicting/,
-      seed: 11
+      violation: /agreement|durability|conflicting/
     },
     "raft-stale-vote": {
       summary: "A candidate counts the votes of an earlier term",
       source: "akka-raft#46",
       edits: { [RAFT]: [["CANDIDATE || term !== state.currentTerm)", "CANDIDATE)"]] },
       violation: /agreement|durability|conflicting/,
+      isRare: true,
       counterexamples: { "a script": delayVotes }
     },
     "raft-term-not-persisted": {
@@ -41,7 +41,7 @@ export const suite = defineSuite(
         ]
       },
       violation: /agreement|durability|conflicting/,
-      seed: 73,
+      isRare: true,
       counterexamples: { "a script": restartVoter }
     },
     "raft-ack-before-sync": {
@@ -49,6 +49,7 @@ export const suite = defineSuite(
       source: "Ongaro and Ousterhout, 2014, figure 2",
       edits: { [RAFT]: [["appended: {", "appended: { sendBeforeSync: true,"]] },
       violation: /agreement|durability|conflicting/,
+      isRare: true,
       counterexamples: { "a script": restartBeforeSync }
     },
     "raft-restart-without-timer": {
@@ -65,7 +66,6 @@ export const suite = defineSuite(
         ]
       },
       violation: /never completed|liveness|totality/,
-      seed: 40,
       counterexamples: { "a script": restartAll }
     }
   }

@@ -24,7 +24,7 @@ export const suite = defineSuite(
       source: "Attiya, Bar-Noy and Dolev, 1995",
       edits: { [CLIENT]: [["yield* register.update(found)", ""]] },
       violation: STALE_READ,
-      seed: 36
+      isRare: true
     },
     "register-value-not-persisted": {
       summary: "A node keeps its value only in memory",
@@ -36,15 +36,13 @@ export const suite = defineSuite(
           ["persist(message)", "update.newest(message)"]
         ]
       },
-      violation: STALE_READ,
-      seed: 20000016
+      violation: STALE_READ
     },
     "register-timestamp-reused": {
       summary: "Concurrent writers use the same timestamp",
       source: "Lynch and Shvartsman, 1997",
       edits: { [CLIENT]: [["tiebreaker: yield* Random.next", "tiebreaker: 0"]] },
-      violation: STALE_READ,
-      seed: 77
+      violation: STALE_READ
     }
   }
 )

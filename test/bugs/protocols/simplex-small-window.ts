@@ -19,7 +19,11 @@ export const suite = defineSuite(
       source: "Fischer, Lynch and Paterson, 1985",
       edits: { "examples/simplex/simplex.ts": [[', grows: "window"', ""]] },
       violation: /liveness/,
-      seed: 20000047
+      isRare: true,
+      regressionTest: {
+        file: "test/simulation/fullLanes.test.ts",
+        title: "recovers after every node has restarted"
+      }
     }
   }
 )

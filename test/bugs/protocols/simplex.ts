@@ -26,8 +26,7 @@ export const suite = defineSuite(
           ]
         ]
       },
-      violation: /agreement|durability|conflicting/,
-      seed: 35000008
+      violation: /agreement|durability|conflicting/
     },
     "simplex-finalize-after-nullify": {
       summary: "A node finalizes a view although it has timed out in that view",
@@ -35,8 +34,7 @@ export const suite = defineSuite(
       edits: {
         [SIMPLEX]: [["= state.timedOut < view", "= view === state.view || state.timedOut < view"]]
       },
-      violation: /agreement|durability|conflicting/,
-      seed: 20000018
+      violation: /agreement|durability|conflicting/
     }
   }
 )

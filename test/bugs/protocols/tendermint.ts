@@ -18,8 +18,7 @@ export const suite = defineSuite(
       summary: "A node accepts the certificate of another height as proof of a decision",
       source: "Buchman et al., 2018, algorithm 1, line 49",
       edits: { [TENDERMINT]: [["proof?.index !== height ||", "proof === undefined ||"]] },
-      violation: /agreement|durability|conflicting/,
-      seed: 20000003
+      violation: /agreement|durability|conflicting/
     },
     "tendermint-unsigned-stop-sign": {
       summary: "A node applies a stop sign that no member has signed",
@@ -29,21 +28,24 @@ export const suite = defineSuite(
         "src/server/engine/voting/validation.ts": [["spec.reconfigurable === true", "spec"]]
       },
       violation: /liveness/,
-      seed: 20000159
+      isRare: true,
+      regressionTest: {
+        file: "test/simulation/forgedRequests.test.ts",
+        title: "rejects a leader's proposal of %s"
+      }
     },
     "tendermint-round-clears-lock": {
       summary: "A node forgets its lock and its valid value in each new round",
       source: "Buchman et al., 2018, algorithm 1, line 53",
       edits: { [TENDERMINT]: [["if (height !== state.height) state.locked", "state.locked"]] },
-      violation: /agreement|durability|conflicting/,
-      seed: 20000010
+      violation: /agreement|durability|conflicting/
     },
     "tendermint-no-lock": {
       summary: "A node prevotes for a value that conflicts with its lock",
       source: "Buchman et al., 2018, algorithm 1, lines 23 and 29",
       edits: { [TENDERMINT]: [["id: votesFor ? id : NIL", "id"]] },
       violation: /agreement|durability|conflicting/,
-      seed: 20000046,
+      isRare: true,
       counterexamples: { "the model checker": checkTwoRounds(13) }
     },
     "tendermint-small-quorum": {
@@ -57,8 +59,7 @@ export const suite = defineSuite(
           ["],\n      heard: [", "] }, heard: ["]
         ]
       },
-      violation: /agreement|durability|conflicting|totality|liveness/,
-      seed: 20000004
+      violation: /agreement|durability|conflicting|totality|liveness/
     },
     "tendermint-lock-not-persisted": {
       summary: "A node loses its lock when it restarts",
@@ -72,7 +73,7 @@ export const suite = defineSuite(
         ]
       },
       violation: /agreement|durability|conflicting/,
-      seed: 20000046,
+      isRare: true,
       counterexamples: { "a script": restartLockedNode }
     }
   }
