@@ -6,7 +6,8 @@ import { ProposalSchema } from "../../gen/pbft/v1/pbft_pb.ts"
 import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
 import { getRules } from "../../src/server/engine/handlers/rules.ts"
 import type { AnyHandler } from "../../src/server/engine/types/protocol.ts"
-import { expectTolerated, writer } from "../../test/simulation/pbft/byzantine.ts"
+import { type Handler, runScenario, writer } from "../../test/simulation/pbft/byzantine.ts"
+import { findSeed } from "../../test/support/seeds.ts"
 import { prePrepare, read } from "./ordering.ts"
 import { pbft } from "./protocol.ts"
 import { initialState, NULL_DIGEST } from "./state.ts"
@@ -21,9 +22,19 @@ const attack: Attack.Attack = {
   }
 }
 
-it.effect("4.2: a backup prepares only one batch, even if f + 1 replicas prepare another", () =>
-  expectTolerated({ attack, seed: 4, clients: [writer("a", 1)] })
-)
+it("4.2: a backup prepares only one batch, even if f + 1 replicas prepare another", () => {
+  findSeed("f + 1 prepares for a batch after the backup had prepared another", 100, (seed) => {
+    let isOutvoted = false
+    const prepare: Handler = ({ self, votes }, correct) => {
+      const hasPrepared = votes.all.some(({ from }: { from: number }) => from === self)
+      isOutvoted ||= self === 2 && hasPrepared && votes.count > 1 && !votes.includesSelf
+      return correct()
+    }
+    const { reason } = runScenario({ attack, seed, clients: [writer("a", 1)] }, { prepare })
+    expect(reason, `seed ${seed}`).toBeUndefined()
+    return isOutvoted
+  })
+})
 
 it("4.4: a backup prepares only one batch in a slot that the NewView message covers", () => {
   const vote = (prepares: ReadonlyArray<{ from: number }>) =>

@@ -76,9 +76,9 @@ it.effect("Fast Paxos chooses two values if a majority is accepted as a fast quo
       ModelChecker.check(BuggyNode, { ...collision, quorums: makeQuorums(3, 2) }, singleValue)
     )
     expect(found.trace, found.message).toHaveLength(7)
-    // The seed is fixed because only about 1% of simulation runs expose the bug.
-    const seeded = { ...five, quorums: makeQuorums(5, 3), faults: "none", seed: 264 } as const
-    const { reason } = yield* Effect.flip(Simulation.check(BuggyNode, seeded, singleValue))
+    // Only about 1% of simulation runs expose the bug.
+    const options = { ...five, quorums: makeQuorums(5, 3), faults: "none", runs: 2_000 } as const
+    const { reason } = yield* Effect.flip(Simulation.check(BuggyNode, options, singleValue))
     expect(reason).toContain("agreement: ")
   })
 )

@@ -26,7 +26,7 @@ export const drawWeights = (
 ): ReadonlyArray<number> | undefined => {
   const { group, learners, f, byzantine, alwaysWeighted = false } = entry
   if ((group ?? learners ?? f ?? byzantine) !== undefined) return undefined
-  // A separate generator keeps the runs without weights unchanged.
+  // A separate generator keeps the weights independent of the run's other choices.
   const random = new Prng(seed).fork().fork().fork().fork().fork()
   if (!random.chance(250) && !alwaysWeighted) return undefined
   const draw = random.pick(DISTRIBUTIONS)

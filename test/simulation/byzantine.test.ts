@@ -18,7 +18,7 @@ import {
   type Reply,
   type RetransmitLane
 } from "../../src/wire/messages/message.ts"
-import { scaleSeeds } from "../support/seeds.ts"
+import { findSeed, scaleSeeds } from "../support/seeds.ts"
 import { encodeNumbered, makeRecordingPort } from "./mutations.ts"
 
 const TIMING = { delayMsMax: 5, slowPerMille: 0, slowMsMax: 5, dialMsMax: 30, noticeMsMax: 60 }
@@ -178,12 +178,12 @@ describe("Twins", () => {
 
   it("appears in some Byzantine runs without violating any guarantee", () => {
     let runsWithTwins = 0
-    for (let seed = 8; seed < 8 + scaleSeeds(12); seed++) {
+    findSeed("twins", scaleSeeds(200), (seed) => {
       const run = simulate({ ...RB, seed })
       expect(run.failure, `seed ${seed}`).toBeUndefined()
       if (run.nodes.length > 4) runsWithTwins++
-    }
-    expect(runsWithTwins).toBeGreaterThan(0)
+      return runsWithTwins > 0 && seed >= scaleSeeds(12)
+    })
   })
 })
 

@@ -91,26 +91,19 @@ describe("simulating the counter's leader election", () => {
     }
   }
 
-  // The third value is the first seed. To save time, it is close to a seed that finds the bug.
-  it.each<[string, ProtocolSpec, number]>([
-    ["a leader that ignores accepted values", adopting(() => []), 9],
+  it.each<[string, ProtocolSpec]>([
+    ["a leader that ignores accepted values", adopting(() => [])],
     [
       "a leader that adopts the lowest ballot",
-      adopting((all) => all.map((p) => ({ ...p, ballot: 1_000_000 - p.ballot }))),
-      164
+      adopting((all) => all.map((p) => ({ ...p, ballot: 1_000_000 - p.ballot })))
     ],
-    [
-      "acceptors that forget accepted values",
-      withAmnesia(spec, (state) => state.accepted.clear()),
-      145
-    ],
+    ["acceptors that forget accepted values", withAmnesia(spec, (state) => state.accepted.clear())],
     [
       "acceptors that break their promises",
-      withContextField("accept", "state", ({ state }) => ({ ...state, promised: 0 })),
-      88
+      withContextField("accept", "state", ({ state }) => ({ ...state, promised: 0 }))
     ]
-  ])("detects %s", (_, broken, first) => {
-    const found = findFirstFailure({ ...makeOptions(broken), ...rotatingPartition }, 200, first)
+  ])("detects %s", (_, broken) => {
+    const found = findFirstFailure({ ...makeOptions(broken), ...rotatingPartition }, 2_000)
     expect(found?.failure).toMatch(CONFLICT)
   })
 

@@ -13,23 +13,23 @@ import {
 import { getMethodId } from "../../src/wire/messages/message.ts"
 import { makeFaultFreeRun } from "../sim/protocols.ts"
 import { SCENARIOS } from "../sim/scenarios.ts"
+import { findSeed } from "../support/seeds.ts"
 import { skipOnReplay } from "./mutations.ts"
 
 describe.each(Object.entries(SCENARIOS))("crash point scenario %s", (_, scenario) => {
   it("preserves all guarantees when a node crashes at a sampled point", () => {
-    // With this seed, a second crash follows soon after the first.
-    const seed = 2
-    const options = scenario(seed)
+    const options = scenario(2)
     const { nodes, durable = true, guarantees } = options
     const points = listCrashPoints(options)
     for (const what of ["step", "disk"] as const) {
       const dying = new Set(points.filter((p) => p.kind === what).map(({ node }) => node))
       expect(dying.size).toBe(what === "disk" && !durable ? 0 : nodes)
     }
-    const tried = points.filter((_, i) => i % 151 === seed)
+    const tried = points.filter((_, i) => i % 151 === 2)
     expect(tried.length).toBeGreaterThan(2)
     for (const point of tried) {
-      const run = crashAt(options, point, seed - 1)
+      // The node crashes again at its next event of the same kind.
+      const run = crashAt(options, point, 1)
       expect(run.failure, JSON.stringify(point)).toBeUndefined()
       const calls = options.clients! * options.callsPerClient!
       if (guarantees.totality) expect(run.checkers.completedCalls).toBe(calls)
@@ -86,12 +86,16 @@ describe("crash point scenarios", () => {
     }
     const prepared = senders("leader change", "counter.v1.Counter/Prepare")
     expect(prepared.filter((node) => node !== 1)).not.toEqual([])
-    const { nodes } = marksOf("large state", 7).run
-    expect(nodes[2]!.running!.transfer.counters.chunks).toBeGreaterThan(2)
-    for (const i of [0, 1]) expect(nodes[i]!.running!.transfer.counters.served).toBeGreaterThan(3)
-    let waits = 0
-    simulate({ ...SCENARIOS["waiting"]!(6), decorate: { spec: counting(() => waits++) } })
-    expect(waits).toBeGreaterThan(2)
+    findSeed("a state transfer from both peers", 100, (seed) => {
+      const { nodes } = marksOf("large state", seed).run
+      const [one, two, three] = nodes.map((node) => node.running!.transfer.counters)
+      return three!.chunks > 2 && one!.served > 3 && two!.served > 3
+    })
+    findSeed("three waiting handlers", 100, (seed) => {
+      let waits = 0
+      simulate({ ...SCENARIOS["waiting"]!(seed), decorate: { spec: counting(() => waits++) } })
+      return waits > 2
+    })
   })
 })
 

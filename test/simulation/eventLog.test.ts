@@ -9,6 +9,7 @@ import {
   type SimulateOptions,
   simulate
 } from "../../src/testing/internal.ts"
+import { findSeed } from "../support/seeds.ts"
 
 const OPTIONS: SimulateOptions = {
   spec: Bracha.spec,
@@ -102,29 +103,21 @@ describe("the event log of a simulated run", () => {
   })
 
   it("records decisions, timers, hooks and dropped messages under faults", () => {
-    const { events } = recorded({
-      spec: CounterNode.spec,
-      nodes: 3,
-      byzantine: 0,
-      model: "crash",
-      seed: 8,
-      faults: "all",
-      crash: true,
-      guarantees: { totality: true, quorums: true },
-      choices: encodeCalls(CounterNode.spec, { add: [{ amount: 1 }] })
+    const kinds = ["decided", "timer", "hook", "dropped", "up", "down", "started", "fault"] as const
+    findSeed(`events of the kinds ${kinds.join(", ")}`, 100, (seed) => {
+      const { events } = recorded({
+        spec: CounterNode.spec,
+        nodes: 3,
+        byzantine: 0,
+        model: "crash",
+        seed,
+        faults: "all",
+        crash: true,
+        guarantees: { totality: true, quorums: true },
+        choices: encodeCalls(CounterNode.spec, { add: [{ amount: 1 }] })
+      })
+      return kinds.every((kind) => count(events, kind) > 0)
     })
-    for (const kind of [
-      "decided",
-      "timer",
-      "hook",
-      "dropped",
-      "up",
-      "down",
-      "started",
-      "fault"
-    ] as const) {
-      expect(count(events, kind), kind).toBeGreaterThan(0)
-    }
   })
 })
 

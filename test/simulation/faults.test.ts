@@ -18,6 +18,7 @@ import { SimNetwork } from "../../src/testing/simulator/network/simNetwork.ts"
 import { diffTraffic, sumTrafficByKind } from "../../src/testing/simulator/network/traffic.ts"
 import { SimDisk } from "../../src/testing/simulator/replica/simDisk.ts"
 import { VirtualTime } from "../../src/testing/simulator/time/virtualTime.ts"
+import { findSeed } from "../support/seeds.ts"
 import { encodeNumbered, ignoresRetransmits, makeRecordingPort } from "./mutations.ts"
 
 const broadcast = [{ text: "a" }, { text: "b" }, { text: "c" }]
@@ -147,6 +148,29 @@ describe("planned faults", () => {
       ).flatMap(({ byzantine }) => byzantine)
     expect(faulty("all")).not.toEqual([])
     expect(faulty({ diskLoss: false, diskRollback: false })).toEqual([])
+  })
+
+  it("excuse a stranded call after a membership change only if a node may lose its disk", () => {
+    // Random runs rarely strand a call, so the client only reports one. No planned fault occurs,
+    // because a node that has failed permanently would also excuse the call.
+    const stranded = { done: { value: false }, hasPendingCalls: { value: true } }
+    const strand = (seed: number, faults: SimulateOptions["faults"]) =>
+      simulate({
+        ...RB,
+        seed,
+        faults,
+        epochs: 2,
+        clients: 1,
+        callsPerClient: 1,
+        drop: new Set(Array.from({ length: 1_000 }, (_, i) => i + 1)),
+        script: ({ clients }) => void Object.defineProperties(clients[0], stranded)
+      })
+    const seed = findSeed("a node that may lose its disk", 100, (seed) => {
+      const { byzantine, failure } = strand(seed, "all")
+      expect(failure === undefined, `seed ${seed}: ${failure}`).toBe(byzantine.length > 0)
+      return byzantine.length > 0
+    })
+    expect(strand(seed, { diskLoss: false, diskRollback: false }).failure).toMatch(/never finished/)
   })
 
   it("are shrunk to the faults that a failing run needs", () => {

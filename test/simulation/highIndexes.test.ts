@@ -48,7 +48,7 @@ describe("simulation with highIndexes", () => {
       }
     }
     const spec = { ...options.spec, stateful: { ...stateful, record } }
-    expect(findFirstFailure({ ...options, spec }, 20, 1)?.failure).toMatch(/invalid uint32/)
+    expect(findFirstFailure({ ...options, spec }, 20)?.failure).toMatch(/invalid uint32/)
   })
 })
 

@@ -16,7 +16,8 @@ import {
   type ScriptContext,
   type SimulateOptions,
   shrink,
-  simulate
+  simulate,
+  TRIGGERED_STRATEGIES
 } from "../../src/testing/internal.ts"
 import { SimCrypto } from "../../src/testing/simulator/network/simCrypto.ts"
 import type { SimLinks } from "../../src/testing/simulator/network/simLinks.ts"
@@ -126,9 +127,8 @@ describe("the simulator with an injected link bug", () => {
     whole[name] = make(old)
     undo = [...undo, () => void (whole[name] = old)]
   }
-  /** @param first The first seed to try. To save time, it is near a seed that finds the bug. */
-  const findFailure = (seeds: number, options: Partial<SimulateOptions> = {}, first = 1): string =>
-    findFirstFailure({ ...RB, ...options }, seeds, first)?.failure ?? "nothing was found"
+  const findFailure = (seeds: number, options: Partial<SimulateOptions> = {}): string =>
+    findFirstFailure({ ...RB, ...options }, seeds)?.failure ?? "nothing was found"
 
   it("detects a sender that ignores flow-control credit", () => {
     mutate(SendQueue.prototype, "hasCredit", () => () => true)
@@ -169,7 +169,7 @@ describe("the simulator with an injected link bug", () => {
           return old.call(this, packet)
         }
     )
-    expect(findFailure(100, { links: { security: "plaintext", noise: true } }, 5)).toMatch(/FIFO/)
+    expect(findFailure(100, { links: { security: "plaintext", noise: true } })).toMatch(/FIFO/)
   })
 
   it("detects a dropped fragment", () => {
@@ -203,9 +203,14 @@ describe("the simulator with an injected link bug", () => {
           return old.call(this, nowMs)
         }
     )
-    expect(findFailure(100, {}, 168)).toMatch(
-      /closed as idle although received packets were still queued/
-    )
+    const script = ({ world: { time, network } }: ScriptContext): void =>
+      time.after(500, () =>
+        (network as SimLinks).injectFault({ kind: "suspend", node: 1, forMs: 2_500 })
+      )
+    const limits = { keepAliveMs: 300, silenceMsMax: 1_500 }
+    expect(
+      findFailure(100, { byzantine: 0, without: TRIGGERED_STRATEGIES, limits, script })
+    ).toMatch(/closed as idle although received packets were still queued/)
   })
 
   it("detects a cipher that does not verify authentication tags", () => {
@@ -230,7 +235,7 @@ describe("the simulator with an injected link bug", () => {
       }
     }
     // The tampered frame may be a hello, in which case it names the wrong group.
-    expect(findFailure(50, { links, script }, 6)).toMatch(/FIFO|sent what no|wrong_group/)
+    expect(findFailure(50, { links, script })).toMatch(/FIFO|sent what no|wrong_group/)
   })
 
   it("detects superseded links that stay open", () => {

@@ -88,13 +88,12 @@ export const reexecutesCalls: NonNullable<ReplicaDecorator["engine"]> = (engine)
   return engine
 }
 
-/** Runs `seeds` consecutive seeds starting at `first`, and returns the first run that fails. */
+/** Runs `seeds` consecutive seeds from 1, and returns the first run that fails. */
 export const findFirstFailure = (
   options: Omit<SimulateOptions, "seed">,
-  seeds: number,
-  first = 1
+  seeds: number
 ): SimulationRun | undefined => {
-  for (let seed = first; seed < first + seeds; seed++) {
+  for (let seed = 1; seed <= seeds; seed++) {
     const run = simulate({ ...options, seed })
     if (run.failure !== undefined) return run
   }

@@ -6,9 +6,11 @@ import { RaftNode } from "../../examples/raft/raft.ts"
 import { TendermintNode } from "../../examples/tendermint/tendermint.ts"
 import type { ProtocolSpec } from "../../src/server/engine/types/protocol.ts"
 import { encodeCalls, type SimulateOptions, simulate } from "../../src/testing/internal.ts"
+import { STABLE_CALLS } from "../../src/testing/simulator/run/recovery.ts"
 import { RUNS } from "../sim/protocols.ts"
 import { RECOVERY_BOUNDS } from "../sim/recoveryBounds.ts"
 import { mutateHandlers } from "../support/protocols/mutateHandlers.ts"
+import { findSeed } from "../support/seeds.ts"
 import { SteppedGroup } from "../support/stepped/steppedGroup.ts"
 
 /** Returns the options of a run in which one client makes one call, and nothing fails. */
@@ -88,14 +90,16 @@ describe("bounded recovery", () => {
       const propose = (block: object) => context.forward.propose(block, { to: [1, 2, 3] })
       return run({ ...context, forward: { ...context.forward, propose } })
     })
-    // Each call takes four blocks. With this seed, node 4 misses almost a checkpoint interval.
-    const excluding = { byzantine: [1], byzantineSpec, callsPerClient: 11, seed: 26 }
-    const { failure, recovery } = simulate({ ...options, ...excluding })
-    expect(failure).toBeUndefined()
-    // Fetching the blocks exceeds the bound for a crash, so Byzantine faults need a larger bound.
+    const excluding = { byzantine: [1], byzantineSpec, callsPerClient: 11 }
     const { timeoutMs, multiple } = RECOVERY_BOUNDS.hotstuff
     const crashBoundMs = timeoutMs * multiple({ nodes: 4, faulty: 1, alreadyFaulty: 0 })
-    expect(recovery?.latencyMs).toBeGreaterThan(crashBoundMs)
+    // Each call takes four blocks, so node 4 may miss almost a checkpoint interval. Fetching those
+    // blocks exceeds the bound for a crash, which is why Byzantine faults need a larger bound.
+    findSeed("a recovery that exceeds the bound for a crash", 400, (seed) => {
+      const { failure, recovery } = simulate({ ...options, ...excluding, seed })
+      expect(failure, `seed ${seed}`).toBeUndefined()
+      return recovery!.latencyMs > crashBoundMs
+    })
   })
 
   it("holds for PBFT if a slow primary crashes and its successor is faulty too", () => {
@@ -107,10 +111,21 @@ describe("bounded recovery", () => {
       return view > 2 || (view === 1 && timer.waited > 0) ? run(context) : []
     })
     const faulty = { weights: [5, 1, 1, 5], byzantine: [2, 3], byzantineSpec: spec }
-    // With this seed, the stable period has calls.
-    const { failure, recovery } = simulate({ ...options, ...faulty, spec, seed: 1 })
-    expect(failure).toBeUndefined()
-    expect(recovery).toMatchObject({ node: 2, wasLeader: true })
+    // An idle stable period would reset the backoff. Without the check for a stable leader, only
+    // the stable period can add several calls.
+    const bound = { recovery: { ...RECOVERY_BOUNDS.pbft, stableLeader: false } }
+    findSeed("a stable period with calls", 40, (seed) => {
+      const { failure, recovery, checkers } = simulate({
+        ...options,
+        ...faulty,
+        ...bound,
+        spec,
+        seed
+      })
+      expect(failure, `seed ${seed}`).toBeUndefined()
+      expect(recovery).toMatchObject({ node: 2, wasLeader: true })
+      return checkers.calls.length > STABLE_CALLS
+    })
   })
 
   it("detects a PBFT replica that restores its backoff after a restart", () => {

@@ -2,7 +2,7 @@
 import { describe, expect, it } from "vitest"
 import type { Engine } from "../../src/server/engine/engine.ts"
 import { type ScriptContext, TRIGGERED_STRATEGIES } from "../../src/testing/internal.ts"
-import { scaleSeeds } from "../support/seeds.ts"
+import { findSeed, scaleSeeds } from "../support/seeds.ts"
 import {
   BRACHA,
   type Group,
@@ -73,14 +73,12 @@ describe("tiny sent logs with long partitions and all faults enabled", () => {
   })
 
   it.each([
-    ["truncates messages too early", truncateEarly, BRACHA, 179],
-    ["truncates without notifying its peers", truncateSilently, PAXOS, 42]
-  ])("expose a buggy node that %s", (_, plant, group, first) => {
-    // To save time, the first seed is near a seed that finds the bug.
-    const seeds = Array.from({ length: 160 }, (_, i) => first + i)
-    const found = seeds.some(
-      (seed) => runPartitioned(group, seed, 2 + (seed % 2), plant).run.failure
-    )
-    expect(found).toBe(true)
+    ["truncates messages too early", truncateEarly, BRACHA],
+    ["truncates without notifying its peers", truncateSilently, PAXOS]
+  ])("expose a buggy node that %s", (_, plant, group) => {
+    findSeed("a failure", 2_000, (seed) => {
+      const { run } = runPartitioned(group, seed, 2 + (seed % 2), plant)
+      return run.failure !== undefined
+    })
   })
 })

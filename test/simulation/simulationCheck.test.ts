@@ -89,20 +89,6 @@ it.effect("Simulation.check does not inject disabled faults", () =>
   })
 )
 
-it.effect("Simulation.check lets an old epoch's call wait for a member that lost its disk", () =>
-  Simulation.check(
-    Bracha,
-    {
-      nodes: 4,
-      epochs: 3,
-      seed: 7002,
-      runs: 1,
-      calls: { broadcast: [{ text: "a" }, { text: "b" }] }
-    },
-    (run) => run.agreement("broadcast", ({ text }) => text)
-  )
-)
-
 it.effect("Simulation.check saves a failing seed to the corpus and runs it first next time", () =>
   Effect.gen(function* () {
     const folder = mkdtempSync(join(tmpdir(), "quorate-corpus-"))

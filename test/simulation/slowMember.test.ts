@@ -2,6 +2,7 @@
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../../src/base/limits.ts"
 import type { ScriptContext } from "../../src/testing/internal.ts"
+import type { SimNetwork } from "../../src/testing/simulator/network/simNetwork.ts"
 import {
   BRACHA,
   type Group,
@@ -20,9 +21,12 @@ const LOAD = {
 } as const
 
 /** Runs the workload with `ms` of extra delay on all messages to and from the last node. */
-const slowBy = (ms: number, group: Group, seed: number): WatchedRun =>
-  runWatched({ ...group, ...LOAD, seed }, ({ world, nodes }: ScriptContext) => {
+const slowBy = (ms: number, group: Group): WatchedRun =>
+  runWatched({ ...group, ...LOAD, seed: 2 }, ({ world, nodes }: ScriptContext) => {
     const { network, time } = world
+    // A long random delay could let a client get a full window ahead of another node.
+    Object.assign((network as SimNetwork).timing, { delayMsMax: 10, slowPerMille: 0 })
+    for (const node of nodes) node.limitDiskLatency(10)
     const send = network.send.bind(network)
     const slow = nodes.at(-1)!.node
     network.send = (from, to, bytes, kind) => {
@@ -33,16 +37,14 @@ const slowBy = (ms: number, group: Group, seed: number): WatchedRun =>
   })
 
 const END_MS = 60_000
-/** With this seed, no network delay lets a client get a full window ahead of a correct node. */
-const SEED = 2
 
 describe.each([
   ["reliable broadcast", BRACHA],
   ["paxos", PAXOS]
 ])("a member of %s with 60 ms of extra latency", (_, group) => {
   it("misses no messages and does not determine the group's latency", () => {
-    const even = slowBy(0, group, SEED)
-    const slow = slowBy(60, group, SEED)
+    const even = slowBy(0, group)
+    const slow = slowBy(60, group)
     for (const { run } of [even, slow]) {
       expect(run.failure).toBeUndefined()
       expect(run.checkers.calls.every((call) => call.result?.ok)).toBe(true)

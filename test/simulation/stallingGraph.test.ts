@@ -6,6 +6,7 @@ import { expect, it } from "vitest"
 import { wrapHandlers } from "../../src/server/engine/handlers/wrapHandlers.ts"
 import { encodeCalls, FAULT_KINDS, loadGroupOptions, simulate } from "../../src/testing/internal.ts"
 import { RUNS } from "../sim/protocols.ts"
+import { findSeed } from "../support/seeds.ts"
 
 /** About one seed in twelve stalls. The search is long so that it survives changed schedules. */
 const SEEDS_MAX = 300
@@ -34,11 +35,9 @@ it("link delays alone stall a learner graph that sets allowStalls", () => {
       behavior: { equivocates: false, gapMsMax: 300, openMax: 2 }
     })
   const stalls = (seed: number) => run("test/support/stallingPayments.json", seed)
-  const seeds = Array.from({ length: SEEDS_MAX }, (_, i) => 48 + i)
-  const seed = seeds.find((seed) => stalls(seed).failure !== undefined)
-  expect(seed, `no stall in ${SEEDS_MAX} seeds`).toBeDefined()
+  const seed = findSeed("a stall", SEEDS_MAX, (seed) => stalls(seed).failure !== undefined)
   blocked.length = 0
-  const { failure, crashes, byzantine, virtualMs, faultsEndMs } = stalls(seed!)
+  const { failure, crashes, byzantine, virtualMs, faultsEndMs } = stalls(seed)
   expect(failure).toMatch(/liveness: call \d+ .* never completed/)
   expect(blocked.join()).toMatch(/learner "bank" at slot \d+: conflicting votes for 2 values/)
   expect({ crashes, byzantine }).toEqual({ crashes: 0, byzantine: [] })

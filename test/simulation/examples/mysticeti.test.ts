@@ -12,6 +12,7 @@ import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
 import { type SimulateOptions, simulate, toPrograms } from "../../../src/testing/internal.ts"
 import { RUNS } from "../../sim/protocols.ts"
 import { mutateHandlers } from "../../support/protocols/mutateHandlers.ts"
+import { findSeed } from "../../support/seeds.ts"
 
 const node = mysticeti(counter)
 const addAll = (count: number) =>
@@ -102,15 +103,11 @@ describe("Mysticeti", () => {
     // Each block holds one of these requests, and each index holds two.
     const large = StateMachine.encodeOperation(sink, { content: new Uint8Array(7_000) })
     const submit = Mysticeti.use((client) => client.submit(large))
-    const run = observe(
-      narrow,
-      Effect.all(
-        Array.from({ length: 8 }, () => submit),
-        { concurrency: 8 }
-      ),
-      { seed: 4 }
-    )
-    expect(run.completed).toBe(8)
-    expect(run.extraIndexes).toBeGreaterThan(0)
+    const calls = Effect.all(new Array<typeof submit>(8).fill(submit), { concurrency: 8 })
+    findSeed("a commit that needs several indexes", 100, (seed) => {
+      const { completed, extraIndexes } = observe(narrow, calls, { seed })
+      expect(completed, `seed ${seed}`).toBe(8)
+      return extraIndexes > 0
+    })
   })
 })

@@ -2,7 +2,7 @@
  * Mutation tests for the simulator. Each mutant wraps the engine to inject one bug, which the
  * simulator must detect. This shows that the checkers are capable of failing.
  */
-import { describe, expect, it } from "vitest"
+import { describe, it } from "vitest"
 import type { NodeId } from "../../../src/base/NodeId.ts"
 import type { Quorum } from "../../../src/quorum/quorumPredicate.ts"
 import { wrapHandlers } from "../../../src/server/engine/handlers/wrapHandlers.ts"
@@ -18,6 +18,7 @@ import {
 } from "../../../src/testing/internal.ts"
 import type { PeerMessage } from "../../../src/wire/messages/message.ts"
 import { PROTOCOLS } from "../../sim/protocols.ts"
+import { findSeed } from "../../support/seeds.ts"
 import {
   overrideEngine,
   reexecutesCalls,
@@ -26,7 +27,8 @@ import {
   wrapStep
 } from "../mutations.ts"
 
-const SEEDS = 300
+/** The rarest bugs need a few hundred seeds. */
+const SEEDS_MAX = 6_000
 
 type Options = Omit<SimulateOptions, "seed">
 const makeOptions = (name: string): Options => {
@@ -57,6 +59,31 @@ const LONG: Options = {
   ...RB,
   choices: encodeCalls(RB.spec, { broadcast: [{ text: "a".repeat(300) }] }),
   callsPerClient: 16
+}
+/** Node 3 receives nothing between a checkpoint and its next restart. */
+const RESTART_AT_CHECKPOINT: Options = {
+  ...makeOptions("sum"),
+  faults: "none",
+  clients: 4,
+  callsPerClient: 30,
+  behavior: { gapMsMax: 100 },
+  limits: { bodyBytesMax: 1_024 },
+  script: ({ world: { time, network }, nodes }) =>
+    time.after(300, () => {
+      const replica = nodes[2]!
+      const { engine } = replica.running!
+      const checkpoint = engine.checkpoint.bind(engine)
+      engine.checkpoint = () => {
+        time.after(0, () => {
+          for (const peer of [1, 2]) network.cut(peer, 3, 500)
+        })
+        time.after(400, () => {
+          replica.crash()
+          replica.boot()
+        })
+        return checkpoint()
+      }
+    })
 }
 
 const receiving = (change: (message: PeerMessage, from: NodeId) => PeerMessage | undefined) =>
@@ -224,8 +251,6 @@ interface Bug {
   readonly planted: ReplicaDecorator
   /** The failure that the checkers are expected to report. */
   readonly breaks: RegExp
-  /** The first seed to try, 1 by default. To save time, it is near a seed that finds the bug. */
-  readonly first?: number
 }
 const BUGS: ReadonlyArray<Bug> = [
   {
@@ -235,11 +260,10 @@ const BUGS: ReadonlyArray<Bug> = [
   },
   {
     bug: "a checkpoint with a lane's first unfinished index one too high",
-    options: { ...makeOptions("sum"), callsPerClient: 30 },
+    options: RESTART_AT_CHECKPOINT,
     planted: checkpoints((e) => [
       e.kind === "lane" ? { ...e, lowWatermark: e.lowWatermark + 1 } : e
     ]),
-    first: 358,
     breaks: /totality|hole|never completed|at most once|P5/
   },
   {
@@ -280,14 +304,12 @@ const BUGS: ReadonlyArray<Bug> = [
   {
     bug: "a member's progress is retained after it restarts",
     planted: { engine: ackKeptPastRestart },
-    first: 435,
     breaks: /totality|P5|P6|never completed/
   },
   {
     bug: "a restarted member receives no ballots",
     options: makeOptions("counter"),
     planted: { engine: standingSentOnce },
-    first: 3,
     breaks: /P5/
   },
   {
@@ -297,7 +319,6 @@ const BUGS: ReadonlyArray<Bug> = [
       if (e.kind === "checkpoint") return [{ ...e, firstSent: e.lastSent + 1 }]
       return e.kind === "phase" ? [] : [e]
     }),
-    first: 19,
     breaks: /totality|P5|P6|never completed/
   },
   {
@@ -309,7 +330,6 @@ const BUGS: ReadonlyArray<Bug> = [
     bug: "messages that were dropped above a window are not requested again",
     options: { ...RB, crash: false, callsPerClient: 16, limits: { windowCalls: 2 } },
     planted: { engine: sending((m) => (m.kind === "retransmitLane" ? undefined : m)) },
-    first: 281,
     breaks: /totality|P5|never completed/
   },
   {
@@ -329,7 +349,6 @@ const BUGS: ReadonlyArray<Bug> = [
   {
     bug: "a vote counts twice",
     planted: { engine: votesCountedTwice },
-    first: 16,
     breaks: /P1|P5|agreement|totality|no correct node|never completed/
   },
   {
@@ -359,36 +378,28 @@ const BUGS: ReadonlyArray<Bug> = [
     bug: "a disk rollback goes undetected",
     options: makeOptions("counter"),
     planted: { engine: nothingHeard },
-    first: 59,
     breaks: /P4|P11/
   },
   {
     bug: "waiting messages are lost",
     options: CALM_MEET,
     planted: { spec: waitsForNothing },
-    first: 11,
     breaks: /totality/
   },
   {
     bug: "a member that has lost its state is not recognized as new",
     options: { ...RB, byzantine: 0, durable: false },
     planted: { engine: oneStore },
-    first: 35,
     breaks: /./
   }
 ]
 
 describe("the simulator", () => {
-  it.each(BUGS)(
-    `detects an injected bug within ${SEEDS} seeds: $bug`,
-    ({ bug, options = RB, planted, breaks, first = 1 }) => {
-      const seeds = Array.from({ length: SEEDS }, (_, i) => first + i)
-      const found = seeds.find((seed) => {
-        const { failure = "" } = simulate({ ...options, decorate: planted, seed })
-        // The same seed must pass without the bug.
-        return breaks.test(failure) && simulate({ ...options, seed }).failure === undefined
-      })
-      expect(found, bug).toBeDefined()
-    }
-  )
+  it.each(BUGS)("detects an injected bug: $bug", ({ options = RB, planted, breaks }) => {
+    findSeed(`a failure that matches ${breaks}`, SEEDS_MAX, (seed) => {
+      const { failure = "" } = simulate({ ...options, decorate: planted, seed })
+      // The same seed must pass without the bug.
+      return breaks.test(failure) && simulate({ ...options, seed }).failure === undefined
+    })
+  })
 })

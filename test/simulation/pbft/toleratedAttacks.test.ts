@@ -1,6 +1,6 @@
 /** Attacks that a PBFT group of four tolerates. docs/protocols/pbft-attacks.md explains why. */
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
-import { it } from "@effect/vitest"
+import { expect, it } from "@effect/vitest"
 import { ATTACKS } from "../../../apps/pbft/cli/attacks.ts"
 import {
   NewViewMessageSchema,
@@ -9,6 +9,7 @@ import {
   VoteSchema
 } from "../../../gen/pbft/v1/pbft_pb.ts"
 import { encodeLane, makeStopSignSession } from "../../../src/wire/messages/laneKey.ts"
+import { findSeed } from "../../support/seeds.ts"
 import {
   type AttackOptions,
   ColludingClient,
@@ -16,6 +17,7 @@ import {
   mutateProposals,
   overrideHandlers,
   proposeFirst,
+  runScenario,
   startAfter,
   writer
 } from "./byzantine.ts"
@@ -134,20 +136,6 @@ const SCENARIOS: { readonly [name: string]: AttackOptions } = {
     const { view } = fromBinary(ViewChangeMessageSchema, body)
     return toBinary(ViewChangeMessageSchema, create(ViewChangeMessageSchema, { view }))
   }),
-  "sends a new-view message to only one replica": {
-    node: 2,
-    faults: "all",
-    seed: 2,
-    ...sends(({ phase, to, body }) => (phase === "newView" && to !== 3 ? undefined : body))
-  },
-  "starts a view without a quorum": {
-    node: 2,
-    faults: "all",
-    seed: 2,
-    ...changes(["newView"], ({ viewChanges: all }, to) => ({
-      viewChanges: { ...all, votes: all.votes.slice(to % 2) }
-    }))
-  },
   "moves to the highest view": repeats(({ forward }) => forward.viewChange({ view: LAST })),
   "suspects every primary": repeats(({ forward }) => forward.suspect({ view: LAST })),
   "leaves each view immediately": repeats(({ state, forward }) =>
@@ -161,3 +149,29 @@ const SCENARIOS: { readonly [name: string]: AttackOptions } = {
 
 for (const [name, scenario] of Object.entries(SCENARIOS))
   it.effect(`PBFT tolerates a Byzantine node that ${name}`, () => expectTolerated(scenario))
+
+it.each(
+  Object.entries({
+    "sends a new-view message to only one replica": sends(({ phase, to, body }) =>
+      phase === "newView" && to !== 3 ? undefined : body
+    ),
+    "starts a view without a quorum": changes(["newView"], ({ viewChanges: all }, to) => ({
+      viewChanges: { ...all, votes: all.votes.slice(to % 2) }
+    }))
+  })
+)("PBFT tolerates a Byzantine node that %s", (_, { attack }) => {
+  // The first primary proposes nothing, so that node 2 usually starts the next view.
+  const protocol = overrideHandlers({
+    onTurnEnd: ({ state, wait }, correct) => (state.view === 0 ? wait : correct())
+  })
+  findSeed("a new-view message from node 2", 40, (seed) => {
+    let hasAttacked = false
+    const watched = sends((message) => {
+      hasAttacked ||= message.phase === "newView"
+      return attack.toMember(message)
+    })
+    const { reason } = runScenario({ ...watched, protocol, node: 2, faults: "all", seed })
+    expect(reason, `seed ${seed}`).toBeUndefined()
+    return hasAttacked
+  })
+})

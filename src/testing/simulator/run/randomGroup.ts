@@ -186,7 +186,7 @@ export const isGhost = ({ abandonsChanges }: SimulateOptions, node: NodeId): boo
 
 /** Decides whether the operator of this run shuts down removed members. */
 export const drawDecommissions = ({ decommissions, faults, seed }: SimulateOptions): boolean =>
-  // A separate generator keeps the schedules of all other runs unchanged.
+  // A separate generator keeps this option from affecting the run's other choices.
   decommissions === true && faults !== "none" && new Prng(seed).fork().fork().chance(500)
 
 /** Replaces, adds or removes a member from one epoch to the next. */

@@ -100,7 +100,7 @@ const LEADER_FAILURES = [0, 0, 1, 3, 6]
 /** A period of slow links lasts for this many message delays. */
 const SLOW_DELAYS = 8
 /** The number of calls in a stable period that has traffic. */
-const STABLE_CALLS = 4
+export const STABLE_CALLS = 4
 /** Some stable periods end with up to this much idle time, in which timers may slow down. */
 const LONG_IDLE_MS = 20_000
 
