@@ -108,12 +108,7 @@ export class SimReplica {
     this.running = running
     network.attach(this.node, (node) => {
       const port = endpoint.makePort(node === undefined ? node : { node, address: `node ${node}` })
-      const hello: typeof port.hello = (peerHello) => {
-        // The seeds that tests and documentation record depend on this draw.
-        this.options.random.bytes(16)
-        return port.hello(peerHello)
-      }
-      return this.withChannelChecks({ ...port, hello })
+      return this.withChannelChecks(port)
     })
     world.fetches.attach(this.node, this, serveFetches(transfer, this.options))
     let skippedMs = 0
