@@ -1,6 +1,6 @@
 /** A lagging node catches up by receiving the missing slots or by state transfer. */
 import { describe, expect, it } from "vitest"
-import { installSnapshot } from "../../src/server/engine/replication/stateTransfer.ts"
+import { installSnapshot } from "../../src/server/engine/replication/installSnapshot.ts"
 import {
   ELECTION_TIMEOUT_MS,
   PaxosGroup,
