@@ -23,7 +23,8 @@ const NOT_SOURCES = ["**/node_modules/**", "packages/*/dist/**"]
 const SUITE_ORDER = ["system", "integration", "quick"]
 
 /** Files that run for minutes. Vitest would start them late, because it goes by file size. */
-const LONGEST = /\b(chart|bugs|site|recipes|release|nemesis|experiments|targets)\.test\.ts$/
+const LONGEST =
+  /\b(chart|bugs|counterexamples|site|recipes|release|nemesis|experiments|targets)\.test\.ts$/
 
 /** Starts the slowest files first, so that shorter files fill the gaps at the end of a run. */
 class SlowestFirstSequencer extends BaseSequencer {

@@ -1,4 +1,5 @@
 /** Tests reply digests, which let all nodes but one send the hash of a large reply. */
+
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import { describe, expect, it } from "vitest"
@@ -9,6 +10,7 @@ import { recordMarks } from "../../src/base/coverageMark.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import { encodeCalls, type SimulateOptions, simulate } from "../../src/testing/internal.ts"
 import { PROTOCOLS } from "../sim/protocols.ts"
+import { findSeed } from "../support/seeds.ts"
 import { wrapStep } from "./mutations.ts"
 
 const BYTES = 4096
@@ -32,7 +34,9 @@ const replyBytes = (call: Effect.Effect<unknown, unknown, any>, more: Partial<Si
       model: "byzantine",
       nodes: 4,
       byzantine: 0,
-      seed: 3,
+      seed: 1,
+      // A random delay could exceed the time after which the client asks all nodes for full replies.
+      sites: { names: ["site"], roundTripMs: [[4]] },
       faults: "none",
       crash: false,
       choices: [],
@@ -63,14 +67,15 @@ describe("a PBFT client with a large reply", () => {
 
   it("falls back to the other nodes if the designated node is Byzantine or silent", () => {
     const lie = (body: Uint8Array) => body.map((byte) => byte ^ 1)
-    for (const toClient of [lie, () => undefined]) {
-      const marks = recordMarks(() => {
-        const bytes = replyBytes(map.read(get), { byzantine: [2], attack: { toClient } })
-        // The client designates the faulty node once and avoids it afterward.
-        expect(bytes).toBeLessThan(1.5 * BYTES)
+    for (const toClient of [lie, () => undefined])
+      findSeed("a call that designates the faulty node", 30, (seed) => {
+        const marks = recordMarks(() => {
+          const bytes = replyBytes(map.read(get), { seed, byzantine: [2], attack: { toClient } })
+          // The client designates the faulty node once and avoids it afterward.
+          expect(bytes).toBeLessThan(1.5 * BYTES)
+        })
+        return marks.has("full replies requested from all nodes")
       })
-      expect(marks.get("full replies requested from all nodes")).toBeGreaterThan(0)
-    }
   })
 })
 

@@ -1,4 +1,5 @@
 /** A faulty leader cannot order a request that the group has not authorized, in any protocol. */
+
 import { describe, expect, it } from "vitest"
 import { concatAll, NO_BYTES, toBigEndian } from "../../src/base/bytes.ts"
 import { sha256 } from "../../src/base/sha256.ts"
@@ -10,6 +11,7 @@ import { encodeLane, makeStopSignSession } from "../../src/wire/messages/laneKey
 import type { SignedRequest } from "../../src/wire/messages/signedMessage.ts"
 import { encodeStopSignPreimage } from "../../src/wire/signedBytes.ts"
 import { RUNS } from "../sim/protocols.ts"
+import { findSeed } from "../support/seeds.ts"
 
 const scope = { digest: sha256(Uint8Array.of(1)), epoch: 0 }
 const STOP_SIGN = makeStopSignSession(Uint8Array.of(2))
@@ -73,15 +75,17 @@ describe.each([
       run.spec,
       (handler) => (context) => inject(handler(context), (genuine) => forge(faulty, genuine))
     )
-    const { failure, nodes } = simulate({
-      ...run,
-      seed: 1,
-      faults: "none",
-      crash: false,
-      byzantine: [faulty],
-      byzantineSpec
+    findSeed("a forged proposal that node 4 rejects", 40, (seed) => {
+      const { failure, nodes } = simulate({
+        ...run,
+        seed,
+        faults: "none",
+        crash: false,
+        byzantine: [faulty],
+        byzantineSpec
+      })
+      expect(failure).toBeUndefined()
+      return "bad_signature" in nodes[3]!.running!.engine.status.counters
     })
-    expect(failure).toBeUndefined()
-    expect(nodes[3]!.running!.engine.status.counters["bad_signature"]).toBeGreaterThan(0)
   })
 })

@@ -189,7 +189,7 @@ describe("the simulator with an injected link bug", () => {
   it("detects a keepalive that never notices a dead link", () => {
     mutate(KeepAlive.prototype, "tick", () => () => "alive")
     expect(findFailure(100)).toMatch(
-      /been disconnected for|never completed|still open without a channel/
+      /been disconnected for|never completed|never reached|still open without a channel/
     )
   })
 

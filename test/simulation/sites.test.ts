@@ -1,7 +1,9 @@
 /** Simulates groups whose nodes are spread over several sites. */
 import { it } from "@effect/vitest"
+import * as Effect from "effect/Effect"
 import { expect } from "vitest"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
+import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { Simulation } from "../../src/testing/index.ts"
 
 const sites = {
@@ -13,14 +15,24 @@ const sites = {
 }
 const options = { nodes: 4, byzantine: 0, sites, calls: { broadcast: [{ text: "a" }] } }
 
+/** Enough calls in sequence that the last ones do not wait for connections. */
+const sequence = Effect.replicateEffect(
+  ReliableBroadcast.use((client) => client.broadcast({ text: "a" })),
+  10
+)
+
 it.effect.each(["envelopes", "links"] as const)("site delays apply over %s", (transport) =>
-  Simulation.check(Bracha, { ...options, transport, faults: "none", runs: 5 }, ({ calls }) => {
-    // A quorum of three nodes spans both sites. The first calls also wait for connections.
-    const fastestMs = Math.min(...calls.map(({ beganMs, endedMs }) => endedMs - beganMs))
-    expect(fastestMs).toBeGreaterThanOrEqual(400)
-    expect(fastestMs).toBeLessThan(500)
-    return { holds: true }
-  })
+  Simulation.check(
+    Bracha,
+    { ...options, transport, clients: [sequence], faults: "none", runs: 5 },
+    ({ calls }) => {
+      // A quorum of three nodes spans both sites. The first calls also wait for connections.
+      const fastestMs = Math.min(...calls.map(({ beganMs, endedMs }) => endedMs - beganMs))
+      expect(fastestMs).toBeGreaterThanOrEqual(400)
+      expect(fastestMs).toBeLessThan(500)
+      return { holds: true }
+    }
+  )
 )
 
 it.effect.each(["envelopes", "links"] as const)("uplinks are shared over %s", (transport) =>
