@@ -48,7 +48,7 @@ const setUp = async (protocol: Protocol<any, never>, definition: Definition, mac
     )
     onTestFinished(() => runtime.dispose())
     const started = runtime.context()
-    started.catch(() => {})
+    started.catch((error) => console.log(`node ${id} failed to start:`, error))
     return { started, stop: () => runtime.dispose() }
   }
   const startAll = (size: number) => Array.from({ length: size }, (_, i) => start(i + 1, size))
