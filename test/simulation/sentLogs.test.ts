@@ -72,13 +72,25 @@ describe("tiny sent logs with long partitions and all faults enabled", () => {
     expect(installed).toBeGreaterThan(0)
   })
 
-  it.each([
-    ["truncates messages too early", truncateEarly, BRACHA],
-    ["truncates without notifying its peers", truncateSilently, PAXOS]
-  ])("expose a buggy node that %s", (_, plant, group) => {
+  it("expose a buggy node that truncates without notifying its peers", () => {
     findSeed("a failure", 2_000, (seed) => {
-      const { run } = runPartitioned(group, seed, 2 + (seed % 2), plant)
+      const { run } = runPartitioned(PAXOS, seed, 2 + (seed % 2), truncateSilently)
       return run.failure !== undefined
     })
   })
+})
+
+it("a tiny sent log exposes a buggy node that truncates messages too early", () => {
+  // Node 1 keeps finishing calls, but too few nodes receive its votes.
+  const script = ({ world }: ScriptContext): void =>
+    world.time.after(500, () => {
+      for (const to of [2, 3]) world.network.mute(1, to, 2_500)
+    })
+  const findFailure = (seed: number, plant?: (engine: Engine) => void) =>
+    runWatched({ ...BRACHA, callsPerClient: 80, limits: TINY_LIMITS, seed }, script, plant).run
+      .failure
+  const seed = findSeed("an early truncation", 40, (seed) =>
+    /truncated its messages/.test(findFailure(seed, truncateEarly) ?? "")
+  )
+  expect(findFailure(seed)).toBeUndefined()
 })
