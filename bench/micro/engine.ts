@@ -2,9 +2,8 @@
  * Measures the cost per message of the engine, the pure state machine that counts votes and runs
  * handlers, without codecs, connections or disks. A single node of a Byzantine group runs reliable
  * broadcasts, and its peers' messages are generated outside the timed section.
- *
- * Usage: npm run tool -- engine [NODES] [SECONDS]
  */
+
 import { setFlagsFromString } from "node:v8"
 import { runInNewContext } from "node:vm"
 import { LIMITS } from "../../src/base/limits.ts"
@@ -24,6 +23,7 @@ import {
   type PhaseMessage,
   type Request
 } from "../../src/wire/messages/message.ts"
+import { exitIfHelpRequested } from "../../tools/lib/options.ts"
 
 const SELF = 1
 const AT_MS = 1_000_000
@@ -227,6 +227,10 @@ const measureHeapBytes = (): number => {
 }
 
 if (import.meta.main) {
+  exitIfHelpRequested(`Usage: npm run tool -- engine [NODES] [SECONDS]
+
+Measure the engine's time per message and memory per open instance (default: 4 nodes, 5 seconds).
+`)
   const [nodes = 4, seconds = 5] = process.argv.slice(2).map(Number)
   if (!(nodes >= 4 && seconds >= 0)) throw new RangeError("expected 4 or more nodes, and seconds")
   // The first run lets V8 optimize the code.
