@@ -13,7 +13,8 @@ export const suite = defineSuite(
       summary: "The common subset omits a chosen proposal whose broadcast has not finished",
       source: "Miller et al., 2016, figure 4, the last rule",
       edits: { [SUBSET]: [["proposals.length < chosen.length ? wait : ", ""]] },
-      violation: /agreement|conflicting|durability/
+      violation: /agreement|conflicting|durability/,
+      isRare: true
     },
     "honey-badger-no-rejection": {
       summary: "A node never votes against a proposal that has not arrived",
