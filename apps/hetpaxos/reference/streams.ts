@@ -9,7 +9,6 @@ import { setTimeout } from "node:timers/promises"
 import { Code, ConnectError, type ConnectRouter, createClient } from "@connectrpc/connect"
 import { connectNodeAdapter, createGrpcTransport } from "@connectrpc/connect-node"
 import { type ConsensusMessage, Acceptor as Service } from "../../../gen/hetpaxosref/messages_pb.ts"
-// biome-ignore lint/style/noRestrictedImports: dials the reference implementation directly
 import { makeDialOptions } from "../../../src/platform-node/http2/controlTransport.ts"
 import { type Acceptor, Connection, type Entry, MESSAGES_MAX } from "./acceptor.ts"
 import type { Address } from "./config.ts"
