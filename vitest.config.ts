@@ -19,18 +19,25 @@ const SYSTEM = "{,packages/*/}test/system/**/*.test.ts"
 const BUNDLE_PROGRAMS = "test/support/processes/bundlePrograms.setup.ts"
 const NOT_SOURCES = ["**/node_modules/**", "packages/*/dist/**"]
 
-/** The suites from the slowest files to the fastest. */
-const SUITE_ORDER = ["system", "integration", "quick"]
+/**
+ * The order in which files start. Within a group, Vitest starts the largest file first.
+ * 1. The chart test, which takes the longest. Its pods leave little CPU time for other tests.
+ * 2. The simulations, which run beside it because their results do not depend on real time.
+ * 3. The other files that run for minutes, so that shorter files fill the gaps at the end.
+ * 4. The remaining system tests, followed by all other files.
+ */
+const START_ORDER = [
+  /\/chart\.test\.ts$/,
+  /\/test\/(bugs|simulation)\//,
+  /\/(site|recipes|release|nemesis|experiments|targets)\.test\.ts$/,
+  /\/test\/system\//,
+  /./
+]
 
-/** Files that run for minutes. Vitest would start them late, because it goes by file size. */
-const LONGEST =
-  /\b(chart|bugs|counterexamples|site|recipes|release|nemesis|experiments|targets)\.test\.ts$/
-
-/** Starts the slowest files first, so that shorter files fill the gaps at the end of a run. */
-class SlowestFirstSequencer extends BaseSequencer {
+class StartOrderSequencer extends BaseSequencer {
   override async sort(files: Array<TestSpecification>): Promise<Array<TestSpecification>> {
-    const rank = ({ moduleId, project }: TestSpecification) =>
-      LONGEST.test(moduleId) ? -1 : SUITE_ORDER.indexOf(project.name)
+    const rank = ({ moduleId }: TestSpecification) =>
+      START_ORDER.findIndex((pattern) => pattern.test(moduleId))
     return (await super.sort(files)).sort((a, b) => rank(a) - rank(b))
   }
 }
@@ -40,7 +47,7 @@ export default defineConfig({
     pool: "forks",
     // Use three workers even on two cores, because tests wait for timers, sockets and disks.
     maxWorkers: Math.max(3, availableParallelism()),
-    sequence: { sequencer: SlowestFirstSequencer },
+    sequence: { sequencer: StartOrderSequencer },
     silent: "passed-only",
     // `it.effect` logs the error of a failed test, and Vitest then prints the same report again.
     onConsoleLog: (log) => !/^\S+ ERROR .*\b(Simulation|Counterexample)Error\b/.test(log),
