@@ -35,7 +35,7 @@ const replyBytes = (call: Effect.Effect<unknown, unknown, any>, more: Partial<Si
       nodes: 4,
       byzantine: 0,
       seed: 1,
-      // A random delay could exceed the time after which the client asks all nodes for full replies.
+      // After a long random delay, the client would ask all nodes for full replies.
       sites: { names: ["site"], roundTripMs: [[4]] },
       faults: "none",
       crash: false,
