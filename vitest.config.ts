@@ -22,14 +22,17 @@ const NOT_SOURCES = ["**/node_modules/**", "packages/*/dist/**"]
 /**
  * The order in which files start. Within a group, Vitest starts the largest file first.
  * 1. The chart test, which takes the longest. Its pods leave little CPU time for other tests.
- * 2. The simulations, which run beside it because their results do not depend on real time.
- * 3. The other files that run for minutes, so that shorter files fill the gaps at the end.
+ * 2. The simulations, which run beside it because their results do not depend on real time. Two of
+ *    them come later, because a single test could time out there.
+ * 3. The other files that run for minutes, so that shorter files fill the gaps at the end. Those
+ *    with real nodes under load come last, when the chart test has ended.
  * 4. The remaining system tests, followed by all other files.
  */
 const START_ORDER = [
   /\/chart\.test\.ts$/,
-  /\/test\/(bugs|simulation)\//,
-  /\/(site|recipes|release|nemesis|experiments|targets)\.test\.ts$/,
+  /\/test\/(bugs|simulation)\/(?!.*(counterexamples|longRun))/,
+  /\b(site|recipes|release|counterexamples|longRun)\.test\.ts$/,
+  /\b(nemesis|experiments|targets)\.test\.ts$/,
   /\/test\/system\//,
   /./
 ]
