@@ -59,7 +59,7 @@ const put = async (group: SocketGroup, count: number, bytes: number): Promise<vo
 
 const transfer = (group: SocketGroup, id: number) => group.running.get(id)!.binding.node.transfer
 const applied = (group: SocketGroup, id: number): number =>
-  (group.running.get(id)!.binding.node.engine as any).state.lanes.get("slots").applied
+  group.running.get(id)!.binding.node.engine.state.lanes.get("slots")!.applied
 /** Returns the application snapshot from a node's checkpoint. */
 const state = (group: SocketGroup, id: number): Uint8Array => {
   const { entries } = group.running.get(id)!.binding.node.engine.checkpoint()
