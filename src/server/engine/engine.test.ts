@@ -98,6 +98,17 @@ describe("sessions", () => {
     expect(nodes.answers()).toEqual([...delivered(nodes.ids, "a"), "1: window_full"].sort())
   })
 
+  it.each([CALL_INDEX_MAX + 1, Number.MAX_SAFE_INTEGER])(
+    "ignore the acknowledgment in a request with the invalid index %i",
+    (index) => {
+      const nodes = new SteppedGroup(bracha, 4, "byzantine")
+      nodes.call(1, rb("b", { index, ackedBelow: index }))
+      for (const id of nodes.ids) nodes.call(id, rb("a"))
+      nodes.settle()
+      expect(nodes.answers()).toEqual([...delivered(nodes.ids, "a"), "1: window_full"].sort())
+    }
+  )
+
   it("abort a request that reuses an open call's ID with a different body", () => {
     const nodes = new SteppedGroup(bracha, 4, "byzantine")
     nodes.call(1, rb("a"))

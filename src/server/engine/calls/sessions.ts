@@ -18,7 +18,7 @@ import { assert } from "../../../base/assert.ts"
 import { NO_BYTES } from "../../../base/bytes.ts"
 import type { Limits } from "../../../base/limits.ts"
 import { RingMap } from "../../../base/ringMap.ts"
-import { getOpenedMs, type LaneKey } from "../../../wire/messages/laneKey.ts"
+import { COUNT_MAX, getOpenedMs, type LaneKey } from "../../../wire/messages/laneKey.ts"
 import type { RelayedIdentity } from "../../../wire/messages/message.ts"
 import type { CallState } from "../handlers/method.ts"
 import type { FinalReply } from "../types/reply.ts"
@@ -228,6 +228,7 @@ export class Session extends Lane {
    */
   acknowledge(below: number): LostCalls | undefined {
     if (below <= this.ackedBelow) return undefined
+    assert(below <= COUNT_MAX, "every index in a session's window must be a safe integer")
     const old = this.ackedBelow
     // Scan back from `below` over at most `window` unfinished calls, however far the client jumps.
     let low = below
