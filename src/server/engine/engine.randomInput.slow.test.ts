@@ -36,6 +36,7 @@ const LIMITS_TINY: Limits = {
   earlyVotesMax: 8,
   handlerRunsMax: 3,
   bodyBytesMax: 600,
+  peerVoteBytesMax: 600,
   peerInFlightBytesMax: 1_200,
   sentLogBytesMax: 4_000
 }

@@ -3,6 +3,7 @@
  * exercise the directives as well as invalid return values.
  */
 
+import { ReplyCache } from "../../../src/server/engine/replication/replyCache.ts"
 import type { Codec, ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
 import { encodeState } from "../../../src/state/stateCodec.ts"
 import { Table } from "../../../src/state/Table.ts"
@@ -41,7 +42,11 @@ const anything = (c: any): unknown => {
       // An empty item list would be a valid decision, so replace it with an invalid value.
       return { kind: "apply", items: message.junk?.length === 0 ? 1 : message.junk }
     case "install":
-      return { kind: message.text, index: message.slot, bytes: STATES[message.slot % 3] }
+      return {
+        kind: message.text,
+        index: message.slot,
+        bytes: STATES[message.slot % STATES.length]
+      }
     case "read":
       return { kind: "read", query: 1, call: message.call, index: message.junk }
     case "deliver":
@@ -80,8 +85,9 @@ const makeItems = (slot: number): ReadonlyArray<object> => [
   }
 ]
 const STATES = [
-  encodeState([0, {}, {}]),
-  encodeState([7, {}, { a: new Table() }]),
+  encodeState([0, new ReplyCache().data, {}]),
+  encodeState([7, new ReplyCache().data, { a: new Table() }]),
+  encodeState([0, "no reply cache", {}]),
   latin1Bytes("no state")
 ]
 const at = (message: any) => ({
