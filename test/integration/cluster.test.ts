@@ -210,9 +210,13 @@ describe("two of three members, whose list has grown to five,", () => {
       await Promise.all(nodes.map(({ stop }) => stop()))
     }
     cluster.start(5, 5, "foreign", `foreign-${foreignSize}`)
+    const reachable = {
+      address: cluster.addresses[4],
+      state: expect.not.stringMatching("unreachable")
+    }
     await eventually(async () => {
       const { stdout } = await cluster.quorate(5, "status", "--json")
-      expect(JSON.parse(stdout).nodes[4]).not.toMatchObject({ state: "unreachable" })
+      expect(JSON.parse(stdout).nodes).toContainEqual(expect.objectContaining(reachable))
     })
     return { ...cluster, members: [1, 2].map((id) => cluster.start(id, 5, "own").started) }
   }

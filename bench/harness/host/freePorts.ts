@@ -39,7 +39,10 @@ async function* reservePorts(): AsyncGenerator<number, never> {
 
 const reserved = reservePorts()
 
-/** Returns free ports that no other call returns, in any process, until this process exits. */
+/**
+ * Returns free ports that no other call returns, in any process, until this process exits. They are
+ * not always in ascending order.
+ */
 export const findFreePorts = (count: number): Promise<ReadonlyArray<number>> =>
   Promise.all(Array.from({ length: count }, async () => (await reserved.next()).value))
 
