@@ -1,6 +1,10 @@
 /** Renders benchmark runs as a printable SVG chart, using ECharts without a browser. */
-import { init, type SeriesOption } from "echarts"
+import { createRequire } from "node:module"
+import type { SeriesOption } from "echarts"
 import { computeCurves, type Panel, type Point, resolveAxis } from "./curves.ts"
+
+// The CommonJS build is one file, and loads a second faster than the hundreds of ES modules.
+const { init }: typeof import("echarts") = createRequire(import.meta.url)("echarts")
 
 const WIDTH = 400
 const HEIGHT = 290
