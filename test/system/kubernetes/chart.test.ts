@@ -67,6 +67,7 @@ beforeAll(async () => {
   images["load"] = await kubernetes.buildImage("load", context)
 })
 for (const template of ["service", "protocol"]) beforeAll(() => buildProject(template))
+beforeAll(() => kubernetes.loadImages())
 
 const runIn = (namespace: string, command: string, cwd?: string) => {
   const prelude = `kubectl() { command kubectl --namespace ${namespace} "$@"; }

@@ -58,16 +58,21 @@ export class Kubernetes {
     await Promise.all([base, Promise.race([once(this.local.stdout!, "data"), exited])])
   }
 
-  /** Builds a Dockerfile and makes the image available on every node. Returns its name. */
+  /** Builds a Dockerfile for {@link loadImages}. Returns the image's name. */
   async buildImage(name: string, context: string, flags = ""): Promise<string> {
-    const [image, archive] = [`localhost/${name}:1`, join(this.folder, `${name}.tar`)]
-    const load = this.local ? `${SCRIPT} load` : process.env["LOAD_IMAGE"]
-    if (load === undefined) throw new Error("missing LOAD_IMAGE, which KUBECONFIG requires")
+    const image = `localhost/${name}:1`
     await this.shell(`${this.buildah} build --isolation chroot --pull-never \\
         --tag ${image} ${flags} ${context}
-      ${this.buildah} push ${image} docker-archive:${archive}:${image}
-      ${load} ${archive} && rm ${archive}`)
+      ${this.buildah} push --disable-compression ${image} oci:${this.folder}/built:${image}`)
     return image
+  }
+
+  /** Imports the images on every node, in one archive that holds their common base only once. */
+  async loadImages(): Promise<void> {
+    const archive = join(this.folder, "built.tar")
+    const load = this.local ? `${SCRIPT} load` : process.env["LOAD_IMAGE"]
+    if (load === undefined) throw new Error("missing LOAD_IMAGE, which KUBECONFIG requires")
+    await this.shell(`tar -cf ${archive} -C ${this.folder}/built . && ${load} ${archive}`)
   }
 
   /** Creates a namespace that {@link stop} deletes. */
@@ -77,8 +82,10 @@ export class Kubernetes {
     await this.run(`kubectl --namespace ${name} wait --for create serviceaccount/default`)
   }
 
+  /** The private namespace keeps an interrupted build from leaving mounts behind. */
   private get buildah(): string {
-    return `buildah --root ${this.folder}/images --runroot ${this.folder}/run --storage-driver vfs`
+    const storage = `--root ${this.folder}/images --runroot ${this.folder}/run`
+    return `unshare --mount buildah ${storage} --storage-driver overlay`
   }
 
   async stop(): Promise<void> {
