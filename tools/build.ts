@@ -17,7 +17,8 @@ const tsc = (...args: ReadonlyArray<string>): string => {
 
 rmSync("dist", { recursive: true, force: true })
 cpSync("deploy/chart", "dist/chart", { recursive: true })
-tsc("-p", "tsconfig.build.json", "--emitDeclarationOnly")
+// `npm run typecheck` checks this configuration.
+tsc("-p", "tsconfig.build.json", "--emitDeclarationOnly", "--noCheck")
 
 const published = Object.values(manifest.exports).filter((it) => typeof it === "object")
 const indexes = published.map((target) => resolve(target["quorate-source"]))
