@@ -2,6 +2,9 @@
  * Measures a protocol's throughput and latency in virtual time. Nodes run the production code, but
  * the clock advances only by the configured costs. The result does not depend on the machine, which
  * can therefore measure groups that are far too large for it to run in real time.
+ *
+ * This module connects the nodes' cores with its own network, because the simulator needs three
+ * times as much CPU time for a group of 100 nodes.
  */
 
 import * as Context from "effect/Context"
