@@ -3,6 +3,7 @@
  * simulator must detect. This shows that the checkers are capable of failing.
  */
 import { describe, it } from "vitest"
+import { NormalCase } from "../../../apps/pbft/normalCase.ts"
 import type { NodeId } from "../../../src/base/NodeId.ts"
 import type { Quorum } from "../../../src/quorum/quorumPredicate.ts"
 import { wrapHandlers } from "../../../src/server/engine/handlers/wrapHandlers.ts"
@@ -59,6 +60,18 @@ const LONG: Options = {
   ...RB,
   choices: encodeCalls(RB.spec, { broadcast: [{ text: "a".repeat(300) }] }),
   callsPerClient: 16
+}
+/** Overflows a protocol lane, because the checkers excuse calls behind a session's window. */
+const TWO_SLOTS: Options = {
+  ...RB,
+  spec: {
+    ...NormalCase.spec,
+    stateful: { ...NormalCase.spec.stateful!, lanes: { slots: { window: 2 } } }
+  },
+  choices: encodeCalls(NormalCase.spec, { add: [{ amount: 1 }] }),
+  byzantine: 0,
+  crash: false,
+  callsPerClient: 8
 }
 /** Node 3 receives nothing between a checkpoint and its next restart. */
 const RESTART_AT_CHECKPOINT: Options = {
@@ -328,7 +341,7 @@ const BUGS: ReadonlyArray<Bug> = [
   },
   {
     bug: "messages that were dropped above a window are not requested again",
-    options: { ...RB, crash: false, callsPerClient: 16, limits: { windowCalls: 2 } },
+    options: TWO_SLOTS,
     planted: { engine: sending((m) => (m.kind === "retransmitLane" ? undefined : m)) },
     breaks: /totality|P5|never completed/
   },
