@@ -17,18 +17,13 @@ import {
 const WILD = { faults: "all", crash: true, callsPerClient: 80, limits: TINY_LIMITS } as const
 
 /** @param away The member that is partitioned from all others for most of the run. */
-const runPartitioned = (
-  group: Group,
-  seed: number,
-  away: number,
-  plant?: (engine: Engine) => void
-) => {
+const runPartitioned = (group: Group, seed: number, away: number) => {
   const { behavior: _, ...drawn } = group
   const script = (parts: ScriptContext): void => {
     parts.world.time.after(500, () => isolate(parts, away, 2_500))
   }
   // Triggered faults would defer the calls until after the partition.
-  return runWatched({ ...drawn, ...WILD, without: TRIGGERED_STRATEGIES, seed }, script, plant)
+  return runWatched({ ...drawn, ...WILD, without: TRIGGERED_STRATEGIES, seed }, script)
 }
 
 const SEEDS_MAX = 40
@@ -71,26 +66,35 @@ describe("tiny sent logs with long partitions and all faults enabled", () => {
     expect(truncated).toBeGreaterThan(0)
     expect(installed).toBeGreaterThan(0)
   })
-
-  it("expose a buggy node that truncates without notifying its peers", () => {
-    findSeed("a failure", 2_000, (seed) => {
-      const { run } = runPartitioned(PAXOS, seed, 2 + (seed % 2), truncateSilently)
-      return run.failure !== undefined
-    })
-  })
 })
 
-it("a tiny sent log exposes a buggy node that truncates messages too early", () => {
-  // Node 1 keeps finishing calls, but too few nodes receive its votes.
-  const script = ({ world }: ScriptContext): void =>
-    world.time.after(500, () => {
-      for (const to of [2, 3]) world.network.mute(1, to, 2_500)
-    })
-  const findFailure = (seed: number, plant?: (engine: Engine) => void) =>
-    runWatched({ ...BRACHA, callsPerClient: 80, limits: TINY_LIMITS, seed }, script, plant).run
-      .failure
-  const seed = findSeed("an early truncation", 40, (seed) =>
-    /truncated its messages/.test(findFailure(seed, truncateEarly) ?? "")
-  )
-  expect(findFailure(seed)).toBeUndefined()
+describe("a tiny sent log exposes a buggy node that truncates", () => {
+  it.each([
+    {
+      how: "without notifying its peers",
+      group: PAXOS,
+      bug: truncateSilently,
+      disturb: (parts: ScriptContext) => isolate(parts, 3, 2_500),
+      violation: /P6/
+    },
+    {
+      how: "messages too early",
+      group: BRACHA,
+      bug: truncateEarly,
+      // Node 1 keeps finishing calls, but too few nodes receive its votes.
+      disturb: ({ world }: ScriptContext) => {
+        for (const to of [2, 3]) world.network.mute(1, to, 2_500)
+      },
+      violation: /truncated its messages/
+    }
+  ])("$how", ({ group, bug, disturb, violation }) => {
+    const script = (parts: ScriptContext): void => parts.world.time.after(500, () => disturb(parts))
+    const findFailure = (seed: number, plant?: (engine: Engine) => void) =>
+      runWatched({ ...group, callsPerClient: 80, limits: TINY_LIMITS, seed }, script, plant).run
+        .failure
+    const seed = findSeed(`a failure that matches ${violation}`, SEEDS_MAX, (seed) =>
+      violation.test(findFailure(seed, bug) ?? "")
+    )
+    expect(findFailure(seed)).toBeUndefined()
+  })
 })
