@@ -10,7 +10,7 @@ import { ConnectError, type Transport } from "@connectrpc/connect"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Scope from "effect/Scope"
-import { CODES } from "../base/errorCode.ts"
+import { CODES, type Code } from "../base/errorCode.ts"
 import type { Metadata } from "../base/metadata.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { CallError } from "../client/effect/CallError.ts"
@@ -158,12 +158,28 @@ const makeCall = (
         system,
         finishIn,
         method: `${method.parent.typeName}/${method.name}`,
-        getCode: ({ code }) => CODES[code - 1] ?? "unknown"
+        getCode
       })
     })
   const call = (request: AnyRequest, options?: CallOptions<unknown, unknown>) =>
     perNode(() => request, options)
   return Object.assign(call, { perNode })
+}
+
+/** The codes with which Connect reports a reset connection or stream, or a truncated response. */
+const CUT_OFF = new Set<Code>(["aborted", "canceled", "internal", "invalid_argument", "unknown"])
+
+/**
+ * Reports a transport failure as `unavailable`, so that it is never attributed to a handler. A
+ * rejection that a retry would repeat keeps its code: a size limit, an HTTP status such as 401, or
+ * a request that cannot be encoded or that a validating interceptor rejected with details.
+ */
+const getCode = (error: ConnectError): Code => {
+  const { isWireError, details, rawMessage } = error
+  const code = CODES[error.code - 1] ?? "unknown"
+  if (isWireError || details.length > 0 || /^(serialize|cannot encode) /.test(rawMessage))
+    return code
+  return CUT_OFF.has(code) || rawMessage.startsWith("http/2 stream closed") ? "unavailable" : code
 }
 
 const listIds = (servers: ReadonlyMap<NodeId, Transport>): string => [...servers.keys()].join(", ")

@@ -1,9 +1,14 @@
 /** Runs docs/guides/quorum-combinators.md, and tests `ConnectQuorum` against plain servers. */
 import { once } from "node:events"
-import { createServer, type Http2Server, type Http2Session } from "node:http2"
+import { constants, createServer, type Http2Server, type Http2Session } from "node:http2"
 import type { AddressInfo } from "node:net"
 import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect"
-import { connectNodeAdapter, createGrpcTransport } from "@connectrpc/connect-node"
+import {
+  connectNodeAdapter,
+  createConnectTransport,
+  createGrpcTransport,
+  createGrpcWebTransport
+} from "@connectrpc/connect-node"
 import { afterAll, assert, beforeEach, describe, expectTypeOf, it } from "@effect/vitest"
 import { Effect, Fiber, pipe } from "effect"
 import { Quorum, type Vote } from "quorate"
@@ -60,6 +65,7 @@ beforeEach(() => {
 
 const respond = async (id: number, { key }: { key: string }, context: HandlerContext) => {
   if (id === FAILING) throw new ConnectError("disk failed", Code.DataLoss)
+  if (key === "invalid") throw new ConnectError("invalid key", Code.InvalidArgument)
   if (id === SLOW) {
     await new Promise<void>((release) => {
       held.push({ context, release })
@@ -78,7 +84,15 @@ const servers = [1, 2, 3, FAILING, SLOW].map((id): Http2Server => {
         write: (request, context) => respond(id, request, context).then(() => ({}))
       })
   })
-  return createServer(handler).on("session", (session) => sessions.push(session))
+  return createServer((request, response) => {
+    const { fault, "content-type": type } = request.headers
+    if (fault === undefined) return handler(request, response)
+    response.writeHead(fault === "proxy" ? 401 : 200, { "content-type": type })
+    response.write(Uint8Array.of(0, 0, 0, 0, 9), () => {
+      if (fault === "crash") request.stream.session?.destroy()
+      else request.stream.close(fault === "reset" ? constants.NGHTTP2_ENHANCE_YOUR_CALM : 0)
+    })
+  }).on("session", (session) => sessions.push(session))
 })
 await Promise.all(servers.map((server) => once(server.listen(0, "127.0.0.1"), "listening")))
 afterAll(() => {
@@ -114,6 +128,24 @@ describe("ConnectQuorum, with three healthy servers, a failing server and a slow
       assert.deepStrictEqual([code, node, error?.rawMessage], ["data_loss", FAILING, "disk failed"])
       const skipped = yield* Effect.flip(storage.read({}, { timeout, to: [1, 2] }))
       assert.deepStrictEqual([skipped.needed, skipped.tookEffect], [3, "no"])
+    })
+  )
+
+  it.live.each([createConnectTransport, createGrpcTransport, createGrpcWebTransport])(
+    "reports transport failures as retryable, but not rejections (%#)",
+    Effect.fnUntraced(function* (connect) {
+      const fail = (key: string, metadata = {}) => {
+        const client = ConnectQuorum.make(Storage, [
+          connect({ baseUrl: urls[0]!, httpVersion: "2" })
+        ])
+        return Effect.flip(client.read({ key }, { timeout, metadata }))
+      }
+      for (const fault of ["cut", "reset", "crash"]) {
+        const { reason, isRetryable, tookEffect } = yield* fail("a", { fault })
+        assert.deepStrictEqual([reason, isRetryable, tookEffect], ["unavailable", true, "maybe"])
+      }
+      for (const call of [fail("invalid"), fail("a", { fault: "proxy" })])
+        assert.isFalse((yield* call).isRetryable)
     })
   )
 
