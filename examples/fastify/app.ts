@@ -30,6 +30,8 @@ export const makeApp = (origin: string) => {
   })
   // By default, Fastify lets an unauthenticated client take forever to send a request.
   const app = fastify({ requestTimeout: 30_000 })
+  // TCP keepalives end the calls of clients that have become unreachable.
+  app.server.on("connection", (socket) => socket.setKeepAlive(true, 20_000))
   app.register(fastifyCors, {
     origin: [origin],
     methods: [...cors.allowedMethods],

@@ -93,7 +93,9 @@ export interface Routes {
  *   readMaxBytes: 65_536,
  *   routes: routes.register
  * })
- * createServer(adapter).listen(8080, "127.0.0.1")
+ * // TCP keepalives end the streams of clients that have become unreachable.
+ * createServer({ keepAlive: true, keepAliveInitialDelay: 20_000 }, adapter)
+ *   .listen(8080, "127.0.0.1")
  *
  * Replica.layer(Bracha).pipe(
  *   Layer.provide([routes.layer, NodeGroup.layerMember("group.json", 1, { key: "node-1.pem" })]),

@@ -25,6 +25,8 @@ const serve = (groupFile: string, id: number, key: string, port: number) => {
     identify: ({ values }) => ({ user: values.get(USER) })
   })
   const server = createServer(
+    // TCP keepalives end the streams of clients that have become unreachable.
+    { keepAlive: true, keepAliveInitialDelay: 20_000 },
     connectNodeAdapter({
       routes: routes.register,
       interceptors: [authenticate],

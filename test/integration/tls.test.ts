@@ -1,6 +1,6 @@
 /** TLS in the transport: both ends report failures, and neither waits indefinitely. */
 import { createSecureServer } from "node:http2"
-import { connect as connectSocket, createServer, type Server } from "node:net"
+import { connect as connectSocket, createServer, type Server, Socket } from "node:net"
 import {
   type ConnectionOptions,
   connect as connectTls,
@@ -8,13 +8,14 @@ import {
   type TlsOptions
 } from "node:tls"
 import { Effect } from "effect"
-import { assert, describe, it, onTestFinished } from "vitest"
+import { assert, describe, it, onTestFinished, vi } from "vitest"
 import { LIMITS } from "../../src/base/limits.ts"
 import {
   makeConnectTransport,
   type TransportOptions
 } from "../../src/platform-node/http2/connectTransport.ts"
 import type { DialTls, ListenTls } from "../../src/platform-node/http2/tls.ts"
+import { eventually } from "../support/eventually.ts"
 import {
   getTestCertificate,
   makeAuthority,
@@ -243,4 +244,14 @@ it("a dialer reports the HTTP status that a third-party TLS server returns", asy
   })
   const at = await serve(server)
   assert.match(await failure(`https://${at}`, KNOWN), /a proxy returned HTTP status 503/)
+})
+
+it.each([false, true])("a listener probes a connection of any protocol (TLS: %s)", async (tls) => {
+  const probe = vi.spyOn(Socket.prototype, "setKeepAlive")
+  onTestFinished(() => probe.mockRestore())
+  const { at } = await listening(tls ? certificate.pem : undefined)
+  const socket = connectSocket(Number(at.split(":")[1]), "127.0.0.1")
+  onTestFinished(() => void socket.destroy())
+  await eventually(() => probe.mock.calls.length > 0)
+  assert.deepStrictEqual(probe.mock.calls, [[true, 20_000]])
 })

@@ -322,6 +322,8 @@ class NodeServer implements Listener {
       socket.destroy()
       return this.host.onProtocolError(remote, rejection)
     }
+    // Standard clients send no keepalives, so only a probe reveals that their machine is gone.
+    socket.setKeepAlive(true, PROBE_AFTER_MS)
     this.sockets.add(socket)
     socket.once("close", () => {
       this.sockets.delete(socket)
@@ -563,6 +565,8 @@ const REJECTION_CODES: ReadonlySet<ErrorCode> = new Set([
 ])
 
 const UNLIMITED_RESETS = 2 ** 28
+/** The idle time before TCP probes a peer. Node.js gives up after ten probes, a second apart. */
+const PROBE_AFTER_MS = 20_000
 
 const EVICTED = "evicted a pending handshake to free capacity"
 const UNKNOWN_SERVICE = makeUnaryError("unimplemented", "this host does not serve that service")
