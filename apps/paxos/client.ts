@@ -1,9 +1,12 @@
 /** The typed client of a state machine that is replicated with Multi-Paxos. */
-import { type DescMessage, equals, type MessageInitShape } from "@bufbuild/protobuf"
+import { createRegistry, type DescMessage, equals, type MessageInitShape } from "@bufbuild/protobuf"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import { type NodeId, Quorum, StateMachine } from "quorate"
 import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
+
+/** Decoded messages store their extensions as unknown fields, which `equals` ignores by default. */
+const WITH_EXTENSIONS = { registry: createRegistry(), unknown: true }
 
 // An unexported alias, so that TypeScript expands it in a user's declarations.
 /**
@@ -78,7 +81,7 @@ export const makeClient = <Op extends DescMessage, Res extends DescMessage>(
   }
   const read = (operation: MessageInitShape<Op>, options?: CallOptions) =>
     Effect.flatMap(readEach(operation, options), ([first, ...others]) =>
-      others.every((other) => equals(stateMachine.result, other, first!))
+      others.every((other) => equals(stateMachine.result, other, first!, WITH_EXTENSIONS))
         ? Effect.succeed(first!)
         : submit(operation, options)
     )

@@ -22,6 +22,7 @@ import {
   ScalarType,
   toBinary
 } from "@bufbuild/protobuf"
+import { isReflectMessage, type ReflectMessage, reflect } from "@bufbuild/protobuf/reflect"
 import { DECODED, Reader, Writer } from "../base/binary.ts"
 import { NO_BYTES } from "../base/bytes.ts"
 import { DECODING_LIMITS } from "../base/limits.ts"
@@ -33,9 +34,9 @@ import { hasMap, sortMaps } from "./sortMaps.ts"
 
 // Drop unknown fields. If decoded messages kept them, a sender could add a field that makes two
 // otherwise equal votes compare as different. A handler could also forward the field to other nodes
-// without ever having checked it.
+// without ever having checked it. Extensions are part of the schema and are kept, which is why the
+// generator rejects extendable types in phase messages and signed requests.
 const READ = { readUnknownFields: false }
-const WRITE = { writeUnknownFields: false }
 
 const codecs = new WeakMap<DescMessage, Codec>()
 
@@ -84,35 +85,64 @@ export const makeLocalCodec = (schema: DescMessage): Codec => {
  */
 const makeLibraryCodec = (schema: DescMessage): Codec => {
   const checkCounters = makeCounterCheck(schema)
+  const isExtendable = hasExtensions(schema)
+  const write = { writeUnknownFields: isExtendable }
+  const read = (bytes: Uint8Array): Message =>
+    isExtendable
+      ? keepOnlyExtensions(reflect(schema, fromBinary(schema, bytes)))
+      : fromBinary(schema, bytes, READ)
   return {
     decode: (bytes) => {
       // The library does not count, so assume the worst that the limit on elements allows.
       DECODED.varints += Math.min(bytes.length, 4 * DECODING_LIMITS.elementsMax)
-      const message = fromBinary(schema, bytes, READ)
+      const message = read(bytes)
       checkCounters?.(message)
       return message
     },
     encode: (init) => {
-      const bytes = encode(schema, init)
+      const bytes = encode(schema, init, write)
       checkCounters?.(fromBinary(schema, bytes, READ))
-      return bytes
+      return isExtendable ? toBinary(schema, read(bytes)) : bytes
     }
   }
 }
 
-const encode = (schema: DescMessage, init: Partial<Message>): Uint8Array => {
+const hasExtensions = (schema: DescMessage, seen = new Set<DescMessage>()): boolean =>
+  schema.proto.extensionRange.length > 0 ||
+  schema.fields.some(
+    ({ message }) => message && !seen.has(message) && hasExtensions(message, seen.add(message))
+  )
+
+/** Drops the unknown fields outside the extension ranges at any depth, and sorts the rest. */
+const keepOnlyExtensions = (parent: ReflectMessage): Message => {
+  const { message, desc } = parent
+  const kept = message.$unknown?.filter(({ no }) =>
+    desc.proto.extensionRange.some(({ start, end }) => start <= no && no < end)
+  )
+  if (kept?.length) message.$unknown = kept.sort((a, b) => a.no - b.no)
+  else delete message.$unknown
+  for (const field of desc.fields) {
+    if (field.message === undefined || !parent.isSet(field)) continue
+    const value = parent.get(field)
+    for (const child of isReflectMessage(value) ? [value] : value.values())
+      keepOnlyExtensions(child as ReflectMessage)
+  }
+  return message
+}
+
+const encode = (schema: DescMessage, init: Partial<Message>, options: object): Uint8Array => {
   const { $typeName: typeName } = init
-  if (typeName === undefined) return toBinary(schema, create(schema, init), WRITE)
+  if (typeName === undefined) return toBinary(schema, create(schema, init), options)
   if (typeName !== schema.typeName)
     throw new TypeError(`wrong message type ${typeName}: expected ${schema.typeName}`)
   try {
-    return toBinary(schema, init as Message, WRITE)
+    return toBinary(schema, init as Message, options)
   } catch {
     // A `$typeName` normally marks a complete message, but spreading copies it. In
     // `{ ...message, field: {} }`, the new field is a plain initializer that `toBinary` rejects.
     // Remove the marker, so that `create` completes the nested values.
     const { $typeName: _, ...fields } = init
-    return toBinary(schema, create(schema, fields), WRITE)
+    return toBinary(schema, { ...create(schema, fields), $unknown: init.$unknown ?? [] }, options)
   }
 }
 

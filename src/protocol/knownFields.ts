@@ -109,6 +109,7 @@ export const checkJsonElements = (json: Uint8Array): void => {
 /** Returns false if the type itself bounds the number of elements in a message. */
 export const hasElements = (schema: DescMessage, within: Array<DescMessage> = []): boolean =>
   within.includes(schema) ||
+  schema.proto.extensionRange.length > 0 ||
   schema.fields.some(
     ({ fieldKind, message }) =>
       fieldKind === "list" ||
@@ -174,6 +175,9 @@ class Scanner {
       // Unknown and repeated singular fields need no memory, but take as long as elements.
       const isSingular = field?.fieldKind !== "list" && field?.fieldKind !== "map"
       if (isSingular && --singularsLeft < 0) this.countElement(0)
+      // The exception is an extension, which the decoded message keeps.
+      if (field === undefined && schema.proto.extensionRange.length > 0)
+        this.elementBytes += 2 * OBJECT_BYTES
       if (field === undefined && this.skipsUnknown) this.reader.skip(wireType)
       else if (field === undefined || this.excluded?.has(computeFieldId(schema, number)))
         throw new UnknownFieldError(`unknown field ${number} in ${schema.typeName}`)

@@ -29,7 +29,7 @@ export const sortMaps = (schema: DescMessage, bytes: Uint8Array): Uint8Array => 
     if (wireType === WireType.EndGroup) break
     const value =
       wireType === WireType.LengthDelimited ? reader.bytes() : reader.skip(wireType, number)
-    const { fieldKind, message } = schema.fields.find((field) => field.number === number)!
+    const { fieldKind, message } = schema.fields.find((field) => field.number === number) ?? {}
     if (message !== undefined) sortMaps(message, fieldKind === "map" ? getEntryValue(value) : value)
     if (fieldKind !== "map") continue
     if (!maps.has(number)) maps.set(number, { start, entries: [] })

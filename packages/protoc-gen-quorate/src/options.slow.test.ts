@@ -123,6 +123,16 @@ message Flat { map<int32, string> names = 7; }`,
     ]
   },
   {
+    why: "extensions in a phase message, but not in a request",
+    methods: [rpc("P", "PHASE"), rpc("Q", "QUORUM")].map((it) => it.replace("(M)", "(Outer)")),
+    after: `import "google/protobuf/descriptor.proto";
+message Outer { google.protobuf.FileOptions inner = 1; }`,
+    expected: [
+      "6: S.P contains extensions in Outer.inner, but phase messages require a deterministic " +
+        "encoding; replace the extension range with ordinary fields"
+    ]
+  },
+  {
     why: "signed on unsupported call types and on messages with maps",
     methods: [
       ...["QUORUM", "UNICAST"].map(signed),

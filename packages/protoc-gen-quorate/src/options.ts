@@ -149,7 +149,7 @@ const checkSigned = (method: DescMethod, kind: Kind, problems: Diagnostics): voi
       `${problem}; remove the option, which applies only to MULTIPARTY and PHASE methods`
     )
   }
-  checkMaps(method, "signed requests", problems)
+  checkEncoding(method, "signed requests", problems)
 }
 
 const checkScheme = (method: DescMethod, kind: Kind, problems: Diagnostics): void => {
@@ -185,31 +185,35 @@ const checkPhase = (phase: DescMethod, problems: Diagnostics): void => {
       'uses the phase name "none", which is reserved by the forwards option; rename the method'
     )
   }
-  checkMaps(phase, "phase messages", problems)
+  checkEncoding(phase, "phase messages", problems)
 }
 
-const checkMaps = (method: DescMethod, subject: string, problems: Diagnostics): void => {
-  const map = findMap(method.input, new Set())
-  if (map === undefined) return
-  const path = [method.input.name, ...map.map((field) => field.name)].join(".")
-  const hint = "use a repeated key-value message and sort it before sending"
+const checkEncoding = (method: DescMethod, subject: string, problems: Diagnostics): void => {
+  const fields = findNoncanonical(method.input, new Set())
+  if (fields === undefined) return
+  const path = [method.input.name, ...fields.map((field) => field.name)].join(".")
+  const [kind, hint] =
+    fields.at(-1)?.fieldKind === "map"
+      ? ["map field", "use a repeated key-value message and sort it before sending"]
+      : ["extensions in", "replace the extension range with ordinary fields"]
   problems.add(
     method,
-    `contains map field ${path}, but ${subject} require a deterministic encoding; ${hint}`
+    `contains ${kind} ${path}, but ${subject} require a deterministic encoding; ${hint}`
   )
 }
 
-/** Returns the path to the first map field in a message, searching nested messages too. */
-const findMap = (
+/** Returns the path to the first map field or extendable message, searching nested messages too. */
+const findNoncanonical = (
   message: DescMessage,
   seen: Set<DescMessage>
 ): ReadonlyArray<DescField> | undefined => {
   if (seen.has(message)) return undefined
   seen.add(message)
+  if (message.proto.extensionRange.length > 0) return []
   for (const field of message.fields) {
     if (field.fieldKind === "map") return [field]
     if (field.message === undefined) continue
-    const below = findMap(field.message, seen)
+    const below = findNoncanonical(field.message, seen)
     if (below !== undefined) return [field, ...below]
   }
   return undefined
