@@ -2,14 +2,19 @@
 import { createClient } from "@connectrpc/connect"
 import { createConnectTransport } from "@connectrpc/connect-node"
 import { Effect, Layer, Logger, Stream } from "effect"
-import { type Protocol, Quorum } from "quorate"
+import { type Protocol, Quorum, StateMachine } from "quorate"
 import { ConnectQuorum, NodeGroup } from "quorate/platform-node"
 import { Replica } from "quorate/runtime"
 import { expect, it } from "vitest"
+import { get } from "../../apps/paxos/kv/commands.ts"
+import { encodeCommand, replicate } from "../../apps/paxos/kv/replicatedStore.ts"
+import { store } from "../../apps/paxos/kv/store.ts"
+import { paxos } from "../../apps/paxos/protocol.ts"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_pb.ts"
 import { Register } from "../../examples/register/gen/register/v1/register_pb.ts"
 import { isNewer, RegisterNode } from "../../examples/register/node.ts"
+import { Paxos } from "../../gen/paxos/v1/paxos_pb.ts"
 import { Feed as FeedService } from "../support/golden/ts/feed/v1/feed_pb.ts"
 import { Feed } from "../support/golden/ts/feed/v1/feed_quorate.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
@@ -66,6 +71,27 @@ it.each([[[1, 2]], [[1, 2, 3]]])(
 it("the application's function combines a quorum's replies", async () => {
   const client = await startDiverged(CombiningNode, [1, 2])
   expect(await client.query({})).toMatchObject({ number: 2 })
+})
+
+it.each([
+  ["is retried until its replies match", paxos, [1, 2, 3], 9n],
+  ["is retried while a node is down", paxos, [1, 2], 9n],
+  ["of the key-value store returns the newest reply", replicate, [1, 2], 2n]
+])("a read during writes %s", async (_, toProtocol: typeof replicate, ids, revision) => {
+  let reads = 0
+  const read = () => ({ revision: BigInt(Math.min(++reads, 9)) })
+  const group = await SocketGroup.make({ network: "http2", durable: true })
+  await Promise.all(group.ids.map((id) => group.start(id, toProtocol({ ...store, read }))))
+  const transports = group.addresses.map((address) =>
+    createConnectTransport({ baseUrl: `http://${address}`, httpVersion: "1.1" })
+  )
+  // A new durable node is ready only once it has reached its peers.
+  const { status } = ConnectQuorum.make(Paxos, transports)
+  await Effect.runPromise(status({}, { policy: Quorum.all(), timeout: "30 seconds" }))
+  if (!ids.includes(3)) await group.stop(3)
+  const { content } = encodeCommand(get("a"))
+  const result = await createClient(Paxos, transports[0]!).read({ content })
+  expect(StateMachine.decodeResult(store, result)).toMatchObject({ revision })
 })
 
 const fail = (): never => {

@@ -63,7 +63,7 @@ const resubmitIfDenied = (result: Result, command: CommandInit, options?: CallOp
  */
 export const read = (command: CommandInit, options?: CallOptions) =>
   Effect.flatMap(readEach(command, options), (results) =>
-    resubmitIfDenied(results.find(isDenied) ?? results.reduce(pickNewer), command, options)
+    resubmitIfDenied(selectResult(results), command, options)
   )
 
 /**
@@ -100,6 +100,10 @@ export const readLeased = (command: CommandInit) =>
     )
 
 const pickNewer = (a: Result, b: Result): Result => (a.revision < b.revision ? b : a)
+
+/** Returns the result of a quorum read: a denial if there is any, and otherwise the newest. */
+export const selectResult = (results: ReadonlyArray<Result>): Result =>
+  results.find(isDenied) ?? results.reduce(pickNewer)
 
 /** Reads from the first node that replies. The result may be stale. */
 export const readStale = (command: CommandInit) =>

@@ -16,7 +16,7 @@ import { first, type Policy } from "../../quorum/Policy.ts"
 import { getAddressIdentity } from "../../server/engine/calls/sessions.ts"
 import type { MethodSpec } from "../../server/engine/types/protocol.ts"
 import { CALL_TIMEOUT_MS_MAX, getMethodId } from "../../wire/messages/message.ts"
-import type { Observers } from "../telemetry/attachObservers.ts"
+import { getPreciseMs, type Observers } from "../telemetry/attachObservers.ts"
 import { traceIncoming } from "../telemetry/spans.ts"
 import {
   makeUnaryError,
@@ -136,7 +136,10 @@ export class Gateway {
     const isBroadcast = method.call === "multiparty" || method.call === "multicast"
     const needsQuorum =
       method.call === "multiparty" || (method.call === "quorum" && call.isSingleNode !== true)
-    const relayed = needsQuorum ? new RelayedCall(method, group.system) : undefined
+    let relayed: RelayedCall | undefined
+    let cancel: () => void
+    let attempts = 0
+    let retryTimer: ReturnType<typeof setTimeout> | undefined
     const caller = getAddressIdentity(call.address)
     const pendingCount = this.anonymousCalls.get(caller) ?? 0
     this.anonymousCalls.set(caller, pendingCount + 1)
@@ -145,14 +148,29 @@ export class Gateway {
     const finish = (exit: Exit.Exit<void, ErrorCode>): void => {
       if (!isPending) return
       isPending = false
+      clearTimeout(retryTimer)
       span?.end(exit)
       if (relayed !== undefined) this.relayed.delete(relayed)
       const remaining = this.anonymousCalls.get(caller)! - 1
       if (remaining > 0) this.anonymousCalls.set(caller, remaining)
       else this.anonymousCalls.delete(caller)
     }
+    // A concurrent write makes the replies to a read differ. The remaining members may never
+    // reply, so they have only until the next attempt to complete a matching quorum.
+    const scheduleRetry = (): boolean => {
+      if (!isPending || method.readOnly !== true || attempts >= READ_ATTEMPTS_MAX) return false
+      retryTimer ??= setTimeout(() => {
+        retryTimer = undefined
+        this.relayed.delete(relayed!)
+        cancel()
+        start(Math.max(1, Math.floor(endMs - getPreciseMs())))
+      }, attempts ** 2)
+      return true
+    }
     let status: Uint8Array | undefined
     const respond = (outcome: CallResult<RelayedResult>): void => {
+      const lacksQuorum = !outcome.ok && outcome.code === "unavailable"
+      if (lacksQuorum && relayed?.describeDisagreement() && scheduleRetry()) return
       // Shutdown closes the client, which cancels its calls. That code would blame the caller.
       const isCutOff = this.closed && !outcome.ok && outcome.code === "canceled"
       const reply = outcome.ok
@@ -161,38 +179,45 @@ export class Gateway {
       finish(reply.code === undefined ? Exit.void : Exit.fail(reply.code))
       done(reply)
     }
-    if (relayed !== undefined) {
-      this.relayed.set(relayed, (failure) => {
-        cancel()
-        respond(failure)
+    const start = (timeoutMs: number): void => {
+      attempts++
+      if (needsQuorum) {
+        relayed = new RelayedCall(method, group.system, scheduleRetry)
+        this.relayed.set(relayed, (failure) => {
+          cancel()
+          respond(failure)
+        })
+      }
+      cancel = client.start<Uint8Array, RelayedResult>({
+        name: method.fullName,
+        method: getMethodId(method.fullName),
+        call: method.call,
+        // All anonymous clients share sessions, and a session limits how far new calls may run
+        // ahead of its oldest pending call. One slow call could therefore block every other caller.
+        // Long polls use separate sessions, so a heavy caller's excess calls are marked as such.
+        isLongPoll:
+          method.isLongPoll === true || (!isBroadcast && pendingCount >= SHARED_SESSION_CALLS_MAX),
+        signed: method.signed === true,
+        body: () => call.body,
+        trace: span?.context,
+        metadata: call.metadata,
+        caller: caller || undefined,
+        identity: call.mounted && { by: this.options.self, values: call.mounted.identity },
+        targets: isBroadcast || needsQuorum ? group.system.members : this.selfTargets,
+        decode: (body) => {
+          // A Byzantine member's malformed reply must not count toward the combined quorum.
+          if (relayed !== undefined && method.combine !== undefined) method.output.decode(body)
+          return body
+        },
+        ...(relayed?.spec ?? { policy: firstReply, onReply: (_, __, sent) => (status = sent) }),
+        omitsDeadline: !isBroadcast && call.deadlineMs === 0,
+        timeoutMs,
+        done: respond
       })
     }
-    const cancel = client.start<Uint8Array, RelayedResult>({
-      name: method.fullName,
-      method: getMethodId(method.fullName),
-      call: method.call,
-      // All anonymous clients share sessions, and a session limits how far new calls may run ahead
-      // of its oldest pending call. One slow call could therefore block every other caller. Long
-      // polls use separate sessions, so the excess calls of a heavy caller are marked as such too.
-      isLongPoll:
-        method.isLongPoll === true || (!isBroadcast && pendingCount >= SHARED_SESSION_CALLS_MAX),
-      signed: method.signed === true,
-      body: () => call.body,
-      trace: span?.context,
-      metadata: call.metadata,
-      caller: caller || undefined,
-      identity: call.mounted && { by: this.options.self, values: call.mounted.identity },
-      targets: isBroadcast || needsQuorum ? group.system.members : this.selfTargets,
-      decode: (body) => {
-        // A Byzantine member's malformed reply must not count toward the quorum that is combined.
-        if (relayed !== undefined && method.combine !== undefined) method.output.decode(body)
-        return body
-      },
-      ...(relayed?.spec ?? { policy: firstReply, onReply: (_, __, sent) => (status = sent) }),
-      omitsDeadline: !isBroadcast && call.deadlineMs === 0,
-      timeoutMs: Math.min(call.deadlineMs || CALL_TIMEOUT_MS_MAX, CALL_TIMEOUT_MS_MAX),
-      done: respond
-    })
+    const totalMs = Math.min(call.deadlineMs || CALL_TIMEOUT_MS_MAX, CALL_TIMEOUT_MS_MAX)
+    const endMs = getPreciseMs() + totalMs
+    start(totalMs)
     return () => {
       finish(CANCELED)
       cancel()
@@ -217,6 +242,8 @@ export class Gateway {
 
 /** The number of pending calls from one address beyond which its calls use separate sessions. */
 const SHARED_SESSION_CALLS_MAX = 64
+/** The attempts at a read whose replies differ. Their delays add up to about ten seconds. */
+const READ_ATTEMPTS_MAX = 32
 
 const CANCELED = Exit.fail<ErrorCode>("canceled")
 const CUT_OFF = { code: "unavailable", detail: "node is shutting down" } as const

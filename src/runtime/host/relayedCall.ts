@@ -34,7 +34,8 @@ export class RelayedCall {
   private readonly statuses = new Map<number, Uint8Array | undefined>()
   private unreachableSinceMs: number | undefined
 
-  constructor({ call, combine }: MethodSpec, system: QuorumSystem) {
+  /** @param onQuorum called once a quorum has replied, whether or not its replies match */
+  constructor({ call, combine }: MethodSpec, system: QuorumSystem, onQuorum: () => void) {
     this.system = system
     this.isMultiparty = call === "multiparty"
     this.pending = new RankSet(system.size).complement()
@@ -51,6 +52,7 @@ export class RelayedCall {
           onReply: (node, _body, status) => {
             onResponse(node)
             this.statuses.set(system.rank(node), status)
+            if (system.quorum.has(RankSet.of(system.size, [...this.statuses.keys()]))) onQuorum()
           }
         }
   }

@@ -18,7 +18,7 @@ import {
 } from "../../../../cli/shared/serve.ts"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
 import { findMemberKey } from "../../../../src/platform-node/dataDirectory.ts"
-import { paxos } from "../../protocol.ts"
+import { replicate } from "../replicatedStore.ts"
 import { observeTtlKeys, runTtlTicker } from "../ttlTicker.ts"
 import { layerTraceToParent } from "./trace.ts"
 import { stepDown } from "./transferLeadership.ts"
@@ -49,7 +49,7 @@ const layerBackground = Layer.effectDiscard(
 
 /** A member's ID differs from its position in the cluster once its disk has been replaced. */
 const layerStore = Layer.mergeAll(
-  Replica.layer(paxos(store)),
+  Replica.layer(replicate(store)),
   Layer.effect(Member, Member),
   Layer.effect(Group, Group)
 )
