@@ -4,7 +4,7 @@ import { compileProtos, makeRequest, runQuoratePlugin } from "../../../test/supp
 const define = (name: string, body: string) => `syntax = "proto3"; package ${name}; ${body}`
 const serve = (option: string) => `message M {} service S { rpc Read(M) returns (M) { ${option} } }`
 
-it("warns once about Gorums options and about each file that generates nothing", () => {
+it("warns once about Gorums options and unused Quorate options, but not ordinary files", () => {
   const files = {
     "gorums.proto": define(
       "gorums",
@@ -17,6 +17,7 @@ it("warns once about Gorums options and about each file that generates nothing",
       `import "common.proto"; ${serve("option (gorums.quorumcall) = true;")}`
     ),
     "plain.proto": define("plain", serve("")),
+    "forgot.proto": define("forgot", `import "quorate/v1/options.proto"; ${serve("")}`),
     "unused.proto": define("unused", "message M {}"),
     "shared.proto": define("shared", "message M {}"),
     "good.proto": define(
@@ -31,7 +32,6 @@ it("warns once about Gorums options and about each file that generates nothing",
   expect(warn.mock.calls.flat()).toEqual([
     expect.stringContaining("common.proto: Gorums options are ignored"),
     expect.stringContaining("old.proto: Gorums options are ignored"),
-    expect.stringContaining("plain.proto: generates nothing, because no method sets"),
-    expect.stringContaining("unused.proto: generates nothing, because it has no service")
+    expect.stringContaining("forgot.proto: generates nothing, because no method sets")
   ])
 })

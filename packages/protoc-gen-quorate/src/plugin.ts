@@ -44,25 +44,23 @@ const providesGorums = ({ proto, dependencies }: DescFile): boolean =>
   proto.package === "gorums" || proto.publicDependency.some((i) => providesGorums(dependencies[i]!))
 
 /** Explains why a requested file may not produce what its author expects. */
-const findWarning = (file: DescFile, requested: ReadonlyArray<DescFile>): string | undefined => {
+const findWarning = (file: DescFile): string | undefined => {
   if (file.dependencies.some(providesGorums))
     return "Gorums options are ignored; replace them with option (quorate.v1.call)"
-  if (file.services.some(hasQuorateOptions) || file.proto.package === "quorate.v1") return undefined
-  if (file.services.length > 0)
+  // A project's ordinary files do not import the options, and need no warning.
+  const importsOptions = file.dependencies.some(({ name }) => name === "quorate/v1/options")
+  if (importsOptions && file.services.length > 0 && !file.services.some(hasQuorateOptions))
     return "generates nothing, because no method sets option (quorate.v1.call)"
-  // A file of messages that another file imports has served its purpose.
-  const isImported = requested.some(({ dependencies }) => dependencies.includes(file))
-  return isImported ? undefined : "generates nothing, because it has no service"
+  return undefined
 }
 
 /** A response has no field for warnings, but buf and protoc show a plugin's standard error. */
 const warnAbout = ({ protoFile, fileToGenerate }: CodeGeneratorRequest): void => {
   const registry = createFileRegistry(create(FileDescriptorSetSchema, { file: protoFile }))
-  const requested = fileToGenerate.map((name) => registry.getFile(name)!)
-  for (const file of requested) {
-    const warning = findWarning(file, requested)
+  for (const name of fileToGenerate) {
+    const warning = findWarning(registry.getFile(name)!)
     // biome-ignore lint/suspicious/noConsole: the playground runs the plugin in a browser
-    if (warning !== undefined) console.warn(`protoc-gen-quorate: ${file.proto.name}: ${warning}`)
+    if (warning !== undefined) console.warn(`protoc-gen-quorate: ${name}: ${warning}`)
   }
 }
 
