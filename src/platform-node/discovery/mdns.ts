@@ -18,8 +18,8 @@ const RESPONSE_INTERVAL_MS = 250
 
 /**
  * Discovers members on the local IPv4 network with multicast DNS (mDNS). A node also announces its
- * own address, signed with its key. The layer fails with `GroupConfigError` if UDP port 5353 cannot
- * be opened.
+ * own address, signed with its key. The layer fails with `GroupConfigError` if the optional peer
+ * dependency `multicast-dns` is not installed, or if UDP port 5353 cannot be opened.
  *
  * @source RFC 6762 and RFC 6763
  * @example
@@ -70,8 +70,12 @@ export const multicastDns = (): Discovery => ({
 })
 
 const openSocket = Effect.gen(function* () {
-  // The import is dynamic so that applications without discovery do not load the library.
-  const library = yield* Effect.promise(() => import("multicast-dns"))
+  // Bundlers tolerate a missing package only if its import has a `catch` of its own.
+  const library = yield* Effect.promise(() => import("multicast-dns").catch(() => undefined))
+  if (library === undefined) {
+    const hint = "install it with `npm install multicast-dns`"
+    return yield* makeConfigError("multicast DNS", "failed to load the package multicast-dns", hint)
+  }
   const socket = yield* Effect.acquireRelease(
     Effect.sync(() => {
       const udp = createSocket({ type: "udp4", reuseAddr: true })
