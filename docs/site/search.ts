@@ -39,8 +39,8 @@ const toStem = (word: string): string | null => {
 }
 
 /**
- * Returns the factor for the score of a page's sections. Every result contains all of the query's
- * words, so contributor pages and the API reference can safely rank below every user guide.
+ * Returns the factor for the score of a page's sections. Partial matches never compete with full
+ * ones, so contributor pages and the API reference can safely rank below every user guide.
  */
 const weighPage = (url: string): number => {
   if (/^\/project\/(?!benchmarks)|CHANGELOG|CONTRIBUTING/.test(url)) return 1e-8
@@ -63,4 +63,13 @@ export const MINI_SEARCH = {
     weights: { prefix: 0.2, fuzzy: 0.1 },
     boostDocument: weighPage
   }
+}
+
+/** Finds the sections with all of the query's words, or if there are none, with any of them. */
+export const searchWithFallback = <Result>(
+  index: { search: (query: string, options?: { combineWith: "OR" }) => Array<Result> },
+  query: string
+): Array<Result> => {
+  const results = index.search(query)
+  return results.length > 0 ? results : index.search(query, { combineWith: "OR" })
 }

@@ -6,7 +6,7 @@ import { collectDeclarations } from "../declarations.ts"
 import { PAGES, ROOT, readRepoFile } from "../folders.ts"
 import { toRoute } from "../pages.ts"
 import { FROM_PAPERS, PROTOCOLS } from "../playground/examples.ts"
-import { MINI_SEARCH } from "../search.ts"
+import { MINI_SEARCH, searchWithFallback } from "../search.ts"
 
 const listApiPages = (): Array<DefaultTheme.SidebarItem> =>
   globSync("**/*.md", { cwd: join(PAGES, "reference/api") })
@@ -64,6 +64,18 @@ const playground: Plugin = {
   }
 }
 
+/** VitePress has no option for a second search, so this plugin edits its search box. */
+const searchFallback: Plugin = {
+  name: "search fallback",
+  enforce: "pre",
+  transform: (code, id) => {
+    if (!id.endsWith("/VPLocalSearchBox.vue")) return undefined
+    const call = "= index.search("
+    if (!code.includes(call)) throw new Error(`missing "${call}" in ${id}; update this plugin`)
+    return code.replace(call, `= (${searchWithFallback})(index, `)
+  }
+}
+
 /** Renders a page for the search index. Highlighting its code would be slow and add nothing. */
 const renderForSearch: DefaultTheme.LocalSearchOptions["_render"] = (source, env, markdown) => {
   const tokens = markdown.parse(source, env)
@@ -111,7 +123,7 @@ export default defineConfig({
     footer: { message: `Version ${manifest.version}. MIT license.` }
   },
   vite: {
-    plugins: [makeBrowserPlugin(), playground],
+    plugins: [makeBrowserPlugin(), playground, searchFallback],
     worker: { format: "es", plugins: () => [makeBrowserPlugin()] },
     // The editor is large, and only the playground loads it.
     build: { chunkSizeWarningLimit: 8_000, reportCompressedSize: false }

@@ -156,7 +156,7 @@ describe("the site", () => {
     expect(search("architecture").slice(0, 16)).toContain("project/architecture.html#architecture")
   })
 
-  it("finds an inflected phrase and the resolution of an error code, in dark mode", async () => {
+  it("finds an inflected phrase, a partial match and an error code, in dark mode", async () => {
     const page = await openUrl(host.url, { colorScheme: "dark" })
     // The search button has no click handler until Vue has hydrated the page.
     await page.waitForFunction('document.querySelector("#app").__vue_app__')
@@ -166,6 +166,9 @@ describe("the site", () => {
     expect(await page.locator("a.result").first().getAttribute("href")).toBe(
       BASE + (await loadSearch())("retry backoff")[0]
     )
+    // No page contains the first word, so the search falls back to any of the words.
+    await page.locator(".VPLocalSearchBox input").fill("xylophone mdns")
+    await page.locator('.VPLocalSearchBox a[href*="service-discovery"]').first().waitFor()
     await page.locator(".VPLocalSearchBox input").fill("wrong_store")
     await page.locator('.VPLocalSearchBox a[href*="reference/errors"]').first().click()
     await page.locator("main").getByText("Restore the original directory").waitFor()
