@@ -13,7 +13,6 @@ import type { CallId } from "../server/engine/types/directive.ts"
 import type {
   AnyHandler,
   Declarations,
-  DeliverSpec,
   HandlerFunction,
   MethodSpec,
   ProtocolSpec,
@@ -31,7 +30,6 @@ import { makeStreamMethod } from "./streamMethod.ts"
 /** `Stateful` with its type parameters erased. */
 export interface AnyStateful extends Declarations<DescMessage> {
   readonly evolve?: NonNullable<StatefulSpec["evolve"]> | CaseReducers
-  readonly deliver?: DeliverSpec<DescMessage>
   readonly subprotocols?: { readonly [name: string]: SubprotocolSpec & { compose: typeof compose } }
   readonly stateMachine?: StateMachineOptions<DescMessage> & Pick<StateMachineSpec, "apply">
 }
@@ -146,13 +144,12 @@ const checkIndexWidth = (
 }
 
 const compileStateful = (name: string, stateful: AnyStateful): StatefulSpec => {
-  const { record, evolve, stateMachine, deliver, timers, subprotocols: _, ...unchanged } = stateful
+  const { record, evolve, stateMachine, timers, subprotocols: _, ...unchanged } = stateful
   return {
     ...unchanged,
     ...(timers && { timers: compileTimers(timers) }),
     ...(record && { record: makeLocalCodec(record), ...compileEvolve(name, record, evolve) }),
-    ...(stateMachine && { stateMachine: compileStateMachine(stateMachine) }),
-    ...(deliver && { deliver: { message: makeLocalCodec(deliver.message), to: deliver.to } })
+    ...(stateMachine && { stateMachine: compileStateMachine(stateMachine) })
   }
 }
 

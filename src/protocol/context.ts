@@ -635,21 +635,3 @@ export interface HasApplyDirective<Command> {
     options: ApplyOptions & { readonly index: number }
   ) => Directive
 }
-/** The additional context of a phase handler in a protocol that declares `deliver`. */
-export interface HasDeliverDirective<Message> {
-  /**
-   * Passes `message` to the protocol's `deliver.to` callback and ends the instance, so the node
-   * sends no further messages in it. A call that has no reply yet receives an empty reply.
-   *
-   * Unlike `apply`, deliveries are not ordered across nodes. A lane must use either `deliver` or
-   * `apply` for all of its indexes.
-   */
-  readonly deliver: (message: Message) => Directive
-}
-/** A type-level pair of the argument types of the `apply` and `deliver` directives. */
-export interface StateMachineInputs<Command, Message> {
-  /** The argument type of `apply`. */
-  readonly command: Command
-  /** The argument type of `deliver`. */
-  readonly message: Message
-}

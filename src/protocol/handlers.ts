@@ -13,11 +13,9 @@ import type {
   CallContext,
   CallPhaseContext,
   HasApplyDirective,
-  HasDeliverDirective,
   LanePhaseContext,
   MessageContext,
   OneWayContext,
-  StateMachineInputs,
   StreamContext,
   UnaryContext,
   Value,
@@ -81,22 +79,10 @@ export type Requirements<A> = { readonly [K in keyof A]-?: Exclude<RequirementsO
 // shape with a conditional type would make TypeScript settle on a return type for `agreeOn` before
 // it has seen the function. The difference is expressed elsewhere: `PhaseScope` selects the
 // handler's context, and `LaneKeys` makes `lane` and `index` required.
-type PhaseScope<M, K extends keyof M, L extends string, E> = DeliversOf<E> &
-  ([L] extends [never]
-    ? CallPhaseContext<M, K>
-    : LanePhaseContext<M, K, E extends StateMachineInputs<infer C, any> ? C : never>)
-type DeliversOf<E> =
-  E extends StateMachineInputs<any, infer D>
-    ? [D] extends [never]
-      ? unknown
-      : HasDeliverDirective<D>
-    : unknown
-type AppliesOf<E> =
-  E extends StateMachineInputs<infer C, any>
-    ? [C] extends [never]
-      ? unknown
-      : HasApplyDirective<C>
-    : unknown
+type PhaseScope<M, K extends keyof M, L extends string, E> = [L] extends [never]
+  ? CallPhaseContext<M, K>
+  : LanePhaseContext<M, K, E>
+type AppliesOf<E> = [E] extends [never] ? unknown : HasApplyDirective<E>
 
 type MessageRule<M, K extends keyof M, S, L extends string, E, A, P> = (
   context: MessageContext<M, K, P> & PhaseScope<M, K, L, E> & S
@@ -217,7 +203,7 @@ export type ExhaustiveHandlers<M, A> = [Exclude<keyof M, keyof A>] extends [neve
  * @typeParam M the service's methods
  * @typeParam S the context properties that a stateful protocol adds
  * @typeParam L the lane names
- * @typeParam E the argument types of `apply` and `deliver`
+ * @typeParam E the argument type of `apply`
  * @typeParam A the return type of each handler
  * @typeParam P the return type of each phase's `agreeOn`
  * @typeParam N the names of the protocol's own quorums

@@ -66,7 +66,6 @@ export interface Stateful<
   App,
   R,
   Q,
-  Del extends DescMessage,
   Vol = never,
   N extends string = never,
   Params = never,
@@ -107,26 +106,12 @@ export interface Stateful<
   /** The replicated state machine that executes the commands passed to the `apply` directive. */
   readonly stateMachine?: StateMachine<M, L, Cmd, App, R, Q>
   /**
-   * Enables the `deliver` directive, for protocols such as reliable broadcast that output messages
-   * without ordering them.
-   */
-  readonly deliver?: Deliver<Del>
-  /**
    * The protocols that run inside this protocol, by name. Create each with `subprotocol`. A handler
    * of the same name, or an array of handlers, runs for each output, and again after a restart. The
    * protocol inherits the requirements of its subprotocols.
    */
   readonly subprotocols?: Subs
 }
-
-/**
- * Declares the message type of the `deliver` directive, and the callback that receives messages.
- * @inline
- */
-export interface Deliver<Del extends DescMessage>
-  extends Spec.DeliverSpec<Del, MessageShape<NoInfer<Del>>, Delivery> {}
-/** Identifies the node and the instance that delivered a message to the `deliver.to` callback. */
-export interface Delivery extends Spec.Delivery<CallIdentity> {}
 
 /**
  * The context of hooks and timers. They are not triggered by a message or a call, so the context

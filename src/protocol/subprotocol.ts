@@ -44,8 +44,8 @@ interface SubprotocolOptions<Call, Fields, Replaced, Outer> {
  * certificates and coins, and takes part in the protocol even before it has an input. It is
  * durable, and is discarded when the parent's call or index finishes.
  *
- * The parent's definition is invalid if the protocol has a state machine, `deliver`, `lookup`, a
- * signed request, or a lane that sets `manualWatermark` or `grows`. Its handlers must not return an
+ * The parent's definition is invalid if the protocol has a state machine, `lookup`, a signed
+ * request, or a lane that sets `manualWatermark` or `grows`. Its handlers must not return an
  * Effect or `refuse`, and `fail` has the effect of an exception in the parent's handler.
  *
  * @source Cachin, Guerraoui and Rodrigues, Introduction to Reliable and Secure Distributed

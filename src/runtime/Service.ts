@@ -19,7 +19,7 @@ import type * as Stream from "effect/Stream"
 import type { PeerStatus } from "../client/callTypes.ts"
 import type { Group } from "../group/Group.ts"
 import type { Mock, MockOptions } from "../protocol/call.ts"
-import type { StateMachineInputs, Value } from "../protocol/context.ts"
+import type { Value } from "../protocol/context.ts"
 import type {
   AgreeOn,
   ExhaustiveHandlers,
@@ -83,7 +83,6 @@ export type {
 export type { PhaseRules } from "../protocol/handlers.ts"
 export type { MethodsOf, Multiparty, OneWay, Phase, Streaming, Unary } from "../protocol/method.ts"
 export type {
-  Delivery,
   EvolveOf,
   HasLanes,
   HasState,
@@ -129,7 +128,7 @@ interface ProtocolFactory<Self, M> {
       M,
       unknown,
       never,
-      StateMachineInputs<never, never>,
+      never,
       A,
       Projections<M, [P0, P1, P2, P3, P4, P5, P6, P7, P8, P9, P10, P11]>
     > &
@@ -153,7 +152,6 @@ interface ProtocolFactory<Self, M> {
     App = undefined,
     R = never,
     Q = never,
-    Del extends DescMessage = never,
     Vol extends object = never,
     N extends string = never,
     Params extends object = never,
@@ -172,12 +170,12 @@ interface ProtocolFactory<Self, M> {
     P11 extends Value = Value
   >(
     this: ExhaustiveHandlers<M, A>,
-    stateful: Stateful<M, State, Rec, L, T, Cmd, App, R, Q, Del, Vol, N, Params, Subs>,
+    stateful: Stateful<M, State, Rec, L, T, Cmd, App, R, Q, Vol, N, Params, Subs>,
     handlers: Handlers<
       M,
       StatefulContext<M, State, Rec, L, T, Cmd, Q, Vol, N, Params, Subs>,
       L,
-      StateMachineInputs<MessageInitShape<Cmd>, MessageInitShape<Del>>,
+      MessageInitShape<Cmd>,
       A,
       Projections<M, [P0, P1, P2, P3, P4, P5, P6, P7, P8, P9, P10, P11]>,
       NoInfer<N>,
@@ -312,7 +310,7 @@ export type HandlerOf<Self, D extends Declaration, K extends keyof MethodsOf<Sel
     SubprotocolsOf<D>
   >,
   D["lanes"],
-  StateMachineInputs<MessageInitShape<D["command"]>, never>,
+  MessageInitShape<D["command"]>,
   K extends KeyOf<MethodsOf<Self>, "stream"> ? StreamResult<MethodsOf<Self>, K> : Step,
   Value,
   QuorumsOf<D>,

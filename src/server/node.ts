@@ -37,7 +37,7 @@ import { type ProtocolSpec, sendsBeforeSync } from "./engine/types/protocol.ts"
 import type { ReplicaObservers } from "./observers.ts"
 import { Penalties, type PenaltyOptions } from "./penalties.ts"
 import type { ReplicaPorts } from "./ports.ts"
-import { DeliveryDispatcher, ReplicaCore } from "./replicaCore.ts"
+import { ReplicaCore } from "./replicaCore.ts"
 import { BatchSigner, indexMethods, requireKeys } from "./signing/batchSigner.ts"
 import { BatchVerifier } from "./signing/batchVerifier.ts"
 import { ThresholdSigner } from "./signing/thresholdSigner.ts"
@@ -192,7 +192,6 @@ export const makeCore = (options: CoreOptions): CoreParts => {
     ports,
     limits,
     sentBeforeSync: listSentBeforeSync(protocols),
-    deliveries: new DeliveryDispatcher(self, protocols),
     transfer,
     penalties,
     budget,

@@ -400,54 +400,6 @@ describe("ReplicaCore.boot", () => {
   })
 })
 
-describe("ReplicaCore deliveries", () => {
-  const shout = (to: () => void) =>
-    makeProtocol(
-      "shout",
-      {
-        ask: ["multiparty", ({ message, forward }) => forward.shout(message)],
-        shout: ["phase", ({ message, deliver }) => deliver(message)]
-      },
-      { deliver: { message: jsonCodec, to } }
-    )
-  const ask = makeRequest("shout", "ask", { text: "a" })
-
-  it("P11: invokes the deliver callback once the record is durable, and again at boot", () => {
-    const disk = new SlowDisk()
-    let got = 0
-    const protocols = [shout(() => got++)]
-    const { node, take } = nodeOn(openLog(disk), { protocols })
-    node.boot()
-    node.handleClientMessage(7, ask)
-    node.drain()
-    expect([got, take()]).toEqual([0, []])
-    disk.writes.shift()!()
-    node.drain()
-    expect([got, take()]).toEqual([1, ["answer to client 7"]])
-    const again = nodeOn(openLog(disk), { protocols })
-    again.node.boot()
-    again.node.drain()
-    expect(got).toBe(2)
-  })
-
-  it.each([
-    ["Error: full", new Error("full")],
-    ["unprintable value", Object.create(null)]
-  ])("halts the node without replying if the deliver callback throws (%s)", (text, thrown) => {
-    const to = () => {
-      throw thrown
-    }
-    const disk = new SlowDisk()
-    const { node, take } = nodeOn(openLog(disk), { protocols: [shout(to)] })
-    node.boot()
-    node.handleClientMessage(7, ask)
-    node.drain()
-    disk.writes.shift()!()
-    node.drain()
-    expect(take()).toEqual([`halt: "deliver" callback of shout threw: ${text}`])
-  })
-})
-
 it("ReplicaCore fetches no parents from a member that has used up its work budget", () => {
   const message = {
     kind: "retransmitByDigest",

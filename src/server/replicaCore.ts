@@ -18,28 +18,20 @@
 import { assert } from "../base/assert.ts"
 import { NO_BYTES } from "../base/bytes.ts"
 import { mark } from "../base/coverageMark.ts"
-import { formatThrown } from "../base/errorMessage.ts"
 import { Fifo } from "../base/fifo.ts"
 import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import { runToEnd } from "../base/runToEnd.ts"
 import { isControl } from "../link/sendQueue.ts"
 import type { EpochStatus } from "../wire/messages/epochStatus.ts"
-import { formatLane, isSession } from "../wire/messages/laneKey.ts"
-import {
-  type ClientMessage,
-  getMethodId,
-  type MethodId,
-  type PeerMessage
-} from "../wire/messages/message.ts"
+import type { ClientMessage, MethodId, PeerMessage } from "../wire/messages/message.ts"
 import { DuplicateFilter } from "./duplicateFilter.ts"
 import { getClientIdentity } from "./engine/calls/sessions.ts"
 import type { Engine } from "./engine/engine.ts"
-import { CallView } from "./engine/types/batch.ts"
 import { hasSender, type IncomingInput, type Input, type Route } from "./engine/types/input.ts"
 import type { Output, ThresholdVote } from "./engine/types/output.ts"
-import type { EffectOutcome, ProtocolSpec } from "./engine/types/protocol.ts"
-import type { DeliveredEntry, WalEntry, WalRecord } from "./engine/types/walRecord.ts"
+import type { EffectOutcome } from "./engine/types/protocol.ts"
+import type { WalRecord } from "./engine/types/walRecord.ts"
 import type { ReplicaObservers } from "./observers.ts"
 import { getMeteredBytes, type Penalties } from "./penalties.ts"
 import type { ReplicaPorts } from "./ports.ts"
@@ -61,7 +53,6 @@ export interface ReplicaCoreParts {
   readonly limits: Limits
   /** The IDs of the phases, and of the protocols with state machines, that set `sendBeforeSync`. */
   readonly sentBeforeSync: ReadonlySet<MethodId>
-  readonly deliveries: DeliveryDispatcher
   readonly transfer: StateTransfer
   readonly penalties: Penalties
   /** Absent in a crash-tolerant group, and if the operator has turned throttling off. */
@@ -110,7 +101,6 @@ export class ReplicaCore {
   private readonly ports: ReplicaPorts
   private readonly limits: Limits
   private readonly sentBeforeSync: ReadonlySet<MethodId>
-  private readonly deliveries: DeliveryDispatcher
   private readonly transfer: StateTransfer
   private readonly penalties: Penalties
   private readonly budget: WorkBudget | undefined
@@ -171,7 +161,6 @@ export class ReplicaCore {
     this.ports = parts.ports
     this.limits = parts.limits
     this.sentBeforeSync = parts.sentBeforeSync
-    this.deliveries = parts.deliveries
     this.transfer = parts.transfer
     this.penalties = parts.penalties
     this.budget = parts.budget
@@ -594,7 +583,7 @@ export class ReplicaCore {
   }
 
   private checkpoint(log: Wal): void {
-    const record = makeCheckpoint(this.engine, this.held.toArray())
+    const record = makeCheckpoint(this.engine)
     if (typeof record === "string") this.halt(record)
     else log.checkpoint(this.encodeInParts(record, false))
   }
@@ -652,10 +641,6 @@ export class ReplicaCore {
       case "reply":
         this.observers?.onReply(output.route, output.reply)
         return ports.sendToClient(output.route, output.reply)
-      case "deliver": {
-        const failure = this.deliveries.deliver(output.delivered)
-        return failure && this.halt(failure.reason, undefined, false, failure.thrown)
-      }
       case "combine":
         return this.combine(output.votes)
       case "offer":
@@ -735,59 +720,16 @@ export class ReplicaCore {
   }
 }
 
-/** Passes the messages that protocols deliver to the application's `deliver` callback. */
-export class DeliveryDispatcher {
-  private readonly self: NodeId
-  private readonly specs: ReadonlyMap<MethodId, ProtocolSpec>
-
-  constructor(self: NodeId, protocols: ReadonlyArray<ProtocolSpec>) {
-    this.self = self
-    this.specs = new Map(protocols.map((spec) => [getMethodId(spec.name), spec]))
-  }
-
-  /** @returns the reason for halting the node, if decoding failed or the callback threw */
-  deliver({
-    protocol,
-    lane,
-    index,
-    call,
-    body
-  }: DeliveredEntry): { readonly reason: string; readonly thrown: unknown } | undefined {
-    const spec = this.specs.get(protocol)
-    const target = spec?.stateful?.deliver
-    if (spec === undefined || target === undefined) return undefined
-    const view = isSession(lane) ? new CallView(lane, index, call) : undefined
-    try {
-      const message = target.message.decode(body)
-      target.to(message, { self: this.self, lane: formatLane(lane), index, call: view })
-      return undefined
-    } catch (thrown) {
-      return { reason: `"deliver" callback of ${spec.name} threw: ${formatThrown(thrown)}`, thrown }
-    }
-  }
-}
-
-/**
- * Returns a checkpoint of the engine as a WAL record, or an error message if encoding fails.
- *
- * @param waiting the outputs at the durability barrier. Pending deliveries are copied into the
- * checkpoint, because it replaces the records that contain them.
- */
-const makeCheckpoint = (
-  engine: Pick<Engine, "checkpoint">,
-  waiting: ReadonlyArray<{ readonly output: Output }>
-): WalRecord | string => {
+/** Returns a checkpoint of the engine as a WAL record, or an error message if encoding fails. */
+const makeCheckpoint = (engine: Pick<Engine, "checkpoint">): WalRecord | string => {
   let record: WalRecord
   try {
     record = engine.checkpoint()
   } catch (thrown) {
     return `failed to checkpoint the state: ${(thrown as Error).message}`
   }
-  const delivered = waiting.flatMap(
-    ({ output }): ReadonlyArray<WalEntry> => (output.kind === "deliver" ? [output.delivered] : [])
-  )
   mark("node: checkpoint")
-  return { entries: [...record.entries, ...delivered] }
+  return record
 }
 
 /**

@@ -13,7 +13,7 @@ const FILES = {
   "negativeStateful.ts": 27,
   "negativeClients.ts": 27,
   "negativeStreams.ts": 10,
-  "negativeDirectives.ts": 11,
+  "negativeDirectives.ts": 6,
   "negativeTimers.ts": 10,
   "negativeStateMachines.ts": 12,
   "negativeReplicated.ts": 13,

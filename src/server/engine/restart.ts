@@ -22,7 +22,7 @@ import { replayInstalled } from "./replication/installSnapshot.ts"
 import type { StateMachineRunner } from "./replication/stateMachine.ts"
 import type { WalEntry, WalRecord } from "./types/walRecord.ts"
 import { ProtocolLane } from "./voting/lanes.ts"
-import { deliver, evolve } from "./voting/plan.ts"
+import { evolve } from "./voting/plan.ts"
 import { countVote } from "./voting/votes.ts"
 
 /**
@@ -83,14 +83,9 @@ export const replay = (state: EngineState, record: WalRecord): void => {
   dropReplayedOutputs(state)
 }
 
-/**
- * Discards the outputs of replay, which were already produced before the restart. It keeps halts,
- * and also deliveries, because the application may not have received them before the crash.
- */
+/** Discards the outputs of replay, which were already produced before the restart, except halts. */
 const dropReplayedOutputs = (state: EngineState): void => {
-  const outputs = state.outbox
-    .takeOutputs()
-    .filter(({ kind }) => kind === "halt" || kind === "deliver")
+  const outputs = state.outbox.takeOutputs().filter(({ kind }) => kind === "halt")
   for (const output of outputs) state.outbox.emit(output)
 }
 
@@ -141,8 +136,6 @@ const replayEntry = (state: EngineState, entry: WalEntry): void => {
         machine.recover(entry.name)
       }
       return
-    case "delivered":
-      return deliver(state, entry)
     case "checkpoint":
       mark("engine: started from a checkpoint")
       return state.sent.restoreNumbers(entry.firstSent, entry.lastSent)

@@ -213,7 +213,6 @@ const ENTRIES: Entries = {
   lane: [7, { lane, lowWatermark: uint, ahead: ascending }],
   state: [8, { protocol, body: block }],
   lowWatermark: [9, { lane, index }],
-  delivered: [10, { protocol, lane, index, call: text, body: block }],
   expiryWatermark: [11, { expiryWatermarkMs: uint }],
   member: [12, { node, storeId, finished: uint }],
   installed: [13, { protocol, lane, index: uint, body: block }],

@@ -26,7 +26,6 @@ import type { Endpoint } from "../simulator/network/endpoints.ts"
 import { type CallFormatter, type CallKey, formatCallKey, toCallKey } from "./callKey.ts"
 import { AgreementChecker } from "./checkAgreement.ts"
 import { computeBounds, findExceededBound, toGroupShape } from "./checkBounds.ts"
-import { DeliveryChecker } from "./checkDeliveries.ts"
 import { EpochChecker } from "./checkEpochs.ts"
 import type { CheckerContext, CheckersOptions } from "./checkerContext.ts"
 import { withDuplicateCheck } from "./checkHandlers.ts"
@@ -47,7 +46,6 @@ export class Checkers implements CheckerContext {
   /** One checker per learner class. A group without learners has a single class. */
   readonly agreements: ReadonlyArray<AgreementChecker>
   readonly messages: PhaseMessageChecker
-  readonly deliveries: DeliveryChecker
   readonly order: OrderChecker
   readonly sessions: SessionChecker
   /** Nodes whose messages and logs are checked. */
@@ -84,7 +82,6 @@ export class Checkers implements CheckerContext {
     this.agreements = trust.classes.map(
       (_, classIndex) => new AgreementChecker(this, (end) => trust.getClass(end) === classIndex)
     )
-    this.deliveries = new DeliveryChecker(fail, options.durable)
     this.order = new OrderChecker(this)
     this.messages = new PhaseMessageChecker(this)
   }
@@ -159,11 +156,11 @@ export class Checkers implements CheckerContext {
       if (entry.kind === "final") this.getAgreement(node).replies.onLogged(node, entry)
   }
 
-  /** Instruments a node's handlers, deliveries and state machine. Call this at each start. */
+  /** Instruments a node's handlers and state machine. Call this at each start. */
   wrap(spec: ProtocolSpec, node: NodeId): ProtocolSpec {
     if (!this.isCorrect(node)) return spec
     const checked = withDuplicateCheck((reason) => this.fail(reason), spec, node)
-    return this.deliveries.wrap(this.checkApply(checked, node))
+    return this.checkApply(checked, node)
   }
 
   /**
@@ -262,9 +259,6 @@ export class Checkers implements CheckerContext {
         if (entry.code !== undefined) continue
         this.checkQuorum(node, entry.session, entry.index)
         this.epoch?.onProcessed(node, toCallKey(entry.session, entry.index))
-      } else if (entry.kind === "delivered") {
-        this.deliveries.onLogged(node, entry)
-        this.checkQuorum(node, entry.lane, entry.index)
       } else if (entry.kind === "installed") decisions.onInstalled(node, entry)
       else if (entry.kind === "decided") {
         decisions.onLogged(node, entry)
@@ -418,7 +412,7 @@ export class Checkers implements CheckerContext {
       ? replies.hasFinished(node, key) ||
           this.sessions.isBehindWindow(key) ||
           this.sessions.isEvicted(key)
-      : decisions.hasFinished(node, lane, index) || this.deliveries.hasFinished(node, lane, index)
+      : decisions.hasFinished(node, lane, index)
   }
 
   /** Returns true for a multiparty call, to which all nodes must send the same reply. */

@@ -1,8 +1,5 @@
 /** The soak test's reliable broadcast protocol, in which each node counts its deliveries. */
-import {
-  MessageSchema,
-  ReliableBroadcast
-} from "../../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+import { ReliableBroadcast } from "../../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 
 export { ReliableBroadcast }
 
@@ -32,23 +29,20 @@ export class DeliveryTracker {
 }
 
 export const makeSoakProtocol = (tracker: DeliveryTracker) =>
-  ReliableBroadcast.protocol(
-    { deliver: { message: MessageSchema, to: ({ text }) => tracker.note(text) } },
-    {
-      broadcast: ({ message, forward }) => forward.echo(message),
-      echo: {
-        agreeOn: (m) => m.text,
-        agreed: ({ votes, forward }) => forward.ready({ text: votes.value })
-      },
-      ready: {
-        agreeOn: (m) => m.text,
-        agreed: {
-          oneCorrect: ({ votes, forward }) => forward.ready({ text: votes.value }),
-          quorum: ({ votes, reply, deliver }) => [
-            reply({ text: votes.value }),
-            deliver({ text: votes.value })
-          ]
+  ReliableBroadcast.protocol({
+    broadcast: ({ message, forward }) => forward.echo(message),
+    echo: {
+      agreeOn: (m) => m.text,
+      agreed: ({ votes, forward }) => forward.ready({ text: votes.value })
+    },
+    ready: {
+      agreeOn: (m) => m.text,
+      agreed: {
+        oneCorrect: ({ votes, forward }) => forward.ready({ text: votes.value }),
+        quorum: ({ votes, reply }) => {
+          tracker.note(votes.value)
+          return reply({ text: votes.value })
         }
       }
     }
-  )
+  })

@@ -246,15 +246,7 @@ export const arbEntry: fc.Arbitrary<WalEntry> = fc.oneof(
     protocol: arbUint32,
     index: arbCounter(1)
   }),
-  fc.record({ kind: fc.constant("recovered" as const), name: fc.string() }),
-  fc.record({
-    kind: fc.constant("delivered" as const),
-    protocol: arbUint32,
-    lane,
-    index: arbCounter(1),
-    call: fc.string({ maxLength: 20 }),
-    body
-  })
+  fc.record({ kind: fc.constant("recovered" as const), name: fc.string() })
 )
 
 /** Converts a message to the generated protobuf type. */

@@ -49,8 +49,8 @@ const anything = (c: any): unknown => {
       }
     case "read":
       return { kind: "read", query: 1, call: message.call, index: message.junk }
-    case "deliver":
-      return [{ kind: "deliver", message: {} }, c.forward?.each?.(message) ?? []].flat()
+    case "replyAndForward":
+      return [{ kind: "reply", message: {} }, c.forward?.each?.(message) ?? []].flat()
     case "count":
       return { kind: "countVotes", proof: makeProof(message) }
     case "admit":
@@ -160,7 +160,6 @@ const wild: ProtocolSpec = makeProtocol(
         ? setLowWatermark(lane, own)
         : { ...install({ index: lanes.slots.lowWatermark + state.n, bytes: STATES[0]! }) },
     onSnapshotInstalled: ({ index, forward }) => forward.view({ slot: 1, round: index }),
-    deliver: { message: jsonCodec, to: () => {} },
     stateMachine: {
       command: jsonCodec,
       reconfigurable: true,
@@ -191,5 +190,5 @@ export const SESSIONS = [0, 1, 2].flatMap((period) =>
 export const TEXTS =
   `a throw effect junk reply replyTo refuse refuseOdd fail apply tentative applyJunk
   install
-  read deliver count admit store unwritable setLowWatermark arm`.split(/\s+/)
+  read replyAndForward count admit store unwritable setLowWatermark arm`.split(/\s+/)
 export const PHASES = ["echo", "ready", "each", "tally", "slot", "learn", "high", "view", "nope"]

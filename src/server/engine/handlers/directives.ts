@@ -142,7 +142,6 @@ export const DIRECTIVES = {
    * evidence that faulty nodes could forge.
    */
   halt: (reason: string): Directive => ({ kind: "halt", reason }),
-  deliver: (message: object): Directive => ({ kind: "deliver", message }),
   setLowWatermark: (lane: string, index: number): Directive => ({
     kind: "setLowWatermark",
     lane,

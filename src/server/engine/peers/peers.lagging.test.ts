@@ -27,13 +27,13 @@ const slots = (heard: Array<number>) =>
         {
           lane: "slots",
           index: (m) => m.slot,
-          agreed: ({ deliver }) => deliver({})
+          agreed: ({ apply }) => apply({})
         }
       ]
     },
     {
       lanes: { slots: { window: 8 } },
-      deliver: { message: jsonCodec, to: () => {} },
+      stateMachine: { command: jsonCodec, initial: () => ({}), apply: () => undefined },
       onLagging: ({ lowWatermark, wait }) => {
         heard.push(lowWatermark)
         return wait

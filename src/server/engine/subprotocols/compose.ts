@@ -150,7 +150,7 @@ const findProblem = (
   if (entry?.call !== "multiparty") return `${spec.name} has no MULTIPARTY method "${call}"`
   if (entry.signed === true) return `${entry.fullName} is signed, but no client signs an input`
   const { stateful = {} } = spec
-  const endless = (["stateMachine", "deliver", "lookup"] as const).find((it) => stateful[it])
+  const endless = (["stateMachine", "lookup"] as const).find((it) => stateful[it])
   if (endless !== undefined || Object.values(stateful.lanes ?? {}).some(isSliding))
     return `${spec.name} declares ${endless ?? "a sliding lane"}, but an instance has one output`
   const lanes = Object.keys(parent.stateful?.lanes ?? {})

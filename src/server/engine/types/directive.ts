@@ -116,7 +116,6 @@ export type Target = "all" | "others" | NodeId | ReadonlyArray<NodeId>
  * | `setTimer(timer, ms)` | Starts or restarts a timer. |
  * | `apply(command)` | Decides an index, and executes its command in log order. |
  * | `read(query)` | Replies from the state machine without deciding an index. |
- * | `deliver(message)` | Passes a message to the local program and ends the instance. |
  * | `start.NAME(key, input)` | Gives an instance of a subprotocol its input. |
  * | `setLowWatermark(lane, index)` | Discards the instances below an index. |
  * | `offer`, `fetch`, `install` | Transfer a snapshot to a lagging node. |
@@ -186,8 +185,6 @@ export type Directive =
   | { readonly kind: "install"; readonly index: number; readonly bytes: Uint8Array }
   | { readonly kind: "offer"; readonly snapshot: Snapshot }
   | ({ readonly kind: "fetch" } & FetchOptions)
-  /** Passes `message` to the protocol's `deliver.to` callback and ends the instance. */
-  | { readonly kind: "deliver"; readonly message: object }
   /** Durably finishes the instances below `index`, in a lane with `manualWatermark: true`. */
   | { readonly kind: "setLowWatermark"; readonly lane: string; readonly index: number }
   | {

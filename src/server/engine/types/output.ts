@@ -11,7 +11,7 @@ import type { LaneKey } from "../../../wire/messages/laneKey.ts"
 import type { MethodId, PeerMessage, PhaseMessage, Reply } from "../../../wire/messages/message.ts"
 import type { Evidence } from "../../../wire/messages/signedMessage.ts"
 import type { Route } from "./input.ts"
-import type { DeliveredEntry, WalRecord } from "./walRecord.ts"
+import type { WalRecord } from "./walRecord.ts"
 
 export type Output =
   /** Appends a record to the WAL. A step emits at most one record, as its first output. */
@@ -25,8 +25,6 @@ export type Output =
   | { readonly kind: "reply"; readonly route: Route; readonly reply: Reply }
   /** Requests a `durable` input, which the host delays just as it would delay a reply. */
   | { readonly kind: "barrier"; readonly token: number }
-  /** Passes a message to the protocol's `deliver.to` callback. */
-  | { readonly kind: "deliver"; readonly delivered: DeliveredEntry }
   /** Runs an Effect, whose outcome returns as an `effectResult` input unless it is interrupted. */
   | {
       readonly kind: "run"

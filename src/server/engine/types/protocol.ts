@@ -616,7 +616,6 @@ export interface StatefulSpec extends Declarations {
   /** Unlike in the public API, these handlers read `argument` from their context. */
   readonly timers?: { readonly [name: string]: HandlerFunction }
   readonly stateMachine?: StateMachineSpec
-  readonly deliver?: DeliverSpec
 }
 
 /** Gauge values, keyed by Prometheus metric name. */
@@ -629,32 +628,6 @@ export interface RecordCases {
   readonly names: ReadonlyArray<string>
   /** The cases that `evolve` does not define. Each replaces the state field of the same name. */
   readonly replacing: ReadonlyArray<string>
-}
-
-/** Declares the message type and the receiver of the `deliver` directive. */
-export interface DeliverSpec<Type = Codec, Message = any, At = Delivery> {
-  /** The Protobuf schema of delivered messages. */
-  readonly message: Type
-  /**
-   * Receives each message once its delivery is durable. Delivery is at least once: messages are
-   * redelivered after a restart, so deduplicate them by lane and index. If the callback throws, the
-   * node halts.
-   */
-  readonly to: (message: Message, delivery: At) => void
-}
-/** Identifies the instance that delivered a message. */
-export interface Delivery<Call = CallView> {
-  /** The ID of the delivering node. */
-  readonly self: NodeId
-  /** The lane's name or, in a protocol without lanes, the call's session ID in hexadecimal. */
-  readonly lane: string
-  /** The index of the instance within its lane or session. */
-  readonly index: number
-  /**
-   * The call that the instance belongs to, or `undefined` in a lane. Its `method` is empty if
-   * several client methods share the phase.
-   */
-  readonly call: Call | undefined
 }
 
 /**

@@ -63,16 +63,6 @@ export interface SnapshotDueEntry {
   readonly protocol: MethodId
   readonly index: number
 }
-/** A message from a `deliver` directive. Replay delivers it again. */
-export interface DeliveredEntry {
-  readonly kind: "delivered"
-  readonly protocol: MethodId
-  readonly lane: LaneKey
-  readonly index: number
-  /** The local name of the call's method. It is empty in a protocol lane, or if it is unknown. */
-  readonly call: string
-  readonly body: Uint8Array
-}
 /**
  * Records that the sessions opened at or before this time were evicted, so none of their calls may
  * execute on this node again. It is the first entry that its step logs.
@@ -152,7 +142,6 @@ export type WalEntry =
   | PersistedEntry
   | DecidedEntry
   | SnapshotDueEntry
-  | DeliveredEntry
   | InstalledEntry
   | SnapshotPartEntry
   | OfferedEntry

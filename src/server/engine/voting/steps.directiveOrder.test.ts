@@ -50,7 +50,6 @@ const COMMON: { readonly [name: string]: Make } = {
 const IN: { readonly [method: string]: { readonly [name: string]: Make } } = {
   inSession: {
     reply: ({ reply }) => reply({ ok: 1 }),
-    deliver: ({ deliver }) => deliver({ text: "d" }),
     "forward in the session": ({ forward }) => forward.next({ text: "n" }, { to: "others" }),
     fail: ({ fail }) => fail("invalid_argument", "no")
   },
@@ -59,7 +58,6 @@ const IN: { readonly [method: string]: { readonly [name: string]: Make } } = {
     "apply for a call": ({ apply }) => apply({ add: 1 }, { call })
   },
   inNote: {
-    deliver: ({ deliver }) => deliver({ text: "d" }),
     "forward in the lane": ({ forward }) => forward.noted({ slot: 1, text: "n" }, { to: "others" })
   }
 }
@@ -106,8 +104,7 @@ const collectEffects = (method: string, makes: ReadonlyArray<Make>) => {
         initial: () => ({ sum: 0 }),
         apply: (state, { add }) => ({ sum: (state.sum += add) }),
         read: ({ sum }) => ({ sum })
-      },
-      deliver: { message: jsonCodec, to: () => {} }
+      }
     }
   )
   const methods = spec.methods.map((one) => ({ ...one, signed: one.name === "vote" }))

@@ -101,11 +101,14 @@ it("a lane's next index exceeds every index that the node has used, even after a
         {
           lane: "slots",
           index: (m) => m.slot,
-          agreed: ({ votes, deliver }) => deliver({ slot: votes.value.slot })
+          agreed: ({ votes, apply }) => apply({ slot: votes.value.slot })
         }
       ]
     },
-    { lanes: { slots: { window: 4 } }, deliver: { message: jsonCodec, to: () => {} } }
+    {
+      lanes: { slots: { window: 4 } },
+      stateMachine: { command: jsonCodec, initial: () => ({}), apply: () => undefined }
+    }
   )
   const nodes = new SteppedGroup(slots, 3, "crash")
   const next = () => nodes.engines.get(1)!.state.lanes.get("slots")!.lastUsed + 1

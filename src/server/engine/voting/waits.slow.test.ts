@@ -32,13 +32,13 @@ const views = (vote: PhaseSpec, stateful: StatefulSpec = {}) =>
       record: jsonCodec,
       evolve: (state, record) => void Object.assign(state, record),
       lanes: { slots: { window: 64 } },
-      deliver: { message: jsonCodec, to: () => {} },
+      stateMachine: { command: jsonCodec, initial: () => ({}), apply: () => undefined },
       ...stateful
     }
   )
-const inView: PhaseSpec["each"] = ({ votes, state, deliver, wait }) => {
+const inView: PhaseSpec["each"] = ({ votes, state, apply, wait }) => {
   runs++
-  return votes.value.view > state.view ? wait : deliver(votes.value)
+  return votes.value.view > state.view ? wait : apply(votes.value)
 }
 /** Waits until the state field that the vote names reaches 10. */
 const untilTen: PhaseSpec["each"] = ({ message, state, wait }) => {
@@ -52,10 +52,7 @@ const makeGroup = (vote: PhaseSpec, members = 3, stateful?: StatefulSpec) => {
 const call = (method: string, message: object) =>
   makeRequest("views", method, message, { index: ++calls })
 const propose = (slot: number, view: number) => call("propose", { slot, view })
-const delivered = (nodes: SteppedGroup, id = 1) =>
-  nodes.outputs.flatMap(({ from, output }) =>
-    from === id && output.kind === "deliver" ? [output.delivered.index] : []
-  )
+const decided = (nodes: SteppedGroup, id = 1) => nodes.decided(id).map(({ index }) => index)
 const waiting = (nodes: SteppedGroup, id = 1) => nodes.engines.get(id)!.status.size()["waits"]
 const change = (nodes: SteppedGroup, record: object) => {
   nodes.call(1, call("change", record))
@@ -67,28 +64,28 @@ describe("a rule that waits", () => {
     const nodes = makeGroup({ agreed: { oneCorrect: inView } })
     for (const slot of [3, 1]) nodes.call(2, propose(slot, 1))
     nodes.settle()
-    expect([delivered(nodes), waiting(nodes)]).toEqual([[], 2])
+    expect([decided(nodes), waiting(nodes)]).toEqual([[], 2])
     runs = 0
     change(nodes, { other: 1 })
     change(nodes, { view: 0 })
-    expect([runs, delivered(nodes)]).toEqual([0, []])
+    expect([runs, decided(nodes)]).toEqual([0, []])
     change(nodes, { view: 1 })
-    expect([runs, delivered(nodes), waiting(nodes)]).toEqual([2, [1, 3], 0])
+    expect([runs, decided(nodes), waiting(nodes)]).toEqual([2, [1, 3], 0])
   })
 
   it("reruns when a state field that was missing is added", () => {
     const nodes = makeGroup({
-      each: ({ message, state, deliver, wait }) => (state.late ? deliver(message) : wait)
+      each: ({ message, state, apply, wait }) => (state.late ? apply(message) : wait)
     })
     nodes.call(2, propose(1, 0))
     nodes.settle()
     change(nodes, { late: true })
-    expect(delivered(nodes)).toEqual([1])
+    expect(decided(nodes)).toEqual([1])
   })
 
   it("reruns when evolve modifies an object inside a field that it read", () => {
-    const each: PhaseSpec["each"] = ({ message, state, deliver, wait }) =>
-      state.names.has("late") ? deliver(message) : wait
+    const each: PhaseSpec["each"] = ({ message, state, apply, wait }) =>
+      state.names.has("late") ? apply(message) : wait
     const nodes = makeGroup({ each }, 3, {
       state: () => ({ names: new Set() }),
       evolve: (state, { name }) => void state.names.add(name)
@@ -96,7 +93,7 @@ describe("a rule that waits", () => {
     nodes.call(2, propose(1, 0))
     nodes.settle()
     change(nodes, { name: "late" })
-    expect(delivered(nodes)).toEqual([1])
+    expect(decided(nodes)).toEqual([1])
   })
 
   it("reruns once per change while another handler waits for a different field", () => {
@@ -126,8 +123,8 @@ describe("a rule that waits", () => {
   })
 
   it("reruns when the state is a Map and changes", () => {
-    const each: PhaseSpec["each"] = ({ message, state, deliver, wait }) =>
-      state.has("late") ? deliver(message) : wait
+    const each: PhaseSpec["each"] = ({ message, state, apply, wait }) =>
+      state.has("late") ? apply(message) : wait
     const nodes = makeGroup({ each }, 3, {
       state: () => new Map(),
       evolve: (state, { name }) => state.set(name, 1)
@@ -135,7 +132,7 @@ describe("a rule that waits", () => {
     nodes.call(2, propose(1, 0))
     nodes.settle()
     change(nodes, { name: "late" })
-    expect(delivered(nodes)).toEqual([1])
+    expect(decided(nodes)).toEqual([1])
   })
 
   it.each<[string, (it: any) => boolean, ReturnType<typeof call>]>([
@@ -155,14 +152,14 @@ describe("a rule that waits", () => {
     ]
   ])("reruns after a change to %s", (_, isReady, news) => {
     const nodes = makeGroup({
-      each: (it) => (it.message.view === 0 && isReady(it) ? it.deliver(it.message) : it.wait)
+      each: (it) => (it.message.view === 0 && isReady(it) ? it.apply(it.message) : it.wait)
     })
     nodes.call(2, propose(1, 0))
     nodes.settle()
-    expect(delivered(nodes)).toEqual([])
+    expect(decided(nodes)).toEqual([])
     nodes.call(1, news)
     nodes.settle()
-    expect(delivered(nodes)).toEqual([1])
+    expect(decided(nodes)).toEqual([1])
   })
 
   it.each<[string, (context: any) => boolean]>([
@@ -188,24 +185,24 @@ describe("a rule that waits", () => {
   })
 
   it("is discarded when its slot finishes", () => {
-    const nodes = makeGroup({ each: [inView, ({ message, deliver }) => deliver(message)] }, 2)
+    const nodes = makeGroup({ each: [inView, ({ message, apply }) => apply(message)] }, 2)
     nodes.call(2, propose(1, 5))
     nodes.settle()
-    expect(delivered(nodes)).toEqual([1])
+    expect(decided(nodes)).toEqual([1])
     runs = 0
     change(nodes, { view: 5 })
     expect([runs, waiting(nodes)]).toEqual([0, 0])
   })
 
   it("is discarded after its slot finishes, even if the field that it read never changes", () => {
-    const finishFirst: PhaseSpec["each"] = ({ message, deliver }) =>
-      message.slot === 1 ? deliver(message) : []
+    const finishFirst: PhaseSpec["each"] = ({ message, apply }) =>
+      message.slot === 1 ? apply(message) : []
     const nodes = makeGroup({ each: [untilTen, finishFirst] }, 2)
     for (const [at, field] of ["view", "other"].entries())
       nodes.call(2, call("propose", { slot: at + 1, field }))
     nodes.settle()
     change(nodes, { other: 1 })
-    expect([delivered(nodes), waiting(nodes)]).toEqual([[1], 1])
+    expect([decided(nodes), waiting(nodes)]).toEqual([[1], 1])
   })
 
   it("waits again after a restart, including on the node's own message", () => {
@@ -219,14 +216,14 @@ describe("a rule that waits", () => {
     nodes.settle()
     expect(waiting(nodes)).toBe(2)
     change(nodes, { view: 1 })
-    expect(delivered(nodes)).toEqual([1, 2])
+    expect(decided(nodes)).toEqual([1, 2])
   })
 })
 
 it("an agreed rule that threw on one vote runs again on the next vote", () => {
-  const agreed: PhaseSpec["agreed"] = ({ votes, deliver }) => {
+  const agreed: PhaseSpec["agreed"] = ({ votes, apply }) => {
     if (votes.message.bad) throw new Error("bad")
-    return deliver({ slot: votes.message.slot })
+    return apply({ slot: votes.message.slot })
   }
   const spec = views({ agreeOn: (m) => m.view, agreed: { oneCorrect: agreed } })
   calls = 0
@@ -236,10 +233,10 @@ it("an agreed rule that threw on one vote runs again on the next vote", () => {
   nodes.settle()
   nodes.call(3, call("propose", { slot: 1, view: 0, bad: true }))
   nodes.settle()
-  expect(delivered(nodes)).toEqual([])
+  expect(decided(nodes)).toEqual([])
   nodes.call(4, call("propose", { slot: 1, view: 0 }))
   nodes.settle()
-  expect(delivered(nodes)).toEqual([1])
+  expect(decided(nodes)).toEqual([1])
 })
 
 it("P15: a handler that forwards to itself endlessly poisons only its own instance", () => {

@@ -146,8 +146,8 @@ export class ProtocolObserver {
     const name = directive.kind === "forward" ? `forward.${directive.method}` : directive.kind
     this.directives[name] = (this.directives[name] ?? 0) + 1
     if (directive.kind === "setTimer") this.timers.set(`${node} ${directive.timer}`, directive.ms)
-    if ((directive.kind === "apply" && !directive.tentative) || directive.kind === "deliver") {
-      const index = ("index" in directive ? directive.index : undefined) ?? context.index
+    if (directive.kind === "apply" && !directive.tentative) {
+      const index = directive.index ?? context.index
       this.emit(DECIDED, `${index}`, node, (nth) => `was the ${nth} to decide index ${index}`)
     }
     if (directive.kind === "reply") {
