@@ -1,7 +1,10 @@
 /** Rate-limits and sanitizes log lines, so that a faulty peer cannot flood or forge the log. */
 import { formatCount } from "../../base/formatCount.ts"
-import type { ReportKind, ReportSubject } from "../../server/engine/types/output.ts"
-import { formatLane } from "../../wire/messages/laneKey.ts"
+import {
+  formatCall,
+  type ReportKind,
+  type ReportSubject
+} from "../../server/engine/types/output.ts"
 import type { LogAnnotations } from "./operatorLog.ts"
 
 /** The maximum number of lines per `WINDOW_MS`. */
@@ -81,10 +84,6 @@ export class RateLimitedLogger {
     this.lastByCause.set(cause, { printedMs, repeats: 0 })
   }
 }
-
-/** Returns the `call` annotation for a report, or `undefined` if it concerns no instance. */
-export const formatCall = ({ lane, index = 0 }: ReportSubject): string | undefined =>
-  lane === undefined ? undefined : `${formatLane(lane)}/${index}`
 
 const formatRepeats = ({ printedMs, repeats }: PrintedLine, now: number): string => {
   const times = repeats === 1 ? "repeated once" : `repeated ${repeats} times`

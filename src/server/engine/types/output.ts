@@ -7,7 +7,7 @@
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Blob } from "../../../state/blob.ts"
 import type { EpochStatus } from "../../../wire/messages/epochStatus.ts"
-import type { LaneKey } from "../../../wire/messages/laneKey.ts"
+import { formatLane, type LaneKey } from "../../../wire/messages/laneKey.ts"
 import type { MethodId, PeerMessage, PhaseMessage, Reply } from "../../../wire/messages/message.ts"
 import type { Evidence } from "../../../wire/messages/signedMessage.ts"
 import type { Route } from "./input.ts"
@@ -134,3 +134,7 @@ export type ReportKind =
   | "ignored"
   | "fetch_failed"
   | "state_nearly_full"
+
+/** Returns the `call` annotation for a report, or `undefined` if it concerns no instance. */
+export const formatCall = ({ lane, index = 0 }: ReportSubject): string | undefined =>
+  lane === undefined ? undefined : `${formatLane(lane)}/${index}`

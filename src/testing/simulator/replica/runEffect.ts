@@ -2,7 +2,7 @@ import * as Cause from "effect/Cause"
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import { toEffectOutcome } from "../../../runtime/host/effectOutcome.ts"
+import { toEffectOutcome } from "../../../protocol/effectOutcome.ts"
 import type { EffectFailure, HandlerResult } from "../../../server/engine/types/protocol.ts"
 
 /** Runs the Effect of a handler or an application synchronously. */

@@ -1,8 +1,8 @@
 import { expect, it } from "@effect/vitest"
 import { Context, Effect, Stream } from "effect"
-import { HandlerStreams } from "../../protocol/handlerStreams.ts"
-import { ResponseBuilder } from "../../wire/status.ts"
+import { ResponseBuilder } from "../wire/status.ts"
 import { HandlerFibers } from "./handlerFibers.ts"
+import { HandlerStreams } from "./handlerStreams.ts"
 
 const name = { stream: new Uint8Array(16), client: "a" }
 

@@ -1,10 +1,10 @@
 /** Converts the exit of a handler's Effect to an engine input, on real and simulated nodes. */
 import * as Cause from "effect/Cause"
 import * as Exit from "effect/Exit"
-import { getErrorMessage } from "../../base/errorMessage.ts"
-import { HandlerError } from "../../protocol/HandlerError.ts"
-import { DIRECTIVES } from "../../server/engine/handlers/directives.ts"
-import type { EffectFailure, HandlerResult } from "../../server/engine/types/protocol.ts"
+import { getErrorMessage } from "../base/errorMessage.ts"
+import { DIRECTIVES } from "../server/engine/handlers/directives.ts"
+import type { EffectFailure, HandlerResult } from "../server/engine/types/protocol.ts"
+import { HandlerError } from "./HandlerError.ts"
 
 /**
  * Returns the Effect's result, a `fail` directive for a `HandlerError`, or an unexpected failure. A

@@ -8,13 +8,12 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as References from "effect/References"
-import { getErrorMessage } from "../../base/errorMessage.ts"
-import { HandlerStreams, OpenStreams } from "../../protocol/handlerStreams.ts"
-import { Release } from "../../protocol/release.ts"
-import type { ReportSubject } from "../../server/engine/types/output.ts"
-import { type EffectOutcome, RELEASED } from "../../server/engine/types/protocol.ts"
-import { formatCall } from "../telemetry/rateLimitedLog.ts"
+import { getErrorMessage } from "../base/errorMessage.ts"
+import { formatCall, type ReportSubject } from "../server/engine/types/output.ts"
+import { type EffectOutcome, RELEASED } from "../server/engine/types/protocol.ts"
 import { toEffectOutcome } from "./effectOutcome.ts"
+import { HandlerStreams, OpenStreams } from "./handlerStreams.ts"
+import { Release } from "./release.ts"
 
 export interface HandlerFibersOptions {
   /** The annotations to add to everything that handlers log. */
