@@ -196,6 +196,15 @@ export declare abstract class Votes<V, P> {
   get author(): NodeId
   /** Whether this node has voted for {@link value}. */
   get includesSelf(): boolean
+  /**
+   * Returns true if this handler has been waiting for at least `ms` milliseconds. The time counts
+   * from the first run in which the handler calls this function and returns `wait`, and the handler
+   * runs again when the time is up. A restart resets the time.
+   *
+   * To wait for all votes, but for at most 200 ms after a quorum, return `wait` from a `heard`
+   * handler while `votes.all.length < system.size && !votes.waited(200)`.
+   */
+  get waited(): (ms: number) => boolean
   /** The number of members that have voted for {@link value}. */
   get count(): number
   /**
@@ -506,8 +515,8 @@ export interface OneWayContext<M, K extends keyof M> extends BaseContext {
 export interface VotesContext<M, K extends keyof M, P> extends BaseContext {
   /**
    * Suspends the handler. The node runs it again when something that it read has changed: a state
-   * field, a lane, the pending calls or the votes. The passage of time does not wake a handler, so
-   * use `setTimer` for deadlines.
+   * field, a lane, the pending calls or the votes. To limit the wait, read
+   * {@link Votes.waited}.
    *
    * `wait` has no effect inside an array. To do nothing and not run again, return `[]`.
    */

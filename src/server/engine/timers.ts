@@ -1,16 +1,17 @@
 /**
- * The timers that handlers arm with the `setTimer` directive.
+ * The timers that handlers arm with the `setTimer` directive or by calling `votes.waited`.
  *
  * The engine has no clock. It exposes the earliest deadline to the host, which ends a turn at that
  * time, and the due timers then fire.
  *
  * Invariants:
  * - Each timer has at most one deadline, and fires at most once per turn.
- * - A subprotocol's timer is discarded at the end of the turn in which its instance ends.
+ * - A timer is discarded at the end of the turn in which its subprotocol or rule becomes obsolete.
  */
 import { formatLane } from "../../wire/messages/laneKey.ts"
 import type { Method } from "./handlers/method.ts"
 import type { Instance } from "./voting/lanes.ts"
+import { isLive, type RuleRun } from "./voting/waits.ts"
 
 /**
  * The timer that runs a subprotocol's `onTurnEnd` hook. It has no deadline, and fires along with
@@ -22,9 +23,14 @@ export interface ArmedTimer {
   readonly method: Method
   readonly ms: number
   readonly argument: unknown
-  /** For a subprotocol's timer, its key and the parent's instance that contains it. */
+  /** For the timer of a subprotocol or a rule, its key and the instance that contains it. */
   readonly owner?: { readonly instance: Instance; readonly key: ReadonlyArray<string> } | undefined
+  /** For the timer of `votes.waited`, the rule to wake. */
+  readonly waiting?: RuleRun
 }
+
+const isObsolete = ({ owner, waiting }: ArmedTimer): boolean =>
+  waiting === undefined ? owner?.instance.ended === true : !isLive(waiting)
 
 const getName = ({ method: { spec }, owner }: ArmedTimer): string => {
   if (owner === undefined) return spec.fullName
@@ -101,7 +107,7 @@ export class Timers {
   fire(atMs: number, fired: (timer: ArmedTimer) => void): void {
     let isAnyDue = false
     for (const { timer, dueMs } of this.pending.values()) {
-      if (timer.owner?.instance.ended === true) this.pending.delete(getName(timer))
+      if (isObsolete(timer)) this.pending.delete(getName(timer))
       else isAnyDue ||= dueMs <= atMs
     }
     if (!isAnyDue) return

@@ -36,10 +36,9 @@ import { getClientIdentity } from "../calls/sessions.ts"
 import { CallView, getCalledMethod } from "../types/batch.ts"
 import type { CallId } from "../types/directive.ts"
 import type { StoredVote } from "../voting/lanes.ts"
-import type { WaitingRules } from "../voting/waits.ts"
+import type { RuleRun, WaitingRules } from "../voting/waits.ts"
 import { InvalidStepError } from "./directives.ts"
 import type { CallState, Method, ReceivedVote } from "./method.ts"
-import type { Rule } from "./rules.ts"
 
 /**
  * Returns placeholders for the fields that differ between a handler's runs. Each context is a copy
@@ -158,14 +157,11 @@ export const makeHookContext = ({ shared, protocol }: Method, event: object): ob
 })
 
 /** Creates the context for a phase handler. Only `each` handlers get `message` and `author`. */
-export const makeRuleContext = (
-  received: ReceivedVote,
-  group: TallyGroup<StoredVote>,
-  trigger: Rule["trigger"]
-): object => {
+export const makeRuleContext = (run: RuleRun): object => {
+  const { rule, received } = run
   const { method, instance, round, rank, message, envelope } = received
   const { shared, protocol, spec } = method
-  const isEach = trigger === "each" || trigger === "fetched"
+  const isEach = rule.trigger === "each" || rule.trigger === "fetched"
   const author = isEach ? shared.system.member(rank) : undefined
   const context = {
     ...shared,
@@ -174,7 +170,7 @@ export const makeRuleContext = (
     round,
     message: isEach ? message : undefined,
     author,
-    votes: new VotesView(received, group, protocol.waits),
+    votes: new VotesView(run, protocol.waits),
     seen: makeSeen(received),
     call: getCallView(received)
   }
@@ -311,68 +307,78 @@ const throwUnsigned = (fullName: string): never => {
 
 /** The context's `votes`: a live view of the tally, relative to the triggering vote. */
 class VotesView {
-  private readonly received: ReceivedVote
-  private readonly group: TallyGroup<StoredVote>
+  private readonly run: RuleRun
   private readonly waits: WaitingRules
   // The view exposes functions instead of methods, so that a handler can destructure them.
   readonly agreed = (quorum: Quorum): boolean => quorum.has(this.votes.voters)
 
-  constructor(received: ReceivedVote, group: TallyGroup<StoredVote>, waits: WaitingRules) {
-    this.received = received
-    this.group = group
+  constructor(run: RuleRun, waits: WaitingRules) {
+    this.run = run
     this.waits = waits
   }
   /** The matching votes. More may arrive, so accessing them adds votes to the read set. */
   private get votes(): TallyGroup<StoredVote> {
     this.waits.trackVotesRead()
-    return this.group
+    return this.run.group
   }
   private get tally(): Tally<StoredVote> {
     this.waits.trackVotesRead()
-    return this.received.voteSet.tally
+    return this.run.received.voteSet.tally
   }
   get highestRound(): (quorum: Quorum) => number {
     this.waits.trackVotesRead()
-    const { instance, method, round } = this.received
+    const { instance, method, round } = this.run.received
     return (quorum) => instance.highestRound(method, round, quorum, method.shared.system.size)
   }
   get for(): (value: unknown) => unknown {
-    const { tally, received } = this
-    return (value) => getVotesFor(received.method, tally, value)
+    const { tally, run } = this
+    return (value) => getVotesFor(run.received.method, tally, value)
   }
   get value(): unknown {
-    const { method, message } = this.received
-    return method.phaseSpec.agreeOn === undefined ? message : this.group.value
+    const { method, message } = this.run.received
+    return method.phaseSpec.agreeOn === undefined ? message : this.run.group.value
   }
   get message(): object {
-    return this.received.message
+    return this.run.received.message
   }
   get author(): NodeId {
-    return this.received.method.shared.system.member(this.received.rank)
+    return this.run.received.method.shared.system.member(this.run.received.rank)
   }
   get count(): number {
     return this.votes.count
   }
+  get waited(): (ms: number) => boolean {
+    this.waits.trackVotesRead()
+    const stopwatch = (this.run.stopwatch ??= { waitedMs: 0 })
+    return (ms) => {
+      if (!(ms >= 0 && ms <= Number.MAX_SAFE_INTEGER))
+        throw new InvalidStepError(`called votes.waited(${ms}): expected 0 or more milliseconds`)
+      if (ms <= stopwatch.waitedMs) return true
+      stopwatch.nextMs = Math.ceil(Math.min(ms, stopwatch.nextMs ?? ms))
+      return false
+    }
+  }
   get includesSelf(): boolean {
-    const { system, self } = this.received.method.shared
+    const { system, self } = this.run.received.method.shared
     return this.votes.voters.has(system.rank(self))
   }
   get matching(): ReadonlyArray<Vote<object>> {
-    return toVotes(this.received.method, this.votes.votes())
+    return toVotes(this.run.received.method, this.votes.votes())
   }
   /** Does not add votes to the read set, because further votes would not improve a certificate. */
   get certificate(): Certificate {
-    return getCertificate(this.received.method, this.group)!
+    return getCertificate(this.run.received.method, this.run.group)!
   }
   get coin(): Uint8Array {
-    const { thresholdSignature } = this.group
+    const { thresholdSignature } = this.run.group
     if (thresholdSignature instanceof Uint8Array) return sha256(thresholdSignature)
+    const { fullName } = this.run.received.method.spec
     throw new InvalidStepError(
-      `accessed votes.coin, but ${this.received.method.spec.fullName} is not threshold-signed; ` +
+      `accessed votes.coin, but ${fullName} is not threshold-signed; ` +
         "set scheme = THRESHOLD on that method"
     )
   }
   get all(): ReadonlyArray<Vote<object>> {
-    return toVotes(this.received.method, this.tally.all())
+    return toVotes(this.run.received.method, this.tally.all())
   }
 }

@@ -11,6 +11,8 @@ import type {
  * again whenever something that it read has changed.
  */
 export interface Rule {
+  /** Identifies the rule within its phase, as in "agreed.quorum" or "agreed.quorum[1]". */
+  readonly name: string
   readonly trigger: "each" | "agreed" | "heard" | "fetched"
   readonly quorum: string
   readonly run: HandlerFunction
@@ -24,7 +26,10 @@ export const getRules = (handler: AnyHandler): ReadonlyArray<Rule> => {
     const rules = phaseSpec[trigger] ?? []
     const byQuorum = isByQuorum(rules) ? rules : { quorum: rules }
     return Object.entries(byQuorum).flatMap(([quorum, handlers]) =>
-      [handlers ?? []].flat().map((run) => ({ trigger, quorum, run }))
+      [handlers ?? []].flat().map((run, i) => {
+        const path = trigger === "agreed" || trigger === "heard" ? `${trigger}.${quorum}` : trigger
+        return { name: i === 0 ? path : `${path}[${i}]`, trigger, quorum, run }
+      })
     )
   })
 }

@@ -18,7 +18,7 @@
  * - Suspended handlers are never persisted. After a restart, they are recreated as the node replays
  *   its own votes and its peers retransmit theirs.
  *
- * The clock is not tracked, so a handler that is waiting for a deadline must rely on a timer.
+ * The clock is not tracked. A handler with a time limit reads `votes.waited`, which arms a timer.
  *
  * @source Cachin, Guerraoui and Rodrigues, Introduction to Reliable and Secure Distributed
  * Programming, 2nd edition, 2011, section 1.4 (the "upon" notation)
@@ -36,12 +36,22 @@ export interface RuleRun {
   readonly received: ReceivedVote
   /** The votes for the same value as `received`. */
   readonly group: TallyGroup<StoredVote>
+  /** Set once the handler has called `votes.waited`, and shared by its later runs. */
+  stopwatch?: Stopwatch | undefined
+}
+/** It advances only when its timer fires, so that the model checker needs no clock for it. */
+export interface Stopwatch {
+  /** The local time at which the handler began to wait. */
+  sinceMs?: number
+  waitedMs: number
+  /** The shortest time above `waitedMs` that the handler has asked about. */
+  nextMs?: number | undefined
 }
 interface Suspended extends RuleRun {
   /** The bitmask of everything that the handler read before it returned `wait`. */
   readonly reads: number
-  /** The number of votes that the instance had counted at that point. */
-  readonly votes: number
+  /** The instance's version at that point. */
+  readonly version: number
   /** Set if the handler must run again, but did not fit in the last turn. */
   readonly isDue?: true
 }
@@ -204,11 +214,12 @@ export class WaitingRules {
   }
 
   /** Suspends the handler that has just returned `wait`, with its reads since {@link beginRule}. */
-  add({ rule, received, group }: RuleRun): void {
+  add({ rule, received, group, stopwatch }: RuleRun): void {
     const reads = this.currentReads.bits
     // Nothing could ever wake a handler that has no dependencies.
     if (reads === 0) return
-    this.suspended.push({ rule, received, group, reads, votes: received.instance.votesCounted })
+    const { version } = received.instance
+    this.suspended.push({ rule, received, group, stopwatch, reads, version })
     this.combinedReadSet |= reads
     this.addedBytes += received.envelope.body.length
     if (this.suspended.length < this.purgeThreshold && this.addedBytes < PURGE_BYTES) return
@@ -235,12 +246,12 @@ export class WaitingRules {
     this.suspended = []
     this.combinedReadSet = 0
     for (const entry of candidates) {
-      const { reads, votes, received } = entry
+      const { reads, version, received } = entry
       if (!isLive(entry)) continue
       const isDue =
         entry.isDue === true ||
         (reads & changed & ~VOTES) !== 0 ||
-        ((reads & VOTES) !== 0 && votes !== received.instance.votesCounted)
+        ((reads & VOTES) !== 0 && version !== received.instance.version)
       if (isDue && due.length < limit) {
         due.push(entry)
         continue
@@ -256,7 +267,7 @@ export class WaitingRules {
   /** Detects changes to lanes, calls and votes, which the engine modifies without a proxy. */
   private detectChanges(): void {
     // Votes belong to individual instances, so this bit only forces the scan. `takeDue` then
-    // compares each entry's own vote count.
+    // compares each entry's own version.
     this.dirty |= VOTES
     if ((this.combinedReadSet & (LANES | CALLS)) === 0) return
     const lanes = this.lanes.map(
@@ -270,17 +281,13 @@ export class WaitingRules {
 
   /** This object's part of the engine's fingerprint. See `computeFingerprint`. */
   get fingerprint(): ReadonlyArray<unknown> {
-    return this.suspended
-      .filter(isLive)
-      .sort(compareRuns)
-      .map(({ rule, received: { instance, round, rank } }) => [
-        rule.number,
-        instance.lane.key,
-        instance.index,
-        round,
-        rank
-      ])
+    return this.suspended.filter(isLive).sort(compareRuns).map(fingerprintRun)
   }
+}
+
+export const fingerprintRun = ({ rule, received, stopwatch }: RuleRun): ReadonlyArray<unknown> => {
+  const { instance, round, rank } = received
+  return [rule.number, instance.lane.key, instance.index, round, rank, stopwatch?.waitedMs]
 }
 
 const NONE: ReadonlyArray<never> = []
@@ -306,7 +313,7 @@ const compareRuns = (a: RuleRun, b: RuleRun): number => {
  * Returns false if the handler is obsolete, either because its instance has ended or because votes
  * from a higher round have superseded the votes that triggered it.
  */
-const isLive = ({ rule, received: { instance, voteSet, rank }, group }: RuleRun): boolean =>
+export const isLive = ({ rule, received: { instance, voteSet, rank }, group }: RuleRun): boolean =>
   !instance.ended &&
   (rule.trigger === "each" ? voteSet.tally.getVote(rank) !== undefined : group.count > 0)
 
