@@ -24,6 +24,7 @@ const evaluateConstraints = (l: Limits): { readonly [constraint: string]: boolea
     "streamsMax must be at most half of handlerRunsMax": l.handlerRunsMax >= 2 * l.streamsMax,
     "unverifiedBytesMax must fit four requests of bodyBytesMax":
       l.unverifiedBytesMax >= 4 * l.bodyBytesMax,
+    "lateWindowsMax must be at most 64": l.lateWindowsMax <= 64,
     "windowCalls must fit in the reply cache": l.windowCalls <= REPLY_CACHE_LIMITS.callsMax,
     "epochLingerMs must exceed retryMsMax, so that a retry still finds its epoch":
       l.epochLingerMs > l.retryMsMax,

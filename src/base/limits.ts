@@ -69,6 +69,12 @@ export const LIMITS = {
    */
   handlerRunsMax: 2048,
   /**
+   * The maximum number of pending Effects of phase handlers, of which `handlerRunsMax` can run at
+   * once. An Effect counts once for every 4 KiB of its call's votes. New multiparty calls receive
+   * `resource_exhausted` at 75% of this limit, or once their client has used its share of that.
+   */
+  pendingEffectsMax: 16_384,
+  /**
    * The maximum number of streams that a node serves concurrently, each of which buffers up to
    * `STREAM_BYTES_MAX` plus one item. A client may open a stream only while it holds fewer streams
    * than remain free. A stream counts once more for each `bodyBytesMax` of its decoded request.
@@ -99,6 +105,11 @@ export const LIMITS = {
    * newest. Clients wait for room, and a node rejects a call beyond the window with `window_full`.
    */
   windowCalls: 1024,
+  /**
+   * How far a node may fall behind a client and still finish every call, in multiples of
+   * `windowCalls`. A node that falls further behind abandons the oldest calls, and reports a gap.
+   */
+  lateWindowsMax: 1,
   /**
    * The maximum number of sessions that a node keeps for a group. A new session evicts the oldest
    * session, whose calls then receive `session_expired`. If every session is younger than

@@ -360,6 +360,23 @@ interface ReplicaLimits {
    */
   readonly clientBytesMax?: number
   /**
+   * The maximum number of pending Effects of phase handlers, where an Effect counts once for every
+   * 4 KiB of its call's votes. The node stops voting in new calls before 75% of this is in use.
+   * @defaultValue 16,384
+   */
+  readonly pendingEffectsMax?: number
+  /**
+   * How far the node may fall behind a client without missing a decision, in multiples of 1,024
+   * calls, up to 64. Beyond it, the node reports a gap.
+   * @defaultValue 1
+   */
+  readonly lateWindowsMax?: number
+  /**
+   * The maximum size of the messages that the node keeps for unreachable peers, in bytes.
+   * @defaultValue 64 MiB
+   */
+  readonly sentLogBytesMax?: number
+  /**
    * The maximum growth of the write-ahead log between checkpoints, in bytes. Beyond it, calls fail
    * with `resource_exhausted` until the next checkpoint is persisted.
    * @defaultValue 1 GiB

@@ -46,7 +46,7 @@ export declare abstract class CallIdentity implements CallId {
   readonly index: number
   /** The local name of the method that the client called, such as `"submit"`. */
   readonly method: string
-  /** The identity as a single string, for use as a map key. */
+  /** The identity as a single string, for use as a map key or an idempotency key. */
   get key(): string
 }
 
@@ -298,7 +298,8 @@ export interface HandlerClock {
  * protocol adds `Service.HasState` and, depending on its declarations, the other `Has` interfaces.
  *
  * Phase handlers, hooks and timers must be synchronous and deterministic, and must not modify
- * messages or state. Use `clock` and `random` instead of `Date.now()` and `Math.random()`.
+ * messages or state. Use `clock` and `random` instead of `Date.now()` and `Math.random()`. To
+ * perform I/O, a phase handler returns an Effect of directives, which the node runs at least once.
  */
 export interface BaseContext extends Pick<Directives, "wait" | "ignore" | "report"> {
   /**

@@ -1,7 +1,7 @@
 /** Converts the exit of a handler's Effect to an engine input, on real and simulated nodes. */
 import * as Cause from "effect/Cause"
 import * as Exit from "effect/Exit"
-import { getErrorMessage } from "../base/errorMessage.ts"
+import { formatThrown, getErrorMessage } from "../base/errorMessage.ts"
 import { DIRECTIVES } from "../server/engine/handlers/directives.ts"
 import type { EffectFailure, HandlerResult } from "../server/engine/types/protocol.ts"
 import { HandlerError } from "./HandlerError.ts"
@@ -18,6 +18,7 @@ export const toEffectOutcome = (
   const defects = cause.reasons.filter(Cause.isDieReason).map(({ defect }) => defect)
   const unexpected = defects.filter((defect) => !(defect instanceof HandlerError))
   const error = unexpected.length > 0 ? unexpected[0] : Cause.squash(cause)
-  if (error instanceof HandlerError) return DIRECTIVES.fail(error.code, error.detail, error.details)
-  return { failure: getErrorMessage(error), cause }
+  if (!(error instanceof HandlerError))
+    return { failure: getErrorMessage(error) || formatThrown(error), cause }
+  return { ...DIRECTIVES.fail(error.code, error.detail, error.details), cause }
 }

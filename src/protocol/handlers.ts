@@ -38,28 +38,33 @@ export type StreamResult<M, K> =
   | Stream.Stream<OutputInit<M, K>, HandlerError, any>
   | Effect.Effect<Stream.Stream<OutputInit<M, K>, HandlerError, any>, HandlerError, any>
 /**
- * Maps each handler in `A` to its allowed return type. Phase handlers are synchronous and must
- * return directives. Used for type inference.
+ * Maps each handler in `A` to its allowed return type. Used for type inference.
+ *
+ * @typeParam Stateful `never` if the protocol has no lanes, subprotocols or state. Only then may a
+ * phase handler return an Effect, because a second run must see what the first saw.
  */
-export type Results<M, A> = {
+export type Results<M, A, Stateful = never> = {
   readonly [K in keyof A]: K extends KeyOf<M, "phase">
-    ? Step
+    ? Step | ([Stateful] extends [never] ? Effect.Effect<Step, unknown, any> : never)
     : K extends KeyOf<M, "stream">
       ? StreamResult<M, K>
-      : Result
+      : K extends keyof M
+        ? Result
+        : Step
 }
 /**
- * Like {@link Results}, but the compiler's error for an `async` handler explains the fix. Used for
- * type checking.
+ * Like {@link Results}, but the compiler's error for an `async` handler or a misplaced Effect
+ * explains the fix. Used for type checking.
  */
-export type ResultsWithHints<M, A> = {
-  readonly [K in keyof A]: Results<M, A>[K] | AsyncHint<M, K, A[K]>
+export type ResultsWithHints<M, A, Stateful = never> = {
+  readonly [K in keyof A]: Results<M, A, Stateful>[K] | Hint<Results<M, A, Stateful>[K], A[K]>
 }
-type AsyncHint<M, K, Returned> =
-  Returned extends Promise<unknown>
-    ? K extends KeyOf<M, "phase">
-      ? "a phase handler cannot be async: perform I/O in a call handler"
-      : "a handler cannot be async: return an Effect, such as Effect.tryPromise"
+type Hint<Allowed, Returned> = [Allowed] extends [Step]
+  ? Returned extends Promise<unknown> | Effect.Effect<unknown, unknown, any>
+    ? "with lanes, subprotocols or state, do I/O in a call handler or a state machine's apply"
+    : never
+  : Returned extends Promise<unknown>
+    ? "a handler cannot be async: return an Effect, such as Effect.tryPromise"
     : never
 // If a handler has a type error, TypeScript infers its required services as `any`. That `any` would
 // spread to the protocol and cause a second error wherever the protocol is run. Mapping it to

@@ -10,7 +10,7 @@ import {
 
 /**
  * The callback behind `Sequential.release`, which lets the node start the client's next Effect. The
- * simulator has none, because it runs each Effect to completion without suspending.
+ * model checker has none, because it runs each Effect to completion on its own.
  */
 export const Release = Context.Reference<(() => void) | undefined>("quorate/Sequential/Release", {
   defaultValue: () => undefined

@@ -141,7 +141,7 @@ interface ProtocolFactory<Self, M> {
    * @param handlers one handler for each method of the service
    */
   <
-    A extends ResultsWithHints<M, A> = Results<M, Partial<M>>,
+    A extends ResultsWithHints<M, A, State | L | Vol | Subs> = Results<M, Partial<M>, unknown>,
     // TypeScript first checks the arguments without `state: ({ system }) => …`, whose parameter has
     // no annotation, and uses this default. Only `never` suits every reducer and handler then.
     State = never,

@@ -112,6 +112,10 @@ export class ReplicaCore {
   private readonly dedup = new Dedup()
   /** The number of the last record that must be durable before a reply or decision takes effect. */
   private lastMustSync = 0
+  /** The number of the last record with the result of an Effect. */
+  private lastEffectEnd = 0
+  /** The progress of {@link inheritGaps}, as epoch numbers. */
+  private readonly gapEpochs = { requested: 0, durable: 0 }
   /** The number of the last record that replaced a sent message with one of a higher round. */
   private lastReplacing = 0
   private readonly inbox = new Fifo<Input>()
@@ -318,6 +322,20 @@ export class ReplicaCore {
   /** Queues a change of the epoch's status. Like every input, it waits for {@link begin}. */
   advanceEpoch(status: EpochStatus): void {
     this.push({ kind: "epoch", atMs: this.ports.clock.nowMs(), status })
+  }
+
+  /** Whether a phase handler's Effect has yet to succeed, or its result is not durable yet. */
+  get hasPendingEffects(): boolean {
+    return this.engine.status.hasPendingEffects || this.lastEffectEnd > (this.wal?.durable ?? 0)
+  }
+
+  /** Takes over the gaps of an earlier epoch, once. Returns true when they are durable. */
+  inheritGaps(epoch: number, count: number): boolean {
+    if (epoch > this.gapEpochs.requested) {
+      this.gapEpochs.requested = epoch
+      this.push({ kind: "inheritGaps", atMs: this.ports.clock.nowMs(), epoch, count })
+    }
+    return epoch <= this.gapEpochs.durable
   }
 
   /** See {@link Wal.ensureCheckpoint}. */
@@ -580,6 +598,7 @@ export class ReplicaCore {
     if (hasSnapshot) wal.queueParts(this.encodeInParts(record, true))
     else wal.queue(encodeRecord(record, this.dedup), canWait)
     if (!canWait) this.lastMustSync = wal.appended
+    if (entries.some(({ kind }) => kind === "effectEnded")) this.lastEffectEnd = wal.appended
   }
 
   private checkpoint(log: Wal): void {
@@ -655,6 +674,9 @@ export class ReplicaCore {
       }
       case "interrupt":
         return ports.interrupt(output.token)
+      case "gapsInherited":
+        this.gapEpochs.durable = output.epoch
+        return
       case "expiryWatermark":
         this.expiryWatermarkMs = output.expiryWatermarkMs
         return

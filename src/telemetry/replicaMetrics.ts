@@ -398,6 +398,11 @@ export const collectHostMetrics = (host: HostStats, labels: Labels): ReadonlyArr
       "Total messages that this node dropped, rejected or reported, by reason.",
       toSamples(engine.status.counters, "reason", labels)
     ),
+    makeCounter(
+      "quorate_node_gaps_total",
+      "Total times that this node may have missed the decisions of calls. It survives restarts.",
+      [{ labels, value: engine.status.gaps }]
+    ),
     makeGauge(
       "quorate_node_table_entries",
       "Number of entries in each of the node's bounded tables.",

@@ -87,13 +87,14 @@ export const runWatched = (
     events.set(node, seen)
     return overrideEngine(engine, {
       step: (input) => {
+        const lost = engine.status.counters["lost"]
         const outputs = engine.step(input)
+        if (engine.status.counters["lost"] !== lost) seen.lost++
         sentBytes.set(node, Math.max(engine.status.size().sentBytes!, sentBytes.get(node) ?? 0))
         if (input.kind === "message" && input.message.kind === "lagging") seen.lagging++
         seen.wasLagging ||= engine.status.isLagging
         for (const output of outputs) {
           if (output.kind === "report" && output.type === "truncated") seen.truncated++
-          if (output.kind === "report" && output.type === "lost") seen.lost++
           if (output.kind !== "store") continue
           if (output.record.entries.some(({ kind }) => kind === "installed")) seen.installed++
         }

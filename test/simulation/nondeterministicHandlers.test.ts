@@ -1,8 +1,11 @@
 import { describe, expect, it } from "vitest"
 import { withDeterminismCheck } from "../../src/server/engine/handlers/wrapHandlers.ts"
+import type { ProtocolSpec } from "../../src/server/engine/types/protocol.ts"
 import { simulate } from "../../src/testing/internal.ts"
 import { bracha, jsonCodec, makeProtocol, makeRequest } from "../support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../support/stepped/steppedGroup.ts"
+
+const withCheck = (spec: ProtocolSpec) => withDeterminismCheck(spec, () => false)
 
 let drawn = 0
 const draw = () => ++drawn
@@ -16,9 +19,11 @@ const spec = (handler: (context: any) => unknown, stateful = {}) =>
     stateful
   )
 const poisoned = (handler: (context: any) => unknown, stateful = {}) => {
-  const nodes = new SteppedGroup(withDeterminismCheck(spec(handler, stateful)), 1, "crash")
+  const nodes = new SteppedGroup(withCheck(spec(handler, stateful)), 1, "crash")
   nodes.call(1, makeRequest("odd", "ask", { text: "a" }))
-  return nodes.outputs.flatMap(({ output }) => (output.kind === "report" ? [output.detail] : []))
+  return nodes.outputs.flatMap(({ output }) =>
+    output.kind === "report" && output.type !== "gap" ? [output.detail] : []
+  )
 }
 const REPORT = [
   "odd/vote is not deterministic: it returned different directives for the same input"
@@ -42,7 +47,7 @@ describe("withDeterminismCheck on a nondeterministic handler", () => {
       ask: ["multiparty", ({ message, forward }) => forward.vote(message)],
       vote: ["phase", { agreed: ({ reply }) => reply({ n: draw() }) }]
     })
-    const nodes = new SteppedGroup(withDeterminismCheck(phase), 1, "crash")
+    const nodes = new SteppedGroup(withCheck(phase), 1, "crash")
     nodes.call(1, makeRequest("odd", "ask", {}))
     expect(nodes.replies[0]!.reply.detail).toBe(REPORT[0])
     const impure = ({ persist }: any) => persist({ n: draw() })
@@ -64,9 +69,7 @@ describe("withDeterminismCheck", () => {
   it("runs entry handlers only once, because they may have side effects", () => {
     drawn = 0
     const nodes = new SteppedGroup(
-      withDeterminismCheck(
-        makeProtocol("odd", { count: ["rpc", ({ reply }) => reply({ n: draw() })] })
-      ),
+      withCheck(makeProtocol("odd", { count: ["rpc", ({ reply }) => reply({ n: draw() })] })),
       1,
       "crash"
     )

@@ -373,7 +373,8 @@ describe("makeEffectRunner", () => {
     expect(run(Effect.fail(new HandlerError({ code: "aborted", detail: "progress" })))).toEqual({
       kind: "fail",
       code: "aborted",
-      detail: "progress"
+      detail: "progress",
+      cause: expect.anything()
     })
     expect(run(Effect.die(new Error("boom")))).toMatchObject({ failure: "boom" })
   })

@@ -168,22 +168,34 @@ protocol({
   broadcast: ({ wait }) => Effect.as(Ledger.use(put), wait),
   ...rest
 })
-protocol({
+const booking = protocol({
   broadcast: idle,
-  // @ts-expect-error phase handlers are synchronous, so they cannot return an Effect
-  echo: ({ wait }) =>
-    Effect.as(
-      Audit.use((a) => a.ok),
-      wait
-    ),
+  echo: { agreed: { oneCorrect: () => [], quorum: () => Effect.as(Ledger.use(put), []) } },
   ready: idle
 })
-protocol({
-  broadcast: idle,
-  // @ts-expect-error phase handlers are synchronous, so they cannot return an Effect
-  echo: { agreed: ({ wait }) => Effect.succeed(wait) },
-  ready: idle
-})
+is<typeof booking, Protocol<ReliableBroadcast, Ledger>>(true)
+protocol(
+  { parameters: () => ({}) },
+  { broadcast: idle, echo: () => Effect.succeed([]), ready: idle }
+)
+protocol(
+  { state: () => ({ count: 0 }) },
+  {
+    broadcast: idle,
+    // @ts-expect-error with lanes, subprotocols or state, do I/O in a call handler
+    echo: { agreed: () => Effect.succeed([]) },
+    ready: idle
+  }
+)
+protocol(
+  { lanes: { log: { window: 1, rounds: "latest" } } },
+  {
+    broadcast: idle,
+    // @ts-expect-error with lanes, subprotocols or state, do I/O in a call handler
+    echo: { lane: "log", index: () => 1, each: () => Effect.succeed([]) },
+    ready: { lane: "log", index: () => 1, each: () => [] }
+  }
+)
 
 // Each kind of call has its own context. A phase that two methods share must name the method to
 // which it replies.

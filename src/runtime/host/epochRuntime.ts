@@ -129,7 +129,7 @@ export class EpochRuntime {
     this.observed = observeNode(observers, {
       ...common,
       protocols: protocols.map(({ spec }) =>
-        member.development ? withDeterminismCheck(withMutationCheck(spec)) : spec
+        member.development ? withDeterminismCheck(withMutationCheck(spec), Effect.isEffect) : spec
       )
     })
     this.binding = this.makeBinding(this.observed)

@@ -359,7 +359,7 @@ describe("handlers", () => {
         .get(1)!
         .flatMap((r) => r.entries)
         .map((e) => e.kind)
-    ).toEqual(["final"])
+    ).toEqual(["abstained"])
   })
 
   it("answer calls without phases immediately and write nothing to the WAL", () => {

@@ -21,6 +21,7 @@ export const computeFingerprint = (state: EngineState): ReadonlyArray<unknown> =
   state.earlyVotes.all().map(({ name, index, rank, message: { method, round, body } }) => {
     return [name, index, rank, method, round, body]
   }),
+  state.pendingEffects.entries,
   state.relayed.fingerprint,
   state.timers.fingerprint,
   state.bootedMs

@@ -84,9 +84,10 @@ export class Outbox {
     this.count(ignoreReasons.has(label) ? label : "ignored")
   }
 
-  report(type: ReportKind, detail: string, about?: ReportSubject): void {
+  report(type: ReportKind, detail: string, about?: ReportSubject, thrown?: unknown): void {
     this.count(type)
-    this.emit({ kind: "report", type, detail, ...(about && { about }) })
+    const cause = thrown !== undefined && { thrown }
+    this.emit({ kind: "report", type, detail, ...(about && { about }), ...cause })
   }
 
   /**
@@ -103,9 +104,7 @@ export class Outbox {
       this.report(code, detail, about)
       return { code, detail, body: NO_BYTES }
     }
-    const detail = `${source} threw: ${formatThrown(thrown)}`
-    this.count(code)
-    this.emit({ kind: "report", type: code, detail, thrown, ...(about && { about }) })
+    this.report(code, `${source} threw: ${formatThrown(thrown)}`, about, thrown)
     return { code, detail: "internal error", body: NO_BYTES }
   }
 

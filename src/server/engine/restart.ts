@@ -20,15 +20,17 @@ import { restoreDurable } from "./protocolState.ts"
 import { endIfDecided, execute, queueDecided, raiseLowWatermark } from "./replication/execution.ts"
 import { replayInstalled } from "./replication/installSnapshot.ts"
 import type { StateMachineRunner } from "./replication/stateMachine.ts"
+import type { CallRef } from "./types/reply.ts"
 import type { WalEntry, WalRecord } from "./types/walRecord.ts"
 import { ProtocolLane } from "./voting/lanes.ts"
+import { endStep } from "./voting/pendingEffects.ts"
 import { evolve } from "./voting/plan.ts"
 import { countVote } from "./voting/votes.ts"
 
 /**
  * Returns one record with everything that a restart needs, so that all earlier records can be
- * deleted. It omits early votes, Effects, routes, counters and volatile state, which do not survive
- * a restart in any case.
+ * deleted. It omits early votes, running Effects, routes, counters and volatile state, which do not
+ * survive a restart in any case.
  *
  * Building a checkpoint must not affect later records. A crash can interrupt the checkpoint, and
  * the restart then replays those records without it.
@@ -52,6 +54,8 @@ export const buildCheckpoint = (state: EngineState): WalRecord => {
   }
   if (epoch.lastStatus !== undefined) entries.push(epoch.lastStatus)
   for (const session of sessions.table.values()) entries.push(...session.entries())
+  for (const entry of state.pendingEffects.entries) entries.push(entry)
+  if (state.gaps > 0) entries.push({ kind: "gaps", count: state.gaps })
   for (const lane of lanes.values()) entries.push(lane.entry)
   for (const [protocol, { durable }] of handlers.protocols) {
     if (durable !== undefined) entries.push({ kind: "state", protocol, body: encodeState(durable) })
@@ -99,6 +103,25 @@ const replayEntry = (state: EngineState, entry: WalEntry): void => {
       const { kind: _kind, session: _session, index: _index, ...reply } = entry
       return completeCall(state, entry, reply, "decided")
     }
+    case "abstained": {
+      const { kind: _kind, session: _session, index, ...error } = entry
+      return reopenCall(state, entry)?.abstain(index, error)
+    }
+    case "effectStarted": {
+      const instance = reopenCall(state, entry)?.instance(entry.index)
+      if (instance !== undefined) instance.postponed = []
+      state.pendingEffects.add(entry)
+      return
+    }
+    case "effectEnded": {
+      const instance = reopenCall(state, entry)?.instance(entry.index)
+      endStep(state, entry, entry.step)
+      if (instance !== undefined && !state.pendingEffects.has(entry)) instance.postponed = undefined
+      return
+    }
+    case "gaps":
+      state.gaps = entry.count
+      return
     case "stored": {
       const protocol = handlers.protocols.get(entry.protocol)
       return protocol && evolve(state.outbox, protocol, entry.body)
@@ -185,6 +208,14 @@ const replayMessage = (state: EngineState, envelope: PhaseMessage): void => {
     )
   }
   countVote(state, { method, instance, voteSet, round, rank, message, envelope })
+}
+
+/** Returns the session of a call that the WAL mentions, unless the call has finished. */
+const reopenCall = (state: EngineState, { session: key, index }: CallRef): Session | undefined => {
+  const session = reopenSession(state, key)
+  // Acknowledgments are not logged, but the call was within the window when it was open.
+  if (session?.inWindow(index) === false) session.acknowledge(index - session.window + 1)
+  return session?.isFinished(index) === false ? session : undefined
 }
 
 /** Returns a session that the WAL mentions, creating it unless it was evicted. */

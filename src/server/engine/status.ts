@@ -75,6 +75,24 @@ export class EngineStatus {
     return epoch.lastStatus && { kind: "epoch", of: self, status: epoch.lastStatus }
   }
 
+  get hasPendingEffects(): boolean {
+    return this.state.pendingEffects.count > 0
+  }
+
+  /** The number of times that this node may have missed decisions. It survives restarts. */
+  get gaps(): number {
+    return this.state.gaps
+  }
+
+  /**
+   * Returns the number of gaps that the epoch would have if it ended now.
+   * @param wasPresent whether this node has seen a quorum finish the epoch
+   */
+  countFinalGaps(wasPresent: boolean): number {
+    const { gaps, handlers, sessions } = this.state
+    return handlers.hasCallPhases && (!wasPresent || sessions.openCount > 0) ? gaps + 1 : gaps
+  }
+
   /** The number of dropped or rejected messages, by reason. */
   get counters(): { readonly [reason: string]: number } {
     return this.state.outbox.counters
@@ -150,6 +168,7 @@ export class EngineStatus {
       missingVotes: state.missingVotes.count,
       deferred: state.deferred.size,
       effects: state.effects.size,
+      pendingEffects: state.pendingEffects.byCall.size,
       decided: sum(machines.map((it) => it.backlog)),
       reads: sum(machines.map((it) => it.reads.size))
     }

@@ -29,6 +29,8 @@ class Host {
   readonly epochs: Epochs
   nowMs = 1_000
   idle = true
+  hasPendingEffects = false
+  gaps = 0
   stuck = false
   /** Epochs whose cores are waiting to inherit the previous epoch's state. */
   readonly waiting = new Set<number>()
@@ -78,6 +80,7 @@ class Host {
       getHandoffSnapshots: () => new Map([[number, STATE]]),
       isNextEpoch: (next: Uint8Array) => this.chosen?.encodedConfig.join() === next.join(),
       status: {
+        countFinalGaps: () => this.gaps,
         lacksState:
           this.lacking.has(number) || (this.waiting.has(number) && !this.checkpointed.has(number))
       }
@@ -101,6 +104,8 @@ class Host {
       },
       core: {
         isDrained: this.idle,
+        hasPendingEffects: this.hasPendingEffects,
+        inheritGaps: (_, count) => count === this.gaps && this.secured,
         ensureCheckpoint: () => this.secured,
         advanceEpoch: (to) => {
           if (to.isEstablished) this.established.add(number)
@@ -375,6 +380,19 @@ describe("Epochs: closing an epoch", () => {
     expect(host.tick()).toEqual(["drop 1"])
     expect(host.epochs.numbers).toEqual([2])
   })
+
+  it.each([{ hasPendingEffects: true }, { gaps: 2, secured: false }])(
+    "keeps the epoch and its WAL for as long as %j",
+    (condition) => {
+      const host = closing(2)
+      Object.assign(host, condition)
+      host.hear(1, "over", TWO, 1, 3, 4)
+      host.hear(2, "active", undefined, 3, 4, 5)
+      expect([host.tick(LINGER), host.tick(9 * LINGER)]).toEqual([["1 over"], []])
+      Object.assign(host, { hasPendingEffects: false, secured: true })
+      expect(host.tick()).toEqual(["drop 1"])
+    }
+  )
 
   it("quarantines the epoch after 2 epochLingerMs if a quorum agrees but some only left", () => {
     const host = closing(2)

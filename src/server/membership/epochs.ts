@@ -21,7 +21,8 @@
  * a single epoch. This file persists nothing, because the WALs hold all that a
  * restart needs. See docs/decisions/0014-epochs.md.
  *
- * Invariant: every old epoch ends. Its members may have been shut down, so ending it must never
+ * Invariant: every old epoch ends once its pending Effects have succeeded (see `prepareToEnd`).
+ * Its members may have been shut down, so ending it must never
  * depend on them: a quorum of any later epoch suffices (see `supersede`). Otherwise old epochs
  * would accumulate until `EPOCHS_MAX` blocks every further membership change.
  *
@@ -60,11 +61,16 @@ export interface EpochNode {
     ReplicaEndpoint,
     "awaitsState" | "isStalled" | "inherit" | "prefetch" | "channelTo"
   >
-  readonly core: Pick<ReplicaCore, "advanceEpoch" | "ensureCheckpoint" | "isDrained">
+  readonly core: Pick<
+    ReplicaCore,
+    "advanceEpoch" | "ensureCheckpoint" | "isDrained" | "inheritGaps" | "hasPendingEffects"
+  >
   readonly engine: Pick<
     Engine,
     "stoppedMachines" | "preEncodeStates" | "getHandoffSnapshots" | "isNextEpoch"
-  > & { readonly status: Pick<Engine["status"], "lacksState"> }
+  > & {
+    readonly status: Pick<Engine["status"], "lacksState" | "countFinalGaps">
+  }
   readonly transfer: Pick<StateTransfer, "offer" | "hasFetched">
 }
 
@@ -899,7 +905,7 @@ export class Epochs {
     const isIdle = this.ports.inheritsState || this.getNode(live)?.core.isDrained !== false
     const isFullyDrained = system.all.has(over) && isIdle && this.getEarlier(number).length === 0
     if (!isFullyDrained && this.nowMs() < live.closedMs + 2 * this.lingerMs) return
-    if (!this.isNextCheckpointed(live, next)) return
+    if (!this.isNextCheckpointed(live, next) || !this.prepareToEnd(number)) return
     if (!isIdle) this.ports.report(`abandoning unfinished work: epoch ${number} is ending`)
     this.endBefore(live)
     this.end(live, !isConfirmed)
@@ -940,8 +946,27 @@ export class Epochs {
       this.end(live, this.durableState(live) !== "announced")
   }
 
+  /**
+   * Returns true once the WALs of the epochs up to `last` hold nothing that must outlive them: the
+   * pending Effects have succeeded, and the newest epoch has taken over the gaps.
+   */
+  private prepareToEnd(last: number): boolean {
+    const hasBegun = (live: LiveEpoch): boolean => this.durableState(live) !== "announced"
+    const newest = this.getEarlier(Number.POSITIVE_INFINITY).findLast(hasBegun)
+    const heir = newest && newest.plan.number > last ? this.getNode(newest) : undefined
+    return this.getEarlier(last + 1).every((live) => {
+      const { number, system } = live.plan
+      const node = this.getNode(live)
+      if (node?.core.hasPendingEffects === true) return false
+      const wasPresent = !hasBegun(live) || system.quorum.has(live.membersAt("over"))
+      const gaps = node?.engine.status.countFinalGaps(wasPresent) ?? 0
+      return gaps === 0 || heir === undefined || heir.core.inheritGaps(number, gaps)
+    })
+  }
+
   private end(live: LiveEpoch, shouldQuarantine: boolean): void {
     const { number } = live.plan
+    if (!this.prepareToEnd(number)) return
     const named = this.ports.parsePlan(getNextEpoch(live))
     const next = (named ?? this.plans.find((plan) => plan.number > number))?.encodedConfig
     this.live.delete(number)

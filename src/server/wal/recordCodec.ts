@@ -17,6 +17,7 @@ import type { Batch, EncodedCommand, ParsedCallId } from "../engine/types/batch.
 import type {
   DecidedEntry,
   InstalledEntry,
+  LoggedValue,
   WalEntry,
   WalRecord
 } from "../engine/types/walRecord.ts"
@@ -192,6 +193,27 @@ const commandSlices: Field<ReadonlyArray<CommandSlice>> = list<CommandSlice>({
   },
   read: (from) => ({ start: from.uint(), length: from.uint(), ...optionalCall.read(from) })
 })
+const voters: Field<LoggedValue["voters"]> = list({
+  write: (to, { author, signature }) => {
+    node.write(to, author)
+    block.write(to, signature)
+  },
+  read: (from) => ({ author: node.read(from), signature: block.read(from) })
+})
+const values = list<LoggedValue>({
+  write: (to, value) => {
+    protocol.write(to, value.method)
+    uint.write(to, value.round)
+    block.write(to, value.body)
+    voters.write(to, value.voters)
+  },
+  read: (from) => ({
+    method: protocol.read(from),
+    round: uint.read(from),
+    body: block.read(from),
+    voters: voters.read(from)
+  })
+})
 
 type Unlogged = "snapshot" | "signature" | "forged"
 type Fields<E> = { readonly [K in Exclude<keyof E, "kind" | Unlogged>]-?: Field<E[K]> }
@@ -209,7 +231,7 @@ const ENTRIES: Entries = {
   stored: [3, { protocol, body: block }],
   decided: [4, { protocol, lane, index: uint, items }],
   checkpoint: [5, { firstSent: uint, lastSent: uint }],
-  session: [6, { session, ackedBelow: uint, unfinished: ascending }],
+  session: [6, { session, ackedBelow: uint, unfinished: ascending, lastForgotten: uint }],
   lane: [7, { lane, lowWatermark: uint, ahead: ascending }],
   state: [8, { protocol, body: block }],
   lowWatermark: [9, { lane, index }],
@@ -224,7 +246,25 @@ const ENTRIES: Entries = {
   recovered: [19, { name: text }],
   snapshotDue: [20, { protocol, index }],
   storedSent: [21, { protocol, head: block }],
-  decidedStored: [22, { protocol, lane, index: uint, distance: index, slices: commandSlices }]
+  decidedStored: [22, { protocol, lane, index: uint, distance: index, slices: commandSlices }],
+  abstained: [23, { session, index, code, detail, body: block, status }],
+  effectStarted: [
+    24,
+    {
+      session,
+      index,
+      client: text,
+      phase: text,
+      rule: text,
+      round: uint,
+      author: node,
+      values,
+      thresholdSignature: block,
+      waitedMs: uint
+    }
+  ],
+  effectEnded: [25, { session, index, step: text }],
+  gaps: [26, { count: uint }]
 }
 
 interface Layout {

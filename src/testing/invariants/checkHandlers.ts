@@ -1,3 +1,4 @@
+import { isEffect } from "effect/Effect"
 import type { NodeId } from "../../base/NodeId.ts"
 import { DIRECTIVES } from "../../server/engine/handlers/directives.ts"
 import { wrapHandlers } from "../../server/engine/handlers/wrapHandlers.ts"
@@ -20,7 +21,7 @@ interface MessageContext {
  * protocol instance, phase, round and author (guarantee P1). The wrapper lasts until the node
  * restarts, because a restarted node receives its messages again.
  *
- * There are exceptions. A handler that returned `wait` is rerun with the same message. In a
+ * There are exceptions. A handler that returned `wait` or an Effect is rerun with its message. In a
  * protocol whose messages reference each other, as in a DAG, a handler may also receive a second
  * value from an equivocating author, because another message references that value. It may receive
  * a referenced message again for as long as `lookup` does not find it.
@@ -54,7 +55,7 @@ export const withDuplicateCheck = (
       }
       seen.add(key)
       const result = run(context)
-      if (result === DIRECTIVES.wait) seen.delete(key)
+      if (result === DIRECTIVES.wait || isEffect(result)) seen.delete(key)
       return result
     }
   })

@@ -8,6 +8,7 @@ import { DECODING_LIMITS, type Limits } from "../../base/limits.ts"
 import { RELAYED_CALLS_MAX } from "../../server/engine/calls/relayedCalls.ts"
 import { VIEWS_MAX } from "../../server/engine/calls/sessions.ts"
 import { EVIDENCE_MAX } from "../../server/engine/voting/evidence.ts"
+import { EFFECT_UNIT_BYTES } from "../../server/engine/voting/pendingEffects.ts"
 import { EXEMPT_CALLS, SMALL_VOTE_BYTES } from "../../server/engine/voting/voteBudget.ts"
 import { EPOCHS_MAX } from "../../server/membership/epochs.ts"
 import { STREAM_BYTES_MAX } from "../../server/streamBuffer.ts"
@@ -59,7 +60,8 @@ type Row = readonly [string, number, number, string?]
 export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray<MemoryBound> => {
   const peers = group.members - 1
   const links = peers + l.clientLinksMax
-  const session = 4 * ENTRY_BYTES + 8 * group.members + RING_BYTES * l.windowCalls
+  const session =
+    4 * ENTRY_BYTES + 8 * group.members + RING_BYTES * l.windowCalls * l.lateWindowsMax
   const cachedReplies = l.sessionsMax * l.windowCalls
   const instances = l.callsMax + group.laneInstances
   const votes = instances * group.rows * group.members
@@ -128,6 +130,7 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
     // The factor is 2 because a new fetch keeps the previous fetch's blob to reuse its chunks.
     ["blobs being fetched", 2 * group.applications, l.fetchBytesMax],
     ["running handler Effects", l.handlerRunsMax, 4 * ENTRY_BYTES, "effects"],
+    ["pending Effects, with their votes", l.pendingEffectsMax, EFFECT_UNIT_BYTES, "pendingEffects"],
     ["streams, with their requests and items", l.streamsMax, STREAM_BYTES_MAX + 2 * l.bodyBytesMax],
     ["bytes in flight to and from members", peers, l.linkQueueBytesMax + l.creditBytes],
     ["bytes in flight from clients", l.clientLinksMax, l.creditBytes + l.bodyBytesMax],

@@ -1,4 +1,5 @@
 /** The soak test's reliable broadcast protocol, in which each node counts its deliveries. */
+import { Effect } from "effect"
 import { ReliableBroadcast } from "../../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 
 export { ReliableBroadcast }
@@ -39,10 +40,11 @@ export const makeSoakProtocol = (tracker: DeliveryTracker) =>
       agreeOn: (m) => m.text,
       agreed: {
         oneCorrect: ({ votes, forward }) => forward.ready({ text: votes.value }),
-        quorum: ({ votes, reply }) => {
-          tracker.note(votes.value)
-          return reply({ text: votes.value })
-        }
+        quorum: ({ votes, reply }) =>
+          Effect.sync(() => {
+            tracker.note(votes.value)
+            return reply({ text: votes.value })
+          })
       }
     }
   })

@@ -25,7 +25,6 @@ const did = (group: SteppedGroup, id: number) => ({
 /** Lets every node but node 4 run the call. Node 4 gets only readies, and has no free session. */
 const waiting = (size: number, heard: Heard = () => true): SteppedGroup => {
   const group = new SteppedGroup(bracha, size, "byzantine", { sessionsMax: 1 })
-  group.atMs = 20_000
   group.call(NODE, "broadcast", text, older)
   group.pass(({ from }) => from !== NODE)
   for (const id of group.ids) if (id !== NODE) group.call(id, "broadcast", text)
@@ -33,6 +32,8 @@ const waiting = (size: number, heard: Heard = () => true): SteppedGroup => {
   // Drop the echoes, because they would also make node 4 send a ready.
   group.lose(({ to, phase }) => to === NODE && phase === "echo")
   group.pass(heard)
+  // Only now is the older session old enough to be evicted.
+  group.atMs = 20_000
   return group
 }
 

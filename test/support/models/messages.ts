@@ -199,7 +199,8 @@ const arbCheckpointEntry: fc.Arbitrary<WalEntry> = fc.oneof(
     kind: fc.constant("session" as const),
     session: call.session,
     ackedBelow: arbCounter(1),
-    unfinished: rising
+    unfinished: rising,
+    lastForgotten: arbCounter(0)
   }),
   fc.record({
     kind: fc.constant("lane" as const),
@@ -218,11 +219,13 @@ export const arbEntry: fc.Arbitrary<WalEntry> = fc.oneof(
     .tuple(logged, fc.array(node, { maxLength: 5 }))
     .map(([message, to]): WalEntry => ({ ...message, to })),
   fc
-    .tuple(fc.record({ kind: fc.constant("final" as const), ...call, body }), ended)
+    .tuple(fc.record({ kind: fc.constantFrom("final", "abstained"), ...call, body }), ended)
     .map(([final, failure]) => ({ ...final, ...failure })),
   fc.record({ kind: fc.constant("expiryWatermark" as const), expiryWatermarkMs: arbCounter(0) }),
   fc.record({ kind: fc.constant("lowWatermark" as const), lane, index: arbCounter(1) }),
   fc.record({ kind: fc.constant("stored" as const), protocol: arbUint32, body }),
+  fc.record({ kind: fc.constant("effectEnded" as const), ...call, step: fc.string() }),
+  fc.record({ kind: fc.constant("gaps" as const), count: arbCounter(1) }),
   arbCheckpointEntry,
   fc.record({
     kind: fc.constant("decided" as const),

@@ -8,6 +8,7 @@
  * Invariants:
  * - A finished call stays finished, even after its reply is acknowledged or dropped to free memory.
  * - Acknowledgment does not finish a call, because other members may still need this node's votes.
+ * - A call in which the node has abstained is unfinished, but its handler never runs again.
  * - An evicted session never reopens. A session's key contains its opening time, and eviction
  *   raises the expiry watermark to at least that time.
  *
@@ -28,8 +29,10 @@ import { VoteBudget } from "../voting/voteBudget.ts"
 
 /** Calls that can no longer finish on this node. `low` is a lower bound on their indexes. */
 export interface LostCalls {
-  readonly low: number
-  readonly count: number
+  low: number
+  count: number
+  /** The indexes of those that were waiting for an Effect. */
+  paused?: Array<number>
 }
 
 /**
@@ -41,8 +44,15 @@ export class Session extends Lane {
   /** The local time at which a request created the session on this node. */
   sinceMs = 0
   ackedBelow = 1
-  /** The cached final replies at or above `ackedBelow`. */
+  /** The cached final replies at or above `ackedBelow`, and the errors of the `abstained` calls. */
   readonly replies: RingMap<FinalReply>
+  /** The unfinished calls whose handlers have failed. */
+  readonly abstained = new Set<number>()
+  /**
+   * The highest call that this node rejected and then gave up without having seen a vote, or 0.
+   * Most likely every node rejected it, so it is a gap only if a vote that old arrives after all.
+   */
+  lastForgotten = 0
   /** The owner's usage. Its name is empty while the session is known only from peers or the WAL. */
   client: ClientUsage
   /** The size of the session's requests and replies, also charged to the client and the node. */
@@ -51,7 +61,7 @@ export class Session extends Lane {
   readonly running: RingMap<CallState>
   /** The highest `ackedBelow` that each peer has reported, by rank. */
   readonly ackedByPeer: Array<number>
-  /** Up to `window` unfinished indexes below `ackedBelow`, ascending. They still accept votes. */
+  /** The newest unfinished indexes below `ackedBelow`, ascending. They still accept votes. */
   private readonly late = new Set<number>()
   /** Whether the session holds only calls without phases. */
   readonly isLocal: boolean
@@ -71,21 +81,28 @@ export class Session extends Lane {
 
   /** Returns the entries for a checkpoint. */
   entries(): ReadonlyArray<WalEntry> {
-    const { key: session, ackedBelow, replies } = this
-    const finals = Array.from(replies, ([index, reply]): WalEntry => {
-      return { kind: "final", session, index, ...reply }
-    })
-    return [{ kind: "session", session, ackedBelow, unfinished: [...this.late] }, ...finals]
+    const { key: session, ackedBelow, lastForgotten, replies, abstained, open } = this
+    const entries: Array<WalEntry> = [
+      { kind: "session", session, ackedBelow, unfinished: [...this.late], lastForgotten }
+    ]
+    for (const [index, reply] of replies)
+      if (!abstained.has(index)) entries.push({ kind: "final", session, index, ...reply })
+    for (const index of abstained)
+      entries.push({ kind: "abstained", session, index, ...(replies.get(index) ?? REPLY_DELETED) })
+    for (const { index, endedSteps = [] } of open.values())
+      for (const step of endedSteps) entries.push({ kind: "effectEnded", session, index, step })
+    return entries
   }
 
   override get fingerprint(): ReadonlyArray<unknown> {
-    const { ackedBelow, late, replies } = this
+    const { ackedBelow, late, replies, abstained } = this
     const cached = replies.keys().map((index) => [index, replies.get(index)])
-    return [...super.fingerprint, ackedBelow, [...late], cached]
+    return [...super.fingerprint, ackedBelow, [...late], cached, [...abstained].sort()]
   }
 
-  restore({ ackedBelow, unfinished }: SessionEntry): void {
+  restore({ ackedBelow, unfinished, lastForgotten }: SessionEntry): void {
     this.ackedBelow = ackedBelow
+    this.lastForgotten = lastForgotten
     for (const index of unfinished) this.late.add(index)
     this.advance()
   }
@@ -96,8 +113,21 @@ export class Session extends Lane {
     return this.lowWatermark
   }
 
+  protected override get reach(): number {
+    return this.window * (1 + this.owner.limits.lateWindowsMax)
+  }
+
   override isFinished(index: number): boolean {
-    return index < this.ackedBelow ? !this.late.has(index) : this.replies.has(index)
+    return index < this.ackedBelow ? !this.late.has(index) : this.hasFinalReply(index)
+  }
+
+  /** Returns true if the call's handler must not run, because the call has finished or failed. */
+  isAnswered(index: number): boolean {
+    return this.isFinished(index) || this.abstained.has(index)
+  }
+
+  private hasFinalReply(index: number): boolean {
+    return this.replies.has(index) && (this.abstained.size === 0 || !this.abstained.has(index))
   }
 
   /** Finishes a call, and caches its reply unless the client has already acknowledged the call. */
@@ -105,15 +135,30 @@ export class Session extends Lane {
     assert(!this.isFinished(index), "a call must have only one final reply")
     assert(index < this.ackedBelow + this.window, "cached replies must fit in the window")
     this.close(index, true)
-    if (index < this.ackedBelow) {
-      this.late.delete(index)
-    } else {
-      const bytes = getQuotaBytes(reply)
-      const fits = this.reclaim(bytes)
-      this.replies.set(index, fits ? reply : REPLY_DELETED)
-      this.charge(fits ? bytes : 0)
-    }
+    if (reply.code === "epoch_ended") this.lastForgotten = Math.max(this.lastForgotten, index)
+    if (this.abstained.size > 0 && this.abstained.delete(index)) this.forget(index)
+    if (index < this.ackedBelow) this.late.delete(index)
+    else this.cache(index, reply)
     this.advance()
+  }
+
+  /** Releases a call's request and caches its handler's error, but leaves the call unfinished. */
+  abstain(index: number, error: FinalReply): void {
+    assert(!this.isAnswered(index), "a call's handler must fail only once")
+    const instance = this.open.get(index)
+    if (instance?.call !== undefined) {
+      this.endCall(instance.call, true)
+      instance.call = undefined
+    }
+    this.abstained.add(index)
+    if (index >= this.ackedBelow) this.cache(index, error)
+  }
+
+  private cache(index: number, reply: FinalReply): void {
+    const bytes = getQuotaBytes(reply)
+    const fits = this.reclaim(bytes)
+    this.replies.set(index, fits ? reply : REPLY_DELETED)
+    this.charge(fits ? bytes : 0)
   }
 
   /**
@@ -195,7 +240,8 @@ export class Session extends Lane {
     }
   }
 
-  private close(index: number, isAnswered: boolean): CallState | undefined {
+  /** Frees a call and its instance, without finishing the call. */
+  close(index: number, isAnswered: boolean): CallState | undefined {
     const instance = this.open.get(index)
     const running = this.running.get(index)
     const call = this.call(index)
@@ -203,14 +249,17 @@ export class Session extends Lane {
       instance.ended = true
       this.owner.voteBudget.release(instance)
     }
-    if (call !== undefined) {
-      this.charge(-call.bytes)
-      call.method.protocol.calls.delete(call, isAnswered)
-    }
-    this.uncount(call ? 1 : 0, (instance ? 1 : 0) + (running ? 1 : 0))
+    if (call !== undefined) this.endCall(call, isAnswered)
+    this.uncount(0, (instance ? 1 : 0) + (running ? 1 : 0))
     this.open.delete(index)
     this.running.delete(index)
     return call
+  }
+
+  private endCall(call: CallState, isAnswered: boolean): void {
+    this.charge(-call.bytes)
+    call.method.protocol.calls.delete(call, isAnswered)
+    this.uncount(1, 0)
   }
 
   /** @param open the number of closed indexes, which includes instances that had no call */
@@ -223,58 +272,59 @@ export class Session extends Lane {
 
   /**
    * Discards the replies below `below`, which the client no longer needs. Unfinished calls stay
-   * open, but only the newest `window` of them.
+   * open, but only as many as fit in `lateWindowsMax` windows.
    * @returns the calls that were lost because they exceeded that limit
    */
   acknowledge(below: number): LostCalls | undefined {
     if (below <= this.ackedBelow) return undefined
     assert(below <= COUNT_MAX, "every index in a session's window must be a safe integer")
     const old = this.ackedBelow
-    // Scan back from `below` over at most `window` unfinished calls, however far the client jumps.
+    const lateMax = this.window * this.owner.limits.lateWindowsMax
+    // Scan back from `below` over at most `lateMax` unfinished calls, however far the client jumps.
     let low = below
-    for (let left = this.window; low > old && left > 0; low--)
-      if (!this.replies.has(low - 1)) left--
-    const lost = { low: Number.POSITIVE_INFINITY, count: 0 }
+    for (let left = lateMax; low > old && left > 0; low--) if (!this.hasFinalReply(low - 1)) left--
+    // Do not search for the lowest lost index, because a client may jump very far.
+    const lost: LostCalls = { low: old, count: 0 }
     if (low > old) this.skip(old, low, lost)
     for (let index = low; index < below; index++) {
-      const reply = this.replies.get(index)
-      if (reply === undefined) this.late.add(index)
-      else this.forget(index, reply)
+      if (!this.hasFinalReply(index)) this.late.add(index)
+      this.forget(index)
       const call = this.running.get(index)
       if (call !== undefined) call.route = 0
     }
     this.ackedBelow = below
-    while (this.late.size > this.window) {
-      const index = this.lowest
-      this.lose(index)
-      lost.low = Math.min(lost.low, index)
-      lost.count++
-    }
+    while (this.late.size > lateMax) this.abandon(this.lowest, lost)
     this.advance()
     return lost.count === 0 ? undefined : lost
   }
 
   /** Discards the indexes in [from, to), and counts those that are unfinished as lost. */
-  private skip(from: number, to: number, lost: { low: number; count: number }): void {
-    lost.count += to - from
-    for (const [index, reply] of this.replies) {
-      if (index >= to) continue
-      this.forget(index, reply)
-      lost.count--
+  private skip(from: number, to: number, lost: LostCalls): void {
+    const keys = [...this.replies.keys(), ...this.open.keys(), ...this.running.keys()]
+    const known = new Set(keys.filter((index) => index >= from && index < to))
+    lost.count += to - from - known.size
+    for (const index of known) {
+      if (!this.hasFinalReply(index)) this.abandon(index, lost)
+      this.forget(index)
     }
-    for (const index of [...this.open.keys(), ...this.running.keys()]) {
-      if (index >= from && index < to) this.lose(index)
-    }
-    // Do not search for the lowest lost index, because a client may jump very far.
-    if (lost.count > 0) lost.low = from
   }
 
-  private forget(index: number, reply: FinalReply): void {
+  private forget(index: number): void {
+    const reply = this.replies.get(index)
+    if (reply === undefined) return
     this.replies.delete(index)
     this.charge(-getQuotaBytes(reply))
   }
 
-  private lose(index: number): void {
+  private abandon(index: number, lost: LostCalls): void {
+    const instance = this.open.get(index)
+    if (this.abstained.delete(index) && instance === undefined)
+      this.lastForgotten = Math.max(this.lastForgotten, index)
+    else {
+      lost.low = Math.min(lost.low, index)
+      lost.count++
+      if (instance?.postponed !== undefined) (lost.paused ??= []).push(index)
+    }
     const call = this.close(index, false)
     if (call !== undefined) call.route = 0
     this.late.delete(index)
@@ -293,7 +343,7 @@ export class Session extends Lane {
 
   private advance(): void {
     if (this.lowWatermark < this.ackedBelow) this.lowWatermark = this.ackedBelow
-    while (this.replies.has(this.lowWatermark)) this.lowWatermark++
+    while (this.hasFinalReply(this.lowWatermark)) this.lowWatermark++
   }
 }
 

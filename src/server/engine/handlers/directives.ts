@@ -56,7 +56,8 @@ export const DIRECTIVES = {
   }),
   /**
    * Fails the call on this node. The failure is final, so the client does not retry it, whatever
-   * the code. To request a retry, use `refuse`.
+   * the code. To request a retry, use `refuse`. If the call's own handler fails a call that has
+   * phases, the node only abstains: it still runs the phases if the other members vote.
    *
    * @param code any of Connect's error codes
    * @param detail a human-readable explanation. Beyond 512 bytes, it is truncated and ends in "…".

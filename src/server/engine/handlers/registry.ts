@@ -20,6 +20,7 @@ import type { Position } from "../types/directive.ts"
 import {
   type Codec,
   countLatest,
+  getPhaseSpec,
   type HandlerFunction,
   HOOKS,
   type HookName,
@@ -135,6 +136,10 @@ export class Registry {
     for (const spec of options.protocols) this.add(spec, epoch)
   }
 
+  get hasCallPhases(): boolean {
+    return [...this.protocols.values()].some(({ hasCallPhases }) => hasCallPhases)
+  }
+
   /** Returns the method of a message that this node has created or validated. */
   getMethod(id: MethodId): Method {
     const method = this.byId.get(id)
@@ -178,6 +183,7 @@ export class Registry {
       isFinished: engine.isFinished
     }
     const { records } = stateful
+    const hasChildren = spec.methods.some(({ nested }) => nested)
     const shared = {
       ...DIRECTIVES,
       ...(records && { persist: makePersistCases(records) }),
@@ -186,7 +192,7 @@ export class Registry {
       // Every context is a copy of this object, so it has only the fields that the protocol uses.
       ...(stateful.quorums && { quorums: resolveQuorums(node.system, stateful.quorums) }),
       ...(stateful.parameters && { parameters: stateful.parameters(node) }),
-      ...(spec.methods.some(({ nested }) => nested) && { instances }),
+      ...(hasChildren && { instances }),
       clock,
       random,
       isConnected,
@@ -208,7 +214,11 @@ export class Registry {
       timers,
       calls,
       shared,
-      lane: stateMachine && (stateMachine.lane ?? Object.keys(lanes)[0])
+      lane: stateMachine && (stateMachine.lane ?? Object.keys(lanes)[0]),
+      isStateless: (durable ?? volatile) === undefined && ownLanes.length === 0 && !hasChildren,
+      hasCallPhases: spec.methods.some(
+        (it) => it.call === "phase" && getPhaseSpec(it).lane === undefined
+      )
     }
     if (this.protocols.has(id))
       throw new ProtocolDefinitionError(`duplicate protocol ${spec.name}; register it once`)

@@ -6,6 +6,7 @@ import {
   type HandlerFunction,
   HOOKS,
   type Hooks,
+  type IsEffect,
   type MethodSpec,
   type ProtocolSpec
 } from "../types/protocol.ts"
@@ -46,16 +47,17 @@ export const wrapHandlers = (spec: ProtocolSpec, wrap: HandlerWrapper): Protocol
  * be pure functions of their context. This check exposes a violation immediately, instead of after
  * a restart.
  */
-export const withDeterminismCheck = (spec: ProtocolSpec): ProtocolSpec =>
+export const withDeterminismCheck = (spec: ProtocolSpec, isEffect: IsEffect): ProtocolSpec =>
   wrapHandlers(spec, (run, info) =>
-    info.kind === "method" && info.method.call !== "phase" ? run : runTwice(run)
+    info.kind === "method" && info.method.call !== "phase" ? run : runTwice(run, isEffect)
   )
 
 const runTwice =
-  (run: HandlerFunction): HandlerFunction =>
+  (run: HandlerFunction, isEffect: IsEffect): HandlerFunction =>
   (context) => {
     const first = run(context)
-    if (isDeepEqual(first, run(context))) return first
+    const second = run(context)
+    if (isEffect(first) ? isEffect(second) : isDeepEqual(first, second)) return first
     throw new InvalidStepError(
       "is not deterministic: it returned different directives for the same input"
     )

@@ -164,6 +164,8 @@ export type Directive =
       readonly detail: string
       readonly details?: ReadonlyArray<ErrorDetail>
       readonly call?: CallId
+      /** Set if the directive stands for an Effect that failed with a `HandlerError`. */
+      readonly cause?: unknown
     }
   /** Passes `record` to `evolve`, and persists it before the step's messages are sent. */
   | { readonly kind: "persist"; readonly record: object }

@@ -98,6 +98,13 @@ export type Input =
     }
   /** While the WAL is full, new multiparty calls are rejected with `resource_exhausted`. */
   | { readonly kind: "logFull"; readonly atMs: number; readonly full: boolean }
+  /** Adds the gaps of an earlier epoch, whose WAL is about to be deleted. */
+  | {
+      readonly kind: "inheritGaps"
+      readonly atMs: number
+      readonly epoch: number
+      readonly count: number
+    }
   /** Moves this engine's epoch to a state such as `closing`. */
   | {
       readonly kind: "epoch"

@@ -56,6 +56,8 @@ export type Output =
   | { readonly kind: "fetchWaiting"; readonly protocol: MethodId }
   /** Advertised to clients in hellos: sessions opened at or before this time are rejected. */
   | { readonly kind: "expiryWatermark"; readonly expiryWatermarkMs: number }
+  /** Confirms the input `inheritGaps`. */
+  | { readonly kind: "gapsInherited"; readonly epoch: number }
   /** A member's epoch status: either this node's own, or a status that a peer has reported. */
   | { readonly kind: "epoch"; readonly of: NodeId; readonly status: EpochStatus }
   /**
@@ -125,7 +127,8 @@ export type ReportKind =
   | "handler_threw"
   /** A handler forwarded a value that conflicts with a message that this node has already sent. */
   | "other_value"
-  | "lost"
+  | "effect_failed"
+  | "gap"
   | "stuck"
   | "truncated"
   | "equivocation"

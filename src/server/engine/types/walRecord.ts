@@ -17,6 +17,44 @@ export interface FinalEntry {
   readonly body: Uint8Array
   readonly status?: Uint8Array
 }
+/** The error of a call's handler, which never runs again. The node still counts the votes. */
+export interface AbstainedEntry extends Omit<FinalEntry, "kind"> {
+  readonly kind: "abstained"
+}
+/** A phase handler has returned an Effect. The entry holds everything that the handler can read. */
+export interface EffectStartedEntry {
+  readonly kind: "effectStarted"
+  readonly session: LaneKey
+  readonly index: number
+  /** The client against whose quota the Effect counts, or an empty string if it is unknown. */
+  readonly client: string
+  /** The full name of the handler's phase, and the name of its rule. */
+  readonly phase: string
+  readonly rule: string
+  /** The round and author of the vote that triggered the rule. */
+  readonly round: number
+  readonly author: NodeId
+  readonly values: ReadonlyArray<LoggedValue>
+  /** Empty unless the phase is threshold-signed. */
+  readonly thresholdSignature: Uint8Array
+  readonly waitedMs: number
+}
+/** The identical votes in one phase and round. The signature of an unsigned vote is empty. */
+export interface LoggedValue extends Pick<PhaseMessage, "method" | "round" | "body"> {
+  readonly voters: ReadonlyArray<{ readonly author: NodeId; readonly signature: Uint8Array }>
+}
+/** An Effect has succeeded, so a retransmitted vote or request must not trigger its step again. */
+export interface EffectEndedEntry {
+  readonly kind: "effectEnded"
+  readonly session: LaneKey
+  readonly index: number
+  readonly step: string
+}
+/** The number of times that this node may have missed decisions. */
+export interface GapsEntry {
+  readonly kind: "gaps"
+  readonly count: number
+}
 /** A record from a `persist` directive. Replay passes it to `evolve` again. */
 export interface PersistedEntry {
   readonly kind: "stored"
@@ -116,6 +154,8 @@ export interface SessionEntry {
   readonly ackedBelow: number
   /** The unfinished indexes below `ackedBelow`, in ascending order. */
   readonly unfinished: ReadonlyArray<number>
+  /** See `Session.lastForgotten`. */
+  readonly lastForgotten: number
 }
 /** The progress of a protocol lane. */
 export interface LaneEntry {
@@ -139,6 +179,10 @@ export type CheckpointEntry = CheckpointHeader | MemberEntry | SessionEntry | La
 export type WalEntry =
   | PhaseMessage
   | FinalEntry
+  | AbstainedEntry
+  | EffectStartedEntry
+  | EffectEndedEntry
+  | GapsEntry
   | PersistedEntry
   | DecidedEntry
   | SnapshotDueEntry

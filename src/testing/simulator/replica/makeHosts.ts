@@ -3,6 +3,7 @@
  * the adversary that makes it Byzantine, and the decorators with which a test injects bugs.
  */
 import * as Context from "effect/Context"
+import { isEffect } from "effect/Effect"
 import type { Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
@@ -148,7 +149,7 @@ const makeNode = (
     const plain = upgrade?.selectVersion(current) ?? current
     const changed = decorate.spec?.(plain, ...rest) ?? plain
     const isStrict = options.seed % STRICT_EVERY === 1
-    const checked = isStrict ? withDeterminismCheck(withMutationCheck(changed)) : changed
+    const checked = isStrict ? withDeterminismCheck(withMutationCheck(changed), isEffect) : changed
     return timers.wrap(
       (isByzantine ? coalitions[plan.number - 1] : observer)?.wrap(checked, node) ?? checked,
       node

@@ -1,0 +1,91 @@
+/**
+ * Converts what a phase handler can read to a WAL entry and back, for pendingEffects.ts.
+ *
+ * A node does not otherwise log other members' votes, and cannot rely on receiving them again:
+ * peers truncate their sent logs, and a Byzantine voter need not repeat itself.
+ */
+
+import { bytesEqual, NO_BYTES } from "../../../base/bytes.ts"
+import type { PhaseMessage } from "../../../wire/messages/message.ts"
+import { Session } from "../calls/sessions.ts"
+import type { EngineState } from "../engineState.ts"
+import type { EffectStartedEntry, LoggedValue } from "../types/walRecord.ts"
+import { Instance, type VoteSet } from "./lanes.ts"
+import { countVote } from "./votes.ts"
+import type { RuleRun } from "./waits.ts"
+
+/** Returns the client of a call, or an empty string if the node knows the call only from peers. */
+export const getClient = ({ sessions }: EngineState, { lane, call }: Instance): string =>
+  call?.client ?? sessions.get(lane.key)?.client.name ?? ""
+
+/** Returns an entry with all votes of the rule's call, because `seen` can read any of them. */
+export const captureRun = (state: EngineState, run: RuleRun): EffectStartedEntry => {
+  const { method, instance, round, rank } = run.received
+  const { lane, index, votes } = instance
+  const { thresholdSignature } = run.group
+  const values = [...method.protocol.methods.values()].flatMap(({ id, number }) =>
+    votes.flatMap((voteSet) => (voteSet.phase === number ? groupByBody(state, id, voteSet) : []))
+  )
+  return {
+    kind: "effectStarted",
+    session: lane.key,
+    index,
+    client: getClient(state, instance),
+    phase: method.spec.fullName,
+    rule: run.rule.name,
+    round,
+    author: state.system.member(rank),
+    values,
+    thresholdSignature: thresholdSignature instanceof Uint8Array ? thresholdSignature : NO_BYTES,
+    waitedMs: run.stopwatch?.waitedMs ?? 0
+  }
+}
+
+/** Copies the bytes, because a view would keep its whole frame in memory. */
+const groupByBody = ({ system }: EngineState, method: number, { round, tally }: VoteSet) => {
+  const values: Array<LoggedValue & { voters: Array<LoggedValue["voters"][number]> }> = []
+  for (const { rank, vote } of tally.all()) {
+    const signature = new Uint8Array(vote.envelope?.signature ?? NO_BYTES)
+    const voter = { author: system.member(rank), signature }
+    const equal = values.find(({ body }) => bytesEqual(body, vote.body))
+    if (equal !== undefined) equal.voters.push(voter)
+    else values.push({ method, round, body: new Uint8Array(vote.body), voters: [voter] })
+  }
+  return values
+}
+
+/**
+ * Rebuilds a run in an instance that belongs to no table, and so never receives another vote.
+ * @throws Error if this version of the protocol lacks the rule, or cannot decode the votes
+ */
+export const restoreRun = (state: EngineState, entry: EffectStartedEntry): RuleRun => {
+  const { system, sessions, handlers } = state
+  const { session: lane, index, thresholdSignature, waitedMs } = entry
+  const session = new Session(lane, false, system.size, sessions)
+  session.lowWatermark = index
+  const instance = new Instance(session, index)
+  let run: RuleRun | undefined
+  for (const { method: id, round, body, voters } of entry.values) {
+    const method = handlers.byId.get(id)
+    if (method === undefined) continue
+    const message = method.spec.input.decode(body)
+    const isTrigger = method.spec.fullName === entry.phase && round === entry.round
+    const rule = isTrigger ? method.rules.find(({ name }) => name === entry.rule) : undefined
+    for (const { author, signature } of voters) {
+      const rank = system.rank(author)
+      const voteSet = instance.voteSet(method, round, rank, state)!
+      const position = { lane, index, method: id, round, sequence: 0, ackedBelow: 0 }
+      const envelope: PhaseMessage = { kind: "phase", ...position, body }
+      // This node signs its own vote on demand.
+      if (signature.length > 0) envelope.signature = signature
+      const received = { method, instance, voteSet, round, rank, message, envelope }
+      const group = countVote(state, received)
+      if (rule !== undefined && group !== undefined && author === entry.author)
+        run = { rule, received, group, stopwatch: { waitedMs } }
+    }
+  }
+  if (run === undefined)
+    throw new Error("the protocol lacks this handler; restore it until its Effects have finished")
+  if (thresholdSignature.length > 0) run.group.thresholdSignature = thresholdSignature
+  return run
+}

@@ -1,0 +1,273 @@
+import { describe, expect, it } from "vitest"
+import { makeProtocol } from "../../../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
+import type { Limits } from "../../../base/limits.ts"
+import { decodeRecord, encodeRecord } from "../../wal/recordCodec.ts"
+import type { AnyHandler, StatefulSpec } from "../types/protocol.ts"
+
+const define = (vote: AnyHandler, stateful?: StatefulSpec) =>
+  makeProtocol(
+    "pay",
+    {
+      submit: [
+        "multiparty",
+        ({ message, self, forward, fail }) =>
+          message.down?.includes(self) ? fail("unavailable", "down") : forward.vote({})
+      ],
+      vote: ["phase", vote]
+    },
+    stateful
+  )
+
+/** Three nodes, of which only node 1 books. `outcomes` replace the results of its next runs. */
+const start = (limits: Partial<Limits> = {}, outcomes: Array<unknown> = []) => {
+  const runs: Array<string> = []
+  const book = ({ self, votes, call, reply }: any) => {
+    const effect = () => {
+      runs.push(`call ${call.index} with ${votes.all.map(({ from }: any) => from)}`)
+      return outcomes.shift() ?? reply({})
+    }
+    return self === 1 ? { effect } : reply({})
+  }
+  const group = new SteppedGroup(define({ agreed: book }), 3, "crash", limits)
+  let index = 0
+  const submit = (count = 1, message = {}, to = group.ids) => {
+    for (let i = 0; i < count; i++) {
+      const call = { index: ++index, ackedBelow: index, deadlineMs: 100, name: "ann" }
+      for (const node of to) group.call(node, "submit", message, call)
+      group.later(1)
+    }
+  }
+  const finish = () => {
+    group.later(1)
+    while (group.endEffect(1)) group.later(1)
+  }
+  const restart = (from: string) => {
+    if (from === "a checkpoint") group.compact(1)
+    group.outputs.length = 0
+    group.restart(1)
+  }
+  return { group, runs, submit, finish, restart, gaps: () => group.engines.get(1)!.status.gaps }
+}
+const SOURCES = ["the log", "a checkpoint"]
+
+describe("a phase handler's Effect", () => {
+  it.each(SOURCES)(
+    "reruns with its own votes until it succeeds, after restarts from %s",
+    (from) => {
+      const { group, runs, submit, finish, restart } = start({}, [{ failure: "down" }, []])
+      submit()
+      finish()
+      restart(from)
+      finish()
+      restart(from)
+      group.reconnect(1)
+      finish()
+      expect(runs).toEqual(["call 1 with 1,2", "call 1 with 1,2"])
+    }
+  )
+
+  it.each([
+    { failure: "down" },
+    { kind: "fail", code: "unavailable", detail: "down", cause: {} },
+    { kind: "wait" },
+    "no directive"
+  ])("is retried with backoff after the outcome %j", (outcome) => {
+    const { group, runs, submit, finish } = start({}, [outcome, outcome])
+    submit()
+    const counts = [0, 100, 100, 100].map((ms) => {
+      group.later(ms)
+      finish()
+      return runs.length
+    })
+    expect(counts).toEqual([1, 2, 2, 3])
+    expect(group.answers()).toContain("1: {}")
+    expect(group.counts(1)["effect_failed"]).toBe(2)
+  })
+
+  it("gives up by succeeding with fail", () => {
+    const { group, submit, finish } = start({}, [{ kind: "fail", code: "aborted", detail: "" }])
+    submit()
+    finish()
+    expect(group.answers()).toContain("1: handler_failed")
+    expect(group.sizes(1)["pendingEffects"]).toBe(0)
+  })
+
+  it.each(SOURCES)("outlives its deadline, call and session, and a restart from %s", (from) => {
+    const { group, runs, submit, finish, restart, gaps } = start({ windowCalls: 2, sessionsMax: 1 })
+    submit(8)
+    group.cancel(1, { index: 8 })
+    group.later(11_000)
+    group.callAll("submit", {}, { client: 2, openedMs: group.atMs })
+    expect(group.counts(1)["session_evicted"]).toBe(1)
+    restart(from)
+    finish()
+    expect([runs.length, gaps()]).toEqual([8, 0])
+  })
+
+  it("stops a node from voting for a client that has used its share, but not from learning", () => {
+    const { group, runs, submit, finish } = start({ pendingEffectsMax: 8 })
+    submit(12)
+    group.callAll("submit", {}, { client: 2, name: "bob" })
+    group.settle()
+    expect(group.sent(1).map(({ index }) => index)).toEqual([1, 2, 3, 1])
+    expect(group.sizes(1)["pendingEffects"]).toBe(5)
+    finish()
+    expect(runs).toHaveLength(13)
+  })
+
+  it.each([false, true])(
+    "sees the same certificate after a restart (threshold: %s)",
+    (isThreshold) => {
+      const seen: Array<unknown> = []
+      const agreed = ({ votes }: any) => {
+        seen.push([votes.certificate, isThreshold && votes.coin])
+        return { effect: () => [] }
+      }
+      const { name, methods } = define({ agreed })
+      const signed = { name, methods: [methods[0]!, { ...methods[1]!, signed: true, isThreshold }] }
+      const group = new SteppedGroup(signed, 3, "crash")
+      const signature = new Uint8Array(64).fill(2)
+      group.call(1, "submit", {})
+      group.send(2, 1, "vote", {}, { signature })
+      for (const { output } of group.outputs)
+        if (output.kind === "combine")
+          group.input(1, { kind: "combined", message: output.votes[0]!.message, signature })
+      group.restart(
+        1,
+        group.logs.get(1)!.map((it) => decodeRecord(encodeRecord(it)))
+      )
+      const [[live], first, second] = seen as Array<any>
+      expect(live).toMatchObject(first[0])
+      expect(second).toEqual(first)
+    }
+  )
+
+  it.each(SOURCES)("leaves a gap if its call closes before the last step (%s)", (from) => {
+    const { submit, finish, restart, gaps } = start({ windowCalls: 2 }, [[]])
+    submit(3)
+    submit(1, { down: [1, 2, 3] })
+    restart(from)
+    finish()
+    expect(gaps()).toBe(1)
+  })
+
+  it("delays the call's other handlers", () => {
+    const rules = [() => ({ effect: () => [] }), ({ reply }: any) => reply({})]
+    const group = new SteppedGroup(define({ agreed: rules }), 1, "crash")
+    group.callAll("submit", {})
+    expect(group.answers()).toEqual([])
+    group.endEffect(1)
+    expect(group.answers()).toEqual(["1: {}"])
+  })
+
+  it("stays pending and names its handler if an upgrade has removed the handler", () => {
+    const { group, submit, restart } = start()
+    submit()
+    group.protocol = define({ heard: () => [] })
+    restart("the log")
+    expect(group.reports(1).join()).toMatch(/pay\/vote \(agreed.quorum\).*lacks this handler/)
+    expect(group.sizes(1)["pendingEffects"]).toBe(1)
+  })
+
+  it("is an error that names the alternative in a protocol with state", () => {
+    const protocol = define(() => ({ effect: () => [] }), { state: () => ({}) })
+    const group = new SteppedGroup(protocol, 1, "crash")
+    group.callAll("submit", {})
+    expect(group.reports(1).join()).toMatch(/handler_threw .* state machine's "apply"/)
+  })
+})
+
+describe("a node whose call handler fails", () => {
+  it.each(SOURCES)("never votes but learns the decision, after a restart from %s", (from) => {
+    const { group, runs, submit, finish, restart } = start()
+    group.isolate(1)
+    submit(1, { down: [1] })
+    restart(from)
+    group.call(1, "submit", {})
+    group.reconnect(1)
+    finish()
+    group.call(1, "submit", {})
+    expect(runs).toEqual(["call 1 with 2,3"])
+    expect(group.answers().slice(0, 3)).toEqual(["1: handler_failed", "1: handler_failed", "1: {}"])
+  })
+
+  it("keeps no instance and reports no gap if all nodes fail", () => {
+    const { group, submit, gaps } = start({ windowCalls: 2 })
+    submit(8, { down: [1, 2, 3] })
+    expect([group.sizes(1)["instances"], gaps()]).toEqual([0, 0])
+  })
+
+  it("evicts an undecided call once it needs the capacity", () => {
+    const { group, submit, gaps } = start({ callsMax: 1 })
+    submit(2, { down: [1, 2] })
+    group.later(11_000)
+    submit()
+    group.later(1_100)
+    expect([group.ended(1), gaps()]).toEqual([[1], 1])
+  })
+})
+
+describe("a node that falls behind or gives up", () => {
+  it.each([[[]], [[1]]])("durably reports a gap beyond the bound (failing: %j)", (down) => {
+    const { group, submit, finish, restart, gaps } = start({ windowCalls: 2 })
+    group.isolate(1)
+    submit(8, { down })
+    restart("a checkpoint")
+    group.reconnect(1)
+    finish()
+    for (const from of SOURCES) restart(from)
+    expect(gaps()).toBeGreaterThan(0)
+  })
+
+  it("reports a gap if a phase handler throws", () => {
+    const group = new SteppedGroup(
+      define(() => JSON.parse("")),
+      1,
+      "crash"
+    )
+    group.callAll("submit", {})
+    expect(group.counts(1)["gap"]).toBe(1)
+  })
+
+  it("misses nothing within lateWindowsMax", () => {
+    const { group, runs, submit, finish, gaps } = start({ windowCalls: 2, lateWindowsMax: 10 })
+    group.isolate(1)
+    submit(20, {}, [2, 3])
+    submit()
+    group.reconnect(1)
+    finish()
+    expect([runs.length, gaps()]).toEqual([21, 0])
+  })
+
+  it("learns the calls of a client that has left, although its session table is full", () => {
+    const { group, runs, submit, finish } = start({ sessionsMax: 1 })
+    submit()
+    finish()
+    group.later(11_000)
+    for (const node of [2, 3]) group.call(node, "submit", {}, { client: 2, openedMs: group.atMs })
+    finish()
+    expect(runs).toHaveLength(2)
+  })
+})
+
+describe("votes.waited", () => {
+  const heard = ({ votes, wait, reply }: any) =>
+    votes.all.length < 5 && !votes.waited(200)
+      ? wait
+      : { effect: () => reply({ count: votes.all.length, isLate: votes.waited(200) }) }
+
+  it.each([
+    [[4], 200, '1: {"count":4,"isLate":true}'],
+    [[4, 5], 100, '1: {"count":5,"isLate":false}']
+  ])("ends a wait with the further votes %j after %i ms", (further, expectedMs, answer) => {
+    const group = new SteppedGroup(define({ heard }), 5, "crash")
+    const { atMs } = group
+    for (const node of [1, 2, 3]) group.call(node, "submit", {})
+    group.settle()
+    group.later(99)
+    for (const node of further) group.call(node, "submit", {})
+    while (!group.endEffect(1) && group.atMs < atMs + 1_000) group.later(1)
+    expect([group.atMs - atMs, group.answers()]).toEqual([expectedMs, [answer]])
+  })
+})

@@ -1,0 +1,246 @@
+/**
+ * The Effects that phase handlers return, from the quorum until their results are logged.
+ *
+ * When a handler returns an Effect, the node logs the call's votes. Every run, even the first,
+ * calls the handler again with the votes from that entry, so recovery has no path of its own. Any
+ * failure leads to a retry: failing the call would lose a decision, and halting would let one call
+ * stop every node.
+ *
+ * Invariants:
+ * - An Effect starts only once its entry is durable, because the host holds the `run` output.
+ * - Its directives and its `effectEnded` entry are in one record, after which it never runs again.
+ * - A call has at most one pending Effect, and its other rules wait for it. A `reply` could
+ *   otherwise overtake a `forward` that the peers need.
+ * - A pending Effect outlives its call and its session. Only its success removes it.
+ * - The table exceeds `pendingEffectsMax` by at most one Effect, and a client holds a fair share.
+ */
+
+import { assert } from "../../../base/assert.ts"
+import { toHex } from "../../../base/bytes.ts"
+import { formatThrown } from "../../../base/errorMessage.ts"
+import { withinFairShare } from "../../../base/fairShare.ts"
+import { sha256 } from "../../../base/sha256.ts"
+import { encodeState } from "../../../state/stateCodec.ts"
+import { formatLane } from "../../../wire/messages/laneKey.ts"
+import { recordGap } from "../calls/gaps.ts"
+import type { EngineState } from "../engineState.ts"
+import { makeRuleContext } from "../handlers/contexts.ts"
+import { getFailure, InvalidStepError, isWait } from "../handlers/directives.ts"
+import { completesOwnCall, type Directive, type Step } from "../types/directive.ts"
+import type { Input } from "../types/input.ts"
+import type { CallRef } from "../types/reply.ts"
+import type { EffectStartedEntry } from "../types/walRecord.ts"
+import type { Instance } from "./lanes.ts"
+import { captureRun, getClient, restoreRun } from "./loggedVotes.ts"
+import { type Plan, planStep } from "./plan.ts"
+import { resumeRules } from "./steps.ts"
+import type { RuleRun } from "./waits.ts"
+
+const RETRY_MS_MIN = 100
+const RETRY_MS_MAX = 10_000
+/** The rest of the table is reserved for the decisions that the node learns without voting. */
+const VOTING_SHARE = 3 / 4
+/** An Effect counts against `pendingEffectsMax` once for every this many bytes of its votes. */
+export const EFFECT_UNIT_BYTES = 4_096
+/** What a logged vote occupies besides its body and signature. */
+const VOTER_BYTES = 128
+
+interface PendingEffect {
+  readonly entry: EffectStartedEntry
+  /** The local time of the next run, or `Infinity` while the Effect is running. */
+  dueMs: number
+  failures: number
+}
+
+const toKey = ({ session, index }: CallRef): string => `${session}/${index}`
+
+const countUnits = ({ values }: EffectStartedEntry): number => {
+  let bytes = 0
+  for (const { body, voters } of values) {
+    bytes += body.length
+    for (const { signature } of voters) bytes += signature.length + VOTER_BYTES
+  }
+  return Math.ceil(bytes / EFFECT_UNIT_BYTES)
+}
+
+export class PendingEffects {
+  readonly byCall = new Map<string, PendingEffect>()
+  readonly running = new Map<number, { readonly pending: PendingEffect; readonly run: RuleRun }>()
+  /** The open instances whose Effects cannot become pending until the table has room. */
+  readonly blocked = new Set<Instance>()
+  private readonly unitsByClient = new Map<string, number>()
+  private units = 0
+  private readonly unitsMax: number
+
+  constructor(unitsMax: number) {
+    this.unitsMax = unitsMax
+  }
+
+  /** The number of calls whose Effects are pending or blocked. */
+  get count(): number {
+    return this.byCall.size + this.blocked.size
+  }
+
+  /** Returns true if another of the client's Effects may become pending. */
+  hasRoom(client: string, capacity = this.unitsMax): boolean {
+    return withinFairShare(this.units, capacity, () => this.unitsByClient.get(client) ?? 0)
+  }
+
+  /** Returns true if the node may vote in the client's new call. */
+  admits(client: string): boolean {
+    return this.units === 0 || this.hasRoom(client, VOTING_SHARE * this.unitsMax)
+  }
+
+  has(call: CallRef): boolean {
+    return this.byCall.has(toKey(call))
+  }
+
+  add(entry: EffectStartedEntry): PendingEffect {
+    assert(!this.has(entry), "a call must have at most one pending Effect")
+    const pending = { entry, dueMs: Number.NEGATIVE_INFINITY, failures: 0 }
+    this.byCall.set(toKey(entry), pending)
+    this.charge(entry.client, countUnits(entry))
+    return pending
+  }
+
+  delete(call: CallRef): void {
+    const entry = this.byCall.get(toKey(call))?.entry
+    if (entry === undefined) return
+    this.byCall.delete(toKey(call))
+    this.charge(entry.client, -countUnits(entry))
+  }
+
+  /** Moves an Effect to the back, so that those that keep failing cannot starve the others. */
+  requeue(pending: PendingEffect): void {
+    this.byCall.delete(toKey(pending.entry))
+    this.byCall.set(toKey(pending.entry), pending)
+  }
+
+  get entries(): ReadonlyArray<EffectStartedEntry> {
+    return Array.from(this.byCall.values(), ({ entry }) => entry)
+  }
+
+  private charge(client: string, units: number): void {
+    const held = (this.unitsByClient.get(client) ?? 0) + units
+    this.units += units
+    if (held === 0) this.unitsByClient.delete(client)
+    else this.unitsByClient.set(client, held)
+  }
+}
+
+/** The name of the step in which a call's own handler runs. */
+export const CALL_STEP = "call"
+
+/** Names one firing of a rule within its call, regardless of the order in which votes arrived. */
+export const getStepName = ({ rule, received, group }: RuleRun): string => {
+  const name = `${received.method.spec.name}.${rule.name} ${received.round}`
+  if (rule.trigger === "agreed") return `${name} ${toHex(sha256(encodeState(group.value)))}`
+  return rule.trigger === "heard" ? name : `${name} ${received.rank}`
+}
+
+/** Records that a step's Effect has succeeded, including during replay. */
+export const endStep = (state: EngineState, { session, index }: CallRef, step: string): void => {
+  state.outbox.log({ kind: "effectEnded", session, index, step })
+  if (step !== CALL_STEP) state.pendingEffects.delete({ session, index })
+  const instance = state.sessions.get(session)?.open.get(index)
+  if (instance !== undefined) instance.endedSteps = [...(instance.endedSteps ?? []), step]
+}
+
+/** Pauses the call of a rule that has returned an Effect, and starts it if there is room. */
+export const beginEffect = (state: EngineState, run: RuleRun): void => {
+  const { pendingEffects } = state
+  const { instance } = run.received
+  instance.postponed = []
+  if (!pendingEffects.hasRoom(getClient(state, instance))) {
+    instance.postponed.push(run)
+    pendingEffects.blocked.add(instance)
+    return
+  }
+  const entry = captureRun(state, run)
+  state.outbox.log(entry)
+  startIfDue(state, pendingEffects.add(entry))
+}
+
+/** Starts the Effects that have failed, that a restart interrupted, or that had no room. */
+export const startDueEffects = (state: EngineState): void => {
+  const { pendingEffects } = state
+  for (const pending of pendingEffects.byCall.values()) startIfDue(state, pending)
+  for (const instance of pendingEffects.blocked) {
+    if (!instance.ended && !pendingEffects.hasRoom(getClient(state, instance))) continue
+    pendingEffects.blocked.delete(instance)
+    resumeRules(state, instance)
+  }
+}
+
+const startIfDue = (state: EngineState, pending: PendingEffect): void => {
+  const { running } = state.pendingEffects
+  if (pending.dueMs > state.atMs || running.size >= state.limits.handlerRunsMax) return
+  const { session: lane, index } = pending.entry
+  let run: RuleRun
+  let effect: unknown
+  try {
+    run = restoreRun(state, pending.entry)
+    state.running = run.received.instance
+    effect = run.rule.run(makeRuleContext(run))
+  } catch (thrown) {
+    return retryLater(state, pending, thrown)
+  }
+  // A newer version of the handler may return its directives directly.
+  if (!state.isEffect(effect)) return endEffect(state, pending, run, effect)
+  const token = state.outbox.nextToken()
+  pending.dueMs = Number.POSITIVE_INFINITY
+  running.set(token, { pending, run })
+  state.outbox.emit({ kind: "run", token, effect, about: { lane, index } })
+}
+
+/** Returns false if the result is not that of a pending Effect. */
+export const handlePendingResult = (
+  state: EngineState,
+  { token, result }: Extract<Input, { kind: "effectResult" }>
+): boolean => {
+  const running = state.pendingEffects.running.get(token)
+  if (running === undefined) return false
+  state.pendingEffects.running.delete(token)
+  const failure = getFailure(result) ?? getHandlerError(result as Directive | undefined)
+  if (failure === undefined) endEffect(state, running.pending, running.run, result)
+  else retryLater(state, running.pending, failure)
+  return true
+}
+
+const getHandlerError = (result: Directive | undefined): Error | undefined =>
+  result?.kind === "fail" && result.cause !== undefined
+    ? new Error(result.detail, { cause: result.cause })
+    : undefined
+
+const retryLater = (state: EngineState, pending: PendingEffect, thrown: unknown): void => {
+  const { session: lane, index, phase, rule } = pending.entry
+  pending.dueMs = state.atMs + Math.min(RETRY_MS_MIN * 2 ** pending.failures++, RETRY_MS_MAX)
+  state.pendingEffects.requeue(pending)
+  const detail = `the Effect of ${phase} (${rule}) failed and will be retried`
+  state.outbox.report(
+    "effect_failed",
+    `${detail}: ${formatThrown(thrown)}`,
+    { lane, index },
+    thrown
+  )
+}
+
+const endEffect = (state: EngineState, pending: PendingEffect, run: RuleRun, result: unknown) => {
+  const { received } = run
+  const { method, instance } = received
+  const step = result as Step
+  let plan: Plan
+  try {
+    if (isWait(step)) throw new InvalidStepError("returned wait; return it instead of the Effect")
+    plan = planStep(state, { method, instance, call: undefined, received }, step)
+  } catch (thrown) {
+    return retryLater(state, pending, thrown)
+  }
+  const { session, index } = pending.entry
+  const open = state.sessions.get(session)?.open.get(index)
+  endStep(state, pending.entry, getStepName(run))
+  plan.execute(state.outbox)
+  if (open === undefined && ![step].flat().some(completesOwnCall))
+    recordGap(state, `call ${formatLane(session)}/${index} was closed before its last step`)
+  resumeRules(state, open)
+}
