@@ -12,7 +12,7 @@ import { getErrorMessage } from "../base/errorMessage.ts"
 import { formatCall, type ReportSubject } from "../server/engine/types/output.ts"
 import { type EffectOutcome, RELEASED } from "../server/engine/types/protocol.ts"
 import { toEffectOutcome } from "./effectOutcome.ts"
-import { HandlerStreams, OpenStreams } from "./handlerStreams.ts"
+import { HandlerStreams, OpenStreams, type SetTimer } from "./handlerStreams.ts"
 import { Release } from "./release.ts"
 
 export interface HandlerFibersOptions {
@@ -20,6 +20,8 @@ export interface HandlerFibersOptions {
   readonly annotations: { readonly [name: string]: unknown }
   /** Logs a defect that cannot fail a call, because the call or stream has already ended. */
   readonly onLateDefect: (error: Error) => void
+  /** The timers of streams. Defaults to real time. */
+  readonly setTimer?: SetTimer
 }
 
 export class HandlerFibers {
@@ -27,17 +29,18 @@ export class HandlerFibers {
   private readonly fibers = new Map<number, Fiber.Fiber<unknown, unknown>>()
   /** The fibers that {@link interrupt} has removed from `fibers` but that have not yet exited. */
   private readonly interrupted = new Set<Fiber.Fiber<unknown, unknown>>()
-  private readonly streams = new OpenStreams((exit) => this.reportLateDefect(exit))
+  private readonly streams: OpenStreams
   private readonly annotations: HandlerFibersOptions["annotations"]
   private readonly onLateDefect: HandlerFibersOptions["onLateDefect"]
   private stopped = false
 
   constructor(
     context: Context.Context<never>,
-    { annotations, onLateDefect }: HandlerFibersOptions
+    { annotations, onLateDefect, setTimer }: HandlerFibersOptions
   ) {
     this.annotations = { ...Context.get(context, References.CurrentLogAnnotations), ...annotations }
     this.onLateDefect = onLateDefect
+    this.streams = new OpenStreams((exit) => this.reportLateDefect(exit), setTimer)
     const withStreams = Context.add(context, HandlerStreams, this.streams)
     // `start` adds services for every Effect, which is ten times faster on a flattened context.
     this.context = Context.makeUnsafe(new Map(withStreams.mapUnsafe))

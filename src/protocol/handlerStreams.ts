@@ -72,6 +72,14 @@ type UnreadExitHandler = (exit: Exit.Exit<void, HandlerError>) => void
 
 const noop = (): void => {}
 
+/** Schedules a callback, and returns a function that cancels it. */
+export type SetTimer = (run: () => void, delayMs: number) => () => void
+
+const setRealTimer: SetTimer = (run, delayMs) => {
+  const timer = setTimeout(run, delayMs)
+  return () => clearTimeout(timer)
+}
+
 /** A running stream, its buffer, and at most one pending read. */
 class OpenStream {
   readonly quotaName: string
@@ -92,18 +100,21 @@ class OpenStream {
   private wakeReader = noop
   /** Resumes the handler's stream if it is waiting for buffer space. */
   private resumeWriter = noop
-  private idleTimer: ReturnType<typeof setTimeout> | undefined
+  private readonly setTimer: SetTimer
+  private cancelIdleTimer = noop
 
   constructor(
     { quotaName, requestBytes, encode }: StreamRead,
     close: () => void,
-    onUnreadExit: UnreadExitHandler
+    onUnreadExit: UnreadExitHandler,
+    setTimer: SetTimer
   ) {
     this.quotaName = quotaName
     this.weight = 1 + Math.floor(requestBytes / LIMITS.bodyBytesMax)
     this.encode = encode
     this.close = close
     this.onUnreadExit = onUnreadExit
+    this.setTimer = setTimer
   }
 
   /** Starts the handler's stream, and returns its fiber. */
@@ -130,8 +141,8 @@ class OpenStream {
 
   /** Restarts the idle timeout. */
   keepAlive(): void {
-    clearTimeout(this.idleTimer)
-    this.idleTimer = setTimeout(this.close, STREAM_IDLE_MS_MAX)
+    this.cancelIdleTimer()
+    this.cancelIdleTimer = this.setTimer(this.close, STREAM_IDLE_MS_MAX)
   }
 
   /** Acknowledges `received` items, and waits up to `STREAM_WAIT_MS` for further items. */
@@ -146,9 +157,9 @@ class OpenStream {
         this.areHeadersDue = false
         resume(this.next(response, received))
       }
-      const timer = setTimeout(respond, STREAM_WAIT_MS)
+      const cancelTimer = this.setTimer(respond, STREAM_WAIT_MS)
       const stop = (): void => {
-        clearTimeout(timer)
+        cancelTimer()
         if (this.wakeReader === respond) this.wakeReader = noop
       }
       this.wakeReader = respond
@@ -166,7 +177,7 @@ class OpenStream {
 
   /** Interrupts the handler's stream. */
   stop(): void {
-    clearTimeout(this.idleTimer)
+    this.cancelIdleTimer()
     this.fiber?.addObserver(this.onUnreadExit)
     this.fiber?.interruptUnsafe()
   }
@@ -226,10 +237,12 @@ export class OpenStreams {
   /** The running fibers, including those of closed streams whose finalizers have not finished. */
   private readonly fibers = new Set<Fiber.Fiber<void, HandlerError>>()
   private readonly onUnreadExit: UnreadExitHandler
+  private readonly setTimer: SetTimer
   private stopped = false
 
-  constructor(onUnreadExit: UnreadExitHandler = noop) {
+  constructor(onUnreadExit: UnreadExitHandler = noop, setTimer = setRealTimer) {
     this.onUnreadExit = onUnreadExit
+    this.setTimer = setTimer
   }
 
   get count(): number {
@@ -245,7 +258,7 @@ export class OpenStreams {
       if (open === undefined) {
         if (start === undefined) return STREAM_LOST
         if (this.stopped || this.isFullFor(quotaName)) return Effect.succeed("full")
-        open = new OpenStream(request, () => this.end(request), this.onUnreadExit)
+        open = new OpenStream(request, () => this.end(request), this.onUnreadExit, this.setTimer)
         this.open.set(id, open)
         const running = open.run(start, fiber.context)
         this.fibers.add(running)

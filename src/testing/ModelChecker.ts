@@ -33,6 +33,7 @@ import { buildInitialSystem } from "./simulator/run/randomGroup.ts"
 import { getMethod } from "./simulator/run/run.ts"
 import type { LearnerOptions } from "./simulator/run/simulateOptions.ts"
 import { getCpuMs } from "./simulator/time/cpuMs.ts"
+import type { Stubs } from "./stubs.ts"
 
 export type { GroupState } from "./model-checker/groupView.ts"
 export { replay } from "./model-checker/replay.ts"
@@ -42,8 +43,10 @@ export { replay } from "./model-checker/replay.ts"
  *
  * @typeParam Self the generated service class
  * @typeParam R the Effect services that `clients` require
+ * @typeParam Provided the services that `stubs` provide
  */
-export interface Options<Self, R = never, M = MethodsOf<Self>> extends LearnerOptions {
+export interface Options<Self, R = never, Provided = never, M = MethodsOf<Self>>
+  extends LearnerOptions {
   /** The number of nodes. Their IDs are 1 to `nodes`. */
   readonly nodes: number
   /** The weights of nodes 1, 2 and so on, like `weight` in a group file. The default is 1 each. */
@@ -60,6 +63,12 @@ export interface Options<Self, R = never, M = MethodsOf<Self>> extends LearnerOp
    * comes from a separate client, which does not wait for a reply.
    */
   readonly calls?: { readonly [K in KeyOf<M, "multiparty">]?: ReadonlyArray<InputInit<M, K>> }
+  /**
+   * Supplies each node with the services that handlers require. It is called anew for each Effect,
+   * so stubs must be stateless, and they must not use promises or randomness. The search
+   * explores all interleavings of the Effects' completions.
+   */
+  readonly stubs?: Stubs<Provided>
   /**
    * Returns the nodes that receive a request, given its zero-based position in `calls`.
    * @defaultValue all nodes
@@ -200,12 +209,12 @@ const PROGRESS_MS = 1_000
  * )
  * ```
  */
-export const check = <Self, R = never>(
-  protocol: Protocol<Self, never>,
-  options: Options<Self, R>,
+export const check = <Self, R = never, RP = never, Provided = never>(
+  protocol: Protocol<Self, RP>,
+  options: Options<Self, R, Provided>,
   property: (group: GroupState<MethodsOf<Self>>) => Verdict,
   atQuiescence: (group: GroupState<MethodsOf<Self>>) => Verdict = () => HOLDS
-): Effect.Effect<CheckResult, CounterexampleError, Exclude<R, Self>> =>
+): Effect.Effect<CheckResult, CounterexampleError, Exclude<R, Self> | Exclude<RP, Provided>> =>
   Effect.gen(function* () {
     const { search, texts } = yield* prepare(protocol, options, property, atQuiescence)
     const { counterexample, states, depth, isComplete, boundsReached } = yield* runSearch(
@@ -268,12 +277,12 @@ const formatByzantine = ({
  * )
  * ```
  */
-export const explore = <Self, R = never>(
-  protocol: Protocol<Self, never>,
-  options: Options<Self, R> & { readonly port?: number },
+export const explore = <Self, R = never, RP = never, Provided = never>(
+  protocol: Protocol<Self, RP>,
+  options: Options<Self, R, Provided> & { readonly port?: number },
   property: (group: GroupState<MethodsOf<Self>>) => Verdict = () => HOLDS,
   atQuiescence: (group: GroupState<MethodsOf<Self>>) => Verdict = () => HOLDS
-): Effect.Effect<string, never, Exclude<R, Self> | Scope> =>
+): Effect.Effect<string, never, Exclude<R, Self> | Exclude<RP, Provided> | Scope> =>
   Effect.gen(function* () {
     const { spec } = protocol
     const prepared = yield* prepare(protocol, options, property, atQuiescence)
@@ -333,8 +342,8 @@ const runSearch = (
     return search
   })
 
-const prepare = <Self, R>(
-  protocol: Protocol<Self, never>,
+const prepare = <Self, R, RP>(
+  protocol: Protocol<Self, RP>,
   options: Options<Self, R>,
   property: (group: GroupState<MethodsOf<Self>>) => Verdict,
   atQuiescence: (group: GroupState<MethodsOf<Self>>) => Verdict
@@ -358,6 +367,8 @@ const prepare = <Self, R>(
     const space = new StateSpace({
       spec,
       system,
+      services: context as Context.Context<never>,
+      stubs: options.stubs,
       byzantine: byzantine ?? [],
       byzantineMessages: options.byzantineMessages,
       requests: calls.map(({ request }, i) => ({

@@ -5,7 +5,7 @@
  *
  * This file is the public API. For an overview of src/testing, see simulator/run/simulate.ts.
  */
-import type * as Context from "effect/Context"
+
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import { formatCount } from "../base/formatCount.ts"
@@ -15,7 +15,7 @@ import type { Verdict } from "./linearizability/properties.ts"
 import { explain } from "./report/explain.ts"
 import type { Options, SimulationResult } from "./simulationOptions.ts"
 import { toSimulateOptions } from "./simulationSetup.ts"
-import { checkRun } from "./simulator/run/checkRun.ts"
+import { checkSteps } from "./simulator/run/checkRun.ts"
 import {
   formatCoverage,
   formatUntested,
@@ -27,6 +27,7 @@ import type { Run } from "./simulator/run/run.ts"
 import type { SimulationRun } from "./simulator/run/simulateOptions.ts"
 import { VacuityCheck } from "./simulator/run/vacuity.ts"
 import { getCpuMs } from "./simulator/time/cpuMs.ts"
+import { runSteps } from "./simulator/time/userCode.ts"
 
 export {
   type Measurement,
@@ -56,7 +57,8 @@ export class SimulationError extends Schema.TaggedError<SimulationError>()("Simu
  *
  * A passing check prints what the runs covered, and a warning if some handler never ran.
  *
- * Effects that handlers return run synchronously, with the services of the calling Effect.
+ * Effects that handlers return run in virtual time, with their node's `stubs` and the services of
+ * the calling Effect. Under Node.js they may use promises, and real I/O fails the run.
  *
  * @param protocol the implementation to test
  * @param options the group, the workload and the faults
@@ -82,13 +84,17 @@ export class SimulationError extends Schema.TaggedError<SimulationError>()("Simu
  * )
  * ```
  */
-export const check = <Self, R, RC = never>(
+export const check = <Self, R, RC = never, Provided = never, State = unknown>(
   protocol: Protocol<Self, R>,
-  options: Options<Self, RC>,
-  property?: (run: Run<MethodsOf<Self>>) => Verdict | ReadonlyArray<Verdict>
-): Effect.Effect<SimulationResult, SimulationError, R | Exclude<RC, Self>> =>
+  options: Options<Self, RC, Provided, State>,
+  property?: (run: Run<MethodsOf<Self>, State>) => Verdict | ReadonlyArray<Verdict>
+): Effect.Effect<
+  SimulationResult,
+  SimulationError,
+  Exclude<R, Self | Provided> | Exclude<RC, Self>
+> =>
   Effect.gen(function* () {
-    const context = yield* Effect.context<R | Exclude<RC, Self>>()
+    const context = yield* Effect.context<never>()
     const {
       runs = 100,
       seed: first = 1,
@@ -96,25 +102,27 @@ export const check = <Self, R, RC = never>(
       corpus
     } = options
     const { spec } = protocol
-    const base = toSimulateOptions(protocol, options, context as Context.Context<never>)
+    const base = toSimulateOptions(protocol, options, context)
     const vacuity = new VacuityCheck(spec, options, property !== undefined)
     const savedSeeds = corpus === undefined ? [] : loadSeeds(corpus, spec.name)
     let result: SimulationResult = { runs: 0, completed: 0, steps: 0, coverage: NO_COVERAGE }
     const endMs = getCpuMs() + cpuSecondsMax * 1000
     for (let i = 0; i < savedSeeds.length + runs && (i === 0 || getCpuMs() < endMs); i++) {
       const seed = savedSeeds[i] ?? first + i - savedSeeds.length
-      const checked = checkRun({ ...base, seed }, property as never)
+      const checked = yield* runSteps(checkSteps({ ...base, seed }, property as never))
       const { reason } = checked
       if (reason !== undefined) {
         const failed = { ...checked, reason }
-        const explained = explain(options, { ...base, seed }, failed, property as never)
+        const explained = yield* runSteps(
+          explain(options, { ...base, seed }, failed, property as never)
+        )
         if (corpus !== undefined) saveSeed(corpus, spec.name, seed, explained.message)
         return yield* new SimulationError({ seed, ...explained })
       }
       vacuity.add(checked)
       result = addRun(result, checked.run)
       options.onProgress?.(result)
-      // Runs are synchronous, so the check can be interrupted only between two of them.
+      // The check can be interrupted only between two runs.
       yield* Effect.yieldNow
     }
     const reason = vacuity.findVacuityReason(result)

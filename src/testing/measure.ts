@@ -277,13 +277,9 @@ class MeasuredGroup {
     this.system = buildInitialSystem({ ...options, ...deriveGroup(spec, options), spec }, nodes)
     const ids = this.system.members
     const nowMs = this.clock.nowMs
-    this.effectServices = makeProgramServices(random, nowMs, (run, delayMs = 0) => {
-      let isCancelled = false
-      time.at(time.nowMs + delayMs, () => void (isCancelled || run()))
-      return () => {
-        isCancelled = true
-      }
-    })
+    this.effectServices = makeProgramServices(random, nowMs, (ms, run) =>
+      time.at(time.nowMs + ms, run)
+    )
     const runEffect = makeEffectRunner(Context.merge(services, makeSimServices(random, nowMs)))
     this.proofs = SimProofs.of(spec, ids)
     this.nodes = ids.map((id) => new MeasuredReplica(id, spec, this, runEffect))

@@ -16,6 +16,7 @@ import type {
   NetworkKind,
   SimulateOptions
 } from "./simulator/run/simulateOptions.ts"
+import type { Stubs } from "./stubs.ts"
 
 /** The names of the methods that simulated clients can call. */
 type CallName<M> = KeyOf<M, "multiparty"> | KeyOf<M, "unary">
@@ -25,8 +26,10 @@ type CallName<M> = KeyOf<M, "multiparty"> | KeyOf<M, "unary">
  *
  * @typeParam Self the generated service class
  * @typeParam R the Effect services that `clients` require
+ * @typeParam Provided the services that `stubs` provide
+ * @typeParam State the state of one node's `stubs`
  */
-export interface Options<Self, R = never, M = MethodsOf<Self>>
+export interface Options<Self, R = never, Provided = never, State = unknown, M = MethodsOf<Self>>
   extends LearnerOptions,
     Pick<SimulateOptions, "allowBlocking" | "sites" | "windows" | "highIndexes" | "weights"> {
   /**
@@ -53,6 +56,19 @@ export interface Options<Self, R = never, M = MethodsOf<Self>>
    * generated clients send them in rotation.
    */
   readonly calls?: { readonly [K in CallName<M>]?: ReadonlyArray<InputInit<M, K>> }
+  /**
+   * Supplies the services that handlers require. It is called for each node at the start of each
+   * run, so whatever it creates is fresh in every run, and survives the node's restarts as a
+   * database would. Stubs may sleep, fail and use promises, but must not perform real I/O.
+   * @defaultValue none: handlers have only the services of the calling Effect
+   */
+  readonly stubs?: Stubs<Provided, State>
+  /**
+   * Allows correct nodes to send different replies to a call, such as signed receipts or local
+   * medians. The clients of `calls` then wait for any quorum of replies.
+   * @defaultValue false
+   */
+  readonly repliesMayDiffer?: boolean
   /**
    * The number of runs. To search for a given time instead, pass `Infinity` and `cpuSecondsMax`.
    * @defaultValue 100
@@ -123,7 +139,8 @@ export interface Options<Self, R = never, M = MethodsOf<Self>>
   readonly transport?: NetworkKind
   /**
    * Allows a correct node to miss decisions indefinitely, for example until the next checkpoint.
-   * Otherwise, a run fails unless every decision reaches all correct nodes.
+   * Otherwise, a run fails unless every decision reaches all correct nodes. If a phase ends a call
+   * on one of them, the others must end it too, or report a gap.
    * @defaultValue false
    */
   readonly mayLag?: boolean

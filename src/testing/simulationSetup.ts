@@ -5,6 +5,7 @@ import { LIMITS } from "../base/limits.ts"
 import { deriveGroup } from "../group/requirements.ts"
 import type { Protocol } from "../protocol/protocol.ts"
 import { getFaultsMax } from "../quorum/FaultModel.ts"
+import { quorum } from "../quorum/Policy.ts"
 import type { ProtocolSpec } from "../server/engine/types/protocol.ts"
 import type { ByzantineOptions, Options } from "./simulationOptions.ts"
 import type { Program } from "./simulator/client/clientProgram.ts"
@@ -29,6 +30,11 @@ export const toSimulateOptions = <Self, R, RC>(
       ? (byzantine as Exclude<typeof byzantine, ByzantineOptions<Self>>)
       : (scripted.nodes ?? 1)
   const programs = toPrograms(protocol, clients, context)
+  const { stubs, repliesMayDiffer = false } = options
+  const choices = (calls === undefined ? [] : encodeCalls(spec, calls)).map(
+    (it): CallChoice =>
+      repliesMayDiffer && it.method.call === "multiparty" ? { ...it, policy: quorum() } : it
+  )
   const file = readFileOptions(options)
   const derived = deriveGroup(spec, { ...options, model: isByzantine ? "byzantine" : undefined })
   const { model, nodes, f: tolerated = learners ? 0 : getFaultsMax(model, nodes) } = file ?? derived
@@ -54,11 +60,18 @@ export const toSimulateOptions = <Self, R, RC>(
     windows,
     highIndexes: options.highIndexes,
     recovery: options.recovery,
-    choices: calls === undefined ? [] : encodeCalls(spec, calls),
+    choices,
     network: transport,
-    guarantees: { totality: !mayLag && "decisions", quorums: false },
+    guarantees: {
+      totality: !mayLag && "decisions",
+      quorums: false,
+      finalSteps: !mayLag,
+      repliesMayDiffer
+    },
     limits: { bodyBytesMax: LIMITS.bodyBytesMax, ...limits },
     services: context,
+    stubs,
+    handlerClient: protocol["~quorate/Protocol"].client,
     ...(scripted && {
       byzantineSpec: (scripted.faultyProtocol ?? protocol).spec,
       attack: scripted.attack

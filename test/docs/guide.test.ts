@@ -51,7 +51,7 @@ describe("the handler samples", () => {
   it.effect("reply to put and get in the simulator", () =>
     Simulation.check(
       KvNode,
-      { nodes: 3, runs: 10, calls: { put: [{ key: "a" }], get: [{ key: "a" }] } },
+      { nodes: 3, runs: 10, mayLag: true, calls: { put: [{ key: "a" }], get: [{ key: "a" }] } },
       (run) => [run.replied("put", 1), run.replied("get", 1)]
     ).pipe(Effect.provideService(Cells, cells))
   )

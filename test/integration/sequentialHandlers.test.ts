@@ -113,7 +113,7 @@ describe("Sequential.perClient behind server interceptors", () => {
     }).pipe(Effect.scoped)
   )
 
-  it("does not suspend in the simulator, which runs only synchronous Effects", () => {
+  it("does not suspend in a runner that has no per-client queues", () => {
     const plain = () => Sequential.perClient(Effect.succeed([]))
     const { spec } = Interceptor.protocol(Kv.protocol({ ...unusedHandlers, plain }), pass)
     const handler = spec.methods.find(({ name }) => name === "plain")!.handler as HandlerFunction

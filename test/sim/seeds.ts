@@ -1,11 +1,12 @@
 /** Simulates a protocol with a range of consecutive seeds in the current thread. */
 
+import { runToEnd } from "../../src/base/runToEnd.ts"
 import type { Faults } from "../../src/testing/internal.ts"
 import {
-  type CheckedRun,
   checkRun,
   encodeCalls,
   FAULT_KINDS,
+  type Property,
   type RecordedRun,
   type Recovery,
   recordFailure,
@@ -47,7 +48,8 @@ const runProtocolSeeds = (seeds: SeedBatch): BatchResult => {
     if (run.recovery?.wasLeader === true) recoveries.push(run.recovery)
     const weights = options.weights ? ` with weights ${options.weights.join(":")}` : ""
     const title = `${group ?? protocol}, ${options.nodes} nodes${weights}, seed ${seed}`
-    const failed = reason === undefined ? undefined : describeFailure(seeds, options, title, check)
+    const failed =
+      reason === undefined ? undefined : describeFailure(seeds, options, title, entry.property)
     if (failed !== undefined) failures.push(failed.failure)
     if (seeds.record) recorded = failed ?? recordRun(options, { title }, check)
   }
@@ -113,13 +115,13 @@ const describeFailure = (
   seeds: SeedBatch,
   options: SimulateOptions,
   title: string,
-  check: (options: SimulateOptions) => CheckedRun
+  property: Property | undefined
 ): RecordedRun & { readonly failure: string } => {
   const { protocol, group, faults, only, network } = seeds
   // Replay without tracing, because the first execution has already printed the trace.
   const { trace: _, ...quiet } = options
-  const drop = (seeds.shrink ? shrink(quiet, check)?.drop : undefined) ?? seeds.drop
-  const recorded = recordFailure({ ...quiet, drop }, title, check)
+  const drop = (seeds.shrink ? runToEnd(shrink(quiet, property))?.drop : undefined) ?? seeds.drop
+  const recorded = runToEnd(recordFailure({ ...quiet, drop }, title, property))
   const command =
     "npm run sim --" +
     (protocol === undefined ? "" : ` --protocol ${protocol}`) +

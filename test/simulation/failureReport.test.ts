@@ -81,7 +81,9 @@ describe("the report of a failed simulation", () => {
 
   it("names the Byzantine node and the call that stalled, before any other fault", async () => {
     const { message } = await failureOf(
-      Simulation.check(WeakBroadcast, BROADCAST_OPTIONS, (run) => run.replied("broadcast", 3))
+      Simulation.check(WeakBroadcast, { ...BROADCAST_OPTIONS, mayLag: true }, (run) =>
+        run.replied("broadcast", 3)
+      )
     )
     expect(message).toMatch(
       /^Violated property: liveness .*\n.*\nFailing call: .*\nByzantine nodes:\n {2}node \d /

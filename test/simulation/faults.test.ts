@@ -5,6 +5,7 @@ import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedSt
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import { Prng } from "../../src/base/prng.ts"
+import { runToEnd } from "../../src/base/runToEnd.ts"
 import {
   encodeCalls,
   type SimulateOptions,
@@ -177,12 +178,12 @@ describe("planned faults", () => {
     const options = { ...RB, decorate: ignoresRetransmits }
     let seed = 1
     while (simulate({ ...options, seed }).failure === undefined) seed++
-    const { run, drop } = shrink({ ...options, seed })!
+    const { run, drop } = runToEnd(shrink({ ...options, seed }))!
     expect(run.failure).toBeDefined()
     expect(run.plannedFaults).toBeGreaterThan(5)
     expect(run.plannedFaults - drop.size).toBeLessThan(4)
     expect(simulate({ ...options, seed, drop }).failure).toBe(run.failure)
-    expect(shrink({ ...RB, seed: 1 })).toBeUndefined()
+    expect(runToEnd(shrink({ ...RB, seed: 1 }))).toBeUndefined()
   })
 })
 

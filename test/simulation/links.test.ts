@@ -6,6 +6,7 @@ import { afterEach, describe, expect, it } from "vitest"
 import { recordMarks } from "../../src/base/coverageMark.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import type { Cipher } from "../../src/base/ports.ts"
+import { runToEnd } from "../../src/base/runToEnd.ts"
 import { Channel } from "../../src/link/channel.ts"
 import { KeepAlive } from "../../src/link/keepAlive.ts"
 import { LinkCore, LinkDriver } from "../../src/link/link.ts"
@@ -270,7 +271,7 @@ describe("the simulator with an injected link bug", () => {
   it("shrinks the failure to fewer than six faults", () => {
     mutate(KeepAlive.prototype, "tick", () => () => "alive")
     const seed = findFirstFailure(RB, 100)!.seed
-    const { run, drop } = shrink({ ...RB, seed })!
+    const { run, drop } = runToEnd(shrink({ ...RB, seed }))!
     expect(run.failure).toBeDefined()
     expect(run.plannedFaults - drop.size).toBeLessThan(6)
   })

@@ -176,7 +176,7 @@ describe("Simulation.check", () => {
     expect(seen).toHaveLength(5)
   })
 
-  it("runs entry handlers' Effects, and rejects asynchronous Effects", async () => {
+  it("runs entry handlers' Effects, and fails if one never completes", async () => {
     const handlers = (entry: Effect.Effect<void>) =>
       ReliableBroadcast.protocol({
         broadcast: ({ message, reply }) => Effect.as(entry, reply({ text: message.text })),
@@ -186,7 +186,7 @@ describe("Simulation.check", () => {
     const calm = { nodes: 3, runs: 3, calls, faults: "none" } as const
     await Effect.runPromise(Simulation.check(handlers(Effect.void), calm))
     const waiting = Simulation.check(handlers(Effect.promise(() => new Promise(() => {}))), calm)
-    expect((await failureOf(waiting)).reason).toContain("asynchronous")
+    expect((await failureOf(waiting)).reason).toContain("never completed")
   })
 
   it("provides the services in its context to entry handlers", async () => {

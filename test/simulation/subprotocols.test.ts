@@ -53,7 +53,9 @@ describe("a child with state, timers and a lane", () => {
       }
     )
     // A node that has replied discards its acceptors, which the other nodes may still need.
-    return Simulation.check(parent, { calls, runs: 20, allowBlocking: true }, (run) => [
+    // A node that the request never reaches does not start its children.
+    const options = { calls, runs: 20, allowBlocking: true, mayLag: true }
+    return Simulation.check(parent, options, (run) => [
       agreement(run),
       ...run
         .replies("propose")
@@ -121,7 +123,10 @@ describe("a child with coins and certificates", () => {
       }
     )
     const options = { ...byzantine, allowBlocking: true }
-    return Simulation.check(parent, options, (run) => [agreement(run), ...areDistinct(run)])
+    return Simulation.check(parent, { ...options, mayLag: true }, (run) => [
+      agreement(run),
+      ...areDistinct(run)
+    ])
   })
 
   // This child accepts any valid certificate for its call, and the adversary replays certificates.

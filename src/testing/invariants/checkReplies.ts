@@ -127,7 +127,7 @@ export class ReplyChecker {
     }
     const result = this.results.get(key)
     if (result === undefined) this.results.set(key, body)
-    else if (!bytesEqual(result, body)) {
+    else if (!bytesEqual(result, body) && this.run.options.guarantees.repliesMayDiffer !== true) {
       // The map is in insertion order, so its first node is the one that returned `result`.
       const [first] = nodes.keys()
       const prefix = `agreement: node ${node} replied to ${this.run.formatCall(key)} with`

@@ -21,6 +21,10 @@ export interface Guarantees {
    * This is not checked in a group with learners.
    */
   readonly quorums: boolean
+  /** If a phase ends a call on one correct node, every correct node ends it or reports a gap. */
+  readonly finalSteps?: boolean
+  /** Whether correct nodes may send different replies to one call. Defaults to false. */
+  readonly repliesMayDiffer?: boolean
 }
 
 export interface CheckersOptions {

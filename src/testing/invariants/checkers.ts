@@ -26,6 +26,7 @@ import type { Endpoint } from "../simulator/network/endpoints.ts"
 import { type CallFormatter, type CallKey, formatCallKey, toCallKey } from "./callKey.ts"
 import { AgreementChecker } from "./checkAgreement.ts"
 import { computeBounds, findExceededBound, toGroupShape } from "./checkBounds.ts"
+import { EffectChecker } from "./checkEffects.ts"
 import { EpochChecker } from "./checkEpochs.ts"
 import type { CheckerContext, CheckersOptions } from "./checkerContext.ts"
 import { withDuplicateCheck } from "./checkHandlers.ts"
@@ -48,6 +49,7 @@ export class Checkers implements CheckerContext {
   readonly messages: PhaseMessageChecker
   readonly order: OrderChecker
   readonly sessions: SessionChecker
+  readonly effects = new EffectChecker(this)
   /** Nodes whose messages and logs are checked. */
   private readonly correct: Set<NodeId>
   /** The correct nodes that have never lost their state. Only they are checked for liveness. */
@@ -152,15 +154,17 @@ export class Checkers implements CheckerContext {
 
   /** Learns which calls a node without a WAL has finished, even if it sends no reply. */
   onDiscarded(node: NodeId, { entries }: WalRecord): void {
-    for (const entry of this.liveNodes.includes(node) ? entries : [])
+    for (const entry of this.liveNodes.includes(node) ? entries : []) {
+      this.effects.onLogged(node, entry)
       if (entry.kind === "final") this.getAgreement(node).replies.onLogged(node, entry)
+    }
   }
 
   /** Instruments a node's handlers and state machine. Call this at each start. */
   wrap(spec: ProtocolSpec, node: NodeId): ProtocolSpec {
     if (!this.isCorrect(node)) return spec
     const checked = withDuplicateCheck((reason) => this.fail(reason), spec, node)
-    return this.checkApply(checked, node)
+    return this.checkApply(this.effects.wrap(checked), node)
   }
 
   /**
@@ -248,6 +252,7 @@ export class Checkers implements CheckerContext {
       return this.fail(`node ${node} logged a record that cannot be decoded`)
     const { replies, decisions } = this.getAgreement(node)
     for (const entry of record.entries) {
+      this.effects.onLogged(node, entry)
       if (entry.kind === "expiryWatermark") this.sessions.onEvicted(node, entry.expiryWatermarkMs)
       else if (entry.kind === "phase") {
         this.sessions.onProcessed(node, entry.lane, entry.index)
@@ -379,6 +384,8 @@ export class Checkers implements CheckerContext {
 
   /** Describes a call, message or decision that is still outstanding after the faults ended. */
   checkLiveness(): string | undefined {
+    const pending = this.effects.findPending()
+    if (pending !== undefined) return pending
     const open = this.findOpenCall()
     if (open !== undefined) {
       const detail = `never completed${open.key === undefined ? " (it was never sent)" : ""}`
@@ -386,7 +393,7 @@ export class Checkers implements CheckerContext {
       return `liveness: call ${open.number} from client ${open.client} ${detail}${stuck.join("")}`
     }
     if (this.options.epoch?.mayEndEarly) return undefined
-    return this.messages.checkLiveness() ?? this.checkTotality()
+    return this.messages.checkLiveness() ?? this.checkTotality() ?? this.checkFinalSteps()
   }
 
   /** Finds a call that must complete, and has not yet done so. */
@@ -402,6 +409,21 @@ export class Checkers implements CheckerContext {
       if (missing !== undefined) return missing
     }
     return undefined
+  }
+
+  private checkFinalSteps(): string | undefined {
+    if (this.options.guarantees.finalSteps !== true) return undefined
+    for (const { mustProgress } of this.agreements) {
+      const partial = this.effects.findPartial(mustProgress, (key) => this.mayBeLost(key))
+      if (partial !== undefined) return partial
+    }
+    return undefined
+  }
+
+  /** Returns true if a limit may have made a slow node give up on the call. */
+  private mayBeLost(key: CallKey): boolean {
+    const { sessions, messages } = this
+    return sessions.isBehindWindow(key) || sessions.isEvicted(key) || messages.isTruncated(key)
   }
 
   /** Returns true if the node has durably finished the instance, and needs no more messages. */
@@ -430,10 +452,7 @@ export class Checkers implements CheckerContext {
   findUnfinished(method?: string, among = this.agreements): string | undefined {
     if (this.options.epoch?.mayEndEarly) return undefined
     const wanted = (key: CallKey): boolean =>
-      (method === undefined || this.byKey.get(key)?.method.name === method) &&
-      !this.sessions.isBehindWindow(key) &&
-      !this.sessions.isEvicted(key) &&
-      !this.messages.isTruncated(key)
+      (method === undefined || this.byKey.get(key)?.method.name === method) && !this.mayBeLost(key)
     for (const agreement of among) {
       const missing = agreement.findUnfinished(wanted)
       if (missing !== undefined) return missing

@@ -8,6 +8,7 @@
 import { toHex } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Input } from "../../server/engine/types/input.ts"
+import type { CallRef } from "../../server/engine/types/reply.ts"
 import type { DecidedEntry, FinalEntry } from "../../server/engine/types/walRecord.ts"
 import type { PhaseMessage, Reply, Request } from "../../wire/messages/message.ts"
 import type { Outcome } from "../linearizability/operation.ts"
@@ -27,6 +28,8 @@ export type Event =
     }
   | { readonly kind: "reply"; readonly from: NodeId; readonly to: ProcessId; readonly reply: Reply }
   | { readonly kind: "timer"; readonly name: string }
+  /** The Effect of a handler completes. */
+  | { readonly kind: "effect"; readonly name: string; readonly call: CallRef | undefined }
   /** A node's clock advances by one step. */
   | { readonly kind: "clock"; readonly stepMs: number }
   | { readonly kind: "restart" }
@@ -53,7 +56,7 @@ export class EventTable {
   }
 }
 
-const toEventKey = (event: Event): string => {
+export const toEventKey = (event: Event): string => {
   switch (event.kind) {
     case "phase": {
       const { lane, index, method, round, body, to } = event.message
@@ -67,6 +70,8 @@ const toEventKey = (event: Event): string => {
       const { session, index, code, body } = event.reply
       return `reply ${event.from} ${session}/${index} ${code} ${toHex(body)}`
     }
+    case "effect":
+      return `effect ${event.name} ${event.call?.session}/${event.call?.index}`
     default:
       return event.kind === "timer" ? event.name : event.kind
   }

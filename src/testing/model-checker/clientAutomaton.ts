@@ -95,16 +95,12 @@ class RunningClient {
   constructor(options: ClientAutomatonOptions) {
     this.options = options
     const { effect, context } = options.program(this.makePort())
-    const schedule = (run: () => void, delayMs = 0): (() => void) => {
+    const schedule = (delayMs: number, run: () => void): void => {
       if (delayMs > 0)
         throw new RangeError(
           "client programs cannot sleep in the model checker: use Simulation.check"
         )
-      let isCancelled = false
-      this.tasks.push(() => void (isCancelled || run()))
-      return () => {
-        isCancelled = true
-      }
+      this.tasks.push(run)
     }
     const machine = makeProgramServices(new Prng(-options.self), () => FROZEN_TIME_MS, schedule)
     const services = Context.merge(context, machine)

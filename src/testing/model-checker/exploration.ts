@@ -16,6 +16,7 @@ import type { Input } from "../../server/engine/types/input.ts"
 import { formatCanonical } from "../linearizability/formatValue.ts"
 import { minimize } from "../simulator/run/shrink.ts"
 import type { Automaton, Event, ProcessId } from "./automaton.ts"
+import { toEventKey } from "./automaton.ts"
 import type { TraceFormatter } from "./format.ts"
 import { ReplicaAutomaton } from "./replicaAutomaton.ts"
 import type { Choice, SearchOptions } from "./search.ts"
@@ -301,7 +302,8 @@ export class Explorer {
 
 /** Returns true if the events match. A recorded event lacks its recipients, so they may differ. */
 const isSameEvent = (event: Event, recorded: Event): boolean => {
-  if (event.kind === "timer" && recorded.kind === "timer") return event.name === recorded.name
+  if (event.kind === "timer" || event.kind === "effect")
+    return toEventKey(event) === toEventKey(recorded)
   if (event.kind === "request" && recorded.kind === "request") {
     const [a, b] = [event.request, recorded.request]
     return (

@@ -70,6 +70,10 @@ export class TraceFormatter {
         return "restarts"
       case "clock":
         return `clock advances by ${event.stepMs} ms`
+      case "effect": {
+        const call = event.call && ` (${this.formatInstance(event.call.session, event.call.index)})`
+        return `the Effect of ${event.name} completes${call ?? ""}`
+      }
       case "timer":
         return event.name === "resumes"
           ? event.name

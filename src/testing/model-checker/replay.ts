@@ -12,6 +12,7 @@ import type { MethodsOf } from "../../runtime/Service.ts"
 import type { Engine } from "../../server/engine/engine.ts"
 import type { Input } from "../../server/engine/types/input.ts"
 import type { ProtocolSpec } from "../../server/engine/types/protocol.ts"
+import { RELEASED } from "../../server/engine/types/protocol.ts"
 import { getMethodId } from "../../wire/messages/message.ts"
 import { toCallKey } from "../invariants/callKey.ts"
 import { HOLDS, type Verdict } from "../linearizability/properties.ts"
@@ -19,11 +20,13 @@ import { findViolation } from "../report/violation.ts"
 import type { Options } from "../Simulation.ts"
 import { toSimulateOptions } from "../simulationSetup.ts"
 import { START_MS } from "../simulator/network/world.ts"
-import { type CheckedRun, checkRun } from "../simulator/run/checkRun.ts"
+import { findHandler } from "../simulator/replica/runEffect.ts"
+import { type CheckedRun, checkSteps } from "../simulator/run/checkRun.ts"
 import { drawWindows } from "../simulator/run/randomGroup.ts"
 import type { Run } from "../simulator/run/run.ts"
 import { shrink } from "../simulator/run/shrink.ts"
 import type { SimulateOptions, SimulationRun } from "../simulator/run/simulateOptions.ts"
+import { runSteps } from "../simulator/time/userCode.ts"
 import type { Event } from "./automaton.ts"
 import { Explorer, listColumns, type RecordedStep } from "./exploration.ts"
 import { FIND_PATH, renderExplorerPage } from "./explorerPage.ts"
@@ -50,19 +53,20 @@ import { StateSpace } from "./stateSpace.ts"
  * @param property the property that was passed to `Simulation.check`
  * @returns an Effect that succeeds with the URL of the last step
  */
-export const replay = <Self, RC = never>(
-  protocol: Protocol<Self, never>,
-  options: Options<Self, RC> & { readonly seed: number; readonly port?: number },
-  property: (run: Run<MethodsOf<Self>>) => Verdict | ReadonlyArray<Verdict> = () => HOLDS
-): Effect.Effect<string, never, Exclude<RC, Self> | Scope> =>
+export const replay = <Self, R, RC = never, Provided = never, State = unknown>(
+  protocol: Protocol<Self, R>,
+  options: Options<Self, RC, Provided, State> & { readonly seed: number; readonly port?: number },
+  property: (run: Run<MethodsOf<Self>, State>) => Verdict | ReadonlyArray<Verdict> = () => HOLDS
+): Effect.Effect<string, never, Exclude<R, Self | Provided> | Exclude<RC, Self> | Scope> =>
   Effect.gen(function* () {
     const context = yield* Effect.context<Exclude<RC, Self>>()
     const baseOptions = toSimulateOptions(protocol, options, context as Context.Context<never>)
-    const check = (candidate: SimulateOptions) => checkRun(candidate, property as never)
     const seeded = { ...baseOptions, seed: options.seed }
-    const smallest = { ...seeded, drop: shrink(seeded, check)?.drop ?? new Set() }
+    const shrunk = yield* runSteps(shrink(seeded, property as never))
+    const smallest = { ...seeded, drop: shrunk?.drop ?? new Set() }
     const recorded: Array<RecordedStep> = []
-    const checked = check({ ...smallest, decorate: recordSteps(recorded, baseOptions.spec) })
+    const decorate = recordSteps(recorded, baseOptions.spec)
+    const checked = yield* runSteps(checkSteps({ ...smallest, decorate }, property as never))
     const { run, reason } = checked
     const { exploration, spec } = makeExplorer(
       checked,
@@ -89,9 +93,9 @@ export const replay = <Self, RC = never>(
  * checks always pass, because the replies that they require may still be to come.
  */
 const toStateProperty =
-  <M>(
-    { seed, byzantine, faultsEndMs }: SimulationRun,
-    property: (run: Run<M>) => Verdict | ReadonlyArray<Verdict>
+  <M, State>(
+    { seed, byzantine, faultsEndMs, stubs }: SimulationRun,
+    property: (run: Run<M, State>) => Verdict | ReadonlyArray<Verdict>
   ) =>
   (group: GroupState<M>): Verdict => {
     const runInfo = { seed, byzantine, faultsEndMs, learners: [], calls: [] }
@@ -100,7 +104,19 @@ const toStateProperty =
       totality: () => HOLDS,
       noPendingCalls: () => HOLDS
     }
-    const verdicts = [property({ ...group, ...runInfo, ...livenessStubs })].flat()
+    let readsStubs = false
+    const run = {
+      ...group,
+      ...runInfo,
+      ...livenessStubs,
+      get stubs() {
+        readsStubs = true
+        return stubs as ReadonlyMap<NodeId, State>
+      }
+    }
+    const verdicts = [property(run)].flat()
+    // The stubs have only their final state, whose verdict the last step's note shows.
+    if (readsStubs) return HOLDS
     return verdicts.find((verdict) => !verdict.holds && verdict.mayHoldLater !== true) ?? HOLDS
   }
 
@@ -138,6 +154,10 @@ const toEvent = (input: Input, { state }: Engine, self: NodeId): Event | undefin
     case "request": {
       const { atMs: _, route: __, ...event } = input
       return event
+    }
+    case "effectResult": {
+      const { name, call } = findHandler(state, input.token)
+      return input.result === RELEASED ? undefined : { kind: "effect", name, call }
     }
     case "tick":
     case "turnEnd": {
@@ -187,6 +207,8 @@ const makeExplorer = <M>(
     spec,
     system,
     limits,
+    services: options.services,
+    stubs: options.stubs,
     byzantine,
     byzantineEvents: recorded.flatMap(({ event }) =>
       event.kind === "phase" && byzantine.includes(event.from) ? [event] : []

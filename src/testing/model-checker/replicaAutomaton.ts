@@ -9,8 +9,11 @@
  *
  * The disk is not modeled: WAL records count as durable as soon as the engine emits them. The
  * shares of a threshold signature are combined within the transition that completes their quorum.
+ * A handler's Effect runs at once, and the arrival of its result is an event of its own.
  */
 
+import * as Context from "effect/Context"
+import * as Layer from "effect/Layer"
 import { bytesEqual, toHex } from "../../base/bytes.ts"
 import { LIMITS, type Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
@@ -20,17 +23,30 @@ import { computeFingerprint } from "../../server/engine/fingerprint.ts"
 import type { Sign } from "../../server/engine/handlers/method.ts"
 import type { Input } from "../../server/engine/types/input.ts"
 import type { Output, ReportKind } from "../../server/engine/types/output.ts"
-import type { ProtocolSpec } from "../../server/engine/types/protocol.ts"
+import type { EffectOutcome, ProtocolSpec } from "../../server/engine/types/protocol.ts"
 import type { DecidedEntry, FinalEntry, WalRecord } from "../../server/engine/types/walRecord.ts"
 import { encodeState } from "../../state/stateCodec.ts"
 import { getMethodId, type PhaseMessage } from "../../wire/messages/message.ts"
 import type { ProofVerifier } from "../../wire/messages/signedMessage.ts"
+import { findHandler, isEffect, makeIsolatedRunner } from "../simulator/replica/runEffect.ts"
+import type { Stubs } from "../stubs.ts"
 import { Automaton, type Event, type EventTable } from "./automaton.ts"
 import type { Identities } from "./identities.ts"
 import { type Memento, MementoStore } from "./memento.ts"
 
+interface RunningEffect {
+  /** The ID of the event in which the engine receives the result. */
+  readonly event: number
+  readonly token: number
+  /** Identifies the event and the result. */
+  readonly key: string
+  /** A function, so that mementos do not traverse the result. */
+  readonly getResult: () => EffectOutcome
+}
+
 interface RunningReplica {
   engine: Engine
+  effects: ReadonlyArray<RunningEffect>
   /** The time of the last input that was replayed from a simulation run, or 0. */
   replayedMs: number
   readonly log: Array<WalRecord>
@@ -58,6 +74,8 @@ export interface ReplicaAutomatonOptions {
   readonly spec: ProtocolSpec
   /** Defaults to the production limits, with smaller state transfer chunks. */
   readonly limits?: Limits | undefined
+  readonly services?: Context.Context<never> | undefined
+  readonly stubs?: Stubs | undefined
   readonly events: EventTable
   /** The total number of times that the node's timers may fire regardless of their deadlines. */
   readonly timers: number
@@ -68,7 +86,13 @@ export interface ReplicaAutomatonOptions {
 
 /** Converts bytes to a compact map key. Different bytes produce different strings. */
 const latin1 = new TextDecoder("latin1")
-const PROTOCOL_BUGS: ReadonlySet<ReportKind> = new Set(["handler_threw", "other_value"])
+const PROTOCOL_BUGS = new Set<ReportKind>(["handler_threw", "other_value"])
+const NEVER_COMPLETES = {
+  failure: "it waits for a promise or retries forever; the model checker needs synchronous `stubs`"
+}
+const throwRandom = (): never => {
+  throw new RangeError("the model checker cannot enumerate random values: use Simulation.check")
+}
 const CLOCK_START_MS = 2_000
 /** Every engine allocates a buffer for one snapshot chunk, so small chunks save memory. */
 const SMALL_LIMITS = { ...LIMITS, fetchChunkBytes: 1_024 }
@@ -180,6 +204,7 @@ export class ReplicaAutomaton extends Automaton {
     const [sent, violations] = [new Set<number>(), new Set<string>()]
     const running = {
       engine,
+      effects: [],
       replayedMs: 0,
       log: [],
       sent,
@@ -201,12 +226,8 @@ export class ReplicaAutomaton extends Automaton {
       system: system.merged() ?? system,
       protocols: [spec],
       limits,
-      isEffect: () => false,
-      secret: () => {
-        throw new RangeError(
-          "the model checker cannot enumerate random values: use Simulation.check"
-        )
-      }
+      isEffect,
+      secret: throwRandom
     })
     for (const protocol of engine.state.handlers.protocols.values()) {
       const { methods, hooks, timers, waits, state, durable } = protocol
@@ -235,11 +256,18 @@ export class ReplicaAutomaton extends Automaton {
       case "timer":
         running.fired++
         return this.step(running, { ...event, atMs })
+      case "effect": {
+        const effect = takeEffect(running, eventId)
+        if (effect === undefined) return
+        const { token, getResult } = effect
+        return this.step(running, { kind: "effectResult", atMs, token, result: getResult() })
+      }
       case "clock":
         // The engine fires due timers at the end of a turn.
         return this.endTurn(running)
       case "restart":
         running.engine = this.makeEngine()
+        running.effects = []
         this.objects.reset()
         for (const record of running.log) running.engine.step({ kind: "replay", record })
         return this.step(running, { kind: "started", atMs, expiryWatermarkMs: 0 })
@@ -255,12 +283,20 @@ export class ReplicaAutomaton extends Automaton {
   private replayInputs(running: RunningReplica, event: Event, inputs: ReadonlyArray<Input>): void {
     if (event.kind === "restart") {
       running.engine = this.makeEngine()
+      running.effects = []
       // The crash may have lost unsynced records, so rebuild the log from the replay inputs.
       running.log.length = 0
     }
     for (const [i, input] of inputs.entries()) {
       if (input.kind === "replay") running.log.push(input.record)
       else running.replayedMs = input.atMs
+      if (input.kind === "effectResult") {
+        // Shrinking may have removed earlier Effects, and so changed the tokens.
+        const effect = i === 0 ? takeEffect(running, this.options.events.intern(event)) : undefined
+        if (effect)
+          this.recordOutputs(running, running.engine.step({ ...input, token: effect.token }))
+        continue
+      }
       const { dueMs = Number.POSITIVE_INFINITY } = running.engine
       const firesTimers = input.kind === "turnEnd" || input.kind === "tick"
       // The engine fires every timer that is due at the input's time. Shrinking may have removed
@@ -317,6 +353,9 @@ export class ReplicaAutomaton extends Automaton {
     for (const output of outputs) {
       if (output.kind === "halt") violations.add(`halted: ${output.reason}`)
       if (output.kind === "report" && PROTOCOL_BUGS.has(output.type)) violations.add(output.detail)
+      // Outside a replay, stubs are stateless, so every retry would fail as well.
+      if (output.kind === "report" && output.type === "effect_failed" && running.replayedMs === 0)
+        violations.add(output.detail)
       if (output.kind === "fault" && isCorrect(output.of))
         violations.add(`reported correct node ${output.of} as faulty: ${output.fault}`)
       if (output.kind === "reply" && output.reply.tentative === undefined) {
@@ -325,6 +364,7 @@ export class ReplicaAutomaton extends Automaton {
         if (to < 0) sent.add(events.intern({ kind: "reply", from: self, to, reply }))
       }
       if (output.kind === "combine") this.combining.push(output.votes[0]!.message)
+      if (output.kind === "run") this.startEffect(running, output.token, output.effect)
       if (output.kind !== "store") continue
       log.push(output.record)
       for (const entry of output.record.entries) {
@@ -332,6 +372,19 @@ export class ReplicaAutomaton extends Automaton {
         if (entry.kind === "decided") decided.set(`${entry.lane}/${entry.index}`, entry)
       }
     }
+  }
+
+  private startEffect(running: RunningReplica, token: number, effect: unknown): void {
+    const { self, events, services = Context.empty(), stubs } = this.options
+    const layer = stubs?.(self).layer ?? Layer.empty
+    const outcome = makeIsolatedRunner(services, layer, { below: throwRandom })(effect)
+    const result = outcome === "async" ? NEVER_COMPLETES : outcome
+    const { name, call } = findHandler(running.engine.state, token)
+    const event = events.intern({ kind: "effect", name, call })
+    const key = JSON.stringify([event, result], (field, value) =>
+      field === "cause" ? true : typeof value === "bigint" ? `${value}` : value
+    )
+    running.effects = [...running.effects, { event, token, key, getResult: () => result }]
   }
 
   /** Returns the event ID under which peers receive a phase message from this node. */
@@ -349,7 +402,7 @@ export class ReplicaAutomaton extends Automaton {
 
   private internRunning(running: RunningReplica, parent: number, event: number): number {
     const { events, timers, clock } = this.options
-    const { engine, fired } = running
+    const { engine, fired, effects } = running
     const endMs = this.getTimeMs({ ...running, clock: clock.steps })
     const deadlines = engine.state.timers.all
     const fingerprint = encodeState(computeFingerprint(engine.state))
@@ -357,7 +410,7 @@ export class ReplicaAutomaton extends Automaton {
     const due = [...deadlines.values()].map((dueMs) => Math.min(dueMs, endMs + 1))
     const sent = [...running.sent].sort((a, b) => a - b)
     const observationId = this.observe(running)
-    const times = `${fired} ${running.clock} ${due}`
+    const times = `${fired} ${running.clock} ${due} ${effects.map(({ key }) => key).sort()}`
     return this.internState(
       `${sent} ${times} ${observationId} ${latin1.decode(fingerprint)}`,
       () => {
@@ -367,7 +420,10 @@ export class ReplicaAutomaton extends Automaton {
           parent,
           event,
           sent,
-          timers: armed.map((name) => events.intern({ kind: "timer", name })),
+          timers: [
+            ...armed.map((name) => events.intern({ kind: "timer", name })),
+            ...effects.map((it) => it.event)
+          ],
           hasSuppressedTimer: !mayFire && clock.steps === 0 && deadlines.size > 0,
           clock: running.clock,
           observationId,
@@ -392,6 +448,12 @@ export class ReplicaAutomaton extends Automaton {
       observation
     )
   }
+}
+
+const takeEffect = (running: RunningReplica, event: number): RunningEffect | undefined => {
+  const effect = running.effects.find((it) => it.event === event)
+  running.effects = running.effects.filter((it) => it !== effect)
+  return effect
 }
 
 const sortedValues = <T>(map: ReadonlyMap<string, T>): ReadonlyArray<T> =>

@@ -53,12 +53,21 @@ export class StateSpace {
 
   constructor(options: StateSpaceOptions) {
     const { system, spec, byzantine, requests, programs, identities, crashes } = options
-    const { timers, clock, limits } = options
+    const { timers, clock, limits, services, stubs } = options
     const { events } = this
     const isCorrect = (node: NodeId): boolean => !byzantine.includes(node)
     const shared = { system, limits, events, identities }
     const make = (self: NodeId): ReplicaAutomaton =>
-      new ReplicaAutomaton({ self, spec, timers: timers(self), clock, isCorrect, ...shared })
+      new ReplicaAutomaton({
+        self,
+        spec,
+        timers: timers(self),
+        clock,
+        isCorrect,
+        services,
+        stubs,
+        ...shared
+      })
     const getRequests = (processId: ProcessId): ReadonlyArray<number> => [
       ...new Set(
         requests.flatMap(({ event, to }) => (to.includes(processId) ? events.intern(event) : []))

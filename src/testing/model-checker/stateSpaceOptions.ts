@@ -1,9 +1,12 @@
 /** The system that the model checker explores: its protocol, its inputs and its faults. */
+
+import type * as Context from "effect/Context"
 import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import type { ProtocolSpec } from "../../server/engine/types/protocol.ts"
 import type { Program } from "../simulator/client/clientProgram.ts"
+import type { Stubs } from "../stubs.ts"
 import type { Event } from "./automaton.ts"
 import type { Identities } from "./identities.ts"
 import type { ClockOptions } from "./replicaAutomaton.ts"
@@ -12,6 +15,8 @@ export interface StateSpaceOptions {
   readonly spec: ProtocolSpec
   readonly system: QuorumSystem
   readonly limits?: Limits
+  readonly services?: Context.Context<never> | undefined
+  readonly stubs?: Stubs | undefined
   readonly byzantine: ReadonlyArray<NodeId>
   /** Returns true if Byzantine nodes may send this message. By default, they may send any. */
   readonly byzantineMessages?: ((phase: string, message: object) => boolean) | undefined

@@ -1,10 +1,11 @@
 /** Shrinks a failed run of `Simulation.check`, then produces its failure report and diagram. */
 import { renderRunPage } from "../../telemetry/runPage.ts"
 import type { Options } from "../simulationOptions.ts"
-import { type CheckedRun, checkRun, type Property } from "../simulator/run/checkRun.ts"
+import { type CheckedRun, checkSteps, type Property } from "../simulator/run/checkRun.ts"
 import { writePage } from "../simulator/run/files.ts"
 import { shrink } from "../simulator/run/shrink.ts"
 import type { SimulateOptions } from "../simulator/run/simulateOptions.ts"
+import type { Steps } from "../simulator/time/userCode.ts"
 import { makeReport, recordFailure } from "./report.ts"
 import { formatReproduction } from "./reproduction.ts"
 
@@ -25,21 +26,25 @@ const NONDETERMINISM_HINT =
  *
  * @param userOptions the options that the user passed to `Simulation.check`
  */
-export const explain = (
+export function* explain(
   userOptions: Options<any, any>,
   options: SimulateOptions,
   failed: CheckedRun & { readonly reason: string },
   property: Property | undefined
-): { readonly reason: string; readonly message: string } => {
+): Steps<{ readonly reason: string; readonly message: string }> {
   const { seed, spec } = options
-  const check = (candidate: SimulateOptions): CheckedRun => checkRun(candidate, property)
-  const shrunk = check(options).run.hash === failed.run.hash ? shrink(options, check) : undefined
+  const { run } = yield* checkSteps(options, property)
+  const shrunk = run.hash === failed.run.hash ? yield* shrink(options, property) : undefined
   if (shrunk?.reason === undefined) {
     const { report } = makeReport(options, failed)
     return { reason: failed.reason, message: `${report}\n${NONDETERMINISM_HINT}` }
   }
   const { reason, drop } = shrunk
-  const recorded = recordFailure({ ...options, drop }, `${spec.name}, seed ${seed}`, check)
+  const recorded = yield* recordFailure(
+    { ...options, drop },
+    `${spec.name}, seed ${seed}`,
+    property
+  )
   const path = writePage(userOptions.diagramDir, `${spec.name}-${seed}`, renderRunPage(recorded))
   // These options select the seeds or observe the check. They do not affect a run.
   const { corpus: _, cpuSecondsMax: __, onProgress: ___, ...runOptions } = userOptions

@@ -1,16 +1,17 @@
 /** Formats a failed run's report: the violation first, then its possible causes. */
 import { sumWeights } from "../../quorum/QuorumSystem.ts"
-import type { LoggedEvent } from "../../telemetry/eventLog.ts"
+import { EventLog, type LoggedEvent } from "../../telemetry/eventLog.ts"
 import type { RecordedRun } from "../../telemetry/recordedRun.ts"
 import type { SimCall } from "../invariants/simCall.ts"
 import { formatOperation } from "../linearizability/formatViolation.ts"
 import type { InjectedFault } from "../simulator/adversary/faultLog.ts"
 import { isMessageTactic, type Strategy } from "../simulator/adversary/strategies.ts"
 import { formatEndpoint, isNode } from "../simulator/network/endpoints.ts"
-import type { CheckedRun } from "../simulator/run/checkRun.ts"
+import { type CheckedRun, checkSteps, type Property } from "../simulator/run/checkRun.ts"
 import { drawWindows } from "../simulator/run/randomGroup.ts"
-import { recordRun } from "../simulator/run/recordRun.ts"
+import { EVENTS_MAX } from "../simulator/run/recordRun.ts"
 import type { SimulateOptions, SimulationRun } from "../simulator/run/simulateOptions.ts"
+import type { Steps } from "../simulator/time/userCode.ts"
 import {
   type Activity,
   listByzantineActivity,
@@ -25,15 +26,16 @@ const OPERATIONS_SHOWN = 6
 const CRASHES: ReadonlyArray<Strategy> = ["crash", "restart"]
 
 /** Replays a failing run with an event log. In the result, `failure` is the report. */
-export const recordFailure = (
+export function* recordFailure(
   options: SimulateOptions,
   title: string,
-  check: (options: SimulateOptions) => CheckedRun
-): RecordedRun & { readonly failure: string } => {
-  let checked!: CheckedRun
-  const recorded = recordRun(options, { title }, (recording) => (checked = check(recording)))
-  const { report, marker } = makeReport(options, checked, recorded.events)
-  return { ...recorded, failure: report, events: [...recorded.events, marker] }
+  property: Property | undefined
+): Steps<RecordedRun & { readonly failure: string }> {
+  const log = new EventLog(EVENTS_MAX)
+  const checked = yield* checkSteps({ ...options, events: log }, property)
+  const events = log.events()
+  const { report, marker } = makeReport(options, checked, events)
+  return { title, missed: log.missed, failure: report, events: [...events, marker] }
 }
 
 /**

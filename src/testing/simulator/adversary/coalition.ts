@@ -17,6 +17,8 @@
  * - It learns only from messages that are addressed to a member, so secrets stay secret.
  * - No node receives two values at one position, which would expose the sender.
  */
+
+import * as Effect from "effect/Effect"
 import { bytesEqual } from "../../../base/bytes.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
@@ -115,9 +117,7 @@ export class Coalition {
 
   /** Makes a member's handlers mutate some of their messages and replies. */
   wrap(spec: ProtocolSpec, member: NodeId): ProtocolSpec {
-    return wrapHandlers(spec, (run, info) => (context) => {
-      const result = run(context) as Directive | Array<Directive>
-      const called = info.kind === "method" ? info.method.name : undefined
+    const falsifyStep = (result: Directive | Array<Directive>, called: string | undefined) => {
       const step = [result].flat().flatMap((directive): ReadonlyArray<Directive> => {
         if (directive?.kind !== "forward" && directive?.kind !== "reply") return [directive]
         const method = spec.methods.find(({ name }) => name === (directive.method ?? called))
@@ -130,6 +130,13 @@ export class Coalition {
         }))
       })
       return Array.isArray(result) || step.length > 1 ? step : step[0]
+    }
+    return wrapHandlers(spec, (run, info) => (context) => {
+      const called = info.kind === "method" ? info.method.name : undefined
+      const result = run(context)
+      return Effect.isEffect(result)
+        ? Effect.map(result, (step) => falsifyStep(step as Directive, called))
+        : falsifyStep(result as Directive, called)
     })
   }
 

@@ -36,7 +36,7 @@ export const DECIDED = "decided"
 
 interface HandlerContext {
   readonly index?: number
-  readonly call?: CallId | undefined
+  readonly call?: Omit<CallId, "method"> | undefined
 }
 
 const RECENT_MAX = 12

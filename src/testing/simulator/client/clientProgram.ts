@@ -75,14 +75,8 @@ export class ClientProgram implements Workload {
   /** Replaces Effect's clock, random generator and scheduler with simulated versions. */
   private makeServices(): Context.Context<never> {
     const { client, time, random } = this.options
-    const later = (run: () => void, delayMs = 0): (() => void) => {
-      let canceled = false
-      // Timers must not fire after the client has been killed.
-      time.after(delayMs, () => void (canceled || client.dead || run()))
-      return () => {
-        canceled = true
-      }
-    }
+    // Timers must not fire after the client has been killed.
+    const later = (ms: number, run: () => void) => time.after(ms, () => client.dead || run())
     return makeProgramServices(random, () => START_MS + time.nowMs, later)
   }
 

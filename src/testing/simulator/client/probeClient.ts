@@ -19,9 +19,10 @@ type ProbeContext = Pick<
  * @returns a function that makes the call and retries it until it succeeds
  */
 export const connectProbe = (
-  { method, body }: CallChoice,
+  choice: CallChoice,
   parts: ProbeContext
 ): ((answered: () => void) => void) => {
+  const { method, body } = choice
   const { endpoint, epochs, limits } = parts
   const { plan, world } = epochs.at(-1)!
   const client = new SimClient({
@@ -38,7 +39,7 @@ export const connectProbe = (
     const request = body.slice()
     client.call<Uint8Array, unknown>(
       {
-        ...makeCallSpec(method, client),
+        ...makeCallSpec(choice, client),
         body: () => request,
         timeoutMs: CALL_TIMEOUT_MS_MAX,
         done: ({ ok }) =>

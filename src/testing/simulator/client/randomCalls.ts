@@ -11,6 +11,8 @@ export interface CallChoice {
   readonly method: MethodSpec
   /** The encoded request. */
   readonly body: Uint8Array
+  /** Defaults to the policy of a production client. */
+  readonly policy?: Policy<Uint8Array, unknown>
 }
 
 /** The parameters of a client's workload. Probabilities are per mille. */
@@ -91,7 +93,7 @@ export class RandomWorkload implements Workload {
     this.pending++
     const cancel = client.call<Uint8Array, unknown>(
       {
-        ...makeCallSpec(method, client),
+        ...makeCallSpec(choice, client),
         body: (node) => bodies[node % bodies.length],
         timeoutMs: hasShortDeadline ? 20 + random.below(1000) : timeoutMs,
         done: end
@@ -120,14 +122,14 @@ export class RandomWorkload implements Workload {
 }
 
 /** Describes a call to all members that leaves the replies encoded. */
-export const makeCallSpec = (method: MethodSpec, client: SimClient) => ({
+export const makeCallSpec = ({ method, policy }: CallChoice, client: SimClient) => ({
   method: getMethodId(method.fullName),
   name: method.fullName,
   call: method.call,
   readOnly: method.readOnly,
   targets: client.system.members,
   decode: (body: Uint8Array) => body,
-  policy: getDefaultPolicy(method)
+  policy: policy ?? getDefaultPolicy(method)
 })
 
 /** Returns the policy that a production client uses by default for this kind of call. */

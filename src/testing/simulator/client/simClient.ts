@@ -17,7 +17,7 @@ import { adaptToEpoch, ClientEpochs } from "../../../client/clientEpochs.ts"
 import type { ClientKey } from "../../../client/clientKey.ts"
 import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import type { Vote } from "../../../quorum/Vote.ts"
-import type { MethodSpec } from "../../../server/engine/types/protocol.ts"
+import { type MethodSpec, tryDecode } from "../../../server/engine/types/protocol.ts"
 import type { ClientEventRecorder } from "../../../telemetry/eventRecorders.ts"
 import { encodeMessage } from "../../../wire/envelope.ts"
 import type { EpochPlan } from "../../../wire/messages/epochState.ts"
@@ -330,7 +330,10 @@ const toOutcome = (method: MethodSpec, result: CallResult<unknown>): Outcome => 
 const decodeResult = ({ output }: MethodSpec, answer: unknown): unknown => {
   if (answer instanceof Uint8Array) return output.decode(answer)
   if (!Array.isArray(answer)) return answer
-  return answer.map((vote: Vote<unknown>) =>
-    vote.message instanceof Uint8Array ? { ...vote, message: output.decode(vote.message) } : vote
-  )
+  // Such a policy cannot tell that a Byzantine node's reply is malformed.
+  return answer.flatMap((vote: Vote<unknown>) => {
+    if (!(vote.message instanceof Uint8Array)) return [vote]
+    const message = tryDecode(output, vote.message)
+    return message === undefined ? [] : [{ ...vote, message }]
+  })
 }

@@ -2,7 +2,7 @@
  * Assembles each node's host (its simulated machine) from the run's options: its disk, its clock,
  * the adversary that makes it Byzantine, and the decorators with which a test injects bugs.
  */
-import * as Context from "effect/Context"
+
 import { isEffect } from "effect/Effect"
 import type { Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
@@ -21,6 +21,7 @@ import type { SimulateOptions } from "../run/simulateOptions.ts"
 import { drawDiskTiming, drawSkewMs } from "../time/randomTimings.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
 import { SimDisk } from "./simDisk.ts"
+import type { EffectEnvironment } from "./simEffects.ts"
 import { type SimEpoch, SimHost, type SimHostPorts } from "./simHost.ts"
 import type { SimProofs } from "./simProofs.ts"
 import { SimReplica } from "./simReplica.ts"
@@ -40,6 +41,7 @@ interface HostContext {
   readonly strategies: Map<NodeId, string>
   /** The number of indexes that the run skips at its start. See {@link skipAhead}. */
   readonly skipped: number
+  readonly makeEnvironment: () => EffectEnvironment
 }
 
 /**
@@ -98,6 +100,7 @@ const makeHost = (
   const previous = byzantine.has(node) ? undefined : options.previous
   const upgrade =
     previous && new RollingUpgrade(previous, parts.time, random, (ms) => host.restart(ms))
+  const environment = parts.makeEnvironment()
   const host = new SimHost({
     node,
     random,
@@ -114,6 +117,7 @@ const makeHost = (
           network: networkOf(epoch),
           corrupter,
           skewMs,
+          environment,
           random: random.fork()
         },
         upgrade
@@ -129,11 +133,11 @@ const makeNode = (
   host: SimHostPorts,
   replicaOptions: Pick<
     ConstructorParameters<typeof SimReplica>[0],
-    "network" | "corrupter" | "skewMs" | "random"
+    "network" | "corrupter" | "skewMs" | "environment" | "random"
   >,
   upgrade: RollingUpgrade | undefined
 ): SimReplica => {
-  const { byzantineSpec, services = Context.empty(), durable = true } = options
+  const { byzantineSpec, durable = true } = options
   const { timers, observer, coalitions } = adversary
   const isByzantine = byzantine.has(node)
   const {
@@ -173,7 +177,6 @@ const makeNode = (
     world,
     node,
     checkers,
-    services,
     allowHandlerThrows,
     policy,
     spec: (isByzantine ? byzantineSpec : undefined) ?? options.spec,

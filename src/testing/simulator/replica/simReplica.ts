@@ -8,7 +8,6 @@
  * Invariant: only the disk carries a node's state across a crash. Each boot builds a new core, and
  * the timers and callbacks of earlier incarnations never run.
  */
-import * as Context from "effect/Context"
 import { idleTickMs } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { ChannelPort, LinkEnd } from "../../../link/channel.ts"
@@ -20,14 +19,15 @@ import type { Penalty } from "../../../server/penalties.ts"
 import type { ReplicaPorts } from "../../../server/ports.ts"
 import type { Wal } from "../../../server/wal/wal.ts"
 import { encodeMessage } from "../../../wire/envelope.ts"
+import { encodeLane } from "../../../wire/messages/laneKey.ts"
 import type { PeerMessage } from "../../../wire/messages/message.ts"
 import { makeAttackPorts } from "../../attackPorts.ts"
 import { GROUP, getEndpoint } from "../network/endpoints.ts"
 import { START_MS } from "../network/world.ts"
-import { makeSimServices } from "../time/effectServices.ts"
 import { ProcessKilledError, runUntilKilled } from "../time/processKilled.ts"
-import { isEffect, makeEffectRunner } from "./runEffect.ts"
+import { findHandler, isEffect } from "./runEffect.ts"
 import { serveFetches } from "./serveFetches.ts"
+import { SimEffects } from "./simEffects.ts"
 import { observeNode, recordByzantine, recordCrash } from "./simEvents.ts"
 import type { KillPoint, SimReplicaOptions } from "./simReplicaOptions.ts"
 import { SimStorage } from "./simStorage.ts"
@@ -45,6 +45,8 @@ export class SimReplica {
   readonly penalties = { disconnected: [] as NodeId[], slowedMs: new Map<NodeId, number>() }
   /** The running node, or `undefined` while the process is down. */
   running: ReplicaNode | undefined
+  /** Created for the incarnation's first Effect. */
+  private effects: SimEffects | undefined
   private isAlive = false
   private skewMs: number
   private failedDownMs = 0
@@ -129,6 +131,8 @@ export class SimReplica {
     this.incarnation++
     this.isAlive = false
     this.running = undefined
+    this.effects?.kill()
+    this.effects = undefined
     world.record("crash", this.node, disk?.unsyncedBytes ?? 0)
     recordCrash(world, this.node)
     disk?.crash()
@@ -225,7 +229,7 @@ export class SimReplica {
       else later(delayMs, then)
     }
     const keyring = proofs?.makeMemberKeyring(this.node, system, verifyLater, epoch)
-    return makeNode({
+    const running: ReplicaNode = makeNode({
       self: this.node,
       system: decorate.system?.(system, this.node) ?? system,
       ...observeNode(world, this.node, checkers.wrap(spec, this.node), system),
@@ -236,7 +240,7 @@ export class SimReplica {
       penalties: { ...policy, onDuplicate: (peer) => this.checkDuplicate(peer) },
       keyring,
       group: { ...GROUP, durable: disk !== undefined, keys: new Map() },
-      ports: this.makePorts(incarnation),
+      ports: this.makePorts(incarnation, () => running.engine),
       decorateEngine: (engine) => this.decorateEngine(engine),
       decorateCore: (core) => {
         const checked = { ...core, ports: this.withSendChecks(core.ports) }
@@ -244,6 +248,7 @@ export class SimReplica {
         return { ...core, ports: decorate.ports?.(ports, this.node) ?? ports }
       }
     })
+    return running
   }
 
   /** Wraps the engine to inject bugs, observe a node without a WAL, or kill the process. */
@@ -268,28 +273,34 @@ export class SimReplica {
     })
   }
 
-  private makePorts(incarnation: number): NodePorts {
-    const { world, checkers, random, services, allowHandlerThrows, observer } = this.options
+  private makePorts(incarnation: number, getEngine: () => Engine): NodePorts {
+    const { world, checkers, random, environment, allowHandlerThrows, observer } = this.options
     const correct = (): boolean => checkers.isCorrect(this.node)
     // As in production, a jump of the machine's clock takes effect only at the next start.
     const startMs = START_MS + this.skewMs
     const nowMs = (): number => startMs + world.time.nowMs
-    const runEffect = makeEffectRunner(Context.merge(services, makeSimServices(random, nowMs)))
     const later = (delayMs: number, then: () => void): void =>
       this.later(incarnation, delayMs, then)
     return {
       clock: { nowMs },
       randomBytes: (length) => random.bytes(length),
-      run: (token, effect) => {
-        const result = runEffect(effect)
-        observer?.onResult(this.node, result)
-        if (result === "async") {
-          checkers.fail(
-            "an entry handler's Effect is asynchronous: the simulator runs only synchronous Effects"
+      run: (token, effect, about) => {
+        const { node } = this
+        if (incarnation !== this.incarnation) return
+        const { name, call, isPhase } = findHandler(getEngine().state, token)
+        if (isPhase && correct()) checkers.effects.onRun(node, call!)
+        const fail = (reason: string): void => checkers.fail(reason)
+        this.effects ??= new SimEffects({ ...environment, node, random, nowMs, later, fail })
+        this.effects.start(`the handler ${name}`, token, effect, about, (result) => {
+          observer?.onResult(
+            node,
+            result,
+            call && { call: { ...call, session: encodeLane(call.session) } }
           )
-        } else later(random.below(5), () => this.running?.core.handleEffectResult(token, result))
+          later(random.below(5), () => this.running?.core.handleEffectResult(token, result))
+        })
       },
-      interrupt: () => {},
+      interrupt: (token) => this.effects?.interrupt(token),
       requestRange: (ask) =>
         world.fetches.request(this.node, ask, random, (result) =>
           later(0, () => this.running?.transfer.handleResult(ask.id, result))
@@ -297,6 +308,7 @@ export class SimReplica {
       report: (type, detail, about) => {
         world.record(`${type} ${detail}`, this.node, 0)
         if (type === "stuck") checkers.stuck.set(this.node, detail)
+        if (type === "effect_failed") checkers.effects.lastErrors.set(this.node, detail)
         if (type === "other_value")
           checkers.onConflict(this.node, about!.lane!, about!.index!, detail)
         if (type === "handler_threw" && !allowHandlerThrows && correct()) {

@@ -1,4 +1,3 @@
-import type * as Context from "effect/Context"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
 import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
@@ -17,6 +16,7 @@ import type { ProtocolObserver } from "../adversary/protocolObserver.ts"
 import type { ReplicaNetwork } from "../network/simNetwork.ts"
 import type { World } from "../network/world.ts"
 import type { SimDisk } from "./simDisk.ts"
+import type { EffectEnvironment } from "./simEffects.ts"
 import type { SimProofs } from "./simProofs.ts"
 
 /** Wraps the components of a node, so that a test can inject bugs. */
@@ -56,8 +56,7 @@ export interface SimReplicaOptions extends Pick<CoreOptions, "epoch" | "limits" 
   readonly observer?: ProtocolObserver | undefined
   /** A test's own attack, which rewrites the node's outgoing messages. */
   readonly attack?: Attack | undefined
-  /** The services for the Effects that handlers return. */
-  readonly services: Context.Context<never>
+  readonly environment: EffectEnvironment
   readonly decorate: ReplicaDecorator
   /** The initial offset of the machine's clock from virtual time. */
   readonly skewMs: number

@@ -1,7 +1,10 @@
 /** Simulates one run and checks it against both Quorate's guarantees and a test's property. */
+
+import { runToEnd } from "../../../base/runToEnd.ts"
 import type { FailedVerdict, Verdict } from "../../linearizability/properties.ts"
+import type { Steps } from "../time/userCode.ts"
 import { type Run, toRunView } from "./run.ts"
-import { simulate } from "./simulate.ts"
+import { simulateSteps } from "./simulate.ts"
 import type { SimulateOptions, SimulationRun } from "./simulateOptions.ts"
 
 export type Property = (run: Run<any>) => Verdict | ReadonlyArray<Verdict>
@@ -16,10 +19,14 @@ export interface CheckedRun {
   readonly resultsSeen: number
 }
 
-export const checkRun = (options: SimulateOptions, property: Property | undefined): CheckedRun => {
+/** Like {@link checkSteps}, for protocols whose handlers use no promises. */
+export const checkRun = (options: SimulateOptions, property: Property | undefined): CheckedRun =>
+  runToEnd(checkSteps(options, property))
+
+export function* checkSteps(options: SimulateOptions, property?: Property): Steps<CheckedRun> {
   let violation: FailedVerdict | undefined
   let resultsSeen = 0
-  const run = simulate({
+  const run = yield* simulateSteps({
     ...options,
     findPending: (run) => {
       if (property === undefined) return undefined

@@ -4,7 +4,7 @@ import { simulate } from "./simulate.ts"
 import type { SimulateOptions } from "./simulateOptions.ts"
 
 /** The number of most recent events to keep, which results in a page of about 15 MB. */
-const EVENTS_MAX = 100_000
+export const EVENTS_MAX = 100_000
 
 /** Replays a simulation with an event log, and returns the recording for `renderRunPage`. */
 export const recordRun = (

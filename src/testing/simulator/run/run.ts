@@ -28,7 +28,7 @@ export interface SimulatedReply<A> {
  * In a group with learners, the property is evaluated once for each set of learners that must agree
  * despite the nodes in `byzantine`, and sees only the nodes and clients of that set.
  */
-export interface Run<M> {
+export interface Run<M, State = unknown> {
   /** The seed that reproduces this run. */
   readonly seed: number
   /** The nodes that were Byzantine or lost their disk. */
@@ -37,6 +37,8 @@ export interface Run<M> {
   readonly learners: ReadonlyArray<string>
   /** The virtual time, in milliseconds, by which all injected faults had ended. */
   readonly faultsEndMs: number
+  /** The `state` from `stubs` of each correct node, unless a limit made that node miss a call. */
+  readonly stubs: ReadonlyMap<NodeId, State>
   /** The history that `clients` recorded with `operation`. */
   readonly operations: ReadonlyArray<Operation<any, any>>
   /**
@@ -124,6 +126,18 @@ export const toRunView = <M>(
     byzantine: run.byzantine,
     learners,
     faultsEndMs: run.faultsEndMs,
+    get stubs() {
+      const all = run.epochs.map(({ checkers }) => checkers)
+      // The gap may be reported only in a later epoch.
+      const isExcused = (node: NodeId): boolean =>
+        all.some(({ effects }) => effects.withGaps.has(node)) &&
+        all.some(({ effects }) => effects.hasMissed(node))
+      const isComplete = (node: NodeId): boolean =>
+        all.every(({ live }) => live.includes(node)) && !isExcused(node)
+      const shown = [...run.stubs].filter(([node]) => isShown(node) && isComplete(node))
+      onInspected(shown.length * run.completed)
+      return new Map(shown)
+    },
     get operations() {
       return inspect(run.operations)
     },

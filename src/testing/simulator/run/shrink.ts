@@ -1,14 +1,7 @@
 /** Shrinks a failing run to a small set of faults, using a simple form of delta debugging. */
-import type { CheckedRun } from "./checkRun.ts"
-import { simulate } from "./simulate.ts"
+import type { Steps } from "../time/userCode.ts"
+import { type CheckedRun, checkSteps, type Property } from "./checkRun.ts"
 import type { SimulateOptions } from "./simulateOptions.ts"
-
-type RunOutcome = Pick<CheckedRun, "run" | "reason">
-
-const checkGuarantees = (options: SimulateOptions): RunOutcome => {
-  const run = simulate(options)
-  return { run, reason: run.failure }
-}
 
 interface Shrunk {
   /** The one-based positions of the removed faults. */
@@ -26,19 +19,19 @@ const STEPS_MAX = 400_000
  *
  * @returns the last failing run, or `undefined` if the original run passes
  */
-export const shrink = (
+export function* shrink(
   options: SimulateOptions,
-  check: (options: SimulateOptions) => RunOutcome = checkGuarantees
-): (RunOutcome & Shrunk) | undefined => {
+  property?: Property
+): Steps<(CheckedRun & Shrunk) | undefined> {
   let drop = new Set(options.drop)
-  let checked = check({ ...options, drop })
+  let checked = yield* checkSteps({ ...options, drop }, property)
   if (checked.reason === undefined) return undefined
   const all = Array.from({ length: checked.run.plannedFaults }, (_, i) => i + 1)
   let steps = 0
-  const stillFails = (kept: ReadonlyArray<number>): boolean => {
+  function* stillFails(kept: ReadonlyArray<number>): Steps<boolean> {
     if (steps >= STEPS_MAX) return false
     const removed = new Set(all.filter((position) => !kept.includes(position)))
-    const tried = check({ ...options, drop: removed })
+    const tried = yield* checkSteps({ ...options, drop: removed }, property)
     steps += tried.run.steps
     if (tried.reason === undefined) return false
     drop = removed
@@ -51,7 +44,10 @@ export const shrink = (
     dropped = drop.size
     const kept = all.filter((position) => !drop.has(position))
     const injected = kept.filter((it) => checked.run.faults.some(({ position }) => position === it))
-    minimize(injected.length < kept.length && stillFails(injected) ? injected : kept, stillFails)
+    const suffices = injected.length < kept.length && (yield* stillFails(injected))
+    const candidates = listCandidates(suffices ? injected : kept)
+    for (let next = candidates.next(); !next.done; )
+      next = candidates.next(yield* stillFails(next.value))
   }
   return { ...checked, drop, hasGivenUp: steps >= STEPS_MAX }
 }
@@ -61,11 +57,21 @@ export const minimize = <A>(
   all: ReadonlyArray<A>,
   stillFails: (some: ReadonlyArray<A>) => boolean
 ): ReadonlyArray<A> => {
+  const candidates = listCandidates(all)
+  let next = candidates.next()
+  while (!next.done) next = candidates.next(stillFails(next.value))
+  return next.value
+}
+
+/** Yields the subsets that {@link minimize} tries, and is told whether each still fails. */
+function* listCandidates<A>(
+  all: ReadonlyArray<A>
+): Generator<ReadonlyArray<A>, ReadonlyArray<A>, boolean> {
   let remaining = all
   for (let size = Math.ceil(all.length / 2); size >= 1; size = Math.floor(size / 2)) {
     for (let start = 0; start < remaining.length; ) {
       const fewer = remaining.toSpliced(start, size)
-      if (stillFails(fewer)) remaining = fewer
+      if (yield fewer) remaining = fewer
       else start += size
     }
   }

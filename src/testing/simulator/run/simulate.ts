@@ -37,11 +37,13 @@
  * - The checkers share no logic with the engine, so one bug cannot affect both.
  */
 import * as Context from "effect/Context"
+import * as Layer from "effect/Layer"
 import type { Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import { Prng } from "../../../base/prng.ts"
 import { RankSet } from "../../../base/rankSet.ts"
 import { isError } from "../../../base/realm.ts"
+import { runToEnd } from "../../../base/runToEnd.ts"
 import { getBlockingSize } from "../../../quorum/FaultModel.ts"
 import { type QuorumSystem, sumWeights } from "../../../quorum/QuorumSystem.ts"
 import { resolveQuorums } from "../../../quorum/requirements.ts"
@@ -55,23 +57,25 @@ import { Adversary } from "../adversary/adversary.ts"
 import { drawStrategies, FAULTS_FROM_MS } from "../adversary/strategies.ts"
 import { RESTORED_MS } from "../adversary/timedFaults.ts"
 import { ByzantineClient } from "../client/byzantineClient.ts"
+import { makeHandlerPort } from "../client/handlerClient.ts"
 import { makeClient } from "../client/makeClient.ts"
 import { connectProbe } from "../client/probeClient.ts"
-import type { SimClient } from "../client/simClient.ts"
+import { SimClient } from "../client/simClient.ts"
 import { type Endpoint, isNode } from "../network/endpoints.ts"
 import { drawLinkPlan } from "../network/linkFaults.ts"
 import { SimLinks } from "../network/simLinks.ts"
 import { type Network, type NetworkTiming, SimNetwork } from "../network/simNetwork.ts"
 import { makeUplinks, type Uplinks } from "../network/sites.ts"
-import { makeWorld, START_MS } from "../network/world.ts"
+import { makeWorld } from "../network/world.ts"
 import { makeHosts } from "../replica/makeHosts.ts"
-import { isEffect, makeEffectRunner } from "../replica/runEffect.ts"
+import { isEffect, makeIsolatedRunner } from "../replica/runEffect.ts"
+import type { EffectEnvironment } from "../replica/simEffects.ts"
 import type { SimEpoch, SimHost } from "../replica/simHost.ts"
 import { SimProofs } from "../replica/simProofs.ts"
 import type { SimReplica } from "../replica/simReplica.ts"
-import { makeSimServices } from "../time/effectServices.ts"
 import { EventHash } from "../time/eventHash.ts"
 import { drawNetworkTiming } from "../time/randomTimings.ts"
+import { type Steps, UserCode } from "../time/userCode.ts"
 import { VirtualTime } from "../time/virtualTime.ts"
 import { drawSkipped } from "./highIndexes.ts"
 import {
@@ -106,6 +110,8 @@ const STRANDED_MS_MAX = 20_000
 const QUIET_CHECKS = 5
 /** The lowest client endpoint. It exceeds all node IDs. */
 const CLIENTS_FROM = 100_000
+/** The lowest endpoint of the clients that handlers use. */
+const HANDLERS_FROM = 101_000
 const BYZANTINE_ENDPOINT = 110_000
 /** The Byzantine client of the recovery check. */
 const HOSTILE_ENDPOINT = BYZANTINE_ENDPOINT + 1
@@ -113,7 +119,12 @@ const HOSTILE_ENDPOINT = BYZANTINE_ENDPOINT + 1
 const PROBES_FROM = 105_000
 
 /** Simulates one run of a protocol. The result is a pure function of the options. */
-export const simulate = (options: SimulateOptions): SimulationRun => new Simulator(options).run()
+export const simulateSteps = (options: SimulateOptions): Steps<SimulationRun> =>
+  new Simulator(options).run()
+
+/** Like {@link simulateSteps}, for protocols whose handlers use no promises. */
+export const simulate = (options: SimulateOptions): SimulationRun =>
+  runToEnd(simulateSteps(options))
 
 class Simulator {
   private readonly options: SimulateOptions
@@ -133,6 +144,9 @@ class Simulator {
   private readonly trust: Trust
   private readonly hosts: ReadonlyArray<SimHost>
   private readonly clients: ReadonlyArray<SimClient>
+  private readonly handlerClients: Array<SimClient> = []
+  private readonly stubs = new Map<NodeId, unknown>()
+  private readonly userCode = new UserCode((reason) => this.epochs[0]!.checkers.fail(reason))
   private readonly operator: SimOperator
   private readonly adversary: Adversary
   private readonly operations = new History(() => this.time.nowMs)
@@ -208,7 +222,8 @@ class Simulator {
         byzantine: byzantineNodes,
         strategies: this.strategies,
         adversary: this.adversary,
-        epochs: this.getEpochViews(node)
+        epochs: this.getEpochViews(node),
+        makeEnvironment: () => this.makeEnvironment(node)
       })
     )
     const { choices, clients = choices.length > 0 ? 2 + random.below(4) : 0 } = options
@@ -267,14 +282,59 @@ class Simulator {
     })
   }
 
+  private makeEnvironment(node: NodeId): EffectEnvironment {
+    const { spec, services = Context.empty(), stubs, handlerClient = Context.empty } = this.options
+    const { userCode } = this
+    const { layer = Layer.empty, state } = stubs?.(node) ?? {}
+    this.stubs.set(node, state)
+    const connect = () => {
+      const port = makeHandlerPort(spec.methods, userCode, () => this.connectHandlers())
+      return { context: handlerClient(port), kill: port.kill }
+    }
+    return { userCode, services, layer, connect }
+  }
+
+  private connectHandlers(): SimClient {
+    const endpoint = HANDLERS_FROM + this.handlerClients.length
+    const client = new SimClient({
+      endpoint,
+      epochs: this.getEpochViews(endpoint),
+      limits: this.limits,
+      random: this.random.fork(),
+      signs: this.proofs,
+      skewMs: 0,
+      trustsFaulty: this.trust.getClass(endpoint) < 0,
+      mustProgress: false,
+      duplicates: 0,
+      history: this.calls,
+      nextNumber: () => ++this.lastCall,
+      makeWorkload: () => ({ start: () => {}, done: true })
+    })
+    for (const { plan, world } of this.epochs)
+      for (const node of plan.system.members) world.network.join(endpoint, node)
+    this.handlerClients.push(client)
+    client.start(0)
+    return client
+  }
+
+  /** Runs an Effect of `apply` for the checkers, which execute the decided commands once more. */
+  private makeResolver(node: NodeId): (result: unknown) => unknown {
+    const { seed, services = Context.empty(), stubs } = this.options
+    let run: ReturnType<typeof makeIsolatedRunner> | undefined
+    return (result) => {
+      if (!isEffect(result)) return result
+      run ??= makeIsolatedRunner(services, stubs?.(node).layer ?? Layer.empty, new Prng(seed))
+      const outcome = run(result)
+      if (outcome !== "async") return outcome
+      throw new RangeError(`the Effect of "apply" waits for a promise; use a stub without promises`)
+    }
+  }
+
   private makeEpoch(
     members: ReadonlyArray<NodeId>,
     epoch: EpochOptions
   ): Omit<SimEpoch, "abandoned"> {
     const { spec, model, guarantees, trace, events, durable = true, epochs = 1 } = this.options
-    const { seed, services = Context.empty() } = this.options
-    const machine = makeSimServices(new Prng(seed), () => START_MS)
-    const runEffect = makeEffectRunner(Context.merge(services, machine))
     const { windowCalls, sentLogBytesMax } = this.limits
     const system = buildQuorumSystem(this.options, members)
     const trust = this.trust
@@ -299,7 +359,7 @@ class Simulator {
           !this.byzantine.has(node) && !isGhost(this.options, node) && trust.getClass(node) >= 0
       ),
       nowMs: () => this.time.nowMs,
-      resolveEffect: (result) => (isEffect(result) ? runEffect(result) : result),
+      resolveEffect: this.makeResolver(members[0]!),
       // The quorum check only counts voters, so it is valid only for the default threshold quorums.
       ...(hasCustomQuorums && { guarantees: { ...guarantees, quorums: false } }),
       unreachableMax: system.isWeighted
@@ -335,21 +395,24 @@ class Simulator {
     })
   }
 
-  run(): SimulationRun {
+  *run(): Steps<SimulationRun> {
     try {
       this.start()
-      this.runUntil(() => this.isFinished)
-      if (this.failure === undefined && this.livenessFailure === undefined) this.checkRecovery()
+      yield* this.runUntil(() => this.isFinished)
+      if (this.failure === undefined && this.livenessFailure === undefined)
+        yield* this.checkRecovery()
       if (this.failure === undefined) this.conclude()
     } catch (thrown) {
       const detail = isError(thrown) ? thrown.stack : String(thrown)
       this.epochs[0]!.checkers.fail(`uncaught exception: ${detail}`)
     }
+    this.userCode.close()
     return this.result()
   }
 
-  private runUntil(isOver: () => boolean): void {
-    while (!isOver() && this.failure === undefined && this.time.next());
+  private *runUntil(isOver: () => boolean): Steps<void> {
+    while (!isOver() && this.failure === undefined && this.time.next())
+      while (this.userCode.mustSettle()) yield
   }
 
   private result(): SimulationRun {
@@ -380,6 +443,7 @@ class Simulator {
       faults: this.adversary.log.injected,
       plannedFaults: this.adversary.log.planned,
       coverage: this.adversary.observer.coverage,
+      stubs: this.stubs,
       traffic: this.epochs.flatMap(({ world }) => world.network.traffic()),
       nodes: this.nodes,
       limits: this.limits
@@ -512,7 +576,8 @@ class Simulator {
     )
     for (const { number, node, next } of ended) {
       for (const host of this.hosts) host.onEpochRejected(number, node, next)
-      for (const client of this.clients) client.onEpochRejected(number, node, next)
+      for (const client of [...this.clients, ...this.handlerClients])
+        client.onEpochRejected(number, node, next)
     }
   }
 
@@ -541,7 +606,7 @@ class Simulator {
   }
 
   /** Continues the run with the bounded-recovery check, if the options ask for it. */
-  private checkRecovery(): void {
+  private *checkRecovery(): Steps<void> {
     const { recovery: bound, choices, crash, durable = true } = this.options
     if (bound === undefined) return
     const epoch = this.epochs.at(-1)!
@@ -584,11 +649,11 @@ class Simulator {
     const isRestored = this.adversary.log.injected.some((it) => it.strategy === "diskRollback")
     const startMs = Math.max(this.time.nowMs, isRestored ? this.faultsEndMs + RESTORED_MS : 0)
     this.time.at(startMs, () => check.start())
-    this.runUntil(() => check.hasEnded)
+    yield* this.runUntil(() => check.hasEnded)
     // The crashed node has restarted, so the ordinary checks apply to the extended run as well.
     this.isFinished = false
     this.watch()
-    this.runUntil(() => this.isFinished)
+    yield* this.runUntil(() => this.isFinished)
   }
 
   /** Returns true if the client's calls must still complete when these members have failed. */

@@ -2,6 +2,7 @@
 import type * as Context from "effect/Context"
 import type { Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
+import type { CallPort } from "../../../client/callTypes.ts"
 import type { GroupConfig, ParsedGroup } from "../../../group/Group.ts"
 import type { FaultModel } from "../../../quorum/FaultModel.ts"
 import type { QuorumRules } from "../../../quorum/QuorumSystem.ts"
@@ -13,6 +14,7 @@ import type { Guarantees } from "../../invariants/checkerContext.ts"
 import type { Checkers } from "../../invariants/checkers.ts"
 import type { Trust } from "../../invariants/trust.ts"
 import type { Operation } from "../../linearizability/operation.ts"
+import type { Stubs } from "../../stubs.ts"
 import type { InjectedFault } from "../adversary/faultLog.ts"
 import type { Faults, Strategy } from "../adversary/strategies.ts"
 import type { Program } from "../client/clientProgram.ts"
@@ -78,7 +80,7 @@ export interface SimulateOptions extends LearnerOptions {
   /** Named quorum rules. Any node that they mention must be a member of every epoch. */
   readonly quorums?: QuorumRules | undefined
   /**
-   * Allows calls to remain incomplete, for example because a broadcast has a faulty sender. Replies
+   * Allows calls to fail or stay undecided, as after a split vote or with a faulty sender. Replies
    * and decisions must still agree, and totality is still checked. In a group with learners, which
    * can block each other, only safety is checked, and the liveness checks of `run` throw.
    * @defaultValue false
@@ -139,6 +141,10 @@ export interface SimulateOptions extends LearnerOptions {
   readonly behavior?: Partial<ClientBehavior>
   /** The services for the Effects that handlers return. Defaults to none. */
   readonly services?: Context.Context<never>
+  /** Further services for each node, which take precedence. */
+  readonly stubs?: Stubs | undefined
+  /** Provides the client with which those Effects call their own group. */
+  readonly handlerClient?: (port: CallPort) => Context.Context<never>
   /** Injects a bug into the nodes. A function selects the decorator by epoch number. */
   readonly decorate?: ReplicaDecorator | ((epoch: number) => ReplicaDecorator)
   /** The penalties for misbehavior. Defaults to the fault model's policy. */
@@ -228,6 +234,8 @@ export interface SimulationRun {
   /** The number of planned faults, which is the highest position that `drop` can name. */
   readonly plannedFaults: number
   readonly coverage: Coverage
+  /** The state of each node's stubs. */
+  readonly stubs: ReadonlyMap<NodeId, unknown>
   /** Messages and bytes over each link, by direction and kind. */
   readonly traffic: ReadonlyArray<Traffic>
   readonly nodes: ReadonlyArray<SimReplica>

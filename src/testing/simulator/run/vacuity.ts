@@ -10,7 +10,9 @@ import { type Faults, getFaultKind } from "../adversary/strategies.ts"
 import type { CheckedRun } from "./checkRun.ts"
 import type { SimulateOptions } from "./simulateOptions.ts"
 
-type CoverageOptions = Partial<Pick<SimulateOptions, "faults" | "recovery">>
+type CoverageOptions = Partial<
+  Pick<SimulateOptions, "faults" | "recovery"> & { repliesMayDiffer: boolean }
+>
 
 export class VacuityCheck {
   private readonly faults: Faults
@@ -28,10 +30,10 @@ export class VacuityCheck {
 
   constructor(
     spec: ProtocolSpec,
-    { faults = "all", recovery }: CoverageOptions,
+    { faults = "all", recovery, repliesMayDiffer = false }: CoverageOptions,
     hasProperty: boolean
   ) {
-    const multiparty = spec.methods.filter(({ call }) => call === "multiparty")
+    const multiparty = spec.methods.filter(({ call }) => call === "multiparty" && !repliesMayDiffer)
     this.multiparty = new Set(multiparty.map(({ name }) => name))
     this.faults = faults
     this.needsFailover = recovery !== undefined
@@ -63,7 +65,8 @@ export class VacuityCheck {
       return `${lead} the property never inspected a reply or a completed operation.`
     if (!this.hasProperty && this.compared === 0) {
       const hint = "Add a property, for example `linearizable`"
-      return `${lead} no result was checked: only multiparty calls are checked by default. ${hint}.`
+      const cause = "only multiparty calls are checked by default, unless `repliesMayDiffer` is set"
+      return `${lead} no result was checked: ${cause}. ${hint}.`
     }
     if (this.needsFailover) {
       const hint = "Increase `runs`, or reduce the number of Byzantine nodes"

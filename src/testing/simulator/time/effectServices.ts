@@ -13,7 +13,7 @@ import type { Prng } from "../../../base/prng.ts"
  * @param sleep implements `Effect.sleep`. By default, a sleeping Effect never resumes.
  */
 export const makeSimServices = (
-  random: Prng,
+  random: Pick<Prng, "below">,
   nowMs: () => number,
   sleep: Clock.Clock["sleep"] = () => Effect.never
 ): Context.Context<never> => {
@@ -35,17 +35,27 @@ export const makeSimServices = (
   )
 }
 
-/**
- * Extends {@link makeSimServices} for client programs, with sleeping and fiber scheduling in
- * virtual time.
- *
- * @param later schedules a callback after a delay, and returns a function that cancels it
- */
+/** Schedules a callback after a delay. */
+type After = (delayMs: number, run: () => void) => void
+
+/** Returns a version of `after` whose result cancels the callback. */
+export const makeCancelable =
+  (after: After) =>
+  (run: () => void, delayMs = 0): (() => void) => {
+    let isCanceled = false
+    after(delayMs, () => isCanceled || run())
+    return () => {
+      isCanceled = true
+    }
+  }
+
+/** Extends {@link makeSimServices} with sleeping and fiber scheduling in virtual time. */
 export const makeProgramServices = (
-  random: Prng,
+  random: Pick<Prng, "below">,
   nowMs: () => number,
-  later: (run: () => void, delayMs?: number) => () => void
+  after: After
 ): Context.Context<never> => {
+  const later = makeCancelable(after)
   const sleep = (duration: Duration.Duration): Effect.Effect<void> => {
     const ms = Duration.toMillis(duration)
     if (!Number.isFinite(ms)) return Effect.never

@@ -1,0 +1,135 @@
+import { isEffect } from "effect/Effect"
+import type { NodeId } from "../../base/NodeId.ts"
+import { wrapHandlers } from "../../server/engine/handlers/wrapHandlers.ts"
+import { completesOwnCall, type Step } from "../../server/engine/types/directive.ts"
+import type { ProtocolSpec } from "../../server/engine/types/protocol.ts"
+import type { CallRef } from "../../server/engine/types/reply.ts"
+import type { WalEntry } from "../../server/engine/types/walRecord.ts"
+import { CALL_STEP } from "../../server/engine/voting/pendingEffects.ts"
+import { decodeLane } from "../../wire/messages/laneKey.ts"
+import { type CallKey, toCallKey } from "./callKey.ts"
+import type { CheckerContext } from "./checkerContext.ts"
+
+/** What one node has logged about one call. */
+interface Progress {
+  isPending: boolean
+  readonly endedSteps: Set<string>
+  /** The rule whose Effect started last, as "PHASE RULE". */
+  rule?: string
+  outcome?: "decided" | "abandoned"
+}
+
+/**
+ * Checks the Effects of phase handlers, and the final steps of calls.
+ *
+ * - An Effect runs only while its votes are durable and its result is not.
+ * - Each step's Effect succeeds exactly once.
+ * - If one correct node runs a call's final step, every correct node does so or reports a gap.
+ */
+export class EffectChecker {
+  /** The latest failure of an Effect on each node. */
+  readonly lastErrors = new Map<NodeId, string>()
+  readonly withGaps = new Set<NodeId>()
+  private readonly run: CheckerContext
+  private readonly calls = new Map<CallKey, Map<NodeId, Progress>>()
+  /** The calls with a final step. Other nodes need not learn of a reply from the call's handler. */
+  private readonly endedByPhase = new Set<CallKey>()
+
+  constructor(run: CheckerContext) {
+    this.run = run
+  }
+
+  wrap(spec: ProtocolSpec): ProtocolSpec {
+    if (Object.keys(spec.stateful?.lanes ?? {}).length > 0) return spec
+    return wrapHandlers(spec, (run, info) => {
+      if (info.kind !== "method" || info.method.call !== "phase") return run
+      return (context) => {
+        const result = run(context)
+        if (isEffect(result) || [result as Step].flat().some(completesOwnCall))
+          this.endedByPhase.add(toCallKey(decodeLane(context.call.session), context.call.index))
+        return result
+      }
+    })
+  }
+
+  onLogged(node: NodeId, entry: WalEntry): void {
+    if (entry.kind === "gaps") this.withGaps.add(node)
+    else if (entry.kind === "effectStarted") {
+      const progress = this.getProgress(node, entry)
+      progress.isPending = true
+      progress.rule = `${entry.phase} ${entry.rule}`
+    } else if (entry.kind === "effectEnded") {
+      const progress = this.getProgress(node, entry)
+      if (progress.endedSteps.has(entry.step)) this.fail(node, entry, "again after its success")
+      progress.endedSteps.add(entry.step)
+      if (entry.step !== CALL_STEP) progress.isPending = false
+    } else if (entry.kind === "final") {
+      const isDecided = entry.code === undefined || entry.code === "handler_failed"
+      this.getProgress(node, entry).outcome = isDecided ? "decided" : "abandoned"
+    }
+  }
+
+  onRun(node: NodeId, call: CallRef): void {
+    if (this.run.options.durable && !this.getProgress(node, call).isPending)
+      this.fail(node, call, "before its votes were durable, or after its result was")
+  }
+
+  /** Returns true if another node has run an Effect that this node has not. */
+  hasMissed(node: NodeId): boolean {
+    return [...this.calls.values()].some((nodes) => {
+      const { outcome, rule } = nodes.get(node) ?? {}
+      return outcome !== "decided" && [...nodes.values()].some((it) => it.rule !== rule)
+    })
+  }
+
+  /** Describes an Effect that has not succeeded yet. */
+  findPending(): string | undefined {
+    for (const [key, nodes] of this.calls) {
+      const node = this.run.live.find((it) => nodes.get(it)?.isPending)
+      if (node === undefined) continue
+      const cause = this.lastErrors.get(node) ?? "it is still running"
+      const call = this.run.formatCall(key)
+      return `liveness: the Effect of ${call} never succeeded on node ${node}: ${cause}`
+    }
+    return undefined
+  }
+
+  /**
+   * Describes a call whose final step has run on only some of these nodes.
+   *
+   * @param mayBeLost returns true if a limit excuses a gap, which a Byzantine member can provoke
+   */
+  findPartial(
+    among: ReadonlyArray<NodeId>,
+    mayBeLost: (key: CallKey) => boolean
+  ): string | undefined {
+    for (const [key, nodes] of this.calls) {
+      const first = among.find((node) => nodes.get(node)?.outcome === "decided")
+      if (first === undefined || !this.endedByPhase.has(key)) continue
+      const laggard = among.find((node) => {
+        const { outcome, rule } = nodes.get(node) ?? {}
+        if (outcome === "decided") return false
+        if (outcome !== "abandoned" && !mayBeLost(key)) return true
+        // An Effect that outlives its call leaves no final reply.
+        return !this.withGaps.has(node) && (rule === undefined || rule !== nodes.get(first)!.rule)
+      })
+      if (laggard === undefined) continue
+      const finished = `node ${first} finished ${this.run.formatCall(key)}`
+      return `totality: ${finished}, but node ${laggard} never did`
+    }
+    return undefined
+  }
+
+  private getProgress(node: NodeId, { session, index }: CallRef): Progress {
+    const key = toCallKey(session, index)
+    const nodes = this.calls.get(key) ?? new Map<NodeId, Progress>()
+    const progress = nodes.get(node) ?? { isPending: false, endedSteps: new Set() }
+    this.calls.set(key, nodes.set(node, progress))
+    return progress
+  }
+
+  private fail(node: NodeId, { session, index }: CallRef, when: string): void {
+    const call = this.run.formatInstance(session, index)
+    this.run.fail(`P11: node ${node} ran an Effect of ${call} ${when}`)
+  }
+}
