@@ -41,7 +41,7 @@ export const parseCodeBlocks = (text: string): ReadonlyArray<Block> => {
   return blocks
 }
 
-const PROGRAM = /^(ts|proto|json|go)$/
+const PROGRAM = /^(ts|proto|json|go|nginx)$/
 
 /** Reports source code blocks that do not match their file, or a contiguous range of its lines. */
 export const checkCodeBlocks = (

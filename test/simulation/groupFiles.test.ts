@@ -20,9 +20,9 @@ describe("the shipped group files", () => {
       (path) => /^(?!test\/|gen\/|.*\/testdata\/).*\.json$/.test(path) && isGroupFile(path)
     )
     const entries = Object.keys(GROUP_FILES).filter((name) => !GROUP_FILES[name]!.generated)
-    // This input of `quorate keygen` admits only mounted routes, which the simulator lacks.
-    const notSimulated = "examples/fastify/template.json"
-    expect([...entries, notSimulated].toSorted()).toEqual(files)
+    // These inputs of `quorate keygen` admit only mounted routes, which the simulator lacks.
+    const notSimulated = ["examples/approval/template.json", "examples/fastify/template.json"]
+    expect([...entries, ...notSimulated].toSorted()).toEqual(files)
   })
 
   it.each(Object.keys(GROUP_FILES))("%s passes simulated runs with all faults", async (group) => {

@@ -1,0 +1,132 @@
+/** Follows docs/tutorials/approval.md in a new directory, and then injects faults under load. */
+import { cpSync, mkdirSync, symlinkSync, writeFileSync } from "node:fs"
+import { dirname, join, relative } from "node:path"
+import { DatabaseSync } from "node:sqlite"
+import { createClient } from "@connectrpc/connect"
+import { createConnectTransport } from "@connectrpc/connect-node"
+import { expect, it, onTestFinished } from "vitest"
+import { ApprovalService } from "../../../examples/approval/gen/approval/v1/approval_pb.ts"
+import { CompanyService } from "../../../examples/approval/gen/company/v1/company_pb.ts"
+import { parseCodeBlocks } from "../../docs/pages.ts"
+import { ROOT, readSource } from "../../repository/sources.ts"
+import { eventually } from "../../support/eventually.ts"
+import { findFreePorts, makeTempDir, Program } from "../../support/processes/program.ts"
+
+const IDS = [1, 2, 3, 4]
+const PORT = /\b(700|808|809)[0-4]\b/g
+const TUTORIAL = readSource("docs/tutorials/approval.md").text
+
+/** Writes the tutorial's files with free ports. Symbolic links replace `npm install`. */
+const makeProject = async () => {
+  const documented = [...new Set(IDS.flatMap((id) => forNode(TUTORIAL, id).match(PORT)))]
+  const ports = await findFreePorts(documented.length)
+  const withPorts = (text: string) => text.replace(PORT, (it) => `${ports[documented.indexOf(it)]}`)
+  const cwd = makeTempDir()
+  const write = (path: string, text: string) => {
+    mkdirSync(dirname(join(cwd, path)), { recursive: true })
+    writeFileSync(join(cwd, path), withPorts(text))
+  }
+  write("package.json", '{ "type": "module" }')
+  const existing = "proto/company"
+  cpSync(join(ROOT, "examples/approval", existing), join(cwd, existing), { recursive: true })
+  const [, buf, bufGen] = parseCodeBlocks(readSource("docs/guides/code-generation.md").text)
+  write("buf.yaml", buf!.code)
+  write("buf.gen.yaml", bufGen!.code)
+  for (const { file, code } of parseCodeBlocks(TUTORIAL))
+    if (file !== undefined) write(relative("examples/approval", file), code)
+  mkdirSync(join(cwd, "node_modules"))
+  symlinkSync(ROOT, join(cwd, "node_modules/quorate"))
+  for (const name of [".bin", "effect", "@bufbuild", "@connectrpc"])
+    symlinkSync(join(ROOT, "node_modules", name), join(cwd, "node_modules", name))
+  const env = {
+    NODE_OPTIONS: "--conditions=quorate-source",
+    NO_COLOR: "1",
+    PATH: `${cwd}/node_modules/.bin:${process.env["PATH"]}:/usr/sbin`
+  }
+  /** Runs the tutorial's command that starts with `start`. */
+  const run = (start: string, id = 0) => {
+    const command = forNode(TUTORIAL.slice(TUTORIAL.indexOf(`\n${start}`)).split("\n")[1]!, id)
+      .replace("npx quorate", "node node_modules/quorate/cli/main.ts")
+      .replace(/^\$ |npx | &$/g, "")
+      .replace(/^(node|nginx) /, "exec $&")
+    return new Program("sh", ["-c", withPorts(command)], { cwd, env })
+  }
+  return { cwd, run, baseUrl: withPorts("http://127.0.0.1:8080") }
+}
+
+const forNode = (text: string, id: number) => text.replace(/(?<=[ \d])N\b/g, `${id}`)
+
+it("the approval tutorial's ledgers agree on 2,000 payments under injected faults", async () => {
+  const { cwd, run, baseUrl } = await makeProject()
+  expect(await run("npx buf lint").ended).toMatchObject({ code: 0, stdout: "", stderr: "" })
+  expect(await run("npx quorate keygen").ended).toMatchObject({ code: 0 })
+  const programs = new Map<string, Program>()
+  const start = (name: string, id: number) => {
+    const program = run(`node ${name}.ts`, id)
+    programs.set(name + id, program)
+    return program.prints(/serving (company|the screening)/)
+  }
+  const kill = (name: string, id: number) => programs.get(name + id)!.stop("SIGKILL")
+  const restart = (id: number) => kill("server", id).then(() => start("server", id))
+  run("nginx -p")
+  await Promise.all(IDS.flatMap((id) => [start("screening", id), start("server", id)]))
+  const transport = createConnectTransport({ baseUrl, httpVersion: "1.1" })
+  await eventually(() => createClient(CompanyService, transport).getName({}), 100)
+
+  const ledgers = IDS.map((id) => new DatabaseSync(join(cwd, `cluster/ledger-${id}.db`)))
+  for (const db of ledgers) onTestFinished(() => db.close())
+  const client = createClient(ApprovalService, transport)
+  /** A rejection shows that the nodes are connected, and leaves the ledgers unchanged. */
+  const waitForQuorum = () =>
+    eventually(async () => {
+      for (const _ of IDS) await client.submit({ payee: "mallory" }, { timeoutMs: 30_000 })
+    }, 100)
+  await waitForQuorum()
+  const shown = [...TUTORIAL.matchAll(/^(\$ .*)\n(.*\n)/gm)]
+  expect(shown).toHaveLength(3)
+  for (const [, command, stdout] of shown) {
+    expect(await run(command!).ended).toMatchObject({ stdout })
+    await eventually(() => ledgers[3]!.prepare("SELECT 1 FROM payments").all().length === 1)
+  }
+
+  // The amount identifies a payment. The outcome is undefined if the call failed or timed out.
+  const outcomes: Array<boolean | undefined> = []
+  const getPayee = (cents: number) => (cents % 10 === 9 ? "mallory" : "bob")
+  /** Submits 32 payments at a time, and injects `fault` while the last ones are in flight. */
+  const pay = async (count: number, fault?: () => Promise<unknown>) => {
+    const [first, end] = [outcomes.length, outcomes.length + count]
+    const submitAll = async () => {
+      while (outcomes.length < end) {
+        const cents = outcomes.push(undefined) - 1
+        const call = client.submit({ payee: getPayee(cents), cents }, { timeoutMs: 30_000 })
+        const injected = cents === end - 1 && fault?.()
+        outcomes[cents] = (await call.catch(() => undefined))?.approved
+        await injected
+      }
+    }
+    await Promise.all(Array.from({ length: 32 }, submitAll))
+    expect(outcomes.slice(first).filter(Boolean).length, `from ${first}`).toBeGreaterThan(count / 2)
+    await waitForQuorum()
+  }
+  // The write lock makes the database unavailable, so node 1 crashes with pending bookings.
+  await eventually(() => ledgers[0]!.exec("BEGIN IMMEDIATE"))
+  await pay(300, () => restart(1))
+  await pay(200, () => kill("screening", 2))
+  ledgers[0]!.exec("ROLLBACK")
+  await pay(300, () => start("screening", 2))
+  await pay(300, () => kill("server", 3))
+  await pay(300, () => start("server", 3))
+  await pay(300, () => Promise.all(IDS.map(restart)))
+  await pay(300)
+
+  expect(outcomes).toHaveLength(2000)
+  const query = "SELECT key, cents FROM payments WHERE payee != 'ann' ORDER BY cents"
+  await eventually(() => {
+    const [rows, ...others] = ledgers.map((db) => db.prepare(query).all())
+    for (const other of others) expect(other).toEqual(rows)
+    const booked = rows!.map(({ cents }) => cents)
+    const expected = [...outcomes.keys()].filter((it) => outcomes[it] ?? booked.includes(it))
+    expect(booked).toEqual(expected)
+    expect(expected.map(getPayee)).not.toContain("mallory")
+  }, 500)
+})
