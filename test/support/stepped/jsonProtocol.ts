@@ -22,13 +22,12 @@ export const jsonCodec: Codec = {
       )
     ),
   decode: (bytes) =>
-    JSON.parse(decodeLane(bytes) || "{}", (_, v) => {
+    JSON.parse(Buffer.from(bytes).toString("latin1") || "{}", (_, v) => {
       if (typeof v?.big === "string") return BigInt(v.big)
       return typeof v?.hex === "string" ? latin1Bytes(v.hex) : v
     })
 }
-export const latin1Bytes = (text: string): Uint8Array =>
-  Uint8Array.from(text, (c) => c.charCodeAt(0))
+export const latin1Bytes = (text: string): Uint8Array => new Uint8Array(Buffer.from(text, "latin1"))
 
 export interface Methods {
   readonly [name: string]: readonly [
