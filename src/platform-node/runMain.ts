@@ -8,7 +8,7 @@ import { CallError } from "../client/effect/CallError.ts"
 import { GroupConfigError, MetricsError, ReplicaError, StorageError } from "../group/errors.ts"
 import { formatFatalError, layerEnvironment } from "../runtime/telemetry/environment.ts"
 import { flushStdio, ignoreStdioErrors } from "../runtime/telemetry/stdio.ts"
-import { ProtocolDefinitionError } from "../server/engine/handlers/registry.ts"
+import { ProtocolDefinitionError } from "../server/engine/types/protocol.ts"
 import { limitHeap } from "./limitHeap.ts"
 
 /** Returns true for errors that are printed as one line, without a stack trace. */

@@ -23,11 +23,8 @@ import {
 import { broadcastDescriptor as rb } from "../../test/support/protocols/services.ts"
 import { LIMITS } from "../base/limits.ts"
 import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
-import {
-  type EngineAccess,
-  ProtocolDefinitionError,
-  Registry
-} from "../server/engine/handlers/registry.ts"
+import { type EngineAccess, Registry } from "../server/engine/handlers/registry.ts"
+import { ProtocolDefinitionError } from "../server/engine/types/protocol.ts"
 import { getMethodId } from "../wire/messages/message.ts"
 import { type AnyHandlers, compileProtocol } from "./compileProtocol.ts"
 import { getMethods } from "./methodOptions.ts"

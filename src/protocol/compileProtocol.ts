@@ -7,7 +7,6 @@
  * message to an instance.
  */
 import type { DescMessage, DescOneof, DescService } from "@bufbuild/protobuf"
-import { ProtocolDefinitionError } from "../server/engine/handlers/registry.ts"
 import type { compose, SubprotocolSpec } from "../server/engine/subprotocols/compose.ts"
 import type { CallId } from "../server/engine/types/directive.ts"
 import type {
@@ -20,6 +19,7 @@ import type {
   StateMachineOptions,
   StateMachineSpec
 } from "../server/engine/types/protocol.ts"
+import { ProtocolDefinitionError } from "../server/engine/types/protocol.ts"
 import { isStanding } from "../server/engine/voting/lanes.ts"
 import { getCodec, makeLocalCodec } from "./codec.ts"
 import { findNarrowIndex, formatCounterField } from "./counters.ts"

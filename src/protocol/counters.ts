@@ -19,7 +19,7 @@ import {
 } from "@bufbuild/protobuf"
 import { isReflectMessage, type ReflectMessage, reflect } from "@bufbuild/protobuf/reflect"
 import { counter } from "../../gen/quorate/v1/options_pb.ts"
-import { ProtocolDefinitionError } from "../server/engine/handlers/registry.ts"
+import { ProtocolDefinitionError } from "../server/engine/types/protocol.ts"
 
 /** Whether a counter may hold the value. Negative zero would give zero a second encoding. */
 export const isCounterValue = (value: unknown): boolean =>

@@ -18,7 +18,7 @@ import {
   signed
 } from "../../gen/quorate/v1/options_pb.ts"
 import { DECODING_LIMITS } from "../base/limits.ts"
-import { ProtocolDefinitionError } from "../server/engine/handlers/registry.ts"
+import { ProtocolDefinitionError } from "../server/engine/types/protocol.ts"
 import type { CallKind } from "../wire/messages/message.ts"
 import { getMethodId, type MethodId } from "../wire/messages/message.ts"
 

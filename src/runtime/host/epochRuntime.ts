@@ -27,11 +27,11 @@ import { getCaller, isLoopback, type Requesters } from "../../group/linkPolicy.t
 import type { Channel } from "../../link/channel.ts"
 import { HandlerFibers } from "../../protocol/handlerFibers.ts"
 import { ANONYMOUS_CLIENTS, LOCAL_CLIENT } from "../../server/engine/calls/sessions.ts"
-import { ProtocolDefinitionError } from "../../server/engine/handlers/registry.ts"
 import {
   withDeterminismCheck,
   withMutationCheck
 } from "../../server/engine/handlers/wrapHandlers.ts"
+import { ProtocolDefinitionError } from "../../server/engine/types/protocol.ts"
 import type { NodePorts, ReplicaNode } from "../../server/node.ts"
 import { WalScrubber } from "../../server/wal/scrubber.ts"
 import { Wal } from "../../server/wal/wal.ts"

@@ -16,8 +16,8 @@ import { makeQuorumSystem } from "../../quorum/QuorumSystem.ts"
 import { getMethodId } from "../../wire/messages/message.ts"
 import { decodeRecord, encodeRecord } from "../wal/recordCodec.ts"
 import { Engine } from "./engine.ts"
-import { ProtocolDefinitionError } from "./handlers/registry.ts"
 import type { ProtocolSpec } from "./types/protocol.ts"
+import { ProtocolDefinitionError } from "./types/protocol.ts"
 import type { WalEntry, WalRecord } from "./types/walRecord.ts"
 
 /**

@@ -15,8 +15,8 @@ import {
   type PhaseMessage
 } from "../../wire/messages/message.ts"
 import { encodePhasePreimage, type Keyring } from "../../wire/signedBytes.ts"
-import { ProtocolDefinitionError } from "../engine/handlers/registry.ts"
 import type { MethodSpec, ProtocolSpec } from "../engine/types/protocol.ts"
+import { ProtocolDefinitionError } from "../engine/types/protocol.ts"
 
 /** The maximum number of messages per signature. A larger batch lengthens every Merkle path. */
 export const SIGNING_BATCH_SIZE = 4

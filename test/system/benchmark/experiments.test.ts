@@ -79,17 +79,24 @@ it.each(["local", "virtual"])(
   }
 )
 
+const readBundle = async (isVirtual: boolean): Promise<string> => {
+  const contents = { isVirtual, hasThresholdKeys: false, programs: [] }
+  const { upload } = await makeBundle(`${ROOT}examples/hotstuff/bench.ts`, contents)
+  const [[, main]] = JSON.parse(gunzipSync(Buffer.from(upload, "base64")).toString())
+  return Buffer.from(main, "base64").toString()
+}
+
 it("bundles no simulator for real nodes, even if the experiment has an attack", async () => {
-  const listClasses = async (isVirtual: boolean) => {
-    const contents = { isVirtual, hasThresholdKeys: false, programs: [] }
-    const { upload } = await makeBundle(`${ROOT}examples/hotstuff/bench.ts`, contents)
-    const [[, main]] = JSON.parse(gunzipSync(Buffer.from(upload, "base64")).toString())
-    return Buffer.from(main, "base64")
-      .toString()
-      .match(/\b(VirtualTime|SimProofs)\b/g)
-  }
-  expect(await listClasses(false)).toBeNull()
-  expect(await listClasses(true)).toContain("VirtualTime")
+  const classes = /\b(VirtualTime|SimProofs)\b/g
+  expect((await readBundle(false)).match(classes)).toBeNull()
+  expect((await readBundle(true)).match(classes)).toContain("VirtualTime")
+})
+
+// A bundler turns the constants of every module that a dynamic import reaches into variables, which
+// V8 optimizes less well. That once made quorum calls 15% slower.
+it("keeps the engine out of the modules that a bundle initializes lazily", async () => {
+  const constants = /^const (handleRequest|executeStep|sendReply) =/gm
+  expect((await readBundle(false)).match(constants)).toHaveLength(3)
 })
 
 const SHIPPED = ["examples/*/bench.ts", "bench/micro/link.ts", "bench/experiments/*.ts"]

@@ -30,6 +30,7 @@ import {
   type MethodSpec,
   type Nesting,
   type PhaseSpec,
+  ProtocolDefinitionError,
   type ProtocolSpec
 } from "../types/protocol.ts"
 import type { Snapshot } from "../types/snapshot.ts"
@@ -54,16 +55,6 @@ import { getRules, type Rule } from "./rules.ts"
 
 /** The maximum number of rounds per instance. A node refuses to start with more rounds. */
 const ROUNDS_MAX = 128
-
-/**
- * Thrown when a protocol definition is invalid in a way that types cannot detect, such as a lane
- * whose window is out of range. A node checks its protocols at startup, and `Replica.layer` reports
- * the problem as a `ReplicaError`.
- */
-export class ProtocolDefinitionError extends Error {
-  /** The name of the error class. */
-  override readonly name = "ProtocolDefinitionError"
-}
 
 const RULES_MAX = 30
 

@@ -8,9 +8,9 @@
 import { concatBytes } from "../../../base/bytes.ts"
 import { decodeState, encodeState } from "../../../state/stateCodec.ts"
 import { DIRECTIVES } from "../handlers/directives.ts"
-import { ProtocolDefinitionError } from "../handlers/registry.ts"
 import type { Directive, Position } from "../types/directive.ts"
 import type { Instances, StatefulSpec } from "../types/protocol.ts"
+import { ProtocolDefinitionError } from "../types/protocol.ts"
 import { type Fields, isPlainObject } from "../voting/waits.ts"
 
 const DURABLE = "~children"

@@ -19,7 +19,6 @@
 import { LIMITS } from "../../../base/limits.ts"
 import type { Requirements } from "../../../quorum/requirements.ts"
 import { InvalidStepError } from "../handlers/directives.ts"
-import { ProtocolDefinitionError } from "../handlers/registry.ts"
 import { getRules, wrapRules } from "../handlers/rules.ts"
 import { wrapHandlers } from "../handlers/wrapHandlers.ts"
 import { TURN_END } from "../timers.ts"
@@ -32,6 +31,7 @@ import {
   type MethodSpec,
   type Nesting,
   type PhaseSpec,
+  ProtocolDefinitionError,
   type ProtocolSpec,
   type Rules,
   type RulesByQuorum,

@@ -16,6 +16,16 @@ import type { CallView } from "./batch.ts"
 import type { CallId, Position, Step } from "./directive.ts"
 import type { SnapshotMetadata } from "./snapshot.ts"
 
+/**
+ * Thrown when a protocol definition is invalid in a way that types cannot detect, such as a lane
+ * whose window is out of range. A node checks its protocols at startup, and `Replica.layer` reports
+ * the problem as a `ReplicaError`.
+ */
+export class ProtocolDefinitionError extends Error {
+  /** The name of the error class. */
+  override readonly name = "ProtocolDefinitionError"
+}
+
 /** Encodes and decodes one message type. `decode` throws if the bytes are malformed. */
 export interface Codec {
   readonly decode: (bytes: Uint8Array) => object
