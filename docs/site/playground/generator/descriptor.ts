@@ -4,6 +4,7 @@
  */
 import {
   create,
+  type DescEnum,
   type DescFile,
   getExtension,
   type MessageInitShape,
@@ -18,6 +19,7 @@ import {
   FileDescriptorProtoSchema,
   FieldDescriptorProto_Label as Label,
   type MethodOptions,
+  MethodOptions_IdempotencyLevelSchema,
   MethodOptionsSchema,
   FieldDescriptorProto_Type as Type
 } from "@bufbuild/protobuf/wkt"
@@ -103,18 +105,21 @@ export const parseProtoFile = (
   const optionsOf = ({ parsedOptions }: protobuf.Method): MethodOptions => {
     const options = create(MethodOptionsSchema)
     const entries = [parsedOptions ?? []].flat().flatMap(Object.entries)
-    const known = entries.map(([key, given]) => {
+    const toNumber = ({ values }: DescEnum, key: string, given: unknown): number =>
+      values.find(({ name }) => name === given)?.number ??
+      reject(`invalid value ${given} for option ${key}`, `= ${given}`)
+    const known = entries.flatMap(([key, given]) => {
+      if (key === "idempotency_level") {
+        options.idempotencyLevel = toNumber(MethodOptions_IdempotencyLevelSchema, key, given)
+        return []
+      }
       const option =
         file_quorate_v1_options.extensions.find(({ typeName }) => key === `(${typeName})`) ??
         reject(`unknown option ${key}`, key)
       return { key, given, option }
     })
     for (const { key, given, option } of known.sort((a, b) => a.option.number - b.option.number)) {
-      const value =
-        option.enum === undefined
-          ? given
-          : (option.enum.values.find(({ name }) => name === given)?.number ??
-            reject(`invalid value ${given} for option ${key}`, `= ${given}`))
+      const value = option.enum === undefined ? given : toNumber(option.enum, key, given)
       const before = getExtension(options, option)
       setExtension(options, option, Array.isArray(before) ? [...before, value] : value)
     }
