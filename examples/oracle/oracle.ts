@@ -14,7 +14,9 @@ export const Oracle = OracleService.protocol({
       Effect.map((cents) => forward.observe({ cents }))
     ),
   observe: {
-    heard: ({ votes, system, wait, reply }) => {
+    heard: ({ votes, self, system, wait, reply }) => {
+      // A reply ends the call on this node, and the other nodes may still need its price.
+      if (!votes.all.some(({ from }) => from === self)) return wait
       if (votes.all.length < system.size && !votes.waited(200)) return wait
       // Most nodes of a quorum are correct, so the median lies between two correct prices.
       const prices = votes.all.map(({ message }) => message.cents).sort((a, b) => a - b)
