@@ -12,12 +12,11 @@ import { type Session, tolerateFailure } from "../core/clients.ts"
 import * as faults from "../core/faults.ts"
 import { findMapAnomaly } from "../core/keys.ts"
 import { Network } from "../core/network.ts"
-import { choice, file, flag, integer, type ValuesOf } from "../core/options.ts"
+import { file, flag, integer, type ValuesOf } from "../core/options.ts"
 import { makeSourceCommand, Process } from "../core/process.ts"
 import type { Run, Scenario } from "../core/run.ts"
 import { type Faults, injectRandomFaults, makeRandomFaultOptions, Target } from "../core/target.ts"
 import { changeMembers } from "./members.ts"
-import { MUTANTS } from "./mutants.ts"
 import { checkWithPorcupine, toJsonLines } from "./porcupine.ts"
 import {
   type Change,
@@ -42,13 +41,11 @@ class Store extends Target {
   private readonly groupFile: string
   /** The group file with the addresses of the clients' proxies. */
   private readonly clientFile: string
-  private readonly mutant: string | undefined
   private lastId: number
 
-  constructor(run: Run, network: Network, count: number, mutant: string | undefined) {
+  constructor(run: Run, network: Network, count: number) {
     super(run)
     this.network = network
-    this.mutant = mutant
     this.lastId = count
     const ids = Array.from({ length: count }, (_, i) => i + 1)
     const writeGroup = (name: string, addressOf: (id: number) => string): string => {
@@ -99,7 +96,7 @@ class Store extends Target {
   }
 
   private makeNode(id: number): Process {
-    const { run, network, mutant, groupFile } = this
+    const { run, network, groupFile } = this
     const dataDir = join(run.dir, `data-${id}`)
     NodeGroup.createDataDir(dataDir)
     const env = network.envOf(id)
@@ -117,7 +114,7 @@ class Store extends Target {
           "--data-dir",
           dataDir
         ),
-      env: { ...env, NODE_OPTIONS, NEMESIS_MUTANT: mutant },
+      env: { ...env, NODE_OPTIONS },
       ipc: true
     })
   }
@@ -154,7 +151,6 @@ const FAULTS: Faults<Store> = {
 const OPTIONS = {
   ...makeRandomFaultOptions(FAULTS),
   nodes: integer("Number of nodes", 3, [3, 9]),
-  mutant: choice("Inject a bug that the checks must detect", undefined, Object.keys(MUTANTS)),
   history: file("Write the history as JSON lines"),
   porcupine: flag("Also check the history with Porcupine, which requires Go")
 }
@@ -165,7 +161,7 @@ export const kv: Scenario<ValuesOf<typeof OPTIONS>> = {
   run: async (run, options) => {
     const { clients, report } = run
     const network = await Network.open(run, options.nodes + REPLACEMENTS_MAX)
-    const store = new Store(run, network, options.nodes, options.mutant)
+    const store = new Store(run, network, options.nodes)
     await Promise.all(store.nodes.map((node) => node.start()))
 
     const keys = new Set<string>()
