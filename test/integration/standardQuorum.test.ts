@@ -15,6 +15,7 @@ import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broad
 import { Register } from "../../examples/register/gen/register/v1/register_pb.ts"
 import { isNewer, RegisterNode } from "../../examples/register/node.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_pb.ts"
+import { eventually } from "../support/eventually.ts"
 import { Feed as FeedService } from "../support/golden/ts/feed/v1/feed_pb.ts"
 import { Feed } from "../support/golden/ts/feed/v1/feed_quorate.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
@@ -93,6 +94,22 @@ it.each([
   const result = await createClient(Paxos, transports[0]!).read({ content })
   expect(StateMachine.decodeResult(store, result)).toMatchObject({ revision })
 })
+
+it.each([paxos, replicate])(
+  "a read waits for the only node that may have accepted a write (%#)",
+  async (toProtocol: typeof replicate) => {
+    const of = [1, 2, 3]
+    const quorums = { accept: { needed: 1, of }, elect: { needed: 3, of } }
+    const group = await SocketGroup.make({ network: "http2", durable: true, quorums })
+    await Promise.all(of.map((id) => group.start(id, toProtocol(store))))
+    const baseUrl = `http://${group.address(1)}`
+    const client = createClient(Paxos, createConnectTransport({ baseUrl, httpVersion: "1.1" }))
+    const read = () => client.read({ content: encodeCommand(get("a")).content })
+    await eventually(read)
+    await group.stop(3)
+    await expect(read()).rejects.toThrow("node 3 is unreachable")
+  }
+)
 
 const fail = (): never => {
   throw new Error("secret")

@@ -99,7 +99,7 @@ it("Gateway limits a standard client's missing or excessive timeout to CALL_TIME
 
 it("Gateway rejects a call whose metadata is too large", () => {
   const gateway = new Gateway({
-    group: { security: "plaintext", clients: "any", allowAnonymous: true, epoch: 1 },
+    group: { security: "plaintext", clients: "any", allowAnonymous: true, epoch: 1, system },
     protocols: [bracha]
   } as unknown as GatewayOptions)
   const metadata = new Uint8Array(METADATA_BYTES_MAX + 1)

@@ -13,6 +13,7 @@ import { tookEffect } from "../../client/callOutcome.ts"
 import type { CallResult, FailedCall } from "../../client/callTypes.ts"
 import { checkUnaryAccess } from "../../group/hostIdentity.ts"
 import { first, type Policy } from "../../quorum/Policy.ts"
+import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import { getAddressIdentity } from "../../server/engine/calls/sessions.ts"
 import type { MethodSpec } from "../../server/engine/types/protocol.ts"
 import { CALL_TIMEOUT_MS_MAX, getMethodId } from "../../wire/messages/message.ts"
@@ -25,7 +26,7 @@ import {
   type UnaryReply
 } from "../transport/Transport.ts"
 import type { HostBindingOptions } from "./hostBinding.ts"
-import { RelayedCall, type RelayedResult } from "./relayedCall.ts"
+import { RelayedCall, type RelayedResult, withReadQuorum } from "./relayedCall.ts"
 import type { ReplicaClient } from "./replicaClient.ts"
 
 export interface GatewayOptions extends Pick<HostBindingOptions, "group" | "self" | "protocols"> {
@@ -40,6 +41,8 @@ type ReplyCallback = (reply: UnaryReply) => void
 export class Gateway {
   private readonly options: GatewayOptions
   private readonly methods = new Map<string, MethodSpec>()
+  /** The quorums that each `QUORUM` method waits for. */
+  private readonly readSystems = new Map<MethodSpec, QuorumSystem>()
   private readonly selfTargets: ReadonlyArray<NodeId>
   private closed = false
   private isDraining = false
@@ -53,8 +56,12 @@ export class Gateway {
   constructor(options: GatewayOptions) {
     this.options = options
     this.selfTargets = [options.self]
-    for (const { methods } of options.protocols) {
-      for (const method of methods) this.methods.set(method.fullName, method)
+    for (const protocol of options.protocols) {
+      const system = withReadQuorum(options.group.system, protocol)
+      for (const method of protocol.methods) {
+        this.methods.set(method.fullName, method)
+        if (method.call === "quorum") this.readSystems.set(method, system)
+      }
     }
   }
 
@@ -182,7 +189,8 @@ export class Gateway {
     const start = (timeoutMs: number): void => {
       attempts++
       if (needsQuorum) {
-        relayed = new RelayedCall(method, group.system, scheduleRetry)
+        const system = this.readSystems.get(method) ?? group.system
+        relayed = new RelayedCall(method, system, scheduleRetry)
         this.relayed.set(relayed, (failure) => {
           cancel()
           respond(failure)

@@ -10,8 +10,9 @@ import { formatUnreachable } from "../../client/callOutcome.ts"
 import type { CallSpec, FailedCall, PeerStatus } from "../../client/callTypes.ts"
 import { type Collector, matching, type Policy, quorum } from "../../quorum/Policy.ts"
 import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
+import { resolveQuorums } from "../../quorum/requirements.ts"
 import type { Vote } from "../../quorum/Vote.ts"
-import type { MethodSpec } from "../../server/engine/types/protocol.ts"
+import type { MethodSpec, ProtocolSpec } from "../../server/engine/types/protocol.ts"
 
 /** How long a quorum must be unreachable before a call fails, which allows for reconnecting. */
 const UNREACHABLE_MS = 2_000
@@ -21,6 +22,19 @@ export type RelayedResult = Uint8Array | ReadonlyArray<Vote<Uint8Array>>
 
 const oneCorrectReply = matching<Uint8Array>((body) => body)
 const identicalReplies = matching<Uint8Array>((body) => body, { quorum: (it) => it.quorum })
+
+/**
+ * Returns the group as a standard client's `QUORUM` call sees it: its quorum also intersects each
+ * quorum in the protocol's `intersecting`. With flexible quorums, a majority could otherwise miss a
+ * write that a smaller quorum has accepted.
+ */
+export const withReadQuorum = (system: QuorumSystem, { stateful }: ProtocolSpec): QuorumSystem => {
+  const declared = resolveQuorums(system, stateful?.quorums)
+  const others = stateful?.intersecting?.flat().flatMap((name) => declared[name] ?? []) ?? []
+  const has = (set: RankSet): boolean =>
+    system.quorum.has(set) && !others.some((other) => other.has(set.complement()))
+  return { ...system, quorum: { ...system.quorum, has } }
+}
 
 export class RelayedCall {
   /** The options that make the call report to this object. */
@@ -41,7 +55,7 @@ export class RelayedCall {
     this.pending = new RankSet(system.size).complement()
     const forQuorum = combine === undefined ? identicalReplies : quorum<Uint8Array>()
     const inner: Policy<Uint8Array, RelayedResult> = this.isMultiparty ? oneCorrectReply : forQuorum
-    const policy: typeof inner = { start: (...args) => (this.collector = inner.start(...args)) }
+    const policy: typeof inner = { start: (_, to) => (this.collector = inner.start(system, to)) }
     const onResponse = (node: NodeId) => void this.pending.remove(system.rank(node))
     // Observing the replies to a multiparty call would prevent the nodes from sending digests.
     this.spec = this.isMultiparty
