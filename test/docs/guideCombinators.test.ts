@@ -1,5 +1,7 @@
 /** Runs docs/guides/quorum-combinators.md, and tests `ConnectQuorum` against plain servers. */
+
 import { once } from "node:events"
+import { createServer as createHttp1Server } from "node:http"
 import { constants, createServer, type Http2Server, type Http2Session } from "node:http2"
 import type { AddressInfo } from "node:net"
 import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect"
@@ -75,15 +77,18 @@ const respond = async (id: number, { key }: { key: string }, context: HandlerCon
   return { key, value: context.requestHeader.get("tenant") ?? "" }
 }
 
-const sessions: Array<Http2Session> = []
-const servers = [1, 2, 3, FAILING, SLOW].map((id): Http2Server => {
-  const handler = connectNodeAdapter({
+const makeHandler = (id: number) =>
+  connectNodeAdapter({
     routes: (router) =>
       router.service(Storage, {
         read: (request, context) => respond(id, request, context),
         write: (request, context) => respond(id, request, context).then(() => ({}))
       })
   })
+
+const sessions: Array<Http2Session> = []
+const servers = [1, 2, 3, FAILING, SLOW].map((id): Http2Server => {
+  const handler = makeHandler(id)
   return createServer((request, response) => {
     const { fault, "content-type": type } = request.headers
     if (fault === undefined) return handler(request, response)
@@ -146,6 +151,31 @@ describe("ConnectQuorum, with three healthy servers, a failing server and a slow
       }
       for (const call of [fail("invalid"), fail("a", { fault: "proxy" })])
         assert.isFalse((yield* call).isRetryable)
+    })
+  )
+
+  it.live.each([createConnectTransport, createGrpcWebTransport])(
+    "reports transport failures over HTTP/1.1 as retryable, but not rejections (%#)",
+    Effect.fnUntraced(function* (connect) {
+      const server = createHttp1Server((request, response) => {
+        const { fault, "content-type": type } = request.headers
+        if (fault === undefined) return makeHandler(1)(request, response)
+        if (fault === "silent") return request.socket.destroy()
+        response.writeHead(200, { "content-type": type })
+        response.write(Uint8Array.of(0, 0, 0, 0, 9), () => {
+          if (fault === "reset") request.socket.resetAndDestroy()
+          else request.socket.end()
+        })
+      })
+      yield* Effect.promise(() => once(server.listen(0, "127.0.0.1"), "listening"))
+      yield* Effect.addFinalizer(() => Effect.sync(() => server.close()))
+      const baseUrl = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+      const { read } = ConnectQuorum.make(Storage, [connect({ baseUrl, httpVersion: "1.1" })])
+      for (const fault of ["cut", "reset", "silent"]) {
+        const error = yield* Effect.flip(read({}, { timeout, metadata: { fault } }))
+        assert.deepStrictEqual([error.reason, error.tookEffect], ["unavailable", "maybe"], fault)
+      }
+      assert.isFalse((yield* Effect.flip(read({ key: "invalid" }, { timeout }))).isRetryable)
     })
   )
 
