@@ -244,6 +244,12 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     return !this.core.hasStarted && this.startupBarrier.hasTimedOut && !this.startupBarrier.isOpen
   }
 
+  /** Starts the node even without a quorum, so that an ending epoch can run its pending Effects. */
+  startAlone(): void {
+    this.startupBarrier.isSuperseded = true
+    this.tryBegin()
+  }
+
   /** Starts the core if the barrier is open. No other code may start an endpoint's core. */
   private tryBegin(): void {
     if (this.core.hasStarted || !this.startupBarrier.isOpen) return

@@ -198,6 +198,46 @@ describe("reconfiguration", () => {
     }).pipe(Effect.scoped)
   )
 
+  it.live.each([
+    ["after", true],
+    ["before", false]
+  ] as const)(
+    "finishes an old epoch's Effect without its other members, after a crash %s the change",
+    ([, isPresent]) =>
+      Effect.gen(function* () {
+        const at = yield* place
+        const next = { ...at.files[2]!, epoch: 2 }
+        writeFileSync(getEpochFile(at.folder, 2), JSON.stringify(next))
+        const runs: Array<string> = []
+        const booking = (name: string, end: Effect.Effect<void>) =>
+          ReliableBroadcast.protocol({
+            broadcast: ({ message, forward }) => forward.echo(message),
+            echo: { agreed: ({ votes, forward }) => forward.ready(votes.value) },
+            ready: {
+              agreed: ({ reply }) =>
+                Effect.sync(() => runs.push(name)).pipe(Effect.andThen(end), Effect.as(reply({})))
+            }
+          })
+        const leaving = yield* Effect.all([1, 2, 3].map((id) => node(at, id, 1)))
+        const stuck = yield* node(at, 4, 1, booking("stuck", Effect.never))
+        const client = NodeGroup.layerFile(getEpochFile(at.folder, 1))
+        yield* Effect.provide(broadcast("a"), Layer.provide(ReliableBroadcast.layer, client))
+        yield* until(() => runs.length === 1)
+
+        const joining = yield* Effect.all([5, 6, 7].map((id) => node(at, id, 2)))
+        yield* announce([...leaving, stuck], next)
+        if (!isPresent) yield* stuck.stop
+        for (const { reconfigurator } of [...leaving, ...joining]) yield* reconfigurator.activate(2)
+        yield* until(() => joining.every((it) => getEpochState(it, 2)?.state === "active"))
+        if (isPresent) yield* until(() => getEpochState(stuck, 1)?.state === "over")
+        for (const { stop } of [stuck, ...leaving]) yield* stop
+
+        const restarted = yield* node(at, 4, 1, booking("booked", Effect.void))
+        yield* until(() => getEpochState(restarted, 1) === undefined)
+        assert.deepEqual(runs, ["stuck", "booked"])
+      }).pipe(Effect.scoped)
+  )
+
   it.live("rejects an invalid next epoch, and activation without an announcement", () =>
     Effect.gen(function* () {
       const at = yield* place

@@ -22,9 +22,9 @@
  * restart needs. See docs/decisions/0014-epochs.md.
  *
  * Invariant: every old epoch ends once its pending Effects have succeeded (see `prepareToEnd`).
- * Its members may have been shut down, so ending it must never
- * depend on them: a quorum of any later epoch suffices (see `supersede`). Otherwise old epochs
- * would accumulate until `EPOCHS_MAX` blocks every further membership change.
+ * Its members may have been shut down, so neither step may depend on them: a quorum of any later
+ * epoch suffices (see `supersede`). Otherwise old epochs would accumulate until `EPOCHS_MAX` blocks
+ * every further membership change.
  *
  * Invariant: a host ends an epoch only if a later one has begun. Peers take its word for this and
  * give the epoch up, so an epoch that was merely canceled here must never end (see `isPassed`).
@@ -59,7 +59,7 @@ export const EPOCHS_MAX = 4
 export interface EpochNode {
   readonly endpoint: Pick<
     ReplicaEndpoint,
-    "awaitsState" | "isStalled" | "inherit" | "prefetch" | "channelTo"
+    "awaitsState" | "isStalled" | "startAlone" | "inherit" | "prefetch" | "channelTo"
   >
   readonly core: Pick<
     ReplicaCore,
@@ -957,7 +957,10 @@ export class Epochs {
     return this.getEarlier(last + 1).every((live) => {
       const { number, system } = live.plan
       const node = this.getNode(live)
-      if (node?.core.hasPendingEffects === true) return false
+      if (node?.core.hasPendingEffects === true) {
+        node.endpoint.startAlone()
+        return false
+      }
       const wasPresent = !hasBegun(live) || system.quorum.has(live.membersAt("over"))
       const gaps = node?.engine.status.countFinalGaps(wasPresent) ?? 0
       return gaps === 0 || heir === undefined || heir.core.inheritGaps(number, gaps)
