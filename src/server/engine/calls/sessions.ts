@@ -358,6 +358,8 @@ export class Session extends Lane {
 export class Sessions {
   readonly table = new Map<LaneKey, Session>()
   private readonly local = new Map<LaneKey, Session>()
+  /** The finished calls of the last `sessionsMax` evicted sessions, as exclusive bounds. */
+  private readonly evicted = new Map<LaneKey, readonly [above: number, below: number]>()
   expiryWatermarkMs = 0
   /**
    * Whether sessions that are dated in the future may open. It is false on a node without a WAL.
@@ -463,6 +465,19 @@ export class Sessions {
       if (--session.client.sessions === 0) this.clients.delete(session.client.name)
     }
     return evicted
+  }
+
+  /** Remembers which calls an evicted session had finished, until the node restarts. */
+  remember({ key, lastForgotten, lowest }: Session): void {
+    this.evicted.set(key, [lastForgotten, lowest])
+    const [oldest] = this.evicted.keys()
+    if (this.evicted.size > this.limits.sessionsMax) this.evicted.delete(oldest!)
+  }
+
+  /** Returns true if the node remembers that it finished a call before it evicted its session. */
+  wasFinished(key: LaneKey, index: number): boolean {
+    const [above, below] = this.evicted.get(key) ?? [0, 0]
+    return above < index && index < below
   }
 
   /** Returns a client's usage record, which exists for as long as the client has sessions. */

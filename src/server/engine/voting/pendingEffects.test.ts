@@ -251,6 +251,25 @@ describe("a node that falls behind or gives up", () => {
   })
 })
 
+describe("a node that has evicted a session", () => {
+  it.each([
+    ["no gap for a lagging peer's vote in a call that it has finished", 1, 0],
+    ["a gap for a vote in a call that it has never seen", 2, 1]
+  ])("reports %s", (_, index, expected) => {
+    const { group, submit, finish, gaps } = start({ sessionsMax: 1 })
+    group.isolate(3)
+    submit(1, {}, [1, 2])
+    finish()
+    group.later(11_000)
+    group.call(1, "submit", {}, { client: 2, openedMs: group.atMs })
+    expect([group.counts(1)["session_evicted"], gaps()]).toEqual([1, 0])
+    group.call(3, "submit", {}, { index })
+    group.link(1, 3)
+    group.later(1)
+    expect([group.counts(1)["expired_message"], gaps()]).toEqual([1, expected])
+  })
+})
+
 describe("votes.waited", () => {
   const heard = ({ votes, wait, reply }: any) =>
     votes.all.length < 5 && !votes.waited(200)
