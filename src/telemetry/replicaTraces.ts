@@ -55,7 +55,7 @@ export interface ReplicaSpan {
   /** Returns the context for outgoing phase messages. It is called lazily, and at most once. */
   readonly context: () => Uint8Array
   readonly end: (traced: CallTrace) => void
-  /** Makes the Effect that the request's handler returned a child of this span. */
+  /** Makes the Effect that one of the call's handlers returned a child of this span. */
   readonly withParent: (effect: unknown) => unknown
 }
 
@@ -163,7 +163,7 @@ export class ReplicaTracer {
     for (const output of outputs) {
       if (output.kind === "store")
         for (const entry of output.record.entries) this.handleEntry(entry)
-      else if (output.kind === "run" && this.current) this.running.set(output.token, this.current)
+      else if (output.kind === "run") this.handleRun(output)
       else if (output.kind === "interrupt") this.running.delete(output.token)
     }
   }
@@ -193,6 +193,16 @@ export class ReplicaTracer {
   /** Ends all spans when the node shuts down. */
   close(): void {
     for (const traced of this.open) this.finishTrace(traced)
+  }
+
+  /** A retry starts on a timer, so an Effect need not belong to the call of the current input. */
+  private handleRun({
+    token,
+    about: { lane, index } = {}
+  }: Extract<Output, { kind: "run" }>): void {
+    const isCall = lane !== undefined && index !== undefined && isSession(lane)
+    const traced = isCall ? this.findTrace({ lane, index }) : this.current
+    if (traced !== undefined) this.running.set(token, traced)
   }
 
   private handleRequest({ session: lane, index, method: id }: Request, parent: Uint8Array): void {

@@ -177,6 +177,27 @@ describe.each<NetworkKind>(["memory", "http2"])("tracing over %s", (kind) => {
   )
 })
 
+it.live("nests every run of a quorum function's Effect under the node's span", () =>
+  Effect.gen(function* () {
+    const { ended, layer } = exporter()
+    const { node, client } = yield* SocketGroup.effect({ network: "memory", size: 1, f: 0 })
+    let runs = 0
+    const book = Effect.suspend(() => (runs++ === 0 ? Effect.fail("busy") : Effect.void))
+    const Booking = ReliableBroadcast.protocol({
+      broadcast: ({ message, forward }) => forward.echo(message),
+      echo: { agreed: ({ votes, forward }) => forward.ready(votes.value) },
+      ready: { agreed: ({ reply }) => Effect.as(Effect.withSpan(book, "book"), reply({})) }
+    })
+    yield* Effect.provide(Layer.build(node(1, Booking)), layer)
+    const calls = Layer.provide(ReliableBroadcast.layer, client)
+    yield* all.pipe(Effect.provide([calls, Telemetry.layerSampleRate(1)]), Effect.provide(layer))
+    yield* until(() => ended().some(({ kind }) => kind === "server"))
+    const server = ended().find(({ kind }) => kind === "server")!
+    const parents = ended().flatMap((span) => (span.name === "book" ? getParentId(span) : []))
+    assert.deepStrictEqual(parents, [server.spanId, server.spanId])
+  }).pipe(Effect.scoped)
+)
+
 describe("tracing a replicated log", () => {
   it.live("includes the proposed slot at every member in the call's trace", () =>
     Effect.gen(function* () {
