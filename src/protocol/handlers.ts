@@ -80,6 +80,18 @@ type AnyToNever<R> = 0 extends 1 & R ? never : R
  */
 export type Requirements<A> = { readonly [K in keyof A]-?: Exclude<RequirementsOf<A[K]>, Scope> }
 
+/**
+ * Marks a protocol whose calls or phases return Effects, which `subprotocol` rejects. A protocol
+ * that requires services needs no mark, because it is rejected for that reason.
+ */
+export type EffectsMark<M, A> = [Requirements<A>[keyof A]] extends [never]
+  ? [EffectsIn<A[keyof A & KeyOf<M, "multiparty" | "phase">]>] extends [never]
+    ? unknown
+    : { readonly "~quorate/Effects": true }
+  : unknown
+/** Ignores a handler whose type was not inferred, as `RequirementsOf` does. */
+type EffectsIn<A> = A extends Effect.Effect<any, any, infer R> ? AnyToNever<R | A> : never
+
 // A phase's definition has the same shape whether or not the protocol has lanes. Selecting the
 // shape with a conditional type would make TypeScript settle on a return type for `agreeOn` before
 // it has seen the function. The difference is expressed elsewhere: `PhaseScope` selects the

@@ -35,6 +35,11 @@ interface SubprotocolOptions<Call, Fields, Replaced, Outer> {
   ) => Replaced
 }
 
+/** @inline */
+interface WithoutEffects {
+  readonly "~quorate/Effects"?: "in a subprotocol, do I/O in the parent's call handler or apply"
+}
+
 /**
  * Prepares a protocol to run inside another protocol, its *parent*. List the result in the parent's
  * `subprotocols`. The parent's handlers then give an instance its input with `start.NAME(key,
@@ -71,7 +76,7 @@ export const subprotocol = <
   Outer = unknown,
   Replaced extends Partial<Params> & { [Name in Exclude<keyof Replaced, keyof Params>]: never } = {}
 >(
-  protocol: Protocol<Self, never> & Partial<Parameterized<Params>>,
+  protocol: Protocol<Self, never> & Partial<Parameterized<Params>> & WithoutEffects,
   options: SubprotocolOptions<Call, Fields, Replaced, Outer>
 ): Subprotocol<
   { readonly [Field in keyof Fields]: number },

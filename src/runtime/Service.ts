@@ -22,6 +22,7 @@ import type { Mock, MockOptions } from "../protocol/call.ts"
 import type { Value } from "../protocol/context.ts"
 import type {
   AgreeOn,
+  EffectsMark,
   ExhaustiveHandlers,
   Handler,
   Handlers,
@@ -133,7 +134,7 @@ interface ProtocolFactory<Self, M> {
       Projections<M, [P0, P1, P2, P3, P4, P5, P6, P7, P8, P9, P10, P11]>
     > &
       AgreeOn<M, Projections<M, [P0, P1, P2, P3, P4, P5, P6, P7, P8, P9, P10, P11]>>
-  ): Protocol<Self, Requirements<A>[keyof A]>
+  ): Protocol<Self, Requirements<A>[keyof A]> & EffectsMark<M, A>
   /**
    * Creates a stateful protocol. The definition is validated when a node or simulation starts.
    *
@@ -185,6 +186,7 @@ interface ProtocolFactory<Self, M> {
       AgreeOn<M, Projections<M, [P0, P1, P2, P3, P4, P5, P6, P7, P8, P9, P10, P11]>> &
       LaneKeys<M, L>
   ): Protocol<Self, Requirements<A>[keyof A] | Exclude<R, Scope>> &
+    EffectsMark<M, A> &
     ([Params] extends [never] ? unknown : { readonly "~quorate/Parameters": Params })
 }
 

@@ -1,4 +1,5 @@
 /** Mistakes in subprotocols and declared quorums that must not compile. */
+import { Effect } from "effect"
 import { subprotocol } from "quorate"
 import { AvidNode, CoinNode, CommonSubset } from "quorate/blocks"
 import { ReliableBroadcast } from "../support/protocols/services.ts"
@@ -21,6 +22,13 @@ subprotocol(AvidNode, { call: "echo", key })
 subprotocol(AvidNode, { call: "disperse", key, parameters: () => ({ dealr: 1, valueBytesMax: 1 }) })
 // @ts-expect-error the coin has no parameters
 subprotocol(CoinNode, { call: "toss", key, parameters: () => ({ dealer: 1 }) })
+const withEffect = ReliableBroadcast.protocol({
+  broadcast: ({ message, forward }) => forward.echo(message),
+  echo: { agreed: ({ votes, forward }) => Effect.succeed(forward.ready(votes.value)) },
+  ready: () => []
+})
+// @ts-expect-error a second run of the Effect would see the parent's newer state
+subprotocol(withEffect, { call: "broadcast", key })
 
 CommonSubset.protocol(
   { subprotocols: { rbc } },
