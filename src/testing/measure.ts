@@ -10,6 +10,7 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import * as Layer from "effect/Layer"
 import { LIMITS, type Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { ThresholdScheme } from "../base/ports.ts"
@@ -22,7 +23,7 @@ import type { Protocol } from "../protocol/protocol.ts"
 import type { FaultModel } from "../quorum/FaultModel.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { ProtocolSpec } from "../server/engine/types/protocol.ts"
-import type { CoreOptions } from "../server/node.ts"
+import type { CoreOptions, CoreParts } from "../server/node.ts"
 import { makeCore } from "../server/node.ts"
 import type { ReplicaCore } from "../server/replicaCore.ts"
 import {
@@ -49,10 +50,12 @@ import {
   WanPath
 } from "./simulator/network/sites.ts"
 import { START_MS } from "./simulator/network/world.ts"
-import { isEffect, makeEffectRunner } from "./simulator/replica/runEffect.ts"
+import { findHandler, isEffect } from "./simulator/replica/runEffect.ts"
+import { SimEffects } from "./simulator/replica/simEffects.ts"
 import { SimProofs } from "./simulator/replica/simProofs.ts"
 import { buildInitialSystem } from "./simulator/run/randomGroup.ts"
-import { makeProgramServices, makeSimServices } from "./simulator/time/effectServices.ts"
+import { makeProgramServices } from "./simulator/time/effectServices.ts"
+import { runSteps, type Steps, UserCode } from "./simulator/time/userCode.ts"
 import { VirtualTime } from "./simulator/time/virtualTime.ts"
 
 /**
@@ -196,7 +199,8 @@ export interface Measurement extends LoadResult {
 /**
  * Measures a protocol's throughput and latency in virtual time. The nodes run the production code,
  * but only the costs in `options` take time: the clients and the disks are infinitely fast. The
- * result is deterministic, and the group can be larger than one machine could run.
+ * result is deterministic, and the group can be larger than one machine could run. Effects that
+ * handlers return use the services of the calling Effect, and sleep in virtual time.
  *
  * @param protocol the implementation to measure
  * @param call one client operation, which is run repeatedly
@@ -222,7 +226,7 @@ export const measure = <Self, R, A, E, RC>(
   call: Effect.Effect<A, E, RC>,
   options: MeasureOptions
 ): Effect.Effect<Measurement, never, R | Exclude<RC, Self>> =>
-  Effect.map(Effect.context<R | Exclude<RC, Self>>(), (context) => {
+  Effect.flatMap(Effect.context<R | Exclude<RC, Self>>(), (context) => {
     const services = context as Context.Context<never>
     const group = new MeasuredGroup(protocol.spec, options, services)
     const runners: Array<ReturnType<typeof Effect.runForkWith<never>>> = []
@@ -238,10 +242,14 @@ export const measure = <Self, R, A, E, RC>(
       })
       return Effect.runForkWith(Context.mergeAll(services, client, group.effectServices))
     }
-    return group.measure((done, client) => {
+    const steps = group.measure((done, client) => {
       const run = (runners[client] ??= connect())
       run(call as Effect.Effect<A, E>).addObserver((exit) => done(Exit.isFailure(exit)))
     })
+    return Effect.ensuring(
+      runSteps(steps),
+      Effect.sync(() => group.userCode.close())
+    )
   })
 
 /** A batch of messages for one endpoint: a node's ID, or the negated route of a client. */
@@ -256,6 +264,8 @@ class MeasuredGroup {
   private readonly clients: Array<CallTable> = []
   readonly effectServices: Context.Context<never>
   readonly time = new VirtualTime()
+  readonly userCode = new UserCode((reason) => this.abort(reason))
+  private failure: string | undefined
   readonly random = new Prng(1)
   readonly options: MeasureOptions
   readonly limits: Limits
@@ -280,9 +290,8 @@ class MeasuredGroup {
     this.effectServices = makeProgramServices(random, nowMs, (ms, run) =>
       time.at(time.nowMs + ms, run)
     )
-    const runEffect = makeEffectRunner(Context.merge(services, makeSimServices(random, nowMs)))
     this.proofs = SimProofs.of(spec, ids)
-    this.nodes = ids.map((id) => new MeasuredReplica(id, spec, this, runEffect))
+    this.nodes = ids.map((id) => new MeasuredReplica(id, spec, this, services))
     for (const { id, core } of this.nodes) {
       // A node without a WAL may have voted before it restarted, so it normally abstains from all
       // client sessions that could have been opened by then. These nodes have never run, so their
@@ -344,7 +353,24 @@ class MeasuredGroup {
     return path.send(bytes, leavesMs, (below) => this.random.below(below))
   }
 
-  measure(operation: Operation): Measurement {
+  /** Ends the measurement with a defect after the current event. */
+  abort(reason: string): void {
+    this.failure ??= reason
+  }
+
+  private *runWhile(condition: () => boolean): Steps<void> {
+    while (condition() && this.time.next()) {
+      while (this.userCode.mustSettle()) yield
+      if (this.failure !== undefined) throw new Error(this.failure)
+    }
+  }
+
+  private *workUntil(ms: number) {
+    yield* this.runWhile(() => this.time.nowMs < ms)
+    return { ...this.work, busyMs: this.nodes.map((node) => node.getBusyMs(ms)) }
+  }
+
+  *measure(operation: Operation): Steps<Measurement> {
     const { time, nodes } = this
     const { inflight = 64, ratePerSec, warmupSeconds = 1, seconds = 5, faults = [] } = this.options
     const fromMs = warmupSeconds * 1000
@@ -353,16 +379,13 @@ class MeasuredGroup {
     time.at(fromMs, () => load.measure(seconds, (tally) => tallies.push(tally)))
     time.at(0, () => load.start({ inflight, ratePerSec }))
     for (const fault of faults) time.at(fromMs + fault.afterSeconds * 1000, () => this.fail(fault))
-    const workUntil = (ms: number) => {
-      while (time.nowMs < ms && time.next());
-      return { ...this.work, busyMs: nodes.map((node) => node.getBusyMs(ms)) }
-    }
-    const [before, after] = [workUntil(fromMs), workUntil(fromMs + seconds * 1000)]
-    while (tallies.length === 0 && time.next());
+    const before = yield* this.workUntil(fromMs)
+    const after = yield* this.workUntil(fromMs + seconds * 1000)
+    yield* this.runWhile(() => tallies.length === 0)
     // Large batches are sent in bursts, so any period would include the bytes of calls that it
     // does not count. Traffic is therefore counted over the whole run, until all calls have ended.
     const endMs = time.nowMs + STOP_MS_MAX
-    while (load.pending.size > 0 && time.nowMs < endMs && time.next());
+    yield* this.runWhile(() => load.pending.size > 0 && time.nowMs < endMs)
     const result = summarize(tallies)
     const busyMs = after.busyMs.map((ms, i) => ms - before.busyMs[i]!)
     const bytesPerOp = nodes.map(({ sentBytes }) => sentBytes / load.succeeded)
@@ -439,12 +462,25 @@ class MeasuredReplica {
     id: NodeId,
     spec: ProtocolSpec,
     group: MeasuredGroup,
-    runEffect: ReturnType<typeof makeEffectRunner>
+    services: Context.Context<never>
   ) {
     this.id = id
     this.group = group
     const { time, clock, system, random, limits } = group
     const keyring = group.proofs?.makeMemberKeyring(id, system, (then) => time.at(time.nowMs, then))
+    let effects: SimEffects | undefined
+    const makeEffects = () =>
+      new SimEffects({
+        node: id,
+        random,
+        services,
+        layer: Layer.empty,
+        userCode: group.userCode,
+        nowMs: clock.nowMs,
+        later: (delayMs, then) => time.at(time.nowMs + delayMs, then),
+        connect: () => ({ context: Context.empty(), kill: () => {} }),
+        fail: (reason) => group.abort(reason)
+      })
     const options: CoreOptions = {
       self: id,
       system,
@@ -458,15 +494,14 @@ class MeasuredReplica {
         clock,
         sendToPeer: (peer, message) => this.send(peer, message),
         sendToClient: (route, reply) => this.send(-route, toDigestReply(reply)),
-        run: (token, effect) => {
-          const result = runEffect(effect)
-          if (result === "async")
-            throw new Error(
-              "a handler's Effect is asynchronous: the simulator cannot wait for real time or I/O"
-            )
-          time.at(time.nowMs, () => this.core.handleEffectResult(token, result))
+        run: (token, effect, about) => {
+          const { name } = findHandler(engine.state, token)
+          effects ??= makeEffects()
+          effects.start(`the handler ${name}`, token, effect, about, (result) =>
+            time.at(time.nowMs, () => core.handleEffectResult(token, result))
+          )
         },
-        interrupt: () => {},
+        interrupt: (token) => effects?.interrupt(token),
         report: () => {},
         halt: (reason) => {
           throw new Error(`node ${id} halted: ${reason}`)
@@ -476,7 +511,8 @@ class MeasuredReplica {
           time.at(Math.max(atMs - START_MS, time.nowMs), () => this.core.handleTimer())
       }
     }
-    this.core = makeCore({ ...options, ports: this.makePorts(options) }).core
+    const { core, engine }: CoreParts = makeCore({ ...options, ports: this.makePorts(options) })
+    this.core = core
     const tick = (): void => {
       this.core.tick()
       time.at(time.nowMs + limits.tickMs, tick)

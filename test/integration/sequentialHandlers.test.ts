@@ -8,7 +8,6 @@ import {
   MAYBE_PER_CLIENT,
   type MaybePerClient
 } from "../../src/server/engine/types/protocol.ts"
-import { makeEffectRunner } from "../../src/testing/simulator/replica/runEffect.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Kv, unusedHandlers } from "../support/protocols/services.ts"
 import { type NetworkKind, SocketGroup } from "../support/sockets/socketGroup.ts"
@@ -119,6 +118,6 @@ describe("Sequential.perClient behind server interceptors", () => {
     const handler = spec.methods.find(({ name }) => name === "plain")!.handler as HandlerFunction
     const result = handler({ message: {}, metadata: {}, call: { client: "" } }) as MaybePerClient
     const { effect } = result[MAYBE_PER_CLIENT]()
-    assert.deepStrictEqual(makeEffectRunner(Context.empty())(effect), [])
+    assert.deepStrictEqual(Effect.runSync(Effect.scoped(effect as Effect.Effect<unknown>)), [])
   })
 })

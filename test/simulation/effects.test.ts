@@ -11,6 +11,7 @@ import {
 } from "../../examples/approval/gen/approval/v1/approval_quorate.ts"
 import { Ledger, Sanctions } from "../../examples/approval/services.ts"
 import { ledgersAgree, options } from "../../examples/approval/stubs.ts"
+import { CommandSchema, Slots } from "../support/golden/ts/slots/v1/slots_quorate.ts"
 
 const book = (key: string, { payment, approved }: Pick<Verdict, "payment" | "approved">) =>
   Ledger.use((ledger) => (approved && payment ? ledger.book(key, payment) : Effect.void))
@@ -124,6 +125,57 @@ describe("Simulation.check with Effects", () => {
       const protocol = around((self) => (self > 0 ? Effect.void : Effect.die("no such table")))
       const reason = yield* findFailure(Simulation.check(protocol, CALM))
       expect(reason).toMatch(/never succeeded .* no such table/)
+    })
+  )
+})
+
+it.effect("Simulation.check runs a state machine whose apply waits for a promise", () => {
+  const protocol = Slots.protocol(
+    {
+      volatile: () => ({ next: 1 }),
+      lanes: { slots: { window: 8 } },
+      stateMachine: {
+        command: CommandSchema,
+        initial: (): Array<string> => [],
+        apply: (_, { text }) =>
+          Effect.promise(async () => (log: Array<string>) => ({ slot: log.push(text) }))
+      }
+    },
+    {
+      submit: ({ message, call, state: { next }, update, forward }) => [
+        update.next(next + 1),
+        forward.accept({ slot: next, command: message, call })
+      ],
+      accept: { lane: "slots", index: (m) => m.slot, each: (it) => it.forward.learn(it.message) },
+      learn: {
+        lane: "slots",
+        index: (m) => m.slot,
+        each: ({ message: { command, call }, apply }) => apply(command ?? {}, { call })
+      }
+    }
+  )
+  return Simulation.check(protocol, { ...CALM, nodes: 1, calls: { submit: [{ text: "a" }] } })
+})
+
+describe("Simulation.measure with Effects", () => {
+  const call = ApprovalService.use((it) => it.submit({}))
+  const costs = { nodes: 3, costUs: { message: 0 }, inflight: 1, warmupSeconds: 0, seconds: 1 }
+
+  it.effect("includes their sleeps in the latency, even after a promise", () =>
+    Effect.gen(function* () {
+      const query = Effect.promise(async () => {})
+      // biome-ignore lint/nursery/noJsRestrictedProperties: the time is virtual
+      const protocol = around(() => Effect.andThen(query, Effect.sleep(50)))
+      const { p50Us } = yield* Simulation.measure(protocol, call, costs)
+      expect(p50Us / 100_000).toBeCloseTo(1, 1)
+    })
+  )
+
+  it.effect("names the handler that performs real I/O", () =>
+    Effect.gen(function* () {
+      const protocol = around(() => Effect.promise(() => readFile(import.meta.filename)))
+      const exit = yield* Effect.exit(Simulation.measure(protocol, call, costs))
+      expect(String(exit)).toContain("real I/O: the handler submit on node")
     })
   )
 })

@@ -1,5 +1,7 @@
 /** Tests each invariant checker on a correct history and on histories with one injected bug. */
+
 import { describe, expect, it } from "vitest"
+import { runToEnd } from "../../src/base/runToEnd.ts"
 import type { Codec, MethodSpec, ProtocolSpec } from "../../src/server/engine/types/protocol.ts"
 import type { WalEntry } from "../../src/server/engine/types/walRecord.ts"
 import { toCallKey } from "../../src/testing/invariants/callKey.ts"
@@ -103,7 +105,7 @@ const check = (
   checkers.calls.push(call)
   checkers.onCallSent(call, CALL)
   history(checkers, call)
-  checkers.conclude()
+  runToEnd(checkers.conclude())
   return checkers.failure
 }
 const log = (checkers: Checkers, node: number, ...entries: ReadonlyArray<WalEntry>): void =>

@@ -1,14 +1,10 @@
-/** Tests the simulator's components in isolation. */
-import { Context, Effect } from "effect"
 import { describe, expect, it } from "vitest"
 import { Prng } from "../../src/base/prng.ts"
 import { runToEnd } from "../../src/base/runToEnd.ts"
-import { HandlerError } from "../../src/protocol/HandlerError.ts"
 import type { Wal, WalListener } from "../../src/server/wal/wal.ts"
 import { WalChecker } from "../../src/testing/invariants/checkWal.ts"
 import type { Endpoint } from "../../src/testing/simulator/network/endpoints.ts"
 import { SimNetwork } from "../../src/testing/simulator/network/simNetwork.ts"
-import { makeEffectRunner } from "../../src/testing/simulator/replica/runEffect.ts"
 import { SimDisk } from "../../src/testing/simulator/replica/simDisk.ts"
 import { EventHash } from "../../src/testing/simulator/time/eventHash.ts"
 import { VirtualTime } from "../../src/testing/simulator/time/virtualTime.ts"
@@ -364,30 +360,3 @@ const fakeLog = (found: ReadonlyArray<number>, listen?: (listener: WalListener) 
   }
   return log as typeof log & Wal
 }
-
-describe("makeEffectRunner", () => {
-  const run = makeEffectRunner(Context.empty())
-
-  it("runs a handler's Effect synchronously and reports its success, failure or defect", () => {
-    expect(run(Effect.succeed({ kind: "wait" }))).toEqual({ kind: "wait" })
-    expect(run(Effect.fail(new HandlerError({ code: "aborted", detail: "progress" })))).toEqual({
-      kind: "fail",
-      code: "aborted",
-      detail: "progress",
-      cause: expect.anything()
-    })
-    expect(run(Effect.die(new Error("boom")))).toMatchObject({ failure: "boom" })
-  })
-
-  it("closes the Scope of each Effect when the Effect succeeds or fails", () => {
-    let released = 0
-    const acquire = Effect.addFinalizer(() => Effect.sync(() => released++))
-    run(acquire)
-    run(Effect.andThen(acquire, Effect.die("boom")))
-    expect(released).toBe(2)
-  })
-
-  it("rejects an Effect that suspends", () => {
-    expect(run(Effect.never)).toBe("async")
-  })
-})

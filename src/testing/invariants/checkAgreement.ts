@@ -1,5 +1,6 @@
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Endpoint } from "../simulator/network/endpoints.ts"
+import type { Steps } from "../simulator/time/userCode.ts"
 import type { CallKey } from "./callKey.ts"
 import { DecisionChecker } from "./checkDecisions.ts"
 import type { CheckerContext } from "./checkerContext.ts"
@@ -55,8 +56,8 @@ export class AgreementChecker {
   }
 
   /** Runs the checks that need the complete run: sequential execution and real-time order. */
-  conclude(): void {
-    this.decisions.replay((key) => this.replies.getResult(key))
+  *conclude(): Steps<void> {
+    yield* this.decisions.replay((key) => this.replies.getResult(key))
     const violation = this.run.failure === undefined ? this.checkRealTime() : undefined
     if (violation !== undefined) this.run.fail(violation)
   }

@@ -20,9 +20,12 @@ import type {
 } from "../../server/engine/types/walRecord.ts"
 import { decodeState, encodeState } from "../../state/stateCodec.ts"
 import { decodeLane, formatLane, type LaneKey } from "../../wire/messages/laneKey.ts"
+import type { Steps } from "../simulator/time/userCode.ts"
 import { type CallFormatter, type CallKey, formatCallKey, toCallKey } from "./callKey.ts"
 import type { OrderPosition } from "./checkRealTime.ts"
 import { formatDiff } from "./diff.ts"
+
+type ResolveEffect = (result: unknown) => Steps<unknown>
 
 /** A call of a state machine's `apply` function. */
 interface Execution {
@@ -45,7 +48,7 @@ interface Execution {
 export class DecisionChecker {
   private readonly fail: (reason: string) => void
   private readonly spec: ProtocolSpec
-  private readonly resolveEffect: (result: unknown) => unknown
+  private readonly resolveEffect: ResolveEffect | undefined
   /** Decisions by lane, then by index. */
   private readonly lanes = new Map<string, Map<number, DecidedEntry>>()
   /** The first node to log each decision. */
@@ -87,7 +90,7 @@ export class DecisionChecker {
   constructor(
     fail: (reason: string) => void,
     spec: ProtocolSpec,
-    resolveEffect: (result: unknown) => unknown = (result) => result,
+    resolveEffect?: ResolveEffect,
     earlier: ReadonlyArray<DecisionChecker> = [],
     skipped = 0,
     formatCall = formatCallKey
@@ -283,7 +286,7 @@ export class DecisionChecker {
   }
 
   /** Executes the decided commands sequentially, and compares the nodes' replies and states. */
-  replay(getReply: (call: CallKey) => Uint8Array | undefined): void {
+  *replay(getReply: (call: CallKey) => Uint8Array | undefined): Steps<void> {
     const stateMachine = this.spec.stateful?.stateMachine
     if (stateMachine === undefined) return
     this.reference = this.previous?.reference ?? { state: stateMachine.initial(), ran: new Map() }
@@ -308,9 +311,8 @@ export class DecisionChecker {
           if (command === undefined) continue
           const { stateBytesMax } = LIMITS
           const context = { lane, index, call, stateBytesMax, tentative: false }
-          const resolved = this.resolveEffect(
-            catchRejection(() => stateMachine.apply(state, command, context))
-          )
+          const applied = catchRejection(() => stateMachine.apply(state, command, context))
+          const resolved = this.resolveEffect ? yield* this.resolveEffect(applied) : applied
           const result = typeof resolved === "function" ? resolved(state) : resolved
           if (call !== undefined) this.compareResult(call, result, getReply)
         }

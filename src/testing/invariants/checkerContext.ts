@@ -1,9 +1,11 @@
 /** The options of the invariant checkers, and the facts about a run that they share. */
+
 import type { NodeId } from "../../base/NodeId.ts"
 import type { FaultModel } from "../../quorum/FaultModel.ts"
 import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import type { ProtocolSpec } from "../../server/engine/types/protocol.ts"
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
+import type { Steps } from "../simulator/time/userCode.ts"
 import type { CallFormatter, CallKey } from "./callKey.ts"
 import type { EpochOptions } from "./checkEpochs.ts"
 import type { SimCall } from "./simCall.ts"
@@ -51,7 +53,7 @@ export interface CheckersOptions {
   /** Defaults to the value in `LIMITS`. */
   readonly sentLogBytesMax?: number
   /** Runs an Effect that `apply` returned, and returns other values unchanged. */
-  readonly resolveEffect?: (result: unknown) => unknown
+  readonly resolveEffect?: (result: unknown) => Steps<unknown>
   /** Absent if the group is never reconfigured. */
   readonly epoch?: EpochOptions
   /** Milliseconds since the run began. */

@@ -23,6 +23,7 @@ import { formatLane, isSession, type LaneKey } from "../../wire/messages/laneKey
 import type { PeerMessage, Reply } from "../../wire/messages/message.ts"
 import { formatCode } from "../../wire/status.ts"
 import type { Endpoint } from "../simulator/network/endpoints.ts"
+import type { Steps } from "../simulator/time/userCode.ts"
 import { type CallFormatter, type CallKey, formatCallKey, toCallKey } from "./callKey.ts"
 import { AgreementChecker } from "./checkAgreement.ts"
 import { computeBounds, findExceededBound, toGroupShape } from "./checkBounds.ts"
@@ -461,10 +462,11 @@ export class Checkers implements CheckerContext {
   }
 
   /** Runs the checks that need the complete run. */
-  conclude(): void {
+  *conclude(): Steps<void> {
     const missing = this.checkLiveness()
     if (missing !== undefined) this.fail(missing)
-    for (const agreement of this.agreements) if (this.failure === undefined) agreement.conclude()
+    for (const agreement of this.agreements)
+      if (this.failure === undefined) yield* agreement.conclude()
   }
 
   /** The number of calls that completed successfully. */

@@ -28,7 +28,7 @@ import type { DecidedEntry, FinalEntry, WalRecord } from "../../server/engine/ty
 import { encodeState } from "../../state/stateCodec.ts"
 import { getMethodId, type PhaseMessage } from "../../wire/messages/message.ts"
 import type { ProofVerifier } from "../../wire/messages/signedMessage.ts"
-import { findHandler, isEffect, makeIsolatedRunner } from "../simulator/replica/runEffect.ts"
+import { findHandler, isEffect, runAlone } from "../simulator/replica/runEffect.ts"
 import type { Stubs } from "../stubs.ts"
 import { Automaton, type Event, type EventTable } from "./automaton.ts"
 import type { Identities } from "./identities.ts"
@@ -377,7 +377,11 @@ export class ReplicaAutomaton extends Automaton {
   private startEffect(running: RunningReplica, token: number, effect: unknown): void {
     const { self, events, services = Context.empty(), stubs } = this.options
     const layer = stubs?.(self).layer ?? Layer.empty
-    const outcome = makeIsolatedRunner(services, layer, { below: throwRandom })(effect)
+    const steps = runAlone(effect, services, layer, { below: throwRandom })
+    // The search is synchronous, so it cannot let a promise settle.
+    const first = steps.next()
+    steps.return("async")
+    const outcome = first.done === true ? first.value : "async"
     const result = outcome === "async" ? NEVER_COMPLETES : outcome
     const { name, call } = findHandler(running.engine.state, token)
     const event = events.intern({ kind: "effect", name, call })

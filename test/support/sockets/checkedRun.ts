@@ -5,6 +5,7 @@
 
 import type { NodeId } from "../../../src/base/NodeId.ts"
 import { Prng } from "../../../src/base/prng.ts"
+import { runToEnd } from "../../../src/base/runToEnd.ts"
 import type { Protocol } from "../../../src/protocol/protocol.ts"
 import type { FaultModel } from "../../../src/quorum/FaultModel.ts"
 import { matching } from "../../../src/quorum/Policy.ts"
@@ -168,7 +169,7 @@ class Run {
     } finally {
       clearInterval(checking)
     }
-    checkers.conclude()
+    runToEnd(checkers.conclude())
   }
 
   async close(): Promise<void> {

@@ -1,7 +1,5 @@
-import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import * as Exit from "effect/Exit"
 import type * as Layer from "effect/Layer"
 import type { Prng } from "../../../base/prng.ts"
 import { toEffectOutcome } from "../../../protocol/effectOutcome.ts"
@@ -9,61 +7,48 @@ import type { EngineState } from "../../../server/engine/engineState.ts"
 import type { EffectFailure, HandlerResult } from "../../../server/engine/types/protocol.ts"
 import { START_MS } from "../network/world.ts"
 import { makeProgramServices } from "../time/effectServices.ts"
-import { UserCode } from "../time/userCode.ts"
+import { type Steps, UserCode } from "../time/userCode.ts"
 import { VirtualTime } from "../time/virtualTime.ts"
-
-/** Runs the Effect of a handler or an application synchronously. */
-type RunEffect = (effect: unknown) => HandlerResult | EffectFailure | "async"
-
-/**
- * Returns a function that runs request handlers' Effects synchronously, with the services in
- * `context` and a `Scope` for each Effect. That function returns "async" for an Effect that waits
- * for real time or I/O, because a seed could not reproduce the outcome of such an Effect.
- */
-export const makeEffectRunner = (context: Context.Context<never>): RunEffect => {
-  const run = Effect.runSyncExitWith(context)
-  return (effect) => {
-    const exit = run(Effect.scoped(effect as Effect.Effect<unknown, unknown>))
-    const isAsync =
-      Exit.isFailure(exit) &&
-      exit.cause.reasons.some((it) => Cause.isDieReason(it) && Cause.isAsyncFiberError(it.defect))
-    return isAsync ? "async" : toEffectOutcome(exit)
-  }
-}
 
 export const isEffect = (value: unknown): boolean => Effect.isEffect(value)
 
 /** An Effect that sleeps or yields this often is assumed to retry forever. */
 const ALONE_STEPS_MAX = 10_000
 
-/** Like {@link makeEffectRunner}, but each Effect can sleep, on a virtual clock of its own. */
-export const makeIsolatedRunner =
-  (
-    context: Context.Context<never>,
-    layer: Layer.Layer<never, unknown>,
-    random: Pick<Prng, "below">
-  ): RunEffect =>
-  (effect) => {
-    const time = new VirtualTime()
-    const virtual = makeProgramServices(
-      random,
-      () => START_MS + time.nowMs,
-      (delayMs, run) => time.after(delayMs, run)
-    )
-    const scoped = Effect.scoped(effect as Effect.Effect<unknown, unknown>)
-    const provided = Effect.provide(scoped, layer, { local: true })
-    let outcome: ReturnType<RunEffect> = "async"
-    let hasIo = false
-    const userCode = new UserCode(() => (hasIo = true))
+/**
+ * Runs an Effect outside of a simulated node, on a virtual clock of its own.
+ * @returns "async" if the Effect performs real I/O or never completes
+ */
+export function* runAlone(
+  effect: unknown,
+  context: Context.Context<never>,
+  layer: Layer.Layer<never, unknown>,
+  random: Pick<Prng, "below">
+): Steps<HandlerResult | EffectFailure | "async"> {
+  const time = new VirtualTime()
+  const virtual = makeProgramServices(
+    random,
+    () => START_MS + time.nowMs,
+    (delayMs, run) => time.after(delayMs, userCode.bind(run))
+  )
+  const scoped = Effect.scoped(effect as Effect.Effect<unknown, unknown>)
+  const provided = Effect.provide(scoped, layer, { local: true })
+  let outcome: HandlerResult | EffectFailure | "async" = "async"
+  let hasIo = false
+  const userCode = new UserCode(() => (hasIo = true))
+  try {
     userCode.run("an Effect", () => {
       const fiber = Effect.runForkWith(Context.merge(context, virtual))(provided)
       fiber.addObserver((exit) => (outcome = toEffectOutcome(exit)))
-      while (outcome === "async" && time.steps < ALONE_STEPS_MAX && time.next());
     })
+    do {
+      while (userCode.mustSettle()) yield
+    } while (outcome === "async" && time.steps < ALONE_STEPS_MAX && time.next())
+    return hasIo ? "async" : outcome
+  } finally {
     userCode.close()
-    // A promise cannot settle here, so it would lose every race against a timeout.
-    return userCode.mustSettle() || hasIo ? "async" : outcome
   }
+}
 
 /** Names the handler whose Effect runs under this token, and returns its call if it has one. */
 export const findHandler = ({ effects, pendingEffects }: EngineState, token: number) => {

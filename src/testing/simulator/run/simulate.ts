@@ -68,7 +68,7 @@ import { type Network, type NetworkTiming, SimNetwork } from "../network/simNetw
 import { makeUplinks, type Uplinks } from "../network/sites.ts"
 import { makeWorld } from "../network/world.ts"
 import { makeHosts } from "../replica/makeHosts.ts"
-import { isEffect, makeIsolatedRunner } from "../replica/runEffect.ts"
+import { isEffect, runAlone } from "../replica/runEffect.ts"
 import type { EffectEnvironment } from "../replica/simEffects.ts"
 import type { SimEpoch, SimHost } from "../replica/simHost.ts"
 import { SimProofs } from "../replica/simProofs.ts"
@@ -318,15 +318,16 @@ class Simulator {
   }
 
   /** Runs an Effect of `apply` for the checkers, which execute the decided commands once more. */
-  private makeResolver(node: NodeId): (result: unknown) => unknown {
+  private makeResolver(node: NodeId): (result: unknown) => Steps<unknown> {
     const { seed, services = Context.empty(), stubs } = this.options
-    let run: ReturnType<typeof makeIsolatedRunner> | undefined
-    return (result) => {
+    const random = new Prng(seed)
+    let layer: Layer.Layer<never, unknown> | undefined
+    return function* (result) {
       if (!isEffect(result)) return result
-      run ??= makeIsolatedRunner(services, stubs?.(node).layer ?? Layer.empty, new Prng(seed))
-      const outcome = run(result)
+      layer ??= stubs?.(node).layer ?? Layer.empty
+      const outcome = yield* runAlone(result, services, layer, random)
       if (outcome !== "async") return outcome
-      throw new RangeError(`the Effect of "apply" waits for a promise; use a stub without promises`)
+      throw new RangeError(`the Effect of "apply" never completes in a sequential execution`)
     }
   }
 
@@ -401,7 +402,7 @@ class Simulator {
       yield* this.runUntil(() => this.isFinished)
       if (this.failure === undefined && this.livenessFailure === undefined)
         yield* this.checkRecovery()
-      if (this.failure === undefined) this.conclude()
+      if (this.failure === undefined) yield* this.conclude()
     } catch (thrown) {
       const detail = isError(thrown) ? thrown.stack : String(thrown)
       this.epochs[0]!.checkers.fail(`uncaught exception: ${detail}`)
@@ -668,7 +669,7 @@ class Simulator {
   }
 
   /** Runs the checks that need the finished run, such as the comparison of final states. */
-  private conclude(): void {
+  private *conclude(): Steps<void> {
     const { checkers: first } = this.epochs[0]!
     if (this.livenessFailure !== undefined) return first.fail(this.livenessFailure)
     for (const { node, nodes } of this.options.durable === false ? [] : this.hosts) {
@@ -683,7 +684,7 @@ class Simulator {
     }
     const executed = new Set<number>()
     for (const { checkers } of this.epochs) {
-      checkers.conclude()
+      yield* checkers.conclude()
       for (const { number, key } of checkers.calls) {
         const isAnswered = checkers.agreements.some(({ replies }) => replies.getResult(key ?? ""))
         if (!isAnswered) continue

@@ -6,16 +6,11 @@ import * as Random from "effect/Random"
 import * as Scheduler from "effect/Scheduler"
 import type { Prng } from "../../../base/prng.ts"
 
-/**
- * Returns `Clock` and `Random` services that are backed by the simulation, which makes Effects
- * reproducible from the seed.
- *
- * @param sleep implements `Effect.sleep`. By default, a sleeping Effect never resumes.
- */
-export const makeSimServices = (
+/** Returns `Clock` and `Random` services that make Effects reproducible from the seed. */
+const makeSimServices = (
   random: Pick<Prng, "below">,
   nowMs: () => number,
-  sleep: Clock.Clock["sleep"] = () => Effect.never
+  sleep: Clock.Clock["sleep"]
 ): Context.Context<never> => {
   const nowNanos = (): bigint => BigInt(nowMs()) * 1_000_000n
   return Context.empty().pipe(
