@@ -58,9 +58,15 @@ const parseAddresses = (addresses: string | ReadonlyArray<string>, source: strin
   }
 }
 
-const toEndpoints = ({ nodes, ...tls }: TlsFlags & { readonly nodes: string }): Endpoints => ({
+/** `status` asks only once, and its own TLS handshakes are slow in a pod with little CPU time. */
+const STATUS_TIMEOUT_MS = 5_000
+
+const toEndpoints = (
+  { nodes, ...tls }: TlsFlags & { readonly nodes: string },
+  timeoutMs?: number
+): Endpoints => ({
   addresses: parseAddresses(nodes, "--nodes"),
-  call: makeHttpCaller(resolveDialTls(tls))
+  call: makeHttpCaller(resolveDialTls(tls), timeoutMs)
 })
 
 type ChangeFlags = Command.Command.Config.Infer<typeof FLAGS> & { readonly timeout: string }
@@ -180,7 +186,7 @@ ${AUTHENTICATION_HELP}`,
   const status = Command.make("status", FLAGS, ({ json, ...flags }) => {
     let isHealthy = false
     const print = toHandler(async (): Promise<Output> => {
-      const summary = summarize(await discover(toEndpoints(flags)))
+      const summary = summarize(await discover(toEndpoints(flags, STATUS_TIMEOUT_MS)))
       isHealthy = summary.isHealthy
       return { stdout: `${json ? JSON.stringify(summary) : formatStatus(summary)}\n` }
     })

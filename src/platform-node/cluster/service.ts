@@ -28,11 +28,12 @@ const BOOTSTRAP_TIMEOUT_MS = 5 * CALL_TIMEOUT_MS
 export const getTimeoutMs = (change: Change | undefined): number =>
   change?.step.case === "bootstrap" ? BOOTSTRAP_TIMEOUT_MS : CALL_TIMEOUT_MS
 
+/** @param timeoutMs replaces the short timeouts, which suit a caller that retries */
 export const makeHttpCaller =
-  (tls: DialTls | undefined): CallNode =>
+  (tls: DialTls | undefined, timeoutMs?: number): CallNode =>
   (address, change) => {
     const client = createClient(Cluster, makeRpcTransport(address, tls))
-    const options = { timeoutMs: getTimeoutMs(change) }
+    const options = { timeoutMs: timeoutMs ?? getTimeoutMs(change) }
     return change === undefined ? client.getStatus({}, options) : client.change(change, options)
   }
 
