@@ -15,7 +15,8 @@ import { getArchives } from "../../support/processes/archives.ts"
 import { checkTarget, startBench, TEMPLATE } from "../benchmark/benchCommand.ts"
 import { Kubernetes } from "./kubernetes.ts"
 
-const POLL_MS = 500
+/** Each poll starts kubectl, which competes with the pods for CPU time. */
+const POLL_MS = 1_000
 const NODE_LABEL = "app.kubernetes.io/component=node"
 const NODES = `--selector ${NODE_LABEL}`
 const WAIT = "--wait --wait-for-jobs"
@@ -158,7 +159,10 @@ const makeRelease = (name: string, image: string, size: number, values: string) 
 
     waitUntilHealthy: (members: number) =>
       eventually(async () => {
-        const { nodes } = JSON.parse(await runCli("status --json"))
+        // The exit code alone would not say which node is unhealthy.
+        const status = await runCli("status --json || true")
+        const { isHealthy, nodes } = JSON.parse(status)
+        expect(isHealthy, status).toBe(true)
         const states = nodes.filter(({ id }: { id?: number }) => id !== undefined)
         expect(states).toHaveLength(members)
       }, POLL_MS),
