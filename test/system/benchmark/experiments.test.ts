@@ -106,18 +106,22 @@ const SHIPPED = ["examples/*/bench.ts", "bench/micro/link.ts", "bench/experiment
  */
 const env = { ...process.env, GOFLAGS: "'-gcflags=all=-N -l -dwarf=false'", GOGC: "800" }
 
-it.each(globSync(SHIPPED, { cwd: ROOT }))("runs every system of %s as processes", async (file) => {
+/** Several experiments share a system, which needs to run only once. */
+const tested = new Set<unknown>()
+
+it.each(globSync(SHIPPED, { cwd: ROOT }))("runs the systems of %s as processes", async (file) => {
   const { default: experiment } = await import(join(ROOT, file))
   const { nodes = [], site = [], systems } = experiment
+  const untested = Object.keys(systems).filter((name) => !tested.has(systems[name]))
+  const names = untested.length > 0 ? untested : Object.keys(systems).slice(0, 1)
+  for (const name of names) tested.add(systems[name])
   const first = [
     ...nodes.slice(0, 1).map((it: number) => `--nodes=${Math.min(it, 5)}`),
     ...site.slice(0, 1).map((it: string) => `--site=${it}`)
   ]
-  const args = [file, "--inflight=2", "--fault=none", ...first, ...SHORT]
+  const args = [file, `--system=${names}`, "--inflight=2", "--fault=none", ...first, ...SHORT]
   const { results } = await runBench(args, { env })
-  expect(results).toMatchObject(
-    Object.keys(systems).map((system) => ({ system, errors: 0, unfinished: 0 }))
-  )
+  expect(results).toMatchObject(names.map((system) => ({ system, errors: 0, unfinished: 0 })))
 })
 
 it.each([
