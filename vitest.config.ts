@@ -27,15 +27,15 @@ const NOT_SOURCES = ["**/node_modules/**", "packages/*/dist/**"]
  * 3. The other files that run for minutes, so that shorter files fill the gaps at the end. Those
  *    with real nodes under load come last, when the chart test has ended.
  * 4. The remaining system tests.
- * 5. The counterexamples, whose longest model check needs most of a core, and all other files.
+ * 5. Those two simulations, which need most of a core each, and all other files.
  */
 const START_ORDER = [
   /\/chart\.test\.ts$/,
   /\/test\/(bugs|simulation)\/(?!.*(counterexamples|longRun))/,
-  /\b(site|recipes|release|longRun)\.test\.ts$/,
+  /\b(site|recipes|release)\.test\.ts$/,
   /\b(nemesis|experiments|targets)\.test\.ts$/,
   /\/test\/system\//,
-  /\bcounterexamples\.test\.ts$/,
+  /\b(counterexamples|longRun)\.test\.ts$/,
   /./
 ]
 
