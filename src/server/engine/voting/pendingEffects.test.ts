@@ -152,6 +152,16 @@ describe("a phase handler's Effect", () => {
     expect(gaps()).toBe(1)
   })
 
+  it("starts although another client's slow Effects could fill every slot", () => {
+    const { group, submit } = start({ handlerRunsMax: 4 })
+    submit(6)
+    group.callAll("submit", {}, { client: 2, name: "bob" })
+    group.later(1)
+    const { running } = group.engines.get(1)!.state.pendingEffects
+    const clients = Array.from(running.values(), ({ pending }) => pending.entry.client)
+    expect(clients).toEqual(["ann", "ann", "bob"])
+  })
+
   it("delays the call's other handlers", () => {
     const rules = [() => ({ effect: () => [] }), ({ reply }: any) => reply({})]
     const group = new SteppedGroup(define({ agreed: rules }), 1, "crash")
@@ -192,6 +202,14 @@ describe("a node whose call handler fails", () => {
     expect(group.answers().slice(0, 3)).toEqual(["1: handler_failed", "1: handler_failed", "1: {}"])
   })
 
+  it("learns a decision that only one member of a Byzantine group announces", () => {
+    const each = ({ reply }: any) => ({ effect: () => reply({}) })
+    const group = new SteppedGroup(define({ each }), 4, "byzantine")
+    for (const node of [1, 4]) group.call(node, "submit", { down: [1] })
+    group.later(1)
+    expect(group.endEffect(1)).toBe(true)
+  })
+
   it("keeps no instance and reports no gap if all nodes fail", () => {
     const { group, submit, gaps } = start({ windowCalls: 2 })
     submit(8, { down: [1, 2, 3] })
@@ -228,6 +246,14 @@ describe("a node that falls behind or gives up", () => {
     )
     group.callAll("submit", {})
     expect(group.counts(1)["gap"]).toBe(1)
+  })
+
+  it("reports a gap if a quorum function throws on a Byzantine group's last vote", () => {
+    const agreed = () => JSON.parse("")
+    const group = new SteppedGroup(define({ agreed }), 4, "byzantine")
+    for (const node of [1, 2, 3]) group.call(node, "submit", {})
+    group.later(1)
+    expect(group.engines.get(1)!.status.gaps).toBe(1)
   })
 
   it("misses nothing within lateWindowsMax", () => {

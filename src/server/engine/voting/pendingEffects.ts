@@ -12,13 +12,15 @@
  * - A call has at most one pending Effect, and its other rules wait for it. A `reply` could
  *   otherwise overtake a `forward` that the peers need.
  * - A pending Effect outlives its call and its session. Only its success removes it.
- * - The table exceeds `pendingEffectsMax` by at most one Effect, and a client holds a fair share.
+ * - The table exceeds `pendingEffectsMax` by at most one Effect.
+ * - A client holds only a fair share of the table, and of the Effects that are running.
  */
 
 import { assert } from "../../../base/assert.ts"
 import { toHex } from "../../../base/bytes.ts"
 import { formatThrown } from "../../../base/errorMessage.ts"
 import { withinFairShare } from "../../../base/fairShare.ts"
+import type { Limits } from "../../../base/limits.ts"
 import { sha256 } from "../../../base/sha256.ts"
 import { encodeState } from "../../../state/stateCodec.ts"
 import { formatLane } from "../../../wire/messages/laneKey.ts"
@@ -69,11 +71,14 @@ export class PendingEffects {
   /** The open instances whose Effects cannot become pending until the table has room. */
   readonly blocked = new Set<Instance>()
   private readonly unitsByClient = new Map<string, number>()
+  private readonly runsByClient = new Map<string, number>()
   private units = 0
   private readonly unitsMax: number
+  private readonly runsMax: number
 
-  constructor(unitsMax: number) {
-    this.unitsMax = unitsMax
+  constructor({ pendingEffectsMax, handlerRunsMax }: Limits) {
+    this.unitsMax = pendingEffectsMax
+    this.runsMax = handlerRunsMax
   }
 
   /** The number of calls whose Effects are pending or blocked. */
@@ -89,6 +94,26 @@ export class PendingEffects {
   /** Returns true if the node may vote in the client's new call. */
   admits(client: string): boolean {
     return this.units === 0 || this.hasRoom(client, VOTING_SHARE * this.unitsMax)
+  }
+
+  /** Returns true if another of the client's Effects may run now. */
+  canRun(client: string): boolean {
+    const countHeld = () => this.runsByClient.get(client) ?? 0
+    return withinFairShare(this.running.size, this.runsMax, countHeld)
+  }
+
+  beginRun(token: number, pending: PendingEffect, run: RuleRun): void {
+    pending.dueMs = Number.POSITIVE_INFINITY
+    this.running.set(token, { pending, run })
+    addTo(this.runsByClient, pending.entry.client, 1)
+  }
+
+  /** Returns `undefined` if the token is not that of a pending Effect. */
+  endRun(token: number) {
+    const running = this.running.get(token)
+    this.running.delete(token)
+    if (running !== undefined) addTo(this.runsByClient, running.pending.entry.client, -1)
+    return running
   }
 
   has(call: CallRef): boolean {
@@ -121,11 +146,15 @@ export class PendingEffects {
   }
 
   private charge(client: string, units: number): void {
-    const held = (this.unitsByClient.get(client) ?? 0) + units
     this.units += units
-    if (held === 0) this.unitsByClient.delete(client)
-    else this.unitsByClient.set(client, held)
+    addTo(this.unitsByClient, client, units)
   }
+}
+
+const addTo = (counts: Map<string, number>, client: string, amount: number): void => {
+  const count = (counts.get(client) ?? 0) + amount
+  if (count === 0) counts.delete(client)
+  else counts.set(client, count)
 }
 
 /** The name of the step in which a call's own handler runs. */
@@ -173,8 +202,7 @@ export const startDueEffects = (state: EngineState): void => {
 }
 
 const startIfDue = (state: EngineState, pending: PendingEffect): void => {
-  const { running } = state.pendingEffects
-  if (pending.dueMs > state.atMs || running.size >= state.limits.handlerRunsMax) return
+  if (pending.dueMs > state.atMs || !state.pendingEffects.canRun(pending.entry.client)) return
   const { session: lane, index } = pending.entry
   let run: RuleRun
   let effect: unknown
@@ -188,8 +216,7 @@ const startIfDue = (state: EngineState, pending: PendingEffect): void => {
   // A newer version of the handler may return its directives directly.
   if (!state.isEffect(effect)) return endEffect(state, pending, run, effect)
   const token = state.outbox.nextToken()
-  pending.dueMs = Number.POSITIVE_INFINITY
-  running.set(token, { pending, run })
+  state.pendingEffects.beginRun(token, pending, run)
   state.outbox.emit({ kind: "run", token, effect, about: { lane, index } })
 }
 
@@ -198,9 +225,8 @@ export const handlePendingResult = (
   state: EngineState,
   { token, result }: Extract<Input, { kind: "effectResult" }>
 ): boolean => {
-  const running = state.pendingEffects.running.get(token)
+  const running = state.pendingEffects.endRun(token)
   if (running === undefined) return false
-  state.pendingEffects.running.delete(token)
   const failure = getFailure(result) ?? getHandlerError(result as Directive | undefined)
   if (failure === undefined) endEffect(state, running.pending, running.run, result)
   else retryLater(state, running.pending, failure)
@@ -231,7 +257,8 @@ const endEffect = (state: EngineState, pending: PendingEffect, run: RuleRun, res
   const step = result as Step
   let plan: Plan
   try {
-    if (isWait(step)) throw new InvalidStepError("returned wait; return it instead of the Effect")
+    if (isWait(step))
+      throw new InvalidStepError("succeeded with wait; wait before you return the Effect")
     plan = planStep(state, { method, instance, call: undefined, received }, step)
   } catch (thrown) {
     return retryLater(state, pending, thrown)
