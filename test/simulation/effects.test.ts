@@ -1,5 +1,6 @@
 import { pbkdf2, pbkdf2Sync } from "node:crypto"
 import { readFile } from "node:fs/promises"
+import { Socket } from "node:net"
 import { describe, expect, it } from "@effect/vitest"
 import { Effect, Layer, Random } from "effect"
 import { HandlerError } from "quorate"
@@ -30,6 +31,10 @@ const around = <R>(
   })
 const calls = { submit: [{ payee: "ann" }] }
 const CALM = { nodes: 3, runs: 1, faults: "none", calls } as const
+
+/** It is corked, so that a write to it starts no other work. */
+const connection = new Socket()
+connection.cork()
 
 describe("Simulation.check with Effects", () => {
   it.effect("finds a missing commit phase without any property", () =>
@@ -81,6 +86,22 @@ describe("Simulation.check with Effects", () => {
     return Simulation.check(protocol, CALM, (run) => run.replied("submit", 3))
   })
 
+  it.effect.each(["submit", "vote"])("finds a node that leaves the call in %s", (step) =>
+    Effect.gen(function* () {
+      const protocol = ApprovalService.protocol({
+        submit: ({ self, forward, reply }) =>
+          self === 1 && step === "submit" ? reply({}) : forward.vote({}),
+        vote: {
+          agreed: ({ self, forward, fail }) =>
+            Effect.succeed(self === 1 ? fail("internal", "key revoked") : forward.commit({}))
+        },
+        commit: { agreed: ({ reply }) => Effect.succeed(reply({})) }
+      })
+      const reason = yield* findFailure(Simulation.check(protocol, CALM))
+      expect(reason).toMatch(/totality: .* but node 1 ended it earlier/)
+    })
+  )
+
   it.effect("reproduces promises, races and logging from the seed, in concurrent checks", () =>
     Effect.gen(function* () {
       // biome-ignore lint/nursery/noJsRestrictedProperties: the time is virtual
@@ -108,6 +129,7 @@ describe("Simulation.check with Effects", () => {
 
   it.effect.each([
     ["a thread", () => new Promise((resolve) => pbkdf2("", "", 1, 1, "sha256", resolve))],
+    ["an open connection", async () => connection.write("query")],
     ["a file", () => readFile(import.meta.filename)],
     // biome-ignore lint/style/noRestrictedGlobals: the simulator must reject this timer
     ["a timer", () => new Promise((resolve) => setTimeout(resolve))]

@@ -1,6 +1,7 @@
 import { isEffect } from "effect/Effect"
 import type { NodeId } from "../../base/NodeId.ts"
 import { wrapHandlers } from "../../server/engine/handlers/wrapHandlers.ts"
+import type { CallView } from "../../server/engine/types/batch.ts"
 import { completesOwnCall, type Step } from "../../server/engine/types/directive.ts"
 import type { ProtocolSpec } from "../../server/engine/types/protocol.ts"
 import type { CallRef } from "../../server/engine/types/reply.ts"
@@ -16,8 +17,24 @@ interface Progress {
   readonly endedSteps: Set<string>
   /** The rule whose Effect started last, as "PHASE RULE". */
   rule?: string
-  outcome?: "decided" | "abandoned"
+  /** Whether a phase handler has returned an Effect or ended the call. */
+  hasActed?: boolean
+  outcome?: "replied" | "failed" | "abandoned"
 }
+
+const isFinished = (progress: Progress | undefined): boolean =>
+  progress?.outcome === "replied" || progress?.outcome === "failed"
+
+/** Returns true if a node has ended a call before the Effect that another node has run. */
+const hasLeftEarly = (own: Progress, other: Progress): boolean =>
+  other.rule !== undefined &&
+  own.rule !== other.rule &&
+  (own.hasActed !== true || (own.outcome === "failed" && other.outcome === "replied"))
+
+const toCallRef = ({ session, index }: CallView): CallRef => ({
+  session: decodeLane(session),
+  index
+})
 
 /**
  * Checks the Effects of phase handlers, and the final steps of calls.
@@ -32,8 +49,6 @@ export class EffectChecker {
   readonly withGaps = new Set<NodeId>()
   private readonly run: CheckerContext
   private readonly calls = new Map<CallKey, Map<NodeId, Progress>>()
-  /** The calls with a final step. Other nodes need not learn of a reply from the call's handler. */
-  private readonly endedByPhase = new Set<CallKey>()
 
   constructor(run: CheckerContext) {
     this.run = run
@@ -46,7 +61,7 @@ export class EffectChecker {
       return (context) => {
         const result = run(context)
         if (isEffect(result) || [result as Step].flat().some(completesOwnCall))
-          this.endedByPhase.add(toCallKey(decodeLane(context.call.session), context.call.index))
+          this.getProgress(context.self, toCallRef(context.call)).hasActed = true
         return result
       }
     })
@@ -64,8 +79,8 @@ export class EffectChecker {
       progress.endedSteps.add(entry.step)
       if (entry.step !== CALL_STEP) progress.isPending = false
     } else if (entry.kind === "final") {
-      const isDecided = entry.code === undefined || entry.code === "handler_failed"
-      this.getProgress(node, entry).outcome = isDecided ? "decided" : "abandoned"
+      const failure = entry.code === "handler_failed" ? "failed" : "abandoned"
+      this.getProgress(node, entry).outcome = entry.code === undefined ? "replied" : failure
     }
   }
 
@@ -77,8 +92,8 @@ export class EffectChecker {
   /** Returns true if another node has run an Effect that this node has not. */
   hasMissed(node: NodeId): boolean {
     return [...this.calls.values()].some((nodes) => {
-      const { outcome, rule } = nodes.get(node) ?? {}
-      return outcome !== "decided" && [...nodes.values()].some((it) => it.rule !== rule)
+      const own = nodes.get(node)
+      return !isFinished(own) && [...nodes.values()].some((it) => it.rule !== own?.rule)
     })
   }
 
@@ -87,7 +102,7 @@ export class EffectChecker {
     for (const [key, nodes] of this.calls) {
       const node = this.run.live.find((it) => nodes.get(it)?.isPending)
       if (node === undefined) continue
-      const cause = this.lastErrors.get(node) ?? "it is still running"
+      const cause = this.lastErrors.get(node) ?? "it is still running; does it need a stub?"
       const call = this.run.formatCall(key)
       return `liveness: the Effect of ${call} never succeeded on node ${node}: ${cause}`
     }
@@ -104,18 +119,25 @@ export class EffectChecker {
     mayBeLost: (key: CallKey) => boolean
   ): string | undefined {
     for (const [key, nodes] of this.calls) {
-      const first = among.find((node) => nodes.get(node)?.outcome === "decided")
-      if (first === undefined || !this.endedByPhase.has(key)) continue
+      // Other nodes need not learn of a reply from the call's own handler.
+      const finishers = among.filter((it) => isFinished(nodes.get(it)) && nodes.get(it)!.hasActed)
+      const first = finishers.find((it) => nodes.get(it)!.outcome === "replied") ?? finishers[0]
+      if (first === undefined) continue
+      const done = nodes.get(first)!
       const laggard = among.find((node) => {
-        const { outcome, rule } = nodes.get(node) ?? {}
-        if (outcome === "decided") return false
+        const own = nodes.get(node)
+        const { outcome, rule } = own ?? {}
+        if (isFinished(own)) return hasLeftEarly(own!, done)
         if (outcome !== "abandoned" && !mayBeLost(key)) return true
         // An Effect that outlives its call leaves no final reply.
-        return !this.withGaps.has(node) && (rule === undefined || rule !== nodes.get(first)!.rule)
+        return !this.withGaps.has(node) && (rule === undefined || rule !== done.rule)
       })
       if (laggard === undefined) continue
       const finished = `node ${first} finished ${this.run.formatCall(key)}`
-      return `totality: ${finished}, but node ${laggard} never did`
+      if (!isFinished(nodes.get(laggard)))
+        return `totality: ${finished}, but node ${laggard} never did`
+      const early = `node ${laggard} ended it earlier with reply or fail`
+      return `totality: ${finished} after the Effect of ${done.rule}, but ${early}`
     }
     return undefined
   }

@@ -56,8 +56,18 @@ const startWatching = (): (() => void) | undefined => {
   const originals = CONSOLE_METHODS.map((name) => [name, console[name]] as const)
   for (const [name, print] of originals)
     console[name] = (...values) => current.exit(() => print.apply(console, values))
+  // A write to a connection that is already open creates no asynchronous resource.
+  const { process } = globalThis
+  const { prototype } = process.getBuiltinModule("node:net").Socket
+  const { write } = prototype
+  prototype.write = function (this: typeof prototype, ...args: Parameters<typeof write>) {
+    if (this !== process.stdout && this !== process.stderr)
+      current.getStore()?.("socket write", this)
+    return write.apply(this, args)
+  } as typeof write
   return () => {
     hook.disable()
+    prototype.write = write
     for (const [name, print] of originals) console[name] = print
   }
 }
