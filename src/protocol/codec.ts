@@ -107,7 +107,8 @@ const makeLibraryCodec = (schema: DescMessage): Codec => {
   }
 }
 
-const hasExtensions = (schema: DescMessage, seen = new Set<DescMessage>()): boolean =>
+/** Returns true if a message of this type can hold extensions, at any depth. */
+export const hasExtensions = (schema: DescMessage, seen = new Set<DescMessage>()): boolean =>
   schema.proto.extensionRange.length > 0 ||
   schema.fields.some(
     ({ message }) => message && !seen.has(message) && hasExtensions(message, seen.add(message))

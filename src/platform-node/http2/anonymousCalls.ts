@@ -1,10 +1,12 @@
 /** Adapts a node's methods to Connect handlers, for standard Connect, gRPC and gRPC-Web clients. */
+
 import { type DescMethod, fromBinary, toBinary } from "@bufbuild/protobuf"
 import { Code, ConnectError, createContextKey, type HandlerContext } from "@connectrpc/connect"
 import * as Stream from "effect/Stream"
 import { UINT32_MAX } from "../../base/binary.ts"
 import { encodeMetadata, METADATA_BYTES_MAX } from "../../base/metadata.ts"
 import type { CallPort } from "../../client/callTypes.ts"
+import { hasExtensions } from "../../protocol/codec.ts"
 import { readStreams } from "../../runtime/client/streamCalls.ts"
 import type { UnaryHandler, UnaryReply } from "../../runtime/transport/Transport.ts"
 import { CALL_TIMEOUT_MS } from "../../wire/messages/message.ts"
@@ -117,16 +119,33 @@ const getTimeoutMs = (context: HandlerContext): number | undefined => {
 export const CALLER_ADDRESS = createContextKey("")
 
 const toUnaryCall = (
-  { parent, name }: DescMethod,
-  { requestHeader, values }: HandlerContext,
+  method: DescMethod,
+  context: HandlerContext,
   forwarded: ReadonlySet<string> | undefined
-) => ({
-  method: `${parent.typeName}/${name}`,
-  address: values.get(CALLER_ADDRESS),
-  isSingleNode: requestHeader.get(HEADER.singleNode) === "true",
-  trace: parseTraceparent(requestHeader.get("traceparent")),
-  metadata: extractMetadata(requestHeader, forwarded)
-})
+) => {
+  checkEncoding(method, context)
+  const { requestHeader, values } = context
+  return {
+    method: `${method.parent.typeName}/${method.name}`,
+    address: values.get(CALLER_ADDRESS),
+    isSingleNode: requestHeader.get(HEADER.singleNode) === "true",
+    trace: parseTraceparent(requestHeader.get("traceparent")),
+    metadata: extractMetadata(requestHeader, forwarded)
+  }
+}
+
+/** JSON names an extension, and Connect silently drops a name that is not in its registry. */
+const checkEncoding = ({ input, output }: DescMethod, context: HandlerContext): void => {
+  const encoding =
+    context.requestMethod === "GET"
+      ? new URL(context.url).searchParams.get("encoding")
+      : context.requestHeader.get("content-type")
+  if (!/json/i.test(encoding ?? "")) return
+  const extendable = [input, output].find((it) => hasExtensions(it))
+  if (extendable === undefined) return
+  const problem = `JSON would drop the extensions of ${extendable.typeName}`
+  throw new ConnectError(`${problem}; use the binary encoding`, Code.Unimplemented)
+}
 
 /** Headers that belong to HTTP, Connect, gRPC or tracing rather than to the application. */
 const TRANSPORT_HEADER = new RegExp(
