@@ -1,4 +1,5 @@
 /** Checks that a standard client's call gives a quorum or an error. */
+
 import { createClient } from "@connectrpc/connect"
 import { createConnectTransport } from "@connectrpc/connect-node"
 import { Effect, Layer, Logger, Stream } from "effect"
@@ -12,12 +13,14 @@ import { store } from "../../apps/paxos/kv/store.ts"
 import { paxos } from "../../apps/paxos/protocol.ts"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_pb.ts"
+import { ReliableBroadcast as Broadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { Register } from "../../examples/register/gen/register/v1/register_pb.ts"
 import { isNewer, RegisterNode } from "../../examples/register/node.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_pb.ts"
 import { eventually } from "../support/eventually.ts"
 import { Feed as FeedService } from "../support/golden/ts/feed/v1/feed_pb.ts"
 import { Feed } from "../support/golden/ts/feed/v1/feed_quorate.ts"
+import { BYZANTINE } from "../support/groupFiles.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 const CombiningNode = Replica.combine(RegisterNode, Register.method.query, (replies) =>
@@ -110,6 +113,28 @@ it.each([paxos, replicate])(
     await expect(read()).rejects.toThrow("node 3 is unreachable")
   }
 )
+
+it("the application's function combines the differing replies to a multiparty call", async () => {
+  const receipts = Broadcast.protocol({
+    broadcast: ({ message, forward }) => forward.echo(message),
+    echo: { agreed: ({ self, reply }) => reply({ text: `${self}` }) },
+    ready: () => []
+  })
+  const connect = async (protocol: typeof receipts) => {
+    const group = await SocketGroup.make({ ...BYZANTINE, security: "plaintext", durable: true })
+    await Promise.all(group.ids.map((id) => group.start(id, protocol)))
+    const baseUrl = `http://${group.address(1)}`
+    return createClient(ReliableBroadcast, createConnectTransport({ baseUrl, httpVersion: "1.1" }))
+  }
+  const plain = await connect(receipts)
+  await eventually(() => expect(plain.broadcast({})).rejects.toThrow("with Replica.combine"))
+  const combining = await connect(
+    Replica.combine(receipts, ReliableBroadcast.method.broadcast, (replies) => ({
+      text: replies.map(({ message }) => message.text).join()
+    }))
+  )
+  await eventually(async () => expect((await combining.broadcast({})).text).toMatch(/^\d,\d,\d$/))
+})
 
 const fail = (): never => {
   throw new Error("secret")

@@ -74,11 +74,11 @@ export const layer = <const P extends ReadonlyArray<Protocol<any, any>>>(
 
 /**
  * Returns a protocol in which `merge` computes the response to a standard client's call of a
- * `QUORUM` method. The node waits for a full quorum, and passes its replies sorted by node ID.
- * Without such a function, a quorum's replies must be identical. If `merge` throws, the node logs
- * the exception, and the call fails with `internal`.
+ * `QUORUM` or `MULTIPARTY` method. The node waits for a full quorum, and passes its replies sorted
+ * by node ID. Without such a function, the replies must be identical. If `merge` throws, the node
+ * logs the exception, and the call fails with `internal`.
  *
- * @throws RangeError if `method` is not a unary `QUORUM` method of the protocol
+ * @throws RangeError if `method` is not a unary `QUORUM` or `MULTIPARTY` method of the protocol
  * @example
  * ```ts
  * import type { Protocol } from "quorate"
@@ -100,8 +100,9 @@ export const combine = <Self, R, O extends DescMessage>(
   const { spec } = protocol
   const name = `${method.parent.typeName}/${method.name}`
   const target = spec.methods.find(({ fullName }) => fullName === name)
-  if (target?.call !== "quorum" || target.streamHandler !== undefined)
-    throw new RangeError(`${name} is not a unary QUORUM method of ${spec.name}`)
+  const hasManyReplies = target?.call === "quorum" || target?.call === "multiparty"
+  if (!hasManyReplies || target.streamHandler !== undefined)
+    throw new RangeError(`${name} is not a unary QUORUM or MULTIPARTY method of ${spec.name}`)
   const methods = spec.methods.map((it) => (it === target ? { ...it, combine: merge } : it))
   return { ...protocol, spec: { ...spec, methods } }
 }

@@ -177,7 +177,7 @@ export class Gateway {
     let status: Uint8Array | undefined
     const respond = (outcome: CallResult<RelayedResult>): void => {
       const lacksQuorum = !outcome.ok && outcome.code === "unavailable"
-      if (lacksQuorum && relayed?.describeDisagreement() && scheduleRetry()) return
+      if (lacksQuorum && relayed?.describeDisagreement(outcome) && scheduleRetry()) return
       // Shutdown closes the client, which cancels its calls. That code would blame the caller.
       const isCutOff = this.closed && !outcome.ok && outcome.code === "canceled"
       const reply = outcome.ok
@@ -262,7 +262,7 @@ const toUnaryError = (result: FailedCall, relayed: RelayedCall | undefined): Una
   const { code, detail, status, outcomes, received, needed } = result
   const nodes = outcomes.map((it) => `node ${it.node} ${it.detail ?? it.code ?? it.outcome}`)
   const progress = { tookEffect: tookEffect(outcomes), needed, received }
-  const cause = code === "unavailable" ? relayed?.describeDisagreement() : undefined
+  const cause = code === "unavailable" ? relayed?.describeDisagreement(result) : undefined
   const text = [cause ?? [], detail ?? nodes].flat().join("; ")
   return { ...makeUnaryError(code, text), status, progress }
 }

@@ -53,8 +53,8 @@ export class RelayedCall {
     this.system = system
     this.isMultiparty = call === "multiparty"
     this.pending = new RankSet(system.size).complement()
-    const forQuorum = combine === undefined ? identicalReplies : quorum<Uint8Array>()
-    const inner: Policy<Uint8Array, RelayedResult> = this.isMultiparty ? oneCorrectReply : forQuorum
+    const uncombined = this.isMultiparty ? oneCorrectReply : identicalReplies
+    const inner: Policy<Uint8Array, RelayedResult> = combine ? quorum<Uint8Array>() : uncombined
     const policy: typeof inner = { start: (_, to) => (this.collector = inner.start(system, to)) }
     const onResponse = (node: NodeId) => void this.pending.remove(system.rank(node))
     // Observing the replies to a multiparty call would prevent the nodes from sending digests.
@@ -82,8 +82,11 @@ export class RelayedCall {
   }
 
   /** Explains a failure if it is due to replies that differ. */
-  describeDisagreement(): string | undefined {
-    if (this.statuses.size <= (this.collector?.received() ?? 0)) return undefined
+  describeDisagreement({ outcomes }: FailedCall): string | undefined {
+    const differ = this.isMultiparty
+      ? outcomes.some(({ outcome }) => outcome === "disagreed")
+      : this.statuses.size > (this.collector?.received() ?? 0)
+    if (!differ) return undefined
     return "the replies differ; the server can combine them with Replica.combine"
   }
 
