@@ -323,6 +323,7 @@ class NodeServer implements Listener {
       return this.host.onProtocolError(remote, rejection)
     }
     // Standard clients send no keepalives, so only a probe reveals that their machine is gone.
+    // An HTTP/2 ping would also time out on a slow reader behind a proxy such as nginx.
     socket.setKeepAlive(true, PROBE_AFTER_MS)
     this.sockets.add(socket)
     socket.once("close", () => {
