@@ -124,11 +124,15 @@ it("the application's function combines the differing replies to a multiparty ca
     const group = await SocketGroup.make({ ...BYZANTINE, security: "plaintext", durable: true })
     await Promise.all(group.ids.map((id) => group.start(id, protocol)))
     const baseUrl = `http://${group.address(1)}`
-    return createClient(ReliableBroadcast, createConnectTransport({ baseUrl, httpVersion: "1.1" }))
+    const transport = createConnectTransport({ baseUrl, httpVersion: "1.1" })
+    return [createClient(ReliableBroadcast, transport), group] as const
   }
-  const plain = await connect(receipts)
+  const [plain, group] = await connect(receipts)
   await eventually(() => expect(plain.broadcast({})).rejects.toThrow("with Replica.combine"))
-  const combining = await connect(
+  // Only the stopped node could still send a matching reply.
+  await group.stop(4)
+  await expect(plain.broadcast({})).rejects.toThrow("node 4 is unreachable")
+  const [combining] = await connect(
     Replica.combine(receipts, ReliableBroadcast.method.broadcast, (replies) => ({
       text: replies.map(({ message }) => message.text).join()
     }))

@@ -42,7 +42,7 @@ export class RelayedCall {
   private readonly system: QuorumSystem
   private readonly isMultiparty: boolean
   private collector: Collector<Uint8Array, RelayedResult> | undefined
-  /** The members that have not responded to a `QUORUM` call. */
+  /** The members that have not responded. */
   private readonly pending: RankSet
   /** The encoded headers and trailers of each reply to a `QUORUM` call, by rank. */
   private readonly statuses = new Map<number, Uint8Array | undefined>()
@@ -55,16 +55,25 @@ export class RelayedCall {
     this.pending = new RankSet(system.size).complement()
     const uncombined = this.isMultiparty ? oneCorrectReply : identicalReplies
     const inner: Policy<Uint8Array, RelayedResult> = combine ? quorum<Uint8Array>() : uncombined
-    const policy: typeof inner = { start: (_, to) => (this.collector = inner.start(system, to)) }
     const onResponse = (node: NodeId) => void this.pending.remove(system.rank(node))
+    const policy: typeof inner = {
+      start: (_, targets) => {
+        const collector = inner.start(system, targets)
+        this.collector = collector
+        const add: typeof collector.add = (node, ...rest) => {
+          onResponse(node)
+          return collector.add(node, ...rest)
+        }
+        return { ...collector, add }
+      }
+    }
     // Observing the replies to a multiparty call would prevent the nodes from sending digests.
     this.spec = this.isMultiparty
-      ? { policy }
+      ? { policy, onNodeFailure: onResponse }
       : {
           policy,
           onNodeFailure: onResponse,
           onReply: (node, _body, status) => {
-            onResponse(node)
             this.statuses.set(system.rank(node), status)
             if (system.quorum.has(RankSet.of(system.size, [...this.statuses.keys()]))) onQuorum()
           }
@@ -97,10 +106,10 @@ export class RelayedCall {
       .filter(({ node, isUp }) => !isUp && pending.has(system.rank(node)))
       .toSorted((a, b) => a.node - b.node)
     const nodes = down.map(({ node }) => node)
-    const reachable = pending.minus(RankSet.of(system.size, nodes.map(system.rank)))
-    const canSucceed = this.isMultiparty
-      ? system.quorum.has(reachable)
-      : collector?.canSucceed(reachable) !== false
+    const unreachable = RankSet.of(system.size, nodes.map(system.rank))
+    const canSucceed =
+      collector?.canSucceed(pending.minus(unreachable)) !== false &&
+      (!this.isMultiparty || system.quorum.has(unreachable.complement()))
     if (canSucceed || down.length === 0) return (this.unreachableSinceMs = undefined)
     if (nowMs - (this.unreachableSinceMs ??= nowMs) < UNREACHABLE_MS) return undefined
     return {
