@@ -266,6 +266,8 @@ class MeasuredGroup {
   readonly time = new VirtualTime()
   readonly userCode = new UserCode((reason) => this.abort(reason))
   private failure: string | undefined
+  /** The last error of a handler or of its Effect. */
+  handlerError: string | undefined
   readonly random = new Prng(1)
   readonly options: MeasureOptions
   readonly limits: Limits
@@ -386,6 +388,8 @@ class MeasuredGroup {
     // does not count. Traffic is therefore counted over the whole run, until all calls have ended.
     const endMs = time.nowMs + STOP_MS_MAX
     yield* this.runWhile(() => load.pending.size > 0 && time.nowMs < endMs)
+    if (load.succeeded === 0 && this.handlerError !== undefined)
+      throw new Error(`no call succeeded: ${this.handlerError}`)
     const result = summarize(tallies)
     const busyMs = after.busyMs.map((ms, i) => ms - before.busyMs[i]!)
     const bytesPerOp = nodes.map(({ sentBytes }) => sentBytes / load.succeeded)
@@ -502,7 +506,9 @@ class MeasuredReplica {
           )
         },
         interrupt: (token) => effects?.interrupt(token),
-        report: () => {},
+        report: (type, detail) => {
+          if (type === "effect_failed" || type === "handler_threw") group.handlerError = detail
+        },
         halt: (reason) => {
           throw new Error(`node ${id} halted: ${reason}`)
         },

@@ -193,6 +193,14 @@ describe("Simulation.measure with Effects", () => {
     })
   )
 
+  it.effect("shows the error of an Effect that never succeeds", () =>
+    Effect.gen(function* () {
+      const protocol = around((self) => (self > 0 ? Effect.void : Effect.die("no such table")))
+      const exit = yield* Effect.exit(Simulation.measure(protocol, call, costs))
+      expect(String(exit)).toMatch(/no call succeeded: .* no such table/)
+    })
+  )
+
   it.effect("names the handler that performs real I/O", () =>
     Effect.gen(function* () {
       const protocol = around(() => Effect.promise(() => readFile(import.meta.filename)))
