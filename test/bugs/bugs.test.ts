@@ -11,6 +11,8 @@ import { listBugs, loadSuite } from "./suites.ts"
 const RUNS_MAX = 25 * USUAL_RUNS_MAX
 
 const bugs = await listBugs()
+/** The control runs that have passed. A suite's bugs often fail with the same seed. */
+const passed = new Set<string>()
 
 for (const { name, suite, edits, violation } of bugs.filter((bug) => !bug.isRare))
   it(`the default simulation finds ${name}`, async () => {
@@ -18,7 +20,9 @@ for (const { name, suite, edits, violation } of bugs.filter((bug) => !bug.isRare
     const seed = findSeed(`a failure that matches ${violation}`, RUNS_MAX, (seed) =>
       violation.test(buggy.simulate(seed) ?? "")
     )
+    if (passed.has(`${suite} ${seed}`)) return
     expect(correct.simulate(seed), `seed ${seed} without the bug`).toBeUndefined()
+    passed.add(`${suite} ${seed}`)
   })
 
 for (const { name, suite, edits } of bugs.filter((bug) => bug.isRare))

@@ -34,10 +34,13 @@ it("link delays alone stall a learner graph that sets allowStalls", () => {
       callsPerClient: 6,
       behavior: { equivocates: false, gapMsMax: 300, openMax: 2 }
     })
-  const stalls = (seed: number) => run("test/support/stallingPayments.json", seed)
-  const seed = findSeed("a stall", SEEDS_MAX, (seed) => stalls(seed).failure !== undefined)
-  blocked.length = 0
-  const { failure, crashes, byzantine, virtualMs, faultsEndMs } = stalls(seed)
+  let last: ReturnType<typeof run> | undefined
+  findSeed("a stall", SEEDS_MAX, (seed) => {
+    blocked.length = 0
+    last = run("test/support/stallingPayments.json", seed)
+    return last.failure !== undefined
+  })
+  const { failure, crashes, byzantine, virtualMs, faultsEndMs } = last!
   expect(failure).toMatch(/liveness: call \d+ .* never completed/)
   expect(blocked.join()).toMatch(/learner "bank" at slot \d+: conflicting votes for 2 values/)
   expect({ crashes, byzantine }).toEqual({ crashes: 0, byzantine: [] })
