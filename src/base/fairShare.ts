@@ -1,3 +1,5 @@
+import { assert } from "./assert.ts"
+
 /**
  * Returns true if a consumer may take one more unit of a shared resource. The consumer must hold
  * fewer units than remain free. A single consumer can therefore take only about half of the
@@ -16,4 +18,28 @@ export const withinFairShare = (
 ): boolean => {
   const free = capacity - used
   return used < free || countHeld() < free
+}
+
+/** The units of a shared resource that each consumer holds. */
+export class Usage {
+  total = 0
+  private readonly byConsumer = new Map<string, number>()
+
+  get(consumer: string): number {
+    return this.byConsumer.get(consumer) ?? 0
+  }
+
+  /** A negative number of units is a refund. */
+  add(consumer: string, units: number): void {
+    const held = this.get(consumer) + units
+    assert(held >= 0, "a consumer must not be refunded more than it was charged")
+    this.total += units
+    if (held === 0) this.byConsumer.delete(consumer)
+    else this.byConsumer.set(consumer, held)
+  }
+
+  /** See {@link withinFairShare}. */
+  hasRoom(consumer: string, capacity: number): boolean {
+    return this.get(consumer) < capacity - this.total
+  }
 }

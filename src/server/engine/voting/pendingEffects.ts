@@ -19,7 +19,7 @@
 import { assert } from "../../../base/assert.ts"
 import { toHex } from "../../../base/bytes.ts"
 import { formatThrown } from "../../../base/errorMessage.ts"
-import { withinFairShare } from "../../../base/fairShare.ts"
+import { Usage } from "../../../base/fairShare.ts"
 import type { Limits } from "../../../base/limits.ts"
 import { sha256 } from "../../../base/sha256.ts"
 import { encodeState } from "../../../state/stateCodec.ts"
@@ -70,9 +70,8 @@ export class PendingEffects {
   readonly running = new Map<number, { readonly pending: PendingEffect; readonly run: RuleRun }>()
   /** The open instances whose Effects cannot become pending until the table has room. */
   readonly blocked = new Set<Instance>()
-  private readonly unitsByClient = new Map<string, number>()
-  private readonly runsByClient = new Map<string, number>()
-  private units = 0
+  private readonly units = new Usage()
+  private readonly runs = new Usage()
   private readonly unitsMax: number
   private readonly runsMax: number
 
@@ -88,31 +87,30 @@ export class PendingEffects {
 
   /** Returns true if another of the client's Effects may become pending. */
   hasRoom(client: string, capacity = this.unitsMax): boolean {
-    return withinFairShare(this.units, capacity, () => this.unitsByClient.get(client) ?? 0)
+    return this.units.hasRoom(client, capacity)
   }
 
   /** Returns true if the node may vote in the client's new call. */
   admits(client: string): boolean {
-    return this.units === 0 || this.hasRoom(client, VOTING_SHARE * this.unitsMax)
+    return this.hasRoom(client, VOTING_SHARE * this.unitsMax)
   }
 
   /** Returns true if another of the client's Effects may run now. */
   canRun(client: string): boolean {
-    const countHeld = () => this.runsByClient.get(client) ?? 0
-    return withinFairShare(this.running.size, this.runsMax, countHeld)
+    return this.runs.hasRoom(client, this.runsMax)
   }
 
   beginRun(token: number, pending: PendingEffect, run: RuleRun): void {
     pending.dueMs = Number.POSITIVE_INFINITY
     this.running.set(token, { pending, run })
-    addTo(this.runsByClient, pending.entry.client, 1)
+    this.runs.add(pending.entry.client, 1)
   }
 
   /** Returns `undefined` if the token is not that of a pending Effect. */
   endRun(token: number) {
     const running = this.running.get(token)
     this.running.delete(token)
-    if (running !== undefined) addTo(this.runsByClient, running.pending.entry.client, -1)
+    if (running !== undefined) this.runs.add(running.pending.entry.client, -1)
     return running
   }
 
@@ -124,7 +122,7 @@ export class PendingEffects {
     assert(!this.has(entry), "a call must have at most one pending Effect")
     const pending = { entry, dueMs: Number.NEGATIVE_INFINITY, failures: 0 }
     this.byCall.set(toKey(entry), pending)
-    this.charge(entry.client, countUnits(entry))
+    this.units.add(entry.client, countUnits(entry))
     return pending
   }
 
@@ -132,7 +130,7 @@ export class PendingEffects {
     const entry = this.byCall.get(toKey(call))?.entry
     if (entry === undefined) return
     this.byCall.delete(toKey(call))
-    this.charge(entry.client, -countUnits(entry))
+    this.units.add(entry.client, -countUnits(entry))
   }
 
   /** Moves an Effect to the back, so that those that keep failing cannot starve the others. */
@@ -144,17 +142,6 @@ export class PendingEffects {
   get entries(): ReadonlyArray<EffectStartedEntry> {
     return Array.from(this.byCall.values(), ({ entry }) => entry)
   }
-
-  private charge(client: string, units: number): void {
-    this.units += units
-    addTo(this.unitsByClient, client, units)
-  }
-}
-
-const addTo = (counts: Map<string, number>, client: string, amount: number): void => {
-  const count = (counts.get(client) ?? 0) + amount
-  if (count === 0) counts.delete(client)
-  else counts.set(client, count)
 }
 
 /** The name of the step in which a call's own handler runs. */
