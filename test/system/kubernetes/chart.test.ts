@@ -33,7 +33,9 @@ const MODEL: Model<{ readonly store: Record<string, string>; readonly bookings: 
       output: bookings + 1
     })
   },
-  isRead: ({ name }) => name === "read"
+  isRead: ({ name }) => name === "read",
+  // Every write that times out doubles the search, unless it belongs to another partition.
+  partitionKey: ({ name, input }) => (name === "write" ? Object.keys(input)[0] : input)
 }
 
 const kubernetes = new Kubernetes()
