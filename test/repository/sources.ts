@@ -18,7 +18,8 @@ export interface Violation {
 
 export const ROOT = fileURLToPath(new URL("../../", import.meta.url))
 
-const SKIPPED = new Set(["node_modules", ".git", "dist", "tmp"])
+/** VitePress fills `.temp` while it builds the site, which a test may be doing at any time. */
+const SKIPPED = new Set(["node_modules", ".git", "dist", "tmp", ".temp"])
 
 /** Third-party code, which does not follow this repository's conventions. */
 const VENDORED = "examples/fastify/vendor/buf"
