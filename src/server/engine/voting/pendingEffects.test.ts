@@ -256,6 +256,18 @@ describe("a node that falls behind or gives up", () => {
     expect(group.engines.get(1)!.status.gaps).toBe(1)
   })
 
+  it.each([0, 3_600_000])("evicts a stuck call with the deadline %i at callsMax", (deadlineMs) => {
+    const { group, runs, finish, gaps } = start({ callsMax: 1 })
+    group.isolate(1)
+    group.call(1, "submit", {}, { deadlineMs })
+    for (const node of [2, 3]) group.call(node, "submit", {}, { client: 2 })
+    group.reconnect(1)
+    group.later(13_000)
+    finish()
+    expect([runs, gaps()]).toEqual([["call 1 with 2,3"], 1])
+    expect(group.answers()).toContain("1: outcome_unknown")
+  })
+
   it("misses nothing within lateWindowsMax", () => {
     const { group, runs, submit, finish, gaps } = start({ windowCalls: 2, lateWindowsMax: 10 })
     group.isolate(1)
