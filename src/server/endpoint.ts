@@ -8,8 +8,8 @@
  *
  * Invariants:
  * - A peer has at most one open channel. A new channel replaces the old channel.
- * - Until the node has passed the startup barrier, it processes no input, not even a membership
- *   change, and client channels are rejected.
+ * - Until the node has passed the startup barrier, it only runs its pending Effects. It processes no
+ *   other input, not even a membership change, and client channels are rejected.
  * - A message with a caller's identity is accepted only on the *relay channel* of the member that
  *   it names, which is the channel on which that member makes calls for standard clients.
  * - In a durable group, a peer is rejected if its store ID has changed. That peer has lost its WAL
@@ -242,12 +242,6 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   /** Whether the startup barrier is still closed although `startWaitMs` has elapsed. */
   get isStalled(): boolean {
     return !this.core.hasStarted && this.startupBarrier.hasTimedOut && !this.startupBarrier.isOpen
-  }
-
-  /** Starts the node even without a quorum, so that an ending epoch can run its pending Effects. */
-  startAlone(): void {
-    this.startupBarrier.isSuperseded = true
-    this.tryBegin()
   }
 
   /** Starts the core if the barrier is open. No other code may start an endpoint's core. */

@@ -144,6 +144,7 @@ export class ReplicaCore {
   /** What remains of this tick's budget for read retries. An overrun carries over as a deficit. */
   private readBudgetMs = 0
   private isWakeScheduled = false
+  private isReplayed = false
   /** Whether the node has started participating. Until then, inputs accumulate in the inbox. */
   hasStarted = false
   /** Whether the node is shutting down or has halted. */
@@ -194,6 +195,7 @@ export class ReplicaCore {
         onFailure: (failure) => this.halt(`failed to write to the write-ahead log: ${failure}`)
       })
     }
+    this.isReplayed = true
     const { epoch: output } = this.engine.status
     if (output !== undefined) this.emit({ output, link: 0, requiredRecord: 0 })
     if (begins) this.begin()
@@ -316,7 +318,10 @@ export class ReplicaCore {
 
   /** Handles the outcome of an Effect that {@link ReplicaPorts.run} started. */
   handleEffectResult(token: number, result: EffectOutcome): void {
-    this.push({ kind: "effectResult", atMs: this.ports.clock.nowMs(), token, result })
+    const input = { kind: "effectResult", atMs: this.ports.clock.nowMs(), token, result } as const
+    if (this.hasStarted) return this.push(input)
+    if (!this.stopped) this.step(input)
+    this.wake()
   }
 
   /** Queues a change of the epoch's status. Like every input, it waits for {@link begin}. */
@@ -392,7 +397,11 @@ export class ReplicaCore {
    */
   drain(): boolean {
     this.isWakeScheduled = false
-    if (this.stopped || !this.hasStarted) return false
+    if (this.stopped) return false
+    if (!this.hasStarted) {
+      this.resumeEffects()
+      return false
+    }
     this.verifier?.flush()
     this.checkWalSpace()
     const { inboxMax, drainInputsMax, turnMs } = this.limits
@@ -433,6 +442,13 @@ export class ReplicaCore {
     const hasWork = this.inbox.length > 0 || this.isBarrierDue
     if (hasWork) this.wake()
     return hasWork
+  }
+
+  /** Runs the Effects that a restart interrupted, because a quorum may never connect again. */
+  private resumeEffects(): void {
+    if (!this.isReplayed || !this.engine.status.hasPendingEffects) return
+    this.step({ kind: "resumeEffects", atMs: this.ports.clock.nowMs() })
+    this.release()
   }
 
   private get isBarrierDue(): boolean {

@@ -15,7 +15,7 @@
  *
  * Invariants:
  * - For a durable node, the barrier opens only after a quorum, including the node itself, has
- *   confirmed its WAL, or once the group has moved on to a later epoch.
+ *   confirmed its WAL.
  * - The barrier stays closed once a correct peer is known to dispute the WAL.
  * - Byzantine peers alone cannot force a node to shut down by disputing its WAL.
  * - The barrier stays closed while the node awaits the previous epoch's state, even after the
@@ -44,8 +44,6 @@ export class StartupBarrier {
   private readonly denying: RankSet
   /** Keeps the barrier closed while the node is waiting for the previous epoch's final state. */
   awaitsState = false
-  /** Whether the group has left the epoch, so that a quorum may never connect again. */
-  isSuperseded = false
 
   constructor(
     system: QuorumSystem,
@@ -91,7 +89,7 @@ export class StartupBarrier {
     const { system, confirming, denying, hasTimedOut: timedOut } = this
     if (this.awaitsState || system.oneCorrect.has(denying)) return false
     // A node without a WAL waits only to learn cluster time, and can fall back on its own clock.
-    if (!system.quorum.has(confirming)) return timedOut && (!this.durable || this.isSuperseded)
+    if (!system.quorum.has(confirming)) return timedOut && !this.durable
     // The first quorum is not enough for a durable node, because a slower peer may still dispute
     // the WAL. A dispute counts as a response, so that a false claim does not delay startup.
     // A Byzantine peer can be in both sets, and must count only once.

@@ -199,12 +199,14 @@ describe("reconfiguration", () => {
   )
 
   it.live.each([
-    ["after", true],
-    ["before", false]
+    [4, "after"],
+    [4, "before"],
+    [1, "before"]
   ] as const)(
-    "finishes an old epoch's Effect without its other members, after a crash %s the change",
-    ([, isPresent]) =>
+    "finishes an old epoch's Effect without its other members, if node %i crashes %s the change",
+    ([id, when]) =>
       Effect.gen(function* () {
+        const isPresent = when === "after"
         const at = yield* place
         const next = { ...at.files[2]!, epoch: 2 }
         writeFileSync(getEpochFile(at.folder, 2), JSON.stringify(next))
@@ -218,22 +220,25 @@ describe("reconfiguration", () => {
                 Effect.sync(() => runs.push(name)).pipe(Effect.andThen(end), Effect.as(reply({})))
             }
           })
-        const leaving = yield* Effect.all([1, 2, 3].map((id) => node(at, id, 1)))
-        const stuck = yield* node(at, 4, 1, booking("stuck", Effect.never))
+        const others = [1, 2, 3, 4].filter((other) => other !== id)
+        const old = yield* Effect.all(others.map((other) => node(at, other, 1)))
+        const stuck = yield* node(at, id, 1, booking("stuck", Effect.never))
         const client = NodeGroup.layerFile(getEpochFile(at.folder, 1))
         yield* Effect.provide(broadcast("a"), Layer.provide(ReliableBroadcast.layer, client))
         yield* until(() => runs.length === 1)
 
         const joining = yield* Effect.all([5, 6, 7].map((id) => node(at, id, 2)))
-        yield* announce([...leaving, stuck], next)
+        yield* announce([...old, stuck], next)
         if (!isPresent) yield* stuck.stop
-        for (const { reconfigurator } of [...leaving, ...joining]) yield* reconfigurator.activate(2)
+        for (const { reconfigurator } of [...old, ...joining]) yield* reconfigurator.activate(2)
         yield* until(() => joining.every((it) => getEpochState(it, 2)?.state === "active"))
         if (isPresent) yield* until(() => getEpochState(stuck, 1)?.state === "over")
-        for (const { stop } of [stuck, ...leaving]) yield* stop
+        for (const { stop } of [stuck, ...old]) yield* stop
 
-        const restarted = yield* node(at, 4, 1, booking("booked", Effect.void))
-        yield* until(() => getEpochState(restarted, 1) === undefined)
+        const restarted = yield* node(at, id, 1, booking("booked", Effect.void))
+        yield* until(() => runs.length > 1)
+        // Node 1 has been removed, and no node remains that could tell it so.
+        if (id === 4) yield* until(() => getEpochState(restarted, 1) === undefined)
         assert.deepEqual(runs, ["stuck", "booked"])
       }).pipe(Effect.scoped)
   )

@@ -89,7 +89,6 @@ class Host {
       endpoint: {
         awaitsState: this.waiting.has(number),
         isStalled: this.stalled.has(number),
-        startAlone: () => {},
         inherit: (before) => {
           this.waiting.delete(number)
           this.events.push(`begin ${number} after ${(before as typeof engine | undefined)?.number}`)

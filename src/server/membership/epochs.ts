@@ -59,7 +59,7 @@ export const EPOCHS_MAX = 4
 export interface EpochNode {
   readonly endpoint: Pick<
     ReplicaEndpoint,
-    "awaitsState" | "isStalled" | "startAlone" | "inherit" | "prefetch" | "channelTo"
+    "awaitsState" | "isStalled" | "inherit" | "prefetch" | "channelTo"
   >
   readonly core: Pick<
     ReplicaCore,
@@ -957,10 +957,7 @@ export class Epochs {
     return this.getEarlier(last + 1).every((live) => {
       const { number, system } = live.plan
       const node = this.getNode(live)
-      if (node?.core.hasPendingEffects === true) {
-        node.endpoint.startAlone()
-        return false
-      }
+      if (node?.core.hasPendingEffects === true) return false
       const wasPresent = !hasBegun(live) || system.quorum.has(live.membersAt("over"))
       const gaps = node?.engine.status.countFinalGaps(wasPresent) ?? 0
       return gaps === 0 || heir === undefined || heir.core.inheritGaps(number, gaps)

@@ -85,6 +85,26 @@ describe("a phase handler's Effect", () => {
     expect(group.counts(1)["effect_failed"]).toBe(2)
   })
 
+  it("runs before the node has started, but its directives wait until then", () => {
+    const { group, runs, submit } = start({}, [{ failure: "down" }])
+    submit()
+    const { length } = group.disk(1)
+    group.outputs.length = 0
+    const { status } = group.replay(1)
+    for (const ms of [0, 100, 100]) {
+      group.atMs += ms
+      group.input(1, { kind: "resumeEffects" })
+      group.endEffect(1)
+    }
+    expect([runs.length, group.disk(1).length, status.hasPendingEffects]).toEqual([
+      2,
+      length,
+      false
+    ])
+    group.input(1, { kind: "started", expiryWatermarkMs: 0 })
+    expect([group.endEffect(1), group.ended(1)]).toEqual([false, [1]])
+  })
+
   it("gives up by succeeding with fail", () => {
     const { group, submit, finish } = start({}, [{ kind: "fail", code: "aborted", detail: "" }])
     submit()

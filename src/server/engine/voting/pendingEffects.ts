@@ -12,6 +12,8 @@
  * - A call has at most one pending Effect, and its other rules wait for it. A `reply` could
  *   otherwise overtake a `forward` that the peers need.
  * - A pending Effect outlives its call and its session. Only its success removes it.
+ * - An Effect needs no quorum to run, because the other members may have left for good. Until the
+ *   node has passed its startup barrier, its WAL may be stale, so the result is only held.
  * - The table exceeds `pendingEffectsMax` by at most one Effect.
  * - A client holds only a fair share of the table, and of the Effects that are running.
  */
@@ -70,6 +72,8 @@ export class PendingEffects {
   readonly running = new Map<number, { readonly pending: PendingEffect; readonly run: RuleRun }>()
   /** The open instances whose Effects cannot become pending until the table has room. */
   readonly blocked = new Set<Instance>()
+  /** The Effects that succeeded before the node started. */
+  readonly held: Array<readonly [PendingEffect, RuleRun, result: unknown]> = []
   private readonly units = new Usage()
   private readonly runs = new Usage()
   private readonly unitsMax: number
@@ -80,9 +84,9 @@ export class PendingEffects {
     this.runsMax = handlerRunsMax
   }
 
-  /** The number of calls whose Effects are pending or blocked. */
+  /** The number of calls whose Effects have yet to succeed. */
   get count(): number {
-    return this.byCall.size + this.blocked.size
+    return this.byCall.size + this.blocked.size - this.held.length
   }
 
   /** Returns true if another of the client's Effects may become pending. */
@@ -101,7 +105,6 @@ export class PendingEffects {
   }
 
   beginRun(token: number, pending: PendingEffect, run: RuleRun): void {
-    pending.dueMs = Number.POSITIVE_INFINITY
     this.running.set(token, { pending, run })
     this.runs.add(pending.entry.client, 1)
   }
@@ -190,6 +193,7 @@ export const startDueEffects = (state: EngineState): void => {
 
 const startIfDue = (state: EngineState, pending: PendingEffect): void => {
   if (pending.dueMs > state.atMs || !state.pendingEffects.canRun(pending.entry.client)) return
+  pending.dueMs = Number.POSITIVE_INFINITY
   const { session: lane, index } = pending.entry
   let run: RuleRun
   let effect: unknown
@@ -238,6 +242,11 @@ const retryLater = (state: EngineState, pending: PendingEffect, thrown: unknown)
   )
 }
 
+/** Carries out the results of the Effects that succeeded before the node started. */
+export const endHeldEffects = (state: EngineState): void => {
+  for (const held of state.pendingEffects.held.splice(0)) endEffect(state, ...held)
+}
+
 const endEffect = (state: EngineState, pending: PendingEffect, run: RuleRun, result: unknown) => {
   const { received } = run
   const { method, instance } = received
@@ -250,6 +259,7 @@ const endEffect = (state: EngineState, pending: PendingEffect, run: RuleRun, res
   } catch (thrown) {
     return retryLater(state, pending, thrown)
   }
+  if (!state.booted) return void state.pendingEffects.held.push([pending, run, result])
   const { session, index } = pending.entry
   const open = state.sessions.get(session)?.open.get(index)
   endStep(state, pending.entry, getStepName(run))
