@@ -156,7 +156,8 @@ export const LIMITS = {
   peerUnfinishedMax: 65_536,
   /**
    * The maximum memory of one member's votes in open calls, not counting small votes. Clients share
-   * it fairly. At the limit, the node drops a vote, and requests it again once there is room.
+   * it fairly. At the limit, the node drops a vote, and requests it again once there is room. The
+   * same limit applies separately to the member's outsized votes in pending Effects.
    */
   peerVoteBytesMax: 268_435_456,
   /**

@@ -6,13 +6,19 @@
  */
 
 import { bytesEqual, NO_BYTES } from "../../../base/bytes.ts"
+import { RankSet } from "../../../base/rankSet.ts"
+import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import type { PhaseMessage } from "../../../wire/messages/message.ts"
-import { Session } from "../calls/sessions.ts"
+import { Session, type Sessions } from "../calls/sessions.ts"
 import type { EngineState } from "../engineState.ts"
 import type { EffectStartedEntry, LoggedValue } from "../types/walRecord.ts"
 import { Instance, type VoteSet } from "./lanes.ts"
+import type { MemberCharge } from "./voteBudget.ts"
 import { countVote } from "./votes.ts"
 import type { RuleRun } from "./waits.ts"
+
+/** What a logged vote occupies besides its body and signature. */
+const VOTER_BYTES = 128
 
 /** Returns the client of a call, or an empty string if the node knows the call only from peers. */
 export const getClient = ({ sessions }: EngineState, { lane, call }: Instance): string =>
@@ -52,6 +58,33 @@ const groupByBody = ({ system }: EngineState, method: number, { round, tally }: 
     else values.push({ method, round, body: new Uint8Array(vote.body), voters: [voter] })
   }
   return values
+}
+
+/**
+ * Decides who pays for an entry's votes. The client pays for a value only if a correct member has
+ * voted for one that is at least as large. Otherwise its authors pay, because a Byzantine member
+ * could use up the client's share by padding its votes.
+ */
+export const attributeVotes = (
+  system: QuorumSystem,
+  sessions: Sessions,
+  { session, values }: EffectStartedEntry
+) => {
+  const client = sessions.get(session)?.client.name ?? ""
+  const charges: Array<MemberCharge> = []
+  let clientBytes = 0
+  for (const rivals of Map.groupBy(values, ({ method, round }) => `${method} ${round}`).values()) {
+    const asLarge = new RankSet(system.size)
+    for (const { body, voters } of rivals.sort((a, b) => b.body.length - a.body.length)) {
+      const ranks = voters.map(({ author }) => system.rank(author))
+      for (const rank of ranks) asLarge.add(rank)
+      let bytes = body.length
+      for (const { signature } of voters) bytes += signature.length + VOTER_BYTES
+      if (system.oneCorrect.has(asLarge)) clientBytes += bytes
+      else for (const rank of ranks) charges.push({ rank, client, bytes })
+    }
+  }
+  return { clientBytes, charges }
 }
 
 /**

@@ -208,6 +208,44 @@ describe("a phase handler's Effect", () => {
   })
 })
 
+describe("a Byzantine member's large votes", () => {
+  const BUDGET = 1_000_000
+  const padding = "x".repeat(100_000)
+  const run = (trigger: string, padded: ReadonlyArray<number>) => {
+    const book = ({ self, reply }: any) => (self === 1 ? { effect: () => reply({}) } : reply({}))
+    const limits = { pendingEffectsMax: 200, peerVoteBytesMax: BUDGET }
+    const group = new SteppedGroup(define({ [trigger]: book }), 4, "byzantine", limits)
+    group.isolate(4)
+    group.link(1, 4)
+    for (let index = 1; index <= 40; index++) {
+      group.call(1, "submit", {}, { index, ackedBelow: index, name: "ann" })
+      for (const node of padded) group.send(node, 1, "vote", { padding }, { index })
+      for (const node of [2, 3]) group.call(node, "submit", {}, { index, ackedBelow: index })
+      group.later(1, ({ from }) => from !== 4)
+    }
+    return group
+  }
+
+  it.each(["agreed", "heard"])("count against that member, and not the client (%s)", (trigger) => {
+    const group = run(trigger, [4])
+    expect(group.sent(1)).toHaveLength(40)
+    for (const compacts of [false, true]) {
+      expect(group.sizes(1)).toMatchObject({ pendingEffects: 40 })
+      expect(group.sizes(1)["loggedVoteBytes"]).toBeGreaterThan(padding.length)
+      expect(group.sizes(1)["loggedVoteBytes"]).toBeLessThan(BUDGET)
+      if (compacts) group.compact(1)
+      group.outputs.length = 0
+      group.restart(1)
+    }
+    while (group.endEffect(1)) group.later(1)
+    expect(group.sizes(1)).toMatchObject({ pendingEffects: 0, loggedVoteBytes: 0 })
+  })
+
+  it("count against the client if a correct member's votes are as large", () => {
+    expect(run("heard", [3, 4]).sent(1).length).toBeLessThan(10)
+  })
+})
+
 describe("a node whose call handler fails", () => {
   it.each(SOURCES)("never votes but learns the decision, after a restart from %s", (from) => {
     const { group, runs, submit, finish, restart } = start()

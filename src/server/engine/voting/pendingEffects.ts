@@ -24,9 +24,11 @@ import { formatThrown } from "../../../base/errorMessage.ts"
 import { Usage } from "../../../base/fairShare.ts"
 import type { Limits } from "../../../base/limits.ts"
 import { sha256 } from "../../../base/sha256.ts"
+import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import { encodeState } from "../../../state/stateCodec.ts"
 import { formatLane } from "../../../wire/messages/laneKey.ts"
 import { recordGap } from "../calls/gaps.ts"
+import type { Sessions } from "../calls/sessions.ts"
 import type { EngineState } from "../engineState.ts"
 import { makeRuleContext } from "../handlers/contexts.ts"
 import { getFailure, InvalidStepError, isWait } from "../handlers/directives.ts"
@@ -35,9 +37,10 @@ import type { Input } from "../types/input.ts"
 import type { CallRef } from "../types/reply.ts"
 import type { EffectStartedEntry } from "../types/walRecord.ts"
 import type { Instance } from "./lanes.ts"
-import { captureRun, getClient, restoreRun } from "./loggedVotes.ts"
+import { attributeVotes, captureRun, getClient, restoreRun } from "./loggedVotes.ts"
 import { type Plan, planStep } from "./plan.ts"
 import { resumeRules } from "./steps.ts"
+import type { MemberCharge } from "./voteBudget.ts"
 import type { RuleRun } from "./waits.ts"
 
 const RETRY_MS_MIN = 100
@@ -46,26 +49,18 @@ const RETRY_MS_MAX = 10_000
 const VOTING_SHARE = 3 / 4
 /** An Effect counts against `pendingEffectsMax` once for every this many bytes of its votes. */
 export const EFFECT_UNIT_BYTES = 4_096
-/** What a logged vote occupies besides its body and signature. */
-const VOTER_BYTES = 128
 
 interface PendingEffect {
   readonly entry: EffectStartedEntry
-  /** The local time of the next run, or `Infinity` while the Effect is running. */
+  /** What the Effect counts against `pendingEffectsMax`. */
+  readonly units: number
+  readonly charges: ReadonlyArray<MemberCharge>
+  /** The local time of the next run, or `Infinity` once that run has begun. */
   dueMs: number
   failures: number
 }
 
 const toKey = ({ session, index }: CallRef): string => `${session}/${index}`
-
-const countUnits = ({ values }: EffectStartedEntry): number => {
-  let bytes = 0
-  for (const { body, voters } of values) {
-    bytes += body.length
-    for (const { signature } of voters) bytes += signature.length + VOTER_BYTES
-  }
-  return Math.ceil(bytes / EFFECT_UNIT_BYTES)
-}
 
 export class PendingEffects {
   readonly byCall = new Map<string, PendingEffect>()
@@ -78,8 +73,16 @@ export class PendingEffects {
   private readonly runs = new Usage()
   private readonly unitsMax: number
   private readonly runsMax: number
+  private readonly system: QuorumSystem
+  private readonly sessions: Sessions
 
-  constructor({ pendingEffectsMax, handlerRunsMax }: Limits) {
+  constructor(
+    { pendingEffectsMax, handlerRunsMax }: Limits,
+    system: QuorumSystem,
+    sessions: Sessions
+  ) {
+    this.system = system
+    this.sessions = sessions
     this.unitsMax = pendingEffectsMax
     this.runsMax = handlerRunsMax
   }
@@ -123,17 +126,21 @@ export class PendingEffects {
 
   add(entry: EffectStartedEntry): PendingEffect {
     assert(!this.has(entry), "a call must have at most one pending Effect")
-    const pending = { entry, dueMs: Number.NEGATIVE_INFINITY, failures: 0 }
+    const { clientBytes, charges } = attributeVotes(this.system, this.sessions, entry)
+    const units = Math.max(1, Math.ceil(clientBytes / EFFECT_UNIT_BYTES))
+    const pending = { entry, units, charges, dueMs: Number.NEGATIVE_INFINITY, failures: 0 }
     this.byCall.set(toKey(entry), pending)
-    this.units.add(entry.client, countUnits(entry))
+    this.units.add(entry.client, units)
+    this.sessions.voteBudget.addLogged(charges, 1)
     return pending
   }
 
   delete(call: CallRef): void {
-    const entry = this.byCall.get(toKey(call))?.entry
-    if (entry === undefined) return
+    const pending = this.byCall.get(toKey(call))
+    if (pending === undefined) return
     this.byCall.delete(toKey(call))
-    this.units.add(entry.client, -countUnits(entry))
+    this.units.add(pending.entry.client, -pending.units)
+    this.sessions.voteBudget.addLogged(pending.charges, -1)
   }
 
   /** Moves an Effect to the back, so that those that keep failing cannot starve the others. */
