@@ -954,13 +954,14 @@ export class Epochs {
     const hasBegun = (live: LiveEpoch): boolean => this.durableState(live) !== "announced"
     const newest = this.getEarlier(Number.POSITIVE_INFINITY).findLast(hasBegun)
     const heir = newest && newest.plan.number > last ? this.getNode(newest) : undefined
+    const isLeaving = this.numbers.every((number) => number <= last)
     return this.getEarlier(last + 1).every((live) => {
       const { number, system } = live.plan
       const node = this.getNode(live)
       if (node?.core.hasPendingEffects === true) return false
       const wasPresent = !hasBegun(live) || system.quorum.has(live.membersAt("over"))
       const gaps = node?.engine.status.countFinalGaps(wasPresent) ?? 0
-      return gaps === 0 || heir === undefined || heir.core.inheritGaps(number, gaps)
+      return gaps === 0 || isLeaving || heir?.core.inheritGaps(number, gaps) === true
     })
   }
 
