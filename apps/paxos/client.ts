@@ -70,7 +70,7 @@ export const makeClient = <Op extends DescMessage, Res extends DescMessage>(
       paxos.submit(StateMachine.encodeOperation(stateMachine, operation), options)
     ).pipe(Effect.map((result) => StateMachine.decodeResult(stateMachine, result)))
   const readEach = (operation: MessageInitShape<Op>, options?: CallOptions) => {
-    const query = { ...StateMachine.encodeOperation(stateMachine, operation), latest: true }
+    const query = StateMachine.encodeOperation(stateMachine, operation)
     return Paxos.use((paxos) =>
       paxos.read(query, { ...options, policy: Quorum.named("elect", "quorum") })
     ).pipe(
@@ -90,7 +90,12 @@ export const makeClient = <Op extends DescMessage, Res extends DescMessage>(
     options?: CallOptions,
     consistency?: { readonly latest?: boolean; readonly leased?: boolean }
   ) => {
-    const query = { ...StateMachine.encodeOperation(stateMachine, operation), ...consistency }
+    const { latest = false, leased = false } = consistency ?? {}
+    const query = {
+      ...StateMachine.encodeOperation(stateMachine, operation),
+      stale: !latest,
+      leased
+    }
     return Paxos.use((paxos) => paxos.read(query, { ...options, policy: Quorum.first() })).pipe(
       Effect.map((result) => StateMachine.decodeResult(stateMachine, result))
     )

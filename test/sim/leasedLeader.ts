@@ -45,7 +45,7 @@ const client = Effect.gen(function* () {
   const paxos = yield* Paxos
   const { leader } = yield* paxos.status({}, { policy: Quorum.first(), to: [2] })
   if (leader !== 2) return
-  const query = { ...encodeCommand(REVISION_QUERY), leased: true }
+  const query = { ...encodeCommand(REVISION_QUERY), stale: true, leased: true }
   yield* operation("read", null, paxos.read(query, { policy: Quorum.first(), to: [1] }))
 })
 

@@ -140,7 +140,7 @@ export const PROTOCOLS: { readonly [name: string]: SimulatedProtocol } = {
     nodes: 3,
     windows: { slots: 4 },
     recoveryBound: RECOVERY_BOUNDS.paxos,
-    calls: { submit: commands, read: [{ ...encodeCommand(get(key)), latest: true }] }
+    calls: { submit: commands, read: [encodeCommand(get(key))] }
   }
 }
 
@@ -241,7 +241,7 @@ export const RUNS: typeof PROTOCOLS = {
     // recorded history. They only read, because an unrecorded write would look like a violation.
     calls: {
       submit: [encodeCommand(get(key))],
-      read: [{ ...encodeCommand(get(key)), latest: true }]
+      read: [encodeCommand(get(key))]
     }
   },
   pbft: pbftStore,

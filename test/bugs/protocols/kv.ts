@@ -20,7 +20,7 @@ export const suite = defineSuite(
       edits: {
         [LEASE]: [
           ["query.leased && !hasLease(state, slots.applied, clock.uptimeMs)", "false"],
-          ["query.latest ? getLastAccepted(state, slots) : slots.applied", "slots.applied"]
+          ["query.stale ? slots.applied : getLastAccepted(state, slots)", "slots.applied"]
         ]
       },
       violation: /not linearizable/
