@@ -326,6 +326,17 @@ describe("a node that falls behind or gives up", () => {
     expect(group.answers()).toContain("1: outcome_unknown")
   })
 
+  it("spares a small session's slow call at callsMax", () => {
+    const { group } = start({ callsMax: 4 })
+    group.isolate(1)
+    group.call(1, "submit", {}, { index: 99 })
+    for (let index = 1; index <= 16; index++) {
+      group.call(1, "submit", {}, { client: 2, index })
+      group.later(1_100)
+    }
+    expect(group.ended(1)).toEqual([1, 2, 3])
+  })
+
   it("misses nothing within lateWindowsMax", () => {
     const { group, runs, submit, finish, gaps } = start({ windowCalls: 2, lateWindowsMax: 10 })
     group.isolate(1)
