@@ -16,26 +16,20 @@ const SLOW = "{apps,bench,cli,packages,src,tools}/**/*.slow.test.ts"
 const TEMPLATE = "apps/reliable-broadcast/*.test.ts"
 const INTEGRATION = ["{examples,test,packages/*/test}/**/*.test.ts", SLOW, TEMPLATE]
 const SYSTEM = "{,packages/*/}test/system/**/*.test.ts"
+const KUBERNETES = "test/system/kubernetes/*.test.ts"
 const BUNDLE_PROGRAMS = "test/support/processes/bundlePrograms.setup.ts"
 const NOT_SOURCES = ["**/node_modules/**", "packages/*/dist/**"]
 
 /**
- * The order in which files start. Within a group, Vitest starts the largest file first.
- * 1. The chart test, which takes the longest. Its pods leave little CPU time for other tests.
- * 2. The simulations, which run beside it because their results do not depend on real time. Two of
- *    them come later, because a single test could time out there.
- * 3. The other files that run for minutes, so that shorter files fill the gaps at the end. Those
- *    with real nodes under load come last, when the chart test has ended.
- * 4. The remaining system tests.
- * 5. Those two simulations, which need most of a core each, and all other files.
+ * The order in which files start. The files that run for minutes come first, so that shorter files
+ * fill the gaps at the end. Within a group, Vitest starts the largest file first.
  */
 const START_ORDER = [
-  /\/chart\.test\.ts$/,
-  /\/test\/(bugs|simulation)\/(?!.*(counterexamples|longRun))/,
   /\b(site|recipes|release)\.test\.ts$/,
   /\b(nemesis|experiments|targets)\.test\.ts$/,
   /\/test\/system\//,
-  /\b(counterexamples|longRun)\.test\.ts$/,
+  /\/test\/bugs\//,
+  /\/test\/simulation\//,
   /./
 ]
 
@@ -91,8 +85,18 @@ export default defineConfig({
         test: {
           name: "system",
           include: [SYSTEM],
-          exclude: NOT_SOURCES,
+          exclude: [KUBERNETES, ...NOT_SOURCES],
           globalSetup: BUNDLE_PROGRAMS
+        }
+      },
+      {
+        extends: true,
+        test: {
+          name: "system-kubernetes",
+          include: [KUBERNETES],
+          globalSetup: BUNDLE_PROGRAMS,
+          // The pods occupy two cores, so these tests run alone, after all others.
+          sequence: { groupOrder: 1 }
         }
       }
     ]

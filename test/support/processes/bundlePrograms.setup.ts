@@ -37,7 +37,10 @@ declare module "vitest" {
   }
 }
 
-export default async (project: TestProject): Promise<() => void> => {
+export default async ({ vitest }: TestProject): Promise<(() => void) | undefined> => {
+  // Both system projects run this setup, and inherit what the root project provides.
+  const root = vitest.getRootProject()
+  if ("runFolder" in root.getProvidedContext()) return undefined
   const folder = mkdtempSync(join(tmpdir(), "quorate-bundles-"))
   const bundles = await Promise.all(
     PROGRAMS.map(async (file): Promise<readonly [string, string]> => {
@@ -46,7 +49,7 @@ export default async (project: TestProject): Promise<() => void> => {
       return [file, path]
     })
   )
-  project.provide("bundles", Object.fromEntries(bundles))
-  project.provide("runFolder", folder)
+  root.provide("bundles", Object.fromEntries(bundles))
+  root.provide("runFolder", folder)
   return () => rmSync(folder, { recursive: true })
 }
