@@ -110,7 +110,7 @@ const replayEntry = (state: EngineState, entry: WalEntry): void => {
     case "effectStarted": {
       const instance = reopenCall(state, entry)?.instance(entry.index)
       if (instance !== undefined) instance.postponed = []
-      state.pendingEffects.add(entry)
+      state.pendingEffects.add(state, entry)
       return
     }
     case "effectEnded": {

@@ -68,8 +68,7 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
   const voteBytes = peers * (l.peerVoteBytesMax + DECODED_PER_BYTE * l.bodyBytesMax)
   const exemptVotes = l.sessionsMax * EXEMPT_CALLS * group.rows * peers
   const { phaseBytesDefault } = DECODING_LIMITS
-  // Once this budget is full, the votes that open calls already hold can still be logged.
-  const loggedVoteBytes = 2 * voteBytes + exemptVotes * phaseBytesDefault
+  const loggedVoteBytes = peers * l.peerVoteBytesMax
   // A request and the peers' votes in each of the first open calls, and the first early votes.
   const viewedFrames = VIEWS_MAX * (1 + group.rows * peers + 1)
   // A state machine may lag by `applyAheadMax` decisions, and a full window of later decisions may

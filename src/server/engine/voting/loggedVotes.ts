@@ -7,13 +7,12 @@
 
 import { bytesEqual, NO_BYTES } from "../../../base/bytes.ts"
 import { RankSet } from "../../../base/rankSet.ts"
-import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import type { PhaseMessage } from "../../../wire/messages/message.ts"
-import { Session, type Sessions } from "../calls/sessions.ts"
+import { Session } from "../calls/sessions.ts"
 import type { EngineState } from "../engineState.ts"
 import type { EffectStartedEntry, LoggedValue } from "../types/walRecord.ts"
 import { Instance, type VoteSet } from "./lanes.ts"
-import type { MemberCharge } from "./voteBudget.ts"
+import type { LoggedCharge } from "./voteBudget.ts"
 import { countVote } from "./votes.ts"
 import type { RuleRun } from "./waits.ts"
 
@@ -61,17 +60,16 @@ const groupByBody = ({ system }: EngineState, method: number, { round, tally }: 
 }
 
 /**
- * Decides who pays for an entry's votes. The client pays for a value only if a correct member has
- * voted for one that is at least as large. Otherwise its authors pay, because a Byzantine member
- * could use up the client's share by padding its votes.
+ * Charges an entry's outsized values to their authors, and returns the bytes that remain for the
+ * client. A value is outsized unless a correct member has voted for one that is at least as large.
+ * A Byzantine member could otherwise use up the client's share by padding its votes.
  */
-export const attributeVotes = (
-  system: QuorumSystem,
-  sessions: Sessions,
+export const chargeAuthors = (
+  { system, sessions, rank: selfRank }: EngineState,
   { session, values }: EffectStartedEntry
 ) => {
   const client = sessions.get(session)?.client.name ?? ""
-  const charges: Array<MemberCharge> = []
+  const charges: Array<LoggedCharge> = []
   let clientBytes = 0
   for (const rivals of Map.groupBy(values, ({ method, round }) => `${method} ${round}`).values()) {
     const asLarge = new RankSet(system.size)
@@ -80,8 +78,10 @@ export const attributeVotes = (
       for (const rank of ranks) asLarge.add(rank)
       let bytes = body.length
       for (const { signature } of voters) bytes += signature.length + VOTER_BYTES
-      if (system.oneCorrect.has(asLarge)) clientBytes += bytes
-      else for (const rank of ranks) charges.push({ rank, client, bytes })
+      const isOutsized = !asLarge.has(selfRank) && !system.oneCorrect.has(asLarge)
+      const charge = { ranks, client, bytes }
+      if (isOutsized && sessions.voteBudget.chargeLogged(charge)) charges.push(charge)
+      else clientBytes += bytes
     }
   }
   return { clientBytes, charges }

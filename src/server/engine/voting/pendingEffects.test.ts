@@ -208,31 +208,38 @@ describe("a phase handler's Effect", () => {
   })
 })
 
-describe("a Byzantine member's large votes", () => {
+describe("a large vote in a Byzantine group", () => {
   const BUDGET = 1_000_000
   const padding = "x".repeat(100_000)
-  const run = (trigger: string, padded: ReadonlyArray<number>) => {
+  /** Each node votes for its own request. Node 1 has an Effect that stays pending. */
+  const start = (trigger: string) => {
     const book = ({ self, reply }: any) => (self === 1 ? { effect: () => reply({}) } : reply({}))
+    const protocol = makeProtocol("pay", {
+      submit: ["multiparty", ({ message, forward }) => forward.vote(message)],
+      vote: ["phase", { [trigger]: book }]
+    })
     const limits = { pendingEffectsMax: 200, peerVoteBytesMax: BUDGET }
-    const group = new SteppedGroup(define({ [trigger]: book }), 4, "byzantine", limits)
-    group.isolate(4)
-    group.link(1, 4)
-    for (let index = 1; index <= 40; index++) {
-      group.call(1, "submit", {}, { index, ackedBelow: index, name: "ann" })
-      for (const node of padded) group.send(node, 1, "vote", { padding }, { index })
-      for (const node of [2, 3]) group.call(node, "submit", {}, { index, ackedBelow: index })
-      group.later(1, ({ from }) => from !== 4)
+    const group = new SteppedGroup(protocol, 4, "byzantine", limits)
+    const submit = (client: number, count: number, padded: ReadonlyArray<number>) => {
+      for (let index = 1; index <= count; index++) {
+        const call = { client, name: `${client}`, index, ackedBelow: index }
+        for (const node of group.ids)
+          group.call(node, "submit", padded.includes(node) ? { padding } : {}, call)
+        group.pass(({ from }) => from === 4)
+        group.later(1)
+      }
     }
-    return group
+    return { group, submit }
   }
 
-  it.each(["agreed", "heard"])("count against that member, and not the client (%s)", (trigger) => {
-    const group = run(trigger, [4])
-    expect(group.sent(1)).toHaveLength(40)
+  it.each(["agreed", "heard"])("counts against its author, and not the client (%s)", (trigger) => {
+    const { group, submit } = start(trigger)
+    submit(1, 20, [4])
+    expect(group.sent(1)).toHaveLength(20)
     for (const compacts of [false, true]) {
-      expect(group.sizes(1)).toMatchObject({ pendingEffects: 40 })
+      expect(group.sizes(1)).toMatchObject({ pendingEffects: 20 })
       expect(group.sizes(1)["loggedVoteBytes"]).toBeGreaterThan(padding.length)
-      expect(group.sizes(1)["loggedVoteBytes"]).toBeLessThan(BUDGET)
+      expect(group.sizes(1)["loggedVoteBytes"]).toBeLessThan(0.6 * BUDGET)
       if (compacts) group.compact(1)
       group.outputs.length = 0
       group.restart(1)
@@ -241,8 +248,18 @@ describe("a Byzantine member's large votes", () => {
     expect(group.sizes(1)).toMatchObject({ pendingEffects: 0, loggedVoteBytes: 0 })
   })
 
-  it("count against the client if a correct member's votes are as large", () => {
-    expect(run("heard", [3, 4]).sent(1).length).toBeLessThan(10)
+  it.each([[[2, 4]], [[1]]])("counts against the client if the nodes %j cast it", (padded) => {
+    const { group, submit } = start("heard")
+    submit(1, 10, padded)
+    expect(group.sent(1).length).toBeLessThan(5)
+  })
+
+  it("still counts for a new client after others have filled its author's budget", () => {
+    const { group, submit } = start("heard")
+    group.isolate(2)
+    for (let client = 1; client <= 11; client++) submit(client, 1, [4])
+    expect(group.sizes(1)).toMatchObject({ pendingEffects: 11 })
+    expect(group.sizes(1)["loggedVoteBytes"]).toBeLessThan(BUDGET)
   })
 })
 

@@ -24,11 +24,9 @@ import { formatThrown } from "../../../base/errorMessage.ts"
 import { Usage } from "../../../base/fairShare.ts"
 import type { Limits } from "../../../base/limits.ts"
 import { sha256 } from "../../../base/sha256.ts"
-import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import { encodeState } from "../../../state/stateCodec.ts"
 import { formatLane } from "../../../wire/messages/laneKey.ts"
 import { recordGap } from "../calls/gaps.ts"
-import type { Sessions } from "../calls/sessions.ts"
 import type { EngineState } from "../engineState.ts"
 import { makeRuleContext } from "../handlers/contexts.ts"
 import { getFailure, InvalidStepError, isWait } from "../handlers/directives.ts"
@@ -37,10 +35,10 @@ import type { Input } from "../types/input.ts"
 import type { CallRef } from "../types/reply.ts"
 import type { EffectStartedEntry } from "../types/walRecord.ts"
 import type { Instance } from "./lanes.ts"
-import { attributeVotes, captureRun, getClient, restoreRun } from "./loggedVotes.ts"
+import { captureRun, chargeAuthors, getClient, restoreRun } from "./loggedVotes.ts"
 import { type Plan, planStep } from "./plan.ts"
 import { resumeRules } from "./steps.ts"
-import type { MemberCharge } from "./voteBudget.ts"
+import type { LoggedCharge } from "./voteBudget.ts"
 import type { RuleRun } from "./waits.ts"
 
 const RETRY_MS_MIN = 100
@@ -54,7 +52,7 @@ interface PendingEffect {
   readonly entry: EffectStartedEntry
   /** What the Effect counts against `pendingEffectsMax`. */
   readonly units: number
-  readonly charges: ReadonlyArray<MemberCharge>
+  readonly charges: ReadonlyArray<LoggedCharge>
   /** The local time of the next run, or `Infinity` once that run has begun. */
   dueMs: number
   failures: number
@@ -73,16 +71,8 @@ export class PendingEffects {
   private readonly runs = new Usage()
   private readonly unitsMax: number
   private readonly runsMax: number
-  private readonly system: QuorumSystem
-  private readonly sessions: Sessions
 
-  constructor(
-    { pendingEffectsMax, handlerRunsMax }: Limits,
-    system: QuorumSystem,
-    sessions: Sessions
-  ) {
-    this.system = system
-    this.sessions = sessions
+  constructor({ pendingEffectsMax, handlerRunsMax }: Limits) {
     this.unitsMax = pendingEffectsMax
     this.runsMax = handlerRunsMax
   }
@@ -124,23 +114,22 @@ export class PendingEffects {
     return this.byCall.has(toKey(call))
   }
 
-  add(entry: EffectStartedEntry): PendingEffect {
+  add(state: EngineState, entry: EffectStartedEntry): PendingEffect {
     assert(!this.has(entry), "a call must have at most one pending Effect")
-    const { clientBytes, charges } = attributeVotes(this.system, this.sessions, entry)
+    const { clientBytes, charges } = chargeAuthors(state, entry)
     const units = Math.max(1, Math.ceil(clientBytes / EFFECT_UNIT_BYTES))
     const pending = { entry, units, charges, dueMs: Number.NEGATIVE_INFINITY, failures: 0 }
     this.byCall.set(toKey(entry), pending)
     this.units.add(entry.client, units)
-    this.sessions.voteBudget.addLogged(charges, 1)
     return pending
   }
 
-  delete(call: CallRef): void {
+  delete({ sessions }: EngineState, call: CallRef): void {
     const pending = this.byCall.get(toKey(call))
     if (pending === undefined) return
     this.byCall.delete(toKey(call))
     this.units.add(pending.entry.client, -pending.units)
-    this.sessions.voteBudget.addLogged(pending.charges, -1)
+    for (const charge of pending.charges) sessions.voteBudget.releaseLogged(charge)
   }
 
   /** Moves an Effect to the back, so that those that keep failing cannot starve the others. */
@@ -167,7 +156,7 @@ export const getStepName = ({ rule, received, group }: RuleRun): string => {
 /** Records that a step's Effect has succeeded, including during replay. */
 export const endStep = (state: EngineState, { session, index }: CallRef, step: string): void => {
   state.outbox.log({ kind: "effectEnded", session, index, step })
-  if (step !== CALL_STEP) state.pendingEffects.delete({ session, index })
+  if (step !== CALL_STEP) state.pendingEffects.delete(state, { session, index })
   const instance = state.sessions.get(session)?.open.get(index)
   if (instance !== undefined) instance.endedSteps = [...(instance.endedSteps ?? []), step]
 }
@@ -184,7 +173,7 @@ export const beginEffect = (state: EngineState, run: RuleRun): void => {
   }
   const entry = captureRun(state, run)
   state.outbox.log(entry)
-  startIfDue(state, pendingEffects.add(entry))
+  startIfDue(state, pendingEffects.add(state, entry))
 }
 
 /** Starts the Effects that have failed, that a restart interrupted, or that had no room. */
