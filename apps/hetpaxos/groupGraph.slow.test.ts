@@ -70,9 +70,7 @@ describe("a learner graph that can stall", () => {
       ]
       const options = { ...STALLING, nodes: 5, calls: { submit } }
       const simulated = yield* Effect.exit(Simulation.check(hetpaxos(log), options))
-      const searched = yield* Effect.exit(
-        ModelChecker.check(hetpaxos(log), options, () => ({ holds: true }))
-      )
+      const searched = yield* Effect.exit(ModelChecker.check(hetpaxos(log), options))
       expect(String(simulated)).toMatch(REJECTION)
       expect(String(searched)).toMatch(REJECTION)
     })

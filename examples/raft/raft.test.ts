@@ -19,12 +19,5 @@ it.effect("Raft nodes agree on one call in every interleaving of the first term"
       group.agreement("add", ({ total }) => total)
     )
     expect(result.isComplete).toBe(true)
-    // Show that the check is not vacuous: some interleaving must produce a reply.
-    const found = yield* Effect.flip(
-      ModelChecker.check(RaftNode, options, (group) =>
-        group.replies("add").length === 0 ? { holds: true } : { holds: false, reason: "answered" }
-      )
-    )
-    expect(found.reason).toBe("answered")
   })
 )

@@ -18,12 +18,13 @@ import type { QuorumRules } from "../quorum/QuorumSystem.ts"
 import type { MethodsOf } from "../runtime/Service.ts"
 import type { ProtocolSpec } from "../server/engine/types/protocol.ts"
 import { getMethodId } from "../wire/messages/message.ts"
-import { HOLDS, type Verdict } from "./linearizability/properties.ts"
+import type { Property } from "./linearizability/properties.ts"
 import { Explorer, listColumns } from "./model-checker/exploration.ts"
 import { FIND_PATH, renderExplorerPage } from "./model-checker/explorerPage.ts"
 import { TraceFormatter } from "./model-checker/format.ts"
-import { bindProperty, type Call, type GroupState } from "./model-checker/groupView.ts"
+import { bindProperties, type Call, type GroupState } from "./model-checker/groupView.ts"
 import { Identities } from "./model-checker/identities.ts"
+import { simulatePrefix } from "./model-checker/prefix.ts"
 import { Search } from "./model-checker/search.ts"
 import { type PageResponse, serve } from "./model-checker/serve.ts"
 import { StateSpace } from "./model-checker/stateSpace.ts"
@@ -32,6 +33,7 @@ import { toPrograms } from "./simulationSetup.ts"
 import { buildInitialSystem } from "./simulator/run/randomGroup.ts"
 import { getMethod } from "./simulator/run/run.ts"
 import type { LearnerOptions } from "./simulator/run/simulateOptions.ts"
+import { findVacuity } from "./simulator/run/vacuity.ts"
 import { getCpuMs } from "./simulator/time/cpuMs.ts"
 import type { Stubs } from "./stubs.ts"
 
@@ -116,6 +118,18 @@ export interface Options<Self, R = never, Provided = never, M = MethodsOf<Self>>
     readonly steps: number
   }
   /**
+   * Starts the search shortly before a decision. The checker first delivers messages in a random
+   * order, without faults, until a call completes. It then goes back `rewind` steps, and explores
+   * every continuation from there. Try several seeds, because each covers only its own prefix.
+   * @defaultValue none: the search starts in the initial state
+   */
+  readonly prefix?: {
+    /** Selects the order of the messages. */
+    readonly seed: number
+    /** The number of steps to undo. */
+    readonly rewind: number
+  }
+  /**
    * The CPU time after which the search stops, in seconds.
    * @defaultValue 10
    */
@@ -148,6 +162,8 @@ export interface CheckResult {
   readonly states: number
   /** The number of steps in the longest execution explored. */
   readonly depth: number
+  /** The most calls that completed in one execution. */
+  readonly completed: number
   /**
    * Whether the search exhausted the bounded state space. Assert it in tests, because a search that
    * stopped early may have missed a counterexample.
@@ -157,16 +173,19 @@ export interface CheckResult {
    * The options that limited the search. `"timers"` means that some node still had a timer set
    * after its timers had fired as often as that option allows.
    */
-  readonly boundsReached: ReadonlyArray<"cpuSecondsMax" | "statesMax" | "timers">
+  readonly boundsReached: ReadonlyArray<"cpuSecondsMax" | "statesMax" | "timers" | "prefix">
 }
 
-/** The error with which {@link check} fails when some interleaving violates a property. */
+/**
+ * The error with which {@link check} fails when some interleaving violates a property, or when the
+ * search was vacuous, which means that it passed without testing anything.
+ */
 export class CounterexampleError extends Schema.TaggedError<CounterexampleError>()(
   "CounterexampleError",
   {
     /** A description of the violation. */
     reason: Schema.String,
-    /** A shortest counterexample, with one line per step. */
+    /** A shortest counterexample, with one line per step. It is empty for a vacuous search. */
     trace: Schema.Array(Schema.String),
     /** The full report, with the reason, the trace and the options that reproduce it. */
     message: Schema.String
@@ -178,16 +197,17 @@ const PROGRESS_MS = 1_000
 /**
  * Model checks a protocol by exploring every message interleaving within the given bounds. Besides
  * your properties, it checks in every state that no handler throws and that nodes decide the same
- * commands. Handlers that return Effects are not supported.
+ * commands. A search that stops early prints a warning that says how far it got.
  *
  * @param protocol the implementation to check
  * @param options the group, the workload and the bounds of the search
- * @param property a safety property, which must hold in every reachable state
- * @param atQuiescence a property that must hold whenever all messages from correct nodes have been
- * delivered, such as totality
+ * @param property returns one or more verdicts, as in `Simulation.check`. They must hold in every
+ * reachable state, except that those with `mayHoldLater`, such as totality, wait for quiescence.
+ * @param atQuiescence a property that must hold only at quiescence, when all messages from correct
+ * nodes have been delivered
  * @returns an Effect that reports the size of the search, or fails with a
- * {@link CounterexampleError} that contains a shortest counterexample. Invalid options cause a
- * defect.
+ * {@link CounterexampleError} that contains a shortest counterexample. It also fails if no call
+ * completed in any state, or if the properties inspected no result. Invalid options cause a defect.
  * @source Lamport, Specifying Systems, 2002
  * @example
  * ```ts
@@ -203,8 +223,7 @@ const PROGRESS_MS = 1_000
  *   ModelChecker.check(
  *     Bracha,
  *     { nodes: 4, byzantine: [4], calls, byzantineClient: true, cpuSecondsMax: 60 },
- *     (group) => group.agreement("broadcast", ({ text }) => text),
- *     (group) => group.totality("broadcast")
+ *     (group) => [group.agreement("broadcast", ({ text }) => text), group.totality("broadcast")]
  *   )
  * )
  * ```
@@ -212,28 +231,48 @@ const PROGRESS_MS = 1_000
 export const check = <Self, R = never, RP = never, Provided = never>(
   protocol: Protocol<Self, RP>,
   options: Options<Self, R, Provided>,
-  property: (group: GroupState<MethodsOf<Self>>) => Verdict,
-  atQuiescence: (group: GroupState<MethodsOf<Self>>) => Verdict = () => HOLDS
+  property?: Property<GroupState<MethodsOf<Self>>>,
+  atQuiescence?: Property<GroupState<MethodsOf<Self>>>
 ): Effect.Effect<CheckResult, CounterexampleError, Exclude<R, Self> | Exclude<RP, Provided>> =>
   Effect.gen(function* () {
-    const { search, texts } = yield* prepare(protocol, options, property, atQuiescence)
+    const { search, texts, reach, findVacuityReason } = yield* prepare(
+      protocol,
+      options,
+      property,
+      atQuiescence
+    )
     const { counterexample, states, depth, isComplete, boundsReached } = yield* runSearch(
       search,
       options
     )
-    if (counterexample === undefined) return { states, depth, isComplete, boundsReached }
+    if (counterexample === undefined) {
+      const reason = findVacuityReason()
+      if (reason !== undefined)
+        return yield* new CounterexampleError({ reason, trace: [], message: reason })
+      const result = { states, depth, completed: reach.completed, isComplete, boundsReached }
+      // `it.effect` replaces Effect's console with a silent one.
+      const { warn } = globalThis.console
+      if (!isComplete) warn(formatIncomplete(result))
+      return result
+    }
     const trace = counterexample.trace.map((choice) => texts.formatStep(choice))
     const steps = trace.map((step, i) => `  ${i + 1}. ${step}`)
+    const heading = options.prefix === undefined ? "Shortest counterexample" : "Counterexample"
     const message = [
       counterexample.reason,
       ...formatByzantine(options),
-      `Shortest counterexample (${formatCount(trace.length, "step")}):`,
+      `${heading} (${formatCount(trace.length, "step")}):`,
       ...steps,
       // The search is deterministic, so the same options find the same counterexample.
       ...formatOptions(INSTRUCTION, { ...options, onProgress: undefined })
     ].join("\n")
     return yield* new CounterexampleError({ reason: counterexample.reason, trace, message })
   })
+
+const formatIncomplete = ({ states, depth, completed, boundsReached }: CheckResult): string =>
+  `Warning: the search stopped at \`${boundsReached[0]}\`, after ${formatCount(states, "state")} ` +
+  `and ${formatCount(depth, "step")}. ` +
+  `At most ${formatCount(completed, "call")} completed in one execution.`
 
 const INSTRUCTION =
   "To reproduce the counterexample, pass these options to ModelChecker.check, or to " +
@@ -255,9 +294,8 @@ const formatByzantine = ({
  * @param protocol the implementation to explore
  * @param options the options of {@link check}, and the `port` to listen on at 127.0.0.1, which
  * defaults to a free port
- * @param property a safety property, which must hold in every reachable state
- * @param atQuiescence a property that must hold whenever all messages from correct nodes have been
- * delivered
+ * @param property see {@link check}
+ * @param atQuiescence see {@link check}
  * @returns an Effect that succeeds with the URL of the page
  * @example
  * ```ts
@@ -280,8 +318,8 @@ const formatByzantine = ({
 export const explore = <Self, R = never, RP = never, Provided = never>(
   protocol: Protocol<Self, RP>,
   options: Options<Self, R, Provided> & { readonly port?: number },
-  property: (group: GroupState<MethodsOf<Self>>) => Verdict = () => HOLDS,
-  atQuiescence: (group: GroupState<MethodsOf<Self>>) => Verdict = () => HOLDS
+  property?: Property<GroupState<MethodsOf<Self>>>,
+  atQuiescence?: Property<GroupState<MethodsOf<Self>>>
 ): Effect.Effect<string, never, Exclude<R, Self> | Exclude<RP, Provided> | Scope> =>
   Effect.gen(function* () {
     const { spec } = protocol
@@ -294,11 +332,13 @@ export const explore = <Self, R = never, RP = never, Provided = never>(
     })
     const find = Effect.gen(function* () {
       // The search uses a separate state space, so the user can keep stepping while it runs.
-      const { search } = yield* prepare(protocol, options, property, atQuiescence)
-      const { counterexample, states, isComplete, boundsReached } = yield* runSearch(
-        search,
-        options
+      const { search, findVacuityReason } = yield* prepare(
+        protocol,
+        options,
+        property,
+        atQuiescence
       )
+      const { counterexample, states, isComplete } = yield* runSearch(search, options)
       if (counterexample !== undefined)
         return {
           address: exploration.toAddress([
@@ -309,17 +349,21 @@ export const explore = <Self, R = never, RP = never, Provided = never>(
       const summary = isComplete
         ? "No counterexample exists in any of the"
         : "No counterexample was found in"
-      const hint =
-        boundsReached.length === 0
-          ? ""
-          : ` To explore more states, increase ${boundsReached.join(" and ")}.`
-      const note = `${summary} ${formatCount(states, "state")}.${hint}`
+      const note =
+        findVacuityReason() ?? `${summary} ${formatCount(states, "state")}.${formatHint(search)}`
       return { page: renderExplorerPage(spec, exploration.view(""), note) }
     })
     const pageAt = (path: string): Effect.Effect<PageResponse> =>
       Effect.sync(() => ({ page: renderExplorerPage(spec, exploration.view(path)) }))
     return yield* serve(options.port ?? 0, (path) => (path === FIND_PATH ? find : pageAt(path)))
   })
+
+const formatHint = ({ boundsReached, isComplete }: Search): string => {
+  if (boundsReached.length === 0) return ""
+  const names = boundsReached.map((name) => (name === "prefix" ? "prefix.rewind" : name))
+  const nearer = isComplete ? "" : " To start nearer to a decision, use prefix."
+  return ` To explore more states, increase ${names.join(" and ")}.${nearer}`
+}
 
 /** Runs a search until it finishes or exceeds `cpuSecondsMax`, and reports its progress. */
 const runSearch = (
@@ -345,8 +389,8 @@ const runSearch = (
 const prepare = <Self, R, RP>(
   protocol: Protocol<Self, RP>,
   options: Options<Self, R>,
-  property: (group: GroupState<MethodsOf<Self>>) => Verdict,
-  atQuiescence: (group: GroupState<MethodsOf<Self>>) => Verdict
+  property?: Property<GroupState<MethodsOf<Self>>>,
+  atQuiescence?: Property<GroupState<MethodsOf<Self>>>
 ) =>
   Effect.gen(function* () {
     const context = yield* Effect.context<Exclude<R, Self>>()
@@ -381,12 +425,23 @@ const prepare = <Self, R, RP>(
       clock,
       timers: (node) => (typeof timers === "number" ? timers : (timers[node - 1] ?? 0))
     })
+    const reach = { completed: 0, resultsSeen: 0 }
     const rules = {
-      property: bindProperty(calls, property),
-      atQuiescence: bindProperty(calls, atQuiescence)
+      property: bindProperties(calls, [property], false, reach),
+      atQuiescence: bindProperties(calls, [property, atQuiescence], true, reach)
     }
-    const search = new Search(space, { statesMax, ...rules })
+    const prefix =
+      options.prefix && simulatePrefix(space, options.prefix.seed, options.prefix.rewind)
+    const search = new Search(space, { statesMax, prefix, ...rules })
+    const findVacuityReason = (): string | undefined => {
+      const reason = findVacuity(reach.completed, (property ?? atQuiescence) && reach.resultsSeen)
+      if (reason === undefined) return undefined
+      const states = formatCount(search.states, "state")
+      return `vacuous check: in ${states}, ${reason}${formatHint(search)}`
+    }
     return {
+      reach,
+      findVacuityReason,
       ids,
       calls,
       space,

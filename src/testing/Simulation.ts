@@ -11,7 +11,7 @@ import * as Schema from "effect/Schema"
 import { formatCount } from "../base/formatCount.ts"
 import type { Protocol } from "../protocol/protocol.ts"
 import type { MethodsOf } from "../runtime/Service.ts"
-import type { Verdict } from "./linearizability/properties.ts"
+import type { Property } from "./linearizability/properties.ts"
 import { explain } from "./report/explain.ts"
 import type { Options, SimulationResult } from "./simulationOptions.ts"
 import { toSimulateOptions } from "./simulationSetup.ts"
@@ -87,7 +87,7 @@ export class SimulationError extends Schema.TaggedError<SimulationError>()("Simu
 export const check = <Self, R, RC = never, Provided = never, State = unknown>(
   protocol: Protocol<Self, R>,
   options: Options<Self, RC, Provided, State>,
-  property?: (run: Run<MethodsOf<Self>, State>) => Verdict | ReadonlyArray<Verdict>
+  property?: Property<Run<MethodsOf<Self>, State>>
 ): Effect.Effect<
   SimulationResult,
   SimulationError,

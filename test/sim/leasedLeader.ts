@@ -43,7 +43,12 @@ export const LeasedLeader = Paxos.protocol(
 /** If node 2 reports that it is the leader, the client attempts a leased read on node 1. */
 const client = Effect.gen(function* () {
   const paxos = yield* Paxos
-  const { leader } = yield* paxos.status({}, { policy: Quorum.first(), to: [2] })
+  const status = paxos.status({}, { policy: Quorum.first(), to: [2] })
+  const leader = yield* operation(
+    "status",
+    null,
+    Effect.map(status, ({ leader }) => leader)
+  )
   if (leader !== 2) return
   const query = { ...encodeCommand(REVISION_QUERY), stale: true, leased: true }
   yield* operation("read", null, paxos.read(query, { policy: Quorum.first(), to: [1] }))
@@ -65,7 +70,7 @@ export const LEASE_GROUP = {
 export const checkLeaseExclusive = ({
   operations
 }: Pick<ModelChecker.GroupState<any>, "operations">): Verdict =>
-  operations.some(({ outcome }) => outcome.kind === "ok")
+  operations.some(({ name, outcome }) => name === "read" && outcome.kind === "ok")
     ? {
         holds: false,
         reason: "lease violation: node 1 served a local read while node 2 was the leader"

@@ -3,11 +3,11 @@
  *
  * In each configuration, `timers` limits how many times each node's timers may fire, starting with
  * node 1, and `recipients` selects the nodes that receive each call. Both keep the state space
- * small. A property that always returns `HOLDS` leaves only the model checker's built-in checks.
+ * small. Without a property, only the model checker's built-in checks apply.
  */
 import type * as Effect from "effect/Effect"
 import { StateMachine } from "quorate"
-import { linearizable, ModelChecker, Models, operation, type Verdict } from "quorate/testing"
+import { linearizable, ModelChecker, Models, operation } from "quorate/testing"
 import { log } from "../../apps/hetpaxos/log.ts"
 import { hetpaxos } from "../../apps/hetpaxos/protocol.ts"
 import { put } from "../../apps/paxos/kv/commands.ts"
@@ -39,7 +39,6 @@ interface SmallGroup {
   ) => Effect.Effect<ModelChecker.CheckResult, ModelChecker.CounterexampleError>
 }
 
-const HOLDS: Verdict = { holds: true }
 const [a, b] = [{ text: "a" }, { text: "b" }]
 const puts = ["a", "b"].map((value) =>
   StateMachine.encodeOperation(store, { operation: { case: "put", value: { key: "k", value } } })
@@ -101,8 +100,7 @@ export const SMALL_GROUPS: { readonly [name: string]: SmallGroup } = {
           byzantineClient: true,
           ...limits
         },
-        (group) => group.agreement("broadcast", ({ text }) => text),
-        (group) => group.totality("broadcast")
+        (group) => [group.agreement("broadcast", ({ text }) => text), group.totality("broadcast")]
       )
   },
   decree: {
@@ -137,11 +135,11 @@ export const SMALL_GROUPS: { readonly [name: string]: SmallGroup } = {
   counter: {
     description: "Paxos phase 2 with a fixed leader, 3 nodes: two calls",
     check: (limits) =>
-      ModelChecker.check(
-        SimpleNode,
-        { nodes: 3, calls: { add: [{ amount: 1 }, { amount: 2 }] }, ...limits },
-        () => HOLDS
-      )
+      ModelChecker.check(SimpleNode, {
+        nodes: 3,
+        calls: { add: [{ amount: 1 }, { amount: 2 }] },
+        ...limits
+      })
   },
   register: {
     description: "Atomic register, 3 nodes: one writer and one reader",
@@ -165,8 +163,7 @@ export const SMALL_GROUPS: { readonly [name: string]: SmallGroup } = {
   },
   "pbft-byzantine-primary": {
     description: "PBFT, 4 nodes: a Byzantine primary in the first slot, with two puts",
-    check: (limits) =>
-      ModelChecker.check(pbft(store), { ...BYZANTINE_PRIMARY, ...limits }, () => HOLDS)
+    check: (limits) => ModelChecker.check(pbft(store), { ...BYZANTINE_PRIMARY, ...limits })
   },
   "pbft-view-change": {
     description: "PBFT, 4 nodes: the primary is unresponsive and two backups time out",
@@ -181,45 +178,36 @@ export const SMALL_GROUPS: { readonly [name: string]: SmallGroup } = {
           calls: { submit: puts.slice(0, 1) },
           ...limits
         },
-        () => HOLDS,
         (group) => group.totality("submit")
       )
   },
   "pbft-normal-case": {
     description: "PBFT normal case, 4 nodes: a Byzantine primary",
     check: (limits) =>
-      ModelChecker.check(
-        NormalCase,
-        {
-          nodes: 4,
-          byzantine: [1],
-          byzantineMessages: (_, { slot }) => slot === 1,
-          timers: 0,
-          calls: { add: [{ amount: 1 }, { amount: 2 }] },
-          recipients: () => [1],
-          ...limits
-        },
-        () => HOLDS
-      )
+      ModelChecker.check(NormalCase, {
+        nodes: 4,
+        byzantine: [1],
+        byzantineMessages: (_, { slot }) => slot === 1,
+        timers: 0,
+        calls: { add: [{ amount: 1 }, { amount: 2 }] },
+        recipients: () => [1],
+        ...limits
+      })
   },
   hetpaxos: {
     description: "Heterogeneous Paxos, 2 nodes: two learners and a second ballot",
     check: (limits) =>
-      ModelChecker.check(hetpaxos(log), { ...TWO_LEARNERS, timers: [1, 0], ...limits }, () => HOLDS)
+      ModelChecker.check(hetpaxos(log), { ...TWO_LEARNERS, timers: [1, 0], ...limits })
   },
   paxos: {
     description: "Multi-Paxos, 3 nodes: the first election and one put",
     check: (limits) =>
-      ModelChecker.check(
-        ReplicatedStore,
-        {
-          nodes: 3,
-          timers: [1, 0, 0],
-          calls: { submit: [encodeCommand(put("k", "a"))] },
-          ...limits
-        },
-        () => HOLDS
-      )
+      ModelChecker.check(ReplicatedStore, {
+        nodes: 3,
+        timers: [1, 0, 0],
+        calls: { submit: [encodeCommand(put("k", "a"))] },
+        ...limits
+      })
   },
   "paxos-lease": {
     description: "Multi-Paxos, 3 nodes: an election starts while the leader holds a lease",
@@ -229,17 +217,13 @@ export const SMALL_GROUPS: { readonly [name: string]: SmallGroup } = {
   hotstuff: {
     description: "HotStuff, 2 nodes: one leader rotation",
     check: (limits) =>
-      ModelChecker.check(
-        HotStuffNode,
-        {
-          nodes: 2,
-          byzantine: [],
-          calls: { submit: [{ amount: 1 }, { amount: 2 }] },
-          recipients: (call) => [call + 1],
-          timers: [0, 2],
-          ...limits
-        },
-        () => HOLDS
-      )
+      ModelChecker.check(HotStuffNode, {
+        nodes: 2,
+        byzantine: [],
+        calls: { submit: [{ amount: 1 }, { amount: 2 }] },
+        recipients: (call) => [call + 1],
+        timers: [0, 2],
+        ...limits
+      })
   }
 }

@@ -235,7 +235,7 @@ describe("ModelChecker.check with Effects", () => {
           10
         )
       )
-      const check = ModelChecker.check(protocol, { nodes: 1, calls }, () => ({ holds: true }))
+      const check = ModelChecker.check(protocol, { nodes: 1, calls })
       expect(yield* findFailure(check)).toContain("needs synchronous `stubs`")
     })
   )

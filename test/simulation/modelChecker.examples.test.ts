@@ -19,7 +19,7 @@ it.effect("the model checker finds that PBFT is unsafe with quorums of two out o
     }))
     const options = { ...BYZANTINE_PRIMARY, cpuSecondsMax: 300 }
     const planted = { ...wrong, spec: withQuorum(wrong.spec, ["prepare", "commit"], "oneCorrect") }
-    const found = yield* Effect.flip(ModelChecker.check(planted, options, () => ({ holds: true })))
+    const found = yield* Effect.flip(ModelChecker.check(planted, options))
     expect(found.reason).toBe("agreement: nodes 2 and 3 decided different commands at slots/1")
     expect(found.trace).toHaveLength(6)
   })
@@ -31,14 +31,14 @@ it.effect.each([
     method: "prepare",
     change: ({ state }: any) => ({ state: { ...state, followed: 0 } }),
     bounds: { clock: STILL },
-    steps: 10
+    steps: 11
   },
   {
     why: "it uses its lease without a safety margin",
     method: "read",
     change: ({ clock }: any) => ({ clock: { uptimeMs: clock.uptimeMs - 150 } }),
     bounds: { timers: 0 },
-    steps: 19
+    steps: 20
   }
 ])(
   "the model checker finds that a leader's lease is not exclusive if $why",

@@ -125,14 +125,10 @@ it.effect("ModelChecker names the nodes whose pending timers reached the timers 
   Effect.gen(function* () {
     const options = { nodes: 3, calls: { propose: [{ text: "a" }] }, recipients: () => [2] }
     const check = (timers: number) =>
-      ModelChecker.check(
-        DecreeNode,
-        { ...options, timers },
-        () => ({ holds: true }),
-        (group) =>
-          group.replies("propose").length > 0
-            ? { holds: true }
-            : { holds: false, reason: "nobody answers" }
+      ModelChecker.check(DecreeNode, { ...options, timers }, undefined, (group) =>
+        group.replies("propose").length > 0
+          ? { holds: true }
+          : { holds: false, reason: "nobody answers" }
       )
     const found = yield* Effect.flip(check(0))
     expect(found.reason).toBe(
@@ -159,14 +155,10 @@ it.effect("ModelChecker finds that a register read without write-back is not lin
 
 it.effect("ModelChecker verifies that two hetpaxos learners decide in every interleaving", () =>
   Effect.gen(function* () {
-    const result = yield* ModelChecker.check(
-      hetpaxos(log),
-      TWO_LEARNERS,
-      () => ({ holds: true }),
-      (group) =>
-        group.replies("submit").length === 2
-          ? { holds: true }
-          : { holds: false, reason: "a node has no answer" }
+    const result = yield* ModelChecker.check(hetpaxos(log), TWO_LEARNERS, undefined, (group) =>
+      group.replies("submit").length === 2
+        ? { holds: true }
+        : { holds: false, reason: "a node has no answer" }
     )
     expect(result.isComplete).toBe(true)
   })
@@ -177,9 +169,9 @@ it.effect("ModelChecker reaches the same results without pruning ignored message
     const one = { nodes: 3, calls: { broadcast: [{ text: "a" }] }, crashes: 1 }
     const limits = { cpuSecondsMax: 60, onProgress: () => {} }
     const searches = Effect.all([
-      ModelChecker.check(Bracha, one, () => ({ holds: true })),
+      ModelChecker.check(Bracha, one),
       // These nodes have more work to do when another turn ends.
-      ModelChecker.check(hetpaxos(log), TWO_LEARNERS, () => ({ holds: true })),
+      ModelChecker.check(hetpaxos(log), TWO_LEARNERS),
       SMALL_GROUPS["pbft-view-change"]!.check(limits)
     ])
     const quick = yield* searches
@@ -216,7 +208,7 @@ it.effect("ModelChecker fires a timer only once the node's clock reaches its dea
         { ...options, clock: { stepMs: 60, steps } },
         isSilent("propose")
       )
-    expect((yield* within(1)).isComplete).toBe(true)
+    expect((yield* Effect.flip(within(1))).reason).toMatch(/no call completed\.$/)
     const { trace } = yield* Effect.flip(within(2))
     expect(trace.filter((step) => step === "node 2: clock advances by 60 ms")).toHaveLength(2)
   })

@@ -19,9 +19,42 @@ export interface FailedVerdict {
   readonly reason: string
   /**
    * Marks a liveness property that may still become true. The simulator then continues the run for
-   * up to a minute of virtual time before it reports the violation.
+   * up to a minute of virtual time before it reports the violation. The model checker reports it
+   * only in a state in which all messages from correct nodes have been delivered.
    */
   readonly mayHoldLater?: boolean
+}
+
+/**
+ * A property of a simulated run or of a model checker's state. All of its verdicts must hold.
+ * @inline
+ */
+export type Property<View> = (view: View) => Verdict | ReadonlyArray<Verdict>
+
+/**
+ * Returns the verdicts of a property that do not hold. Tests run without type checks, so anything
+ * that is not a verdict counts as a violation.
+ */
+export const listFailures = <View>(
+  property: Property<View>,
+  view: View
+): ReadonlyArray<FailedVerdict> =>
+  [property(view)]
+    .flat()
+    .flatMap((verdict: { holds?: unknown; reason?: unknown } | undefined): Array<FailedVerdict> => {
+      if (verdict?.holds === true) return []
+      if (verdict?.holds === false && typeof verdict.reason === "string")
+        return [verdict as FailedVerdict]
+      const expected = "{ holds: true }, { holds: false, reason } or a list of them"
+      const found = formatInvalid(verdict)
+      return [{ holds: false, reason: `invalid verdict: expected ${expected}, got ${found}` }]
+    })
+
+const formatInvalid = (value: unknown): string => {
+  if (typeof value !== "object" || value === null) return String(value)
+  return "then" in value
+    ? "a promise"
+    : `an object with the keys [${Object.keys(value).join(", ")}]`
 }
 
 /** @inline */

@@ -2,15 +2,16 @@
 import { toHex } from "../../base/bytes.ts"
 import type { MethodSpec } from "../../server/engine/types/protocol.ts"
 import type { Request } from "../../wire/messages/message.ts"
-import { HOLDS, type Verdict } from "../linearizability/properties.ts"
+import type { Operation } from "../linearizability/operation.ts"
+import { HOLDS, listFailures, type Property as PropertyOf } from "../linearizability/properties.ts"
 import { checkAgreement, type Run, type SimulatedReply } from "../simulator/run/run.ts"
 import type { Observation } from "./automaton.ts"
 import type { Property } from "./stateSpace.ts"
 
 /**
  * The global state that a model checker property inspects: the correct nodes' replies to `calls`,
- * and the operations of `clients`. Check `totality` only at quiescence, because it is false while
- * replies are still to come.
+ * and the operations of `clients`. It is a part of a simulation's `Run`, so both tools can check
+ * the same property.
  */
 export type GroupState<M> = Pick<Run<M>, "replies" | "agreement" | "totality" | "operations">
 
@@ -20,11 +21,45 @@ export interface Call {
   readonly request: Request
 }
 
-export const bindProperty =
-  <M>(calls: ReadonlyArray<Call>, property: (group: GroupState<M>) => Verdict): Property =>
+/** What the states of a search have offered to its properties, for the vacuity check. */
+export interface Reach {
+  /** The most calls that have completed in one state. */
+  completed: number
+  /** The number of replies and successful operations that the properties have read. */
+  resultsSeen: number
+}
+
+const countSuccesses = (operations: ReadonlyArray<Operation>): number =>
+  operations.filter(({ outcome }) => outcome.kind === "ok").length
+
+/** A call of `calls` has no waiting client, so it completes with the first node's reply. */
+export const countCompleted: (...state: Parameters<Property>) => number = (nodes, operations) => {
+  const replied = nodes.flatMap(({ finals }) =>
+    finals.flatMap(({ session, index, code }) => (code === undefined ? `${session}/${index}` : []))
+  )
+  return Math.max(new Set(replied).size, countSuccesses(operations))
+}
+
+/** @param isQuiescent whether no message remains that could make a liveness verdict hold */
+export const bindProperties =
+  <M>(
+    calls: ReadonlyArray<Call>,
+    properties: ReadonlyArray<PropertyOf<GroupState<M>> | undefined>,
+    isQuiescent: boolean,
+    reach: Reach = { completed: 0, resultsSeen: 0 }
+  ): Property =>
   (observations, operations) => {
-    const verdict = property({ ...toGroupState(observations, calls), operations } as GroupState<M>)
-    return verdict.holds ? undefined : verdict.reason
+    reach.completed = Math.max(reach.completed, countCompleted(observations, operations))
+    const group = {
+      ...toGroupState(observations, calls, (count) => (reach.resultsSeen += count)),
+      get operations() {
+        reach.resultsSeen += countSuccesses(operations)
+        return operations
+      }
+    } as GroupState<M>
+    return properties
+      .flatMap((property) => (property === undefined ? [] : listFailures(property, group)))
+      .find(({ mayHoldLater }) => isQuiescent || mayHoldLater !== true)?.reason
   }
 
 /** Requires correct nodes to send the same reply to a multiparty call, as the simulator does. */
@@ -43,22 +78,26 @@ export const makeAgreementProperty =
 
 const toGroupState = (
   observations: ReadonlyArray<Observation>,
-  calls: ReadonlyArray<Call>
+  calls: ReadonlyArray<Call>,
+  onInspected: (count: number) => void = () => {}
 ): Omit<GroupState<any>, "operations"> => {
   const replies = (name: string): ReadonlyArray<SimulatedReply<any>> => {
     const called = calls.filter(({ method }) => method.name === name)
     // A Byzantine client sends several requests with the same call number. Keep one request per
     // call, so that each reply is listed once.
     const byNumber = new Map(called.map((call) => [call.number, call]))
-    return [...byNumber.values()].flatMap(({ number, method, request: { session, index } }) =>
-      observations.flatMap(({ process: node, finals }) => {
-        const final = finals.find(
-          (it) => it.session === session && it.index === index && it.code === undefined
-        )
-        if (final === undefined) return []
-        return [{ from: node, call: number, message: method.output.decode(final.body) }]
-      })
+    const found = [...byNumber.values()].flatMap(
+      ({ number, method, request: { session, index } }) =>
+        observations.flatMap(({ process: node, finals }) => {
+          const final = finals.find(
+            (it) => it.session === session && it.index === index && it.code === undefined
+          )
+          if (final === undefined) return []
+          return [{ from: node, call: number, message: method.output.decode(final.body) }]
+        })
     )
+    onInspected(found.length)
+    return found
   }
   return {
     replies: (method) => replies(String(method)),
@@ -71,7 +110,8 @@ const toGroupState = (
         const others = `only ${count} of ${observations.length} correct nodes ever reply`
         return {
           holds: false,
-          reason: `totality: node ${from} replied to call ${call}, but ${others}`
+          reason: `totality: node ${from} replied to call ${call}, but ${others}`,
+          mayHoldLater: true
         }
       }
       return HOLDS

@@ -15,7 +15,7 @@ import type { ProtocolSpec } from "../../server/engine/types/protocol.ts"
 import { RELEASED } from "../../server/engine/types/protocol.ts"
 import { getMethodId } from "../../wire/messages/message.ts"
 import { toCallKey } from "../invariants/callKey.ts"
-import { HOLDS, type Verdict } from "../linearizability/properties.ts"
+import { HOLDS, listFailures, type Property } from "../linearizability/properties.ts"
 import { findViolation } from "../report/violation.ts"
 import type { Options } from "../Simulation.ts"
 import { toSimulateOptions } from "../simulationSetup.ts"
@@ -31,7 +31,7 @@ import type { Event } from "./automaton.ts"
 import { Explorer, listColumns, type RecordedStep } from "./exploration.ts"
 import { FIND_PATH, renderExplorerPage } from "./explorerPage.ts"
 import { TraceFormatter } from "./format.ts"
-import { bindProperty, type Call, type GroupState, makeAgreementProperty } from "./groupView.ts"
+import { bindProperties, type Call, type GroupState, makeAgreementProperty } from "./groupView.ts"
 import { Identities } from "./identities.ts"
 import type { Choice } from "./search.ts"
 import { type PageResponse, serve } from "./serve.ts"
@@ -56,7 +56,7 @@ import { StateSpace } from "./stateSpace.ts"
 export const replay = <Self, R, RC = never, Provided = never, State = unknown>(
   protocol: Protocol<Self, R>,
   options: Options<Self, RC, Provided, State> & { readonly seed: number; readonly port?: number },
-  property: (run: Run<MethodsOf<Self>, State>) => Verdict | ReadonlyArray<Verdict> = () => HOLDS
+  property: Property<Run<MethodsOf<Self>, State>> = () => HOLDS
 ): Effect.Effect<string, never, Exclude<R, Self | Provided> | Exclude<RC, Self> | Scope> =>
   Effect.gen(function* () {
     const context = yield* Effect.context<Exclude<RC, Self>>()
@@ -95,9 +95,9 @@ export const replay = <Self, R, RC = never, Provided = never, State = unknown>(
 const toStateProperty =
   <M, State>(
     { seed, byzantine, faultsEndMs, stubs }: SimulationRun,
-    property: (run: Run<M, State>) => Verdict | ReadonlyArray<Verdict>
-  ) =>
-  (group: GroupState<M>): Verdict => {
+    property: Property<Run<M, State>>
+  ): Property<GroupState<M>> =>
+  (group) => {
     const runInfo = { seed, byzantine, faultsEndMs, learners: [], calls: [] }
     const livenessStubs = {
       replied: () => HOLDS,
@@ -114,10 +114,9 @@ const toStateProperty =
         return stubs as ReadonlyMap<NodeId, State>
       }
     }
-    const verdicts = [property(run)].flat()
+    const failures = listFailures(property, run)
     // The stubs have only their final state, whose verdict the last step's note shows.
-    if (readsStubs) return HOLDS
-    return verdicts.find((verdict) => !verdict.holds && verdict.mayHoldLater !== true) ?? HOLDS
+    return readsStubs ? [] : failures
   }
 
 /** Makes the engines of the initial membership append their inputs to `recorded`. */
@@ -187,7 +186,7 @@ const makeExplorer = <M>(
   checked: CheckedRun,
   options: SimulateOptions,
   recorded: ReadonlyArray<Choice>,
-  property: (group: GroupState<M>) => Verdict
+  property: Property<GroupState<M>>
 ) => {
   const { run } = checked
   const { spec } = drawWindows(options)
@@ -224,7 +223,7 @@ const makeExplorer = <M>(
   })
   const exploration = new Explorer(space, {
     property: (...state) =>
-      bindProperty(calls, property)(...state) ?? makeAgreementProperty(calls)(...state),
+      bindProperties(calls, [property], false)(...state) ?? makeAgreementProperty(calls)(...state),
     atQuiescence: () => undefined,
     formatter: new TraceFormatter(spec, system, identities, space.events),
     columns: listColumns(space, system.members, true)

@@ -24,6 +24,13 @@ export interface SearchOptions {
   readonly property: Property
   /** The property that is checked in quiescent states, where only faults can still occur. */
   readonly atQuiescence: Property
+  readonly prefix?: Prefix | undefined
+}
+
+/** The state from which a search starts, and the events that lead to it. */
+export interface Prefix {
+  readonly row: Int32Array
+  readonly trace: ReadonlyArray<Choice>
 }
 
 /** A scheduling choice: an event, and the process at which it occurs. */
@@ -104,11 +111,14 @@ export class Search {
   }
 
   /** The bounds that limited the search, so that raising them would explore more states. */
-  get boundsReached(): ReadonlyArray<"cpuSecondsMax" | "statesMax" | "timers"> {
+  get boundsReached(): ReadonlyArray<"cpuSecondsMax" | "statesMax" | "timers" | "prefix"> {
     const { isComplete, options, space, states } = this
     const ended = states > options.statesMax ? "statesMax" : "cpuSecondsMax"
     const hasIdle = space.automata.some((part) => part.states.some((it) => it.hasSuppressedTimer))
-    return [...(isComplete ? [] : ([ended] as const)), ...(hasIdle ? (["timers"] as const) : [])]
+    const hasPrefix = (options.prefix?.trace.length ?? 0) > 0
+    return ([!isComplete && ended, hasIdle && "timers", hasPrefix && "prefix"] as const).filter(
+      (it) => it !== false
+    )
   }
 
   /** The number of states that are queued for the next depth. */
@@ -128,7 +138,7 @@ export class Search {
   }
 
   private *searchAll(): Generator<void> {
-    const { initial } = this.space
+    const initial = this.options.prefix?.row ?? this.space.initial
     const [row, next] = [initial.slice(), initial.slice()]
     this.isComplete = false
     this.frontiers.clear()
@@ -203,8 +213,9 @@ export class Search {
         ? violation
         : `${violation}\n${formatTimerHint(idle.map(({ part }) => space.processes[part]!))}`
     const choicesOf = ({ part, events }: Step): ReadonlyArray<Choice> =>
-      events.map((event) => ({ to: space.processes[part]!, event: space.events.all[event]! }))
-    const trace = table.path(stateId).flatMap((number) => choicesOf(steps[number]!))
+      events.map((event) => space.toChoice(part, event))
+    const searched = table.path(stateId).flatMap((number) => choicesOf(steps[number]!))
+    const trace = [...(this.options.prefix?.trace ?? []), ...searched]
     this.counterexample = { reason, trace, untilQuiescence: quiescingSteps.flatMap(choicesOf) }
     return true
   }

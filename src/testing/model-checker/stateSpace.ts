@@ -147,6 +147,10 @@ export class StateSpace {
     return this.automata[part]!.states[row[part]!]!.sent.includes(event)
   }
 
+  toChoice(part: number, event: number): { readonly to: ProcessId; readonly event: Event } {
+    return { to: this.processes[part]!, event: this.events.all[event]! }
+  }
+
   /** Updates `row` in place for a process's transition to the local state `to`. */
   enter(row: Int32Array, part: number, to: number, restarts: boolean): void {
     const { automata, histories } = this

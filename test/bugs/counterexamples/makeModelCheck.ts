@@ -14,17 +14,12 @@ type Property<Self> = (group: ModelChecker.GroupState<Service.MethodsOf<Self>>) 
 export const makeModelCheck = <Self>(
   protocol: Protocol<Self, never>,
   group: ModelChecker.Options<Self>,
-  property: Property<Self> = () => ({ holds: true })
+  property?: Property<Self>
 ): ((steps: number) => Counterexample) => {
   const options = { ...group, cpuSecondsMax: 300 }
-  const [method] = Object.keys(group.calls ?? {}) as [never]
-  const isSilent: Property<Self> = (state) =>
-    state.replies(method).length === 0 ? { holds: true } : { holds: false, reason: "a reply" }
   const search = Effect.gen(function* () {
     const { isComplete, boundsReached } = yield* ModelChecker.check(protocol, options, property)
     assert(isComplete || boundsReached.includes("statesMax"), "the search timed out")
-    // A protocol that never replies is trivially safe, so check that a reply is reachable.
-    yield* Effect.orDie(Effect.flip(ModelChecker.check(protocol, options, isSilent)))
     return undefined
   }).pipe(Effect.catchTag("CounterexampleError", Effect.succeed))
   let result: Promise<ModelChecker.CounterexampleError | undefined> | undefined

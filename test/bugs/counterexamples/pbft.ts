@@ -73,7 +73,7 @@ const modelChecked = ({
     const protocol = { ...pbft(store), spec: slots === undefined ? spec : withWindow(spec, slots) }
     const { calls } = BYZANTINE_PRIMARY
     const options = { byzantine: [], calls, cpuSecondsMax: 300, statesMax: STATES_MAX, ...group }
-    return ModelChecker.check(protocol, options, () => ({ holds: true })).pipe(
+    return ModelChecker.check(protocol, options).pipe(
       Effect.match({
         onSuccess: () => undefined,
         onFailure: ({ trace, reason, message }) => {

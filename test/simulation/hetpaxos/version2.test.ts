@@ -66,12 +66,16 @@ const findVoters = (ballot: Ballot) =>
     const calls = { broadcast: [{ text: ballot.value }] }
     const recipients = () => ballot.reaches ?? ACCEPTORS
     const options = { nodes: 5, learners, agree, calls, recipients, cpuSecondsMax: 60 }
-    const { isComplete } = yield* ModelChecker.check(makeProtocol(ballot), options, (group) => {
+    const search = ModelChecker.check(makeProtocol(ballot), options, (group) => {
       const voters = group.replies("broadcast").map(({ from }) => from)
       if (voters.length > 0) reached.set(voters.join(), voters)
       return { holds: true }
     })
-    expect(isComplete).toBe(true)
+    // The checker rejects a search without replies, and would add a hint if it were incomplete.
+    yield* Effect.match(search, {
+      onSuccess: ({ isComplete }) => expect(isComplete).toBe(true),
+      onFailure: ({ reason }) => expect(reason).toMatch(/^vacuous .* no call completed\.$/)
+    })
     return [...reached.values()]
   })
 

@@ -31,11 +31,8 @@ it("simulation detects a node that applies a decision before its own vote is dur
 it.effect("model checking shows that all nodes learn a put without votes between followers", () =>
   Effect.gen(function* () {
     const group = { nodes: 3, calls: { submit: [encodeCommand(put("k", "a"))] }, timers: [1, 0, 0] }
-    const { isComplete } = yield* ModelChecker.check(
-      EagerStore,
-      group,
-      () => ({ holds: true }),
-      (final) => final.totality("submit")
+    const { isComplete } = yield* ModelChecker.check(EagerStore, group, (state) =>
+      state.totality("submit")
     )
     expect(isComplete).toBe(true)
   })

@@ -285,7 +285,9 @@ describe("the playground", () => {
 
     const { text } = readSource("examples/mistakes/lock.ts")
     await write(page, "lock.ts", text.replace("({ reply }) => reply({})", "() => []"))
-    expect(await press(page, "#model-check")).toMatch(/^failed: No node replies/)
+    expect(await press(page, "#model-check")).toMatch(
+      /^failed: vacuous check: .* no call completed/
+    )
   })
 
   it("draws a labeled diagram on load and after a run, and steps through a failure", async () => {

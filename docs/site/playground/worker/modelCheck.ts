@@ -9,7 +9,6 @@ import { captured } from "./platform.ts"
 
 type Check = NonNullable<Checks["modelCheck"]>
 
-/** Checks the test's properties and, because silence is always safe, that the protocol replies. */
 export const modelCheck = (
   checks: Checks,
   report: (event: WorkerEvent) => void
@@ -23,11 +22,16 @@ export const modelCheck = (
   const check: Check = [protocol, { ...testOptions, onProgress }, ...properties]
   return Effect.matchEffect(ModelChecker.check(...check), {
     onFailure: ({ reason, trace }) =>
-      Effect.map(drawState(check, FIND_PATH), (diagram) => ({
-        kind: "failed",
-        text: `Found a counterexample with ${formatCount(trace.length, "step")}: ${reason}`,
-        diagram
-      })),
+      trace.length === 0
+        ? Effect.succeed<WorkerEvent>({ kind: "failed", text: reason })
+        : Effect.map(
+            drawState(check, FIND_PATH),
+            (diagram): WorkerEvent => ({
+              kind: "failed",
+              text: `Found a counterexample with ${formatCount(trace.length, "step")}: ${reason}`,
+              diagram
+            })
+          ),
     onSuccess: (result) => Effect.map(drawFirstReply(check), (reply) => toEvent(result, reply))
   })
 }
@@ -45,13 +49,6 @@ const toEvent = (
     const text = `The search is incomplete, but it found no violation in ${count}.${hint}`
     return { kind: "inconclusive", text, diagram: reply }
   }
-  if (reply === undefined)
-    return {
-      kind: "failed",
-      text:
-        "No node replies in any interleaving. A protocol that never replies satisfies every " +
-        `safety property, so the check proves nothing.${hint}`
-    }
   const caption = "The diagram shows the shortest execution in which a node replies."
   return { kind: "passed", text: `No violation in ${count}. ${caption}${hint}`, diagram: reply }
 }
@@ -77,7 +74,7 @@ const getCheck = ({ modelCheck, simulation }: Checks): Check => {
   const [protocol, { nodes, calls = {}, clients = [], byzantine }] = simulation
   if (nodes === undefined) throw new Error("cannot step through a group file: set `nodes` instead")
   const group = { nodes, calls, clients, ...(byzantine !== undefined && { byzantine: [nodes] }) }
-  return [protocol, group, () => ({ holds: true })]
+  return [protocol, group]
 }
 
 /** Draws the shortest execution in which a node replies without help from Byzantine nodes. */

@@ -1,13 +1,17 @@
 /** Simulates one run and checks it against both Quorate's guarantees and a test's property. */
 
 import { runToEnd } from "../../../base/runToEnd.ts"
-import type { FailedVerdict, Verdict } from "../../linearizability/properties.ts"
+import {
+  type FailedVerdict,
+  listFailures,
+  type Property as PropertyOf
+} from "../../linearizability/properties.ts"
 import type { Steps } from "../time/userCode.ts"
 import { type Run, toRunView } from "./run.ts"
 import { simulateSteps } from "./simulate.ts"
 import type { SimulateOptions, SimulationRun } from "./simulateOptions.ts"
 
-export type Property = (run: Run<any>) => Verdict | ReadonlyArray<Verdict>
+export type Property = PropertyOf<Run<any>>
 
 export interface CheckedRun {
   readonly run: SimulationRun
@@ -33,23 +37,16 @@ export function* checkSteps(options: SimulateOptions, property?: Property): Step
       const onInspected = (answers: number): void => {
         resultsSeen += answers
       }
-      const verdicts = run.trust.classes.flatMap(({ mustProgress }, classIndex) =>
-        [property(toRunView(run, options, classIndex, onInspected))]
-          .flat()
+      const failures = run.trust.classes.flatMap(({ mustProgress }, classIndex) =>
+        listFailures(property, toRunView(run, options, classIndex, onInspected))
           // Ignore a failed liveness verdict if these nodes are not guaranteed to make progress.
-          .filter((verdict) => verdict.holds || mustProgress || verdict.mayHoldLater !== true)
+          .filter(({ mayHoldLater }) => mustProgress || mayHoldLater !== true)
       )
-      violation = pickFailure(verdicts)
+      violation = failures.find(({ mayHoldLater }) => mayHoldLater !== true) ?? failures[0]
       return violation?.mayHoldLater === true ? violation.reason : undefined
     }
   })
   const reason = run.failure ?? violation?.reason
   const failedProperty = violation !== undefined && reason!.endsWith(violation.reason)
   return { run, reason, failedProperty, resultsSeen }
-}
-
-/** Returns a failed verdict, preferring a safety violation to one that may still hold later. */
-const pickFailure = (verdicts: ReadonlyArray<Verdict>): FailedVerdict | undefined => {
-  const failed = verdicts.filter((verdict) => !verdict.holds)
-  return failed.find(({ mayHoldLater }) => mayHoldLater !== true) ?? failed[0]
 }

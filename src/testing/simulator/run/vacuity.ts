@@ -2,6 +2,7 @@
  * Detects checks that pass without testing anything. No property can fail in a run in which no call
  * completes or no result is inspected, and a run without faults says nothing about fault tolerance.
  * `Simulation.check` therefore tallies its passing runs here, and fails if they were all vacuous.
+ * The model checker applies the first two conditions to its states.
  */
 
 import { formatCount } from "../../../base/formatCount.ts"
@@ -13,6 +14,16 @@ import type { SimulateOptions } from "./simulateOptions.ts"
 type CoverageOptions = Partial<
   Pick<SimulateOptions, "faults" | "recovery"> & { repliesMayDiffer: boolean }
 >
+
+/**
+ * Returns the reason why a check has tested nothing, or `undefined`.
+ * @param resultsSeen the number of results that the property read, if there is a property
+ */
+export const findVacuity = (completed: number, resultsSeen: number | undefined) => {
+  if (completed === 0) return "no call completed."
+  if (resultsSeen === 0) return "the property never inspected a reply or a completed operation."
+  return undefined
+}
 
 export class VacuityCheck {
   private readonly faults: Faults
@@ -57,12 +68,11 @@ export class VacuityCheck {
   }): string | undefined {
     const runs = formatCount(totals.runs, "run")
     const lead = `vacuous check: in ${runs},`
-    if (totals.completed === 0) {
-      const error = this.error === undefined ? "" : ` The first client error was:\n${this.error}`
-      return `${lead} no call completed.${error}`
+    const reason = findVacuity(totals.completed, this.hasProperty ? this.resultsSeen : undefined)
+    if (reason !== undefined) {
+      const hasFailed = totals.completed === 0 && this.error !== undefined
+      return `${lead} ${reason}${hasFailed ? ` The first client error was:\n${this.error}` : ""}`
     }
-    if (this.hasProperty && this.resultsSeen === 0)
-      return `${lead} the property never inspected a reply or a completed operation.`
     if (!this.hasProperty && this.compared === 0) {
       const hint = "Add a property, for example `linearizable`"
       const cause = "only multiparty calls are checked by default, unless `repliesMayDiffer` is set"

@@ -1,0 +1,90 @@
+/** Tests that neither checker passes a protocol that it has not exercised. */
+import { describe, expect, it } from "@effect/vitest"
+import { Effect } from "effect"
+import { ModelChecker, Simulation } from "quorate/testing"
+import { onTestFinished, vi } from "vitest"
+import { CommonSubsetNode } from "../../apps/blocks/commonSubset.ts"
+import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
+import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+
+const calls = { broadcast: [{ text: "a" }] }
+const GROUP = { nodes: 3, byzantine: [], calls }
+
+const replyingOn = (nodes: ReadonlyArray<number>) =>
+  ReliableBroadcast.protocol({
+    broadcast: ({ message, forward }) => forward.echo(message),
+    echo: { agreed: ({ self, reply }) => (nodes.includes(self) ? reply({ text: `${self}` }) : []) },
+    ready: () => []
+  })
+
+const getReason = <A>(check: Effect.Effect<A, { readonly reason: string }>) =>
+  Effect.map(Effect.flip(check), ({ reason }) => reason)
+
+describe("a model check is vacuous", () => {
+  it.effect("if no node can reply", () =>
+    Effect.map(getReason(ModelChecker.check(replyingOn([]), GROUP)), (reason) =>
+      expect(reason).toMatch(/^vacuous check: in \d+ states, no call completed\.$/)
+    )
+  )
+
+  it.effect("if its property reads no result", () =>
+    Effect.map(getReason(ModelChecker.check(Bracha, GROUP, () => [])), (reason) =>
+      expect(reason).toMatch(/the property never inspected a reply/)
+    )
+  )
+})
+
+it.effect("a model check judges totality in a list of verdicts, but only at quiescence", () =>
+  Effect.gen(function* () {
+    const check = (protocol: typeof Bracha) =>
+      ModelChecker.check(protocol, GROUP, (group) => [group.totality("broadcast")])
+    expect(yield* check(Bracha)).toMatchObject({ isComplete: true, completed: 1 })
+    expect(yield* getReason(check(replyingOn([1])))).toMatch(/^totality: /)
+  })
+)
+
+it.effect.each<readonly [string, any]>([
+  ["undefined", undefined],
+  ["true", true],
+  ["a promise", Promise.resolve({ holds: true })],
+  ["an object with the keys [holds]", { holds: false }],
+  ["an object with the keys [0]", [[{ holds: true }]]]
+])("both checkers reject %s as a verdict", ([text, verdict]) =>
+  Effect.gen(function* () {
+    const options = { calls, runs: 1, faults: "none" } as const
+    const simulated = yield* getReason(Simulation.check(Bracha, options, () => verdict))
+    const checked = yield* getReason(ModelChecker.check(Bracha, GROUP, () => verdict))
+    expect(checked).toContain(`or a list of them, got ${text}`)
+    expect(simulated).toBe(checked)
+  })
+)
+
+it.effect("a prefix lets a search reach the decisions of a composed protocol", () =>
+  Effect.gen(function* () {
+    const calls = { propose: [{ data: Uint8Array.of(1) }] }
+    const options = { nodes: 4, byzantine: [], calls, statesMax: 50, cpuSecondsMax: 300 }
+    const reason = yield* getReason(ModelChecker.check(CommonSubsetNode, options))
+    expect(reason).toMatch(/no call completed.* increase statesMax.* use prefix/)
+
+    const warn = vi.spyOn(console, "warn")
+    onTestFinished(() => warn.mockRestore())
+    const prefix = { seed: 1, rewind: 3 }
+    const result = yield* ModelChecker.check(CommonSubsetNode, { ...options, prefix }, (group) =>
+      group.agreement("propose", ({ proposals }) => proposals.length)
+    )
+    expect(result).toMatchObject({ completed: 1, boundsReached: ["statesMax", "prefix"] })
+    expect(warn.mock.lastCall?.[0]).toMatch(/stopped at `statesMax`.* At most 1 call completed/)
+  })
+)
+
+it.effect("a counterexample begins with its prefix", () =>
+  Effect.gen(function* () {
+    const options = { ...GROUP, prefix: { seed: 1, rewind: 0 } }
+    const { trace } = yield* Effect.flip(
+      ModelChecker.check(replyingOn([1, 2]), options, (group) =>
+        group.agreement("broadcast", ({ text }) => text)
+      )
+    )
+    expect(trace[0]).toMatch(/^client → node \d: broadcast/)
+  })
+)
