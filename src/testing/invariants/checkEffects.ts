@@ -20,6 +20,8 @@ interface Progress {
   /** Whether a phase handler has returned an Effect or ended the call. */
   hasActed?: boolean
   outcome?: "replied" | "failed" | "abandoned"
+  /** The nodes on which the epoch was already over when this node ended the call. */
+  departing?: ReadonlyArray<NodeId>
 }
 
 const isFinished = (progress: Progress | undefined): boolean =>
@@ -47,6 +49,7 @@ export class EffectChecker {
   /** The latest failure of an Effect on each node. */
   readonly lastErrors = new Map<NodeId, string>()
   readonly withGaps = new Set<NodeId>()
+  private readonly departing = new Set<NodeId>()
   private readonly run: CheckerContext
   private readonly calls = new Map<CallKey, Map<NodeId, Progress>>()
 
@@ -69,6 +72,7 @@ export class EffectChecker {
 
   onLogged(node: NodeId, entry: WalEntry): void {
     if (entry.kind === "gaps") this.withGaps.add(node)
+    else if (entry.kind === "epoch" && entry.state === "over") this.departing.add(node)
     else if (entry.kind === "effectStarted") {
       const progress = this.getProgress(node, entry)
       progress.isPending = true
@@ -80,7 +84,9 @@ export class EffectChecker {
       if (entry.step !== CALL_STEP) progress.isPending = false
     } else if (entry.kind === "final") {
       const failure = entry.code === "handler_failed" ? "failed" : "abandoned"
-      this.getProgress(node, entry).outcome = entry.code === undefined ? "replied" : failure
+      const progress = this.getProgress(node, entry)
+      progress.outcome = entry.code === undefined ? "replied" : failure
+      progress.departing = [...this.departing]
     }
   }
 
@@ -128,6 +134,9 @@ export class EffectChecker {
         const own = nodes.get(node)
         const { outcome, rule } = own ?? {}
         if (isFinished(own)) return hasLeftEarly(own!, done)
+        // A Byzantine member can withhold its vote until a node deletes the epoch. The next epoch
+        // then reports the gap.
+        if (finishers.every((it) => nodes.get(it)!.departing!.includes(node))) return false
         if (outcome !== "abandoned" && !mayBeLost(key)) return true
         // An Effect that outlives its call leaves no final reply.
         return !this.withGaps.has(node) && (rule === undefined || rule !== done.rule)
