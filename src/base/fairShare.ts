@@ -25,6 +25,11 @@ export class Usage {
   total = 0
   private readonly byConsumer = new Map<string, number>()
 
+  /** The average over the consumers that hold any units. */
+  get average(): number {
+    return this.total / this.byConsumer.size
+  }
+
   get(consumer: string): number {
     return this.byConsumer.get(consumer) ?? 0
   }

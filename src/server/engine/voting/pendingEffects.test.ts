@@ -343,15 +343,26 @@ describe("a node that falls behind or gives up", () => {
     expect(group.answers()).toContain("1: outcome_unknown")
   })
 
-  it("spares a small session's slow call at callsMax", () => {
+  it("spares a light client's slow call at callsMax", () => {
     const { group } = start({ callsMax: 4 })
     group.isolate(1)
     group.call(1, "submit", {}, { index: 99 })
     for (let index = 1; index <= 16; index++) {
-      group.call(1, "submit", {}, { client: 2, index })
+      group.call(1, "submit", {}, { client: 1 + index, name: "eve", index })
       group.later(1_100)
     }
     expect(group.ended(1)).toEqual([1, 2, 3])
+  })
+
+  it("gives a free slot to a deferred call before a new request", () => {
+    const { group, runs, submit, finish } = start({ callsMax: 1 })
+    submit()
+    for (const node of [2, 3]) group.call(node, "submit", {}, { client: 2, index: 9 })
+    group.later(1)
+    group.endEffect(1)
+    submit(1, {}, [1])
+    finish()
+    expect(runs).toEqual(["call 1 with 1,2", "call 9 with 2,3"])
   })
 
   it("misses nothing within lateWindowsMax", () => {
