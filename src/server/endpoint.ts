@@ -8,8 +8,8 @@
  *
  * Invariants:
  * - A peer has at most one open channel. A new channel replaces the old channel.
- * - Until the node has passed the startup barrier, it only runs its pending Effects. It processes no
- *   other input, not even a membership change, and client channels are rejected.
+ * - Until the node has passed the startup barrier, it only runs its pending Effects and records
+ *   gaps. It processes no other input, not even a membership change, and rejects client channels.
  * - A message with a caller's identity is accepted only on the *relay channel* of the member that
  *   it names, which is the channel on which that member makes calls for standard clients.
  * - In a durable group, a peer is rejected if its store ID has changed. That peer has lost its WAL

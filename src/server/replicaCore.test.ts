@@ -98,6 +98,21 @@ it("ReplicaCore fails to boot, without reporting data loss, if replay halts its 
   expect([problem?.reason, problem?.dataLoss]).toEqual(["too old", undefined])
 })
 
+it("ReplicaCore makes inherited gaps durable before it has begun, and sends nothing", () => {
+  const disk = new SlowDisk()
+  const { node, take } = nodeOn(openLog(disk))
+  node.boot(false)
+  up(node, 2)
+  expect(node.inheritGaps(1, 2)).toBe(false)
+  node.drain()
+  disk.writes.shift()!()
+  node.drain()
+  expect([node.inheritGaps(1, 2), take()]).toEqual([true, ["gap"]])
+  const restarted = nodeOn(openLog(disk))
+  restarted.node.boot()
+  expect(restarted.engine.status.gaps).toBe(2)
+})
+
 describe("ReplicaCore durability barrier", () => {
   it("P11: holds a message until its WAL record and all earlier records are durable", () => {
     const disk = new SlowDisk()

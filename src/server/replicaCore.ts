@@ -318,13 +318,17 @@ export class ReplicaCore {
 
   /** Handles the outcome of an Effect that {@link ReplicaPorts.run} started. */
   handleEffectResult(token: number, result: EffectOutcome): void {
-    const input = { kind: "effectResult", atMs: this.ports.clock.nowMs(), token, result } as const
-    if (this.hasStarted) return this.push(input)
-    if (!this.stopped) this.step(input)
+    this.pushEarly({ kind: "effectResult", atMs: this.ports.clock.nowMs(), token, result })
+  }
+
+  /** Like {@link push}, for an input that sends nothing and so need not wait for {@link begin}. */
+  private pushEarly(input: Input): void {
+    if (this.hasStarted || this.stopped) return this.push(input)
+    this.step(input)
     this.wake()
   }
 
-  /** Queues a change of the epoch's status. Like every input, it waits for {@link begin}. */
+  /** Queues a change of the epoch's status. It waits for {@link begin}. */
   advanceEpoch(status: EpochStatus): void {
     this.push({ kind: "epoch", atMs: this.ports.clock.nowMs(), status })
   }
@@ -338,7 +342,7 @@ export class ReplicaCore {
   inheritGaps(epoch: number, count: number): boolean {
     if (epoch > this.gapEpochs.requested) {
       this.gapEpochs.requested = epoch
-      this.push({ kind: "inheritGaps", atMs: this.ports.clock.nowMs(), epoch, count })
+      this.pushEarly({ kind: "inheritGaps", atMs: this.ports.clock.nowMs(), epoch, count })
     }
     return epoch <= this.gapEpochs.durable
   }
@@ -399,7 +403,7 @@ export class ReplicaCore {
     this.isWakeScheduled = false
     if (this.stopped) return false
     if (!this.hasStarted) {
-      this.resumeEffects()
+      if (this.isReplayed) this.drainEarly()
       return false
     }
     this.verifier?.flush()
@@ -445,9 +449,10 @@ export class ReplicaCore {
   }
 
   /** Runs the Effects that a restart interrupted, because a quorum may never connect again. */
-  private resumeEffects(): void {
-    if (!this.isReplayed || !this.engine.status.hasPendingEffects) return
-    this.step({ kind: "resumeEffects", atMs: this.ports.clock.nowMs() })
+  private drainEarly(): void {
+    if (this.engine.status.hasPendingEffects)
+      this.step({ kind: "resumeEffects", atMs: this.ports.clock.nowMs() })
+    this.wal?.flush()
     this.release()
   }
 

@@ -976,15 +976,14 @@ describe("Epochs: an old epoch that is stalled at the startup barrier", () => {
     expect(host.tick(2 * LINGER)).toEqual(["set aside 1"])
   })
 
-  it("keeps its gaps until the next epoch has begun here and can inherit them", () => {
+  it("hands its gaps to the next epoch, even if that has not begun here", () => {
     const host = inTwo(2)
     host.stalled.add(1)
-    host.gaps = 1
+    Object.assign(host, { gaps: 1, secured: false })
     for (const node of [3, 4]) host.epochs.handleEnded(1, node, TWO.encodedConfig)
     expect(host.tick(9 * LINGER)).not.toContain("set aside 1")
-    host.links(2, 3, 5)
-    host.hear(2, "active", undefined, 3, 5)
-    expect(host.tick()).toContain("set aside 1")
+    host.secured = true
+    expect(host.tick()).toEqual(["set aside 1"])
   })
 
   it("ends at a removed member once a correct member of the next epoch has ended it", () => {

@@ -948,20 +948,21 @@ export class Epochs {
 
   /**
    * Returns true once the WALs of the epochs up to `last` hold nothing that must outlive them: the
-   * pending Effects have succeeded, and the newest epoch has taken over the gaps.
+   * pending Effects have succeeded, and a later epoch has taken over the gaps.
    */
   private prepareToEnd(last: number): boolean {
     const hasBegun = (live: LiveEpoch): boolean => this.durableState(live) !== "announced"
-    const newest = this.getEarlier(Number.POSITIVE_INFINITY).findLast(hasBegun)
-    const heir = newest && newest.plan.number > last ? this.getNode(newest) : undefined
-    const isLeaving = this.numbers.every((number) => number <= last)
+    const later = this.getEarlier(Number.POSITIVE_INFINITY).filter(({ plan }) => plan.number > last)
+    // An announced epoch may not be able to begin until the earlier ones have ended.
+    const newest = later.findLast(hasBegun) ?? later[0]
+    const heir = newest && this.getNode(newest)
     return this.getEarlier(last + 1).every((live) => {
       const { number, system } = live.plan
       const node = this.getNode(live)
       if (node?.core.hasPendingEffects === true) return false
       const wasPresent = !hasBegun(live) || system.quorum.has(live.membersAt("over"))
       const gaps = node?.engine.status.countFinalGaps(wasPresent) ?? 0
-      return gaps === 0 || isLeaving || heir?.core.inheritGaps(number, gaps) === true
+      return gaps === 0 || heir === undefined || heir.core.inheritGaps(number, gaps)
     })
   }
 

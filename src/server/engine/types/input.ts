@@ -98,7 +98,7 @@ export type Input =
     }
   /** While the WAL is full, new multiparty calls are rejected with `resource_exhausted`. */
   | { readonly kind: "logFull"; readonly atMs: number; readonly full: boolean }
-  /** Starts the pending Effects that are due. It takes the place of `tick` before `started`. */
+  /** Starts the pending Effects that are due. It replaces `tick` before `started`. */
   | { readonly kind: "resumeEffects"; readonly atMs: number }
   /** Adds the gaps of an earlier epoch, whose WAL is about to be deleted. */
   | {

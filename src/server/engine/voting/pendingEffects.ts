@@ -12,8 +12,8 @@
  * - A call has at most one pending Effect, and its other rules wait for it. A `reply` could
  *   otherwise overtake a `forward` that the peers need.
  * - A pending Effect outlives its call and its session. Only its success removes it.
- * - An Effect needs no quorum to run, because the other members may have left for good. Until the
- *   node has passed its startup barrier, its WAL may be stale, so the result is only held.
+ * - An Effect needs no quorum to run, because the other members may have left permanently. Until
+ *   the node has passed its startup barrier, its WAL may be stale, so the result is only held.
  * - The table exceeds `pendingEffectsMax` by at most one Effect.
  * - A client holds only a fair share of the table, and of the Effects that are running.
  */
