@@ -68,7 +68,9 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
   const voteBytes = peers * (l.peerVoteBytesMax + DECODED_PER_BYTE * l.bodyBytesMax)
   const exemptVotes = l.sessionsMax * EXEMPT_CALLS * group.rows * peers
   const { phaseBytesDefault } = DECODING_LIMITS
-  const loggedVoteBytes = peers * l.peerVoteBytesMax
+  // Beyond a member's budget, its votes also count against `pendingEffectsMax`.
+  const effectBytes = l.pendingEffectsMax * EFFECT_UNIT_BYTES + group.rows * l.bodyBytesMax
+  const loggedVoteBytes = peers * (l.peerVoteBytesMax + effectBytes)
   // A request and the peers' votes in each of the first open calls, and the first early votes.
   const viewedFrames = VIEWS_MAX * (1 + group.rows * peers + 1)
   // A state machine may lag by `applyAheadMax` decisions, and a full window of later decisions may

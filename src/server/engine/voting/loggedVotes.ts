@@ -80,8 +80,8 @@ export const chargeAuthors = (
       for (const { signature } of voters) bytes += signature.length + VOTER_BYTES
       const isOutsized = !asLarge.has(selfRank) && !system.oneCorrect.has(asLarge)
       const charge = { ranks, client, bytes }
-      if (isOutsized && sessions.voteBudget.chargeLogged(charge)) charges.push(charge)
-      else clientBytes += bytes
+      if (isOutsized) charges.push(charge)
+      if (!isOutsized || !sessions.voteBudget.chargeLogged(charge)) clientBytes += bytes
     }
   }
   return { clientBytes, charges }

@@ -254,12 +254,14 @@ describe("a large vote in a Byzantine group", () => {
     expect(group.sent(1).length).toBeLessThan(5)
   })
 
-  it("still counts for a new client after others have filled its author's budget", () => {
+  it("does not stop a new client after others have filled its author's budget", () => {
     const { group, submit } = start("heard")
     group.isolate(2)
     for (let client = 1; client <= 11; client++) submit(client, 1, [4])
     expect(group.sizes(1)).toMatchObject({ pendingEffects: 11 })
-    expect(group.sizes(1)["loggedVoteBytes"]).toBeLessThan(BUDGET)
+    group.reconnect(2)
+    submit(12, 10, [4])
+    expect(group.sent(1)).toHaveLength(21)
   })
 })
 
