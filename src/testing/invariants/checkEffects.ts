@@ -21,7 +21,7 @@ interface Progress {
   hasActed?: boolean
   outcome?: "replied" | "failed" | "abandoned"
   /** The nodes on which the epoch was already over when this node ended the call. */
-  departing?: ReadonlyArray<NodeId>
+  epochOverOn?: ReadonlyArray<NodeId>
 }
 
 const isFinished = (progress: Progress | undefined): boolean =>
@@ -49,7 +49,7 @@ export class EffectChecker {
   /** The latest failure of an Effect on each node. */
   readonly lastErrors = new Map<NodeId, string>()
   readonly withGaps = new Set<NodeId>()
-  private readonly departing = new Set<NodeId>()
+  private readonly epochOverOn = new Set<NodeId>()
   private readonly run: CheckerContext
   private readonly calls = new Map<CallKey, Map<NodeId, Progress>>()
 
@@ -72,7 +72,7 @@ export class EffectChecker {
 
   onLogged(node: NodeId, entry: WalEntry): void {
     if (entry.kind === "gaps") this.withGaps.add(node)
-    else if (entry.kind === "epoch" && entry.state === "over") this.departing.add(node)
+    else if (entry.kind === "epoch" && entry.state === "over") this.epochOverOn.add(node)
     else if (entry.kind === "effectStarted") {
       const progress = this.getProgress(node, entry)
       progress.isPending = true
@@ -86,7 +86,7 @@ export class EffectChecker {
       const failure = entry.code === "handler_failed" ? "failed" : "abandoned"
       const progress = this.getProgress(node, entry)
       progress.outcome = entry.code === undefined ? "replied" : failure
-      progress.departing = [...this.departing]
+      progress.epochOverOn = [...this.epochOverOn]
     }
   }
 
@@ -134,9 +134,10 @@ export class EffectChecker {
         const own = nodes.get(node)
         const { outcome, rule } = own ?? {}
         if (isFinished(own)) return hasLeftEarly(own!, done)
-        // A Byzantine member can withhold its vote until a node deletes the epoch. The next epoch
-        // then reports the gap.
-        if (finishers.every((it) => nodes.get(it)!.departing!.includes(node))) return false
+        // A Byzantine member can withhold its vote until a node deletes the epoch. The node must
+        // then report the gap in a later epoch, unless it has left the group.
+        const isLate = finishers.every((it) => nodes.get(it)!.epochOverOn!.includes(node))
+        if (isLate && !this.run.options.epoch!.continuesWithoutGap(node)) return false
         if (outcome !== "abandoned" && !mayBeLost(key)) return true
         // An Effect that outlives its call leaves no final reply.
         return !this.withGaps.has(node) && (rule === undefined || rule !== done.rule)

@@ -12,6 +12,8 @@ export interface EpochOptions {
   readonly decisions: Array<DecisionChecker>
   /** Whether the epoch may end while calls are pending and messages are in flight. */
   readonly mayEndEarly: boolean
+  /** Returns true if the node belongs to a later epoch, but has reported a gap in none. */
+  readonly continuesWithoutGap: (node: NodeId) => boolean
   /** Whether the epoch has a member whose process is never started. */
   readonly hasGhostMember: boolean
 }

@@ -199,7 +199,14 @@ class Simulator {
         number: i + 1,
         ...shared,
         hasGhostMember: members.some((node) => isGhost(options, node)),
-        mayEndEarly: i + 1 < changes.length && mayBeCutShort
+        mayEndEarly: i + 1 < changes.length && mayBeCutShort,
+        continuesWithoutGap: (node: NodeId): boolean => {
+          const later = this.epochs.slice(i + 1)
+          return (
+            later.some(({ abandoned, plan }) => !abandoned && plan.system.rank(node) >= 0) &&
+            later.every(({ checkers }) => !checkers.effects.withGaps.has(node))
+          )
+        }
       }
       return { abandoned: isAbandoned, ...this.makeEpoch(members, epoch) }
     })
