@@ -88,14 +88,10 @@ export const makeClient = <Op extends DescMessage, Res extends DescMessage>(
   const readFirst = (
     operation: MessageInitShape<Op>,
     options?: CallOptions,
-    consistency?: { readonly latest?: boolean; readonly leased?: boolean }
+    consistency?: { readonly stale?: boolean; readonly leased?: boolean }
   ) => {
-    const { latest = false, leased = false } = consistency ?? {}
-    const query = {
-      ...StateMachine.encodeOperation(stateMachine, operation),
-      stale: !latest,
-      leased
-    }
+    const { stale = true, leased = false } = consistency ?? {}
+    const query = { ...StateMachine.encodeOperation(stateMachine, operation), stale, leased }
     return Paxos.use((paxos) => paxos.read(query, { ...options, policy: Quorum.first() })).pipe(
       Effect.map((result) => StateMachine.decodeResult(stateMachine, result))
     )
@@ -118,7 +114,7 @@ export const makeClient = <Op extends DescMessage, Res extends DescMessage>(
     readEach,
     /**
      * Returns the first reply to a read-only operation, which may be stale. If the third argument
-     * is `{ leased: true }`, only a leader that holds a lease replies. With `{ latest: true }`, a
+     * is `{ leased: true }`, only a leader that holds a lease replies. With `{ stale: false }`, a
      * node first applies every slot that it has accepted.
      */
     readFirst

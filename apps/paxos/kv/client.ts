@@ -93,7 +93,7 @@ const LEASE_READ_TIMEOUT_MS = 500
  */
 export const readLeased = (command: CommandInit) =>
   client
-    .readFirst(command, { timeout: LEASE_READ_TIMEOUT_MS }, { latest: true, leased: true })
+    .readFirst(command, { timeout: LEASE_READ_TIMEOUT_MS }, { stale: false, leased: true })
     .pipe(
       Effect.flatMap((result) => resubmitIfDenied(result, command)),
       Effect.catchTag("CallError", () => read(command))
