@@ -254,6 +254,15 @@ describe("a large vote in a Byzantine group", () => {
     expect(group.sent(1).length).toBeLessThan(5)
   })
 
+  it("is dropped at the budget, and requested again once the Effects have ended", () => {
+    const { group, submit } = start("heard")
+    group.isolate(2)
+    submit(1, 8, [4])
+    expect(group.sizes(1)).toMatchObject({ pendingEffects: 5 })
+    while (group.endEffect(1)) group.later(1_000)
+    expect(group.ended(1)).toHaveLength(8)
+  })
+
   it("does not stop a new client after others have filled its author's budget", () => {
     const { group, submit } = start("heard")
     group.isolate(2)
@@ -343,6 +352,19 @@ describe("a node that falls behind or gives up", () => {
     finish()
     expect([runs, gaps()]).toEqual([["call 1 with 2,3"], 1])
     expect(group.answers()).toContain("1: outcome_unknown")
+  })
+
+  it("interrupts the handler of a call that it evicts at callsMax", () => {
+    const protocol = makeProtocol("pay", {
+      submit: ["multiparty", () => ({ effect: () => [] })],
+      vote: ["phase", () => []]
+    })
+    const group = new SteppedGroup(protocol, 1, "crash", { callsMax: 1 })
+    for (let index = 1; index <= 14; index++) {
+      group.call(1, "submit", {}, { index })
+      group.later(1_100)
+    }
+    expect(group.outputs.filter(({ output }) => output.kind === "interrupt")).toHaveLength(1)
   })
 
   it("spares a light client's slow call at callsMax", () => {
