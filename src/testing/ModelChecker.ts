@@ -162,7 +162,7 @@ export interface CheckResult {
   readonly states: number
   /** The number of steps in the longest execution explored. */
   readonly depth: number
-  /** The most calls that completed in one execution. */
+  /** The largest number of calls that completed in any one execution. */
   readonly completed: number
   /**
    * Whether the search exhausted the bounded state space. Assert it in tests, because a search that

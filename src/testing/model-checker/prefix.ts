@@ -34,7 +34,7 @@ export const simulatePrefix = (space: StateSpace, seed: number, rewind: number):
     const enabled = messages.length > 0 ? messages : timers
     if (enabled.length === 0) break
     const { part, event } = enabled[random.below(enabled.length)]!
-    // A clock's event repeats, for as long as the clock may advance.
+    // A message is delivered only once, but a clock can advance several times.
     if (space.events.all[event]!.kind !== "clock") delivered[part]!.add(event)
     steps.push({ before: row, choice: space.toChoice(part, event) })
     row = row.slice()

@@ -16,7 +16,7 @@ import type { LoggedCharge } from "./voteBudget.ts"
 import { countVote } from "./votes.ts"
 import type { RuleRun } from "./waits.ts"
 
-/** What a logged vote occupies besides its body and signature. */
+/** The memory overhead of one logged vote, excluding its body and signature. */
 const VOTER_BYTES = 128
 
 /** Returns the client of a call, or an empty string if the node knows the call only from peers. */
