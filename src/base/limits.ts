@@ -70,8 +70,9 @@ export const LIMITS = {
   handlerRunsMax: 2048,
   /**
    * The maximum number of pending Effects of phase handlers, of which `handlerRunsMax` can run at
-   * once. An Effect counts once for every 4 KiB of its call's votes. New multiparty calls receive
-   * `resource_exhausted` at 75% of this limit, or once their client has used its share of that.
+   * once. An Effect counts once for every 4 KiB of the votes that `peerVoteBytesMax` does not
+   * cover. New multiparty calls receive `resource_exhausted` at 75% of this limit, or once their
+   * client has used its share of that.
    */
   pendingEffectsMax: 16_384,
   /**
@@ -155,9 +156,9 @@ export const LIMITS = {
    */
   peerUnfinishedMax: 65_536,
   /**
-   * The maximum memory of one member's votes in open calls, not counting small votes. Clients share
-   * it fairly. At the limit, the node drops a vote, and requests it again once there is room. The
-   * same limit applies separately to the member's outsized votes in pending Effects.
+   * The maximum memory of one member's votes in open calls and pending Effects, not counting small
+   * votes. Clients share it fairly. At the limit, the node drops a vote, and requests it again once
+   * there is room.
    */
   peerVoteBytesMax: 268_435_456,
   /**

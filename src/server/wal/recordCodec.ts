@@ -205,12 +205,14 @@ const values = list<LoggedValue>({
     protocol.write(to, value.method)
     uint.write(to, value.round)
     block.write(to, value.body)
+    uint.write(to, value.payer)
     voters.write(to, value.voters)
   },
   read: (from) => ({
     method: protocol.read(from),
     round: uint.read(from),
     body: block.read(from),
+    payer: uint.read(from),
     voters: voters.read(from)
   })
 })

@@ -68,9 +68,6 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
   const voteBytes = peers * (l.peerVoteBytesMax + DECODED_PER_BYTE * l.bodyBytesMax)
   const exemptVotes = l.sessionsMax * EXEMPT_CALLS * group.rows * peers
   const { phaseBytesDefault } = DECODING_LIMITS
-  // Beyond a member's budget, its votes also count against `pendingEffectsMax`.
-  const effectBytes = l.pendingEffectsMax * EFFECT_UNIT_BYTES + group.rows * l.bodyBytesMax
-  const loggedVoteBytes = peers * (l.peerVoteBytesMax + effectBytes)
   // A request and the peers' votes in each of the first open calls, and the first early votes.
   const viewedFrames = VIEWS_MAX * (1 + group.rows * peers + 1)
   // A state machine may lag by `applyAheadMax` decisions, and a full window of later decisions may
@@ -134,7 +131,7 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
     ["blobs being fetched", 2 * group.applications, l.fetchBytesMax],
     ["running handler Effects", l.handlerRunsMax, 4 * ENTRY_BYTES, "effects"],
     ["pending Effects, with their votes", l.pendingEffectsMax, EFFECT_UNIT_BYTES, "pendingEffects"],
-    ["bytes of peers' outsized votes in pending Effects", loggedVoteBytes, 1, "loggedVoteBytes"],
+    ["bytes of peers' larger votes in pending Effects", voteBytes, 1, "loggedVoteBytes"],
     ["streams, with their requests and items", l.streamsMax, STREAM_BYTES_MAX + 2 * l.bodyBytesMax],
     ["bytes in flight to and from members", peers, l.linkQueueBytesMax + l.creditBytes],
     ["bytes in flight from clients", l.clientLinksMax, l.creditBytes + l.bodyBytesMax],

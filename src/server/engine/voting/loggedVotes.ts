@@ -6,18 +6,21 @@
  */
 
 import { bytesEqual, NO_BYTES } from "../../../base/bytes.ts"
-import { RankSet } from "../../../base/rankSet.ts"
+import type { NodeId } from "../../../base/NodeId.ts"
 import type { PhaseMessage } from "../../../wire/messages/message.ts"
 import { Session } from "../calls/sessions.ts"
 import type { EngineState } from "../engineState.ts"
 import type { EffectStartedEntry, LoggedValue } from "../types/walRecord.ts"
 import { Instance, type VoteSet } from "./lanes.ts"
-import type { LoggedCharge } from "./voteBudget.ts"
+import { type LoggedCharge, toPosition } from "./voteBudget.ts"
 import { countVote } from "./votes.ts"
 import type { RuleRun } from "./waits.ts"
 
 /** The memory overhead of one logged vote, excluding its body and signature. */
 const VOTER_BYTES = 128
+const NO_PAYER = 0
+
+type Voter = LoggedValue["voters"][number]
 
 /** Returns the client of a call, or an empty string if the node knows the call only from peers. */
 export const getClient = ({ sessions }: EngineState, { lane, call }: Instance): string =>
@@ -29,7 +32,7 @@ export const captureRun = (state: EngineState, run: RuleRun): EffectStartedEntry
   const { lane, index, votes } = instance
   const { thresholdSignature } = run.group
   const values = [...method.protocol.methods.values()].flatMap(({ id, number }) =>
-    votes.flatMap((voteSet) => (voteSet.phase === number ? groupByBody(state, id, voteSet) : []))
+    votes.flatMap((it) => (it.phase === number ? groupByBody(state, id, instance, it) : []))
   )
   return {
     kind: "effectStarted",
@@ -47,42 +50,39 @@ export const captureRun = (state: EngineState, run: RuleRun): EffectStartedEntry
 }
 
 /** Copies the bytes, because a view would keep its whole frame in memory. */
-const groupByBody = ({ system }: EngineState, method: number, { round, tally }: VoteSet) => {
-  const values: Array<LoggedValue & { voters: Array<LoggedValue["voters"][number]> }> = []
+const groupByBody = (
+  { system }: EngineState,
+  method: number,
+  { charges }: Instance,
+  { phase, round, tally }: VoteSet
+) => {
+  const values: Array<LoggedValue & { payer: NodeId; voters: Array<Voter> }> = []
   for (const { rank, vote } of tally.all()) {
-    const signature = new Uint8Array(vote.envelope?.signature ?? NO_BYTES)
-    const voter = { author: system.member(rank), signature }
-    const equal = values.find(({ body }) => bytesEqual(body, vote.body))
-    if (equal !== undefined) equal.voters.push(voter)
-    else values.push({ method, round, body: new Uint8Array(vote.body), voters: [voter] })
+    let value = values.find(({ body }) => bytesEqual(body, vote.body))
+    if (value === undefined) {
+      value = { method, round, body: new Uint8Array(vote.body), payer: NO_PAYER, voters: [] }
+      values.push(value)
+    }
+    const author = system.member(rank)
+    value.voters.push({ author, signature: new Uint8Array(vote.envelope?.signature ?? NO_BYTES) })
+    const charge = charges?.get(toPosition({ rank, phase, round }))
+    if (charge !== undefined && charge.bytes >= vote.body.length) value.payer = author
   }
   return values
 }
 
-/**
- * Charges an entry's outsized values to their authors, and returns the bytes that remain for the
- * client. A value is outsized unless a correct member has voted for one that is at least as large.
- * A Byzantine member could otherwise use up the client's share by padding its votes.
- */
-export const chargeAuthors = (
-  { system, sessions, rank: selfRank }: EngineState,
+/** Divides the memory of an entry between the members that pay for values and the client. */
+export const divideCharges = (
+  { system, sessions }: EngineState,
   { session, values }: EffectStartedEntry
 ) => {
   const client = sessions.get(session)?.client.name ?? ""
   const charges: Array<LoggedCharge> = []
   let clientBytes = 0
-  for (const rivals of Map.groupBy(values, ({ method, round }) => `${method} ${round}`).values()) {
-    const asLarge = new RankSet(system.size)
-    for (const { body, voters } of rivals.sort((a, b) => b.body.length - a.body.length)) {
-      const ranks = voters.map(({ author }) => system.rank(author))
-      for (const rank of ranks) asLarge.add(rank)
-      let bytes = body.length
-      for (const { signature } of voters) bytes += signature.length + VOTER_BYTES
-      const isOutsized = !asLarge.has(selfRank) && !system.oneCorrect.has(asLarge)
-      const charge = { ranks, client, bytes }
-      if (isOutsized) charges.push(charge)
-      if (!isOutsized || !sessions.voteBudget.chargeLogged(charge)) clientBytes += bytes
-    }
+  for (const { body, payer, voters } of values) {
+    for (const { signature } of voters) clientBytes += signature.length + VOTER_BYTES
+    if (payer === NO_PAYER) clientBytes += body.length
+    else charges.push({ rank: system.rank(payer), client, bytes: body.length })
   }
   return { clientBytes, charges }
 }

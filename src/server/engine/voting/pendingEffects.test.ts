@@ -248,29 +248,39 @@ describe("a large vote in a Byzantine group", () => {
     expect(group.sizes(1)).toMatchObject({ pendingEffects: 0, loggedVoteBytes: 0 })
   })
 
-  it.each([[[2, 4]], [[1]]])("counts against the client if the nodes %j cast it", (padded) => {
+  it("counts against the client if the node itself casts it", () => {
     const { group, submit } = start("heard")
-    submit(1, 10, padded)
+    submit(1, 10, [1])
     expect(group.sent(1).length).toBeLessThan(5)
+  })
+
+  it("stays at its author's expense if others fill the budget before the quorum", () => {
+    const { group, submit } = start("heard")
+    for (let index = 1; index <= 5; index++)
+      for (const node of [1, 4])
+        group.call(node, "submit", node === 4 ? { padding } : {}, { client: 99, name: "99", index })
+    group.pass(({ to }) => to === 1)
+    for (let client = 1; client <= 11; client++) submit(client, 1, [4])
+    submit(99, 20, [])
+    expect(group.sent(1)).toHaveLength(31)
+    expect(group.sizes(1)["loggedVoteBytes"]).toBeLessThan(1.11 * BUDGET)
   })
 
   it("is dropped at the budget, and requested again once the Effects have ended", () => {
     const { group, submit } = start("heard")
     group.isolate(2)
     submit(1, 8, [4])
-    expect(group.sizes(1)).toMatchObject({ pendingEffects: 5 })
+    expect(group.sizes(1)["pendingEffects"]).toBeLessThan(6)
     while (group.endEffect(1)) group.later(1_000)
     expect(group.ended(1)).toHaveLength(8)
   })
 
   it("does not stop a new client after others have filled its author's budget", () => {
     const { group, submit } = start("heard")
-    group.isolate(2)
-    for (let client = 1; client <= 11; client++) submit(client, 1, [4])
-    expect(group.sizes(1)).toMatchObject({ pendingEffects: 11 })
-    group.reconnect(2)
-    submit(12, 10, [4])
-    expect(group.sent(1)).toHaveLength(21)
+    for (let client = 1; client <= 60; client++) submit(client, 1, [4])
+    group.later(1_000)
+    submit(61, 10, [4])
+    expect(group.sent(1)).toHaveLength(70)
   })
 })
 

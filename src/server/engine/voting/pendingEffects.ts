@@ -35,7 +35,7 @@ import type { Input } from "../types/input.ts"
 import type { CallRef } from "../types/reply.ts"
 import type { EffectStartedEntry } from "../types/walRecord.ts"
 import type { Instance } from "./lanes.ts"
-import { captureRun, chargeAuthors, getClient, restoreRun } from "./loggedVotes.ts"
+import { captureRun, divideCharges, getClient, restoreRun } from "./loggedVotes.ts"
 import { type Plan, planStep } from "./plan.ts"
 import { resumeRules } from "./steps.ts"
 import type { LoggedCharge } from "./voteBudget.ts"
@@ -116,7 +116,8 @@ export class PendingEffects {
 
   add(state: EngineState, entry: EffectStartedEntry): PendingEffect {
     assert(!this.has(entry), "a call must have at most one pending Effect")
-    const { clientBytes, charges } = chargeAuthors(state, entry)
+    const { clientBytes, charges } = divideCharges(state, entry)
+    for (const charge of charges) state.sessions.voteBudget.chargeLogged(charge, 1)
     const units = Math.max(1, Math.ceil(clientBytes / EFFECT_UNIT_BYTES))
     const pending = { entry, units, charges, dueMs: Number.NEGATIVE_INFINITY, failures: 0 }
     this.byCall.set(toKey(entry), pending)
@@ -129,7 +130,7 @@ export class PendingEffects {
     if (pending === undefined) return
     this.byCall.delete(toKey(call))
     this.units.add(pending.entry.client, -pending.units)
-    for (const charge of pending.charges) sessions.voteBudget.releaseLogged(charge)
+    for (const charge of pending.charges) sessions.voteBudget.chargeLogged(charge, -1)
   }
 
   /** Moves an Effect to the back, so that those that keep failing cannot starve the others. */
