@@ -5,7 +5,7 @@ import { makeClient } from "../../../apps/pbft/client.ts"
 import { store } from "../../../apps/pbft/store.ts"
 import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
 import type { SimNetwork } from "../../../src/testing/simulator/network/simNetwork.ts"
-import { TIMELY_MS } from "../../../src/testing/simulator/run/recovery.ts"
+import { TIMELY_MS } from "../../../src/testing/simulator/run/epilogue.ts"
 import type { ScriptContext } from "../../../src/testing/simulator/run/simulateOptions.ts"
 import {
   CHECKPOINT_EVERY,

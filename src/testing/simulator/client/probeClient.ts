@@ -1,7 +1,7 @@
 /**
- * The client with which the bounded-recovery check (run/recovery.ts) measures latency. The run's
- * other clients are unsuitable, because they may have been killed, may equivocate, or may already
- * have as many pending calls as they are allowed.
+ * The client of a run's epilogues (run/epilogue.ts). The run's other clients are unsuitable, because
+ * they may have been killed, may equivocate, or may already have as many pending calls as they are
+ * allowed.
  */
 
 import { CALL_TIMEOUT_MS_MAX } from "../../../wire/messages/message.ts"
@@ -16,13 +16,9 @@ type ProbeContext = Pick<
 /**
  * Connects a new, correct client to the members that the group has at the end of the run.
  *
- * @returns a function that makes the call and retries it until it succeeds
+ * @returns a function that makes a call, and retries it until a handler has answered it
  */
-export const connectProbe = (
-  choice: CallChoice,
-  parts: ProbeContext
-): ((answered: () => void) => void) => {
-  const { method, body } = choice
+export const connectProbe = (parts: ProbeContext) => {
   const { endpoint, epochs, limits } = parts
   const { plan, world } = epochs.at(-1)!
   const client = new SimClient({
@@ -35,15 +31,18 @@ export const connectProbe = (
     makeWorkload: () => ({ start: () => {}, done: true })
   })
   for (const node of plan.system.members) world.network.join(endpoint, node)
-  const call = (answered: () => void): void => {
+  const call = (choice: CallChoice, answered: () => void): void => {
+    const { method, body } = choice
     const request = body.slice()
     client.call<Uint8Array, unknown>(
       {
         ...makeCallSpec(choice, client),
         body: () => request,
         timeoutMs: CALL_TIMEOUT_MS_MAX,
-        done: ({ ok }) =>
-          ok ? answered() : world.time.after(limits.retryMsMin, () => call(answered))
+        done: (result) => {
+          if (result.ok || result.code === "handler_failed") answered()
+          else world.time.after(limits.retryMsMin, () => call(choice, answered))
+        }
       },
       { method, consistent: true, mustComplete: false }
     )

@@ -21,8 +21,7 @@ import { formatCount } from "../../../base/formatCount.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
 import type { ByzantineClient } from "../client/byzantineClient.ts"
-import type { Endpoint } from "../network/endpoints.ts"
-import type { SimEpoch, SimHost } from "../replica/simHost.ts"
+import { Epilogue, type EpilogueOptions, STALLED_MS, type Steps } from "./epilogue.ts"
 
 /**
  * The time within which a protocol must replace a failed leader, for bounded recovery checks.
@@ -71,30 +70,11 @@ export interface Recovery {
   readonly boundMs: number
 }
 
-export interface RecoveryCheckOptions {
+export interface RecoveryCheckOptions extends EpilogueOptions {
   readonly bound: RecoveryBound
-  readonly random: Prng
-  /** The run's final membership, and the hosts of its members. */
-  readonly epoch: SimEpoch
-  readonly hosts: ReadonlyArray<SimHost>
-  /** Members that are Byzantine or have lost their disk. */
-  readonly faulty: ReadonlyArray<NodeId>
-  /** Returns true if calls must be answered although this correct node has crashed. */
-  readonly tolerates: (node: NodeId) => boolean
-  /** The kinds of faults that the history may contain. */
-  readonly allows: { readonly crash: boolean; readonly delay: boolean }
-  /** The endpoint of the client that makes the calls. */
-  readonly client: Endpoint
   readonly makeHostileClient: (random: Prng) => ByzantineClient
-  /** Makes one call, and retries it until it is answered. */
-  readonly call: (answered: () => void) => void
 }
 
-/** From the start of the check, a message or a disk sync takes at most this long. */
-export const TIMELY_MS = 5
-/** A call that takes this much longer than the bound counts as never answered. */
-const STALLED_MS = 120_000
-const POLL_MS = 100
 /** The numbers of consecutive leader failures from which a history is drawn. */
 const LEADER_FAILURES = [0, 0, 1, 3, 6]
 /** A period of slow links lasts for this many message delays. */
@@ -108,37 +88,13 @@ const LONG_IDLE_MS = 20_000
 const HOSTILE_PER_MILLE = 200
 const HOSTILE_CALLS = 3
 
-/** A coroutine in virtual time. To wait, it yields a function that arranges a call of `resume`. */
-type Steps<Result = void> = Generator<(resume: () => void) => void, Result>
-
-export class RecoveryCheck {
-  hasEnded = false
+export class RecoveryCheck extends Epilogue<RecoveryCheckOptions> {
   /** `undefined` if the run failed first, or if the group cannot tolerate any crash. */
   measured: Recovery | undefined
-  private readonly options: RecoveryCheckOptions
   /** The steps that the check has performed so far, for the failure report. */
   private readonly history: Array<string> = []
-  /** The number of calls that have not been answered. */
-  private pending = 0
-  /** Resumes the check when the last pending call is answered. */
-  private onAnswered: (() => void) | undefined
 
-  constructor(options: RecoveryCheckOptions) {
-    this.options = options
-  }
-
-  /** Schedules the check. It reports a violation to the checkers of the epoch. */
-  start(): void {
-    const steps = this.check()
-    const resume = (): void => {
-      const step = steps.next()
-      if (step.done) this.hasEnded = true
-      else step.value(resume)
-    }
-    resume()
-  }
-
-  private *check(): Steps {
+  protected *check(): Steps {
     const { random, allows, hosts, epoch, bound } = this.options
     if (allows.crash) yield* this.failLeaders(random.pick(LEADER_FAILURES))
     if (allows.delay && random.chance(250)) yield* this.slowLinks()
@@ -203,14 +159,9 @@ export class RecoveryCheck {
 
   /** Delays all messages between nodes for longer than a timeout, so that leaders are replaced. */
   private *slowLinks(): Steps {
-    const { random, bound, epoch } = this.options
-    const { network, time } = epoch.world
-    const { members } = epoch.plan.system
+    const { random, bound } = this.options
     const delayMs = bound.timeoutMs + random.below(this.computeBoundMs(1))
-    const delay = { delayMs, untilMs: time.nowMs + SLOW_DELAYS * delayMs }
-    for (const from of members) {
-      for (const to of members) if (from !== to) network.delay(from, to, delay)
-    }
+    this.delayLinks(delayMs, SLOW_DELAYS * delayMs)
     this.call()
     yield* this.sleep(SLOW_DELAYS * delayMs)
     this.history.push(`link delays of ${delayMs} ms`)
@@ -246,7 +197,7 @@ export class RecoveryCheck {
     const { random, epoch, faulty, tolerates } = this.options
     const { members } = epoch.plan.system
     const leader = this.findLeader()
-    const candidates = members.filter((node) => faulty.includes(node) || tolerates(node))
+    const candidates = members.filter((node) => tolerates([node]) || faulty.includes(node))
     if (candidates.length === 0) return
     const node = candidates.find((it) => it === leader) ?? random.pick(candidates)
     const boundMs = this.computeBoundMs(new Set([...faulty, node]).size, faulty.length)
@@ -289,17 +240,6 @@ export class RecoveryCheck {
     return Math.round(timeouts * timeoutMs)
   }
 
-  /** Returns the leader that the `leader` hooks of most correct nodes report. */
-  private findLeader(): NodeId | undefined {
-    const { hosts, epoch, faulty } = this.options
-    const reported = hosts
-      .filter(({ node }) => !faulty.includes(node))
-      .flatMap(({ nodes }) => nodes.get(epoch.plan.number)?.running?.engine.status.leader ?? [])
-      .filter((it) => it !== 0)
-    const votes = (node: NodeId): number => reported.filter((it) => it === node).length
-    return reported.toSorted((a, b) => votes(b) - votes(a))[0]
-  }
-
   /** Returns true if the client and all correct nodes have links to each other. */
   private isConnected(): boolean {
     const { epoch, faulty, client } = this.options
@@ -315,12 +255,6 @@ export class RecoveryCheck {
       .some(({ nodes }) => nodes.get(epoch.plan.number)?.running?.engine.status.awaitsTransfer)
   }
 
-  private crash(node: NodeId, downMs: number): void {
-    const { hosts, epoch } = this.options
-    epoch.world.record("recovery check crashes", node, downMs)
-    for (const host of hosts) if (host.node === node) host.restart(downMs)
-  }
-
   /** Holds back everything that a node sends, as if its machine had frozen. */
   private silence(node: NodeId, durationMs: number): void {
     const { epoch, client } = this.options
@@ -329,42 +263,6 @@ export class RecoveryCheck {
     const delay = { delayMs: durationMs, untilMs: time.nowMs + durationMs }
     for (const to of [client, ...epoch.plan.system.members])
       if (to !== node) network.delay(node, to, delay)
-  }
-
-  private call(): void {
-    this.pending++
-    this.options.call(() => {
-      if (--this.pending === 0) this.onAnswered?.()
-    })
-  }
-
-  /** Makes a call. Returns true if it and all earlier calls are answered within the time. */
-  private *request(withinMs: number): Steps<boolean> {
-    const { time } = this.options.epoch.world
-    this.call()
-    yield (resume) => {
-      const end = (): void => {
-        if (this.onAnswered !== end) return
-        this.onAnswered = undefined
-        time.after(0, resume)
-      }
-      this.onAnswered = end
-      time.after(withinMs, end)
-    }
-    return this.pending === 0
-  }
-
-  /** Polls a condition. Returns false if it still does not hold after {@link STALLED_MS}. */
-  private *waitUntil(holds: () => boolean): Steps<boolean> {
-    for (let waitedMs = 0; !holds(); waitedMs += POLL_MS) {
-      if (waitedMs > STALLED_MS) return false
-      yield* this.sleep(POLL_MS)
-    }
-    return true
-  }
-
-  private *sleep(durationMs: number): Steps {
-    yield (resume) => this.options.epoch.world.time.after(durationMs, resume)
   }
 
   private fail(what: string): false {

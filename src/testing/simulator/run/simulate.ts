@@ -60,6 +60,7 @@ import { ByzantineClient } from "../client/byzantineClient.ts"
 import { makeHandlerPort } from "../client/handlerClient.ts"
 import { makeClient } from "../client/makeClient.ts"
 import { connectProbe } from "../client/probeClient.ts"
+import type { CallChoice } from "../client/randomCalls.ts"
 import { SimClient } from "../client/simClient.ts"
 import { type Endpoint, isNode } from "../network/endpoints.ts"
 import { drawLinkPlan } from "../network/linkFaults.ts"
@@ -77,6 +78,7 @@ import { EventHash } from "../time/eventHash.ts"
 import { drawNetworkTiming } from "../time/randomTimings.ts"
 import { type Steps, UserCode } from "../time/userCode.ts"
 import { VirtualTime } from "../time/virtualTime.ts"
+import { type Epilogue, type EpilogueOptions, TIMELY_MS } from "./epilogue.ts"
 import { drawSkipped } from "./highIndexes.ts"
 import {
   buildQuorumSystem,
@@ -90,7 +92,7 @@ import {
   isGhost
 } from "./randomGroup.ts"
 import { SimOperator } from "./reconfiguration.ts"
-import { RecoveryCheck, TIMELY_MS } from "./recovery.ts"
+import { RecoveryCheck } from "./recovery.ts"
 import type { SimulateOptions, SimulationRun } from "./simulateOptions.ts"
 
 const CLIENTS_UNTIL_MS = 2500
@@ -115,7 +117,7 @@ const HANDLERS_FROM = 101_000
 const BYZANTINE_ENDPOINT = 110_000
 /** The Byzantine client of the recovery check. */
 const HOSTILE_ENDPOINT = BYZANTINE_ENDPOINT + 1
-/** The lowest endpoint for the recovery check's client. */
+/** The lowest endpoint for the client of the epilogues. */
 const PROBES_FROM = 105_000
 
 /** Simulates one run of a protocol. The result is a pure function of the options. */
@@ -153,9 +155,10 @@ class Simulator {
   private readonly calls = new History(() => this.time.nowMs)
   private readonly strategies = new Map<Endpoint, string>()
   private readonly errors: Array<string> = []
-  /** The delays of each epoch's network, which the recovery check shortens. */
+  /** The delays of each epoch's network, which an epilogue shortens. */
   private readonly timings: Array<NetworkTiming> = []
   private recovery: RecoveryCheck | undefined
+  private probe: ReturnType<typeof connectProbe> | undefined
   private lastCall = 0
 
   constructor(requested: SimulateOptions) {
@@ -407,8 +410,7 @@ class Simulator {
     try {
       this.start()
       yield* this.runUntil(() => this.isFinished)
-      if (this.failure === undefined && this.livenessFailure === undefined)
-        yield* this.checkRecovery()
+      yield* this.runEpilogues()
       if (this.failure === undefined) yield* this.conclude()
     } catch (thrown) {
       const detail = isError(thrown) ? thrown.stack : String(thrown)
@@ -613,52 +615,66 @@ class Simulator {
     return unfinished ?? this.options.findPending?.(this.result())
   }
 
-  /** Continues the run with the bounded-recovery check, if the options ask for it. */
-  private *checkRecovery(): Steps<void> {
-    const { recovery: bound, choices, crash, durable = true } = this.options
-    if (bound === undefined) return
+  /** Continues a run that has passed with the epilogues that apply to it. */
+  private *runEpilogues(): Steps<void> {
+    const { recovery: bound, choices } = this.options
+    const epoch = this.epochs.at(-1)!
+    if (bound !== undefined) {
+      const request = choices.find(({ method }) => method.call === "multiparty")!
+      const makeHostileClient = (random: Prng) =>
+        this.makeByzantineClient(epoch, HOSTILE_ENDPOINT, random)
+      yield* this.runEpilogue(
+        [request],
+        (parts) => (this.recovery = new RecoveryCheck({ ...parts, bound, makeHostileClient }))
+      )
+    }
+  }
+
+  /** @param requests what the epilogue's client sends, in rotation */
+  private *runEpilogue(
+    requests: ReadonlyArray<CallChoice>,
+    make: (parts: EpilogueOptions) => Epilogue
+  ): Steps<void> {
+    const { crash, durable = true } = this.options
     const epoch = this.epochs.at(-1)!
     const { system } = epoch.plan
-    const hosts = this.hosts.filter(({ node }) => system.rank(node) >= 0)
-    const faulty = system.members.filter((node) => this.faulty.has(node))
-    const random = this.random.fork()
     // A client's endpoint number determines its learner. Pick a learner whose calls must complete.
     const endpoint = Object.keys(system.learners?.named ?? { all: true })
       .map((_, i) => PROBES_FROM + i)
       .find((end) => this.trust.mustProgress(end))
-    if (endpoint === undefined) return
+    if (endpoint === undefined || (this.failure ?? this.livenessFailure) !== undefined) return
+    const hosts = this.hosts.filter(({ node }) => system.rank(node) >= 0)
+    const faulty = system.members.filter((node) => this.faulty.has(node))
+    const random = this.random.fork()
     for (const timing of this.timings)
       Object.assign(timing, { delayMsMax: TIMELY_MS, slowPerMille: 0 })
     for (const host of hosts) host.forEachNode((node) => node.limitDiskLatency(TIMELY_MS))
     epoch.world.fetches.limitDelay(TIMELY_MS)
     const { allows } = this.adversary.strategies
-    const request = choices.find(({ method }) => method.call === "multiparty")!
-    const check = new RecoveryCheck({
-      bound,
+    const probe = (this.probe ??= connectProbe({
+      endpoint,
+      epochs: this.getEpochViews(endpoint),
+      limits: this.limits,
+      random: random.fork(),
+      signs: this.proofs,
+      history: this.calls,
+      nextNumber: () => ++this.lastCall
+    }))
+    const epilogue = make({
       random,
       epoch,
       hosts,
       faulty,
-      tolerates: (node) => this.tolerates(system, new Set([...faulty, node]), endpoint),
+      tolerates: (nodes) => this.tolerates(system, new Set([...faulty, ...nodes]), endpoint),
       allows: { crash: crash && durable && allows("crash"), delay: allows("delay") },
       client: endpoint,
-      makeHostileClient: (forked) => this.makeByzantineClient(epoch, HOSTILE_ENDPOINT, forked),
-      call: connectProbe(request, {
-        endpoint,
-        epochs: this.getEpochViews(endpoint),
-        limits: this.limits,
-        random: random.fork(),
-        signs: this.proofs,
-        history: this.calls,
-        nextNumber: () => ++this.lastCall
-      })
+      call: (answered) => probe(requests[this.lastCall % requests.length]!, answered)
     })
-    this.recovery = check
     const isRestored = this.adversary.log.injected.some((it) => it.strategy === "diskRollback")
     const startMs = Math.max(this.time.nowMs, isRestored ? this.faultsEndMs + RESTORED_MS : 0)
-    this.time.at(startMs, () => check.start())
-    yield* this.runUntil(() => check.hasEnded)
-    // The crashed node has restarted, so the ordinary checks apply to the extended run as well.
+    this.time.at(startMs, () => epilogue.start())
+    yield* this.runUntil(() => epilogue.hasEnded)
+    // Crashed nodes have restarted, so the ordinary checks apply to the extended run as well.
     this.isFinished = false
     this.watch()
     yield* this.runUntil(() => this.isFinished)
