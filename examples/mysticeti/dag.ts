@@ -108,7 +108,11 @@ const getHistory = (dag: Dag, block: Vertex, includes: (ancestor: Vertex) => boo
 }
 
 /** The paper's `TryDirectDecide`. */
-const decideDirectly = (dag: Dag, round: number, system: QuorumSystem): Decision | undefined => {
+export const decideDirectly = (
+  dag: Dag,
+  round: number,
+  system: QuorumSystem
+): Decision | undefined => {
   if (getAgreed(getBlocks(dag, round + 1), "supports", system) === "") return "skip"
   const certified = getAgreed(getBlocks(dag, round + 2), "certifies", system)
   return certified ? dag.get(round)!.get(certified) : undefined
