@@ -266,6 +266,18 @@ describe("a large vote in a Byzantine group", () => {
     expect(group.sizes(1)["loggedVoteBytes"]).toBeLessThan(1.11 * BUDGET)
   })
 
+  it("costs a client with many sessions and slow calls nothing", () => {
+    const { group } = start("heard")
+    for (let client = 1; client <= 30; client++) {
+      const call = { client, name: "ann" }
+      for (const node of [1, 4]) group.call(node, "submit", node === 4 ? { padding } : {}, call)
+      group.later(200)
+      for (const node of [2, 3]) group.call(node, "submit", {}, call)
+      group.later(1)
+    }
+    expect(group.sent(1)).toHaveLength(30)
+  })
+
   it("is dropped at the budget, and requested again once the Effects have ended", () => {
     const { group, submit } = start("heard")
     group.isolate(2)

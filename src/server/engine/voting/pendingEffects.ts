@@ -82,6 +82,10 @@ export class PendingEffects {
     return this.byCall.size + this.blocked.size - this.held.length
   }
 
+  hasClient(client: string): boolean {
+    return this.units.get(client) > 0
+  }
+
   /** Returns true if another of the client's Effects may become pending. */
   hasRoom(client: string, capacity = this.unitsMax): boolean {
     return this.units.hasRoom(client, capacity)

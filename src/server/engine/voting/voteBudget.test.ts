@@ -72,27 +72,19 @@ describe("a member's budget for votes", () => {
     expect(group.counts(1)["over_budget"]).toBeGreaterThanOrEqual(48)
   })
 
-  it.each([
-    ["have been acknowledged", { ackedBelow: 62 }, 0],
-    ["have timed out", {}, 1_000]
-  ])("evicts stuck calls that %s and that starve a later call", (_, last, deadlineMs) => {
+  it("reports a gap, but keeps the calls, if undecidable calls starve a later one", () => {
     const group = start()
     for (const index of indexes(60))
-      for (const node of [1, 4]) group.call(node, "run", {}, { name: "client", index, deadlineMs })
-    group.later(100)
+      for (const node of [1, 4]) group.call(node, "run", {}, { name: "client", index })
     group.callAll("run", {}, { name: "client", index: 61 })
-    group.callAll("run", { waits: true }, { name: "client", index: 62, ...last })
-    for (let seconds = 0; seconds < 700 && !group.ended(2).includes(61); seconds++)
-      group.later(1_000)
-    expect(group.ended(2)).toContain(61)
-    expect(group.engines.get(1)!.status.gaps).toBeGreaterThan(0)
-  })
-
-  it("does not let the member evict a slow call that a client awaits", () => {
-    const group = start()
-    flood(group, 1, 100)
-    group.later(30_000)
-    expect(group.ended(1)).toEqual([])
+    const gaps = [30_000, 40_000, 70_000].map((ms) => {
+      group.later(ms)
+      return group.engines.get(1)!.status.gaps
+    })
+    expect([gaps, group.ended(1)]).toEqual([[0, 1, 1], []])
+    for (const index of indexes(60)) group.callAll("run", {}, { name: "client", index })
+    group.later(10_000)
+    expect(group.ended(1)).toHaveLength(61)
   })
 
   it("leaves room for a client after another has filled its share", () => {
