@@ -45,6 +45,18 @@ describe("an engine in a closing epoch", () => {
     expect(statuses(nodes, 2)).toEqual(["1 closing", "1 closing"])
   })
 
+  it("tells a peer that the epoch is over only after the votes that the peer has missed", () => {
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
+    nodes.isolate(1)
+    for (const id of [2, 3, 4]) nodes.call(id, call("a"))
+    nodes.settle()
+    setEpochState(nodes, 2, "over")
+    nodes.link(1, 2)
+    const received: Array<string> = []
+    nodes.settle((_, to, message) => to !== 1 || received.push(message.kind) > 0)
+    expect(received.filter((it) => it === "phase" || it === "epoch").at(-1)).toBe("epoch")
+  })
+
   it("never returns to an earlier epoch state, even after a restart", () => {
     const nodes = new SteppedGroup(bracha, 4, "byzantine")
     setEpochState(nodes, 1, "over")

@@ -31,6 +31,8 @@ class Host {
   idle = true
   hasPendingEffects = false
   gaps = 0
+  /** Epochs that have ended without this host. */
+  readonly missed = new Set<number>()
   stuck = false
   /** Epochs whose cores are waiting to inherit the previous epoch's state. */
   readonly waiting = new Set<number>()
@@ -80,7 +82,10 @@ class Host {
       getHandoffSnapshots: () => new Map([[number, STATE]]),
       isNextEpoch: (next: Uint8Array) => this.chosen?.encodedConfig.join() === next.join(),
       status: {
-        countFinalGaps: () => this.gaps,
+        countFinalGaps: (wasPresent: boolean) => {
+          if (!wasPresent) this.missed.add(number)
+          return this.gaps
+        },
         lacksState:
           this.lacking.has(number) || (this.waiting.has(number) && !this.checkpointed.has(number))
       }
@@ -235,6 +240,14 @@ describe("Epochs: announcing and activating an epoch", () => {
 
 describe("Epochs: abandoning an announced epoch", () => {
   const THREE = PLANS[2]!
+
+  it("counts a gap if the epoch has run and ended without this node", () => {
+    const host = new Host(5)
+    host.epochs.announce(TWO)
+    for (const member of [3, 4]) host.epochs.handleEnded(2, member)
+    host.tick()
+    expect([host.epochs.numbers, [...host.missed]]).toEqual([[], [2]])
+  })
 
   it("suspends the epoch when it is canceled or a later epoch is announced", () => {
     const host = inTwo(2)

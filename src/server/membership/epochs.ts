@@ -960,7 +960,10 @@ export class Epochs {
       const { number, system } = live.plan
       const node = this.getNode(live)
       if (node?.core.hasPendingEffects === true) return false
-      const wasPresent = !hasBegun(live) || system.quorum.has(live.membersAt("over"))
+      const over = live.membersAt("over")
+      // An epoch that is only announced here may have run without this node.
+      const hasRun = hasBegun(live) || system.oneCorrect.has(live.ended) || over.count > 0
+      const wasPresent = !hasRun || (hasBegun(live) && system.quorum.has(over))
       const gaps = node?.engine.status.countFinalGaps(wasPresent) ?? 0
       return gaps === 0 || heir === undefined || heir.core.inheritGaps(number, gaps)
     })
