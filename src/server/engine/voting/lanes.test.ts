@@ -38,7 +38,7 @@ describe("protocol lanes", () => {
       nodes.input(1, { kind: "tick" })
       nodes.atMs += 50
     }
-    const why = "lane slots is full: 4 slots starting at 1 are not decided"
+    const why = "lane slots is full: 4 slots starting at 1 are open"
     expect(reports()).toEqual([`${why}; check that a quorum of nodes is running`])
   })
 
