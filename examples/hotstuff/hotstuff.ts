@@ -41,6 +41,8 @@ interface State {
   voted: BlockRef
   locked: BlockRef
   high: Proof.Verified<CertifiedChain>
+  /** The view of the last committed block. */
+  committedView: number
   /** The number of this node's last `relay` message. */
   relayed: number
   /** The blocks by ID. A block is stored only after its ancestors, down to the low watermark. */
@@ -101,17 +103,11 @@ const getAncestors = ({ justify }: Proof.Verified<Block>) =>
 
 /** The paper's `updateQCHigh`: keeps the QC if it certifies a higher block than `qc_high`. */
 const updateHighQc = (
-  { state, persist, setTimer }: Context<"state" | "persist" | "setTimer">,
+  { state, persist }: Context<"state" | "persist">,
   chain: Chain,
   certificate: Proof.Verified<Proof.Certificate> | undefined
-) => {
-  const [top, before] = [getTip(chain), getTip(state.high.chain!)]
-  if (!isAbove(top, before)) return []
-  const stored = persist.high({ chain, certificate })
-  // A certified block shows that the view works, so restart the timer with the base timeout.
-  const endsBackoff = before.view < state.view && top.view >= state.view
-  return endsBackoff ? [stored, setTimer("tick", VIEW_TIMEOUT_MS, NO_PROGRESS)] : [stored]
-}
+) =>
+  isAbove(getTip(chain), getTip(state.high.chain!)) ? [persist.high({ chain, certificate })] : []
 
 type Committer = Context<"state" | "lanes" | "update" | "forward" | "apply">
 
@@ -143,13 +139,19 @@ const commit = (
 
 /** The paper's `update`: given a QC for b'', locks b', and commits b if all three share a view. */
 const update = (
-  { persist, ...context }: Committer & Context<"persist">,
+  { persist, setTimer, ...context }: Committer & Context<"persist" | "setTimer">,
   { blocks: [top, parent, block] }: Chain,
   justify: Proof.Verified<Proof.Certificate> | undefined
-) => [
-  ...(parent && isAbove(parent, context.state.locked) ? [persist.locked(parent)] : []),
-  ...(block && block.view === top!.view ? commit(context, block, justify) : [])
-]
+) => {
+  const { locked, committedView, view } = context.state
+  const locks = parent && isAbove(parent, locked) ? [persist.locked(parent)] : []
+  if (block === undefined || block.view !== top!.view) return locks
+  const decisions = [...locks, ...commit(context, block, justify)]
+  if (block.view <= committedView) return decisions
+  // A commit shows that the timeout suffices, which a single QC does not.
+  const restart = block.view >= view ? [setTimer("tick", VIEW_TIMEOUT_MS, NO_PROGRESS)] : []
+  return [...decisions, persist.committedView(block.view), ...restart]
+}
 
 /** Keeps the blocks since the previous checkpoint, which a slightly lagging node may fetch. */
 const prune = ({ lanes, persist }: Context<"lanes" | "persist">, checkpoint: number) =>
@@ -175,9 +177,9 @@ type RelayContext = Context<
   "state" | "self" | "system" | "calls" | "bodyBytesMax" | "persist" | "forward"
 >
 
-/** Doubles the timeout for each view since the last certified block, up to 64 times the base. */
-const viewTimeoutMs = (view: number, { high }: Pick<State, "high">) =>
-  VIEW_TIMEOUT_MS * 2 ** Math.max(0, Math.min(6, view - getTip(high.chain!).view))
+/** Doubles the timeout for each view since the last committed block, up to 64 times the base. */
+const viewTimeoutMs = (view: number, { committedView }: Pick<State, "committedView">) =>
+  VIEW_TIMEOUT_MS * 2 ** Math.max(0, Math.min(6, view - committedView))
 /** Returns true if a correct node has announced a checkpoint that this node has not reached. */
 const isBehind = ({ offered }: ReadOnly<Pick<Volatile, "offered">>, applied: number) =>
   offered !== undefined && offered.state.index > applied
@@ -212,6 +214,7 @@ export const HotStuffNode = HotStuff.protocol(
       voted: GENESIS,
       locked: GENESIS,
       high: Proof.assumeVerified(create(CertifiedChainSchema, { chain: {} })),
+      committedView: 0,
       relayed: 0,
       blocks: new Map()
     }),

@@ -21,8 +21,8 @@ export const suite = defineSuite(
       edits: {
         [HOTSTUFF]: [
           [
-            "block && block.view === top!.view ? commit(context, block,",
-            "parent && parent.view === top!.view ? commit(context, parent,"
+            "{ blocks: [top, parent, block] }: Chain,",
+            "{ blocks: [top, parent], block = parent }: any,"
           ]
         ]
       },
