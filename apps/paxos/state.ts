@@ -53,7 +53,7 @@ export interface Volatile {
   lastActivityMs: number
   /**
    * The result of the last progress check, which decides when the node starts an election.
-   * `isPreVoteRejected` is true if a peer has rejected this node's pre-vote since that check.
+   * `isPreVoteRejected` is true if this node's latest pre-vote has been rejected.
    */
   progress: {
     readonly applied: number

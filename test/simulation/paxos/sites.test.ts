@@ -4,7 +4,7 @@ import { isLeader } from "../../../apps/paxos/state.ts"
 import world from "../../../bench/world.json" with { type: "json" }
 import { Prng } from "../../../src/base/prng.ts"
 import { encodeCalls, type ScriptContext, simulate } from "../../../src/testing/internal.ts"
-import { PROTOCOLS } from "../../sim/protocols.ts"
+import { PROTOCOLS, RUNS } from "../../sim/protocols.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
 
 const { calls, ...paxos } = PROTOCOLS["paxos"]!
@@ -59,3 +59,24 @@ it("Paxos settles on a leader within two ballots when WAN delays are tripled", (
   for (let seed = 1; seed <= scaleSeeds(4); seed++)
     expect(collectLeaders(seed, slow).size).toBeLessThanOrEqual(2)
 })
+
+it.each(["paxos", "hotstuff"])(
+  "%s decides although a round trip takes several timeouts",
+  (name) => {
+    const { calls, ...entry } = RUNS[name]!
+    const { failure, completed } = simulate({
+      ...entry,
+      programs: [],
+      choices: encodeCalls(entry.spec, calls),
+      faults: "none",
+      crash: false,
+      byzantine: 0,
+      clients: 1,
+      callsPerClient: 1,
+      sites: { names: ["far"], roundTripMs: [[3_000]] },
+      scriptMs: 120_000,
+      seed: 1
+    })
+    expect([failure, completed]).toEqual([undefined, 1])
+  }
+)
