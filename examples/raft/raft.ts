@@ -49,7 +49,8 @@ const terms = { lane: "terms", index: () => 1, round: (m: { term: number }) => m
 
 export const RaftNode = Raft.protocol(
   {
-    requires: { faults: "crash" },
+    // Section 5.6: the election timeout is fixed, so a broadcast must take much less time.
+    requires: { faults: "crash", delayMsMax: 50 },
     state: (): State => ({ currentTerm: 0, votedFor: 0, log: new Map(), last: 0 }),
     volatile: (): Volatile => ({ role: FOLLOWER, appended: 0 }),
     record: RecordSchema,

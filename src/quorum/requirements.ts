@@ -35,6 +35,12 @@ export interface Requirements {
    * @defaultValue false
    */
   readonly unweighted?: boolean
+  /**
+   * The longest message delay, in milliseconds, with which the protocol makes progress. Declare it
+   * if the timeouts do not grow, as in Raft. The simulator then tests liveness only up to it.
+   * @defaultValue no bound
+   */
+  readonly delayMsMax?: number
 }
 
 /**

@@ -105,6 +105,8 @@ type EventBody =
       readonly call?: number
       /** The nodes that the violation names. */
       readonly nodes: ReadonlyArray<NodeId>
+      /** The votes that led to the violation, each as `LANE/INDEX METHOD ROUND KEY`. */
+      readonly causes?: ReadonlyArray<string>
       /** The Byzantine nodes and clients of the run. */
       readonly byzantine: ReadonlyArray<ParticipantId>
     }

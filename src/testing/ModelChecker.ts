@@ -36,6 +36,7 @@ import type { LearnerOptions } from "./simulator/run/simulateOptions.ts"
 import { findVacuity } from "./simulator/run/vacuity.ts"
 import { getCpuMs } from "./simulator/time/cpuMs.ts"
 import type { Stubs } from "./stubs.ts"
+import { TimeBudget } from "./timeBudget.ts"
 
 export type { GroupState } from "./model-checker/groupView.ts"
 export { replay } from "./model-checker/replay.ts"
@@ -365,17 +366,17 @@ const formatHint = ({ boundsReached, isComplete }: Search): string => {
   return ` To explore more states, increase ${names.join(" and ")}.${nearer}`
 }
 
-/** Runs a search until it finishes or exceeds `cpuSecondsMax`, and reports its progress. */
+/** Runs a search until it finishes or its time is spent, and reports its progress. */
 const runSearch = (
   search: Search,
   { cpuSecondsMax = 10, onProgress }: Pick<Options<unknown>, "cpuSecondsMax" | "onProgress">
 ) =>
   Effect.gen(function* () {
-    const startMs = getCpuMs()
-    let reportedMs = startMs
+    const budget = new TimeBudget(cpuSecondsMax)
+    let reportedMs = getCpuMs()
     for (const _ of search.run()) {
       const nowMs = getCpuMs()
-      if (nowMs >= startMs + 1000 * cpuSecondsMax) break
+      if (budget.isSpent()) break
       if (nowMs >= reportedMs + PROGRESS_MS) {
         reportedMs = nowMs
         const { states, depth, frontier } = search

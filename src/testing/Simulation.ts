@@ -26,8 +26,8 @@ import { loadSeeds, saveSeed } from "./simulator/run/files.ts"
 import type { Run } from "./simulator/run/run.ts"
 import type { SimulationRun } from "./simulator/run/simulateOptions.ts"
 import { VacuityCheck } from "./simulator/run/vacuity.ts"
-import { getCpuMs } from "./simulator/time/cpuMs.ts"
 import { runSteps } from "./simulator/time/userCode.ts"
+import { TimeBudget } from "./timeBudget.ts"
 
 export {
   type Measurement,
@@ -55,7 +55,9 @@ export class SimulationError extends Schema.TaggedError<SimulationError>()("Simu
  * `property`, each run checks Quorate's own guarantees, that correct nodes send the same replies,
  * that every decision reaches all correct nodes, and that clients terminate.
  *
- * A passing check prints what the runs covered, and a warning if some handler never ran.
+ * A passing check prints what the runs covered, and warns about handlers that never ran and lanes
+ * whose limits were not reached. Under Vitest, it stops before the test would time out, and reports
+ * how many runs have passed.
  *
  * Effects that handlers return run in virtual time, with their node's `stubs` and the services of
  * the calling Effect. Under Node.js they may use promises, and real I/O fails the run.
@@ -106,15 +108,17 @@ export const check = <Self, R, RC = never, Provided = never, State = unknown>(
     const vacuity = new VacuityCheck(spec, options, property !== undefined)
     const savedSeeds = corpus === undefined ? [] : loadSeeds(corpus, spec.name)
     let result: SimulationResult = { runs: 0, completed: 0, steps: 0, coverage: NO_COVERAGE }
-    const endMs = getCpuMs() + cpuSecondsMax * 1000
-    for (let i = 0; i < savedSeeds.length + runs && (i === 0 || getCpuMs() < endMs); i++) {
+    const budget = new TimeBudget(cpuSecondsMax)
+    for (let i = 0; i < savedSeeds.length + runs && (i === 0 || !budget.isSpent()); i++) {
       const seed = savedSeeds[i] ?? first + i - savedSeeds.length
-      const checked = yield* runSteps(checkSteps({ ...base, seed }, property as never))
+      const shouldAbort = i === 0 ? budget.isTestEnding : budget.isSpent
+      const checked = yield* runSteps(checkSteps({ ...base, seed, shouldAbort }, property as never))
+      if (checked.run.isAborted) break
       const { reason } = checked
       if (reason !== undefined) {
         const failed = { ...checked, reason }
         const explained = yield* runSteps(
-          explain(options, { ...base, seed }, failed, property as never)
+          explain(options, { ...base, seed }, failed, property as never, budget.mustReport)
         )
         if (corpus !== undefined) saveSeed(corpus, spec.name, seed, explained.message)
         return yield* new SimulationError({ seed, ...explained })
@@ -125,12 +129,19 @@ export const check = <Self, R, RC = never, Provided = never, State = unknown>(
       // The check can be interrupted only between two runs.
       yield* Effect.yieldNow
     }
+    const isCutShort = result.runs < savedSeeds.length + runs && budget.isTestEnding()
+    const hints = isCutShort ? [TIMEOUT_HINT] : []
     const reason = vacuity.findVacuityReason(result)
-    if (reason !== undefined)
-      return yield* new SimulationError({ seed: first, reason, message: reason })
-    print(spec.name, result)
+    if (reason !== undefined) {
+      const message = [reason, ...hints].join("\n")
+      return yield* new SimulationError({ seed: first, reason, message })
+    }
+    print(spec.name, result, hints)
     return result
   })
+
+const TIMEOUT_HINT =
+  "Warning: the check stopped early to fit the test's timeout; raise the timeout for more runs."
 
 const addRun = (totals: SimulationResult, run: SimulationRun): SimulationResult => ({
   runs: totals.runs + 1,
@@ -140,11 +151,14 @@ const addRun = (totals: SimulationResult, run: SimulationRun): SimulationResult 
 })
 
 /** Uses the global console, because `it.effect` replaces Effect's console with a silent one. */
-const print = (protocol: string, { runs, completed, coverage }: SimulationResult): void => {
+const print = (
+  protocol: string,
+  { runs, completed, coverage }: SimulationResult,
+  warnings: ReadonlyArray<string>
+): void => {
   const calls = formatCount(completed, "completed call")
   const totals = `${formatCount(runs, "run")} passed, with ${calls}`
   const { log, warn } = globalThis.console
   log([`${protocol}: ${totals}`, ...formatCoverage(coverage)].join("\n"))
-  const warning = formatUntested(coverage)
-  if (warning !== undefined) warn(warning)
+  for (const warning of [...warnings, ...formatUntested(coverage)]) warn(warning)
 }

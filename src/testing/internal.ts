@@ -3,6 +3,7 @@ export { EventLog, type LoggedEvent } from "../telemetry/eventLog.ts"
 export { type RecordedRun, serializeRun } from "../telemetry/recordedRun.ts"
 export { renderRunPage } from "../telemetry/runPage.ts"
 export type { Guarantees } from "./invariants/checkerContext.ts"
+export type { CallChoice } from "./invariants/simCall.ts"
 export { recordFailure } from "./report/report.ts"
 export { encodeCalls, toPrograms, toSimulateOptions } from "./simulationSetup.ts"
 export {
@@ -12,7 +13,6 @@ export {
   type Strategy,
   TRIGGERED_STRATEGIES
 } from "./simulator/adversary/strategies.ts"
-export type { CallChoice } from "./simulator/client/randomCalls.ts"
 export {
   checkSites,
   findSiteIndex,
@@ -25,7 +25,6 @@ export {
 export { sumTrafficByKind, type Traffic } from "./simulator/network/traffic.ts"
 export type { ReplicaDecorator } from "./simulator/replica/simReplicaOptions.ts"
 export { type CheckedRun, checkRun, type Property } from "./simulator/run/checkRun.ts"
-export { formatCoverage, formatUntested } from "./simulator/run/coverage.ts"
 export { type CrashPoint, crashAt, listCrashPoints } from "./simulator/run/crashPoints.ts"
 export { loadGroupOptions } from "./simulator/run/groupFile.ts"
 export { recordRun } from "./simulator/run/recordRun.ts"

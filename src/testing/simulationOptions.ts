@@ -34,7 +34,8 @@ export interface Options<Self, R = never, Provided = never, State = unknown, M =
     Pick<SimulateOptions, "allowBlocking" | "sites" | "windows" | "highIndexes" | "weights"> {
   /**
    * The number of nodes.
-   * @defaultValue the fewest with which the protocol tolerates `f` faults, or else one fault
+   * @defaultValue the fewest with which the protocol tolerates `f` faults, or else one fault. If
+   * no option describes the group, one run in eight has fewer nodes, which tolerate no fault.
    */
   readonly nodes?: number
   /**
@@ -80,7 +81,7 @@ export interface Options<Self, R = never, Provided = never, State = unknown, M =
    */
   readonly seed?: number
   /**
-   * The CPU time, in seconds, after which no further run starts. At least one run is executed.
+   * The CPU time, in seconds, after which the check stops. It always finishes the first run.
    * @defaultValue no limit
    */
   readonly cpuSecondsMax?: number

@@ -7,9 +7,9 @@ import type { Protocol } from "../protocol/protocol.ts"
 import { getFaultsMax } from "../quorum/FaultModel.ts"
 import { quorum } from "../quorum/Policy.ts"
 import type { ProtocolSpec } from "../server/engine/types/protocol.ts"
+import type { CallChoice } from "./invariants/simCall.ts"
 import type { ByzantineOptions, Options } from "./simulationOptions.ts"
 import type { Program } from "./simulator/client/clientProgram.ts"
-import type { CallChoice } from "./simulator/client/randomCalls.ts"
 import { type GroupOptions, loadGroupOptions } from "./simulator/run/groupFile.ts"
 import { getMethod } from "./simulator/run/run.ts"
 import type { SimulateOptions } from "./simulator/run/simulateOptions.ts"
@@ -60,6 +60,8 @@ export const toSimulateOptions = <Self, R, RC>(
     windows,
     highIndexes: options.highIndexes,
     recovery: options.recovery,
+    hasEpilogues: true,
+    hasSmallGroups: SIZE_OPTIONS.every((name) => options[name] === undefined),
     choices,
     network: transport,
     guarantees: {
@@ -79,6 +81,9 @@ export const toSimulateOptions = <Self, R, RC>(
     ...file
   }
 }
+
+/** The options that determine the group's size, or that name its nodes. */
+const SIZE_OPTIONS = ["nodes", "f", "group", "weights", "quorums", "learners", "leader"] as const
 
 /** The options that a group file replaces. */
 const FILE_OPTIONS = [

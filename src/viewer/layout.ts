@@ -3,7 +3,7 @@
  * downward, and gaps are clamped so that bursts stay legible and idle periods stay short.
  */
 import type { LoggedEvent, ParticipantId } from "../telemetry/eventLog.ts"
-import { getInstanceKey } from "./names.ts"
+import { getInstanceKey, toVoteId } from "./names.ts"
 import type { Call, EventIndex, Message } from "./records.ts"
 import type { Run } from "./run.ts"
 
@@ -141,7 +141,9 @@ const isShown = (event: LoggedEvent, { call, hidden }: Filter): boolean => {
   const group = getMessageGroup(event)
   if (group !== undefined && hidden.has(group)) return false
   if (call === undefined) return true
-  if (event.kind === "violation") return call.name === `call ${event.call}`
+  if (event.kind === "violation")
+    return call.votes !== undefined || call.name === `call ${event.call}`
+  if (call.votes !== undefined && "sequence" in event) return call.votes.has(toVoteId(event))
   if (event.kind === "called" || event.kind === "ended") {
     return event.at === call.client && event.call === call.number
   }

@@ -21,14 +21,14 @@ const downloadSvg = (svg: string): void => {
 const fillControls = (page: Page): void => {
   const { run } = page
   callList.append(new Option("All calls", "-1"))
-  for (const [i, call] of run.calls.entries()) {
+  for (const [i, call] of run.selections.entries()) {
     const { called, ended } = call
     const end = ended === undefined ? undefined : run.events[ended]
     const outcome = end?.kind === "ended" ? `, ${end.code}` : ""
     const text = `${formatCall(call)} at ${formatEventTime(run, called)}${outcome}`
     callList.append(new Option(text, String(i)))
   }
-  callList.onchange = () => page.showCall(run.calls[Number(callList.value)])
+  callList.onchange = () => page.showCall(run.selections[Number(callList.value)])
   for (const [group, name, color] of listLegendEntries(run)) {
     const toggle = createElement(
       "button",
@@ -94,7 +94,7 @@ const start = (recorded: RecordedRun): void => {
   addListeners(page)
   page.describe()
   page.resize()
-  page.showCall(page.run.violation?.failingCall)
+  page.showCall(page.run.violation?.cause ?? page.run.violation?.failingCall)
   // A failed run ends at its failure, so scroll straight to it.
   if (failure !== undefined) scroll.scrollTop = scroll.scrollHeight
   scroll.focus()

@@ -16,8 +16,14 @@ export const formatMs = (ms: number): string => `${Math.round(ms * 10) / 10} ms`
 export const getInstanceKey = (event: LoggedEvent): string | undefined =>
   "lane" in event && event.lane !== undefined ? `${event.lane}/${event.index ?? 0}` : undefined
 
+/** Identifies an event's phase message as the `causes` of a violation do. */
+export const toVoteId = (event: LoggedEvent): string =>
+  "sequence" in event ? `${getInstanceKey(event)} ${event.method} ${event.round} ${event.key}` : ""
+
+export const CAUSE = "the cause of the violation"
+
 export const formatCall = ({ client, name, method }: Call): string =>
-  `${name} (${toLocalName(method)}) from ${formatActorName(client)}`
+  name === CAUSE ? name : `${name} (${toLocalName(method)}) from ${formatActorName(client)}`
 
 /** Names a method or a phase, with the key of its instance if it belongs to a subprotocol. */
 export const formatMethod = ({ method = "", key }: { method?: string; key?: string }): string =>

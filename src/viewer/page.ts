@@ -116,7 +116,8 @@ export class Page {
 
   showCall(call: Call | undefined): void {
     this.call = call
-    getElement<HTMLSelectElement>("calls").value = `${call ? this.run.calls.indexOf(call) : -1}`
+    getElement<HTMLSelectElement>("calls").value =
+      `${call ? this.run.selections.indexOf(call) : -1}`
     this.filter()
     const fitting = (scroll.clientHeight - HEADER_HEIGHT) / this.layout.height
     this.zoomTo(call === undefined ? 1 : Math.min(CALL_ZOOM_MAX, Math.max(1, fitting)))

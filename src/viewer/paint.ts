@@ -204,7 +204,7 @@ export class Painter {
     const { to, view } = this
     const { run, layout, columns, theme } = this.scene
     if (run.violation === undefined || Number.isNaN(layout.ys[run.violation.index]!)) return
-    const { index, property, detail, nodes, failingCall } = run.violation
+    const { index, property, detail, nodes, failingCall, cause } = run.violation
     // When the diagram is zoomed out, the banner would extend beyond its end.
     const y = Math.min(this.y(index), this.toViewportY(layout.height) - BANNER_HEIGHT)
     to.strokeStyle = theme.bad
@@ -213,7 +213,7 @@ export class Painter {
       const result = layout.stops.findLast((at) => {
         const event = run.events[at]!
         if (event.at !== node || (event.kind !== "final" && event.kind !== "decided")) return false
-        return failingCall?.instances.has(getInstanceKey(event)!) ?? true
+        return (cause ?? failingCall)?.instances.has(getInstanceKey(event)!) ?? true
       })
       if (result === undefined) continue
       to.beginPath()

@@ -28,4 +28,6 @@ export interface Call {
   ended?: EventIndex
   /** The `lane/index` keys of the call itself and of the consensus instances that reference it. */
   readonly instances: Set<string>
+  /** Set if this is not a call, but the cause of a violation: the only votes to show. */
+  readonly votes?: ReadonlySet<string>
 }

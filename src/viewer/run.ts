@@ -9,12 +9,14 @@ import { formatInstance } from "../telemetry/formatInstance.ts"
 import type { Json } from "../telemetry/json.ts"
 import type { RecordedRun } from "../telemetry/recordedRun.ts"
 import { findLost } from "./lostMessages.ts"
-import { type EventOf, formatMs, getInstanceKey } from "./names.ts"
+import { CAUSE, type EventOf, formatMs, getInstanceKey, toVoteId } from "./names.ts"
 import type { Call, EventIndex, Message } from "./records.ts"
 
 export type Violation = EventOf<"violation"> & {
   readonly index: EventIndex
   readonly failingCall: Call | undefined
+  /** The votes that led to the violation, in the form of a call that the diagram can show. */
+  readonly cause: Call | undefined
 }
 
 export interface Run {
@@ -36,6 +38,8 @@ export interface Run {
   readonly callNames: ReadonlyMap<string, string>
   /** The violation that ended a failed simulation. */
   readonly violation: Violation | undefined
+  /** What the diagram can be restricted to: each call, and the cause of the violation. */
+  readonly selections: ReadonlyArray<Call>
   readonly byzantine: ReadonlySet<ParticipantId>
   /** The full names of the phases, in order of first use. */
   readonly phases: ReadonlyArray<string>
@@ -79,6 +83,7 @@ export const readRun = ({
     calls,
     callNames,
     violation,
+    selections: violation?.cause ? [violation.cause, ...calls] : calls,
     byzantine: new Set(byzantine),
     phases: [...new Set(phases)]
   }
@@ -99,11 +104,14 @@ const findViolation = (
   const index = events.findLastIndex(({ kind }) => kind === "violation")
   const event = events[index]
   if (event?.kind !== "violation") return undefined
-  return {
-    ...event,
-    index,
-    failingCall: calls.findLast(({ name }) => name === `call ${event.call}`)
-  }
+  const failingCall = calls.findLast(({ name }) => name === `call ${event.call}`)
+  const votes = new Set(event.causes)
+  const instances = new Set([...votes].map((vote) => vote.split(" ")[0]!))
+  const called = events.findIndex((it) => votes.has(toVoteId(it)))
+  const focus = failingCall ?? { client: "", number: 0, method: "", called, instances }
+  for (const instance of focus.instances) instances.add(instance)
+  const cause = called < 0 ? undefined : { ...focus, name: CAUSE, instances, votes }
+  return { ...event, index, failingCall, cause }
 }
 
 const listActors = (events: ReadonlyArray<LoggedEvent>): ReadonlyArray<ParticipantId> => {

@@ -104,6 +104,7 @@ const buildOptions = (
     crash: true,
     highIndexes: !startsAtOne,
     recovery: recoveryBound,
+    hasEpilogues: true,
     network,
     drop,
     ...trace

@@ -142,7 +142,9 @@ describe("triggered faults", () => {
         const { message, seed: failed } = yield* Effect.flip(check)
         seed = failed
         if (!isolated.test(message)) continue
-        expect(message.match(/^ {2}at \d+ ms: (?!agreement)/gm)!.length).toBeLessThanOrEqual(4)
+        expect(
+          message.split("Injected faults")[1]!.match(/^ {2}at \d+ ms: /gm)!.length
+        ).toBeLessThanOrEqual(4)
         return expect(readFileSync(/^Diagram: (.*)$/m.exec(message)![1]!, "utf8")).toMatch(isolated)
       }
       expect.fail("no report names an isolated node")
@@ -152,7 +154,9 @@ describe("triggered faults", () => {
 
 describe("a coalition", () => {
   const TACTICS = STRATEGIES.filter(
-    (it) => !getFaultKind(it) && it !== "twins" && it !== "malformed"
+    (it) =>
+      !getFaultKind(it) &&
+      !["twins", "malformed", "slowNetwork", "longRun", "smallGroup"].includes(it)
   )
   const without = ["twins", "malformed"] as const
 

@@ -8,13 +8,21 @@ import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import type { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { RegisterNode } from "../../examples/register/node.ts"
 import { write } from "../../examples/register/register.ts"
+import { runToEnd } from "../../src/base/runToEnd.ts"
 import type { MethodsOf } from "../../src/runtime/Service.ts"
-import { checkRun, type Strategy, toSimulateOptions } from "../../src/testing/internal.ts"
+import {
+  checkRun,
+  recordFailure,
+  type Strategy,
+  toSimulateOptions
+} from "../../src/testing/internal.ts"
 import { FIND_PATH } from "../../src/testing/model-checker/explorerPage.ts"
 import { formatFaults } from "../../src/testing/report/formatFaults.ts"
 import { makeReport } from "../../src/testing/report/report.ts"
 import { formatReproduction } from "../../src/testing/report/reproduction.ts"
+import { layOut } from "../../src/viewer/layout.ts"
 import { readRun } from "../../src/viewer/run.ts"
+import { listBugs, loadSuite } from "../bugs/suites.ts"
 import { parseDropList } from "../sim/dropList.ts"
 import { RUNS } from "../sim/protocols.ts"
 import { runSeeds } from "../sim/seeds.ts"
@@ -24,6 +32,7 @@ import {
   HastyBroadcast,
   WeakBroadcast
 } from "../support/protocols/buggyBroadcast.ts"
+import { findSeed } from "../support/seeds.ts"
 
 const failureOf = <A, E>(check: Effect.Effect<A, E>) => Effect.runPromise(Effect.flip(check))
 
@@ -57,15 +66,16 @@ const reportFaults = (
 const hasty = await failureOf(Simulation.check(HastyBroadcast, BROADCAST_OPTIONS))
 
 describe("the report of a failed simulation", () => {
-  it("starts with the property, the failing call and the Byzantine node", () => {
+  it("starts with the property, the failing call and the votes that led to it", () => {
     const call = getFailingCall(hasty.message)
     expect(hasty.message.split("\n").slice(0, 5)).toEqual([
       `Violated property: agreement (seed ${hasty.seed})`,
       expect.stringMatching(`agreement: node \\d replied to call ${call} with .*, but node \\d`),
       expect.stringMatching(/^Failing call: call \d+, broadcast \{text: "."\}, made by client \d+/),
-      "Byzantine nodes:",
-      expect.stringMatching(/^ {2}node \d \(.+\)$/)
+      expect.stringMatching(/^What led to the step of node \d at \d+ ms:$/),
+      expect.stringMatching(/^ {2}at \d+ ms: nodes? [\d, ]+ \(.+\) sent echo in call /)
     ])
+    expect(hasty.message).toMatch(/\nByzantine nodes:\n {2}node \d \(.+\)\n/)
   })
 
   it("names the client that equivocated in the failing call, and what it sent", () => {
@@ -86,9 +96,11 @@ describe("the report of a failed simulation", () => {
       )
     )
     expect(message).toMatch(
-      /^Violated property: liveness .*\n.*\nFailing call: .*\nByzantine nodes:\n {2}node \d /
+      /^Violated property: liveness .*\n.*\nFailing call: .*\nThe last message.*\n( .*\n)+Byzantine nodes:\n {2}node \d /
     )
-    expect(message.match(/^ {2}at \d+ ms/gm)!.length).toBeLessThanOrEqual(7)
+    expect(
+      message.split("Injected faults")[1]!.match(/^ {2}at \d+ ms/gm)?.length ?? 0
+    ).toBeLessThanOrEqual(6)
   })
 
   it("blames the Byzantine node when the run has no other fault", async () => {
@@ -171,6 +183,26 @@ describe("the report of a failed simulation", () => {
       expect(page).toMatch(new RegExp(`broadcast \\{[^}]*\\} \\(call ${call}\\)`))
     }).pipe((test) => test as Effect.Effect<void>)
   )
+})
+
+it("shows both values and both votes of a Raft node that votes twice", async () => {
+  const { suite, edits } = (await listBugs()).find(({ name }) => name === "raft-votes-twice")!
+  const { options, simulate } = await loadSuite(suite, edits)
+  /** Matches a vote for one candidate, and later a vote of the same term for another. */
+  const twice =
+    /sent vote of round (\d+) in terms\/1 to (node \d).*vote of round \1 in terms\/1 to (?!\2)/s
+  findSeed("a report with two leaders in one term", 500, (seed) => {
+    if (simulate(seed) === undefined) return false
+    const recorded = runToEnd(recordFailure({ ...options, seed }, "", undefined))
+    if (!twice.test(recorded.failure)) return false
+    expect(recorded.failure).toMatch(/^Violated property: (agreement|durability|handlers do not)/)
+    expect(recorded.failure.match(/^What led to /gm)).toHaveLength(2)
+    const run = readRun(recorded)
+    const { messages } = layOut(run, { call: run.violation!.cause, hidden: new Set() })
+    expect(messages.length).toBeGreaterThan(4)
+    expect(messages.length).toBeLessThan(run.messages.length / 4)
+    return true
+  })
 })
 
 describe("the report of npm run sim", () => {

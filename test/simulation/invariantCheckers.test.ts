@@ -186,7 +186,7 @@ describe("Checkers", () => {
       "totality: node 1 finished call 1, but",
       (c, call) => [log(c, 1, final(1)), completeCall(c, call, 1)]
     ],
-    ["; node 2 is stuck: lane slots is full", (c) => c.stuck.set(2, "lane slots is full")],
+    ["\nnode 2 is stuck: lane slots is full", (c) => c.stuck.set(2, "lane slots is full")],
     ["liveness: call 1 from client", (c) => [log(c, 1, final(1)), log(c, 2, final(1))]],
     [
       "sent: accepted {value: 2}, but the reply was {value: 1}",

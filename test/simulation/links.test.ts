@@ -248,9 +248,8 @@ describe("the simulator with an injected link bug", () => {
           if (goodbye.code !== "replaced") old.call(this, goodbye)
         }
     )
-    expect(findFailure(100, { limits: { linkRenewMs: 500 } })).toMatch(
-      /superseded links between|P6/
-    )
+    const options = { ...RB, limits: { linkRenewMs: 500 } }
+    expect(findFirstFailure(options, 100, /superseded links between|P6/)).toBeDefined()
   })
 
   it("detects unused links that stay open", () => {

@@ -91,11 +91,12 @@ export const reexecutesCalls: NonNullable<ReplicaDecorator["engine"]> = (engine)
 /** Runs `seeds` consecutive seeds from 1, and returns the first run that fails. */
 export const findFirstFailure = (
   options: Omit<SimulateOptions, "seed">,
-  seeds: number
+  seeds: number,
+  expected = /./
 ): SimulationRun | undefined => {
   for (let seed = 1; seed <= seeds; seed++) {
     const run = simulate({ ...options, seed })
-    if (run.failure !== undefined) return run
+    if (expected.test(run.failure ?? "")) return run
   }
   return undefined
 }

@@ -85,7 +85,7 @@ describe("an injected bug in reliable broadcast", () => {
   it.each(bugs)("is detected within 500 seeds: %s", (_, decorate, what) => {
     // Disable the quorum checker, so that each bug must be detected through its effects.
     const guarantees = { totality: true, quorums: false }
-    expect(findFirstFailure({ ...OPTIONS, guarantees, decorate }, 500)?.failure).toMatch(what)
+    expect(findFirstFailure({ ...OPTIONS, guarantees, decorate }, 500, what)).toBeDefined()
   })
 
   it("is detected in the protocol itself: delivering after a single ready", () => {

@@ -5,6 +5,7 @@ import { join } from "node:path"
 import { expect, it } from "@effect/vitest"
 import { Cause, Effect } from "effect"
 import { Simulation } from "quorate/testing"
+import { onTestFinished, vi } from "vitest"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { RegisterNode } from "../../examples/register/node.ts"
@@ -145,6 +146,19 @@ const Evil = ReliableBroadcast.protocol({
     system.members.map((to) => forward.ready({ text: `${message.text}${to}` }, { to })),
   ready: ({ wait }) => wait
 })
+
+it.effect(
+  "Simulation.check stops before its test times out, and says so",
+  () =>
+    Effect.gen(function* () {
+      const warn = vi.spyOn(console, "warn")
+      onTestFinished(() => warn.mockRestore())
+      const { runs } = yield* Simulation.check(Bracha, { calls, runs: Number.POSITIVE_INFINITY })
+      expect(runs).toBeGreaterThan(0)
+      expect(warn.mock.calls.join()).toContain("stopped early to fit the test's timeout")
+    }),
+  10_000
+)
 
 it.effect("Simulation.check runs faultyProtocol on the Byzantine nodes", () =>
   Effect.gen(function* () {

@@ -150,7 +150,7 @@ export class Wal {
   /** The size of the last ordinary write, or 0 if a checkpoint part has been written since. */
   private recordBytes = 0
   /** Forces a checkpoint, however little the log has grown. */
-  private checkpointWanted = false
+  checkpointWanted = false
   /** The newest segment that is known to be corrupt; 0 if there is none. */
   private corruptSegment = 0
   private deleting = false

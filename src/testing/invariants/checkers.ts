@@ -34,6 +34,7 @@ import { withDuplicateCheck } from "./checkHandlers.ts"
 import { OrderChecker } from "./checkOrder.ts"
 import { PhaseMessageChecker } from "./checkPhaseMessages.ts"
 import { SessionChecker } from "./checkSessions.ts"
+import { ValidityChecker } from "./checkValidity.ts"
 import { formatDiff } from "./diff.ts"
 import { formatCallFailure, type SimCall } from "./simCall.ts"
 import { makeUniformTrust, type Trust } from "./trust.ts"
@@ -50,6 +51,7 @@ export class Checkers implements CheckerContext {
   readonly messages: PhaseMessageChecker
   readonly order: OrderChecker
   readonly sessions: SessionChecker
+  readonly validity: ValidityChecker
   readonly effects = new EffectChecker(this)
   /** Nodes whose messages and logs are checked. */
   private readonly correct: Set<NodeId>
@@ -85,6 +87,7 @@ export class Checkers implements CheckerContext {
     this.agreements = trust.classes.map(
       (_, classIndex) => new AgreementChecker(this, (end) => trust.getClass(end) === classIndex)
     )
+    this.validity = new ValidityChecker(this)
     this.order = new OrderChecker(this)
     this.messages = new PhaseMessageChecker(this)
   }
@@ -178,7 +181,9 @@ export class Checkers implements CheckerContext {
     const apply: typeof stateMachine.apply = (state, command, context) => {
       if (!context.tentative && this.isCorrect(node)) {
         this.getAgreement(node).decisions.onApplied(node, command, context)
-        this.checkQuorum(node, context.lane, context.index)
+        const { lane, index, call } = context
+        this.checkQuorum(node, lane, index)
+        if (call) this.validity.onApplied(node, command, call, this.formatInstance(lane, index))
       }
       return stateMachine.apply(state, command, context)
     }
@@ -390,11 +395,15 @@ export class Checkers implements CheckerContext {
     const open = this.findOpenCall()
     if (open !== undefined) {
       const detail = `never completed${open.key === undefined ? " (it was never sent)" : ""}`
-      const stuck = [...this.stuck].map(([node, why]) => `; node ${node} is stuck: ${why}`)
-      return `liveness: call ${open.number} from client ${open.client} ${detail}${stuck.join("")}`
+      return `liveness: call ${open.number} from client ${open.client} ${detail}${this.formatStuck()}`
     }
     if (this.options.epoch?.mayEndEarly) return undefined
     return this.messages.checkLiveness() ?? this.checkTotality() ?? this.checkFinalSteps()
+  }
+
+  /** Returns a line for each node that has reported a full lane. */
+  formatStuck(): string {
+    return [...this.stuck].map(([node, why]) => `\nnode ${node} is stuck: ${why}`).join("")
   }
 
   /** Finds a call that must complete, and has not yet done so. */

@@ -27,7 +27,7 @@ export const formatDiff = (
   return `${label} ${excerpt(text)}, ${otherLabel} ${excerpt(otherText)}`
 }
 
-const stringify = (value: unknown): string => {
+export const stringify = (value: unknown): string => {
   try {
     return formatCanonical(value)
   } catch {

@@ -1,8 +1,20 @@
 import type { CallResult } from "../../client/callTypes.ts"
+import type { Policy } from "../../quorum/Policy.ts"
 import type { MethodSpec } from "../../server/engine/types/protocol.ts"
 import { formatCode } from "../../wire/status.ts"
 import type { Endpoint } from "../simulator/network/endpoints.ts"
 import type { CallKey } from "./callKey.ts"
+
+/** A call that clients may make. */
+export interface CallChoice {
+  readonly method: MethodSpec
+  /** The encoded request. */
+  readonly body: Uint8Array
+  /** Defaults to the policy of a production client. */
+  readonly policy?: Policy<any, unknown>
+  /** Decodes a reply for the policy, which otherwise receives the bytes. */
+  readonly decode?: (body: Uint8Array) => any
+}
 
 /** A simulated call, from its client's perspective. */
 export interface SimCall {
@@ -12,6 +24,8 @@ export interface SimCall {
   readonly method: MethodSpec
   /** Whether the client sends the same request to every node. */
   readonly consistent: boolean
+  /** Lets another client repeat a multiparty call. */
+  readonly choice?: CallChoice | undefined
   /** Absent until the call is sent. */
   key: CallKey | undefined
   /** Whether the run fails if the call never succeeds. False if the client may give up on it. */

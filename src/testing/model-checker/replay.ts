@@ -22,7 +22,7 @@ import { toSimulateOptions } from "../simulationSetup.ts"
 import { START_MS } from "../simulator/network/world.ts"
 import { findHandler } from "../simulator/replica/runEffect.ts"
 import { type CheckedRun, checkSteps } from "../simulator/run/checkRun.ts"
-import { drawWindows } from "../simulator/run/randomGroup.ts"
+import { drawSizes } from "../simulator/run/randomGroup.ts"
 import type { Run } from "../simulator/run/run.ts"
 import { shrink } from "../simulator/run/shrink.ts"
 import type { SimulateOptions, SimulationRun } from "../simulator/run/simulateOptions.ts"
@@ -189,7 +189,7 @@ const makeExplorer = <M>(
   property: Property<GroupState<M>>
 ) => {
   const { run } = checked
-  const { spec } = drawWindows(options)
+  const { spec } = drawSizes(options)
   const { system } = run.epochs[0]!.plan
   const { byzantine, limits } = run
   const identities = new Identities(spec, system.members, run.seed)

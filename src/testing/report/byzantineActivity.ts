@@ -62,7 +62,8 @@ export interface Activity {
 const MULTICASTS_SHOWN = 3
 
 /**
- * Describes each Byzantine node, each client that equivocated, and the flooding client.
+ * Describes each Byzantine node, the flooding client, and each client that equivocated in a call
+ * that the violation concerns.
  *
  * @param isRelevant returns true for the instances that the violation concerns
  */
@@ -90,11 +91,11 @@ export const listByzantineActivity = (
     const prefix = isEquivocation(multicast) ? `equivocated in ${where}:` : `in ${where},`
     return `${prefix} sent ${sent.join(" and ")}`
   }
-  const equivocators = multicasts
+  const relevant = multicasts.filter(({ instance }) => isRelevant(instance))
+  const equivocators = relevant
     .filter((it) => it.isRequest && isEquivocation(it))
     .map(({ instance }) => calls.get(instance)!.client)
   const endpoints = new Set([...run.strategies.keys(), ...equivocators])
-  const relevant = multicasts.filter(({ instance }) => isRelevant(instance))
   const firstPhase = relevant.find(({ isRequest }) => !isRequest)
   return [...endpoints]
     .sort((a, b) => a - b)
@@ -108,17 +109,6 @@ export const listByzantineActivity = (
       const facts = shown.map(format)
       if (isNode(endpoint) && sentByEndpoint.length === 0 && firstPhase !== undefined)
         facts.push(`in ${identify(firstPhase.instance)}, no node received a vote from it`)
-      const otherEquivocations = multicasts.filter(
-        (it) => isOwn(it) && isEquivocation(it) && !shown.includes(it)
-      )
-      if (otherEquivocations.length > 0) {
-        const last = identify(otherEquivocations.at(-1)!.instance)
-        const count =
-          otherEquivocations.length === 1
-            ? "once, in"
-            : `${otherEquivocations.length} times, most recently in`
-        facts.push(`${facts.length > 0 ? "also " : ""}equivocated ${count} ${last}`)
-      }
       const strategy = run.strategies.get(endpoint)
       const heading = strategy === undefined ? name : `${name} (${strategy})`
       return { endpoint, lines: [heading, ...facts.map((fact) => `  ${fact}`)] }

@@ -1,7 +1,7 @@
 /** Shrinks a failed run of `Simulation.check`, then produces its failure report and diagram. */
 import { renderRunPage } from "../../telemetry/runPage.ts"
 import type { Options } from "../simulationOptions.ts"
-import { type CheckedRun, checkSteps, type Property } from "../simulator/run/checkRun.ts"
+import type { CheckedRun, Property } from "../simulator/run/checkRun.ts"
 import { writePage } from "../simulator/run/files.ts"
 import { shrink } from "../simulator/run/shrink.ts"
 import type { SimulateOptions } from "../simulator/run/simulateOptions.ts"
@@ -13,16 +13,16 @@ const INSTRUCTION =
   "To reproduce the run, pass these options to Simulation.check, or to ModelChecker.replay to " +
   "step through it."
 
-const SHRINK_LIMIT_HINT = "Shrinking reached its step limit, so some faults may be unrelated."
+const SHRINK_LIMIT_HINT = "Shrinking reached its limit, so some faults may be unrelated."
 const NONDETERMINISM_HINT =
   "The seed does not reproduce this run, so a handler, a client or the property is " +
   "nondeterministic. Use Effect's Clock and Random instead of Date, Math.random and crypto, and " +
   "keep no state between runs."
 
 /**
- * Returns the shrunk run's failure reason, and the full report as `message`. Shrinking works only
- * if the run is reproducible, so the run is first repeated. If the repetition has a different hash
- * of its events, the original failure is reported with a hint about nondeterminism.
+ * Returns the shrunk run's failure reason, and the full report as `message`. The run is repeated to
+ * record it. If the repetition has a different hash of its events, the original failure is reported
+ * with a hint about nondeterminism.
  *
  * @param userOptions the options that the user passed to `Simulation.check`
  */
@@ -30,21 +30,18 @@ export function* explain(
   userOptions: Options<any, any>,
   options: SimulateOptions,
   failed: CheckedRun & { readonly reason: string },
-  property: Property | undefined
+  property: Property | undefined,
+  shouldAbort: () => boolean
 ): Steps<{ readonly reason: string; readonly message: string }> {
   const { seed, spec } = options
-  const { run } = yield* checkSteps(options, property)
-  const shrunk = run.hash === failed.run.hash ? yield* shrink(options, property) : undefined
-  if (shrunk?.reason === undefined) {
+  const title = `${spec.name}, seed ${seed}`
+  const shrunk = yield* shrink(options, property, shouldAbort)
+  const { reason, drop = new Set<number>() } = shrunk ?? {}
+  const { hash, ...recorded } = yield* recordFailure({ ...options, drop }, title, property)
+  if (reason === undefined || hash !== shrunk?.run.hash) {
     const { report } = makeReport(options, failed)
     return { reason: failed.reason, message: `${report}\n${NONDETERMINISM_HINT}` }
   }
-  const { reason, drop } = shrunk
-  const recorded = yield* recordFailure(
-    { ...options, drop },
-    `${spec.name}, seed ${seed}`,
-    property
-  )
   const path = writePage(userOptions.diagramDir, `${spec.name}-${seed}`, renderRunPage(recorded))
   // These options select the seeds or observe the check. They do not affect a run.
   const { corpus: _, cpuSecondsMax: __, onProgress: ___, ...runOptions } = userOptions

@@ -7,8 +7,9 @@ import { formatOperation } from "../linearizability/formatViolation.ts"
 import type { InjectedFault } from "../simulator/adversary/faultLog.ts"
 import { isMessageTactic, type Strategy } from "../simulator/adversary/strategies.ts"
 import { formatEndpoint, isNode } from "../simulator/network/endpoints.ts"
+import type { HandlerStep } from "../simulator/replica/stepLog.ts"
 import { type CheckedRun, checkSteps, type Property } from "../simulator/run/checkRun.ts"
-import { drawWindows } from "../simulator/run/randomGroup.ts"
+import { drawSizes } from "../simulator/run/randomGroup.ts"
 import { EVENTS_MAX } from "../simulator/run/recordRun.ts"
 import type { SimulateOptions, SimulationRun } from "../simulator/run/simulateOptions.ts"
 import type { Steps } from "../simulator/time/userCode.ts"
@@ -19,6 +20,8 @@ import {
   type Multicast,
   toInstance
 } from "./byzantineActivity.ts"
+import { findCauses } from "./causes.ts"
+import { formatCause, formatLastVotes, formatVote, toMessageId } from "./formatCauses.ts"
 import { formatFaults } from "./formatFaults.ts"
 import { findViolation } from "./violation.ts"
 
@@ -30,12 +33,19 @@ export function* recordFailure(
   options: SimulateOptions,
   title: string,
   property: Property | undefined
-): Steps<RecordedRun & { readonly failure: string }> {
+): Steps<RecordedRun & { readonly failure: string; readonly hash: string }> {
   const log = new EventLog(EVENTS_MAX)
-  const checked = yield* checkSteps({ ...options, events: log }, property)
+  const steps: Array<HandlerStep> = []
+  const checked = yield* checkSteps({ ...options, events: log, steps }, property)
   const events = log.events()
-  const { report, marker } = makeReport(options, checked, events)
-  return { title, missed: log.missed, failure: report, events: [...events, marker] }
+  const { report, marker } = makeReport(options, checked, events, steps)
+  return {
+    title,
+    hash: checked.run.hash,
+    missed: log.missed,
+    failure: report,
+    events: [...events, marker]
+  }
 }
 
 /**
@@ -46,10 +56,14 @@ export function* recordFailure(
 export const makeReport = (
   options: SimulateOptions,
   checked: CheckedRun,
-  events: ReadonlyArray<LoggedEvent> = []
+  events: ReadonlyArray<LoggedEvent> = [],
+  steps: ReadonlyArray<HandlerStep> = []
 ): { readonly report: string; readonly marker: LoggedEvent } => {
   const { run, reason = "" } = checked
-  const { property, summary, call, nodes } = findViolation(checked)
+  const violation = findViolation(checked)
+  const { property, summary, call, nodes, isStall } = violation
+  const causes = findCauses(steps, violation, (node) => !run.strategies.has(node))
+  const votes = causes.flatMap(({ conflict, votes }) => [conflict ?? [], votes].flat())
   const multicasts = listMulticasts(options.spec, events)
   const failingInstance = call?.key && toInstance(call.key)
   const relevantInstances = new Set([failingInstance, ...(reason.match(/[\w.-]+\/\d+/g) ?? [])])
@@ -58,24 +72,38 @@ export const makeReport = (
   )
   const isAboutCall = ({ text }: { readonly text: string }): boolean =>
     call !== undefined && new RegExp(`\\bcall ${call.number}\\b`).test(text)
-  const faults = listFaults(run, isAboutCall)
+  const decisive = votes.filter(({ from }) => run.strategies.has(from))
+  const isDecisive = ({ text }: InjectedFault): boolean =>
+    decisive.some(
+      (it) => text.startsWith(`node ${it.from} `) && text.includes(`${formatVote(run, it)} `)
+    )
+  const faults = listFaults(run, isAboutCall, isDecisive)
   // A stall is detected long after it begins, so the last faults may be unrelated to it.
   const stalledMs = property === "liveness" ? call?.calledMs : undefined
   const focus = faults.findLastIndex(
     faults.some(isAboutCall) ? isAboutCall : ({ atMs }) => atMs <= (stalledMs ?? atMs)
   )
   const losesState = options.durable === false && faults.some(({ kind }) => CRASHES.includes(kind))
+  const timed = faults.map((it) => ({ ...it, text: `at ${it.atMs} ms: ${it.text}` }))
   const report = [
     `Violated property: ${property} (seed ${run.seed})`,
     ...indent(reason.split("\n")),
     ...(call === undefined ? [] : [formatFailingCall(call, multicasts)]),
+    ...causes.flatMap((cause) =>
+      formatCause(
+        run,
+        cause,
+        faults.filter((it) => it.isNotable)
+      )
+    ),
+    ...(isStall ? formatLastVotes(run, steps) : []),
     ...formatActivity("Byzantine nodes:", byzantine, true),
     ...formatExcess(run),
     ...formatActivity("Byzantine clients:", byzantine, false),
-    ...formatFaults("Injected faults", faults, focus),
+    ...formatFaults("Injected faults", timed, focus),
     ...(losesState ? ["The nodes are not durable, so a crash loses all of a node's state."] : []),
-    ...formatWindows(options),
-    ...(call === undefined ? formatLastOperations(run) : [])
+    ...formatSizes(options),
+    ...(call === undefined && causes.length === 0 ? formatLastOperations(run) : [])
   ]
   const marker: LoggedEvent = {
     atMs: run.virtualMs,
@@ -85,24 +113,33 @@ export const makeReport = (
     detail: summary,
     ...(call && { call: call.number }),
     nodes,
+    causes: [...new Set(votes.map((it) => toMessageId(run, it)))],
     byzantine: byzantine.map(({ endpoint: it }) => (isNode(it) ? it : formatEndpoint(it)))
   }
   return { report: report.join("\n"), marker }
 }
 
-/** Lists the faults in order. Of a tactic for many messages, it lists the last relevant use. */
-const listFaults = ({ faults }: SimulationRun, isRelevant: (fault: InjectedFault) => boolean) =>
+/**
+ * Lists the faults in order. Of a tactic for many messages, it lists the decisive uses, and the
+ * last relevant one of the others.
+ */
+const listFaults = (
+  { faults }: SimulationRun,
+  isRelevant: (fault: InjectedFault) => boolean,
+  isDecisive: (fault: InjectedFault) => boolean
+) =>
   [
-    ...Map.groupBy(faults, ({ position, strategy }, i) =>
-      isMessageTactic(strategy) ? `${position} ${strategy}` : i
+    ...Map.groupBy(faults, (it, i) =>
+      isMessageTactic(it.strategy) && !isDecisive(it) ? `${it.position} ${it.strategy}` : i
     ).values()
   ]
     .map((uses) => ({ ...(uses.findLast(isRelevant) ?? uses.at(-1)!), count: uses.length }))
     .sort((a, b) => a.atMs - b.atMs)
-    .map(({ strategy, atMs, text, count }) => ({
-      kind: strategy,
-      atMs,
-      text: `at ${atMs} ms: ${text}${count > 1 ? ` (one of ${count} such messages)` : ""}`
+    .map(({ count, ...fault }) => ({
+      kind: fault.strategy,
+      atMs: fault.atMs,
+      isNotable: !isMessageTactic(fault.strategy) || isDecisive(fault),
+      text: `${fault.text}${count > 1 ? ` (one of ${count} such messages)` : ""}`
     }))
 
 const indent = (lines: ReadonlyArray<string>) => lines.map((line) => `  ${line}`)
@@ -133,12 +170,16 @@ const formatExcess = ({ byzantine, epochs }: SimulationRun): ReadonlyArray<strin
   return system ? [`This exceeds the faults that the group tolerates (f = ${system.faults}).`] : []
 }
 
-const formatWindows = (options: SimulateOptions): ReadonlyArray<string> => {
+const formatSizes = (options: SimulateOptions): ReadonlyArray<string> => {
   const declared = options.spec.stateful?.lanes ?? {}
-  const drawn = Object.entries(drawWindows(options).spec.stateful?.lanes ?? {})
+  const { spec, nodes } = drawSizes(options)
+  const drawn = Object.entries(spec.stateful?.lanes ?? {})
   const small = drawn.filter(([name, { window }]) => window !== declared[name]?.window)
   const names = small.map(([name, { window }]) => `${name} = ${window}`)
-  return names.length === 0 ? [] : [`Lane windows reduced for this run: ${names.join(", ")}`]
+  return [
+    ...(nodes === options.nodes ? [] : [`Group reduced for this run: ${nodes} nodes, f = 0`]),
+    ...(names.length === 0 ? [] : [`Lane windows reduced for this run: ${names.join(", ")}`])
+  ]
 }
 
 const formatLastOperations = ({ operations, calls }: SimulationRun): ReadonlyArray<string> => {

@@ -29,6 +29,11 @@ const PROPERTIES = new Map([
   ["handler error", "handlers do not throw"],
   ["conflicting message", "handlers do not forward conflicting values"],
   ["client defect", "client programs do not throw"],
+  ["real I/O", "handlers use only stubs for I/O"],
+  ["uncaught exception", "no uncaught exceptions"],
+  ["links", "reliable links"],
+  ["halt", "correct nodes do not halt"],
+  ["penalty", "correct nodes are not penalized"],
   ["P1", "deduplication of votes (guarantee P1)"],
   ["P4", "no equivocation by correct nodes (guarantee P4)"],
   ["P5", "reliable delivery (guarantee P5)"],
@@ -44,6 +49,10 @@ export interface Violation {
   readonly summary: string
   readonly call: SimCall | undefined
   readonly nodes: ReadonlyArray<NodeId>
+  /** The indexes of lanes and the calls that the reason names, as `lane/index`. */
+  readonly instances: ReadonlyArray<string>
+  /** True if the violation is that something never happened. */
+  readonly isStall: boolean
 }
 
 export const findViolation = ({ run, reason = "", failedProperty }: CheckedRun): Violation => {
@@ -54,11 +63,15 @@ export const findViolation = ({ run, reason = "", failedProperty }: CheckedRun):
   const [firstLine = ""] = summary.split("\n", 1)
   const calls = run.epochs.flatMap(({ checkers }) => checkers.calls)
   const nodes = [...firstLine.matchAll(/\bnode (\d+)/g)].map(([, id]) => Number(id))
+  const call = findCall(calls, text)
+  const indexes = firstLine.match(/\b[a-z]\w*\/\d+\b/g) ?? []
   return {
-    property: known ?? (failedProperty ? "the test's property" : "a built-in invariant"),
+    property: known ?? (failedProperty ? "the test's property" : "the integrity of Quorate itself"),
     summary: firstLine,
-    call: findCall(calls, text),
-    nodes: [...new Set(nodes)]
+    call: indexes.length > 0 ? undefined : call,
+    nodes: [...new Set(nodes)],
+    instances: indexes.length > 0 ? indexes : [call?.key ?? []].flat(),
+    isStall: known === "liveness" || known === "bounded recovery"
   }
 }
 

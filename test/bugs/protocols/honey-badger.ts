@@ -16,6 +16,19 @@ export const suite = defineSuite(
       violation: /agreement|conflicting|durability/,
       isRare: true
     },
+    "honey-badger-unverified-batch": {
+      summary: "A node executes a chosen batch without verifying it",
+      source: "Miller et al., 2016, figure 1",
+      edits: {
+        "examples/honey-badger/honeyBadger.ts": [
+          [
+            "Proof.verify(context.verifier, BatchSchema, data) ?? []",
+            "Proof.assumeVerified(Batches.unpack(BatchSchema, data))"
+          ]
+        ]
+      },
+      violation: /handler error|validity/
+    },
     "honey-badger-no-rejection": {
       summary: "A node never votes against a proposal that has not arrived",
       source: "Miller et al., 2016, figure 4, the third rule",

@@ -15,7 +15,7 @@ export const suite = defineSuite(
   { protocol: RaftNode, options: { nodes: 3, leader: VOTER, clients }, property: checkAgreement },
   {
     "raft-figure-8": {
-      summary: "A leader commits an entry of an earlier term by counting replicas",
+      summary: "The same as `raft-commits-old-term`, in a simplified model with a single value",
       source: "Ongaro and Ousterhout, 2014, figure 8",
       edits: { "examples/mistakes/raft.ts": [["entry.round < round", "entry.round > round"]] },
       violation: /agreement/,

@@ -20,6 +20,20 @@ export const suite = defineSuite(
       },
       violation: /agreement|durability|conflicting/
     },
+    "raft-commits-old-term": {
+      summary: "A leader commits an entry of an earlier term by counting replicas",
+      source: "Ongaro and Ousterhout, 2014, figure 8",
+      edits: { [RAFT]: [["LEADER || termAt(state, index) !== term)", "LEADER)"]] },
+      violation: /agreement|durability|conflicting/,
+      isRare: true
+    },
+    "raft-votes-twice": {
+      summary: "A node votes for two candidates in one term",
+      source: "Ongaro and Ousterhout, 2014, section 5.2",
+      edits: { [RAFT]: [[" || (votedFor !== 0 && votedFor !== author)", ""]] },
+      violation: /agreement|durability|conflicting/,
+      isRare: true
+    },
     "raft-stale-vote": {
       summary: "A candidate counts the votes of an earlier term",
       source: "akka-raft#46",

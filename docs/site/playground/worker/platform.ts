@@ -35,3 +35,4 @@ export const serve: typeof Server.serve = <R>(
 
 /** A browser does not report CPU time. */
 export const getCpuMs = (): number => performance.now()
+export const getWallMs = (): number => Date.now()

@@ -354,6 +354,7 @@ const mergeRequirements = (
     ...b,
     durable: a.durable === true || b.durable === true,
     unweighted: a.unweighted === true || b.unweighted === true,
+    ...(a.delayMsMax && b.delayMsMax && { delayMsMax: Math.min(a.delayMsMax, b.delayMsMax) }),
     ...(a.nodesMin && b.nodesMin && { nodesMin: (f) => Math.max(a.nodesMin!(f), b.nodesMin!(f)) })
   }
 }

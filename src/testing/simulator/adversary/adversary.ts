@@ -6,9 +6,10 @@
  * - strategies.ts selects the strategies of each run.
  * - timedFaults.ts injects faults of the network, disks and clients at random times.
  * - triggeredFaults.ts partitions and crashes nodes at the events that protocolObserver.ts reports.
- *   stages.ts plans those faults, and lateTimers.ts stops the timers of some nodes.
+ *   stages.ts plans those faults, and lateTimers.ts stops the timers of some nodes. Some runs
+ *   delay single messages instead (stragglers.ts), or crash nodes at one step (stepCrashes.ts).
  * - Byzantine nodes send valid but harmful messages (coalition.ts), run as two copies (twins.ts),
- *   or send malformed messages (corrupter.ts).
+ *   or send malformed messages (corrupter.ts). corruptInputs.ts gives them values of their own.
  * - faultLog.ts numbers the faults for the shrinker, and records them for the report.
  *
  * See docs/decisions/0088-default-adversary.md.
@@ -25,6 +26,7 @@ import type { SimProofs } from "../replica/simProofs.ts"
 import type { SimulateOptions } from "../run/simulateOptions.ts"
 import { planBehaviors } from "./behaviors.ts"
 import { Coalition } from "./coalition.ts"
+import { planCorruptInputs } from "./corruptInputs.ts"
 import { FaultLog } from "./faultLog.ts"
 import { LateTimers } from "./lateTimers.ts"
 import { type InstanceFormatter, ProtocolObserver } from "./protocolObserver.ts"
@@ -66,6 +68,8 @@ export class Adversary {
   readonly coalitions: ReadonlyArray<Coalition> = []
   /** The Byzantine nodes that run as two copies, which `makeHosts` adds. */
   readonly twins: Array<Twins> = []
+  /** Wraps the protocol of a Byzantine node. */
+  readonly corruptInputs: ReturnType<typeof planCorruptInputs> = (spec) => spec
   /** The calls that are waiting for a stage, or `undefined` if calls need not wait. */
   private deferred: Array<() => void> | undefined
   private readonly parts: AdversaryOptions
@@ -86,7 +90,9 @@ export class Adversary {
     }
     this.observer = new ProtocolObserver(spec, formatInstance)
     if (strategies.hasTriggered && strategies.random.chance(PACED_PER_MILLE)) this.deferred = []
-    if (strategies.byzantine !== "coalition" || byzantine.size === 0 || byzantineSpec) return
+    if (strategies.byzantine === "malformed" || byzantine.size === 0 || byzantineSpec) return
+    this.corruptInputs = planCorruptInputs(spec, strategies, this.log)
+    if (strategies.byzantine === "twins") return
     const behaviors = planBehaviors(spec, strategies, this.log)
     this.coalitions = epochs.map(
       ({ plan: { system, number }, world: { network } }) =>

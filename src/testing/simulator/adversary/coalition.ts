@@ -4,7 +4,7 @@
  * The members run the unmodified protocol, which keeps them in step with the group. They sign
  * correctly, share what they receive, and deviate in these ways (behaviors.ts selects among them):
  * - They mutate what their handlers send (messageMutator.ts). The member processes the mutant too,
- *   and so builds on it. To equivocate, it lets some nodes receive the original.
+ *   and so builds on it. To equivocate, it gives some nodes the original or other mutants.
  * - mirror: they repeat a correct node's vote, so that each node finds its own opinion confirmed.
  * - conceal: when a triggered fault isolates a node, they hide from the others what they have sent
  *   to that node, or equivocate.
@@ -24,7 +24,7 @@ import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
 import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import { wrapHandlers } from "../../../server/engine/handlers/wrapHandlers.ts"
-import type { Directive, Position } from "../../../server/engine/types/directive.ts"
+import type { CallId, Directive, Position } from "../../../server/engine/types/directive.ts"
 import {
   describeRound,
   formatPhase,
@@ -36,6 +36,7 @@ import {
 } from "../../../server/engine/types/protocol.ts"
 import { isStanding } from "../../../server/engine/voting/lanes.ts"
 import { encodeMessage } from "../../../wire/envelope.ts"
+import { decodeLane } from "../../../wire/messages/laneKey.ts"
 import { getMethodId, type MethodId, type PhaseMessage } from "../../../wire/messages/message.ts"
 import { formatNodes } from "../network/endpoints.ts"
 import type { Network } from "../network/simNetwork.ts"
@@ -48,9 +49,6 @@ import type { Tactic } from "./strategies.ts"
 
 /** The probability of another mutation in one phase and round, which often undoes the first. */
 const AGAIN_PER_MILLE = 250
-
-/** Only the message of a subprotocol needs to be told its instance. */
-const ANYWHERE: Position = { lane: "", index: 0, round: 0 }
 
 export interface CoalitionOptions {
   readonly members: ReadonlyArray<NodeId>
@@ -76,9 +74,8 @@ interface Concealment {
 interface Equivocation {
   readonly method: MethodSpec
   readonly mutant: Uint8Array
-  readonly original: Uint8Array
-  /** The nodes that receive the original. */
-  readonly spared: ReadonlyArray<NodeId>
+  /** What some nodes receive instead: the original, or mutants of their own. */
+  readonly versions: ReadonlyMap<NodeId, Uint8Array>
 }
 
 /** The Byzantine nodes of one epoch. */
@@ -117,13 +114,17 @@ export class Coalition {
 
   /** Makes a member's handlers mutate some of their messages and replies. */
   wrap(spec: ProtocolSpec, member: NodeId): ProtocolSpec {
-    const falsifyStep = (result: Directive | Array<Directive>, called: string | undefined) => {
+    const falsifyStep = (
+      result: Directive | Array<Directive>,
+      called: string | undefined,
+      current: Position
+    ) => {
       const step = [result].flat().flatMap((directive): ReadonlyArray<Directive> => {
         if (directive?.kind !== "forward" && directive?.kind !== "reply") return [directive]
         const method = spec.methods.find(({ name }) => name === (directive.method ?? called))
         if (method === undefined || (method.call === "phase") !== (directive.kind === "forward"))
           return [directive]
-        const at = (directive.kind === "forward" && directive.at) || ANYWHERE
+        const at = (directive.kind === "forward" && directive.at) || current
         return this.falsify(member, method, directive.message, at).map((message) => ({
           ...directive,
           message
@@ -133,10 +134,12 @@ export class Coalition {
     }
     return wrapHandlers(spec, (run, info) => (context) => {
       const called = info.kind === "method" ? info.method.name : undefined
+      const call: CallId | undefined = context.call
+      const at = { lane: call ? decodeLane(call.session) : "", index: call?.index ?? 0, round: 0 }
       const result = run(context)
       return Effect.isEffect(result)
-        ? Effect.map(result, (step) => falsifyStep(step as Directive, called))
-        : falsifyStep(result as Directive, called)
+        ? Effect.map(result, (step) => falsifyStep(step as Directive, called, at))
+        : falsifyStep(result as Directive, called, at)
     })
   }
 
@@ -166,10 +169,19 @@ export class Coalition {
     if (round) this.mutatedRounds.add(what)
     const equivocates = !mutant.isMoved && method.call === "phase" && random.chance(400)
     const spared = system.members.filter((it) => equivocates && it !== member && random.chance(500))
-    if (spared.length > 0)
-      this.equivocations.push({ method, mutant: mutant.body, original, spared })
+    const drawVersion = (): Uint8Array => {
+      const other = this.mutator.mutate(tactic, method, member, original, random, at)
+      return other?.isMoved === false ? other.body : original
+    }
+    const hasMany = spared.length > 1 && random.chance(400)
+    const versions = new Map(
+      spared.map((it, i) => [it, hasMany && i > 0 ? drawVersion() : original])
+    )
+    if (spared.length > 0) this.equivocations.push({ method, mutant: mutant.body, versions })
     const except = spared.length === 0 ? "" : `, except to ${formatNodes(spared)}`
-    log.add(position, tactic, `node ${member} sent ${what} with ${mutant.change}${except}`)
+    const name =
+      method.call === "phase" ? this.format(method, locate(method, mutant.message, at)) : what
+    log.add(position, tactic, `node ${member} sent ${name} with ${mutant.change}${except}`)
     // A nudged index or round usually goes out in addition to the original, as an early message.
     // A replayed one usually replaces the original, which forks the log at an earlier index.
     const isExtra = mutant.isMoved && random.chance(tactic === "nudge" ? 700 : 100)
@@ -191,7 +203,7 @@ export class Coalition {
       if (isForProposals && this.votes.has(method)) continue
       if (!random.chance(isAgain ? AGAIN_PER_MILLE : perMille)) continue
       const mutant = this.mutator.mutate(tactic, method, member, body, random, at)
-      if (mutant !== undefined) return { ...behavior, mutant }
+      if (mutant !== undefined) return { ...behavior, tactic, mutant }
     }
     return undefined
   }
@@ -305,7 +317,7 @@ export class Coalition {
       const equivocation = this.equivocations.findLast(
         (it) => it.method === method && bytesEqual(it.mutant, body)
       )
-      return equivocation?.spared.includes(to) ? equivocation.original : body
+      return equivocation?.versions.get(to) ?? body
     }
     const { random, position } = concealment
     if (random !== undefined && !this.substitutes.has(at)) {
@@ -329,7 +341,7 @@ export class Coalition {
     return substitute?.body
   }
 
-  private format(method: MethodSpec, message: PhaseMessage): string {
+  private format(method: MethodSpec, message: Position): string {
     return formatMessage(method, message, this.options.system, this.options.formatInstance)
   }
 

@@ -24,8 +24,9 @@ import {
  * - splice: replaces a nested message, such as a certificate, with another of the same type.
  * - nudge: changes a number, usually by 1.
  * - trim: clears a field, or removes or repeats an item of a list, such as a vote in a certificate.
+ * - invent: gives a field a value that no node has sent, such as bytes that do not decode.
  */
-export const MUTATIONS = ["replay", "splice", "nudge", "trim"] as const
+export const MUTATIONS = ["replay", "splice", "nudge", "trim", "invent"] as const
 export type Mutation = (typeof MUTATIONS)[number]
 
 export const isMutation = (tactic: string): tactic is Mutation =>
@@ -128,6 +129,7 @@ export class MessageMutator {
     isFork: boolean
   ) {
     if (mutation === "nudge") return nudge(message, random)
+    if (mutation === "invent") return invent(message, random)
     if (mutation === "trim") return trim(message, random)
     if (mutation === "splice") return splice(message, random, this.nested)
     const bodies = this.bodies.get(method.name) ?? []
@@ -195,6 +197,27 @@ const nudge = (message: Message, random: Prng) => {
   else parent[name] = typeof old === "bigint" ? old + BigInt(step) : Number(old) + step
   return `${path} ${parent[name]} instead of ${old}`
 }
+
+/** Changes a text or bytes in place, or else a number, and describes the change if it made one. */
+export const invent = (message: object, random: Prng): string | undefined => {
+  const accepts = (it: unknown) => it instanceof Uint8Array || typeof it === "string"
+  const field = pickField(message as Message, random, accepts)
+  if (field === undefined) return nudge(message as Message, random)
+  const { parent, name, path } = field
+  const old = parent[name] as string | Uint8Array
+  if (typeof old === "string") parent[name] = `${old}~${random.below(10)}`
+  else if (old.length === 0 || random.chance(400)) parent[name] = UNDECODABLE.slice()
+  else {
+    const at = random.below(old.length)
+    parent[name] = Uint8Array.from(old, (byte, i) =>
+      i === at ? byte ^ (1 << random.below(8)) : byte
+    )
+  }
+  return `an invented ${path}`
+}
+
+/** A Protobuf tag that never ends. */
+const UNDECODABLE = Uint8Array.of(0xff)
 
 const trim = (message: Message, random: Prng) => {
   const field = pickField(

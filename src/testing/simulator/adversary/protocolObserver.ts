@@ -6,7 +6,7 @@
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import { type HandlerInfo, wrapHandlers } from "../../../server/engine/handlers/wrapHandlers.ts"
-import type { CallId, Directive } from "../../../server/engine/types/directive.ts"
+import type { CallId, Directive, Position } from "../../../server/engine/types/directive.ts"
 import {
   describeRound,
   formatPhase,
@@ -48,7 +48,7 @@ export type InstanceFormatter = (lane: LaneKey, index: number) => string
 /** Identifies a message among those of its sender, as in "commit of round 3 in slots/7". */
 export const formatMessage = (
   phase: MethodSpec,
-  message: PhaseMessage,
+  message: Position,
   system: QuorumSystem,
   formatInstance: InstanceFormatter
 ): string => {
@@ -58,7 +58,7 @@ export const formatMessage = (
 }
 
 /** Names a handler by its path in the protocol's source, as in `commit.agreed.quorum`. */
-const formatHandler = (info: HandlerInfo): string => {
+export const formatHandler = (info: HandlerInfo): string => {
   if (info.kind !== "method") return info.kind === "timer" ? `timers.${info.name}` : info.name
   const { name, handler } = info.method
   if (typeof handler === "function") return name
@@ -71,6 +71,10 @@ export class ProtocolObserver {
   /** The names of the events other than {@link DECIDED} that the protocol can have. */
   private readonly names: ReadonlyArray<string>
   onEvent: ((event: ProtocolEvent) => void) | undefined
+  /** Called when a handler returns a message, and again when that message leaves its node. */
+  onStep: ((node: NodeId, name: string, isSent: boolean) => void) | undefined
+  /** The shortest delay of each timer, by name. */
+  private readonly baseTimers = new Map<string, number>()
   private readonly phases: ReadonlyMap<MethodId, MethodSpec>
   /** The nodes that have taken each step, by the step's name and position. */
   private readonly steps = new Map<string, Array<NodeId>>()
@@ -102,6 +106,11 @@ export class ProtocolObserver {
     return Math.max(0, ...this.timers.values())
   }
 
+  /** The longest of the protocol's timeouts before any backoff, or 0 if it has set no timer. */
+  get baseTimeoutMs(): number {
+    return Math.max(0, ...this.baseTimers.values())
+  }
+
   /** Selects a kind of step. Once a decision has shown which steps it needs, favors those. */
   pickStep(choice: number): string {
     const names = this.hasDecided && choice % 4 > 0 ? [...new Set(this.recent)] : this.names
@@ -112,7 +121,7 @@ export class ProtocolObserver {
     return this.names.length > 0
   }
 
-  get coverage(): Coverage {
+  get coverage(): Omit<Coverage, "windows" | "compactedRestarts"> {
     return {
       handlers: Object.fromEntries([...this.handlers].map(([name, { runs }]) => [name, runs])),
       directives: this.directives,
@@ -145,7 +154,12 @@ export class ProtocolObserver {
   private onDirective(node: NodeId, directive: Directive, context: HandlerContext): void {
     const name = directive.kind === "forward" ? `forward.${directive.method}` : directive.kind
     this.directives[name] = (this.directives[name] ?? 0) + 1
-    if (directive.kind === "setTimer") this.timers.set(`${node} ${directive.timer}`, directive.ms)
+    if (directive.kind === "forward") this.onStep?.(node, `sent ${directive.method}`, false)
+    if (directive.kind === "setTimer") {
+      const { timer, ms } = directive
+      this.timers.set(`${node} ${timer}`, ms)
+      if (ms > 0) this.baseTimers.set(timer, Math.min(ms, this.baseTimers.get(timer) ?? ms))
+    }
     if (directive.kind === "apply" && !directive.tentative) {
       const index = directive.index ?? context.index
       this.emit(DECIDED, `${index}`, node, (nth) => `was the ${nth} to decide index ${index}`)
@@ -216,6 +230,7 @@ export class ProtocolObserver {
     if (name === DECIDED) this.hasDecided = true
     else if (count === 1 && !isRetry) this.recent = [...this.recent.slice(1 - RECENT_MAX), name]
     const nth = ORDINALS[count - 1] ?? `${count}th`
+    this.onStep?.(node, name, true)
     this.onEvent?.({ name, node, nodes: [...nodes], to, isRetry, describe: () => describe(nth) })
   }
 }

@@ -27,7 +27,12 @@ export interface Stage extends Planned {
 export type StagePlan = ReturnType<typeof planStages>
 
 /** Rates are per mille. Those in the result apply to each stage. */
-export const planStages = (random: Prng, { allows, hasTimed }: Strategies, log: FaultLog) => {
+export const planStages = (
+  random: Prng,
+  { allows, hasTimed }: Strategies,
+  log: FaultLog,
+  hasByzantine: boolean
+) => {
   const rate = (strategy: Strategy, rates: ReadonlyArray<number>): number =>
     random.pick(rates) * Number(allows(strategy))
   const plan = (perMille: number): Planned | undefined =>
@@ -39,8 +44,14 @@ export const planStages = (random: Prng, { allows, hasTimed }: Strategies, log: 
   const shapes = drawn.some(allows) ? drawn.filter(allows) : SHAPES.filter(allows)
   const pause = rate("pause", [200, 600, 900, 900])
   const restart = rate("restart", [0, 0, 500, 1000])
+  // Most Byzantine tactics need the stages.
+  const modes = ["none", "also", "instead", hasByzantine ? "none" : "instead"] as const
+  const stragglers = allows("straggle") ? random.pick(modes) : "none"
   return {
     shapes,
+    /** Whether single messages are late, either during the stages or instead of them. */
+    stragglers,
+    hasStepCrashes: random.chance(rate("kill", [stragglers === "instead" ? 400 : 150])),
     disconnect: rate("disconnect", shapes.length > 0 ? [0, 0, 0, 0, 0, 0, 500] : [1000]),
     conceal: rate("conceal", [0, 1000, 1000, 1000, 1000, 1000]),
     silence: rate("silence", [0, 0, 0, 300, 600]),

@@ -12,6 +12,9 @@ export const FAULTS_FROM_MS = 300
 /** Long enough for a dozen view changes with timeouts of a second or more. */
 const TRIGGERED_MS_MAX = 60_000
 
+/** A long run costs as much as dozens of others, so its seeds are fixed, and one comes early. */
+export const [LONG_RUN_EVERY, FIRST_LONG_RUN] = [100, 10]
+
 /** The faults that start at random times. Each is also a key of the `faults` option. */
 export const TIMED_FAULTS = [
   "partition",
@@ -35,30 +38,32 @@ const TRIGGERED = {
   funnel: "delay",
   scatter: "delay",
   pause: "delay",
+  straggle: "delay",
   lateTimers: "lateTimers",
   disconnect: "partition",
   restart: "crash",
+  kill: "crash",
   stop: "diskLoss"
 } as const satisfies { readonly [strategy: string]: FaultKind }
 type Triggered = keyof typeof TRIGGERED
 
 /** What colluding Byzantine nodes do. See coalition.ts. */
-const MESSAGE_TACTICS = [...MUTATIONS, "mirror", "conceal"] as const
+const MESSAGE_TACTICS = [...MUTATIONS, "mirror", "conceal", "corrupt"] as const
 const TACTICS = [...MESSAGE_TACTICS, "silence"] as const
 export type Tactic = (typeof TACTICS)[number]
 
 /** Returns true if the strategy acts on single messages, and so may occur many times in a run. */
 export const isMessageTactic = (strategy: Strategy): boolean =>
-  MESSAGE_TACTICS.some((it) => it === strategy)
+  strategy === "straggle" || MESSAGE_TACTICS.some((it) => it === strategy)
 
-export type Strategy = FaultKind | Triggered | Tactic | "twins" | "malformed"
+const OTHERS = ["twins", "malformed", "slowNetwork", "longRun", "smallGroup"] as const
+export type Strategy = FaultKind | Triggered | Tactic | (typeof OTHERS)[number]
 export const TRIGGERED_STRATEGIES = Object.keys(TRIGGERED) as ReadonlyArray<Strategy>
 export const STRATEGIES: ReadonlyArray<Strategy> = [
   ...TIMED_FAULTS,
   ...TRIGGERED_STRATEGIES,
   ...TACTICS,
-  "twins",
-  "malformed"
+  ...OTHERS
 ]
 
 /** Returns the key of `faults` that controls a strategy. Byzantine behavior has none. */
@@ -102,6 +107,10 @@ export interface Strategies {
   readonly endMsMax: number
   /** How the Byzantine nodes behave, unless the test scripts them. */
   readonly byzantine: "coalition" | "twins" | "malformed"
+  /** The probability that a node compacts its log at a tick. */
+  readonly compactsPerMille: number
+  /** The epilogue of the run, unless the protocol has no lane or timer for it to test. */
+  readonly epilogue: "longRun" | "slowNetwork" | undefined
   /** The source of the adversary's further choices. */
   readonly random: Prng
 }
@@ -111,6 +120,7 @@ export const drawStrategies = (options: {
   readonly faults: Faults
   readonly without?: ReadonlyArray<Strategy> | undefined
   readonly epochs?: number
+  readonly hasEpilogues?: boolean | undefined
 }): Strategies => {
   const { seed, faults, without = [], epochs = 1 } = options
   // A separate generator keeps the group and its limits independent of the strategies.
@@ -125,7 +135,12 @@ export const drawStrategies = (options: {
   const hasTimed = faults !== "none" && (random.chance(70) || !hasTriggered)
   const [isMalformed, isTwins] = [random.chance(hasTriggered ? 0 : 500), random.chance(100)]
   const timedEndMs = hasTimed ? 2750 + 750 * epochs : 0
+  const isLong = Math.abs(seed) % LONG_RUN_EVERY === FIRST_LONG_RUN
+  const epilogue = isLong ? "longRun" : random.chance(100) ? "slowNetwork" : undefined
+  const hasEpilogue = options.hasEpilogues === true && faults !== "none" && epilogue !== undefined
   return {
+    compactsPerMille: faults === "none" ? 0 : isLong ? 5 : random.pick([0, 0, 30, 100]),
+    epilogue: hasEpilogue && allows(epilogue) ? epilogue : undefined,
     allows,
     hasTimed,
     hasTriggered,

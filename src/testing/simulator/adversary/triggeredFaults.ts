@@ -24,6 +24,8 @@ import type { LateTimers } from "./lateTimers.ts"
 import { drawPartition, type Endpoints, type Partition, type Shape } from "./partitions.ts"
 import { DECIDED, type ProtocolEvent, type ProtocolObserver } from "./protocolObserver.ts"
 import { type Planned, planStages, type Stage, type StagePlan } from "./stages.ts"
+import { startStepCrashes } from "./stepCrashes.ts"
+import { planStragglers } from "./stragglers.ts"
 import type { Strategies } from "./strategies.ts"
 import type { Twins } from "./twins.ts"
 
@@ -35,8 +37,12 @@ const [TIMEOUT_MS_MIN, TIMEOUT_MS_MAX] = [250, 4000]
 const JITTER_MS = 20
 /** The longest additional delay of a slow link. It exceeds the usual time for a node's step. */
 const SLOW_MS_MAX = 40
+/** Enough for a stage to begin between two consecutive messages on a link. */
+const STRAGGLER_MS_MAX = 150
 /** Enough for a few view changes with backoff. */
 const SILENT_TIMEOUTS_MAX = 8
+/** With the longest timeouts, the last straggler then still arrives before the faults must end. */
+const STRAGGLING_TIMEOUTS = 25
 
 export interface TriggeredFaultsOptions extends Endpoints {
   readonly time: VirtualTime
@@ -78,7 +84,7 @@ export class TriggeredFaults {
     const { strategies, log, stopping, timers, nodes } = options
     this.options = options
     this.random = strategies.random.fork()
-    this.plan = planStages(this.random, strategies, log)
+    this.plan = planStages(this.random, strategies, log, options.byzantine.size > 0)
     const stops = log.plan(stopping.map((node) => ({ node })))
     this.stops = new Map(stops.map(({ node, position }) => [node, position]))
     const { lateNode, lateMinority } = this.plan
@@ -93,11 +99,49 @@ export class TriggeredFaults {
 
   start(): void {
     const { time, strategies } = this.options
-    const { opening } = this.plan
+    const { opening, stragglers, hasStepCrashes } = this.plan
+    time.at(strategies.endMsMax, () => this.end())
+    if (hasStepCrashes) startStepCrashes(this.options, this.random.fork())
+    if (stragglers === "instead") return this.straggle()
+    if (stragglers === "also") this.delayMessages(500, () => [STRAGGLER_MS_MAX])
     this.slowLinks(this.random)
     if (opening === undefined) this.arm()
     else this.begin(opening)
-    time.at(strategies.endMsMax, () => this.end())
+  }
+
+  /** Delays single messages by whole timeouts, for as long as the clients have calls to make. */
+  private straggle(): void {
+    const { time, isBusy, deferred } = this.options
+    const random = this.random.fork()
+    const getTimeoutMs = () => Math.min(this.timeoutMs, TIMEOUT_MS_MAX / 2)
+    this.delayMessages(random.pick([500, 800]), () => [
+      JITTER_MS,
+      getTimeoutMs(),
+      3 * getTimeoutMs()
+    ])
+    const fromMs = time.nowMs
+    const poll = (): void => {
+      const timeouts = (time.nowMs - fromMs) / getTimeoutMs()
+      if (timeouts < STRAGGLING_TIMEOUTS && (timeouts < 1 || isBusy() || deferred.length > 0)) {
+        if (!isBusy() || random.chance(300)) this.releaseCalls(random)
+        return time.after(getTimeoutMs() >> 2, poll)
+      }
+      this.delayMessages(0, () => [])
+      time.after(3 * getTimeoutMs(), () => this.end())
+    }
+    poll()
+  }
+
+  private delayMessages(perMille: number, listScalesMs: () => ReadonlyArray<number>): void {
+    const { log } = this.options
+    const links = this.listLinks()
+    const planned =
+      perMille > 0 ? planStragglers(links, perMille, listScalesMs, this.random.fork(), log) : []
+    this.forEachLink((network, from, to) => {
+      const gate = network.getGate(from, to)
+      if (gate !== undefined)
+        gate.drawDelayMs = planned.find((it) => it.from === from && it.to === to)?.drawDelayMs
+    })
   }
 
   private get timeoutMs(): number {
@@ -315,23 +359,28 @@ export class TriggeredFaults {
   }
 
   private forEachLink(act: (network: Network, from: Endpoint, to: Endpoint) => void): void {
-    const { networks, nodes, clients } = this.options
-    for (const network of networks) {
-      for (const [i, node] of nodes.entries()) {
-        for (const other of [...nodes.slice(i + 1), ...clients]) {
-          act(network, node, other)
-          act(network, other, node)
-        }
-      }
-    }
+    for (const network of this.options.networks)
+      for (const [from, to] of this.listLinks()) act(network, from, to)
+  }
+
+  /** Returns both directions of each link. */
+  private listLinks(): ReadonlyArray<readonly [from: Endpoint, to: Endpoint]> {
+    const { nodes, clients } = this.options
+    return nodes.flatMap((node, i) =>
+      [...nodes.slice(i + 1), ...clients].flatMap((other) => [
+        [node, other] as const,
+        [other, node] as const
+      ])
+    )
   }
 
   private end(): void {
     const { observer, timers, onEnd } = this.options
     if (this.isOver) return
     this.isOver = true
-    observer.onEvent = undefined
+    observer.onEvent = observer.onStep = undefined
     timers.resume()
+    this.delayMessages(0, () => [])
     for (const node of [...this.stops.keys()]) this.stop(node)
     this.partition(undefined, this.random)
     this.slowLinks(this.random)

@@ -19,10 +19,10 @@ import { encodeMessage } from "../../../wire/envelope.ts"
 import { type LaneKey, makeSessionKey } from "../../../wire/messages/laneKey.ts"
 import { type ClientMessage, getMethodId } from "../../../wire/messages/message.ts"
 import type { Checkers } from "../../invariants/checkers.ts"
+import type { CallChoice } from "../../invariants/simCall.ts"
 import { type Endpoint, makeClientChannels } from "../network/endpoints.ts"
 import { START_MS, type World } from "../network/world.ts"
 import type { SimProofs } from "../replica/simProofs.ts"
-import type { CallChoice } from "./randomCalls.ts"
 
 export interface ByzantineClientOptions {
   readonly world: World

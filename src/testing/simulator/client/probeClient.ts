@@ -5,7 +5,8 @@
  */
 
 import { CALL_TIMEOUT_MS_MAX } from "../../../wire/messages/message.ts"
-import { type CallChoice, makeCallSpec } from "./randomCalls.ts"
+import type { CallChoice } from "../../invariants/simCall.ts"
+import { makeCallSpec } from "./randomCalls.ts"
 import { SimClient, type SimClientOptions } from "./simClient.ts"
 
 type ProbeContext = Pick<

@@ -3,17 +3,9 @@ import type { Prng } from "../../../base/prng.ts"
 import { all, first, matching, type Policy, quorum } from "../../../quorum/Policy.ts"
 import type { MethodSpec } from "../../../server/engine/types/protocol.ts"
 import { getMethodId } from "../../../wire/messages/message.ts"
+import type { CallChoice } from "../../invariants/simCall.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
 import type { SimClient, Workload } from "./simClient.ts"
-
-/** A call that clients may make. */
-export interface CallChoice {
-  readonly method: MethodSpec
-  /** The encoded request. */
-  readonly body: Uint8Array
-  /** Defaults to the policy of a production client. */
-  readonly policy?: Policy<Uint8Array, unknown>
-}
 
 /** The parameters of a client's workload. Probabilities are per mille. */
 export interface ClientBehavior {
@@ -122,13 +114,13 @@ export class RandomWorkload implements Workload {
 }
 
 /** Describes a call to all members that leaves the replies encoded. */
-export const makeCallSpec = ({ method, policy }: CallChoice, client: SimClient) => ({
+export const makeCallSpec = ({ method, policy, decode }: CallChoice, client: SimClient) => ({
   method: getMethodId(method.fullName),
   name: method.fullName,
   call: method.call,
   readOnly: method.readOnly,
   targets: client.system.members,
-  decode: (body: Uint8Array) => body,
+  decode: decode ?? ((body: Uint8Array) => body),
   policy: policy ?? getDefaultPolicy(method)
 })
 

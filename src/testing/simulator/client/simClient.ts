@@ -183,7 +183,13 @@ export class SimClient {
     }
     const { system } = this
     const number = nextNumber()
-    const end = this.record(spec, expectations)
+    const { method, consistent } = expectations
+    const body = spec.targets.map((node) => spec.body(node)).find((one) => one !== undefined)
+    const end = consistent
+      ? this.options.history.recorder(this.endpoint)(method.name, body && method.input.decode(body))
+      : () => {}
+    const isRepeatable = consistent && method.call === "multiparty" && body !== undefined
+    const { policy, decode } = spec
     let call: SimCall | undefined
     // This callback runs again if the call moves to a later epoch, whose checkers track it as a
     // separate call.
@@ -197,6 +203,7 @@ export class SimClient {
         ...expectations,
         number,
         client: this.endpoint,
+        choice: isRepeatable ? { method, body, policy, decode } : undefined,
         key: undefined,
         result: undefined,
         calledMs: world.time.nowMs,
@@ -229,16 +236,6 @@ export class SimClient {
       end({ kind: "unknown", error: "interrupted" })
       cancel()
     }
-  }
-
-  private record(
-    spec: CallSpec<any, any>,
-    { method, consistent }: CallExpectations
-  ): (end: Outcome) => void {
-    if (!consistent) return () => {}
-    const body = spec.targets.map((node) => spec.body(node)).find((one) => one !== undefined)
-    const input = body && method.input.decode(body)
-    return this.options.history.recorder(this.endpoint)(method.name, input)
   }
 
   private recordEnd(

@@ -17,12 +17,23 @@ export class LinkGate {
   private readonly backlog = new Fifo<() => void>()
   private isClosed = false
   private isDraining = false
+  /** Draws a further delay for each arrival. Later arrivals wait behind a delayed one. */
+  drawDelayMs: (() => number) | undefined
+  private lateUntilMs = -1
 
   constructor(time: VirtualTime) {
     this.time = time
   }
 
   pass(arrive: () => void): void {
+    const { time } = this
+    const delayMs = this.drawDelayMs?.() ?? 0
+    if (delayMs > 0) this.lateUntilMs = Math.max(this.lateUntilMs, time.nowMs + delayMs)
+    if (this.lateUntilMs < time.nowMs) this.admit(arrive)
+    else time.at(this.lateUntilMs, () => this.admit(arrive))
+  }
+
+  private admit(arrive: () => void): void {
     if (this.isClosed || this.backlog.length > 0) this.backlog.push(arrive)
     else arrive()
   }

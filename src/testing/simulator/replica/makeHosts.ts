@@ -25,6 +25,7 @@ import type { EffectEnvironment } from "./simEffects.ts"
 import { type SimEpoch, SimHost, type SimHostPorts } from "./simHost.ts"
 import type { SimProofs } from "./simProofs.ts"
 import { SimReplica } from "./simReplica.ts"
+import { recordSteps } from "./stepLog.ts"
 import { RollingUpgrade } from "./upgrade.ts"
 
 interface HostContext {
@@ -154,10 +155,10 @@ const makeNode = (
     const changed = decorate.spec?.(plain, ...rest) ?? plain
     const isStrict = options.seed % STRICT_EVERY === 1
     const checked = isStrict ? withDeterminismCheck(withMutationCheck(changed), isEffect) : changed
-    return timers.wrap(
-      (isByzantine ? coalitions[plan.number - 1] : observer)?.wrap(checked, node) ?? checked,
-      node
-    )
+    const own = isByzantine ? adversary.corruptInputs(checked, node) : checked
+    const wrapper = isByzantine ? coalitions[plan.number - 1] : observer
+    const wrapped = timers.wrap(wrapper?.wrap(own, node) ?? own, node)
+    return options.steps ? recordSteps(wrapped, node, () => time.nowMs, options.steps) : wrapped
   }
   const ports: typeof decorate.ports = (original) => {
     const ports = decorate.ports?.(original, node) ?? original
@@ -184,6 +185,7 @@ const makeNode = (
     limits,
     proofs: signs,
     isByzantine,
+    compactsPerMille: adversary.strategies.compactsPerMille,
     coalition: coalitions[plan.number - 1],
     observer: isByzantine ? undefined : observer,
     attack: isByzantine ? options.attack : undefined,

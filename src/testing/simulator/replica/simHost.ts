@@ -128,7 +128,7 @@ export class SimHost {
     this.markFaulty()
   }
 
-  private crash(): void {
+  crash(): void {
     this.incarnation++
     this.epochs = undefined
     this.forEachNode((node) => node.crash())

@@ -76,6 +76,10 @@ export class SimReplica {
   get alive(): boolean {
     return this.isAlive
   }
+  /** The number of starts from a log that begins with a checkpoint. */
+  get compactedBoots(): number {
+    return this.storage?.compactedOpens ?? 0
+  }
   get boots(): number {
     return this.bootCount
   }
@@ -118,6 +122,7 @@ export class SimReplica {
       if (incarnation !== this.incarnation) return
       skippedMs += limits.tickMs
       if (!core.isIdle || skippedMs >= idleTickMs(limits)) skippedMs = 0
+      this.storage?.onTick()
       if (skippedMs === 0) core.tick()
       world.time.after(limits.tickMs, tick)
     }
@@ -318,8 +323,9 @@ export class SimReplica {
       halt: (reason) => {
         world.record("halted", this.node, 0)
         if (this.options.disk?.hasFailedWrite === true) return later(0, () => this.restartHalted())
+        const property = reason.startsWith("safety violation") ? "agreement" : "halt"
         if (correct() && this.restoreNewestDisk === undefined)
-          checkers.fail(`node ${this.node} halted: ${reason}`)
+          checkers.fail(`${property}: node ${this.node} halted: ${reason}`)
       },
       wake: () =>
         later(random.below(2), () => {
@@ -438,6 +444,7 @@ export class SimReplica {
           corrupter.observe(message)
           proofs?.observe(this.node, node, message)
         }
+        if (message.kind === "request") checkers.validity.onRequest(message)
         if (node !== 0) checkers.onReceived(this.node, node, message as PeerMessage)
         port.receive(channel, message)
       },
@@ -452,7 +459,7 @@ export class SimReplica {
   private checkDuplicate(peer: NodeId): void {
     const { checkers } = this.options
     if (checkers.isCorrect(this.node) && checkers.isCorrect(peer))
-      checkers.fail(`node ${this.node} penalized correct node ${peer} for a duplicate`)
+      checkers.fail(`penalty: node ${this.node} penalized correct node ${peer} for a duplicate`)
   }
 
   /** Checks that a correct node never rejects or disconnects a correct member. */
@@ -465,6 +472,6 @@ export class SimReplica {
     world.record(`refused: ${goodbye.code}`, this.node, peer)
     if (!checkers.isCorrect(this.node) || !checkers.isCorrect(peer)) return
     if (this.restoreNewestDisk !== undefined) return
-    checkers.fail(`node ${this.node} disconnected correct node ${peer}: ${text}`)
+    checkers.fail(`penalty: node ${this.node} disconnected correct node ${peer}: ${text}`)
   }
 }

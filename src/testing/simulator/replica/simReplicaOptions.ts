@@ -47,6 +47,8 @@ export interface SimReplicaOptions extends Pick<CoreOptions, "epoch" | "limits" 
   /** `undefined` in a group without durability. */
   readonly disk: SimDisk | undefined
   readonly checkers: Checkers
+  /** See `SimStorageOptions`. */
+  readonly compactsPerMille?: number
   readonly isByzantine: boolean
   /** Present if the node is Byzantine and sends malformed messages. */
   readonly corrupter: Corrupter | undefined

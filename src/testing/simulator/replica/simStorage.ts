@@ -15,16 +15,23 @@ export interface SimStorageOptions {
   readonly limits: Limits
   readonly random: Prng
   readonly checkers: Checkers
+  /** The probability that a tick compacts the log, which would otherwise have to grow large. */
+  readonly compactsPerMille?: number
 }
 
 /** A node's WAL, together with the checker that tracks its records across restarts. */
 export class SimStorage {
   readonly disk: SimDisk
   private readonly options: SimStorageOptions
+  compactedOpens = 0
+  private wal: Wal | undefined
   private checker: WalChecker
   private storeId: Uint8Array
   /** Whether the next `open` may create a WAL on an empty disk, as an operator would request. */
   private isNew = true
+  private hasCheckpoint = false
+  /** The newest record at the last forced compaction. */
+  private compactedAt = 0
 
   constructor(options: SimStorageOptions) {
     this.options = options
@@ -85,6 +92,8 @@ export class SimStorage {
     if (log instanceof Wal) {
       if (empty && !this.isNew) checkers.fail(`P4: node ${node} started on an empty disk`)
       this.isNew = false
+      this.wal = log
+      if (this.hasCheckpoint) this.compactedOpens++
       return this.checker.wrap(log)
     }
     if (empty) world.record("rejected its empty disk", node, 0)
@@ -95,12 +104,23 @@ export class SimStorage {
     return undefined
   }
 
+  onTick(): void {
+    const { random, compactsPerMille = 0 } = this.options
+    if (this.wal === undefined || this.wal.appended === this.compactedAt) return
+    if (compactsPerMille === 0 || !random.chance(compactsPerMille)) return
+    this.compactedAt = this.wal.appended
+    this.wal.checkpointWanted = true
+  }
+
   private makeChecker(): WalChecker {
     const { checkers, node, world } = this.options
     const dedup = new Dedup()
     return new WalChecker({
       onDurable: (parts) => checkers.onDurable(node, decodeParts(parts, dedup)),
-      onCheckpoint: () => world.record("checkpoint", node, 0),
+      onCheckpoint: () => {
+        this.hasCheckpoint = true
+        world.record("checkpoint", node, 0)
+      },
       onViolation: (what) => checkers.fail(`durability: write-ahead log of node ${node}: ${what}`)
     })
   }

@@ -32,6 +32,7 @@ export function* checkSteps(options: SimulateOptions, property?: Property): Step
   let resultsSeen = 0
   const run = yield* simulateSteps({
     ...options,
+    hasFailed: () => violation !== undefined,
     findPending: (run) => {
       if (property === undefined) return undefined
       const onInspected = (answers: number): void => {
@@ -46,7 +47,7 @@ export function* checkSteps(options: SimulateOptions, property?: Property): Step
       return violation?.mayHoldLater === true ? violation.reason : undefined
     }
   })
-  const reason = run.failure ?? violation?.reason
-  const failedProperty = violation !== undefined && reason!.endsWith(violation.reason)
+  const reason = run.isAborted ? undefined : (run.failure ?? violation?.reason)
+  const failedProperty = violation !== undefined && reason?.endsWith(violation.reason) === true
   return { run, reason, failedProperty, resultsSeen }
 }

@@ -1,4 +1,5 @@
 /** What the runs of a check have exercised, so that a passing check shows how much it means. */
+import { LONG_RUN_EVERY } from "../adversary/strategies.ts"
 
 /**
  * The parts of a protocol that ran on correct nodes, over all runs of a simulation.
@@ -19,7 +20,17 @@ export interface Coverage {
    * protocol's `leader` function on the correct nodes. It is `undefined` without such a function.
    */
   readonly leaderChanges: number | undefined
+  /**
+   * The most windows that each lane's low watermark passed in one run, while as many nodes were
+   * down as the group tolerates. It omits the lanes that never use a second index.
+   */
+  readonly windows: { readonly [lane: string]: number }
+  /** The number of times that a node restarted from a compacted write-ahead log. */
+  readonly compactedRestarts: number
 }
+
+/** A lane is covered once it has passed this many windows. */
+export const WINDOWS_MIN = 2
 
 type Counts = Coverage["handlers"]
 
@@ -27,7 +38,9 @@ export const NO_COVERAGE: Coverage = {
   handlers: {},
   directives: {},
   highestRounds: {},
-  leaderChanges: undefined
+  leaderChanges: undefined,
+  windows: {},
+  compactedRestarts: 0
 }
 
 const combine = (a: Counts, b: Counts, merge: (a: number, b: number) => number): Counts =>
@@ -40,6 +53,8 @@ export const mergeCoverage = (a: Coverage, b: Coverage): Coverage => ({
   handlers: combine(a.handlers, b.handlers, add),
   directives: combine(a.directives, b.directives, add),
   highestRounds: combine(a.highestRounds, b.highestRounds, Math.max),
+  windows: combine(a.windows, b.windows, Math.max),
+  compactedRestarts: a.compactedRestarts + b.compactedRestarts,
   leaderChanges:
     b.leaderChanges === undefined ? a.leaderChanges : b.leaderChanges + (a.leaderChanges ?? 0)
 })
@@ -59,20 +74,30 @@ const formatCounts = (heading: string, counts: ReadonlyArray<[string, number]>):
 
 /** Returns the indented lines that follow the totals of a passing check. */
 export const formatCoverage = (coverage: Coverage): ReadonlyArray<string> => {
-  const { handlers, directives, highestRounds, leaderChanges } = coverage
+  const { handlers, directives, highestRounds, leaderChanges, windows, compactedRestarts } =
+    coverage
   const byName = (a: [string, number], b: [string, number]) => (a[0] < b[0] ? -1 : 1)
   return [
     ...formatCounts("Handlers", Object.entries(handlers)),
     ...formatCounts("Directives", Object.entries(directives).sort(byName)),
     ...formatCounts("Highest round", Object.entries(highestRounds).sort(byName)),
-    ...(leaderChanges === undefined ? [] : [`  Leader changes: ${leaderChanges}`])
+    ...formatCounts("Windows passed", Object.entries(windows).sort(byName)),
+    ...(leaderChanges === undefined ? [] : [`  Leader changes: ${leaderChanges}`]),
+    ...(compactedRestarts === 0 ? [] : [`  Restarts from a compacted log: ${compactedRestarts}`])
   ]
 }
 
-/** Names the handlers that never ran, or returns `undefined` if all did. */
-export const formatUntested = ({ handlers }: Coverage): string | undefined => {
+/** Returns warnings about the handlers that never ran, and the lanes that were not covered. */
+export const formatUntested = ({ handlers, windows }: Coverage): ReadonlyArray<string> => {
   const names = Object.keys(handlers).filter((name) => handlers[name] === 0)
-  if (names.length === 0) return undefined
   const subject = names.length === 1 ? "this handler" : "these handlers"
-  return `Warning: ${subject} never ran: ${names.join(", ")}`
+  const lanes = Object.keys(windows).filter((lane) => windows[lane]! < WINDOWS_MIN)
+  return [
+    ...(names.length === 0 ? [] : [`Warning: ${subject} never ran: ${names.join(", ")}`]),
+    ...lanes.map(
+      (lane) =>
+        `Warning: the watermark of lane ${lane} did not pass ${WINDOWS_MIN} windows with f nodes ` +
+        `down. One run in ${LONG_RUN_EVERY} tries to; use more runs, or reduce the window.`
+    )
+  ]
 }

@@ -6,6 +6,8 @@
  */
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
+import type { FaultLog } from "../adversary/faultLog.ts"
+import type { Strategy } from "../adversary/strategies.ts"
 import type { Endpoint } from "../network/endpoints.ts"
 import type { SimEpoch, SimHost } from "../replica/simHost.ts"
 
@@ -22,6 +24,7 @@ export interface EpilogueOptions {
   readonly allows: { readonly crash: boolean; readonly delay: boolean }
   /** The endpoint of the client that makes the calls. */
   readonly client: Endpoint
+  readonly log: FaultLog
   /** Makes one call, and retries it until it is answered. */
   readonly call: (answered: () => void) => void
 }
@@ -58,6 +61,11 @@ export abstract class Epilogue<Options extends EpilogueOptions = EpilogueOptions
       else step.value(resume)
     }
     resume()
+  }
+
+  /** Lists a fault in the report. The shrinker cannot remove it, so it has no position. */
+  protected note(strategy: Strategy, text: string): void {
+    this.options.log.add(0, strategy, text)
   }
 
   /** Delays every message between nodes. */

@@ -19,7 +19,7 @@ export const drawSkipped = ({
   highIndexes = false
 }: Pick<SimulateOptions, "seed" | "highIndexes">): number => {
   // A separate generator leaves all other choices of the run unchanged. It must also differ from
-  // the generators of `drawWindows` and `drawDecommissions`, or the choices would be correlated.
+  // the generators of `drawSizes` and `drawDecommissions`, or the choices would be correlated.
   const random = new Prng(seed).fork().fork().fork()
   if (!highIndexes || !random.chance(333)) return 0
   return random.pick([2 ** 31, 2 ** 32]) - 1 - random.below(REMAINING_MAX)

@@ -27,7 +27,7 @@ import {
 } from "../../../quorum/QuorumSystem.ts"
 import { inheritsState, type ProtocolSpec } from "../../../server/engine/types/protocol.ts"
 import { isStanding } from "../../../server/engine/voting/lanes.ts"
-import { FAULT_KINDS, type Strategies } from "../adversary/strategies.ts"
+import { drawStrategies, FAULT_KINDS, type Strategies } from "../adversary/strategies.ts"
 import type { ClientBehavior } from "../client/randomCalls.ts"
 import { drawLinkLimits } from "../network/linkFaults.ts"
 import { checkSites } from "../network/sites.ts"
@@ -288,12 +288,31 @@ export const drawBehavior = (
   }
 }
 
-/** In one run in three, shrinks the lanes' windows so that they fill up quickly. */
-export const drawWindows = (options: SimulateOptions): SimulateOptions => {
-  const { seed, spec, byzantineSpec, windows = {} } = options
+/** Returns the options with the group and the lanes of this seed. */
+export const drawSizes = (options: SimulateOptions): SimulateOptions => {
+  const { allows, epilogue } = drawStrategies(options)
   // A separate generator keeps the protocol's lanes from affecting the run's other choices.
-  const random = new Prng(seed).fork()
-  if (!random.chance(333)) return options
+  const random = new Prng(options.seed).fork()
+  const isLong = epilogue === "longRun"
+  const sized = random.chance(333) || isLong ? drawWindows(options, random) : options
+  if (typeof options.byzantine !== "number") return sized
+  // The nodes that are down in a long run must catch up, so they are correct.
+  if (isLong && options.spec.stateful?.lanes !== undefined) return { ...sized, byzantine: 0 }
+  return allows("smallGroup") && random.chance(125) ? drawSmallGroup(sized, random) : sized
+}
+
+/** A small group is fast, and its quorums are not those for which the author wrote the protocol. */
+const drawSmallGroup = (options: SimulateOptions, random: Prng): SimulateOptions => {
+  const { hasSmallGroups = false, nodes, epochs = 1, recovery, spec } = options
+  if (!hasSmallGroups || nodes < 3 || epochs > 1 || recovery !== undefined) return options
+  const small = { ...options, nodes: 2 + random.below(nodes - 2), f: 0, byzantine: 0 }
+  const members = Array.from({ length: small.nodes }, (_, i) => i + 1)
+  return validateGroup([spec], buildQuorumSystem(small, members)) === undefined ? small : options
+}
+
+/** Shrinks the lanes' windows, so that they fill up quickly. */
+const drawWindows = (options: SimulateOptions, random: Prng): SimulateOptions => {
+  const { spec, byzantineSpec, windows = {} } = options
   const slack = random.below(4)
   const narrow = (protocol: ProtocolSpec): ProtocolSpec => {
     const lanes = Object.entries(protocol.stateful?.lanes ?? {}).map(([name, lane]) => {

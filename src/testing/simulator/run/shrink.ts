@@ -21,17 +21,19 @@ const STEPS_MAX = 400_000
  */
 export function* shrink(
   options: SimulateOptions,
-  property?: Property
+  property?: Property,
+  shouldAbort = () => false
 ): Steps<(CheckedRun & Shrunk) | undefined> {
   let drop = new Set(options.drop)
   let checked = yield* checkSteps({ ...options, drop }, property)
   if (checked.reason === undefined) return undefined
   const all = Array.from({ length: checked.run.plannedFaults }, (_, i) => i + 1)
   let steps = 0
+  const isSpent = () => steps >= STEPS_MAX || shouldAbort()
   function* stillFails(kept: ReadonlyArray<number>): Steps<boolean> {
-    if (steps >= STEPS_MAX) return false
+    if (isSpent()) return false
     const removed = new Set(all.filter((position) => !kept.includes(position)))
-    const tried = yield* checkSteps({ ...options, drop: removed }, property)
+    const tried = yield* checkSteps({ ...options, drop: removed, shouldAbort }, property)
     steps += tried.run.steps
     if (tried.reason === undefined) return false
     drop = removed
@@ -49,7 +51,7 @@ export function* shrink(
     for (let next = candidates.next(); !next.done; )
       next = candidates.next(yield* stillFails(next.value))
   }
-  return { ...checked, drop, hasGivenUp: steps >= STEPS_MAX }
+  return { ...checked, drop, hasGivenUp: isSpent() }
 }
 
 /** Removes elements while the remainder still fails, in chunks that halve down to one element. */

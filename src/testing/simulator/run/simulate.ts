@@ -11,7 +11,7 @@
  * 2. Clients make calls while faults are injected, for up to a virtual minute. The checkers
  *    observe every message, WAL record and reply, and the first safety violation ends the run.
  * 3. All faults heal. The run continues until it is quiescent and every liveness property holds,
- *    and fails if that takes too long. An optional check then measures failover (recovery.ts).
+ *    and fails if that takes too long. Some runs then continue with an epilogue (epilogue.ts).
  * 4. The checkers compare the nodes' final states.
  *
  * A run may change the group's membership. Each epoch has its own network and checkers.
@@ -52,6 +52,7 @@ import { EPOCHS_MAX } from "../../../server/membership/epochs.ts"
 import { History } from "../../History.ts"
 import type { EpochOptions } from "../../invariants/checkEpochs.ts"
 import { Checkers } from "../../invariants/checkers.ts"
+import type { CallChoice } from "../../invariants/simCall.ts"
 import { computeTrust, type Trust } from "../../invariants/trust.ts"
 import { Adversary } from "../adversary/adversary.ts"
 import { drawStrategies, FAULTS_FROM_MS } from "../adversary/strategies.ts"
@@ -60,7 +61,6 @@ import { ByzantineClient } from "../client/byzantineClient.ts"
 import { makeHandlerPort } from "../client/handlerClient.ts"
 import { makeClient } from "../client/makeClient.ts"
 import { connectProbe } from "../client/probeClient.ts"
-import type { CallChoice } from "../client/randomCalls.ts"
 import { SimClient } from "../client/simClient.ts"
 import { type Endpoint, isNode } from "../network/endpoints.ts"
 import { drawLinkPlan } from "../network/linkFaults.ts"
@@ -80,6 +80,7 @@ import { type Steps, UserCode } from "../time/userCode.ts"
 import { VirtualTime } from "../time/virtualTime.ts"
 import { type Epilogue, type EpilogueOptions, TIMELY_MS } from "./epilogue.ts"
 import { drawSkipped } from "./highIndexes.ts"
+import { LongRun } from "./longRun.ts"
 import {
   buildQuorumSystem,
   checkOptions,
@@ -88,12 +89,13 @@ import {
   drawFaulty,
   drawLimits,
   drawMembers,
-  drawWindows,
+  drawSizes,
   isGhost
 } from "./randomGroup.ts"
 import { SimOperator } from "./reconfiguration.ts"
 import { RecoveryCheck } from "./recovery.ts"
 import type { SimulateOptions, SimulationRun } from "./simulateOptions.ts"
+import { SlowNetworkCheck } from "./slowNetwork.ts"
 
 const CLIENTS_UNTIL_MS = 2500
 /** The time after the faults end by which all liveness properties must hold. */
@@ -104,6 +106,7 @@ const QUIET_MS_MAX = 60_000
  */
 const BACKOFF_MULTIPLE = 4
 const CHECK_MS = 100
+const ABORT_CHECK_STEPS = 256
 /** How long the run waits after the faults for clients that have no liveness guarantee. */
 const WAIT_MS_MAX = 1500
 /** The additional wait for a client whose calls may depend on a host that is permanently lost. */
@@ -158,15 +161,19 @@ class Simulator {
   /** The delays of each epoch's network, which an epilogue shortens. */
   private readonly timings: Array<NetworkTiming> = []
   private recovery: RecoveryCheck | undefined
+  private longRun: LongRun | undefined
+  private findPending: SimulateOptions["findPending"]
   private probe: ReturnType<typeof connectProbe> | undefined
   private lastCall = 0
+  private isAborted = false
 
   constructor(requested: SimulateOptions) {
     checkOptions(requested)
     const strategies = drawStrategies(requested)
-    const options = drawWindows(requested)
+    const options = drawSizes(requested)
     const { seed, spec, programs = [] } = options
     this.options = options
+    this.findPending = options.findPending
     this.hasTriggered = strategies.hasTriggered
     this.random = new Prng(seed)
     const random = this.random
@@ -411,7 +418,7 @@ class Simulator {
       this.start()
       yield* this.runUntil(() => this.isFinished)
       yield* this.runEpilogues()
-      if (this.failure === undefined) yield* this.conclude()
+      if (this.failure === undefined && !this.isAborted) yield* this.conclude()
     } catch (thrown) {
       const detail = isError(thrown) ? thrown.stack : String(thrown)
       this.epochs[0]!.checkers.fail(`uncaught exception: ${detail}`)
@@ -421,8 +428,11 @@ class Simulator {
   }
 
   private *runUntil(isOver: () => boolean): Steps<void> {
-    while (!isOver() && this.failure === undefined && this.time.next())
+    while (!isOver() && !this.isAborted && this.failure === undefined && this.time.next()) {
       while (this.userCode.mustSettle()) yield
+      if (this.time.steps % ABORT_CHECK_STEPS === 0)
+        this.isAborted = this.failure === undefined && this.options.shouldAbort?.() === true
+    }
   }
 
   private result(): SimulationRun {
@@ -433,6 +443,7 @@ class Simulator {
     return {
       seed,
       failure: this.failure,
+      isAborted: this.isAborted,
       epochs: this.epochs,
       checkers: first!.checkers,
       steps: this.time.steps,
@@ -452,7 +463,13 @@ class Simulator {
       trust: this.trust,
       faults: this.adversary.log.injected,
       plannedFaults: this.adversary.log.planned,
-      coverage: this.adversary.observer.coverage,
+      coverage: {
+        ...this.adversary.observer.coverage,
+        windows: Object.fromEntries(
+          this.listUsedLanes().map((lane) => [lane, this.longRun?.windows[lane] ?? 0])
+        ),
+        compactedRestarts: this.nodes.reduce((count, it) => count + it.compactedBoots, 0)
+      },
       stubs: this.stubs,
       traffic: this.epochs.flatMap(({ world }) => world.network.traffic()),
       nodes: this.nodes,
@@ -612,12 +629,12 @@ class Simulator {
     if (client !== undefined)
       return `liveness: client ${client.endpoint} is still connected to epochs ${client.epochs}`
     const unfinished = this.epochs.length > 1 ? this.operator.checkLiveness() : undefined
-    return unfinished ?? this.options.findPending?.(this.result())
+    return unfinished ?? this.findPending?.(this.result())
   }
 
   /** Continues a run that has passed with the epilogues that apply to it. */
   private *runEpilogues(): Steps<void> {
-    const { recovery: bound, choices } = this.options
+    const { recovery: bound, choices, spec } = this.options
     const epoch = this.epochs.at(-1)!
     if (bound !== undefined) {
       const request = choices.find(({ method }) => method.call === "multiparty")!
@@ -628,6 +645,38 @@ class Simulator {
         (parts) => (this.recovery = new RecoveryCheck({ ...parts, bound, makeHostileClient }))
       )
     }
+    // The test's property does not expect the calls that follow, which repeat successful ones.
+    this.findPending = undefined
+    const succeeded = epoch.checkers.calls.filter(({ choice, result }) => choice && result?.ok)
+    const mustComplete = succeeded.some((it) => it.mustComplete)
+    const requests = succeeded.flatMap(
+      (it) => (it.mustComplete === mustComplete && it.choice) || []
+    )
+    const { strategies, observer } = this.adversary
+    if (requests.length === 0) return
+    if (strategies.epilogue === "longRun" && this.listUsedLanes().length > 0)
+      yield* this.runEpilogue(
+        requests,
+        (it) => (this.longRun = new LongRun({ ...it, mustComplete }))
+      )
+    const timeoutMs = Math.ceil(observer.baseTimeoutMs)
+    if (strategies.epilogue !== "slowNetwork" || !strategies.allows("delay") || timeoutMs === 0)
+      return
+    const delayMsMax = spec.stateful?.requires?.delayMsMax
+    yield* this.runEpilogue(
+      requests,
+      (it) => new SlowNetworkCheck({ ...it, timeoutMs, delayMsMax })
+    )
+  }
+
+  /** Returns the lanes with a moving window in which some node has used a second index. */
+  private listUsedLanes(): ReadonlyArray<string> {
+    const lanes = this.nodes.flatMap(({ running }) => [
+      ...(running?.engine.state.lanes.values() ?? [])
+    ])
+    return lanes.flatMap(({ key, isStanding, lastUsed }) =>
+      !isStanding && lastUsed > 1 ? key : []
+    )
   }
 
   /** @param requests what the epilogue's client sends, in rotation */
@@ -642,7 +691,8 @@ class Simulator {
     const endpoint = Object.keys(system.learners?.named ?? { all: true })
       .map((_, i) => PROBES_FROM + i)
       .find((end) => this.trust.mustProgress(end))
-    if (endpoint === undefined || (this.failure ?? this.livenessFailure) !== undefined) return
+    const hasFailed = (this.failure ?? this.livenessFailure) !== undefined
+    if (endpoint === undefined || hasFailed || this.options.hasFailed?.() === true) return
     const hosts = this.hosts.filter(({ node }) => system.rank(node) >= 0)
     const faulty = system.members.filter((node) => this.faulty.has(node))
     const random = this.random.fork()
@@ -668,6 +718,7 @@ class Simulator {
       tolerates: (nodes) => this.tolerates(system, new Set([...faulty, ...nodes]), endpoint),
       allows: { crash: crash && durable && allows("crash"), delay: allows("delay") },
       client: endpoint,
+      log: this.adversary.log,
       call: (answered) => probe(requests[this.lastCall % requests.length]!, answered)
     })
     const isRestored = this.adversary.log.injected.some((it) => it.strategy === "diskRollback")

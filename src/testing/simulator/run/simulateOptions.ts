@@ -12,13 +12,14 @@ import type { EventLog } from "../../../telemetry/eventLog.ts"
 import type { Attack } from "../../Attack.ts"
 import type { Guarantees } from "../../invariants/checkerContext.ts"
 import type { Checkers } from "../../invariants/checkers.ts"
+import type { CallChoice } from "../../invariants/simCall.ts"
 import type { Trust } from "../../invariants/trust.ts"
 import type { Operation } from "../../linearizability/operation.ts"
 import type { Stubs } from "../../stubs.ts"
 import type { InjectedFault } from "../adversary/faultLog.ts"
 import type { Faults, Strategy } from "../adversary/strategies.ts"
 import type { Program } from "../client/clientProgram.ts"
-import type { CallChoice, ClientBehavior } from "../client/randomCalls.ts"
+import type { ClientBehavior } from "../client/randomCalls.ts"
 import type { SimClient } from "../client/simClient.ts"
 import type { Endpoint } from "../network/endpoints.ts"
 import type { LinkPlan } from "../network/linkFaults.ts"
@@ -28,6 +29,7 @@ import type { Trace, World } from "../network/world.ts"
 import type { SimEpoch } from "../replica/simHost.ts"
 import type { SimReplica } from "../replica/simReplica.ts"
 import type { ReplicaDecorator, SimReplicaOptions } from "../replica/simReplicaOptions.ts"
+import type { HandlerStep } from "../replica/stepLog.ts"
 import type { Coverage } from "./coverage.ts"
 import type { Recovery, RecoveryBound } from "./recovery.ts"
 
@@ -170,6 +172,8 @@ export interface SimulateOptions extends LearnerOptions {
    * returns `undefined`, and fails if that takes more than a virtual minute.
    */
   readonly findPending?: (run: SimulationRun) => string | undefined
+  /** Returns true if the test's property has failed, so that the run needs no epilogue. */
+  readonly hasFailed?: () => boolean
   /**
    * Checks bounded recovery at the end of the run: after a stable period, the leader fails, and a
    * call must complete within this bound. The call is the first multiparty request of `choices`.
@@ -180,9 +184,17 @@ export interface SimulateOptions extends LearnerOptions {
    * a correct leader may crash. By default, recovery is not checked.
    */
   readonly recovery?: RecoveryBound | undefined
+  /** Ends some runs with a long run (longRun.ts) or a slow network (slowNetwork.ts). */
+  readonly hasEpilogues?: boolean | undefined
+  /** Lets some runs use fewer than `nodes` nodes, which tolerate no fault. */
+  readonly hasSmallGroups?: boolean | undefined
   readonly trace?: Trace
   /** Records node and client events, without affecting the run. */
   readonly events?: EventLog
+  /** Receives the steps of all handlers, without affecting the run. */
+  readonly steps?: Array<HandlerStep>
+  /** Polled now and then. If it returns true, the run ends early, with `isAborted` set. */
+  readonly shouldAbort?: (() => boolean) | undefined
 }
 
 /** The parts of a run that {@link SimulateOptions.script} may use. */
@@ -197,6 +209,8 @@ export interface SimulationRun {
   readonly seed: number
   /** The first violation, with its virtual time, or `undefined` if the run passed. */
   readonly failure: string | undefined
+  /** True if `shouldAbort` ended the run, which has then neither passed nor failed. */
+  readonly isAborted: boolean
   readonly epochs: ReadonlyArray<SimEpoch>
   /** The checkers of the first epoch. */
   readonly checkers: Checkers

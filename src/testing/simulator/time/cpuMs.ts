@@ -1,4 +1,5 @@
 // biome-ignore-all lint/style/noRestrictedImports: the playground replaces this module
+import { performance } from "node:perf_hooks"
 import { threadCpuUsage } from "node:process"
 
 /**
@@ -10,3 +11,6 @@ export const getCpuMs = (): number => {
   const { user, system } = threadCpuUsage()
   return (user + system) / 1_000
 }
+
+/** Returns the Unix time in milliseconds. A test's fake timers do not affect it. */
+export const getWallMs = (): number => performance.timeOrigin + performance.now()

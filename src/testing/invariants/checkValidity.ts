@@ -1,0 +1,69 @@
+/**
+ * Validity: a command that executes under a client's call is one that the client has sent. A forged
+ * command satisfies agreement, and matches a sequential execution, so no other check finds it.
+ *
+ * A protocol builds its commands from requests in its own way. The checker therefore compares only
+ * the fields that a command and its request have in common.
+ */
+import { bytesEqual } from "../../base/bytes.ts"
+import type { NodeId } from "../../base/NodeId.ts"
+import type { CallView } from "../../server/engine/types/batch.ts"
+import { type MethodSpec, tryDecode } from "../../server/engine/types/protocol.ts"
+import { decodeLane, type LaneKey } from "../../wire/messages/laneKey.ts"
+import { getMethodId, type Request } from "../../wire/messages/message.ts"
+import { type CallKey, toCallKey } from "./callKey.ts"
+import type { CheckerContext } from "./checkerContext.ts"
+import { formatDiff, stringify } from "./diff.ts"
+
+export class ValidityChecker {
+  private readonly run: CheckerContext
+  /** The methods whose requests no node may forge. */
+  private readonly methods: ReadonlyArray<MethodSpec>
+  private readonly sessions = new Set<LaneKey>()
+  /** A Byzantine client may send several requests for one call. */
+  private readonly requests = new Map<CallKey, ReadonlyArray<Request>>()
+
+  constructor(run: CheckerContext) {
+    const { spec, model } = run.options
+    this.run = run
+    this.methods = spec.methods.filter(({ signed }) => model === "crash" || signed === true)
+  }
+
+  /** Records a request that has reached any node. */
+  onRequest(request: Request): void {
+    const { session, index, method, body } = request
+    const key = toCallKey(session, index)
+    const known = this.requests.get(key) ?? []
+    this.sessions.add(session)
+    if (!known.some((it) => it.method === method && bytesEqual(it.body, body)))
+      this.requests.set(key, [...known, request])
+  }
+
+  onApplied(node: NodeId, command: object, call: CallView, where: string): void {
+    const session = decodeLane(call.session)
+    const method = this.methods.find(({ name }) => name === call.method)
+    // A member may sign requests in a session of its own.
+    if (method === undefined || !this.sessions.has(session)) return
+    const key = toCallKey(session, call.index)
+    const sent = (this.requests.get(key) ?? [])
+      .filter((it) => it.method === getMethodId(method.fullName))
+      .flatMap(({ body }) => tryDecode(method.input, body) ?? [])
+    if (sent.some((request) => hasFieldsOf(command, request))) return
+    const label = `validity: node ${node} executed ${this.run.formatCall(key)} in ${where} as`
+    this.run.fail(
+      sent.length === 0
+        ? `${label} ${stringify(command)}, but its client sent no such request`
+        : `${formatDiff(label, command, "but its client sent", sent[0])}\n${HINT}`
+    )
+  }
+}
+
+const HINT = "If the protocol computes a field of the command, do not name it like the request's."
+
+/** A command may omit bytes, for example to record that the leader has rejected the request. */
+const hasFieldsOf = (command: object, request: object): boolean =>
+  Object.entries(command).every(([name, value]) => {
+    const isOmitted = value instanceof Uint8Array && value.length === 0
+    if (name.startsWith("$") || !(name in request) || isOmitted) return true
+    return stringify(value) === stringify(Reflect.get(request, name))
+  })

@@ -1,0 +1,97 @@
+/**
+ * Drives every lane through several windows, which the few calls of an ordinary run never do. This
+ * finds a watermark that does not move, and garbage collection that waits for a failed node.
+ *
+ * As many nodes as the group tolerates are down throughout, and must then catch up.
+ * Meanwhile the others restart now and then, from logs that they have compacted.
+ */
+import type { NodeId } from "../../../base/NodeId.ts"
+import { formatNodes } from "../network/endpoints.ts"
+import { WINDOWS_MIN } from "./coverage.ts"
+import { Epilogue, type EpilogueOptions, STALLED_MS, type Steps } from "./epilogue.ts"
+
+/** The budget in simulated events, which takes about ten seconds. */
+const STEPS_MAX = 500_000
+/** A lane that this many calls leave unused does not grow with the workload. */
+const IDLE_CALLS_MAX = 32
+const RESTARTS_PER_WINDOW = 2
+
+export interface LongRunOptions extends EpilogueOptions {
+  /** False if a call may rightly wait for another client, as a request for a lock does. */
+  readonly mustComplete: boolean
+}
+
+export class LongRun extends Epilogue<LongRunOptions> {
+  /** By lane, the number of windows that the low watermark has passed while nodes were down. */
+  windows: { readonly [lane: string]: number } = {}
+  private origins = new Map<string, number>()
+  private stepsMax = 0
+
+  protected *check(): Steps {
+    const { random, epoch, hosts, faulty, allows, tolerates } = this.options
+    const down: Array<NodeId> = allows.crash ? [...faulty] : []
+    for (const node of allows.crash ? random.shuffled(epoch.plan.system.members) : [])
+      if (!down.includes(node) && tolerates([...down, node])) down.push(node)
+    this.stepsMax = epoch.world.time.steps + STEPS_MAX
+    this.origins = new Map(this.listLanes().map((lane) => [lane.key, lane.lowWatermark]))
+    if (down.length > 0) this.note("longRun", `${formatNodes(down)} crashed for a long time`)
+    for (const host of hosts) if (down.includes(host.node)) host.crash()
+    const isLive = yield* this.load(WINDOWS_MIN, down)
+    if (epoch.checkers.failure !== undefined) return
+    const lanes = this.listLanes()
+    this.windows = Object.fromEntries(
+      lanes.map((it) => [it.key, Math.floor(this.countWindows(it))])
+    )
+    if (down.length > 0) this.note("longRun", `${formatNodes(down)} restarted`)
+    for (const host of hosts) host.boot()
+    if (isLive) yield* this.load(WINDOWS_MIN + 1 / 4, [])
+  }
+
+  /** Makes calls until the lanes have passed this many windows. Returns false if one stalls. */
+  private *load(windows: number, down: ReadonlyArray<NodeId>): Steps<boolean> {
+    const { random, epoch, allows } = this.options
+    const running = epoch.plan.system.members.filter((node) => !down.includes(node))
+    for (let [used, idleCalls] = [0, 0]; idleCalls < IDLE_CALLS_MAX; idleCalls++) {
+      const lanes = this.listLanes().filter((it) => this.countWindows(it) < windows)
+      const isOver = lanes.length === 0 && this.listLanes().length > 0
+      if (isOver || epoch.world.time.steps > this.stepsMax) break
+      const lastUsed = lanes.reduce((sum, lane) => sum + lane.lastUsed, 0)
+      if (lastUsed !== used) [used, idleCalls] = [lastUsed, 0]
+      const window = Math.max(IDLE_CALLS_MAX, ...lanes.map((it) => it.window))
+      if (allows.crash && random.below(window) < RESTARTS_PER_WINDOW) {
+        const node = random.pick(running)
+        this.note("longRun", `node ${node} crashed and restarted`)
+        this.crash(node, 1)
+      }
+      if (!(yield* this.request(STALLED_MS))) return this.failStalled(down)
+    }
+    return true
+  }
+
+  private failStalled(down: ReadonlyArray<NodeId>): false {
+    const { epoch, mustComplete } = this.options
+    const { checkers } = epoch
+    const { number } = checkers.calls.at(-1)!
+    const outage = down.length === 0 ? "" : ` without ${formatNodes(down)}`
+    if (mustComplete || checkers.stuck.size > 0)
+      checkers.fail(`liveness: call ${number} never completed${outage}${checkers.formatStuck()}`)
+    return false
+  }
+
+  /** Returns each lane whose instances finish, from the running correct node that is furthest. */
+  private listLanes() {
+    const { hosts, epoch, faulty } = this.options
+    const lanes = hosts
+      .filter(({ node }) => !faulty.includes(node))
+      .flatMap(({ nodes }) => [
+        ...(nodes.get(epoch.plan.number)?.running?.engine.state.lanes.values() ?? [])
+      ])
+      .filter(({ isStanding }) => !isStanding)
+      .sort((a, b) => a.lowWatermark - b.lowWatermark)
+    return [...new Map(lanes.map((lane) => [lane.key, lane])).values()]
+  }
+
+  private countWindows(lane: { key: string; lowWatermark: number; window: number }): number {
+    return (lane.lowWatermark - (this.origins.get(lane.key) ?? 1)) / lane.window
+  }
+}

@@ -1,0 +1,37 @@
+/** Decides when a check must stop, so that it can still report before its test times out. */
+import { getCpuMs, getWallMs } from "./simulator/time/cpuMs.ts"
+
+/** The shares of a test's remaining time after which a search stops, and then the shrinking. */
+const [SEARCH_SHARE, SHRINK_SHARE] = [0.7, 0.85]
+
+interface VitestWorker {
+  readonly current?: {
+    readonly timeout?: number
+    readonly result?: { readonly startTime?: number }
+  }
+}
+
+/** Returns the milliseconds until the running Vitest test times out. Other runners do not tell. */
+const getTestMsLeft = (): number => {
+  const { current } = (Reflect.get(globalThis, "__vitest_worker__") ?? {}) as VitestWorker
+  const { timeout = 0, result: { startTime } = {} } = current ?? {}
+  return timeout > 0 && startTime ? startTime + timeout - getWallMs() : Number.POSITIVE_INFINITY
+}
+
+export class TimeBudget {
+  private readonly startMs = getWallMs()
+  private readonly testMs = getTestMsLeft()
+  private readonly endCpuMs: number
+
+  constructor(cpuSecondsMax: number) {
+    this.endCpuMs = getCpuMs() + 1000 * cpuSecondsMax
+  }
+
+  readonly isTestEnding = (): boolean => this.hasUsed(SEARCH_SHARE)
+  readonly isSpent = (): boolean => this.isTestEnding() || getCpuMs() >= this.endCpuMs
+  readonly mustReport = (): boolean => this.hasUsed(SHRINK_SHARE)
+
+  private hasUsed(share: number): boolean {
+    return getWallMs() - this.startMs >= share * this.testMs
+  }
+}

@@ -1,0 +1,124 @@
+/** The default simulation reaches the bugs that need long runs, slow networks or new values. */
+import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
+import { Int32ValueSchema } from "@bufbuild/protobuf/wkt"
+import { expect, it } from "@effect/vitest"
+import { Effect } from "effect"
+import { subprotocol } from "quorate"
+import { CommonSubset, CommonSubsetNode } from "quorate/blocks"
+import { Simulation } from "quorate/testing"
+import { onTestFinished, vi } from "vitest"
+import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+import { CounterNode } from "../../examples/counter/counter.ts"
+import { SimpleCounter, SlotSchema } from "../../examples/counter/gen/counter/v1/simple_quorate.ts"
+
+const failureOf = async (check: Effect.Effect<unknown, Simulation.SimulationError>) =>
+  (await Effect.runPromise(Effect.flip(check))).message
+
+const slots = { lane: "slots", index: (m: { slot: number }) => m.slot } as const
+const options = { nodes: 3, leader: 1, calls: { add: [{ amount: 1 }] } }
+
+/** A log with a fixed leader, which discards a slot once `collectsAt` nodes have accepted it. */
+const makeLog = ({ collectsAt = 2, window = 128, toCommand = (amount: number) => amount }) =>
+  SimpleCounter.protocol(
+    {
+      lanes: { slots: { window, manualWatermark: true } },
+      stateMachine: {
+        command: SlotSchema,
+        initial: () => ({ sum: 0 }),
+        apply: (state, { amount }) => ({ sum: (state.sum += amount) })
+      }
+    },
+    {
+      add: ({ message, call, self, lanes, forward, wait }) =>
+        self === 1
+          ? forward.accept({ slot: lanes.slots.next, call, amount: toCommand(message.amount) })
+          : wait,
+      accept: { ...slots, each: ({ message, forward }) => forward.accepted(message) },
+      accepted: {
+        ...slots,
+        agreed: [
+          ({ votes, forward, apply }) => [forward.accepted(votes.value), apply(votes.value)],
+          ({ votes, index, lanes, setLowWatermark, wait }) =>
+            votes.count < collectsAt || lanes.slots.applied < index
+              ? wait
+              : setLowWatermark("slots", index + 1)
+        ]
+      }
+    }
+  )
+
+it.each([
+  ["never moves", 4],
+  ["needs every node", 3]
+])("finds a watermark that %s, and does not blame the quorum", async (_, collectsAt) => {
+  const message = await failureOf(Simulation.check(makeLog({ collectsAt }), options))
+  expect(message).toMatch(/never completed without node \d\n.* lane slots is full: 128 slots/)
+  expect(message).toContain("although a quorum is connected")
+})
+
+it.effect("passes the windows of a correct log, and restarts from compacted logs", () =>
+  Effect.gen(function* () {
+    const { coverage } = yield* Simulation.check(makeLog({}), { ...options, runs: 10 })
+    expect(coverage.windows).toEqual({ slots: 2 })
+    expect(coverage.compactedRestarts).toBeGreaterThan(0)
+  })
+)
+
+it.effect("names a lane that it has not covered", () =>
+  Effect.gen(function* () {
+    const warn = vi.spyOn(console, "warn")
+    onTestFinished(() => warn.mockRestore())
+    yield* Simulation.check(makeLog({}), { ...options, runs: 2 })
+    expect(warn.mock.calls.join()).toContain("lane slots did not pass 2 windows")
+  })
+)
+
+it("finds a command that no client sent", async () => {
+  const Forging = makeLog({ toCommand: (amount) => amount + 1 })
+  expect(await failureOf(Simulation.check(Forging, options))).toMatch(
+    /^Violated property: validity .*\n.* as \{amount: 2, .*but its client sent \{amount: 1\}/
+  )
+})
+
+it("finds fixed timeouts, unless the protocol declares its bound on delays", async () => {
+  const { spec } = CounterNode
+  const Undeclared = {
+    ...CounterNode,
+    spec: { ...spec, stateful: { ...spec.stateful, requires: {} } }
+  }
+  const calm = { calls: options.calls, windows: { slots: 2 } }
+  const { message, seed } = await Effect.runPromise(Effect.flip(Simulation.check(Undeclared, calm)))
+  expect(message).toContain("requires.delayMsMax")
+  await Effect.runPromise(Simulation.check(CounterNode, { ...calm, seed, runs: 1 }))
+})
+
+it("finds a parent that decodes a Byzantine node's proposal without checking it", async () => {
+  const acs = subprotocol(CommonSubsetNode, { call: "propose", key: {} })
+  const data = toBinary(Int32ValueSchema, create(Int32ValueSchema, { value: 7 }))
+  const Trusting = CommonSubset.protocol(
+    { subprotocols: { acs } },
+    {
+      propose: ({ start }) => start.acs({}, { data }),
+      acs: ({ output, reply }) => {
+        for (const proposal of output.proposals) fromBinary(Int32ValueSchema, proposal.data)
+        return reply(output)
+      }
+    }
+  )
+  const message = await failureOf(Simulation.check(Trusting, { calls: { propose: [{}] } }))
+  expect(message).toMatch(/^Violated property: handlers do not throw/)
+})
+
+it("finds a quorum that only the default group can form", async () => {
+  const Fixed = ReliableBroadcast.protocol({
+    broadcast: ({ message, forward }) => forward.echo(message),
+    echo: ({ message, forward }) => forward.ready(message),
+    // Bug: this counts the other nodes' votes, of which a group of two has only one.
+    ready: ({ votes, self, reply }) =>
+      votes.all.filter(({ from }) => from !== self).length >= 2 ? reply({}) : []
+  })
+  const message = await failureOf(
+    Simulation.check(Fixed, { calls: { broadcast: [{}] }, faults: { diskLoss: false } })
+  )
+  expect(message).toContain("Group reduced for this run: 2 nodes, f = 0")
+})
