@@ -266,7 +266,7 @@ describe("a large vote in a Byzantine group", () => {
     expect(group.sizes(1)["loggedVoteBytes"]).toBeLessThan(1.11 * BUDGET)
   })
 
-  it("costs a client with many sessions and slow calls nothing", () => {
+  it("costs a client with many sessions and slow calls little", () => {
     const { group } = start("heard")
     for (let client = 1; client <= 30; client++) {
       const call = { client, name: "ann" }
@@ -276,6 +276,17 @@ describe("a large vote in a Byzantine group", () => {
       group.later(1)
     }
     expect(group.sent(1)).toHaveLength(30)
+  })
+
+  it("is accepted beyond the budget if a call needs it, although the client has an Effect", () => {
+    const { group, submit } = start("heard")
+    submit(1, 1, [])
+    for (let client = 2; client <= 20; client++) submit(client, 1, [4])
+    group.isolate(2)
+    const call = { client: 1, name: "1", index: 2, ackedBelow: 2 }
+    for (const node of [1, 3, 4]) group.call(node, "submit", node === 4 ? { padding } : {}, call)
+    group.later(500)
+    expect(group.sizes(1)).toMatchObject({ pendingEffects: 21 })
   })
 
   it("is dropped at the budget, and requested again once the Effects have ended", () => {

@@ -45,6 +45,8 @@ const RETRY_MS_MIN = 100
 const RETRY_MS_MAX = 10_000
 /** The rest of the table is reserved for the decisions that the node learns without voting. */
 const VOTING_SHARE = 3 / 4
+/** A client that holds more of the table gets no exemption from the budget for votes. */
+const BACKLOG_SHARE = 1 / 16
 /** An Effect counts against `pendingEffectsMax` once for every this many bytes of its votes. */
 export const EFFECT_UNIT_BYTES = 4_096
 
@@ -82,8 +84,8 @@ export class PendingEffects {
     return this.byCall.size + this.blocked.size - this.held.length
   }
 
-  hasClient(client: string): boolean {
-    return this.units.get(client) > 0
+  isBacklogged(client: string): boolean {
+    return this.units.get(client) > BACKLOG_SHARE * this.unitsMax
   }
 
   /** Returns true if another of the client's Effects may become pending. */
