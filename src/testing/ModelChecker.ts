@@ -22,7 +22,13 @@ import type { Property } from "./linearizability/properties.ts"
 import { Explorer, listColumns } from "./model-checker/exploration.ts"
 import { FIND_PATH, renderExplorerPage } from "./model-checker/explorerPage.ts"
 import { TraceFormatter } from "./model-checker/format.ts"
-import { bindProperties, type Call, type GroupState } from "./model-checker/groupView.ts"
+import {
+  bindProperties,
+  type Call,
+  type GroupState,
+  makeAgreementProperty,
+  withValidityCheck
+} from "./model-checker/groupView.ts"
 import { Identities } from "./model-checker/identities.ts"
 import { simulatePrefix } from "./model-checker/prefix.ts"
 import { Search } from "./model-checker/search.ts"
@@ -36,7 +42,7 @@ import type { LearnerOptions } from "./simulator/run/simulateOptions.ts"
 import { findVacuity } from "./simulator/run/vacuity.ts"
 import { getCpuMs } from "./simulator/time/cpuMs.ts"
 import type { Stubs } from "./stubs.ts"
-import { TimeBudget } from "./timeBudget.ts"
+import { TIMEOUT_HINT, TimeBudget } from "./timeBudget.ts"
 
 export type { GroupState } from "./model-checker/groupView.ts"
 export { replay } from "./model-checker/replay.ts"
@@ -204,6 +210,7 @@ const PROGRESS_MS = 1_000
  * @param options the group, the workload and the bounds of the search
  * @param property returns one or more verdicts, as in `Simulation.check`. They must hold in every
  * reachable state, except that those with `mayHoldLater`, such as totality, wait for quiescence.
+ * Without any property, correct nodes must send the same reply to each multiparty call of `calls`.
  * @param atQuiescence a property that must hold only at quiescence, when all messages from correct
  * nodes have been delivered
  * @returns an Effect that reports the size of the search, or fails with a
@@ -251,8 +258,6 @@ export const check = <Self, R = never, RP = never, Provided = never>(
       if (reason !== undefined)
         return yield* new CounterexampleError({ reason, trace: [], message: reason })
       const result = { states, depth, completed: reach.completed, isComplete, boundsReached }
-      // `it.effect` replaces Effect's console with a silent one.
-      const { warn } = globalThis.console
       if (!isComplete) warn(formatIncomplete(result))
       return result
     }
@@ -269,6 +274,12 @@ export const check = <Self, R = never, RP = never, Provided = never>(
     ].join("\n")
     return yield* new CounterexampleError({ reason: counterexample.reason, trace, message })
   })
+
+/** Uses the global console, because `it.effect` replaces Effect's console with a silent one. */
+const warn = (text: string): void => {
+  const { warn } = globalThis.console
+  warn(text)
+}
 
 const formatIncomplete = ({ states, depth, completed, boundsReached }: CheckResult): string =>
   `Warning: the search stopped at \`${boundsReached[0]}\`, after ${formatCount(states, "state")} ` +
@@ -376,6 +387,7 @@ const runSearch = (
     let reportedMs = getCpuMs()
     for (const _ of search.run()) {
       const nowMs = getCpuMs()
+      if (budget.isTestEnding()) warn(TIMEOUT_HINT)
       if (budget.isSpent()) break
       if (nowMs >= reportedMs + PROGRESS_MS) {
         reportedMs = nowMs
@@ -409,8 +421,9 @@ const prepare = <Self, R, RP>(
     const programs = toPrograms(protocol, options.clients ?? [], context as Context.Context<never>)
     if (calls.length + programs.length === 0)
       throw new RangeError("missing workload: add a request to `calls` or a program to `clients`")
+    const trusted = calls.filter(({ method }) => model === "crash" || method.signed === true)
     const space = new StateSpace({
-      spec,
+      spec: withValidityCheck(spec, trusted),
       system,
       services: context as Context.Context<never>,
       stubs: options.stubs,
@@ -427,15 +440,17 @@ const prepare = <Self, R, RP>(
       timers: (node) => (typeof timers === "number" ? timers : (timers[node - 1] ?? 0))
     })
     const reach = { completed: 0, resultsSeen: 0 }
+    const hasProperty = (property ?? atQuiescence) !== undefined
+    const always = hasProperty ? property : makeAgreementProperty(calls)
     const rules = {
-      property: bindProperties(calls, [property], false, reach),
-      atQuiescence: bindProperties(calls, [property, atQuiescence], true, reach)
+      property: bindProperties(calls, [always], false, reach),
+      atQuiescence: bindProperties(calls, [always, atQuiescence], true, reach)
     }
     const prefix =
       options.prefix && simulatePrefix(space, options.prefix.seed, options.prefix.rewind)
     const search = new Search(space, { statesMax, prefix, ...rules })
     const findVacuityReason = (): string | undefined => {
-      const reason = findVacuity(reach.completed, (property ?? atQuiescence) && reach.resultsSeen)
+      const reason = findVacuity(reach.completed, reach.resultsSeen, hasProperty)
       if (reason === undefined) return undefined
       const states = formatCount(search.states, "state")
       return `vacuous check: in ${states}, ${reason}${formatHint(search)}`

@@ -27,7 +27,7 @@ import type { Run } from "./simulator/run/run.ts"
 import type { SimulationRun } from "./simulator/run/simulateOptions.ts"
 import { VacuityCheck } from "./simulator/run/vacuity.ts"
 import { runSteps } from "./simulator/time/userCode.ts"
-import { TimeBudget } from "./timeBudget.ts"
+import { TIMEOUT_HINT, TimeBudget } from "./timeBudget.ts"
 
 export {
   type Measurement,
@@ -111,14 +111,14 @@ export const check = <Self, R, RC = never, Provided = never, State = unknown>(
     const budget = new TimeBudget(cpuSecondsMax)
     for (let i = 0; i < savedSeeds.length + runs && (i === 0 || !budget.isSpent()); i++) {
       const seed = savedSeeds[i] ?? first + i - savedSeeds.length
-      const shouldAbort = i === 0 ? budget.isTestEnding : budget.isSpent
+      const shouldAbort = i === 0 ? budget.mustReport : budget.isSpent
       const checked = yield* runSteps(checkSteps({ ...base, seed, shouldAbort }, property as never))
       if (checked.run.isAborted) break
       const { reason } = checked
       if (reason !== undefined) {
         const failed = { ...checked, reason }
         const explained = yield* runSteps(
-          explain(options, { ...base, seed }, failed, property as never, budget.mustReport)
+          explain(options, { ...base, seed }, failed, property as never, budget)
         )
         if (corpus !== undefined) saveSeed(corpus, spec.name, seed, explained.message)
         return yield* new SimulationError({ seed, ...explained })
@@ -131,7 +131,10 @@ export const check = <Self, R, RC = never, Provided = never, State = unknown>(
     }
     const isCutShort = result.runs < savedSeeds.length + runs && budget.isTestEnding()
     const hints = isCutShort ? [TIMEOUT_HINT] : []
-    const reason = vacuity.findVacuityReason(result)
+    const reason =
+      isCutShort && result.runs === 0
+        ? "no run finished in time"
+        : vacuity.findVacuityReason(result)
     if (reason !== undefined) {
       const message = [reason, ...hints].join("\n")
       return yield* new SimulationError({ seed: first, reason, message })
@@ -139,9 +142,6 @@ export const check = <Self, R, RC = never, Provided = never, State = unknown>(
     print(spec.name, result, hints)
     return result
   })
-
-const TIMEOUT_HINT =
-  "Warning: the check stopped early to fit the test's timeout; raise the timeout for more runs."
 
 const addRun = (totals: SimulationResult, run: SimulationRun): SimulationResult => ({
   runs: totals.runs + 1,

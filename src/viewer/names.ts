@@ -20,10 +20,11 @@ export const getInstanceKey = (event: LoggedEvent): string | undefined =>
 export const toVoteId = (event: LoggedEvent): string =>
   "sequence" in event ? `${getInstanceKey(event)} ${event.method} ${event.round} ${event.key}` : ""
 
-export const CAUSE = "the cause of the violation"
-
-export const formatCall = ({ client, name, method }: Call): string =>
-  name === CAUSE ? name : `${name} (${toLocalName(method)}) from ${formatActorName(client)}`
+export const formatCall = ({ client, name, method, votes }: Call): string => {
+  const call = `${name} (${toLocalName(method)}) from ${formatActorName(client)}`
+  if (votes === undefined) return call
+  return name === "" ? "the cause of the violation" : `the cause of the violation in ${call}`
+}
 
 /** Names a method or a phase, with the key of its instance if it belongs to a subprotocol. */
 export const formatMethod = ({ method = "", key }: { method?: string; key?: string }): string =>

@@ -9,7 +9,7 @@ import { formatInstance } from "../telemetry/formatInstance.ts"
 import type { Json } from "../telemetry/json.ts"
 import type { RecordedRun } from "../telemetry/recordedRun.ts"
 import { findLost } from "./lostMessages.ts"
-import { CAUSE, type EventOf, formatMs, getInstanceKey, toVoteId } from "./names.ts"
+import { type EventOf, formatMs, getInstanceKey, toVoteId } from "./names.ts"
 import type { Call, EventIndex, Message } from "./records.ts"
 
 export type Violation = EventOf<"violation"> & {
@@ -108,9 +108,9 @@ const findViolation = (
   const votes = new Set(event.causes)
   const instances = new Set([...votes].map((vote) => vote.split(" ")[0]!))
   const called = events.findIndex((it) => votes.has(toVoteId(it)))
-  const focus = failingCall ?? { client: "", number: 0, method: "", called, instances }
+  const focus = failingCall ?? { client: "", name: "", number: 0, method: "", called, instances }
   for (const instance of focus.instances) instances.add(instance)
-  const cause = called < 0 ? undefined : { ...focus, name: CAUSE, instances, votes }
+  const cause = called < 0 ? undefined : { ...focus, instances, votes }
   return { ...event, index, failingCall, cause }
 }
 

@@ -5,7 +5,7 @@ import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { subprotocol } from "quorate"
 import { CommonSubset, CommonSubsetNode } from "quorate/blocks"
-import { Simulation } from "quorate/testing"
+import { ModelChecker, Simulation } from "quorate/testing"
 import { onTestFinished, vi } from "vitest"
 import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { CounterNode } from "../../examples/counter/counter.ts"
@@ -78,6 +78,8 @@ it("finds a command that no client sent", async () => {
   expect(await failureOf(Simulation.check(Forging, options))).toMatch(
     /^Violated property: validity .*\n.* as \{amount: 2, .*but its client sent \{amount: 1\}/
   )
+  const { message } = await Effect.runPromise(Effect.flip(ModelChecker.check(Forging, options)))
+  expect(message).toMatch(/validity: the command is \{amount: 2, /)
 })
 
 it("finds fixed timeouts, unless the protocol declares its bound on delays", async () => {

@@ -34,6 +34,12 @@ describe("a model check is vacuous", () => {
   )
 })
 
+it.effect("a model check without a property compares the replies, as a simulation does", () =>
+  Effect.map(getReason(ModelChecker.check(replyingOn([1, 2]), GROUP)), (reason) =>
+    expect(reason).toMatch(/^agreement: /)
+  )
+)
+
 it.effect("a model check judges totality in a list of verdicts, but only at quiescence", () =>
   Effect.gen(function* () {
     const check = (protocol: typeof Bracha) =>

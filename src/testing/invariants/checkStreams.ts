@@ -178,8 +178,11 @@ export class StreamChecker {
     else waiting.splice(0, position + 1)
   }
 
-  /** Checks that both sides close a link that has no channels. Call this periodically. */
-  checkIdle(): void {
+  /**
+   * Checks that both sides close a link that has no channels. Call this periodically.
+   * @param lateUntilMs the arrival of the last delayed packet, which may be opening a channel
+   */
+  checkIdle(lateUntilMs = 0): void {
     const { limits, nowMs } = this.options
     const { helloTimeoutMs, silenceMsMax, tickMs } = limits
     const { stream } = this
@@ -188,7 +191,7 @@ export class StreamChecker {
       const end = stream.ends[side]
       if (end.isClosed || end.closing || end.events === undefined || this.channels[side] > 0)
         continue
-      const idleMs = nowMs() - this.idleSinceMs[side]
+      const idleMs = nowMs() - Math.max(this.idleSinceMs[side], lateUntilMs)
       if (idleMs > helloTimeoutMs + silenceMsMax + 4 * tickMs)
         this.fail(`still open without a channel after ${idleMs} ms`)
     }

@@ -48,14 +48,18 @@ export class ValidityChecker {
     const sent = (this.requests.get(key) ?? [])
       .filter((it) => it.method === getMethodId(method.fullName))
       .flatMap(({ body }) => tryDecode(method.input, body) ?? [])
-    if (sent.some((request) => hasFieldsOf(command, request))) return
-    const label = `validity: node ${node} executed ${this.run.formatCall(key)} in ${where} as`
-    this.run.fail(
-      sent.length === 0
-        ? `${label} ${stringify(command)}, but its client sent no such request`
-        : `${formatDiff(label, command, "but its client sent", sent[0])}\n${HINT}`
-    )
+    const forgery = findForgery(command, sent)
+    if (forgery === undefined) return
+    const name = this.run.formatCall(key)
+    this.run.fail(`validity: node ${node} executed ${name} in ${where} as ${forgery}`)
   }
+}
+
+/** Describes a command that matches none of the requests of its call, or returns `undefined`. */
+export const findForgery = (command: object, sent: ReadonlyArray<object>): string | undefined => {
+  if (sent.some((request) => hasFieldsOf(command, request))) return undefined
+  if (sent.length === 0) return `${stringify(command)}, but its client sent no such request`
+  return `${formatDiff("", command, "but its client sent", sent[0]).trim()}\n${HINT}`
 }
 
 const HINT = "If the protocol computes a field of the command, do not name it like the request's."

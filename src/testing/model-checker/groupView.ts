@@ -1,7 +1,9 @@
 /** Converts the automata's observations into the `GroupState` that properties inspect. */
 import { toHex } from "../../base/bytes.ts"
-import type { MethodSpec } from "../../server/engine/types/protocol.ts"
+import type { MethodSpec, ProtocolSpec } from "../../server/engine/types/protocol.ts"
+import { formatLane } from "../../wire/messages/laneKey.ts"
 import type { Request } from "../../wire/messages/message.ts"
+import { findForgery } from "../invariants/checkValidity.ts"
 import type { Operation } from "../linearizability/operation.ts"
 import { HOLDS, listFailures, type Property as PropertyOf } from "../linearizability/properties.ts"
 import { checkAgreement, type Run, type SimulatedReply } from "../simulator/run/run.ts"
@@ -64,17 +66,28 @@ export const bindProperties =
 
 /** Requires correct nodes to send the same reply to a multiparty call, as the simulator does. */
 export const makeAgreementProperty =
-  (calls: ReadonlyArray<Call>): Property =>
-  (observations) => {
-    const group = toGroupState(observations, calls)
-    const methods = new Set(calls.map(({ method }) => method))
-    for (const { call, name, output } of methods) {
-      if (call !== "multiparty") continue
-      const verdict = group.agreement(name as never, (reply: any) => toHex(output.encode(reply)))
-      if (!verdict.holds) return verdict.reason
-    }
-    return undefined
+  (calls: ReadonlyArray<Call>): PropertyOf<GroupState<any>> =>
+  (group) =>
+    [...new Set(calls.map(({ method }) => method))].flatMap(({ call, name, output }) =>
+      call === "multiparty"
+        ? group.agreement(name as never, (reply: any) => toHex(output.encode(reply)))
+        : []
+    )
+
+/** Makes the state machine throw on a command that is not the request of its call. */
+export const withValidityCheck = (spec: ProtocolSpec, calls: ReadonlyArray<Call>): ProtocolSpec => {
+  const stateMachine = spec.stateful?.stateMachine
+  if (stateMachine === undefined) return spec
+  const apply: typeof stateMachine.apply = (state, command, context) => {
+    const sent = calls.flatMap(({ method, request: { session, index, body } }) =>
+      context.call?.key === `${formatLane(session)}/${index}` ? method.input.decode(body) : []
+    )
+    const forgery = sent.length > 0 ? findForgery(command, sent) : undefined
+    if (forgery !== undefined) throw new Error(`validity: the command is ${forgery}`)
+    return stateMachine.apply(state, command, context)
   }
+  return { ...spec, stateful: { ...spec.stateful, stateMachine: { ...stateMachine, apply } } }
+}
 
 const toGroupState = (
   observations: ReadonlyArray<Observation>,

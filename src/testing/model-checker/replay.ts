@@ -37,6 +37,9 @@ import type { Choice } from "./search.ts"
 import { type PageResponse, serve } from "./serve.ts"
 import { StateSpace } from "./stateSpace.ts"
 
+/** Each step keeps a copy of its node's state, so a long run would take minutes to load. */
+const STEPS_MAX = 2_000
+
 /**
  * Opens a failed run of `Simulation.check` in the interactive stepper. The page shows the steps
  * that lead to the violation and omits unrelated steps. At any step you can choose a different
@@ -77,8 +80,11 @@ export const replay = <Self, R, RC = never, Provided = never, State = unknown>(
     // Skip a restart if the node crashed again before it had finished starting.
     const isReplayable = ({ event, inputs }: RecordedStep): boolean =>
       event.kind !== "restart" || inputs.some(({ kind }) => kind === "started")
-    const last = exploration.follow(recorded.filter(isReplayable))
-    const note = reason === undefined ? "This run passes all checks." : `The run failed: ${reason}`
+    const steps = recorded.filter(isReplayable)
+    const last = exploration.follow(steps.slice(0, STEPS_MAX))
+    const verdict =
+      reason === undefined ? "This run passes all checks." : `The run failed: ${reason}`
+    const note = steps.length > STEPS_MAX ? `${verdict}\nThese are only its first steps.` : verdict
     const pageAt = (path: string): PageResponse => ({
       page: renderExplorerPage(spec, exploration.view(path), ...(path === last ? [note] : []))
     })
@@ -222,8 +228,7 @@ const makeExplorer = <M>(
     clock: { beginMs: START_MS, stepMs: 0, steps: 0 }
   })
   const exploration = new Explorer(space, {
-    property: (...state) =>
-      bindProperties(calls, [property], false)(...state) ?? makeAgreementProperty(calls)(...state),
+    property: bindProperties(calls, [property, makeAgreementProperty(calls)], false),
     atQuiescence: () => undefined,
     formatter: new TraceFormatter(spec, system, identities, space.events),
     columns: listColumns(space, system.members, true)

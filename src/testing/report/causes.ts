@@ -88,6 +88,13 @@ const trace = (steps: ReadonlyArray<HandlerStep>, start: HandlerStep): Array<Tra
       )
     return (earlier.findLast(({ inputs }) => inputs.length > 1) ?? earlier.at(-1))?.inputs ?? []
   }
+  /** Returns what a vote's sender has sent to other nodes at the same position, in other steps. */
+  const listRivals = (vote: TracedVote): ReadonlyArray<TracedVote> =>
+    (vote.step === undefined ? [] : byNode.get(vote.from)!).flatMap((step) =>
+      step.outputs
+        .filter((it) => step !== vote.step && isAt(it, vote) && `${it.to}` !== `${vote.to}`)
+        .map((it) => ({ ...it, step, atMs: step.atMs }))
+    )
   const votes: Array<TracedVote> = []
   const seen = new Set([start])
   for (let [depth, level] = [0, [start]]; depth < DEPTH_MAX; depth++) {
@@ -100,7 +107,7 @@ const trace = (steps: ReadonlyArray<HandlerStep>, start: HandlerStep): Array<Tra
         return { ...vote, to, step: sent, atMs: (sent ?? receiver).atMs }
       })
     )
-    votes.push(...found)
+    votes.push(...found, ...found.flatMap(listRivals))
     level = [...new Set(found.flatMap(({ step }) => step ?? [])).difference(seen)]
     for (const step of level) seen.add(step)
   }

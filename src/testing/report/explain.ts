@@ -6,6 +6,7 @@ import { writePage } from "../simulator/run/files.ts"
 import { shrink } from "../simulator/run/shrink.ts"
 import type { SimulateOptions } from "../simulator/run/simulateOptions.ts"
 import type { Steps } from "../simulator/time/userCode.ts"
+import { TIMEOUT_HINT, type TimeBudget } from "../timeBudget.ts"
 import { makeReport, recordFailure } from "./report.ts"
 import { formatReproduction } from "./reproduction.ts"
 
@@ -31,21 +32,29 @@ export function* explain(
   options: SimulateOptions,
   failed: CheckedRun & { readonly reason: string },
   property: Property | undefined,
-  shouldAbort: () => boolean
+  {
+    mustStopShrinking,
+    mustReport: shouldAbort
+  }: Pick<TimeBudget, "mustStopShrinking" | "mustReport">
 ): Steps<{ readonly reason: string; readonly message: string }> {
   const { seed, spec } = options
-  const title = `${spec.name}, seed ${seed}`
-  const shrunk = yield* shrink(options, property, shouldAbort)
-  const { reason, drop = new Set<number>() } = shrunk ?? {}
-  const { hash, ...recorded } = yield* recordFailure({ ...options, drop }, title, property)
-  if (reason === undefined || hash !== shrunk?.run.hash) {
-    const { report } = makeReport(options, failed)
-    return { reason: failed.reason, message: `${report}\n${NONDETERMINISM_HINT}` }
-  }
-  const path = writePage(userOptions.diagramDir, `${spec.name}-${seed}`, renderRunPage(recorded))
   // These options select the seeds or observe the check. They do not affect a run.
   const { corpus: _, cpuSecondsMax: __, onProgress: ___, ...runOptions } = userOptions
   const reproduction = formatReproduction(INSTRUCTION, runOptions, seed)
+  const title = `${spec.name}, seed ${seed}`
+  const shrunk = yield* shrink(options, property, mustStopShrinking)
+  const { reason, drop = new Set<number>() } = shrunk ?? {}
+  const { hash, ...recorded } = yield* recordFailure(
+    { ...options, drop, shouldAbort },
+    title,
+    property
+  )
+  if (reason === undefined || hash !== shrunk?.run.hash) {
+    const { report } = makeReport(options, failed)
+    const hint = mustStopShrinking() ? [TIMEOUT_HINT, ...reproduction] : [NONDETERMINISM_HINT]
+    return { reason: failed.reason, message: [report, ...hint].join("\n") }
+  }
+  const path = writePage(userOptions.diagramDir, `${spec.name}-${seed}`, renderRunPage(recorded))
   const caveat = shrunk.hasGivenUp ? [SHRINK_LIMIT_HINT] : []
   const lines = [recorded.failure, ...caveat, `Diagram: ${path}`, ...reproduction]
   return { reason, message: lines.join("\n") }

@@ -48,12 +48,22 @@ export const toMessageId = (run: SimulationRun, { from, phase, at }: StepVote): 
   return `${formatLane(at.lane)}/${at.index} ${phase.fullName} ${round} ${key}`
 }
 
+const formatOutcome = ({ outcome, hasThrown, outputs }: HandlerStep): string => {
+  if (hasThrown) return "threw"
+  if (outcome?.kind === "apply")
+    return `decided ${formatValue(outcome.items.map((it) => it.command))}`
+  if (outcome?.kind === "reply") return `replied ${formatValue(outcome.message)}`
+  if (outcome?.kind === "read") return "replied from its state machine"
+  return outputs.length > 0 ? `forwarded ${outputs.map(({ phase }) => phase.name)}` : "ran"
+}
+
 export const formatCause = (
   run: SimulationRun,
   { step, conflict, votes }: Cause,
   faults: ReadonlyArray<Line>
 ): ReadonlyArray<string> => {
-  const groups = Map.groupBy(votes, (it) => `${formatSent(run, it)} ${it.step?.handler}`)
+  const earlier = votes.filter(({ atMs }) => atMs <= step.atMs)
+  const groups = Map.groupBy(earlier, (it) => `${formatSent(run, it)} ${it.step?.handler}`)
   const lines = [...groups.values()].slice(0, VOTES_SHOWN).map((group): Line => {
     const [first] = group.sort((a, b) => a.atMs - b.atMs)
     const senders = formatNodes([...new Set(group.map(({ from }) => from))])
@@ -64,8 +74,7 @@ export const formatCause = (
   const during = faults.filter(({ atMs }) => atMs >= fromMs && atMs <= step.atMs)
   const struck = during.slice(-FAULTS_SHOWN).map((it) => ({ ...it, text: `fault: ${it.text}` }))
   const ordered = [...lines.reverse(), ...struck].sort((a, b) => a.atMs - b.atMs)
-  const outcome = step.results.length > 0 ? `decided ${formatValue(step.value)}` : "ran"
-  const deed = step.hasThrown ? "threw" : conflict ? formatSent(run, conflict) : outcome
+  const deed = conflict ? formatSent(run, conflict) : formatOutcome(step)
   const last = { atMs: step.atMs, text: `node ${step.node} (${step.handler}) ${deed}` }
   return [
     `What led to the step of node ${step.node} at ${step.atMs} ms:`,

@@ -78,10 +78,10 @@ export const makeReport = (
       (it) => text.startsWith(`node ${it.from} `) && text.includes(`${formatVote(run, it)} `)
     )
   const faults = listFaults(run, isAboutCall, isDecisive)
-  // A stall is detected long after it begins, so the last faults may be unrelated to it.
-  const stalledMs = property === "liveness" ? call?.calledMs : undefined
+  // A stall or a wrong result is detected late, so the last faults may be unrelated to it.
+  const untilMs = property === "liveness" ? call?.calledMs : call?.endedMs || undefined
   const focus = faults.findLastIndex(
-    faults.some(isAboutCall) ? isAboutCall : ({ atMs }) => atMs <= (stalledMs ?? atMs)
+    faults.some(isAboutCall) ? isAboutCall : ({ atMs }) => atMs <= (untilMs ?? atMs)
   )
   const losesState = options.durable === false && faults.some(({ kind }) => CRASHES.includes(kind))
   const timed = faults.map((it) => ({ ...it, text: `at ${it.atMs} ms: ${it.text}` }))
@@ -130,7 +130,9 @@ const listFaults = (
 ) =>
   [
     ...Map.groupBy(faults, (it, i) =>
-      isMessageTactic(it.strategy) && !isDecisive(it) ? `${it.position} ${it.strategy}` : i
+      isMessageTactic(it.strategy) && !isDecisive(it)
+        ? `${it.strategy === "straggle" ? 0 : it.position} ${it.strategy}`
+        : i
     ).values()
   ]
     .map((uses) => ({ ...(uses.findLast(isRelevant) ?? uses.at(-1)!), count: uses.length }))

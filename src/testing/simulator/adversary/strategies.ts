@@ -135,7 +135,9 @@ export const drawStrategies = (options: {
   const hasTimed = faults !== "none" && (random.chance(70) || !hasTriggered)
   const [isMalformed, isTwins] = [random.chance(hasTriggered ? 0 : 500), random.chance(100)]
   const timedEndMs = hasTimed ? 2750 + 750 * epochs : 0
-  const isLong = Math.abs(seed) % LONG_RUN_EVERY === FIRST_LONG_RUN
+  // An outage of many windows is like a permanent failure, which a test may rule out.
+  const mayStop = allows("stop") && allows("crash")
+  const isLong = Math.abs(seed) % LONG_RUN_EVERY === FIRST_LONG_RUN && mayStop
   const epilogue = isLong ? "longRun" : random.chance(100) ? "slowNetwork" : undefined
   const hasEpilogue = options.hasEpilogues === true && faults !== "none" && epilogue !== undefined
   return {

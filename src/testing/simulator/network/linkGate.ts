@@ -19,7 +19,7 @@ export class LinkGate {
   private isDraining = false
   /** Draws a further delay for each arrival. Later arrivals wait behind a delayed one. */
   drawDelayMs: (() => number) | undefined
-  private lateUntilMs = -1
+  lateUntilMs = -1
 
   constructor(time: VirtualTime) {
     this.time = time

@@ -260,7 +260,8 @@ export class SimLinks implements Network {
       const both = this.hosts.has(a) && this.hosts.has(b)
       if (!both || (this.isUp(a, b) && this.isUp(b, a))) pair.downSinceMs = undefined
       else pair.downSinceMs ??= time.nowMs
-      for (const { checker } of pair.streams) checker.checkIdle()
+      const lateUntilMs = Math.max(...pair.gates.map((gate) => gate.lateUntilMs))
+      for (const { checker } of pair.streams) checker.checkIdle(lateUntilMs)
       this.checkOldLinks(pair)
     }
     time.after(CHECK_MS, () => this.check())

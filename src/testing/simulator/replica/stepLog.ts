@@ -31,8 +31,8 @@ export interface HandlerStep {
   readonly outputs: ReadonlyArray<StepVote>
   /** The indexes that it decided and the calls that it decided or answered, as `lane/index`. */
   readonly results: ReadonlyArray<string>
-  /** The commands that it decided, or its reply. */
-  readonly value: ReadonlyArray<unknown>
+  /** Its first directive that decides an index or answers a call. */
+  readonly outcome: Directive | undefined
   readonly changesState: boolean
   readonly hasThrown: boolean
 }
@@ -110,10 +110,7 @@ const describeStep = (
     const calls = it.items.flatMap(({ command, call }) => call ?? getCall?.(command) ?? [])
     return [toCallKey(lane, it.index ?? index), ...calls.map(toKey)]
   })
-  const value = directives.flatMap((it) => {
-    if (it.kind === "apply") return it.items.map(({ command }) => command)
-    return it.kind === "reply" ? it.message : []
-  })
+  const outcome = directives.find(({ kind }) => ["apply", "reply", "read"].includes(kind))
   const changesState = directives.some(({ kind }) => kind === "persist" || kind === "update")
-  return { handler: formatHandler(info), inputs, outputs, results, value, changesState }
+  return { handler: formatHandler(info), inputs, outputs, results, outcome, changesState }
 }

@@ -22,7 +22,7 @@ export interface Coverage {
   readonly leaderChanges: number | undefined
   /**
    * The most windows that each lane's low watermark passed in one run, while as many nodes were
-   * down as the group tolerates. It omits the lanes that never use a second index.
+   * down as the group tolerates. It omits unused lanes, and those for a single decision.
    */
   readonly windows: { readonly [lane: string]: number }
   /** The number of times that a node restarted from a compacted write-ahead log. */
@@ -97,7 +97,8 @@ export const formatUntested = ({ handlers, windows }: Coverage): ReadonlyArray<s
     ...lanes.map(
       (lane) =>
         `Warning: the watermark of lane ${lane} did not pass ${WINDOWS_MIN} windows with f nodes ` +
-        `down. One run in ${LONG_RUN_EVERY} tries to; use more runs, or reduce the window.`
+        `down. One run in ${LONG_RUN_EVERY} tries to, unless \`faults\` or \`allowBlocking\` rule it ` +
+        "out. It gives up if the window is too large, or if a repeated call of `clients` stalls."
     )
   ]
 }

@@ -10,7 +10,7 @@ import { formatNodes } from "../network/endpoints.ts"
 import { WINDOWS_MIN } from "./coverage.ts"
 import { Epilogue, type EpilogueOptions, STALLED_MS, type Steps } from "./epilogue.ts"
 
-/** The budget in simulated events, which takes about ten seconds. */
+/** The budget, in simulated events. */
 const STEPS_MAX = 500_000
 /** A lane that this many calls leave unused does not grow with the workload. */
 const IDLE_CALLS_MAX = 32
@@ -28,9 +28,9 @@ export class LongRun extends Epilogue<LongRunOptions> {
   private stepsMax = 0
 
   protected *check(): Steps {
-    const { random, epoch, hosts, faulty, allows, tolerates } = this.options
-    const down: Array<NodeId> = allows.crash ? [...faulty] : []
-    for (const node of allows.crash ? random.shuffled(epoch.plan.system.members) : [])
+    const { random, epoch, hosts, faulty, tolerates } = this.options
+    const down: Array<NodeId> = [...faulty]
+    for (const node of random.shuffled(epoch.plan.system.members))
       if (!down.includes(node) && tolerates([...down, node])) down.push(node)
     this.stepsMax = epoch.world.time.steps + STEPS_MAX
     this.origins = new Map(this.listLanes().map((lane) => [lane.key, lane.lowWatermark]))
@@ -49,7 +49,7 @@ export class LongRun extends Epilogue<LongRunOptions> {
 
   /** Makes calls until the lanes have passed this many windows. Returns false if one stalls. */
   private *load(windows: number, down: ReadonlyArray<NodeId>): Steps<boolean> {
-    const { random, epoch, allows } = this.options
+    const { random, epoch } = this.options
     const running = epoch.plan.system.members.filter((node) => !down.includes(node))
     for (let [used, idleCalls] = [0, 0]; idleCalls < IDLE_CALLS_MAX; idleCalls++) {
       const lanes = this.listLanes().filter((it) => this.countWindows(it) < windows)
@@ -58,7 +58,7 @@ export class LongRun extends Epilogue<LongRunOptions> {
       const lastUsed = lanes.reduce((sum, lane) => sum + lane.lastUsed, 0)
       if (lastUsed !== used) [used, idleCalls] = [lastUsed, 0]
       const window = Math.max(IDLE_CALLS_MAX, ...lanes.map((it) => it.window))
-      if (allows.crash && random.below(window) < RESTARTS_PER_WINDOW) {
+      if (random.below(window) < RESTARTS_PER_WINDOW) {
         const node = random.pick(running)
         this.note("longRun", `node ${node} crashed and restarted`)
         this.crash(node, 1)

@@ -17,7 +17,7 @@ const STEPS_MAX = 400_000
  * Removes planned faults from a failing run for as long as the run still fails, or until the budget
  * is spent. The shrunk run may fail for a different reason than the original.
  *
- * @returns the last failing run, or `undefined` if the original run passes
+ * @returns the last failing run, or `undefined` if the original run passes or is aborted
  */
 export function* shrink(
   options: SimulateOptions,
@@ -25,7 +25,7 @@ export function* shrink(
   shouldAbort = () => false
 ): Steps<(CheckedRun & Shrunk) | undefined> {
   let drop = new Set(options.drop)
-  let checked = yield* checkSteps({ ...options, drop }, property)
+  let checked = yield* checkSteps({ ...options, drop, shouldAbort }, property)
   if (checked.reason === undefined) return undefined
   const all = Array.from({ length: checked.run.plannedFaults }, (_, i) => i + 1)
   let steps = 0

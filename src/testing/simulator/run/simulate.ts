@@ -47,7 +47,7 @@ import { runToEnd } from "../../../base/runToEnd.ts"
 import { getBlockingSize } from "../../../quorum/FaultModel.ts"
 import { type QuorumSystem, sumWeights } from "../../../quorum/QuorumSystem.ts"
 import { resolveQuorums } from "../../../quorum/requirements.ts"
-import { inheritsState } from "../../../server/engine/types/protocol.ts"
+import { inheritsState, type LaneSpec } from "../../../server/engine/types/protocol.ts"
 import { EPOCHS_MAX } from "../../../server/membership/epochs.ts"
 import { History } from "../../History.ts"
 import type { EpochOptions } from "../../invariants/checkEpochs.ts"
@@ -133,6 +133,8 @@ export const simulate = (options: SimulateOptions): SimulationRun =>
 
 class Simulator {
   private readonly options: SimulateOptions
+  /** The lanes before `drawSizes` has reduced their windows. */
+  private readonly declaredLanes: { readonly [name: string]: LaneSpec }
   private readonly hasTriggered: boolean
   private readonly random: Prng
   private readonly time = new VirtualTime()
@@ -173,6 +175,7 @@ class Simulator {
     const options = drawSizes(requested)
     const { seed, spec, programs = [] } = options
     this.options = options
+    this.declaredLanes = requested.spec.stateful?.lanes ?? {}
     this.findPending = options.findPending
     this.hasTriggered = strategies.hasTriggered
     this.random = new Prng(seed)
@@ -654,7 +657,7 @@ class Simulator {
     )
     const { strategies, observer } = this.adversary
     if (requests.length === 0) return
-    if (strategies.epilogue === "longRun" && this.listUsedLanes().length > 0)
+    if (strategies.epilogue === "longRun" && this.options.crash && this.listUsedLanes().length > 0)
       yield* this.runEpilogue(
         requests,
         (it) => (this.longRun = new LongRun({ ...it, mustComplete }))
@@ -669,13 +672,13 @@ class Simulator {
     )
   }
 
-  /** Returns the lanes with a moving window in which some node has used a second index. */
+  /** Returns the lanes with a moving window that are in use, other than for a single decision. */
   private listUsedLanes(): ReadonlyArray<string> {
     const lanes = this.nodes.flatMap(({ running }) => [
       ...(running?.engine.state.lanes.values() ?? [])
     ])
     return lanes.flatMap(({ key, isStanding, lastUsed }) =>
-      !isStanding && lastUsed > 1 ? key : []
+      !isStanding && lastUsed > (this.declaredLanes[key]?.window === 1 ? 1 : 0) ? key : []
     )
   }
 

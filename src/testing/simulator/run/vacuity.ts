@@ -17,12 +17,14 @@ type CoverageOptions = Partial<
 
 /**
  * Returns the reason why a check has tested nothing, or `undefined`.
- * @param resultsSeen the number of results that the property read, if there is a property
+ * @param resultsSeen the number of results that the property read, or else the default check
  */
-export const findVacuity = (completed: number, resultsSeen: number | undefined) => {
+export const findVacuity = (completed: number, resultsSeen: number, hasProperty: boolean) => {
   if (completed === 0) return "no call completed."
-  if (resultsSeen === 0) return "the property never inspected a reply or a completed operation."
-  return undefined
+  if (resultsSeen > 0) return undefined
+  if (hasProperty) return "the property never inspected a reply or a completed operation."
+  const cause = "only multiparty calls are checked by default, unless `repliesMayDiffer` is set"
+  return `no result was checked: ${cause}. Add a property, for example \`linearizable\`.`
 }
 
 export class VacuityCheck {
@@ -68,15 +70,11 @@ export class VacuityCheck {
   }): string | undefined {
     const runs = formatCount(totals.runs, "run")
     const lead = `vacuous check: in ${runs},`
-    const reason = findVacuity(totals.completed, this.hasProperty ? this.resultsSeen : undefined)
+    const { hasProperty, resultsSeen, compared } = this
+    const reason = findVacuity(totals.completed, hasProperty ? resultsSeen : compared, hasProperty)
     if (reason !== undefined) {
       const hasFailed = totals.completed === 0 && this.error !== undefined
       return `${lead} ${reason}${hasFailed ? ` The first client error was:\n${this.error}` : ""}`
-    }
-    if (!this.hasProperty && this.compared === 0) {
-      const hint = "Add a property, for example `linearizable`"
-      const cause = "only multiparty calls are checked by default, unless `repliesMayDiffer` is set"
-      return `${lead} no result was checked: ${cause}. ${hint}.`
     }
     if (this.needsFailover) {
       const hint = "Increase `runs`, or reduce the number of Byzantine nodes"
