@@ -96,8 +96,9 @@ describe("the report of a failed simulation", () => {
       )
     )
     expect(message).toMatch(
-      /^Violated property: liveness .*\n.*\nFailing call: .*\nThe last message.*\n( .*\n)+Byzantine nodes:\n {2}node \d /
+      /^Violated property: liveness .*\n.*\nFailing call: .*\nThe last message/
     )
+    expect(message).toMatch(/\nByzantine nodes:\n {2}node \d (.*\n)+Injected faults/)
     expect(
       message.split("Injected faults")[1]!.match(/^ {2}at \d+ ms/gm)?.length ?? 0
     ).toBeLessThanOrEqual(6)

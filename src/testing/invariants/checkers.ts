@@ -395,7 +395,8 @@ export class Checkers implements CheckerContext {
     const open = this.findOpenCall()
     if (open !== undefined) {
       const detail = `never completed${open.key === undefined ? " (it was never sent)" : ""}`
-      return `liveness: call ${open.number} from client ${open.client} ${detail}${this.formatStuck()}`
+      const call = `call ${open.number} from client ${open.client}`
+      return `liveness: ${call} ${detail}${this.formatStuck()}`
     }
     if (this.options.epoch?.mayEndEarly) return undefined
     return this.messages.checkLiveness() ?? this.checkTotality() ?? this.checkFinalSteps()

@@ -90,7 +90,8 @@ export const formatLastVotes = (
   const lines = run.correct.flatMap((node) => {
     const step = steps.findLast((it) => it.node === node && it.outputs.length > 0)
     if (step === undefined) return []
-    return `  at ${step.atMs} ms: node ${node} (${step.handler}) ${formatSent(run, step.outputs.at(-1)!)}`
+    const sent = formatSent(run, step.outputs.at(-1)!)
+    return `  at ${step.atMs} ms: node ${node} (${step.handler}) ${sent}`
   })
   return lines.length === 0 ? [] : ["The last message of each correct node:", ...lines]
 }

@@ -198,7 +198,7 @@ const nudge = (message: Message, random: Prng) => {
   return `${path} ${parent[name]} instead of ${old}`
 }
 
-/** Changes a text or bytes in place, or else a number, and describes the change if it made one. */
+/** Changes a string or bytes in place, or else a number, and describes the change, if any. */
 export const invent = (message: object, random: Prng): string | undefined => {
   const accepts = (it: unknown) => it instanceof Uint8Array || typeof it === "string"
   const field = pickField(message as Message, random, accepts)

@@ -1,7 +1,6 @@
 /**
- * The client of a run's epilogues (run/epilogue.ts). The run's other clients are unsuitable, because
- * they may have been killed, may equivocate, or may already have as many pending calls as they are
- * allowed.
+ * The client of a run's epilogues (run/epilogue.ts). The run's other clients are unsuitable: they
+ * may have been killed, may equivocate, or may already have too many pending calls.
  */
 
 import { CALL_TIMEOUT_MS_MAX } from "../../../wire/messages/message.ts"

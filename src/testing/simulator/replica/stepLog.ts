@@ -1,4 +1,4 @@
-/** Records which votes each handler acted on and which it sent, so that a report can show causes. */
+/** Records which votes each handler acted on and which it sent, for the report of a failure. */
 import type { NodeId } from "../../../base/NodeId.ts"
 import { tryOrUndefined } from "../../../base/tryOrUndefined.ts"
 import { type HandlerInfo, wrapHandlers } from "../../../server/engine/handlers/wrapHandlers.ts"

@@ -97,8 +97,8 @@ export const formatUntested = ({ handlers, windows }: Coverage): ReadonlyArray<s
     ...lanes.map(
       (lane) =>
         `Warning: the watermark of lane ${lane} did not pass ${WINDOWS_MIN} windows with f nodes ` +
-        `down. One run in ${LONG_RUN_EVERY} tries to, unless \`faults\` or \`allowBlocking\` rule it ` +
-        "out. It gives up if the window is too large, or if a repeated call of `clients` stalls."
+        `down. One run in ${LONG_RUN_EVERY} tries to, unless the options faults or allowBlocking ` +
+        "rule it out. It gives up if the window is too large, or if a client program's call stalls."
     )
   ]
 }
