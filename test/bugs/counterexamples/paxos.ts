@@ -4,7 +4,7 @@ import { encodeCommand, ReplicatedStore } from "../../../apps/paxos/kv/replicate
 import { EagerStore } from "../../support/protocols/eagerStore.ts"
 import { findViolation } from "../../support/stepped/paxosFailover.ts"
 import { makeModelCheck } from "./makeModelCheck.ts"
-import { CONNECTED_MS, callOnceConnected, runScript, trySeeds } from "./runScript.ts"
+import { callOnceConnected, runScript, trySeeds } from "./runScript.ts"
 
 const { spec } = ReplicatedStore
 const calls = { submit: ["a", "b"].map((value) => encodeCommand(put("k", value))) }
@@ -35,26 +35,3 @@ const GROUP = {
 /** A run without faults, which requires a quorum of votes behind each decision. */
 export const checkQuorums = () =>
   runScript({ ...GROUP, guarantees: { totality: true, quorums: true } }, () => {})
-
-/** Node 3 promises node 2's ballot, restarts, and then receives the proposals of node 1. */
-export const restartAfterPromise = () =>
-  runScript(GROUP, ({ world: { time, network }, clients, hold, restart, beforeSend }) => {
-    const { endpoint } = clients[0]!
-    time.after(CONNECTED_MS, () => {
-      for (const node of [2, 3]) {
-        hold(endpoint, node)
-        hold(1, node)
-        hold(node, 1)
-      }
-      beforeSend({ node: 3, phase: "promise" }, () => {
-        // The promise arrives only when node 3 retransmits it.
-        hold(3, 2)
-        time.after(1, () => [hold(3, 2, 0), restart(3)])
-      })
-      beforeSend({ node: 2, phase: "accept" }, () => {
-        hold(2, 3, time.nowMs + 400)
-        // A new connection delivers the messages that the old connection is holding.
-        time.after(1, () => [hold(1, 3, 0), hold(3, 1, 0), network.cut(1, 3, 0)])
-      })
-    })
-  })

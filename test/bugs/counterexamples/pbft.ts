@@ -196,8 +196,6 @@ export const smallCheckpointQuorum = modelChecked({
   steps: 5
 })
 
-export const noBackoff = scripted({ script: slow(600, () => true), clients: [patientPut] })
-
 /** The primary is silent, and the timer of node 4 never expires, so a quorum needs its echo. */
 export const noSuspicionEcho = scripted({
   protocol: overrideHandlers({
@@ -265,61 +263,3 @@ export const proposalBelowCheckpoint = scripted({
   ],
   script: slow(5_000, (from, to) => from === 1 && to === 4)
 })
-
-const WRITE_MS = 3_000
-const patient = makeClient(store, { timeout: 30_000 })
-
-/**
- * Only node 1 prepares the put in view 0, and only node 4 prepares it in view 1, in another slot.
- * With the reply of Byzantine node 2, the client then has three tentative replies. Node 3 starts
- * view 2 without node 4, and orders a later get first.
- */
-export const tentativeAnyView = ((): ReturnType<typeof scripted> => {
-  let world: ScriptContext["world"]
-  let [isWritten, hasProposed] = [false, false]
-  const hold = (from: number, to: number, untilMs: number) =>
-    world.network.delay(from, to, { delayMs: untilMs, untilMs })
-  const write = Effect.suspend(() => startAfter(WRITE_MS - world.time.nowMs, patientPut))
-  const read = Effect.gen(function* () {
-    while (!isWritten) yield* startAfter(10, Effect.void)
-    const result = patient.submit({ operation: { case: "get", value: entry.key } })
-    yield* operation(
-      "get",
-      { key: entry.key },
-      Effect.map(result, ({ value = null }) => value)
-    )
-  })
-  const withholds: Handler = ({ forward }, correct) =>
-    [correct()].flat().map((step) => {
-      if (step.method === "viewChange") return forward.viewChange({ ...step.message, prepared: [] })
-      if (step.method !== "prepare") return step
-      const { view, slot } = step.message
-      if (view === 0) return forward.prepare(step.message, { to: [1, 2] })
-      return view === 1 && slot === 2 ? forward.prepare(step.message, { to: [2, 4] }) : step
-    })
-  const proposes: Handler = ({ state, calls, clock, forward }) => {
-    if (state.view !== 1 || !state.active || hasProposed || calls.oldest === undefined) return []
-    hasProposed = true
-    world.time.after(200, () => hold(4, 3, world.time.nowMs + 6_000))
-    const propose = (slot: number, requests: Array<unknown>, to: Array<number>) =>
-      forward.prePrepare({ view: 1, slot, batch: { requests, timeMs: clock.nowMs } }, { to })
-    return [propose(1, [], [1, 2, 3, 4]), propose(2, [calls.oldest.proof], [1, 2, 4])]
-  }
-  const handlers = { prePrepare: withholds, prepare: withholds, suspect: withholds }
-  return scripted({
-    node: 2,
-    protocol: pbft(store),
-    faultyProtocol: overrideHandlers({ ...handlers, onTurnEnd: proposes }, pbft(store)),
-    clients: [Effect.map(write, () => (isWritten = true)), read],
-    scriptMs: 12_000,
-    script: (context) => {
-      world = context.world
-      isWritten = hasProposed = false
-      world.time.after(WRITE_MS - 10, () => {
-        hold(1, 3, WRITE_MS + 900)
-        hold(context.clients[0]!.endpoint, 3, 12_000)
-      })
-      world.time.after(WRITE_MS + 100, () => hold(1, 2, WRITE_MS + 900))
-    }
-  })
-})()

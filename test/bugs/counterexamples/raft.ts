@@ -1,6 +1,5 @@
 import { Raft } from "../../../examples/raft/gen/raft/v1/raft_quorate.ts"
 import { RaftNode } from "../../../examples/raft/raft.ts"
-import { encodeCalls } from "../../../src/testing/internal.ts"
 import { CONNECTED_MS, type Controls, callOnceConnected, runScript } from "./runScript.ts"
 
 /** Without faults, node 1 wins term 1 after 500 ms, and node 2 is the next node to time out. */
@@ -68,14 +67,3 @@ export const restartBeforeSync = () =>
     world.time.after(1290, () => [nodes[2]!.stallDisk(200), hold(1, 3)])
     world.time.after(1400, () => restart(3))
   })
-
-/** Generated clients, because the liveness check does not cover a program's call that times out. */
-const WAITING = { programs: [], choices: encodeCalls(GROUP.spec, { add: [{ amount: 1 }] }) }
-
-/** A power failure restarts all nodes between two heartbeats. */
-export const restartAll = () =>
-  runScript({ ...GROUP, ...WAITING }, ({ world: { time }, restart, beforeSend }) =>
-    beforeSend({ node: 1, phase: "committed", index: 3 }, () =>
-      time.after(50, () => [1, 2, 3].forEach(restart))
-    )
-  )

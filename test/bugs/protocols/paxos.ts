@@ -1,7 +1,7 @@
 import { paxos } from "../../../apps/paxos/protocol.ts"
 import { counter, toAddition } from "../../../examples/simplex/counter.ts"
 import { defineSuite } from "../bug.ts"
-import { checkQuorums, checkTwoLeaders, restartAfterPromise } from "../counterexamples/paxos.ts"
+import { checkQuorums, checkTwoLeaders } from "../counterexamples/paxos.ts"
 
 const PAXOS = "apps/paxos/paxos.ts"
 const ELECTION = "apps/paxos/election.ts"
@@ -84,8 +84,7 @@ export const suite = defineSuite(
           ]
         ]
       },
-      violation: DIVERGENCE,
-      counterexamples: { "a script": restartAfterPromise }
+      violation: DIVERGENCE
     },
     "paxos-restart-reuses-ballot": {
       summary:

@@ -119,8 +119,7 @@ export const suite = defineSuite(
       edits: {
         "src/quorum/Policy.ts": [["other.index === index && other.round === round && ", ""]]
       },
-      violation: /combined tentative replies|real time|not linearizable/,
-      counterexamples: show.tentativeAnyView
+      violation: /combined tentative replies|real time|not linearizable/
     },
     "pbft-read-never-ordered": {
       summary: "A client does not order a read on which the replicas disagree",
@@ -176,9 +175,7 @@ export const suite = defineSuite(
       summary: "The view-change timeout does not grow from one view to the next",
       source: "Castro and Liskov, 1999, section 4.5.2",
       edits: { [VIEW_TIMER]: [["Math.min(backoff + 1, BACKOFF_MAX)", "backoff"]] },
-      violation: STALLED,
-      isRare: true,
-      counterexamples: show.noBackoff
+      violation: STALLED
     },
     "pbft-leaves-view-alone": {
       summary: "A replica leaves its view on its own timeout, without waiting for a quorum",

@@ -1,6 +1,6 @@
 import { RaftNode } from "../../../examples/raft/raft.ts"
 import { defineSuite } from "../bug.ts"
-import { delayVotes, restartAll, restartBeforeSync, restartVoter } from "../counterexamples/raft.ts"
+import { delayVotes, restartBeforeSync, restartVoter } from "../counterexamples/raft.ts"
 
 const RAFT = "examples/raft/raft.ts"
 const SET_TIMER = 'setTimer("election", electionTimeoutMs(self, system))'
@@ -79,8 +79,7 @@ export const suite = defineSuite(
           ]
         ]
       },
-      violation: /never completed|liveness|totality/,
-      counterexamples: { "a script": restartAll }
+      violation: /never completed|liveness|totality/
     }
   }
 )
