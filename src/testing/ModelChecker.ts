@@ -387,8 +387,10 @@ const runSearch = (
     let reportedMs = getCpuMs()
     for (const _ of search.run()) {
       const nowMs = getCpuMs()
-      if (budget.isTestEnding()) warn(TIMEOUT_HINT)
-      if (budget.isSpent()) break
+      // A search has nothing to shrink, so it can use more of the test's time than a simulation.
+      const mustReport = budget.mustReport()
+      if (mustReport) warn(TIMEOUT_HINT)
+      if (mustReport || budget.isCpuSpent()) break
       if (nowMs >= reportedMs + PROGRESS_MS) {
         reportedMs = nowMs
         const { states, depth, frontier } = search

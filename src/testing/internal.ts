@@ -25,6 +25,7 @@ export {
 export { sumTrafficByKind, type Traffic } from "./simulator/network/traffic.ts"
 export type { ReplicaDecorator } from "./simulator/replica/simReplicaOptions.ts"
 export { type CheckedRun, checkRun, type Property } from "./simulator/run/checkRun.ts"
+export { formatCoverage, formatUntested } from "./simulator/run/coverage.ts"
 export { type CrashPoint, crashAt, listCrashPoints } from "./simulator/run/crashPoints.ts"
 export { loadGroupOptions } from "./simulator/run/groupFile.ts"
 export { recordRun } from "./simulator/run/recordRun.ts"

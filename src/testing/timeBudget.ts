@@ -33,7 +33,8 @@ export class TimeBudget {
   }
 
   readonly isTestEnding = (): boolean => this.hasUsed(SEARCH_SHARE)
-  readonly isSpent = (): boolean => this.isTestEnding() || getCpuMs() >= this.endCpuMs
+  readonly isCpuSpent = (): boolean => getCpuMs() >= this.endCpuMs
+  readonly isSpent = (): boolean => this.isTestEnding() || this.isCpuSpent()
   readonly mustStopShrinking = (): boolean => this.hasUsed(SHRINK_SHARE)
   readonly mustReport = (): boolean => this.hasUsed(RUNS_SHARE)
 

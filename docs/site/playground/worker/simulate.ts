@@ -46,10 +46,8 @@ export const simulate = (
         `${formatCount(runs, "run")} passed, with ${formatCount(completed, "completed call")}. ` +
           `The diagram shows the first call of seed ${seed}.`,
         ...formatCoverage(coverage),
-        formatUntested(coverage) ?? []
-      ]
-        .flat()
-        .join("\n"),
+        ...formatUntested(coverage)
+      ].join("\n"),
       diagram: { ...drawRun(firstRun, `seed ${seed}`), showsFirstCall: true }
     }),
     onFailure: ({ seed, message }) => {
