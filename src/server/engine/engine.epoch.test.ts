@@ -3,6 +3,7 @@ import { describe, expect, it } from "vitest"
 import {
   bracha,
   latin1Bytes,
+  makeProtocol,
   makeRequest,
   makeSession
 } from "../../../test/support/stepped/jsonProtocol.ts"
@@ -55,6 +56,23 @@ describe("an engine in a closing epoch", () => {
     const received: Array<string> = []
     nodes.settle((_, to, message) => to !== 1 || received.push(message.kind) > 0)
     expect(received.filter((it) => it === "phase" || it === "epoch").at(-1)).toBe("epoch")
+  })
+
+  it("withholds the status over while a call's handler has yet to vote", () => {
+    const slow = makeProtocol("rb", {
+      broadcast: ["multiparty", ({ forward }) => ({ effect: () => forward.echo({}) })],
+      echo: ["phase", () => []]
+    })
+    const nodes = new SteppedGroup(slow, 4, "byzantine")
+    nodes.call(2, call("a"))
+    setEpochState(nodes, 2, "over")
+    nodes.later(200)
+    expect(statuses(nodes, 1)).toEqual([])
+    nodes.endEffect(2)
+    nodes.later(200)
+    expect(statuses(nodes, 1)).toEqual(["2 over"])
+    // One vote cannot open the call, which the other members may decide nevertheless.
+    expect(nodes.engines.get(1)!.status.countFinalGaps(true)).toBe(1)
   })
 
   it("never returns to an earlier epoch state, even after a restart", () => {

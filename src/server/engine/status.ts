@@ -89,8 +89,10 @@ export class EngineStatus {
    * @param wasPresent whether this node has seen a quorum finish the epoch
    */
   countFinalGaps(wasPresent: boolean): number {
-    const { gaps, handlers, sessions } = this.state
-    return handlers.hasCallPhases && (!wasPresent || sessions.openCount > 0) ? gaps + 1 : gaps
+    const { gaps, handlers, sessions, earlyVotes, peers } = this.state
+    const hasDropped = peers.some(({ inbound }) => inbound.firstDropped > 0)
+    const isUnfinished = sessions.openCount > 0 || earlyVotes.count > 0 || hasDropped
+    return handlers.hasCallPhases && (!wasPresent || isUnfinished) ? gaps + 1 : gaps
   }
 
   /** The number of dropped or rejected messages, by reason. */

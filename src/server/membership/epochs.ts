@@ -957,21 +957,29 @@ export class Epochs {
     const newest = later.findLast(hasBegun) ?? later[0]
     const heir = newest && this.getNode(newest)
     return this.getEarlier(last + 1).every((live) => {
-      const { number, system } = live.plan
-      const node = this.getNode(live)
-      if (node?.core.hasPendingEffects === true) return false
-      const over = live.membersAt("over")
-      // An epoch that is only announced here may have run without this node.
-      const hasRun = hasBegun(live) || system.oneCorrect.has(live.ended) || over.count > 0
-      const wasPresent = !hasRun || (hasBegun(live) && system.quorum.has(over))
-      const gaps = node?.engine.status.countFinalGaps(wasPresent) ?? 0
-      return gaps === 0 || heir === undefined || heir.core.inheritGaps(number, gaps)
+      if (this.getNode(live)?.core.hasPendingEffects === true) return false
+      const gaps = this.countFinalGaps(live)
+      return gaps === 0 || heir === undefined || heir.core.inheritGaps(live.plan.number, gaps)
     })
+  }
+
+  private countFinalGaps(live: LiveEpoch): number {
+    const { system } = live.plan
+    const over = live.membersAt("over")
+    // An epoch that is only announced here may have run without this node.
+    const wasPresent =
+      this.durableState(live) === "announced"
+        ? over.count === 0 && !system.oneCorrect.has(live.ended)
+        : system.quorum.has(over)
+    return this.getNode(live)?.engine.status.countFinalGaps(wasPresent) ?? 0
   }
 
   private end(live: LiveEpoch, shouldQuarantine: boolean): void {
     const { number } = live.plan
     if (!this.prepareToEnd(number)) return
+    // No later epoch runs here to report the gaps of a member that leaves.
+    if (Math.max(...this.live.keys()) === number && this.countFinalGaps(live) > 0)
+      this.ports.report(`this node may have missed decisions: epoch ${number} has ended with gaps`)
     const named = this.ports.parsePlan(getNextEpoch(live))
     const next = (named ?? this.plans.find((plan) => plan.number > number))?.encodedConfig
     this.live.delete(number)
