@@ -48,8 +48,8 @@ const LEADER_TIMEOUT_TICKS = 5
  * is small enough that failover takes less than a second.
  */
 const ELECTION_TICKS = 6
-/** The longest wait for the replies to a pre-vote, in election periods. */
-const PATIENCE_MAX = 8
+/** The factor by which pre-votes become rarer once their replies arrive too late. */
+const PATIENCE = 8
 /** The number of failed elections after which the leader timeout stops growing. */
 const BACKOFF_STEPS_MAX = 20
 /** The replication lag, in slots, at which a node becomes ineligible for a leadership transfer. */
@@ -133,10 +133,9 @@ export const tick: When = (context) => {
   const hasProgressed = slots.applied > state.progress.applied || slots.fetching > slots.applied
   const stalledTicks = hasProgressed ? 0 : state.progress.stalledTicks + 1
   const delayMs = getNextTickDelayMs(context, TICK_MS)
-  const isRejected = !hasProgressed && state.progress.isPreVoteRejected === true
-  const progress = { applied: slots.applied, stalledTicks }
+  const isPreVoteLate = !hasProgressed && state.progress.isPreVoteLate === true
   const bookkeeping = [
-    update.progress({ ...progress, isPreVoteRejected: isRejected }),
+    update.progress({ applied: slots.applied, stalledTicks, isPreVoteLate }),
     setTimer("tick", delayMs)
   ]
   // A no-op serves as the heartbeat: committing it proves that the leader is alive and can reach a
@@ -152,15 +151,11 @@ export const tick: When = (context) => {
   // A peer may time out a few ticks later than this node, so a rejected pre-vote is retried on the
   // next tick. These fast retries end after one period. Each retry invalidates the replies in
   // flight, so on a slow network, retrying on every tick would never collect a quorum.
-  const isRetry = isRejected && period < stalledTicks && stalledTicks < 2 * period
-  // For the same reason, a pre-vote that nobody has rejected gets more and more time.
-  const periods = stalledTicks / period
-  const isAwaited = state.pendingPreVote !== 0 && !isRejected
-  const isDue = isAwaited
-    ? [1, 2, 4].includes(periods) || periods % PATIENCE_MAX === 0
-    : periods % 1 === 0
-  if (stalledTicks === 0 || !(isDue || isRetry)) return bookkeeping
-  return [update.progress(progress), setTimer("tick", delayMs), ...startPreVote(context)]
+  const isRetry =
+    state.progress.isPreVoteRejected === true && period < stalledTicks && stalledTicks < 2 * period
+  const isPatient = isPreVoteLate && state.pendingPreVote !== 0
+  const isDue = stalledTicks > 0 && stalledTicks % (isPatient ? PATIENCE * period : period) === 0
+  return isDue || isRetry ? [...bookkeeping, ...startPreVote(context)] : bookkeeping
 }
 
 type HookContext = Parameters<When>[0]
@@ -345,12 +340,15 @@ export const preVoteReply: On<"preVoteReply"> = {
       return index > lanes.slots.applied ? fetch({ index, digest, length, from: author }) : []
     }
     if (message.stepsDown) return update.transferBallot(message.promised)
+    // A retry has replaced this pre-vote, so the round trip may be longer than the retry period.
+    if (message.granted && number < state.pendingPreVote)
+      return update.progress({ ...state.progress, isPreVoteLate: true })
     if (number !== state.pendingPreVote) return []
-    const rejected = update.progress({ ...state.progress, isPreVoteRejected: true })
-    if (!message.granted) return rejected
+    if (!message.granted)
+      return update.progress({ ...state.progress, isPreVoteRejected: true, isPreVoteLate: false })
     if (!votes.agreed(context.quorums.elect)) return []
     // Since it sent the request, this node may have made progress or promised another candidate.
-    if (!hasLeaderTimedOut(state, system)) return rejected
+    if (!hasLeaderTimedOut(state, system)) return []
     return prepareAbove(Math.max(...votes.matching.map(({ message: m }) => m.promised)), context)
   }
 }

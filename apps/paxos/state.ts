@@ -53,12 +53,14 @@ export interface Volatile {
   lastActivityMs: number
   /**
    * The result of the last progress check, which decides when the node starts an election.
-   * `isPreVoteRejected` is true if this node's latest pre-vote has been rejected.
+   * `isPreVoteRejected` is true if a peer has rejected this node's pre-vote since that check.
+   * `isPreVoteLate` is true if a vote has arrived after a retry since the last progress.
    */
   progress: {
     readonly applied: number
     readonly stalledTicks: number
     readonly isPreVoteRejected?: boolean
+    readonly isPreVoteLate?: boolean
   }
   /** The IDs of the protobuf fields that this node supports in operations; see knownFields.ts. */
   own: { readonly fields: ReadonlyArray<number> }
