@@ -47,6 +47,17 @@ const count = (run: SimulationRun): void => {
   }
 }
 
+/** The nodes of the current run. */
+let members: ScriptContext["nodes"] = []
+/** The faults can leave both other members behind, and no protocol can then do without this one. */
+const isOnlySource = (source: number): boolean => {
+  const getSlots = (id: number) => members[id - 1]!.running?.engine.state.lanes.get("slots")
+  const first = getSlots(source)?.lowWatermark ?? 0
+  return members.every(
+    ({ node }) => node === source || (getSlots(node)?.applied ?? first) < first - 1
+  )
+}
+
 const pickAbsentNode = (seed: number): number => 2 + (seed % 2)
 /** Simulates a run in which one member is partitioned from all others for most of the time. */
 const runPartitioned = (
@@ -57,6 +68,7 @@ const runPartitioned = (
   const { behavior: _, ...group } = base
   const away = pickAbsentNode(seed)
   const script = (parts: ScriptContext): void => {
+    members = parts.nodes
     parts.world.time.after(500, () => isolate(parts, away, 2_500))
   }
   const start = Downloader.prototype.start
@@ -97,7 +109,7 @@ const runSeeds = (
 ): void => {
   for (let seed = 1; seed <= SEEDS || (seed <= SEEDS_MAX && !hasAsked()); seed++) {
     const fetch: ReplicaDecorator["fetch"] = (answer, node) =>
-      node === 5 - pickAbsentNode(seed) ? bad(answer) : answer
+      node === 5 - pickAbsentNode(seed) && !isOnlySource(node) ? bad(answer) : answer
     expect(runPartitioned(seed, { fetch }).failure, `seed ${seed}`).toBeUndefined()
   }
 }
