@@ -19,6 +19,7 @@ const TWO = makePlan(2, 2, 3, 4, 5)
 /** Has the number of `TWO`, but different members. */
 const RIVAL = makePlan(2, 2, 3, 4, 6)
 const PLANS = [ONE, TWO, makePlan(3, 1, 2, 3, 4), makePlan(4, 1, 3, 4, 5)]
+const WITHOUT_3 = makePlan(3, 1, 2, 4, 5)
 const STATE = {} as Snapshot
 const LINGER = LIMITS.epochLingerMs
 
@@ -61,7 +62,8 @@ class Host {
         clock: { nowMs: () => this.nowMs },
         inheritsState,
         getNode: (number) => (this.stopped.has(number) ? undefined : this.nodeOf(number, self)),
-        parsePlan: (text) => PLANS.find((plan) => plan.encodedConfig.join() === text.join()),
+        parsePlan: (text) =>
+          [...PLANS, WITHOUT_3].find((plan) => plan.encodedConfig.join() === text.join()),
         open: ({ number }) => this.events.push(`open ${number}`),
         suspend: ({ number }) => this.events.push(`cancel ${number}`),
         hasForgottenRival: () => false,
@@ -406,6 +408,22 @@ describe("Epochs: closing an epoch", () => {
       expect(host.tick()).toEqual(["drop 1"])
     }
   )
+
+  it("ends no epoch while an earlier one is still handing over its gaps", () => {
+    const host = closing(3)
+    Object.assign(host, { gaps: 1, secured: false })
+    host.hear(1, "over", TWO, 1, 2, 4)
+    host.hear(2, "active", undefined, 2, 4, 5)
+    host.tick()
+    host.hear(2, "over", WITHOUT_3, 2, 4, 5)
+    for (let i = 0; i < 5; i++) host.tick(LINGER)
+    expect(host.epochs.numbers).toEqual([1, 2])
+    host.secured = true
+    expect(host.tick()).toContain(
+      "this node may have missed decisions: epoch 2 has ended with gaps"
+    )
+    expect(host.epochs.numbers).toEqual([])
+  })
 
   it("quarantines the epoch after 2 epochLingerMs if a quorum agrees but some only left", () => {
     const host = closing(2)

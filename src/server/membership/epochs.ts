@@ -976,7 +976,10 @@ export class Epochs {
 
   private end(live: LiveEpoch, shouldQuarantine: boolean): void {
     const { number } = live.plan
-    if (!this.prepareToEnd(number)) return
+    // A restart would otherwise forget that this epoch has ended, and open it with an empty WAL.
+    const isOutOfOrder =
+      this.durableState(live) !== "announced" && this.getEarlier(number).length > 0
+    if (isOutOfOrder || !this.prepareToEnd(number)) return
     // No later epoch runs here to report the gaps of a member that leaves.
     if (Math.max(...this.live.keys()) === number && this.countFinalGaps(live) > 0)
       this.ports.report(`this node may have missed decisions: epoch ${number} has ended with gaps`)
