@@ -12,7 +12,7 @@ import { toCallKey } from "../invariants/callKey.ts"
 import type { HandlerStep, StepVote } from "../simulator/replica/stepLog.ts"
 import type { Violation } from "./violation.ts"
 
-/** A vote, with the step that sent it. The adversary sends some votes without a step. */
+/** A vote, with the step that sent it. Effects and the adversary send votes without a step. */
 export interface TracedVote extends StepVote {
   readonly atMs: number
   readonly step: HandlerStep | undefined

@@ -67,7 +67,8 @@ export const formatCause = (
   const lines = [...groups.values()].slice(0, VOTES_SHOWN).map((group): Line => {
     const [first] = group.sort((a, b) => a.atMs - b.atMs)
     const senders = formatNodes([...new Set(group.map(({ from }) => from))])
-    const origin = first!.step?.handler ?? "the adversary"
+    const isByzantine = group.every(({ from }) => run.strategies.has(from))
+    const origin = first!.step?.handler ?? (isByzantine ? "the adversary" : "an Effect")
     return { atMs: first!.atMs, text: `${senders} (${origin}) ${formatSent(run, first!)}` }
   })
   const fromMs = Math.min(step.atMs, ...lines.map(({ atMs }) => atMs))
