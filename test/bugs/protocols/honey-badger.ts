@@ -27,7 +27,8 @@ export const suite = defineSuite(
           ]
         ]
       },
-      violation: /handler error|validity/
+      violation: /handler error|validity/,
+      isRare: true
     },
     "honey-badger-no-rejection": {
       summary: "A node never votes against a proposal that has not arrived",

@@ -175,7 +175,9 @@ export const suite = defineSuite(
       summary: "The view-change timeout does not grow from one view to the next",
       source: "Castro and Liskov, 1999, section 4.5.2",
       edits: { [VIEW_TIMER]: [["Math.min(backoff + 1, BACKOFF_MAX)", "backoff"]] },
-      violation: STALLED
+      violation: STALLED,
+      isRare: true,
+      counterexamples: show.noBackoff
     },
     "pbft-leaves-view-alone": {
       summary: "A replica leaves its view on its own timeout, without waiting for a quorum",

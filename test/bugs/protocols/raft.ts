@@ -31,8 +31,7 @@ export const suite = defineSuite(
       summary: "A node votes for two candidates in one term",
       source: "Ongaro and Ousterhout, 2014, section 5.2",
       edits: { [RAFT]: [[" || (votedFor !== 0 && votedFor !== author)", ""]] },
-      violation: /agreement|durability|conflicting/,
-      isRare: true
+      violation: /agreement|durability|conflicting/
     },
     "raft-stale-vote": {
       summary: "A candidate counts the votes of an earlier term",
