@@ -1,5 +1,4 @@
 import { StateMachine } from "quorate"
-import { makeClient } from "../../../apps/pbft/client.ts"
 import { store } from "../../../apps/pbft/store.ts"
 import { replicated, served, writer } from "../../simulation/pbft/byzantine.ts"
 import { defineSuite } from "../bug.ts"
@@ -25,9 +24,6 @@ const submit = ["v", "w"].map((value) =>
   StateMachine.encodeOperation(store, { operation: { case: "put", value: { key: "k", value } } })
 )
 
-/** After long faults, the view timeout can exceed the default timeout of a call. */
-const patient = makeClient(store, { timeout: "5 minutes" })
-
 export const suite = defineSuite(
   {
     protocol: replicated,
@@ -36,7 +32,7 @@ export const suite = defineSuite(
       byzantine: 1,
       mayLag: true,
       calls: { submit },
-      clients: [writer("a", 4, patient), writer("b", 4, patient)]
+      clients: [writer("a", 4), writer("b", 4)]
     },
     property: served
   },

@@ -43,17 +43,17 @@ export const withSmallWindow = (protocol: ReturnType<typeof pbft>) => ({
 export const replicated = withSmallWindow(pbft(store))
 
 export const map = makeClient(store)
-export const put = (key: string, value: string, client = map) =>
+export const put = (key: string, value: string) =>
   operation(
     "put",
     { key, value },
-    client.submit({ operation: { case: "put", value: { key, value } } })
+    map.submit({ operation: { case: "put", value: { key, value } } })
   )
-export const get = (key: string, client = map) =>
+export const get = (key: string) =>
   operation(
     "get",
     { key },
-    Effect.map(client.read({ operation: { case: "get", value: key } }), ({ value = null }) => value)
+    Effect.map(map.read({ operation: { case: "get", value: key } }), ({ value = null }) => value)
   )
 
 /** Fails the run unless node 3 is in the expected view. */
@@ -68,11 +68,11 @@ export const startAfter = <A, E, R>(ms: number, client: Effect.Effect<A, E, R>) 
   Effect.delay(client, ms)
 
 /** Returns a client that alternates between writing and reading one key. */
-export const writer = (name: string, times = 2, client = map) =>
+export const writer = (name: string, times = 2) =>
   Effect.gen(function* () {
     for (let i = 1; i <= times; i++) {
-      yield* put("x", `${name}${i}`, client)
-      yield* get("x", client)
+      yield* put("x", `${name}${i}`)
+      yield* get("x")
     }
   })
 

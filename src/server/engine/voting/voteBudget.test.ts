@@ -69,7 +69,7 @@ describe("a member's budget for votes", () => {
       group.later(200)
       group.send(4, 1, "first", { text }, { index })
     }
-    expect(group.counts(1)["over_budget"]).toBeGreaterThanOrEqual(48)
+    expect(group.counts(1)["over_budget"]).toBe(49)
   })
 
   it("reports a gap, but keeps the calls, if undecidable calls starve a later one", () => {
