@@ -148,7 +148,7 @@ const update = (
   if (block === undefined || block.view !== top!.view) return locks
   const decisions = [...locks, ...commit(context, block, justify)]
   if (block.view <= committedView) return decisions
-  // A commit shows that the timeout suffices, which a single QC does not.
+  // Only a commit resets the backoff: a view may be long enough for one QC, but not for three.
   const restart = block.view >= view ? [setTimer("tick", VIEW_TIMEOUT_MS, NO_PROGRESS)] : []
   return [...decisions, persist.committedView(block.view), ...restart]
 }

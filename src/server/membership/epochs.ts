@@ -980,7 +980,7 @@ export class Epochs {
     const isOutOfOrder =
       this.durableState(live) !== "announced" && this.getEarlier(number).length > 0
     if (isOutOfOrder || !this.prepareToEnd(number)) return
-    // No later epoch runs here to report the gaps of a member that leaves.
+    // A node that leaves the group has no later epoch to inherit its gaps, so it logs them.
     if (Math.max(...this.live.keys()) === number && this.countFinalGaps(live) > 0)
       this.ports.report(`this node may have missed decisions: epoch ${number} has ended with gaps`)
     const named = this.ports.parsePlan(getNextEpoch(live))

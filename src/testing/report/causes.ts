@@ -66,7 +66,7 @@ const findStarts = (
     const first = sent.find(({ conflict }) => isAt(conflict, second.conflict))!
     if (!isSame(first.conflict, second.conflict)) return [first, second]
   }
-  // A violation that names one node, or none, contradicts what some other node did.
+  // If the violation names fewer than two nodes, add the first step that ended each instance.
   const ending = steps.filter(({ results }) => results.some((it) => instances.includes(it)))
   const named = nodes.flatMap((node) => ending.findLast((it) => it.node === node) ?? [])
   const others = instances.flatMap((it) => ending.find(({ results }) => results.includes(it)) ?? [])

@@ -109,7 +109,7 @@ export interface Strategies {
   readonly byzantine: "coalition" | "twins" | "malformed"
   /** The probability that a node compacts its log at a tick. */
   readonly compactsPerMille: number
-  /** The epilogue of the run, unless the protocol has no lane or timer for it to test. */
+  /** The extra test that follows the workload. A protocol without lanes or timers skips it. */
   readonly epilogue: "longRun" | "slowNetwork" | undefined
   /** The source of the adversary's further choices. */
   readonly random: Prng

@@ -34,7 +34,7 @@ export class SlowNetworkCheck extends Epilogue<SlowNetworkOptions> {
     this.delayLinks(delayMs, durationMs)
     const isAnswered = yield* this.request(durationMs)
     this.delayLinks(0, 0)
-    // A call that does not complete on a fast network either may be waiting for another client.
+    // Blame the delay only if a call completes without it. Some calls wait for another client.
     if (isAnswered || !(yield* this.request(STALLED_MS))) return
     epoch.checkers.fail(
       `liveness: no call completed in ${durationMs} ms while messages took ${delayMs} ms; let ` +
