@@ -70,9 +70,10 @@ export const LIMITS = {
   handlerRunsMax: 2048,
   /**
    * The maximum number of pending Effects of phase handlers, of which `handlerRunsMax` can run at
-   * once. An Effect counts once for every 4 KiB of the votes that `peerVoteBytesMax` does not
-   * cover. New multiparty calls receive `resource_exhausted` at 75% of this limit, or once their
-   * client has used its share of that.
+   * once. An Effect counts once for every 4 KiB of signatures, small votes and this node's own
+   * votes. New multiparty calls receive `resource_exhausted` at 75% of this limit, or once their
+   * client has used its share of that. Peers' votes beyond `peerVoteBytesMax` have a second quota
+   * of the same size.
    */
   pendingEffectsMax: 16_384,
   /**

@@ -172,6 +172,7 @@ export class EngineStatus {
       deferred: state.deferred.size,
       effects: state.effects.size,
       pendingEffects: state.pendingEffects.byCall.size,
+      exemptEffectUnits: state.pendingEffects.exemptUnits.total,
       decided: sum(machines.map((it) => it.backlog)),
       reads: sum(machines.map((it) => it.reads.size))
     }

@@ -67,6 +67,8 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
   const votes = instances * group.rows * group.members
   const voteBytes = peers * (l.peerVoteBytesMax + DECODED_PER_BYTE * l.bodyBytesMax)
   const exemptVotes = l.sessionsMax * EXEMPT_CALLS * group.rows * peers
+  const exemptUnits =
+    l.pendingEffectsMax + Math.ceil((group.rows * peers * l.bodyBytesMax) / EFFECT_UNIT_BYTES)
   const { phaseBytesDefault } = DECODING_LIMITS
   // A request and the peers' votes in each of the first open calls, and the first early votes.
   const viewedFrames = VIEWS_MAX * (1 + group.rows * peers + 1)
@@ -131,6 +133,7 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
     ["blobs being fetched", 2 * group.applications, l.fetchBytesMax],
     ["running handler Effects", l.handlerRunsMax, 4 * ENTRY_BYTES, "effects"],
     ["pending Effects, with their votes", l.pendingEffectsMax, EFFECT_UNIT_BYTES, "pendingEffects"],
+    ["exempt votes in pending Effects", exemptUnits, EFFECT_UNIT_BYTES, "exemptEffectUnits"],
     ["bytes of peers' larger votes in pending Effects", voteBytes, 1, "loggedVoteBytes"],
     ["streams, with their requests and items", l.streamsMax, STREAM_BYTES_MAX + 2 * l.bodyBytesMax],
     ["bytes in flight to and from members", peers, l.linkQueueBytesMax + l.creditBytes],

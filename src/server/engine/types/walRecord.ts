@@ -41,7 +41,7 @@ export interface EffectStartedEntry {
 }
 /** The identical votes in one phase and round. The signature of an unsigned vote is empty. */
 export interface LoggedValue extends Pick<PhaseMessage, "method" | "round" | "body"> {
-  /** A voter whose budget (voteBudget.ts) pays for the body, or 0 if the client's quota does. */
+  /** A voter whose budget (voteBudget.ts) pays for the body, or 0 if no budget does. */
   readonly payer: NodeId
   readonly voters: ReadonlyArray<{ readonly author: NodeId; readonly signature: Uint8Array }>
 }

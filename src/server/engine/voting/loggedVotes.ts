@@ -12,7 +12,7 @@ import { Session } from "../calls/sessions.ts"
 import type { EngineState } from "../engineState.ts"
 import type { EffectStartedEntry, LoggedValue } from "../types/walRecord.ts"
 import { Instance, type VoteSet } from "./lanes.ts"
-import { type LoggedCharge, toPosition } from "./voteBudget.ts"
+import { type LoggedCharge, SMALL_VOTE_BYTES, toPosition } from "./voteBudget.ts"
 import { countVote } from "./votes.ts"
 import type { RuleRun } from "./waits.ts"
 
@@ -71,20 +71,26 @@ const groupByBody = (
   return values
 }
 
-/** Divides the memory of an entry between the members that pay for values and the client. */
+/**
+ * Divides the memory of an entry between the members that pay for values and the client. The
+ * remainder is in peers' large votes that were exempt from their budgets.
+ */
 export const divideCharges = (
-  { system, sessions }: EngineState,
+  { system, sessions, self }: EngineState,
   { session, values }: EffectStartedEntry
 ) => {
   const client = sessions.get(session)?.client.name ?? ""
   const charges: Array<LoggedCharge> = []
   let clientBytes = 0
+  let exemptBytes = 0
   for (const { body, payer, voters } of values) {
     for (const { signature } of voters) clientBytes += signature.length + VOTER_BYTES
-    if (payer === NO_PAYER) clientBytes += body.length
-    else charges.push({ rank: system.rank(payer), client, bytes: body.length })
+    if (payer !== NO_PAYER) charges.push({ rank: system.rank(payer), client, bytes: body.length })
+    else if (body.length <= SMALL_VOTE_BYTES || voters.some(({ author }) => author === self))
+      clientBytes += body.length
+    else exemptBytes += body.length
   }
-  return { clientBytes, charges }
+  return { clientBytes, exemptBytes, charges }
 }
 
 /**

@@ -266,16 +266,21 @@ describe("a large vote in a Byzantine group", () => {
     expect(group.sizes(1)["loggedVoteBytes"]).toBeLessThan(1.11 * BUDGET)
   })
 
-  it("costs a client with many sessions and slow calls little", () => {
+  it.each([1, 30])("cannot stop a client whose slow calls are exempt, %d at a time", (count) => {
     const { group } = start("heard")
-    for (let client = 1; client <= 30; client++) {
-      const call = { client, name: "ann" }
-      for (const node of [1, 4]) group.call(node, "submit", node === 4 ? { padding } : {}, call)
+    for (let first = 1; first <= 60; first += count) {
+      const calls = Array.from({ length: count }, (_, i) => ({ client: first + i, name: "ann" }))
+      for (const call of calls)
+        for (const node of [1, 4]) group.call(node, "submit", node === 4 ? { padding } : {}, call)
       group.later(200)
-      for (const node of [2, 3]) group.call(node, "submit", {}, call)
+      for (const call of calls) for (const node of [2, 3]) group.call(node, "submit", {}, call)
       group.later(1)
     }
-    expect(group.sent(1)).toHaveLength(30)
+    expect(group.sent(1)).toHaveLength(60)
+    expect(group.sizes(1)["exemptEffectUnits"]).toBeLessThan(200)
+    while (group.endEffect(1)) group.later(1)
+    expect(group.ended(1)).toHaveLength(60)
+    expect(group.sizes(1)).toMatchObject({ exemptEffectUnits: 0 })
   })
 
   it("is accepted beyond the budget if a call needs it, although the client has an Effect", () => {

@@ -15,7 +15,9 @@
  * - An Effect needs no quorum to run, because the other members may have left permanently. Until
  *   the node has passed its startup barrier, its WAL may be stale, so the result is only held.
  * - The table exceeds `pendingEffectsMax` by at most one Effect.
- * - A client holds only a fair share of the table, and of the Effects that are running.
+ * - Votes that were exempt from their authors' budgets (voteBudget.ts) have a second quota of that
+ *   size. A Byzantine member that fills it delays the Effects with such votes, but stops no voting.
+ * - A client holds only a fair share of both quotas, and of the Effects that are running.
  */
 
 import { assert } from "../../../base/assert.ts"
@@ -45,7 +47,7 @@ const RETRY_MS_MIN = 100
 const RETRY_MS_MAX = 10_000
 /** The rest of the table is reserved for the decisions that the node learns without voting. */
 const VOTING_SHARE = 3 / 4
-/** A client that holds more of the table gets no exemption from the budget for votes. */
+/** A client that holds more of the quota for exempt votes gets no further exemptions. */
 const BACKLOG_SHARE = 1 / 16
 /** An Effect counts against `pendingEffectsMax` once for every this many bytes of its votes. */
 export const EFFECT_UNIT_BYTES = 4_096
@@ -54,6 +56,7 @@ interface PendingEffect {
   readonly entry: EffectStartedEntry
   /** What the Effect counts against `pendingEffectsMax`. */
   readonly units: number
+  readonly exemptUnits: number
   readonly charges: ReadonlyArray<LoggedCharge>
   /** The local time of the next run, or `Infinity` once that run has begun. */
   dueMs: number
@@ -65,10 +68,11 @@ const toKey = ({ session, index }: CallRef): string => `${session}/${index}`
 export class PendingEffects {
   readonly byCall = new Map<string, PendingEffect>()
   readonly running = new Map<number, { readonly pending: PendingEffect; readonly run: RuleRun }>()
-  /** The open instances whose Effects cannot become pending until the table has room. */
-  readonly blocked = new Set<Instance>()
+  /** The open instances whose Effects wait for room, and whether each has exempt votes. */
+  readonly blocked = new Map<Instance, boolean>()
   /** The Effects that succeeded before the node started. */
   readonly held: Array<readonly [PendingEffect, RuleRun, result: unknown]> = []
+  readonly exemptUnits = new Usage()
   private readonly units = new Usage()
   private readonly runs = new Usage()
   private readonly unitsMax: number
@@ -85,17 +89,18 @@ export class PendingEffects {
   }
 
   isBacklogged(client: string): boolean {
-    return this.units.get(client) > BACKLOG_SHARE * this.unitsMax
+    return this.exemptUnits.get(client) > BACKLOG_SHARE * this.unitsMax
   }
 
   /** Returns true if another of the client's Effects may become pending. */
-  hasRoom(client: string, capacity = this.unitsMax): boolean {
-    return this.units.hasRoom(client, capacity)
+  hasRoom(client: string, hasExemptVotes: boolean): boolean {
+    if (hasExemptVotes && !this.exemptUnits.hasRoom(client, this.unitsMax)) return false
+    return this.units.hasRoom(client, this.unitsMax)
   }
 
   /** Returns true if the node may vote in the client's new call. */
   admits(client: string): boolean {
-    return this.hasRoom(client, VOTING_SHARE * this.unitsMax)
+    return this.units.hasRoom(client, VOTING_SHARE * this.unitsMax)
   }
 
   /** Returns true if another of the client's Effects may run now. */
@@ -122,12 +127,15 @@ export class PendingEffects {
 
   add(state: EngineState, entry: EffectStartedEntry): PendingEffect {
     assert(!this.has(entry), "a call must have at most one pending Effect")
-    const { clientBytes, charges } = divideCharges(state, entry)
+    const { clientBytes, exemptBytes, charges } = divideCharges(state, entry)
     for (const charge of charges) state.sessions.voteBudget.chargeLogged(charge, 1)
     const units = Math.max(1, Math.ceil(clientBytes / EFFECT_UNIT_BYTES))
-    const pending = { entry, units, charges, dueMs: Number.NEGATIVE_INFINITY, failures: 0 }
+    const exemptUnits = Math.ceil(exemptBytes / EFFECT_UNIT_BYTES)
+    const dueMs = Number.NEGATIVE_INFINITY
+    const pending = { entry, units, exemptUnits, charges, dueMs, failures: 0 }
     this.byCall.set(toKey(entry), pending)
     this.units.add(entry.client, units)
+    this.exemptUnits.add(entry.client, exemptUnits)
     return pending
   }
 
@@ -136,6 +144,7 @@ export class PendingEffects {
     if (pending === undefined) return
     this.byCall.delete(toKey(call))
     this.units.add(pending.entry.client, -pending.units)
+    this.exemptUnits.add(pending.entry.client, -pending.exemptUnits)
     for (const charge of pending.charges) sessions.voteBudget.chargeLogged(charge, -1)
   }
 
@@ -173,12 +182,13 @@ export const beginEffect = (state: EngineState, run: RuleRun): void => {
   const { pendingEffects } = state
   const { instance } = run.received
   instance.postponed = []
-  if (!pendingEffects.hasRoom(getClient(state, instance))) {
+  const entry = captureRun(state, run)
+  const hasExemptVotes = divideCharges(state, entry).exemptBytes > 0
+  if (!pendingEffects.hasRoom(entry.client, hasExemptVotes)) {
     instance.postponed.push(run)
-    pendingEffects.blocked.add(instance)
+    pendingEffects.blocked.set(instance, hasExemptVotes)
     return
   }
-  const entry = captureRun(state, run)
   state.outbox.log(entry)
   startIfDue(state, pendingEffects.add(state, entry))
 }
@@ -187,8 +197,9 @@ export const beginEffect = (state: EngineState, run: RuleRun): void => {
 export const startDueEffects = (state: EngineState): void => {
   const { pendingEffects } = state
   for (const pending of pendingEffects.byCall.values()) startIfDue(state, pending)
-  for (const instance of pendingEffects.blocked) {
-    if (!instance.ended && !pendingEffects.hasRoom(getClient(state, instance))) continue
+  for (const [instance, hasExemptVotes] of pendingEffects.blocked) {
+    const client = getClient(state, instance)
+    if (!instance.ended && !pendingEffects.hasRoom(client, hasExemptVotes)) continue
     pendingEffects.blocked.delete(instance)
     resumeRules(state, instance)
   }
