@@ -418,14 +418,13 @@ const prepare = <Self, R, RP>(
     const group = { spec, model, weights, quorums, learners, agree, allowStalls }
     const system = buildInitialSystem(group, nodes)
     const ids = system.members
-    const identities = new Identities(spec, ids)
+    const identities = new Identities(spec, system)
     const calls = makeCalls(spec, options, identities)
     const programs = toPrograms(protocol, options.clients ?? [], context as Context.Context<never>)
     if (calls.length + programs.length === 0)
       throw new RangeError("missing workload: add a request to `calls` or a program to `clients`")
-    const trusted = calls.filter(({ method }) => model === "crash" || method.signed === true)
     const space = new StateSpace({
-      spec: withValidityCheck(spec, trusted),
+      spec: withValidityCheck(spec, identities.requests),
       system,
       services: context as Context.Context<never>,
       stubs: options.stubs,

@@ -1,9 +1,9 @@
 /** The default simulation reaches the bugs that need long runs, slow networks or new values. */
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
 import { Int32ValueSchema } from "@bufbuild/protobuf/wkt"
-import { expect, it } from "@effect/vitest"
+import { describe, expect, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { subprotocol } from "quorate"
+import { type IncomingCall, subprotocol } from "quorate"
 import { CommonSubset, CommonSubsetNode } from "quorate/blocks"
 import { ModelChecker, Simulation } from "quorate/testing"
 import { onTestFinished, vi } from "vitest"
@@ -17,8 +17,14 @@ const failureOf = async (check: Effect.Effect<unknown, Simulation.SimulationErro
 const slots = { lane: "slots", index: (m: { slot: number }) => m.slot } as const
 const options = { nodes: 3, leader: 1, calls: { add: [{ amount: 1 }] } }
 
+interface Command {
+  readonly call: Pick<IncomingCall, "session" | "method" | "index">
+  readonly amount: number
+}
+type Forge = (command: Command) => Command
+
 /** A log with a fixed leader, which discards a slot once `collectsAt` nodes have accepted it. */
-const makeLog = ({ collectsAt = 2, window = 128, toCommand = (amount: number) => amount }) =>
+const makeLog = ({ collectsAt = 2, window = 128, forge = (it: Command) => it }) =>
   SimpleCounter.protocol(
     {
       lanes: { slots: { window, manualWatermark: true } },
@@ -31,7 +37,7 @@ const makeLog = ({ collectsAt = 2, window = 128, toCommand = (amount: number) =>
     {
       add: ({ message, call, self, lanes, forward, wait }) =>
         self === 1
-          ? forward.accept({ slot: lanes.slots.next, call, amount: toCommand(message.amount) })
+          ? forward.accept({ slot: lanes.slots.next, ...forge({ call, amount: message.amount }) })
           : wait,
       accept: { ...slots, each: ({ message, forward }) => forward.accepted(message) },
       accepted: {
@@ -73,13 +79,27 @@ it.effect("names a lane that it has not covered", () =>
   })
 )
 
-it("finds a command that no client sent", async () => {
-  const Forging = makeLog({ toCommand: (amount) => amount + 1 })
-  expect(await failureOf(Simulation.check(Forging, options))).toMatch(
-    /^Violated property: validity .*\n.* as \{amount: 2, .*but its client sent \{amount: 1\}/
-  )
-  const { message } = await Effect.runPromise(Effect.flip(ModelChecker.check(Forging, options)))
-  expect(message).toMatch(/validity: the command is \{amount: 2, /)
+const adder = SimpleCounter.use((counter) => counter.add({ amount: 1 }))
+const forgeCall: Forge = ({ call: { session, method }, amount }) => ({
+  call: { session, method, index: 50 },
+  amount
+})
+
+describe.each([
+  ["calls", options],
+  ["clients", { nodes: 3, leader: 1, clients: [adder] }]
+])("a command that none of the %s sent", (_, options) => {
+  it.each<[string, Forge, RegExp]>([
+    ["value", (it) => ({ ...it, amount: 2 }), /\{amount: 2, .*but its client sent \{amount: 1\}/],
+    ["call", forgeCall, /sent no such request/]
+  ])("fails both checkers if the leader forges its %s", async (_, forge, expected) => {
+    const Forging = makeLog({ forge })
+    const simulated = await failureOf(Simulation.check(Forging, options))
+    expect(simulated).toMatch(/^Violated property: validity /)
+    expect(simulated).toMatch(expected)
+    const { message } = await Effect.runPromise(Effect.flip(ModelChecker.check(Forging, options)))
+    expect(message).toMatch(expected)
+  })
 })
 
 it("finds fixed timeouts, unless the protocol declares its bound on delays", async () => {

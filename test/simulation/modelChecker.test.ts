@@ -234,7 +234,7 @@ const makeClientRequest = (
 it("the model checker's adversary cannot use a signature that a correct node never made", () => {
   const { spec } = pbft(store)
   const system = makeQuorumSystem([1, 2, 3, 4], "byzantine")
-  const identities = new Identities(spec, system.members)
+  const identities = new Identities(spec, system)
   const entry = spec.methods.find(({ name }) => name === "submit")!
   const [init] = BYZANTINE_PRIMARY.calls.submit
   const requests = [{ event: makeClientRequest(entry, identities, 1, init!), to: [3, 4] }]
@@ -289,7 +289,7 @@ it.each([
 ])("partial-order reduction preserves every outcome: %s", (_, protocol, init) => {
   const { spec } = protocol as typeof Bracha
   const system = makeQuorumSystem([1, 2, 3], init.byzantine.length > 0 ? "byzantine" : "crash")
-  const identities = new Identities(spec, system.members)
+  const identities = new Identities(spec, system)
   const entry = spec.methods.find(({ call }) => call === "multiparty")!
   const requests = init.calls.map((text, i) => {
     return { event: makeClientRequest(entry, identities, i + 1, { text }), to: [i + 1, 3] }
@@ -370,7 +370,7 @@ it("ReplicaAutomaton behaves identically in equivalent states, regardless of the
   for (const spec of [Bracha.spec, DecreeNode.spec]) {
     const events = new EventTable()
     const system = makeQuorumSystem([1, 2, 3], "crash")
-    const identities = new Identities(spec, system.members)
+    const identities = new Identities(spec, system)
     const clock = { stepMs: 60, steps: 20 }
     const same = { system, spec, events, identities, clock }
     const options = { self: 1, timers: 2, isCorrect: () => true, ...same }

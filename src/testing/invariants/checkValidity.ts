@@ -6,31 +6,31 @@
  * the fields that a command and its request have in common.
  */
 import { bytesEqual } from "../../base/bytes.ts"
-import type { NodeId } from "../../base/NodeId.ts"
+import type { FaultModel } from "../../quorum/FaultModel.ts"
 import type { CallView } from "../../server/engine/types/batch.ts"
-import { type MethodSpec, tryDecode } from "../../server/engine/types/protocol.ts"
+import {
+  type MethodSpec,
+  type ProtocolSpec,
+  tryDecode
+} from "../../server/engine/types/protocol.ts"
 import { decodeLane, type LaneKey } from "../../wire/messages/laneKey.ts"
 import { getMethodId, type Request } from "../../wire/messages/message.ts"
 import { type CallKey, toCallKey } from "./callKey.ts"
-import type { CheckerContext } from "./checkerContext.ts"
 import { formatDiff, stringify } from "./diff.ts"
 
-export class ValidityChecker {
-  private readonly run: CheckerContext
+/** The requests that clients have sent, in a simulated run or in any state of a search. */
+export class SentRequests {
   /** The methods whose requests no node may forge. */
   private readonly methods: ReadonlyArray<MethodSpec>
   private readonly sessions = new Set<LaneKey>()
   /** A Byzantine client may send several requests for one call. */
   private readonly requests = new Map<CallKey, ReadonlyArray<Request>>()
 
-  constructor(run: CheckerContext) {
-    const { spec, model } = run.options
-    this.run = run
-    this.methods = spec.methods.filter(({ signed }) => model === "crash" || signed === true)
+  constructor({ methods }: ProtocolSpec, model: FaultModel) {
+    this.methods = methods.filter(({ signed }) => model === "crash" || signed === true)
   }
 
-  /** Records a request that has reached any node. */
-  onRequest(request: Request): void {
+  add(request: Request): void {
     const { session, index, method, body } = request
     const key = toCallKey(session, index)
     const known = this.requests.get(key) ?? []
@@ -39,27 +39,19 @@ export class ValidityChecker {
       this.requests.set(key, [...known, request])
   }
 
-  onApplied(node: NodeId, command: object, call: CallView, where: string): void {
+  /** Describes a command that matches none of the requests of its call, or returns `undefined`. */
+  findForgery(command: object, call: CallView): string | undefined {
     const session = decodeLane(call.session)
     const method = this.methods.find(({ name }) => name === call.method)
     // A member may sign requests in a session of its own.
-    if (method === undefined || !this.sessions.has(session)) return
-    const key = toCallKey(session, call.index)
-    const sent = (this.requests.get(key) ?? [])
+    if (method === undefined || !this.sessions.has(session)) return undefined
+    const sent = (this.requests.get(toCallKey(session, call.index)) ?? [])
       .filter((it) => it.method === getMethodId(method.fullName))
       .flatMap(({ body }) => tryDecode(method.input, body) ?? [])
-    const forgery = findForgery(command, sent)
-    if (forgery === undefined) return
-    const name = this.run.formatCall(key)
-    this.run.fail(`validity: node ${node} executed ${name} in ${where} as ${forgery}`)
+    if (sent.some((request) => hasFieldsOf(command, request))) return undefined
+    if (sent.length === 0) return `${stringify(command)}, but its client sent no such request`
+    return `${formatDiff("", command, "but its client sent", sent[0]).trim()}\n${HINT}`
   }
-}
-
-/** Describes a command that matches none of the requests of its call, or returns `undefined`. */
-export const findForgery = (command: object, sent: ReadonlyArray<object>): string | undefined => {
-  if (sent.some((request) => hasFieldsOf(command, request))) return undefined
-  if (sent.length === 0) return `${stringify(command)}, but its client sent no such request`
-  return `${formatDiff("", command, "but its client sent", sent[0]).trim()}\n${HINT}`
 }
 
 const HINT = "If the protocol computes a field of the command, do not name it like the request's."

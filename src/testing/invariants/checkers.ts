@@ -19,7 +19,7 @@ import type { NodeId } from "../../base/NodeId.ts"
 import type { CallResult } from "../../client/callTypes.ts"
 import { type ProtocolSpec, tryDecode } from "../../server/engine/types/protocol.ts"
 import type { WalRecord } from "../../server/engine/types/walRecord.ts"
-import { formatLane, isSession, type LaneKey } from "../../wire/messages/laneKey.ts"
+import { decodeLane, formatLane, isSession, type LaneKey } from "../../wire/messages/laneKey.ts"
 import type { PeerMessage, Reply } from "../../wire/messages/message.ts"
 import { formatCode } from "../../wire/status.ts"
 import type { Endpoint } from "../simulator/network/endpoints.ts"
@@ -34,7 +34,7 @@ import { withDuplicateCheck } from "./checkHandlers.ts"
 import { OrderChecker } from "./checkOrder.ts"
 import { PhaseMessageChecker } from "./checkPhaseMessages.ts"
 import { SessionChecker } from "./checkSessions.ts"
-import { ValidityChecker } from "./checkValidity.ts"
+import { SentRequests } from "./checkValidity.ts"
 import { formatDiff } from "./diff.ts"
 import { formatCallFailure, type SimCall } from "./simCall.ts"
 import { makeUniformTrust, type Trust } from "./trust.ts"
@@ -51,7 +51,7 @@ export class Checkers implements CheckerContext {
   readonly messages: PhaseMessageChecker
   readonly order: OrderChecker
   readonly sessions: SessionChecker
-  readonly validity: ValidityChecker
+  readonly requests: SentRequests
   readonly effects = new EffectChecker(this)
   /** Nodes whose messages and logs are checked. */
   private readonly correct: Set<NodeId>
@@ -87,7 +87,7 @@ export class Checkers implements CheckerContext {
     this.agreements = trust.classes.map(
       (_, classIndex) => new AgreementChecker(this, (end) => trust.getClass(end) === classIndex)
     )
-    this.validity = new ValidityChecker(this)
+    this.requests = new SentRequests(spec, options.model)
     this.order = new OrderChecker(this)
     this.messages = new PhaseMessageChecker(this)
   }
@@ -183,7 +183,12 @@ export class Checkers implements CheckerContext {
         this.getAgreement(node).decisions.onApplied(node, command, context)
         const { lane, index, call } = context
         this.checkQuorum(node, lane, index)
-        if (call) this.validity.onApplied(node, command, call, this.formatInstance(lane, index))
+        const forgery = call && this.requests.findForgery(command, call)
+        if (call !== undefined && forgery !== undefined) {
+          const name = this.formatCall(toCallKey(decodeLane(call.session), call.index))
+          const where = this.formatInstance(lane, index)
+          this.fail(`validity: node ${node} executed ${name} in ${where} as ${forgery}`)
+        }
       }
       return stateMachine.apply(state, command, context)
     }

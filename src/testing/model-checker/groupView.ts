@@ -1,9 +1,8 @@
 /** Converts the automata's observations into the `GroupState` that properties inspect. */
 import { toHex } from "../../base/bytes.ts"
 import type { MethodSpec, ProtocolSpec } from "../../server/engine/types/protocol.ts"
-import { formatLane } from "../../wire/messages/laneKey.ts"
 import type { Request } from "../../wire/messages/message.ts"
-import { findForgery } from "../invariants/checkValidity.ts"
+import type { SentRequests } from "../invariants/checkValidity.ts"
 import type { Operation } from "../linearizability/operation.ts"
 import { HOLDS, listFailures, type Property as PropertyOf } from "../linearizability/properties.ts"
 import { checkAgreement, type Run, type SimulatedReply } from "../simulator/run/run.ts"
@@ -75,14 +74,11 @@ export const makeAgreementProperty =
     )
 
 /** Makes the state machine throw on a command that is not the request of its call. */
-export const withValidityCheck = (spec: ProtocolSpec, calls: ReadonlyArray<Call>): ProtocolSpec => {
+export const withValidityCheck = (spec: ProtocolSpec, requests: SentRequests): ProtocolSpec => {
   const stateMachine = spec.stateful?.stateMachine
   if (stateMachine === undefined) return spec
   const apply: typeof stateMachine.apply = (state, command, context) => {
-    const sent = calls.flatMap(({ method, request: { session, index, body } }) =>
-      context.call?.key === `${formatLane(session)}/${index}` ? method.input.decode(body) : []
-    )
-    const forgery = sent.length > 0 ? findForgery(command, sent) : undefined
+    const forgery = context.call && requests.findForgery(command, context.call)
     if (forgery !== undefined) throw new Error(`validity: the command is ${forgery}`)
     return stateMachine.apply(state, command, context)
   }

@@ -18,12 +18,14 @@ import { type LaneKey, makeSessionKey } from "../../wire/messages/laneKey.ts"
 import type { CallKind, PhaseMessage, Request } from "../../wire/messages/message.ts"
 import type { ProofVerifier } from "../../wire/messages/signedMessage.ts"
 import { encodePhasePreimage } from "../../wire/signedBytes.ts"
+import { SentRequests } from "../invariants/checkValidity.ts"
 import { SimProofs } from "../simulator/replica/simProofs.ts"
 import type { ProcessId } from "./automaton.ts"
 
 const OPENED_MS = 1_000
 
 export class Identities {
+  readonly requests: SentRequests
   private readonly proofs: SimProofs | undefined
   private readonly keys = new Map<ProcessId, ClientKey>()
   private readonly sessions = new Map<string, LaneKey>()
@@ -32,8 +34,9 @@ export class Identities {
   private readonly calls = new Map<string, { readonly number: number; readonly name: string }>()
 
   /** @param seed determines the values of common coins */
-  constructor(spec: ProtocolSpec, members: ReadonlyArray<NodeId>, seed?: number) {
+  constructor(spec: ProtocolSpec, { members, model }: QuorumSystem, seed?: number) {
     this.proofs = SimProofs.of(spec, members, seed)
+    this.requests = new SentRequests(spec, model)
   }
 
   /** Returns the group's signature of a message in a threshold-signed phase. */
@@ -89,8 +92,9 @@ export class Identities {
     return this.owners.get(session) ?? this.calls.get(`${session}/${index}`)?.number ?? 0
   }
 
-  /** Signs a request if its method requires a signature. */
+  /** Records a client's request, and signs it if its method requires a signature. */
   signRequest(client: ProcessId, request: Request): Request {
+    this.requests.add(request)
     const key = this.getKey(client)
     return key === undefined ? request : (this.proofs!.signRequest(key, request) as Request)
   }

@@ -198,7 +198,7 @@ const makeExplorer = <M>(
   const { spec } = drawSizes(options)
   const { system } = run.epochs[0]!.plan
   const { byzantine, limits } = run
-  const identities = new Identities(spec, system.members, run.seed)
+  const identities = new Identities(spec, system, run.seed)
   const received = extractCalls(run, spec, recorded)
   for (const {
     number,

@@ -444,7 +444,7 @@ export class SimReplica {
           corrupter.observe(message)
           proofs?.observe(this.node, node, message)
         }
-        if (message.kind === "request") checkers.validity.onRequest(message)
+        if (message.kind === "request") checkers.requests.add(message)
         if (node !== 0) checkers.onReceived(this.node, node, message as PeerMessage)
         port.receive(channel, message)
       },
