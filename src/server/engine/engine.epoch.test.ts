@@ -58,23 +58,6 @@ describe("an engine in a closing epoch", () => {
     expect(received.filter((it) => it === "phase" || it === "epoch").at(-1)).toBe("epoch")
   })
 
-  it("withholds the status over while a call's handler has yet to vote", () => {
-    const slow = makeProtocol("rb", {
-      broadcast: ["multiparty", ({ forward }) => ({ effect: () => forward.echo({}) })],
-      echo: ["phase", () => []]
-    })
-    const nodes = new SteppedGroup(slow, 4, "byzantine")
-    nodes.call(2, call("a"))
-    setEpochState(nodes, 2, "over")
-    nodes.later(200)
-    expect(statuses(nodes, 1)).toEqual([])
-    nodes.endEffect(2)
-    nodes.later(200)
-    expect(statuses(nodes, 1)).toEqual(["2 over"])
-    // One vote cannot open the call, which the other members may decide nevertheless.
-    expect(nodes.engines.get(1)!.status.countFinalGaps(true)).toBe(1)
-  })
-
   it("never returns to an earlier epoch state, even after a restart", () => {
     const nodes = new SteppedGroup(bracha, 4, "byzantine")
     setEpochState(nodes, 1, "over")
@@ -107,6 +90,43 @@ describe("an engine whose epoch is over", () => {
         output.message.index === 2
     )
     expect(hasSent).toBe(false)
+  })
+
+  it.each(["a late request", "a slow handler", "a peer's vote"])(
+    "casts no first vote in a call, which its peers might never see, after %s",
+    (cause) => {
+      const vote = ({ forward }: any) => forward.echo({})
+      const protocol = makeProtocol("rb", {
+        broadcast: [
+          "multiparty",
+          (it) =>
+            cause === "a slow handler" && it.self === 2 ? { effect: () => vote(it) } : vote(it)
+        ],
+        echo: ["phase", { each: (it: any) => (cause === "a peer's vote" ? vote(it) : []) }]
+      })
+      const nodes = new SteppedGroup(protocol, 3, "crash")
+      if (cause === "a slow handler") nodes.call(2, call("a"))
+      setEpochState(nodes, 2, "over")
+      nodes.call(3, call("a"))
+      nodes.settle()
+      nodes.call(2, call("a"))
+      nodes.endEffect(2)
+      expect(nodes.sent(2)).toEqual([])
+    }
+  )
+
+  it.each([
+    ["one vote, which cannot open a call", 2],
+    ["a vote that it has dropped above a window", 3_000]
+  ])("would end with a gap after %s", (_, index) => {
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
+    for (const id of nodes.ids) nodes.call(id, call("a"))
+    nodes.settle()
+    const { status } = nodes.engines.get(1)!
+    expect(status.countFinalGaps(true)).toBe(0)
+    nodes.call(2, makeRequest("rb", "broadcast", { text: "b" }, { index, ackedBelow: index }))
+    nodes.settle()
+    expect(status.countFinalGaps(true)).toBe(1)
   })
 
   it("rejects a retried call with the same reply after a restart", () => {

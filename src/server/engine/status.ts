@@ -90,7 +90,10 @@ export class EngineStatus {
    */
   countFinalGaps(wasPresent: boolean): number {
     const { gaps, handlers, sessions, earlyVotes, peers } = this.state
-    const hasDropped = peers.some(({ inbound }) => inbound.firstDropped > 0)
+    const hasDropped = peers.some(
+      ({ inbound, rank }) =>
+        inbound.firstDropped > 0 || sessions.all().some((it) => it.lacksMessages(rank))
+    )
     const isUnfinished = sessions.openCount > 0 || earlyVotes.count > 0 || hasDropped
     return handlers.hasCallPhases && (!wasPresent || isUnfinished) ? gaps + 1 : gaps
   }
