@@ -67,8 +67,8 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
   const votes = instances * group.rows * group.members
   const voteBytes = peers * (l.peerVoteBytesMax + DECODED_PER_BYTE * l.bodyBytesMax)
   const exemptVotes = l.sessionsMax * EXEMPT_CALLS * group.rows * peers
-  const exemptUnits =
-    l.pendingEffectsMax + Math.ceil((group.rows * peers * l.bodyBytesMax) / EFFECT_UNIT_BYTES)
+  const callBytes = group.rows * peers * DECODED_PER_BYTE * l.bodyBytesMax
+  const exemptUnits = l.pendingEffectsMax + Math.ceil(callBytes / EFFECT_UNIT_BYTES)
   const { phaseBytesDefault } = DECODING_LIMITS
   // A request and the peers' votes in each of the first open calls, and the first early votes.
   const viewedFrames = VIEWS_MAX * (1 + group.rows * peers + 1)

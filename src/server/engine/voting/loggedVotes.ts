@@ -10,6 +10,7 @@ import type { NodeId } from "../../../base/NodeId.ts"
 import type { PhaseMessage } from "../../../wire/messages/message.ts"
 import { Session } from "../calls/sessions.ts"
 import type { EngineState } from "../engineState.ts"
+import { tryMeasure } from "../types/protocol.ts"
 import type { EffectStartedEntry, LoggedValue } from "../types/walRecord.ts"
 import { Instance, type VoteSet } from "./lanes.ts"
 import { type LoggedCharge, SMALL_VOTE_BYTES, toPosition } from "./voteBudget.ts"
@@ -76,19 +77,23 @@ const groupByBody = (
  * remainder is in peers' large votes that were exempt from their budgets.
  */
 export const divideCharges = (
-  { system, sessions, self }: EngineState,
-  { session, values }: EffectStartedEntry
+  { system, sessions, self, handlers }: EngineState,
+  entry: EffectStartedEntry
 ) => {
-  const client = sessions.get(session)?.client.name ?? ""
+  // During replay, a session does not know its client yet.
+  const client = sessions.get(entry.session)?.client.name || entry.client
   const charges: Array<LoggedCharge> = []
   let clientBytes = 0
   let exemptBytes = 0
-  for (const { body, payer, voters } of values) {
+  for (const { method, body, payer, voters } of entry.values) {
+    // A running Effect also holds the decoded votes.
+    const input = handlers.byId.get(method)?.spec.input
+    const bytes = (input && tryMeasure(input, body)) ?? body.length
     for (const { signature } of voters) clientBytes += signature.length + VOTER_BYTES
-    if (payer !== NO_PAYER) charges.push({ rank: system.rank(payer), client, bytes: body.length })
-    else if (body.length <= SMALL_VOTE_BYTES || voters.some(({ author }) => author === self))
-      clientBytes += body.length
-    else exemptBytes += body.length
+    if (payer !== NO_PAYER) charges.push({ rank: system.rank(payer), client, bytes })
+    else if (bytes <= SMALL_VOTE_BYTES || voters.some(({ author }) => author === self))
+      clientBytes += bytes
+    else exemptBytes += bytes
   }
   return { clientBytes, exemptBytes, charges }
 }

@@ -1,9 +1,9 @@
 import { describe, expect, it } from "vitest"
-import { makeProtocol } from "../../../../test/support/stepped/jsonProtocol.ts"
+import { jsonCodec, makeProtocol } from "../../../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
 import type { Limits } from "../../../base/limits.ts"
 import { decodeRecord, encodeRecord } from "../../wal/recordCodec.ts"
-import type { AnyHandler, StatefulSpec } from "../types/protocol.ts"
+import type { AnyHandler, Codec, StatefulSpec } from "../types/protocol.ts"
 
 const define = (vote: AnyHandler, stateful?: StatefulSpec) =>
   makeProtocol(
@@ -136,6 +136,18 @@ describe("a phase handler's Effect", () => {
     expect(runs).toHaveLength(13)
   })
 
+  it("lets a node vote for others although a client also withholds requests from it", () => {
+    const { group, submit } = start({ pendingEffectsMax: 16 })
+    submit(12)
+    for (let index = 1; index <= 12; index++)
+      for (const node of [2, 3]) group.call(node, "submit", {}, { client: 2, name: "ann", index })
+    group.later(1)
+    group.forgetAnswers()
+    group.call(1, "submit", {}, { client: 3, name: "bob" })
+    expect(group.sizes(1)["pendingEffects"]).toBe(12)
+    expect(group.answers()).toEqual([])
+  })
+
   it.each([false, true])(
     "sees the same certificate after a restart (threshold: %s)",
     (isThreshold) => {
@@ -212,14 +224,15 @@ describe("a large vote in a Byzantine group", () => {
   const BUDGET = 1_000_000
   const padding = "x".repeat(100_000)
   /** Each node votes for its own request. Node 1 has an Effect that stays pending. */
-  const start = (trigger: string) => {
+  const start = (trigger: string, input: Codec = jsonCodec) => {
     const book = ({ self, reply }: any) => (self === 1 ? { effect: () => reply({}) } : reply({}))
     const protocol = makeProtocol("pay", {
       submit: ["multiparty", ({ message, forward }) => forward.vote(message)],
       vote: ["phase", { [trigger]: book }]
     })
     const limits = { pendingEffectsMax: 200, peerVoteBytesMax: BUDGET }
-    const group = new SteppedGroup(protocol, 4, "byzantine", limits)
+    const methods = protocol.methods.map((it) => (it.call === "phase" ? { ...it, input } : it))
+    const group = new SteppedGroup({ ...protocol, methods }, 4, "byzantine", limits)
     const submit = (client: number, count: number, padded: ReadonlyArray<number>) => {
       for (let index = 1; index <= count; index++) {
         const call = { client, name: `${client}`, index, ackedBelow: index }
@@ -246,6 +259,22 @@ describe("a large vote in a Byzantine group", () => {
     }
     while (group.endEffect(1)) group.later(1)
     expect(group.sizes(1)).toMatchObject({ pendingEffects: 0, loggedVoteBytes: 0 })
+  })
+
+  it("counts with its decoded size", () => {
+    const { group, submit } = start("heard", { ...jsonCodec, measure: ({ length }) => length })
+    group.settle()
+    submit(1, 1, [4])
+    expect(group.sizes(1)["loggedVoteBytes"]).toBeGreaterThan(2 * padding.length)
+  })
+
+  it("stays in its client's share after a restart", () => {
+    const { group, submit } = start("heard")
+    submit(1, 20, [4])
+    group.restart(1)
+    const pending = [...group.engines.get(1)!.state.pendingEffects.byCall.values()]
+    const clients = pending.flatMap(({ charges }) => charges.map(({ client }) => client))
+    expect(new Set(clients)).toEqual(new Set(["1"]))
   })
 
   it("counts against the client if the node itself casts it", () => {

@@ -100,7 +100,10 @@ export class PendingEffects {
 
   /** Returns true if the node may vote in the client's new call. */
   admits(client: string): boolean {
-    return this.units.hasRoom(client, VOTING_SHARE * this.unitsMax)
+    // A client that withholds requests from this node would otherwise fill two shares.
+    const unattributed = this.units.get("")
+    const capacity = Math.min(this.unitsMax, VOTING_SHARE * this.unitsMax + unattributed)
+    return this.units.hasRoom(client, capacity)
   }
 
   /** Returns true if another of the client's Effects may run now. */
