@@ -6,10 +6,12 @@ import { type Endpoint, formatNodes, isNode } from "../network/endpoints.ts"
 /**
  * - isolate: a minority with the actor exchanges no messages with the rest.
  * - deafen: that minority sends messages, but receives none.
+ * - mute: that minority receives messages, but sends at most a few more. A leader can then
+ *   replicate one entry but not the next, and decide on its own.
  * - funnel: only one minority receives messages, so it alone can complete the next quorum.
  * - scatter: random links are held.
  */
-export const SHAPES = ["isolate", "deafen", "funnel", "scatter"] as const
+export const SHAPES = ["isolate", "deafen", "mute", "funnel", "scatter"] as const
 export type Shape = (typeof SHAPES)[number]
 
 export interface Partition {
@@ -73,6 +75,12 @@ export const drawPartition = (
     const text = `only ${formatNodes([...minority, ...listReached()])} could receive messages`
     return { shape, isHeld, isInside, text }
   }
+  const were = minority.length === 1 ? "was" : "were"
+  if (shape === "mute") {
+    const isHeld = (from: Endpoint, to: Endpoint) =>
+      isNode(from) && isNode(to) && isInside(from) && !isInside(to)
+    return { shape, isHeld, isInside, text: `${formatNodes(minority)} ${were} muted` }
+  }
   const isOneWay = shape === "deafen"
   const outsider = others.findLast((it) => !isInside(it))
   if (isOneWay && outsider !== undefined && random.chance(400)) exempt.add(outsider)
@@ -83,7 +91,6 @@ export const drawPartition = (
     !(isOneWay && isInside(from))
   const reached = listReached()
   const except = reached.length === 0 ? "" : ` (except for ${formatNodes(reached)})`
-  const were = minority.length === 1 ? "was" : "were"
   return {
     shape,
     isHeld,

@@ -80,6 +80,8 @@ export class ProtocolObserver {
   private readonly steps = new Map<string, Array<NodeId>>()
   /** The most recent steps, such as "sent commit", each counted once for the whole group. */
   private recent: ReadonlyArray<string> = []
+  /** The steps that several nodes have taken at one position. */
+  private readonly votes = new Set<string>()
   private hasDecided = false
   private readonly lastSteps = new Map<NodeId, string>()
   private readonly handlers = new Map<string, { runs: number }>()
@@ -111,9 +113,14 @@ export class ProtocolObserver {
     return Math.max(0, ...this.baseTimers.values())
   }
 
-  /** Selects a kind of step. Once a decision has shown which steps it needs, favors those. */
-  pickStep(choice: number): string {
-    const names = this.hasDecided && choice % 4 > 0 ? [...new Set(this.recent)] : this.names
+  /**
+   * Selects a kind of step. Once a decision has shown which steps it needs, favors those.
+   * @param favorsProposals whether to prefer the steps that only one node takes at a position
+   */
+  pickStep(choice: number, favorsProposals = false): string {
+    const all = this.hasDecided && choice % 4 > 0 ? [...new Set(this.recent)] : this.names
+    const proposals = favorsProposals ? all.filter((it) => !this.votes.has(it)) : []
+    const names = proposals.length > 0 ? proposals : all
     return names[(choice >> 2) % names.length] ?? DECIDED
   }
 
@@ -224,6 +231,7 @@ export class ProtocolObserver {
     if (nodes.includes(node)) return
     this.steps.set(key, nodes)
     const count = nodes.push(node)
+    if (count > 1) this.votes.add(name)
     const step = `${name} ${position.split(" ")[0]}`
     const isRetry = name !== DECIDED && this.lastSteps.get(node) === step
     this.lastSteps.set(node, step)

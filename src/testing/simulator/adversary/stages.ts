@@ -5,11 +5,45 @@
  */
 import type { Prng } from "../../../base/prng.ts"
 import type { FaultLog } from "./faultLog.ts"
-import { SHAPES } from "./partitions.ts"
+import { SHAPES, type Shape } from "./partitions.ts"
 import type { Strategies, Strategy } from "./strategies.ts"
 
-/** Short runs leave calls for after the faults, and long runs reach later views. */
-const STAGE_COUNTS = [4, 10, 40, 40]
+/** The choices of a style. Each run picks one item from each list. */
+interface Style {
+  readonly shapes: ReadonlyArray<ReadonlyArray<Shape>>
+  /** Short runs leave calls for after the faults, and long runs reach later views. */
+  readonly stageCounts: ReadonlyArray<number>
+  /** How often an attempt interrupts its step. Each attempt picks from the run's list. */
+  readonly depths: ReadonlyArray<ReadonlyArray<number>>
+  readonly pause: ReadonlyArray<number>
+  readonly restart: ReadonlyArray<number>
+  /** Whether single messages are late, either during the stages or instead of them. */
+  readonly stragglers: ReadonlyArray<"none" | "also" | "instead">
+}
+
+/** Isolation finds the most bugs, and finds them best if several stages in a row use it. */
+const PARTITIONS: Style = {
+  shapes: (["deafen", "funnel", "scatter"] as const).flatMap((other) => [
+    ...new Array(4).fill(["isolate"]),
+    [other],
+    [other, "isolate"]
+  ]),
+  stageCounts: [4, 10, 40, 40],
+  depths: [[0], [0], [0, 1], [1], [1, 2], [2]],
+  pause: [200, 600, 900, 900],
+  restart: [0, 0, 500, 1000],
+  stragglers: ["none", "none", "none", "also", "also", "instead"]
+}
+
+/** One proposer after another is cut off partway through its messages, which leaves logs that diverge. */
+const MUTING: Style = {
+  shapes: [["mute"], ["mute"], ["mute"], ["mute", "deafen"]],
+  stageCounts: [12],
+  depths: [[1, 2], [12], [12]],
+  pause: [0],
+  restart: [0, 0, 0, 500],
+  stragglers: ["none"]
+}
 
 /** A fault that the shrinker can remove without changing the random numbers of the others. */
 export interface Planned {
@@ -37,33 +71,31 @@ export const planStages = (
     random.pick(rates) * Number(allows(strategy))
   const plan = (perMille: number): Planned | undefined =>
     log.plan(random.chance(perMille) ? [{ random: random.fork() }] : [])[0]
-  // Isolation finds the most bugs, and finds them best if several stages in a row use it.
-  const other = random.pick(SHAPES.filter((it) => it !== "isolate"))
-  const isolate = ["isolate"] as const
-  const drawn = random.pick([isolate, isolate, isolate, isolate, [other], [other, ...isolate]])
+  // Most Byzantine tactics need isolation.
+  const mutes = random.chance(hasByzantine ? 200 : 450) && allows("mute")
+  const style = mutes ? MUTING : PARTITIONS
+  const drawn = random.pick(style.shapes)
   const shapes = drawn.some(allows) ? drawn.filter(allows) : SHAPES.filter(allows)
-  const pause = rate("pause", [200, 600, 900, 900])
-  const restart = rate("restart", [0, 0, 500, 1000])
-  // Most Byzantine tactics need the stages.
-  const modes = ["none", "also", "instead", hasByzantine ? "none" : "instead"] as const
-  const stragglers = allows("straggle") ? random.pick(modes) : "none"
+  const pause = rate("pause", style.pause)
+  const restart = rate("restart", style.restart)
+  const stragglers = allows("straggle") ? random.pick(style.stragglers) : "none"
   return {
     shapes,
-    /** Whether single messages are late, either during the stages or instead of them. */
     stragglers,
-    hasStepCrashes: random.chance(rate("kill", [stragglers === "instead" ? 400 : 150])),
+    favorsProposals: mutes,
+    hasStepCrashes: random.chance(rate("kill", [stragglers === "instead" ? 400 : 100])),
     disconnect: rate("disconnect", shapes.length > 0 ? [0, 0, 0, 0, 0, 0, 500] : [1000]),
     conceal: rate("conceal", [0, 1000, 1000, 1000, 1000, 1000]),
     silence: rate("silence", [0, 0, 0, 300, 600]),
     bridges: random.pick([0, 0, 0, 0, 500, 1000]),
     /** Rarer with restarts, which expose a message sent before its fsync only if it is fast. */
-    hasSlowLinks: random.chance(restart > 0 ? 600 : 900) && !hasTimed,
+    hasSlowLinks: random.chance(restart > 0 ? 600 : 900) && !hasTimed && !mutes,
     /** Stops the timers of one node, and of the nodes that are isolated. */
     lateNode: plan(rate("lateTimers", [300])),
     lateMinority: plan(rate("lateTimers", [600])),
     /** A partition before any event, which leaves the first round with a bare quorum. */
     opening: plan(500),
-    stages: planSteps(random).flatMap((step): ReadonlyArray<Stage> => {
+    stages: planSteps(random, style).flatMap((step): ReadonlyArray<Stage> => {
       const stage = plan(1000)
       const parts = { step, restart: plan(restart), pause: plan(pause) }
       return stage === undefined ? [] : [{ ...stage, ...parts }]
@@ -75,9 +107,9 @@ export const planStages = (
  * Plans attempts that each interrupt one step a few times and then wait for a decision. Every
  * interruption leaves a minority with a value that a later round must not confuse with its own.
  */
-const planSteps = (random: Prng): ReadonlyArray<Stage["step"]> => {
-  const length = random.pick(STAGE_COUNTS)
-  const depths = random.pick([[0], [0], [0, 1], [1], [1, 2], [2]])
+const planSteps = (random: Prng, style: Style): ReadonlyArray<Stage["step"]> => {
+  const length = random.pick(style.stageCounts)
+  const depths = random.pick(style.depths)
   const steps: Array<Stage["step"]> = []
   while (steps.length < length)
     steps.push(...new Array(random.pick(depths)).fill(random.below(2 ** 30)), undefined)

@@ -35,6 +35,7 @@ export const FAULT_KINDS: ReadonlyArray<FaultKind> = [...TIMED_FAULTS, "lateTime
 const TRIGGERED = {
   isolate: "delay",
   deafen: "delay",
+  mute: "delay",
   funnel: "delay",
   scatter: "delay",
   pause: "delay",

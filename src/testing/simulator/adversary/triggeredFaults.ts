@@ -150,7 +150,8 @@ export class TriggeredFaults {
   }
 
   private isIsolated(node: NodeId): boolean {
-    return this.current?.shape === "isolate" && this.current.isInside(node)
+    const { current } = this
+    return (current?.shape === "isolate" || current?.shape === "mute") && current.isInside(node)
   }
 
   /** Waits for the event that begins the next stage, or for the group to stall. */
@@ -158,10 +159,13 @@ export class TriggeredFaults {
     const { time, observer, nodes } = this.options
     const stage = this.plan.stages.shift()
     const random = stage?.random ?? this.random
-    const name = stage?.step === undefined ? DECIDED : observer.pickStep(stage.step)
-    const count = name === DECIDED || random.chance(800) ? 1 : 1 + random.below(nodes.length)
+    const { favorsProposals } = this.plan
+    const name =
+      stage?.step === undefined ? DECIDED : observer.pickStep(stage.step, favorsProposals)
+    const isFirst = name === DECIDED || favorsProposals
+    const count = isFirst || random.chance(800) ? 1 : 1 + random.below(nodes.length)
     // One phase may carry several steps of a protocol.
-    let skipped = name !== DECIDED && random.chance(200) ? 1 + random.below(2) : 0
+    let skipped = !isFirst && random.chance(200) ? 1 + random.below(2) : 0
     // Only one more step is possible in a funnel.
     let events = this.current?.shape === "funnel" && name !== DECIDED ? 1 : EVENTS_MAX
     const patience = 2 + random.below(2)
@@ -249,7 +253,8 @@ export class TriggeredFaults {
     const { nodes, byzantine } = this.options
     const { to = nodes } = event
     const unaware = to.filter((it) => !event.nodes.includes(it) && !byzantine.has(it))
-    const isUnaware = step !== undefined && unaware.length > 0 && random.chance(200)
+    const canBeUnaware = step !== undefined && unaware.length > 0 && !this.plan.favorsProposals
+    const isUnaware = canBeUnaware && random.chance(200)
     return isUnaware ? [random.pick(unaware)] : event.nodes.toReversed()
   }
 
@@ -343,17 +348,19 @@ export class TriggeredFaults {
     if (this.isCut) for (const network of networks) network.heal()
     this.current = next
     this.isCut = disconnects
-    if (!disconnects) return this.hold(isHeld, random)
+    const leaks = next?.shape === "mute" && random.chance(400)
+    if (!disconnects) return this.hold(isHeld, random, leaks ? [0, 1, 1, 2] : [0])
     this.hold(() => false, random)
     this.forEachLink((network, from, to) => {
       if (isHeld(from, to)) network.cut(from, to, strategies.endMsMax)
     })
   }
 
-  private hold(isHeld: Partition["isHeld"], random: Prng): void {
+  /** @param allowances the numbers of further messages from which each held link picks one */
+  private hold(isHeld: Partition["isHeld"], random: Prng, allowances = [0]): void {
     this.forEachLink((network, from, to) => {
       const gate = network.getGate(from, to)
-      if (isHeld(from, to)) gate?.close()
+      if (isHeld(from, to)) gate?.close(random.pick(allowances))
       else gate?.open(random)
     })
   }

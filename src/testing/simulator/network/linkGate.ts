@@ -6,6 +6,7 @@ import type { VirtualTime } from "../time/virtualTime.ts"
 const OPEN_MS_MAX = 20
 /** The rest of a longer backlog arrives at once, or it might grow faster than it is delivered. */
 const PACED_MAX = 24
+const OPEN = Number.POSITIVE_INFINITY
 
 /**
  * Holds back what arrives over one direction of a link, for a time that is not known in advance.
@@ -15,7 +16,8 @@ const PACED_MAX = 24
 export class LinkGate {
   private readonly time: VirtualTime
   private readonly backlog = new Fifo<() => void>()
-  private isClosed = false
+  /** The number of arrivals that may still pass. */
+  private allowance = OPEN
   private isDraining = false
   /** Draws a further delay for each arrival. Later arrivals wait behind a delayed one. */
   drawDelayMs: (() => number) | undefined
@@ -34,24 +36,25 @@ export class LinkGate {
   }
 
   private admit(arrive: () => void): void {
-    if (this.isClosed || this.backlog.length > 0) this.backlog.push(arrive)
-    else arrive()
+    if (this.allowance === 0 || this.backlog.length > 0) return this.backlog.push(arrive)
+    this.allowance--
+    arrive()
   }
 
-  /** Also holds back what is already in flight. */
-  close(): void {
-    this.isClosed = true
+  /** Holds back all but the next `allowance` arrivals, including what is already in flight. */
+  close(allowance: number): void {
+    this.allowance = allowance
   }
 
   /** Delivers the backlog gradually, so that a fault can hold the link again partway through. */
   open(random: Prng): void {
-    this.isClosed = false
+    this.allowance = OPEN
     if (this.backlog.length === 0 || this.isDraining) return
     this.isDraining = true
     const gapMsMax = random.pick([0, 3, 12])
     let paced = gapMsMax === 0 ? PACED_MAX : 0
     const drain = (): void => {
-      while (!this.isClosed && this.backlog.length > 0) {
+      while (this.allowance === OPEN && this.backlog.length > 0) {
         this.backlog.shift()!()
         if (paced++ < PACED_MAX) return this.time.after(random.below(gapMsMax), drain)
       }
