@@ -53,9 +53,8 @@ export const withDuplicateCheck = (
             `from node ${author} twice: ${detail}`
         )
       }
-      seen.add(key)
       const result = run(context)
-      if (result === DIRECTIVES.wait || isEffect(result)) seen.delete(key)
+      if (result !== DIRECTIVES.wait && !isEffect(result)) seen.add(key)
       return result
     }
   })
