@@ -54,8 +54,9 @@ describe("the view-change timer", () => {
     expect(nextBackoff(neverServed, false)).toBe(3)
   })
 
-  it("keeps its backoff until the view has begun", () => {
-    expect(advanced(startTimer(9, false, 6), 100).backoff).toBe(6)
+  it("keeps its backoff in a view that has not begun only while a call is waiting", () => {
+    expect(advanced(startTimer(9, false, 6), 100, 1).backoff).toBe(6)
+    expect(advanced(startTimer(9, false, 6), STABLE_TICKS).backoff).toBe(0)
   })
 
   it("stops counting while the primary is not to blame", () => {

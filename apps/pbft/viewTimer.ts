@@ -7,10 +7,10 @@
  *
  * Invariants:
  * - The timeout doubles once per view change, however many views the replica skips.
- * - Within a view, the backoff never shrinks while the replica is waiting for a call or for the
- *   view to begin.
+ * - Within a view, the backoff never shrinks while the replica is waiting for a call.
  * - After {@link STABLE_TICKS} ticks in one view, the timeout depends only on how long calls waited
  *   during those ticks. If none was late, or there were no calls, it returns to the base timeout.
+ *   That includes a view that has not begun, in which an idle group can stay for any time.
  * - A primary that has served for that long and then disconnects does not pass its backoff on.
  * - The timer is volatile, so a replica restarts with the base timeout.
  *
@@ -105,7 +105,7 @@ const syncView = (timer: ViewTimer, observation: Observation): ViewTimer => {
 
 /** Lowers the timeout to the smallest one that is more than twice the longest recent wait. */
 const reviewBackoff = (timer: ViewTimer): ViewTimer => {
-  if (timer.backoff === 0 || !timer.active) return timer
+  if (timer.backoff === 0) return timer
   const stableTicks = timer.stableTicks + 1
   const longestWait = Math.max(timer.longestWait, timer.waited)
   if (stableTicks < STABLE_TICKS || timer.waited > 0) return { ...timer, stableTicks, longestWait }
