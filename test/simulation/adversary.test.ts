@@ -23,6 +23,7 @@ import {
 } from "../../src/testing/internal.ts"
 import { ProtocolObserver } from "../../src/testing/simulator/adversary/protocolObserver.ts"
 import { getFaultKind } from "../../src/testing/simulator/adversary/strategies.ts"
+import { suite as pbftSuite } from "../bugs/protocols/pbft.ts"
 import { RUNS } from "../sim/protocols.ts"
 import { mutateContext } from "../support/protocols/mutateHandlers.ts"
 
@@ -118,6 +119,17 @@ describe("triggered faults", () => {
     const drop = new Set(faults.map(({ position }) => position))
     expect(simulate({ ...options, seed, drop }).failure).toBeUndefined()
     expect(lateDueMs).toEqual([])
+  })
+
+  it("hold the calls of programs after their end, until the backoff has had time to reset", () => {
+    const runs = runUntilUsed(pbftSuite.options, ["isolate", "mute"])
+    const waitsMs = runs.flatMap(({ checkers, faultsEndMs }) =>
+      checkers.calls.flatMap(({ calledMs, method }) =>
+        method.name === "read" && calledMs > faultsEndMs ? calledMs - faultsEndMs : []
+      )
+    )
+    expect(waitsMs.length).toBeGreaterThan(0)
+    expect(Math.min(...waitsMs)).toBeGreaterThanOrEqual(2_500)
   })
 
   it("make a fixed leader Byzantine only if the test names it", () => {

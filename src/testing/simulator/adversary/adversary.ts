@@ -30,7 +30,7 @@ import { planCorruptInputs } from "./corruptInputs.ts"
 import { FaultLog } from "./faultLog.ts"
 import { LateTimers } from "./lateTimers.ts"
 import { type InstanceFormatter, ProtocolObserver } from "./protocolObserver.ts"
-import { FAULTS_FROM_MS, type Strategies } from "./strategies.ts"
+import { BACKOFF_MULTIPLE, FAULTS_FROM_MS, STABLE_TIMEOUTS, type Strategies } from "./strategies.ts"
 import { type FaultOptions, planFaults, startFaults } from "./timedFaults.ts"
 import { TriggeredFaults } from "./triggeredFaults.ts"
 import type { Twins } from "./twins.ts"
@@ -56,6 +56,8 @@ const HEAD_START_MS = 20
 const POLL_MS = 20
 /** The other runs with triggered faults make all of their calls early, and so fill windows. */
 const PACED_PER_MILLE = 800
+/** A longer timer is unlikely to be a timeout, and ten of its periods would outlast the run. */
+const BASE_TIMEOUT_MS_MAX = 2000
 
 export class Adversary {
   /** The time at which the faults end, or an upper bound until the triggered faults are over. */
@@ -72,6 +74,9 @@ export class Adversary {
   readonly corruptInputs: ReturnType<typeof planCorruptInputs> = (spec) => spec
   /** The calls that are waiting for a stage, or `undefined` if calls need not wait. */
   private deferred: Array<() => void> | undefined
+  /** The calls that are waiting for the group to recover from the faults. */
+  private recovering: Array<() => void> | undefined
+  private hosts: ReadonlyArray<SimHost> = []
   private readonly parts: AdversaryOptions
 
   constructor(parts: AdversaryOptions) {
@@ -117,11 +122,25 @@ export class Adversary {
     else this.deferred.push(call)
   }
 
+  /**
+   * Defers a call that must meet its deadline. Timeouts that grew during the faults can delay it
+   * for a while after their end, because partial synchrony promises no bound at that point.
+   */
+  readonly whenStable = (call: () => void): void => {
+    if (this.recovering === undefined || this.nowMs < this.endMs) call()
+    else if (this.recovering.push(call) === 1) this.awaitStable(this.nowMs)
+  }
+
+  private get nowMs(): number {
+    return this.parts.epochs[0]!.world.time.nowMs
+  }
+
   /** Schedules the faults, and their end. */
   start(hosts: ReadonlyArray<SimHost>, clients: ReadonlyArray<SimClient>): void {
     const { options, strategies, epochs, byzantine, losingDisk } = this.parts
     const { crash, durable = true, faults } = options
     if (faults === "none") return
+    this.hosts = hosts
     const { log, observer, timers, twins, coalitions } = this
     const { time } = epochs[0]!.world
     const random = strategies.random.fork()
@@ -136,6 +155,7 @@ export class Adversary {
     }
     const end = (): void => {
       this.resumeCalls()
+      this.recovering = []
       this.endMs = Math.max(time.nowMs, strategies.timedEndMs)
       time.at(this.endMs, () => {
         if (random.chance(500)) for (const coalition of coalitions) coalition.fallSilent()
@@ -197,6 +217,26 @@ export class Adversary {
       return time.after(POLL_MS, () => this.resumeCalls())
     for (const call of this.deferred) time.after(0, call)
     this.deferred = undefined
+  }
+
+  /** Asks the nodes whether they are idle, because they still work on a call that has timed out. */
+  private awaitStable(idleSinceMs: number): void {
+    const { epochs, byzantine } = this.parts
+    const { time } = epochs[0]!.world
+    const baseTimeoutMs = Math.min(Math.ceil(this.observer.baseTimeoutMs), BASE_TIMEOUT_MS_MAX)
+    const isBusy = this.hosts.some(
+      ({ node, nodes }) =>
+        !byzantine.has(node) &&
+        [...nodes.values()].some(({ running }) =>
+          running?.engine.status.pendingCalls.some(({ count }) => count > 0)
+        )
+    )
+    // A call may also be waiting for one of the deferred calls, as a request for a lock does.
+    const sinceMs = isBusy && time.nowMs < BACKOFF_MULTIPLE * this.endMs ? time.nowMs : idleSinceMs
+    if (time.nowMs < sinceMs + STABLE_TIMEOUTS * baseTimeoutMs)
+      return time.after(baseTimeoutMs, () => this.awaitStable(sinceMs))
+    for (const call of this.recovering ?? []) time.after(0, call)
+    this.recovering = undefined
   }
 
   private planTimedFaults(

@@ -9,6 +9,13 @@ import { MUTATIONS } from "./messageMutator.ts"
 
 /** The time by which the nodes have usually started and connected. */
 export const FAULTS_FROM_MS = 300
+/**
+ * Timeouts that double during triggered faults grow to about the length of those faults, and the
+ * next few leaders may be faulty. Such a run therefore also waits for this multiple of that length.
+ */
+export const BACKOFF_MULTIPLE = 4
+/** The number of base timeouts within which an idle protocol must reset its backoff. */
+export const STABLE_TIMEOUTS = 10
 /** Long enough for a dozen view changes with timeouts of a second or more. */
 const TRIGGERED_MS_MAX = 60_000
 

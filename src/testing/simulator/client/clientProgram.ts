@@ -33,6 +33,8 @@ export interface ClientProgramOptions {
   readonly pauseMsMax: number
   /** Defers a call until the adversary is ready for it. */
   readonly pace: (call: () => void) => void
+  /** Defers a call until the group has recovered from faults that have ended. */
+  readonly whenStable: (call: () => void) => void
   /** Reports a defect in the program, which fails the run. */
   readonly onDefect: (what: string) => void
   /** Reports a typed error or an interruption that ended the program. */
@@ -82,7 +84,7 @@ export class ClientProgram implements Workload {
 
   /** Returns a port that delays half of the calls by a random pause, as a busy machine would. */
   private makePort(): CallPort {
-    const { client, time, random, pauseMsMax, pace } = this.options
+    const { client, time, random, pauseMsMax, pace, whenStable } = this.options
     let calls = 0
     return {
       get system() {
@@ -92,11 +94,12 @@ export class ClientProgram implements Workload {
       start: (spec) => {
         let cancel: (() => void) | undefined
         let canceled = false
-        const begin = (): void => {
+        const call = (): void => {
           if (canceled || client.dead) return
           const method = this.getMethod(spec)
           cancel = client.call(spec, { method, consistent: true, mustComplete: false })
         }
+        const begin = (): void => whenStable(call)
         if (calls++ > 0 && random.chance(500))
           time.after(random.below(pauseMsMax), () => pace(begin))
         else time.after(0, begin)

@@ -23,7 +23,7 @@ interface ClientContext {
   readonly epochs: ReadonlyArray<SimEpoch>
   readonly signs: SimProofs | undefined
   readonly trust: Trust
-  readonly adversary: Pick<Adversary, "strategies" | "pace">
+  readonly adversary: Pick<Adversary, "strategies" | "pace" | "whenStable">
   readonly nextNumber: () => number
   readonly operations: History
   readonly calls: History
@@ -45,7 +45,7 @@ export const makeClient = (
     operations,
     calls,
     errors,
-    adversary: { strategies, pace },
+    adversary: { strategies, pace, whenStable },
     ...shared
   }: ClientContext
 ): SimClient => {
@@ -67,6 +67,8 @@ export const makeClient = (
       random,
       program,
       pace,
+      // The run does not wait for a client without a liveness guarantee.
+      whenStable: mustProgress ? whenStable : (call) => call(),
       methods: spec.methods,
       history: operations,
       pauseMsMax: behavior.gapMsMax,

@@ -20,6 +20,7 @@
 import { formatCount } from "../../../base/formatCount.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
+import { STABLE_TIMEOUTS } from "../adversary/strategies.ts"
 import type { ByzantineClient } from "../client/byzantineClient.ts"
 import { Epilogue, type EpilogueOptions, STALLED_MS, type Steps } from "./epilogue.ts"
 
@@ -123,7 +124,7 @@ export class RecoveryCheck extends Epilogue<RecoveryCheckOptions> {
   /** Checks that a correct leader keeps its role while a client attacks it. */
   private *discreditLeader(): Steps {
     const { random, bound, faulty, hosts, makeHostileClient } = this.options
-    const { timeoutMs, stableMs = 10 * timeoutMs } = bound
+    const { timeoutMs, stableMs = STABLE_TIMEOUTS * timeoutMs } = bound
     const client = makeHostileClient(random.fork())
     // A Byzantine node could otherwise replace the leader together with one that is catching up.
     for (const node of faulty) this.crash(node, 2 * STALLED_MS)
@@ -180,7 +181,7 @@ export class RecoveryCheck extends Epilogue<RecoveryCheckOptions> {
 
   private *stayStable(): Steps {
     const { random, bound } = this.options
-    const { timeoutMs, stableMs = 10 * timeoutMs } = bound
+    const { timeoutMs, stableMs = STABLE_TIMEOUTS * timeoutMs } = bound
     const calls = random.chance(500) ? STABLE_CALLS : 0
     for (let i = 0; i < calls; i++) {
       this.call()

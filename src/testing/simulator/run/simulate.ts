@@ -55,7 +55,7 @@ import { Checkers } from "../../invariants/checkers.ts"
 import type { CallChoice } from "../../invariants/simCall.ts"
 import { computeTrust, type Trust } from "../../invariants/trust.ts"
 import { Adversary } from "../adversary/adversary.ts"
-import { drawStrategies, FAULTS_FROM_MS } from "../adversary/strategies.ts"
+import { BACKOFF_MULTIPLE, drawStrategies, FAULTS_FROM_MS } from "../adversary/strategies.ts"
 import { RESTORED_MS } from "../adversary/timedFaults.ts"
 import { ByzantineClient } from "../client/byzantineClient.ts"
 import { makeHandlerPort } from "../client/handlerClient.ts"
@@ -100,11 +100,6 @@ import { SlowNetworkCheck } from "./slowNetwork.ts"
 const CLIENTS_UNTIL_MS = 2500
 /** The time after the faults end by which all liveness properties must hold. */
 const QUIET_MS_MAX = 60_000
-/**
- * Timeouts that double during triggered faults grow to about the length of those faults, and the
- * next few leaders may be faulty. Such a run therefore also waits for this multiple of that length.
- */
-const BACKOFF_MULTIPLE = 4
 const CHECK_MS = 100
 const ABORT_CHECK_STEPS = 256
 /** How long the run waits after the faults for clients that have no liveness guarantee. */
