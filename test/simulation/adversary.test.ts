@@ -1,12 +1,16 @@
 /** Tests the adversary's triggered faults and coalitions. test/bugs measures what they find. */
 import { readFileSync } from "node:fs"
 import { describe, expect, it } from "@effect/vitest"
-import { Context, Effect } from "effect"
-import { Simulation } from "quorate/testing"
+import { Context, Effect, Schedule } from "effect"
+import { allCompleted, operation, Simulation } from "quorate/testing"
 import { onTestFinished, vi } from "vitest"
+import { put } from "../../apps/paxos/kv/commands.ts"
+import { ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { checkAgreement } from "../../examples/mistakes/singleValue.ts"
+import { Raft } from "../../examples/raft/gen/raft/v1/raft_quorate.ts"
+import { RaftNode } from "../../examples/raft/raft.ts"
 import { DecreeNode } from "../../examples/single-decree/decree.ts"
 import { DIRECTIVES } from "../../src/server/engine/handlers/directives.ts"
 import {
@@ -23,8 +27,8 @@ import {
 } from "../../src/testing/internal.ts"
 import { ProtocolObserver } from "../../src/testing/simulator/adversary/protocolObserver.ts"
 import { getFaultKind } from "../../src/testing/simulator/adversary/strategies.ts"
-import { suite as pbftSuite } from "../bugs/protocols/pbft.ts"
 import { RUNS } from "../sim/protocols.ts"
+import { submit } from "../sim/storeClients.ts"
 import { mutateContext } from "../support/protocols/mutateHandlers.ts"
 
 type Options = Omit<SimulateOptions, "seed">
@@ -49,6 +53,9 @@ const DECREE = toSimulateOptions(
 )
 
 const SEEDS_MAX = 300
+
+const everySecond = <A, E, R>(call: Effect.Effect<A, E, R>) =>
+  Effect.repeat(call, { times: 8, schedule: Schedule.spaced("1 second") })
 
 /** Simulates passing runs until they have used each of the strategies, and returns the runs. */
 const runUntilUsed = (options: Options, strategies: ReadonlyArray<Strategy>) => {
@@ -121,15 +128,28 @@ describe("triggered faults", () => {
     expect(lateDueMs).toEqual([])
   })
 
-  it("hold the calls of programs after their end, until the backoff has had time to reset", () => {
-    const runs = runUntilUsed(pbftSuite.options, ["isolate", "mute"])
-    const waitsMs = runs.flatMap(({ checkers, faultsEndMs }) =>
-      checkers.calls.flatMap(({ calledMs, method }) =>
-        method.name === "read" && calledMs > faultsEndMs ? calledMs - faultsEndMs : []
-      )
-    )
-    expect(waitsMs.length).toBeGreaterThan(0)
-    expect(Math.min(...waitsMs)).toBeGreaterThanOrEqual(2_500)
+  it.effect("hold the calls of programs after their end, and stop those programs' timers", () =>
+    Effect.gen(function* () {
+      const add = Raft.use((raft) => raft.add({ amount: 1 }))
+      const timed = Effect.ignore(operation("add", 1, Effect.timeout(add, "4 seconds")))
+      const client = everySecond(timed)
+      const waitsMs: Array<number> = []
+      yield* Simulation.check(RaftNode, { clients: [client], runs: 8 }, (run) => {
+        const late = run.operations.find(({ beganMs }) => beganMs >= run.faultsEndMs)
+        if (late !== undefined) waitsMs.push(late.endedMs - late.beganMs)
+        return allCompleted(run.operations, run.faultsEndMs)
+      })
+      // Ten of Raft's shortest election timeouts.
+      expect(Math.min(...waitsMs)).toBeGreaterThanOrEqual(5_000)
+      expect(waitsMs).not.toEqual([])
+    })
+  )
+
+  it.effect("let a program's delayed call follow a change of members", () => {
+    const write = Effect.ignore(submit(put("x", "1")))
+    const client = everySecond(write)
+    const options = { nodes: 3, epochs: 3, runs: 8, clients: [client] }
+    return Simulation.check(ReplicatedStore, options)
   })
 
   it("make a fixed leader Byzantine only if the test names it", () => {

@@ -251,7 +251,7 @@ describe.each(["envelopes", "links"] as const)("a link delay on the %s network",
     const { network, events, runUntil, random } = connect()
     const gate = network.getGate(1, 2)!
     network.send(1, 2, encodeNumbered(1))
-    gate.close()
+    gate.close(0)
     network.send(2, 1, encodeNumbered(2))
     runUntil(500)
     network.send(1, 2, encodeNumbered(3))

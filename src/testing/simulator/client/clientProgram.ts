@@ -41,10 +41,15 @@ export interface ClientProgramOptions {
   readonly onError: (what: string) => void
 }
 
+const HELD_POLL_MS = 100
+
 export class ClientProgram implements Workload {
   private readonly options: ClientProgramOptions
   private fiber: Fiber.Fiber<unknown, unknown> | undefined
   private isDone = false
+  /** The program's timers stand still while a call is held, or they would time that call out. */
+  private heldMs = 0
+  private heldSinceMs: number | undefined
 
   constructor(options: ClientProgramOptions) {
     this.options = options
@@ -74,17 +79,39 @@ export class ClientProgram implements Workload {
     this.fiber?.interruptUnsafe()
   }
 
+  private get timerMs(): number {
+    return (this.heldSinceMs ?? this.options.time.nowMs) - this.heldMs
+  }
+
+  private hold(call: () => void): void {
+    const { time, whenStable } = this.options
+    this.heldSinceMs ??= time.nowMs
+    whenStable(() => {
+      this.heldMs += time.nowMs - (this.heldSinceMs ?? time.nowMs)
+      this.heldSinceMs = undefined
+      call()
+    })
+  }
+
   /** Replaces Effect's clock, random generator and scheduler with simulated versions. */
   private makeServices(): Context.Context<never> {
     const { client, time, random } = this.options
-    // Timers must not fire after the client has been killed.
-    const later = (ms: number, run: () => void) => time.after(ms, () => client.dead || run())
+    const later = (ms: number, run: () => void): void => {
+      const dueMs = this.timerMs + ms
+      const fire = (): void => {
+        // Timers must not fire after the client has been killed.
+        if (client.dead) return
+        if (this.timerMs >= dueMs) run()
+        else time.after(Math.max(dueMs - this.timerMs, HELD_POLL_MS), fire)
+      }
+      time.after(ms, fire)
+    }
     return makeProgramServices(random, () => START_MS + time.nowMs, later)
   }
 
   /** Returns a port that delays half of the calls by a random pause, as a busy machine would. */
   private makePort(): CallPort {
-    const { client, time, random, pauseMsMax, pace, whenStable } = this.options
+    const { client, time, random, pauseMsMax, pace } = this.options
     let calls = 0
     return {
       get system() {
@@ -94,15 +121,17 @@ export class ClientProgram implements Workload {
       start: (spec) => {
         let cancel: (() => void) | undefined
         let canceled = false
-        const call = (): void => {
+        const { system } = client
+        const begin = (): void => {
           if (canceled || client.dead) return
           const method = this.getMethod(spec)
-          cancel = client.call(spec, { method, consistent: true, mustComplete: false })
+          cancel = client.call(spec, { method, consistent: true, mustComplete: false }, system)
         }
-        const begin = (): void => whenStable(call)
-        if (calls++ > 0 && random.chance(500))
-          time.after(random.below(pauseMsMax), () => pace(begin))
-        else time.after(0, begin)
+        this.hold(() => {
+          if (calls++ > 0 && random.chance(500))
+            time.after(random.below(pauseMsMax), () => pace(begin))
+          else time.after(0, begin)
+        })
         return () => {
           canceled = true
           cancel?.()

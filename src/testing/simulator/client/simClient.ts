@@ -173,15 +173,17 @@ export class SimClient {
     this.clientEpochs.handleEpochEnded(epoch, node, next)
   }
 
-  /** Makes a call. Returns a function that cancels it. */
-  call<R, A>(spec: CallSpec<R, A>, requested: CallExpectations): () => void {
+  /**
+   * Makes a call. Returns a function that cancels it.
+   * @param system the membership from which `spec` has chosen its targets
+   */
+  call<R, A>(spec: CallSpec<R, A>, requested: CallExpectations, system = this.system): () => void {
     const { epochs, nextNumber, trustsFaulty, mustProgress } = this.options
     const expectations: CallExpectations = {
       ...requested,
       consistent: requested.consistent && !trustsFaulty,
       mustComplete: requested.mustComplete && mustProgress
     }
-    const { system } = this
     const number = nextNumber()
     const { method, consistent } = expectations
     const body = spec.targets.map((node) => spec.body(node)).find((one) => one !== undefined)
