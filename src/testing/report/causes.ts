@@ -7,7 +7,7 @@
  * round, such as the quorum that elected it.
  */
 import type { NodeId } from "../../base/NodeId.ts"
-import type { Position } from "../../server/engine/types/directive.ts"
+import type { Directive, Position } from "../../server/engine/types/directive.ts"
 import { toCallKey } from "../invariants/callKey.ts"
 import type { HandlerStep, StepVote } from "../simulator/replica/stepLog.ts"
 import type { Violation } from "./violation.ts"
@@ -22,6 +22,8 @@ export interface Cause {
   readonly step: HandlerStep
   /** The message with which the step contradicts another, if that is the violation. */
   readonly conflict: StepVote | undefined
+  /** The directive with which the step ended an instance that the violation names. */
+  readonly outcome: Directive | undefined
   /** The votes that led to the step, nearest first. */
   readonly votes: ReadonlyArray<TracedVote>
 }
@@ -45,12 +47,18 @@ export const findCauses = (
   findStarts(
     steps.filter(({ node }) => correct(node)),
     violation
-  ).map((start) => ({ ...start, votes: trace(steps, start.step) }))
+  ).map((start) => {
+    const { results } = start.step
+    const [outcome] = [...violation.instances, ...results.keys()].flatMap(
+      (it) => results.get(it) ?? []
+    )
+    return { ...start, outcome, votes: trace(steps, start.step) }
+  })
 
 const findStarts = (
   steps: ReadonlyArray<HandlerStep>,
   { nodes, instances, isStall }: Violation
-): ReadonlyArray<Omit<Cause, "votes">> => {
+): ReadonlyArray<Pick<Cause, "step" | "conflict">> => {
   const thrown = steps.findLast(({ hasThrown, node }) => hasThrown && nodes.includes(node))
   if (thrown !== undefined) return [{ step: thrown, conflict: undefined }]
   if (isStall) return []
@@ -67,9 +75,9 @@ const findStarts = (
     if (!isSame(first.conflict, second.conflict)) return [first, second]
   }
   // If the violation names fewer than two nodes, add the first step that ended each instance.
-  const ending = steps.filter(({ results }) => results.some((it) => instances.includes(it)))
+  const ending = steps.filter(({ results }) => instances.some((it) => results.has(it)))
   const named = nodes.flatMap((node) => ending.findLast((it) => it.node === node) ?? [])
-  const others = instances.flatMap((it) => ending.find(({ results }) => results.includes(it)) ?? [])
+  const others = instances.flatMap((it) => ending.find(({ results }) => results.has(it)) ?? [])
   const found = [...new Set([...named, ...others])].slice(0, 2)
   return (found.length > 0 ? found : own.slice(-1)).map((step) => ({ step, conflict: undefined }))
 }

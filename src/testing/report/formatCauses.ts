@@ -48,7 +48,7 @@ export const toMessageId = (run: SimulationRun, { from, phase, at }: StepVote): 
   return `${formatLane(at.lane)}/${at.index} ${phase.fullName} ${round} ${key}`
 }
 
-const formatOutcome = ({ outcome, hasThrown, outputs }: HandlerStep): string => {
+const formatOutcome = ({ outcome, step: { hasThrown, outputs } }: Cause): string => {
   if (hasThrown) return "threw"
   if (outcome?.kind === "apply")
     return `decided ${formatValue(outcome.items.map((it) => it.command))}`
@@ -59,9 +59,10 @@ const formatOutcome = ({ outcome, hasThrown, outputs }: HandlerStep): string => 
 
 export const formatCause = (
   run: SimulationRun,
-  { step, conflict, votes }: Cause,
+  cause: Cause,
   faults: ReadonlyArray<Line>
 ): ReadonlyArray<string> => {
+  const { step, conflict, votes } = cause
   const earlier = votes.filter(({ atMs }) => atMs <= step.atMs)
   const groups = Map.groupBy(earlier, (it) => `${formatSent(run, it)} ${it.step?.handler}`)
   const lines = [...groups.values()].slice(0, VOTES_SHOWN).map((group): Line => {
@@ -75,7 +76,7 @@ export const formatCause = (
   const during = faults.filter(({ atMs }) => atMs >= fromMs && atMs <= step.atMs)
   const struck = during.slice(-FAULTS_SHOWN).map((it) => ({ ...it, text: `fault: ${it.text}` }))
   const ordered = [...lines.reverse(), ...struck].sort((a, b) => a.atMs - b.atMs)
-  const deed = conflict ? formatSent(run, conflict) : formatOutcome(step)
+  const deed = conflict ? formatSent(run, conflict) : formatOutcome(cause)
   const last = { atMs: step.atMs, text: `node ${step.node} (${step.handler}) ${deed}` }
   return [
     `What led to the step of node ${step.node} at ${step.atMs} ms:`,

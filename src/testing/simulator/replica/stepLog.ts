@@ -2,7 +2,13 @@
 import type { NodeId } from "../../../base/NodeId.ts"
 import { tryOrUndefined } from "../../../base/tryOrUndefined.ts"
 import { type HandlerInfo, wrapHandlers } from "../../../server/engine/handlers/wrapHandlers.ts"
-import type { CallId, Directive, Position, Target } from "../../../server/engine/types/directive.ts"
+import type {
+  CallId,
+  Directive,
+  Position,
+  Step,
+  Target
+} from "../../../server/engine/types/directive.ts"
 import {
   getPhaseSpec,
   locate,
@@ -29,10 +35,8 @@ export interface HandlerStep {
   readonly handler: string
   readonly inputs: ReadonlyArray<StepVote>
   readonly outputs: ReadonlyArray<StepVote>
-  /** The indexes that it decided and the calls that it decided or answered, as `lane/index`. */
-  readonly results: ReadonlyArray<string>
-  /** Its first directive that decides an index or answers a call. */
-  readonly outcome: Directive | undefined
+  /** The directives that decided an index or a call, or answered a call, by `lane/index`. */
+  readonly results: ReadonlyMap<string, Directive>
   readonly changesState: boolean
   readonly hasThrown: boolean
 }
@@ -76,13 +80,12 @@ const describeStep = (
   from: NodeId,
   info: HandlerInfo,
   context: Context,
-  result: any,
+  result: unknown,
   hasThrown: boolean
 ) => {
-  const isWaiting = result.kind === "wait"
-  const directives: ReadonlyArray<Directive> = [
-    isWaiting ? (result.meanwhile ?? []) : result
-  ].flat()
+  const waiting = result as { readonly kind?: string; readonly meanwhile?: Step }
+  const isWaiting = waiting.kind === "wait"
+  const directives = [isWaiting ? (waiting.meanwhile ?? []) : (result as Step)].flat()
   if (directives.length === 0 && !hasThrown) return undefined
   const { call, index = call?.index ?? 0, round = 0, author } = context
   const phase = info.kind === "method" && info.method.call === "phase" ? info.method : undefined
@@ -101,16 +104,16 @@ const describeStep = (
     const message = phase.input.decode(phase.input.encode(it.message))
     return [{ from, phase, at: locate(phase, message, it.at ?? at), message, to: it.to }]
   })
-  const results = directives.flatMap((it) => {
-    if (it.kind === "reply" || it.kind === "read") return toKey(it.call ?? call!)
+  const listEnded = (it: Directive): ReadonlyArray<string> => {
+    if (it.kind === "reply" || it.kind === "read") return [toKey(it.call ?? call!)]
     // An Effect has no kind, and may end its call.
-    if (it.kind === undefined && call !== undefined) return toKey(call)
+    if (it.kind === undefined && call !== undefined) return [toKey(call)]
     if (it.kind !== "apply") return []
     const { lane = Object.keys(stateful!.lanes!)[0]!, getCall } = stateful!.stateMachine!
     const calls = it.items.flatMap(({ command, call }) => call ?? getCall?.(command) ?? [])
     return [toCallKey(lane, it.index ?? index), ...calls.map(toKey)]
-  })
-  const outcome = directives.find(({ kind }) => ["apply", "reply", "read"].includes(kind))
+  }
+  const results = new Map(directives.flatMap((it) => listEnded(it).map((key) => [key, it])))
   const changesState = directives.some(({ kind }) => kind === "persist" || kind === "update")
-  return { handler: formatHandler(info), inputs, outputs, results, outcome, changesState }
+  return { handler: formatHandler(info), inputs, outputs, results, changesState }
 }
