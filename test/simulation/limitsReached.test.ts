@@ -10,6 +10,8 @@ import { onTestFinished, vi } from "vitest"
 import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { CounterNode } from "../../examples/counter/counter.ts"
 import { SimpleCounter, SlotSchema } from "../../examples/counter/gen/counter/v1/simple_quorate.ts"
+import { DIRECTIVES } from "../../src/server/engine/handlers/directives.ts"
+import { drawStrategies } from "../../src/testing/simulator/adversary/strategies.ts"
 
 const failureOf = async (check: Effect.Effect<unknown, Simulation.SimulationError>) =>
   (await Effect.runPromise(Effect.flip(check))).message
@@ -84,6 +86,10 @@ const forgeCall: Forge = ({ call: { session, method }, amount }) => ({
   call: { session, method, index: 50 },
   amount
 })
+const forgeMethod: Forge = ({ call: { session, index } }) => ({
+  call: { session, index, method: "unknown" },
+  amount: 2
+})
 
 describe.each([
   ["calls", options],
@@ -91,6 +97,7 @@ describe.each([
 ])("a command that none of the %s sent", (_, options) => {
   it.each<[string, Forge, RegExp]>([
     ["value", (it) => ({ ...it, amount: 2 }), /\{amount: 2, .*but its client sent \{amount: 1\}/],
+    ["method", forgeMethod, /\{amount: 2, .*but its client sent \{amount: 1\}/],
     ["call", forgeCall, /sent no such request/]
   ])("fails both checkers if the leader forges its %s", async (_, forge, expected) => {
     const Forging = makeLog({ forge })
@@ -144,3 +151,19 @@ it("finds a quorum that only the default group can form", async () => {
   )
   expect(message).toContain("Group reduced for this run: 2 nodes, f = 0")
 })
+
+it.effect("gives a slow network no delay at which the simulated links would close", () =>
+  Effect.gen(function* () {
+    const { spec, ...log } = makeLog({})
+    const tick = () => DIRECTIVES.setTimer("tick", 250)
+    const stateful = { ...spec.stateful, onStart: tick, timers: { tick } }
+    const seeds = Array.from({ length: 200 }, (_, i) => i + 1).filter(
+      (seed) =>
+        drawStrategies({ seed, faults: "all", hasEpilogues: true }).epilogue === "slowNetwork"
+    )
+    for (const seed of seeds.slice(0, 4)) {
+      const slow = { ...options, transport: "links", seed, runs: 1 } as const
+      yield* Simulation.check({ ...log, spec: { ...spec, stateful } }, slow)
+    }
+  })
+)

@@ -20,14 +20,15 @@ import { formatDiff, stringify } from "./diff.ts"
 
 /** The requests that clients have sent, in a simulated run or in any state of a search. */
 export class SentRequests {
-  /** The methods whose requests no node may forge. */
   private readonly methods: ReadonlyArray<MethodSpec>
+  private readonly model: FaultModel
   private readonly sessions = new Set<LaneKey>()
   /** A Byzantine client may send several requests for one call. */
   private readonly requests = new Map<CallKey, ReadonlyArray<Request>>()
 
   constructor({ methods }: ProtocolSpec, model: FaultModel) {
-    this.methods = methods.filter(({ signed }) => model === "crash" || signed === true)
+    this.methods = methods
+    this.model = model
   }
 
   add(request: Request): void {
@@ -42,10 +43,16 @@ export class SentRequests {
   /** Describes a command that matches none of the requests of its call, or returns `undefined`. */
   findForgery(command: object, call: CallView): string | undefined {
     const session = decodeLane(call.session)
-    const method = this.methods.find(({ name }) => name === call.method)
     // A member may sign requests in a session of its own.
-    if (method === undefined || !this.sessions.has(session)) return undefined
-    const sent = (this.requests.get(toCallKey(session, call.index)) ?? [])
+    if (!this.sessions.has(session)) return undefined
+    const requests = this.requests.get(toCallKey(session, call.index)) ?? []
+    const isSent = ({ fullName }: MethodSpec) =>
+      requests.some((it) => it.method === getMethodId(fullName))
+    const method =
+      this.methods.find(({ name }) => name === call.method) ?? this.methods.find(isSent)
+    if (method === undefined || (this.model === "byzantine" && method.signed !== true))
+      return undefined
+    const sent = requests
       .filter((it) => it.method === getMethodId(method.fullName))
       .flatMap(({ body }) => tryDecode(method.input, body) ?? [])
     if (sent.some((request) => hasFieldsOf(command, request))) return undefined

@@ -660,7 +660,14 @@ class Simulator {
     const timeoutMs = Math.ceil(observer.baseTimeoutMs)
     if (strategies.epilogue !== "slowNetwork" || !strategies.allows("delay") || timeoutMs === 0)
       return
-    const delayMsMax = spec.stateful?.requires?.delayMsMax
+    // Simulated links have short timeouts, and would close instead of being slow.
+    const { silenceMsMax, helloTimeoutMs } = this.limits
+    const delayMsMax = Math.min(
+      spec.stateful?.requires?.delayMsMax ?? Number.POSITIVE_INFINITY,
+      this.options.network === "links"
+        ? Math.min(silenceMsMax, helloTimeoutMs) / 4
+        : Number.POSITIVE_INFINITY
+    )
     yield* this.runEpilogue(
       requests,
       (it) => new SlowNetworkCheck({ ...it, timeoutMs, delayMsMax })

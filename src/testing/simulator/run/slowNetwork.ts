@@ -15,13 +15,13 @@ const DELAY_MS_MAX = 2_000
 export interface SlowNetworkOptions extends EpilogueOptions {
   /** The longest of the protocol's timeouts before any backoff. */
   readonly timeoutMs: number
-  /** The bound that the protocol declares. */
-  readonly delayMsMax: number | undefined
+  /** The longest delay that the protocol and the links tolerate. */
+  readonly delayMsMax: number
 }
 
 export class SlowNetworkCheck extends Epilogue<SlowNetworkOptions> {
   protected *check(): Steps {
-    const { random, epoch, timeoutMs, delayMsMax = Number.POSITIVE_INFINITY } = this.options
+    const { random, epoch, timeoutMs, delayMsMax } = this.options
     // A protocol may count several ticks of its timer as one timeout.
     const delayMs = Math.min(
       timeoutMs * random.pick([2, 4, 8]),
