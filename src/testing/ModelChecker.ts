@@ -31,7 +31,7 @@ import {
 } from "./model-checker/groupView.ts"
 import { Identities } from "./model-checker/identities.ts"
 import { simulatePrefix } from "./model-checker/prefix.ts"
-import { Search } from "./model-checker/search.ts"
+import { Search, type SearchOptions } from "./model-checker/search.ts"
 import { type PageResponse, serve } from "./model-checker/serve.ts"
 import { StateSpace } from "./model-checker/stateSpace.ts"
 import { formatOptions } from "./report/reproduction.ts"
@@ -89,6 +89,11 @@ export interface Options<Self, R = never, Provided = never, M = MethodsOf<Self>>
    * @defaultValue false
    */
   readonly byzantineClient?: boolean
+  /**
+   * Allows correct nodes to send different replies to a call of `calls`.
+   * @defaultValue false
+   */
+  readonly repliesMayDiffer?: boolean
   /**
    * The IDs of the Byzantine nodes. Setting it, even to `[]`, selects the Byzantine fault model.
    * @defaultValue none: the group has the fault model that the protocol requires. If the protocol
@@ -203,14 +208,13 @@ const PROGRESS_MS = 1_000
 
 /**
  * Model checks a protocol by exploring every message interleaving within the given bounds. Besides
- * your properties, it checks in every state that no handler throws and that nodes decide the same
- * commands. A search that stops early prints a warning that says how far it got.
+ * your properties, it checks in every state that no handler throws, and that nodes decide the same
+ * commands and send the same replies. A search that stops early warns, and says how far it got.
  *
  * @param protocol the implementation to check
  * @param options the group, the workload and the bounds of the search
  * @param property returns one or more verdicts, as in `Simulation.check`. They must hold in every
  * reachable state, except that those with `mayHoldLater`, such as totality, wait for quiescence.
- * Without any property, correct nodes must send the same reply to each multiparty call of `calls`.
  * @param atQuiescence a property that must hold only at quiescence, when all messages from correct
  * nodes have been delivered
  * @returns an Effect that reports the size of the search, or fails with a
@@ -258,7 +262,7 @@ export const check = <Self, R = never, RP = never, Provided = never>(
       if (reason !== undefined)
         return yield* new CounterexampleError({ reason, trace: [], message: reason })
       const result = { states, depth, completed: reach.completed, isComplete, boundsReached }
-      if (!isComplete) warn(formatIncomplete(result))
+      if (!isComplete) warn(formatIncomplete(result) + (reach.hasQuiesced ? "" : NO_QUIESCENCE))
       return result
     }
     const trace = counterexample.trace.map((choice) => texts.formatStep(choice))
@@ -280,6 +284,8 @@ const warn = (text: string): void => {
   const { warn } = globalThis.console
   warn(text)
 }
+
+const NO_QUIESCENCE = " No execution reached quiescence, so liveness was not checked."
 
 const formatIncomplete = ({ states, depth, completed, boundsReached }: CheckResult): string =>
   `Warning: the search stopped at \`${boundsReached[0]}\`, after ${formatCount(states, "state")} ` +
@@ -440,12 +446,15 @@ const prepare = <Self, R, RP>(
       clock,
       timers: (node) => (typeof timers === "number" ? timers : (timers[node - 1] ?? 0))
     })
-    const reach = { completed: 0, resultsSeen: 0 }
+    const reach = { completed: 0, resultsSeen: 0, hasQuiesced: false }
     const hasProperty = (property ?? atQuiescence) !== undefined
-    const always = hasProperty ? property : makeAgreementProperty(calls)
-    const rules = {
-      property: bindProperties(calls, [always], false, reach),
-      atQuiescence: bindProperties(calls, [always, atQuiescence], true, reach)
+    const agreement = options.repliesMayDiffer === true ? undefined : makeAgreementProperty(calls)
+    // What the default check reads must not hide a vacuous property.
+    const agrees = bindProperties(calls, [agreement], false, hasProperty ? undefined : reach)
+    const always = bindProperties(calls, [property], false, reach)
+    const rules: Pick<SearchOptions, "property" | "atQuiescence"> = {
+      property: (...state) => always(...state) ?? agrees(...state),
+      atQuiescence: bindProperties(calls, [property, atQuiescence], true, reach)
     }
     const prefix =
       options.prefix && simulatePrefix(space, options.prefix.seed, options.prefix.rewind)

@@ -139,7 +139,7 @@ export const check = <Self, R, RC = never, Provided = never, State = unknown>(
       const message = [reason, ...hints].join("\n")
       return yield* new SimulationError({ seed: first, reason, message })
     }
-    print(spec.name, result, hints)
+    print(spec.name, result, [...hints, ...vacuity.warnings])
     return result
   })
 

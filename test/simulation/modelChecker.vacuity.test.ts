@@ -1,7 +1,7 @@
 /** Tests that neither checker passes a protocol that it has not exercised. */
 import { describe, expect, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { ModelChecker, Simulation } from "quorate/testing"
+import { allCompleted, ModelChecker, operation, Simulation } from "quorate/testing"
 import { onTestFinished, vi } from "vitest"
 import { CommonSubsetNode } from "../../apps/blocks/commonSubset.ts"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
@@ -34,10 +34,53 @@ describe("a model check is vacuous", () => {
   )
 })
 
-it.effect("a model check without a property compares the replies, as a simulation does", () =>
-  Effect.map(getReason(ModelChecker.check(replyingOn([1, 2]), GROUP)), (reason) =>
-    expect(reason).toMatch(/^agreement: /)
-  )
+it.effect("a model check compares the replies, as a simulation does, unless they may differ", () =>
+  Effect.gen(function* () {
+    const Split = replyingOn([1, 2, 3])
+    const totality = (group: ModelChecker.GroupState<any>) => group.totality("broadcast")
+    expect(yield* getReason(ModelChecker.check(Split, GROUP))).toMatch(/^agreement: /)
+    expect(yield* getReason(ModelChecker.check(Split, GROUP, totality))).toMatch(/^agreement: /)
+    yield* ModelChecker.check(Split, { ...GROUP, repliesMayDiffer: true }, totality)
+  })
+)
+
+const broadcaster = operation(
+  "broadcast",
+  "a",
+  ReliableBroadcast.use((it) => it.broadcast({ text: "a" }))
+)
+
+it.each([
+  ["brodcast", GROUP],
+  ["broadcast", { nodes: 3, byzantine: [], clients: [broadcaster] }]
+])("a model check rejects a property of %s if `calls` has no such request", (method, options) =>
+  expect(
+    Effect.runPromise(
+      ModelChecker.check(Bracha, options, (group) => group.totality(method as never))
+    )
+  ).rejects.toThrow("`calls` has no such request")
+)
+
+it.effect("a simulation warns if its property of the time after the faults saw no operation", () =>
+  Effect.gen(function* () {
+    const warn = vi.spyOn(console, "warn")
+    onTestFinished(() => warn.mockRestore())
+    yield* Simulation.check(Bracha, { clients: [broadcaster], runs: 5 }, (run) =>
+      allCompleted(run.operations, run.faultsEndMs)
+    )
+    expect(warn.mock.calls.join()).toContain("no operation began after `faultsEndMs`")
+  })
+)
+
+it.effect("a model check stops on time although one state has many successors", () =>
+  Effect.gen(function* () {
+    const calls = { propose: [{ data: Uint8Array.of(1) }] }
+    const prefix = { seed: 1, rewind: 20 }
+    const options = { nodes: 4, byzantine: [4], calls, prefix, cpuSecondsMax: 0.5 }
+    const start = process.cpuUsage()
+    yield* Effect.ignore(ModelChecker.check(CommonSubsetNode, options))
+    expect(process.cpuUsage(start).user).toBeLessThan(10_000_000)
+  })
 )
 
 it.effect("a model check judges totality in a list of verdicts, but only at quiescence", () =>
@@ -80,6 +123,7 @@ it.effect("a prefix lets a search reach the decisions of a composed protocol", (
     )
     expect(result).toMatchObject({ completed: 1, boundsReached: ["statesMax", "prefix"] })
     expect(warn.mock.lastCall?.[0]).toMatch(/stopped at `statesMax`.* At most 1 call completed/)
+    expect(warn.mock.lastCall?.[0]).toContain("liveness was not checked")
   })
 )
 

@@ -28,7 +28,10 @@ export interface Reach {
   completed: number
   /** The number of replies and successful operations that the properties have read. */
   resultsSeen: number
+  hasQuiesced: boolean
 }
+
+const NO_CALLS = "but `calls` has no such request; to check `clients`, read `operations`"
 
 const countSuccesses = (operations: ReadonlyArray<Operation>): number =>
   operations.filter(({ outcome }) => outcome.kind === "ok").length
@@ -47,14 +50,25 @@ export const bindProperties =
     calls: ReadonlyArray<Call>,
     properties: ReadonlyArray<PropertyOf<GroupState<M>> | undefined>,
     isQuiescent: boolean,
-    reach: Reach = { completed: 0, resultsSeen: 0 }
+    reach?: Reach
   ): Property =>
   (observations, operations) => {
-    reach.completed = Math.max(reach.completed, countCompleted(observations, operations))
+    const onInspected = (count: number): void => {
+      if (reach !== undefined) reach.resultsSeen += count
+    }
+    if (reach !== undefined) {
+      reach.completed = Math.max(reach.completed, countCompleted(observations, operations))
+      reach.hasQuiesced ||= isQuiescent
+    }
     const group = {
-      ...toGroupState(observations, calls, (count) => (reach.resultsSeen += count)),
+      ...toGroupState(observations, calls, (count, method) => {
+        // A replay has no `reach`, and its run may have made no call of this method.
+        if (reach !== undefined && !calls.some((it) => it.method.name === method))
+          throw new RangeError(`the property reads the replies to "${method}", ${NO_CALLS}`)
+        onInspected(count)
+      }),
       get operations() {
-        reach.resultsSeen += countSuccesses(operations)
+        onInspected(countSuccesses(operations))
         return operations
       }
     } as GroupState<M>
@@ -88,7 +102,7 @@ export const withValidityCheck = (spec: ProtocolSpec, requests: SentRequests): P
 const toGroupState = (
   observations: ReadonlyArray<Observation>,
   calls: ReadonlyArray<Call>,
-  onInspected: (count: number) => void = () => {}
+  onInspected: (count: number, method: string) => void
 ): Omit<GroupState<any>, "operations"> => {
   const replies = (name: string): ReadonlyArray<SimulatedReply<any>> => {
     const called = calls.filter(({ method }) => method.name === name)
@@ -105,7 +119,7 @@ const toGroupState = (
           return [{ from: node, call: number, message: method.output.decode(final.body) }]
         })
     )
-    onInspected(found.length)
+    onInspected(found.length, name)
     return found
   }
   return {

@@ -78,6 +78,9 @@ interface StepFrontier {
   quiescence?: Step | false
 }
 
+/** The number of global states and local transitions after which the search yields. */
+const WORK_PER_YIELD = 64
+
 export class Search {
   counterexample: Counterexample | undefined
   /** Whether every state within the bounds has been explored. */
@@ -87,6 +90,7 @@ export class Search {
   private readonly space: StateSpace
   private readonly options: SearchOptions
   private table: StateTable
+  private work = 0
   /**
    * The IDs of the global states to expand at each depth. A state reappears at later depths to
    * expand its longer steps, which keeps the search in order of path length.
@@ -147,9 +151,17 @@ export class Search {
     this.queues = [[this.table.add(initial, -1, -1, 0)]]
     for (this.depth = 0; this.depth < this.queues.length; this.depth++) {
       for (const stateId of this.queues[this.depth] ?? []) {
-        if (stateId % 64 === 0) yield
+        if (++this.work % WORK_PER_YIELD === 0) yield
+        if (this.table.size > this.options.statesMax) return
         this.table.read(stateId, row)
-        if (this.table.size > this.options.statesMax || this.expand(stateId, row, next)) return
+        const invisibleCount = this.depth - this.table.cost(stateId)
+        if (invisibleCount === 0 && this.check(stateId, row, "always", this.options.property))
+          return
+        const frontiers = this.getFrontiers(row)
+        for (const steps of frontiers)
+          while (steps.found.length <= invisibleCount && steps.frontier.length > 0)
+            yield* this.lengthen(steps)
+        if (this.expand(stateId, row, next, frontiers)) return
       }
       delete this.queues[this.depth]
     }
@@ -157,17 +169,20 @@ export class Search {
   }
 
   /**
-   * Checks a state and queues its successors for this depth. Returns true on a violation.
+   * Queues a state's successors for this depth. Returns true on a violation at quiescence.
    * @param next scratch space for a successor's row
    */
-  private expand(stateId: number, row: Int32Array, next: Int32Array): boolean {
+  private expand(
+    stateId: number,
+    row: Int32Array,
+    next: Int32Array,
+    stepFrontiers: ReadonlyArray<StepFrontier>
+  ): boolean {
     const { space, steps, table, depth } = this
-    const { property, atQuiescence } = this.options
+    const { atQuiescence } = this.options
     const invisibleCount = depth - table.cost(stateId)
-    if (invisibleCount === 0 && this.check(stateId, row, "always", property)) return true
-    const stepFrontiers = this.getFrontiers(row)
-    for (const found of stepFrontiers) {
-      for (const stepId of this.expandFrontier(found, invisibleCount)) {
+    for (const { found } of stepFrontiers) {
+      for (const stepId of found[invisibleCount] ?? []) {
         const { part, events, to } = steps[stepId]!
         // `set` is slow for such short arrays.
         for (let at = 0; at < row.length; at++) next[at] = row[at]!
@@ -249,31 +264,29 @@ export class Search {
     return steps
   }
 
-  /** Returns the IDs of the steps that begin with exactly `invisibleCount` invisible events. */
-  private expandFrontier(steps: StepFrontier, invisibleCount: number): ReadonlyArray<number> {
+  /** Finds the steps with one more invisible event. That can take seconds, so it yields. */
+  private *lengthen(steps: StepFrontier): Generator<void> {
     const { part, from, events, found, paths, targets } = steps
     const automaton = this.space.automata[part]!
-    while (found.length <= invisibleCount && steps.frontier.length > 0) {
-      const [nextFrontier, stepIds]: [Array<number>, Array<number>] = [[], []]
-      for (const at of steps.frontier) {
-        for (const event of [...events, ...automaton.states[at]!.timers]) {
-          const to = automaton.next(at, event)
-          if (to === at) continue
-          const path = [...paths.get(at)!, event]
-          if (event !== this.space.restart && this.isEquivalent(part, at, to)) {
-            if (paths.has(to)) continue
-            paths.set(to, path)
-            nextFrontier.push(to)
-          } else if (!targets.has(to) && !this.canPostpone(part, from, path, to)) {
-            targets.add(to)
-            stepIds.push(this.steps.push({ part, events: path, to }) - 1)
-          }
+    const [nextFrontier, stepIds]: [Array<number>, Array<number>] = [[], []]
+    for (const at of steps.frontier) {
+      for (const event of [...events, ...automaton.states[at]!.timers]) {
+        if (++this.work % WORK_PER_YIELD === 0) yield
+        const to = automaton.next(at, event)
+        if (to === at) continue
+        const path = [...paths.get(at)!, event]
+        if (event !== this.space.restart && this.isEquivalent(part, at, to)) {
+          if (paths.has(to)) continue
+          paths.set(to, path)
+          nextFrontier.push(to)
+        } else if (!targets.has(to) && !this.canPostpone(part, from, path, to)) {
+          targets.add(to)
+          stepIds.push(this.steps.push({ part, events: path, to }) - 1)
         }
       }
-      steps.frontier = nextFrontier
-      found.push(stepIds)
     }
-    return found[invisibleCount] ?? []
+    steps.frontier = nextFrontier
+    found.push(stepIds)
   }
 
   /**

@@ -21,6 +21,8 @@ export interface CheckedRun {
   readonly failedProperty: boolean
   /** The number of results that the property inspected, for detecting vacuous checks. */
   readonly resultsSeen: number
+  /** True if the property read `faultsEndMs`, and so judges the operations after the faults. */
+  readonly readsFaultsEnd: boolean
 }
 
 /** Like {@link checkSteps}, for protocols whose handlers use no promises. */
@@ -30,6 +32,7 @@ export const checkRun = (options: SimulateOptions, property: Property | undefine
 export function* checkSteps(options: SimulateOptions, property?: Property): Steps<CheckedRun> {
   let violation: FailedVerdict | undefined
   let resultsSeen = 0
+  let readsFaultsEnd = false
   const run = yield* simulateSteps({
     ...options,
     hasFailed: () => violation !== undefined,
@@ -38,8 +41,16 @@ export function* checkSteps(options: SimulateOptions, property?: Property): Step
       const onInspected = (answers: number): void => {
         resultsSeen += answers
       }
+      const getFaultsEndMs = (): number => {
+        readsFaultsEnd = true
+        return run.faultsEndMs
+      }
+      const toView = (classIndex: number) =>
+        Object.defineProperty(toRunView(run, options, classIndex, onInspected), "faultsEndMs", {
+          get: getFaultsEndMs
+        })
       const failures = run.trust.classes.flatMap(({ mustProgress }, classIndex) =>
-        listFailures(property, toRunView(run, options, classIndex, onInspected))
+        listFailures(property, toView(classIndex))
           // Ignore a failed liveness verdict if these nodes are not guaranteed to make progress.
           .filter(({ mayHoldLater }) => mustProgress || mayHoldLater !== true)
       )
@@ -49,5 +60,5 @@ export function* checkSteps(options: SimulateOptions, property?: Property): Step
   })
   const reason = run.isAborted ? undefined : (run.failure ?? violation?.reason)
   const failedProperty = violation !== undefined && reason?.endsWith(violation.reason) === true
-  return { run, reason, failedProperty, resultsSeen }
+  return { run, reason, failedProperty, resultsSeen, readsFaultsEnd }
 }

@@ -27,10 +27,15 @@ export const findVacuity = (completed: number, resultsSeen: number, hasProperty:
   return `no result was checked: ${cause}. Add a property, for example \`linearizable\`.`
 }
 
+const NO_LATE_OPERATIONS =
+  "Warning: no operation began after `faultsEndMs`. To check liveness, let the clients run longer."
+
 export class VacuityCheck {
   private readonly faults: Faults
   private readonly hasProperty: boolean
   private resultsSeen = 0
+  private readsFaultsEnd = false
+  private hasLateOperations = false
   /** True if bounded recovery is being checked, but no run has crashed a leader yet. */
   private needsFailover: boolean
   private readonly multiparty: ReadonlySet<string>
@@ -53,7 +58,15 @@ export class VacuityCheck {
     this.hasProperty = hasProperty
   }
 
-  add({ run, resultsSeen }: CheckedRun): void {
+  /** Gaps in what the runs have tested, which do not make the whole check vacuous. */
+  get warnings(): ReadonlyArray<string> {
+    return this.readsFaultsEnd && !this.hasLateOperations ? [NO_LATE_OPERATIONS] : []
+  }
+
+  add({ run, resultsSeen, readsFaultsEnd }: CheckedRun): void {
+    const history = run.operations.length > 0 ? run.operations : run.calls
+    this.hasLateOperations ||= history.some(({ beganMs }) => beganMs >= run.faultsEndMs)
+    this.readsFaultsEnd ||= readsFaultsEnd
     this.resultsSeen += resultsSeen
     if (run.recovery?.wasLeader === true) this.needsFailover = false
     this.error ??= run.errors[0]
