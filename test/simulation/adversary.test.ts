@@ -145,7 +145,7 @@ describe("triggered faults", () => {
     })
   )
 
-  it.effect("let a program's delayed call follow a change of members", () => {
+  it.effect("let a program's delayed call follow a membership change", () => {
     const write = Effect.ignore(submit(put("x", "1")))
     const client = everySecond(write)
     const options = { nodes: 3, epochs: 3, runs: 8, clients: [client] }

@@ -35,7 +35,7 @@ const PARTITIONS: Style = {
   stragglers: ["none", "none", "none", "also", "also", "instead"]
 }
 
-/** One proposer after another is cut off partway through its messages, which leaves logs that diverge. */
+/** Cuts off one proposer after another in the middle of its messages, so that logs diverge. */
 const MUTING: Style = {
   shapes: [["mute"], ["mute"], ["mute"], ["mute", "deafen"]],
   stageCounts: [12],

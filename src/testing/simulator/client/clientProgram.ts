@@ -47,7 +47,7 @@ export class ClientProgram implements Workload {
   private readonly options: ClientProgramOptions
   private fiber: Fiber.Fiber<unknown, unknown> | undefined
   private isDone = false
-  /** The program's timers stand still while a call is held, or they would time that call out. */
+  /** The program's timers pause while a call is held, or they would time that call out. */
   private heldMs = 0
   private heldSinceMs: number | undefined
 
