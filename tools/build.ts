@@ -63,13 +63,16 @@ const entryPoints = published.map(({ types }) => types)
 const listing = tsc("--ignoreConfig", "--listFilesOnly", "--module", "nodenext", ...entryPoints)
 const reachable = new Set(listing.split(/\r?\n/).map((path) => resolve(path)))
 
+/** The compiler keeps the comments of private members, which users cannot access. */
+const PRIVATE_DOC_COMMENT = /^ *\/\*\*(?:(?!\*\/).)*\*\/\n(?= *private )/gms
+
 for (const path of globSync("dist/**/*.d.ts")) {
   if (!reachable.has(resolve(path))) rmSync(path)
   else {
     // The compiler indents by four spaces, and the sources by two, which makes the package smaller.
-    const text = readFileSync(path, "utf8").replaceAll(/^( {4})+/gm, (it) =>
-      it.slice(it.length / 2)
-    )
+    const text = readFileSync(path, "utf8")
+      .replaceAll(/^( {4})+/gm, (it) => it.slice(it.length / 2))
+      .replaceAll(PRIVATE_DOC_COMMENT, "")
     // The compiler spells out this default type argument, which TypeScript 5.6 rejects.
     writeFileSync(path, text.replaceAll("Uint8Array<ArrayBufferLike>", "Uint8Array"))
   }
