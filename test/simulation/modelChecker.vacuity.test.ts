@@ -44,6 +44,15 @@ it.effect("a model check compares the replies, as a simulation does, unless they
   })
 )
 
+it.effect.each([false, true])("a replay compares the replies unless they may differ (%s)", (may) =>
+  Effect.gen(function* () {
+    const options = { nodes: 3, calls, faults: "none", seed: 1, repliesMayDiffer: may } as const
+    const url = yield* ModelChecker.replay(replyingOn([1, 2, 3]), options)
+    const page = yield* Effect.promise(async () => (await fetch(url)).text())
+    expect(page.includes("agreement: node")).toBe(!may)
+  })
+)
+
 const broadcaster = operation(
   "broadcast",
   "a",

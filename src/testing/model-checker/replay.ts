@@ -227,8 +227,9 @@ const makeExplorer = <M>(
     timers: () => Number.POSITIVE_INFINITY,
     clock: { beginMs: START_MS, stepMs: 0, steps: 0 }
   })
+  const agreement = options.guarantees.repliesMayDiffer ? undefined : makeAgreementProperty(calls)
   const exploration = new Explorer(space, {
-    property: bindProperties(calls, [property, makeAgreementProperty(calls)], false),
+    property: bindProperties(calls, [property, agreement], false),
     atQuiescence: () => undefined,
     formatter: new TraceFormatter(spec, system, identities, space.events),
     columns: listColumns(space, system.members, true)
