@@ -247,6 +247,14 @@ describe.each(["envelopes", "links"] as const)("a link delay on the %s network",
     return { network, events, runUntil, random }
   }
 
+  it("lets a given number of arrivals pass a closing gate", () => {
+    const gate = connect().network.getGate(1, 2)!
+    const arrived: Array<number> = []
+    gate.close(2)
+    for (const number of [1, 2, 3]) gate.pass(() => arrived.push(number))
+    expect(arrived).toEqual([1, 2])
+  })
+
   it("holds one direction until its gate opens, including the messages in flight", () => {
     const { network, events, runUntil, random } = connect()
     const gate = network.getGate(1, 2)!

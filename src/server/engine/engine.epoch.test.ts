@@ -12,6 +12,7 @@ import type { NodeId } from "../../base/NodeId.ts"
 import type { EpochState } from "../../wire/messages/epochStatus.ts"
 import { decodeLane } from "../../wire/messages/laneKey.ts"
 import { decodeRecord, encodeRecord } from "../wal/recordCodec.ts"
+import type { HandlerFunction } from "./types/protocol.ts"
 
 const NEXT = latin1Bytes("two")
 const setEpochState = (nodes: SteppedGroup, id: NodeId, state: EpochState): void =>
@@ -95,14 +96,14 @@ describe("an engine whose epoch is over", () => {
   it.each(["a late request", "a slow handler", "a peer's vote"])(
     "casts no first vote in a call, which its peers might never see, after %s",
     (cause) => {
-      const vote = ({ forward }: any) => forward.echo({})
+      const vote: HandlerFunction = ({ forward }) => forward.echo({})
       const protocol = makeProtocol("rb", {
         broadcast: [
           "multiparty",
           (it) =>
             cause === "a slow handler" && it.self === 2 ? { effect: () => vote(it) } : vote(it)
         ],
-        echo: ["phase", { each: (it: any) => (cause === "a peer's vote" ? vote(it) : []) }]
+        echo: ["phase", { each: cause === "a peer's vote" ? vote : () => [] }]
       })
       const nodes = new SteppedGroup(protocol, 3, "crash")
       if (cause === "a slow handler") nodes.call(2, call("a"))

@@ -47,7 +47,7 @@ const RETRY_MS_MIN = 100
 const RETRY_MS_MAX = 10_000
 /** The rest of the table is reserved for the decisions that the node learns without voting. */
 const VOTING_SHARE = 3 / 4
-/** A client that holds more of the quota for exempt votes gets no further exemptions. */
+/** Above this share of the quota for exempt votes, a client's calls get no further exemptions. */
 const BACKLOG_SHARE = 1 / 16
 /** An Effect counts against `pendingEffectsMax` once for every this many bytes of its votes. */
 export const EFFECT_UNIT_BYTES = 4_096

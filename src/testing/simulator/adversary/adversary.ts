@@ -219,7 +219,10 @@ export class Adversary {
     this.deferred = undefined
   }
 
-  /** Asks the nodes whether they are idle, because they still work on a call that has timed out. */
+  /**
+   * Releases the held calls once the correct nodes have had no pending call for a while. The
+   * clients cannot tell that, because the nodes keep working on a call that has timed out.
+   */
   private awaitStable(idleSinceMs: number): void {
     const { epochs, byzantine } = this.parts
     const { time } = epochs[0]!.world
@@ -231,7 +234,7 @@ export class Adversary {
           running?.engine.status.pendingCalls.some(({ count }) => count > 0)
         )
     )
-    // A call may also be waiting for one of the deferred calls, as a request for a lock does.
+    // Bound the wait, because a pending call may depend on a held one, such as a lock's release.
     const sinceMs = isBusy && time.nowMs < BACKOFF_MULTIPLE * this.endMs ? time.nowMs : idleSinceMs
     if (time.nowMs < sinceMs + STABLE_TIMEOUTS * baseTimeoutMs)
       return time.after(baseTimeoutMs, () => this.awaitStable(sinceMs))

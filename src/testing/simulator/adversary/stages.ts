@@ -13,7 +13,7 @@ interface Style {
   readonly shapes: ReadonlyArray<ReadonlyArray<Shape>>
   /** Short runs leave calls for after the faults, and long runs reach later views. */
   readonly stageCounts: ReadonlyArray<number>
-  /** How often an attempt interrupts its step. Each attempt picks from the run's list. */
+  /** Lists of the numbers of stages that interrupt one step before a decision is awaited. */
   readonly depths: ReadonlyArray<ReadonlyArray<number>>
   readonly pause: ReadonlyArray<number>
   readonly restart: ReadonlyArray<number>

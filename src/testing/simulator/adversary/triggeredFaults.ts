@@ -356,7 +356,7 @@ export class TriggeredFaults {
     })
   }
 
-  /** @param allowances the numbers of further messages from which each held link picks one */
+  /** @param allowances the possible numbers of messages that a link lets pass before it is held */
   private hold(isHeld: Partition["isHeld"], random: Prng, allowances = [0]): void {
     this.forEachLink((network, from, to) => {
       const gate = network.getGate(from, to)

@@ -33,7 +33,7 @@ export interface ClientProgramOptions {
   readonly pauseMsMax: number
   /** Defers a call until the adversary is ready for it. */
   readonly pace: (call: () => void) => void
-  /** Defers a call until the group has recovered from faults that have ended. */
+  /** Once the faults have ended, holds a call until the protocol's backoff can have reset. */
   readonly whenStable: (call: () => void) => void
   /** Reports a defect in the program, which fails the run. */
   readonly onDefect: (what: string) => void

@@ -67,7 +67,7 @@ export const makeClient = (
       random,
       program,
       pace,
-      // The run does not wait for a client without a liveness guarantee.
+      // If this client is not guaranteed progress, the run would end before releasing its calls.
       whenStable: mustProgress ? whenStable : (call) => call(),
       methods: spec.methods,
       history: operations,

@@ -21,7 +21,7 @@ export interface CheckedRun {
   readonly failedProperty: boolean
   /** The number of results that the property inspected, for detecting vacuous checks. */
   readonly resultsSeen: number
-  /** True if the property read `faultsEndMs`, and so judges the operations after the faults. */
+  /** True if the property read `faultsEndMs`. It then needs operations that began after that. */
   readonly readsFaultsEnd: boolean
 }
 
