@@ -206,6 +206,18 @@ it("shows both values and both votes of a Raft node that votes twice", async () 
   })
 })
 
+it.each([
+  ["pbft-small-ordering-quorum", /\(prepare\.agreed\.oneCorrect.*\) changed its state on 2 votes/],
+  ["mysticeti-support-by-author", /equivocated in dag\/\d+: sent propose .* and propose /]
+])("shows the earlier step that caused the violation of %s", async (bug, cause) => {
+  const { suite, edits } = (await listBugs()).find(({ name }) => name === bug)!
+  const { options, simulate } = await loadSuite(suite, edits)
+  findSeed("a report with the cause", 50, (seed) => {
+    if (simulate(seed) === undefined) return false
+    return cause.test(runToEnd(recordFailure({ ...options, seed }, "", undefined)).failure)
+  })
+})
+
 describe("the report of npm run sim", () => {
   it("starts with the violation, and ends with a command that reproduces the run", async () => {
     Object.assign(RUNS, { hasty: { ...RUNS["reliable-broadcast"], spec: HastyBroadcast.spec } })

@@ -103,9 +103,14 @@ export const listByzantineActivity = (
       const name = formatEndpoint(endpoint)
       const isOwn = ({ from }: Multicast): boolean => from === (isNode(endpoint) ? endpoint : name)
       const sentByEndpoint = relevant.filter(isOwn)
-      const shown = sentByEndpoint
-        .toSorted((a, b) => Number(isEquivocation(b)) - Number(isEquivocation(a)))
-        .slice(0, MULTICASTS_SHOWN)
+      // A node's equivocation in one instance can split the decision of another, as in a DAG.
+      const equivocations = [
+        ...sentByEndpoint,
+        ...(isNode(endpoint) ? multicasts.toReversed() : [])
+      ]
+        .filter(isOwn)
+        .filter(isEquivocation)
+      const shown = [...new Set([...equivocations, ...sentByEndpoint])].slice(0, MULTICASTS_SHOWN)
       const facts = shown.map(format)
       if (isNode(endpoint) && sentByEndpoint.length === 0 && firstPhase !== undefined)
         facts.push(`in ${identify(firstPhase.instance)}, no node received a vote from it`)

@@ -4,7 +4,8 @@
  * The trace starts at the steps that the violation names, such as two conflicting decisions. A step
  * follows from the votes that its handler received, and each of those from a step of its sender. A
  * hook or a timer receives no votes, so it follows from the node's last change of state in the same
- * round, such as the quorum that elected it.
+ * round, such as the quorum that elected it. A step that fails has usually met bad state, so it
+ * also follows from the last quorum that changed the node's state.
  */
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Directive, Position } from "../../server/engine/types/directive.ts"
@@ -24,6 +25,8 @@ export interface Cause {
   readonly conflict: StepVote | undefined
   /** The directive with which the step ended an instance that the violation names. */
   readonly outcome: Directive | undefined
+  /** The last quorum that changed the node's state, if the step itself failed. */
+  readonly basis: HandlerStep | undefined
   /** The votes that led to the step, nearest first. */
   readonly votes: ReadonlyArray<TracedVote>
 }
@@ -52,7 +55,11 @@ export const findCauses = (
     const [outcome] = [...violation.instances, ...results.keys()].flatMap(
       (it) => results.get(it) ?? []
     )
-    return { ...start, outcome, votes: trace(steps, start.step) }
+    const changed = steps
+      .slice(0, steps.indexOf(start.step))
+      .findLast((it) => it.node === start.step.node && it.changesState && it.inputs.length > 1)
+    const basis = outcome === undefined && start.conflict === undefined ? changed : undefined
+    return { ...start, outcome, basis, votes: trace(steps, [start.step, basis ?? []].flat()) }
   })
 
 const findStarts = (
@@ -82,7 +89,10 @@ const findStarts = (
   return (found.length > 0 ? found : own.slice(-1)).map((step) => ({ step, conflict: undefined }))
 }
 
-const trace = (steps: ReadonlyArray<HandlerStep>, start: HandlerStep): Array<TracedVote> => {
+const trace = (
+  steps: ReadonlyArray<HandlerStep>,
+  starts: Array<HandlerStep>
+): Array<TracedVote> => {
   const byNode = Map.groupBy(steps, ({ node }) => node)
   const listInputs = (step: HandlerStep): ReadonlyArray<StepVote> => {
     if (step.inputs.length > 0) return step.inputs
@@ -104,8 +114,8 @@ const trace = (steps: ReadonlyArray<HandlerStep>, start: HandlerStep): Array<Tra
         .map((it) => ({ ...it, step, atMs: step.atMs }))
     )
   const votes: Array<TracedVote> = []
-  const seen = new Set([start])
-  for (let [depth, level] = [0, [start]]; depth < DEPTH_MAX; depth++) {
+  const seen = new Set(starts)
+  for (let [depth, level] = [0, starts]; depth < DEPTH_MAX; depth++) {
     const found = level.flatMap((receiver) =>
       listInputs(receiver).map((vote): TracedVote => {
         const isVote = (it: StepVote) => isAt(it, vote) && isSentTo(it, receiver.node)

@@ -48,13 +48,16 @@ export const toMessageId = (run: SimulationRun, { from, phase, at }: StepVote): 
   return `${formatLane(at.lane)}/${at.index} ${phase.fullName} ${round} ${key}`
 }
 
-const formatOutcome = ({ outcome, step: { hasThrown, outputs } }: Cause): string => {
+const formatOutcome = (run: SimulationRun, cause: Cause): string => {
+  const { outcome, conflict, step } = cause
+  const { hasThrown, outputs } = step
+  if (conflict) return formatSent(run, conflict)
   if (hasThrown) return "threw"
   if (outcome?.kind === "apply")
     return `decided ${formatValue(outcome.items.map((it) => it.command))}`
   if (outcome?.kind === "reply") return `replied ${formatValue(outcome.message)}`
   if (outcome?.kind === "read") return "replied from its state machine"
-  return outputs.length > 0 ? `forwarded ${outputs.map(({ phase }) => phase.name)}` : "ran"
+  return outputs.length > 0 ? outputs.map((it) => formatSent(run, it)).join(", and ") : "ran"
 }
 
 export const formatCause = (
@@ -62,7 +65,7 @@ export const formatCause = (
   cause: Cause,
   faults: ReadonlyArray<Line>
 ): ReadonlyArray<string> => {
-  const { step, conflict, votes } = cause
+  const { step, basis, votes } = cause
   const earlier = votes.filter(({ atMs }) => atMs <= step.atMs)
   const groups = Map.groupBy(earlier, (it) => `${formatSent(run, it)} ${it.step?.handler}`)
   const lines = [...groups.values()].slice(0, VOTES_SHOWN).map((group): Line => {
@@ -75,9 +78,13 @@ export const formatCause = (
   const fromMs = Math.min(step.atMs, ...lines.map(({ atMs }) => atMs))
   const during = faults.filter(({ atMs }) => atMs >= fromMs && atMs <= step.atMs)
   const struck = during.slice(-FAULTS_SHOWN).map((it) => ({ ...it, text: `fault: ${it.text}` }))
-  const ordered = [...lines.reverse(), ...struck].sort((a, b) => a.atMs - b.atMs)
-  const deed = conflict ? formatSent(run, conflict) : formatOutcome(cause)
-  const last = { atMs: step.atMs, text: `node ${step.node} (${step.handler}) ${deed}` }
+  const toLine = ({ atMs, node, handler }: HandlerStep, deed: string): Line => ({
+    atMs,
+    text: `node ${node} (${handler}) ${deed}`
+  })
+  const changed = basis ? [toLine(basis, `changed its state on ${basis.inputs.length} votes`)] : []
+  const ordered = [...lines.reverse(), ...changed, ...struck].sort((a, b) => a.atMs - b.atMs)
+  const last = toLine(step, formatOutcome(run, cause))
   return [
     `What led to the step of node ${step.node} at ${step.atMs} ms:`,
     ...[...ordered, last].map(({ atMs, text }) => `  at ${atMs} ms: ${text}`)
