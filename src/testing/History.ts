@@ -102,6 +102,12 @@ export const Recorder = Context.Reference<BeginOperation>("quorate/testing/Recor
   defaultValue: () => () => () => {}
 })
 
+/** What {@link operation} runs first. The simulator uses it to delay an operation's invocation. */
+export const BeforeOperation = Context.Reference<Effect.Effect<void>>(
+  "quorate/testing/BeforeOperation",
+  { defaultValue: () => Effect.void }
+)
+
 /**
  * Records `effect` as a single operation in the client's history, however many calls it makes.
  * Outside a simulation, a model check or {@link History.record}, it only runs `effect`.
@@ -128,7 +134,7 @@ export const operation = <A, E, R>(
   input: unknown,
   effect: Effect.Effect<A, E, R>
 ): Effect.Effect<A, E, R> =>
-  Effect.flatMap(Recorder, (begin) =>
+  Effect.flatMap(Effect.andThen(Effect.flatten(BeforeOperation), Recorder), (begin) =>
     Effect.suspend(() => {
       const end = begin(name, input)
       return Effect.onExit(effect, (exit) => Effect.sync(() => end(toOutcome(exit))))

@@ -1,7 +1,7 @@
 /** Tests the adversary's triggered faults and coalitions. test/bugs measures what they find. */
 import { readFileSync } from "node:fs"
 import { describe, expect, it } from "@effect/vitest"
-import { Context, Effect, Schedule } from "effect"
+import { Clock, Context, Effect, Schedule } from "effect"
 import { allCompleted, operation, Simulation } from "quorate/testing"
 import { onTestFinished, vi } from "vitest"
 import { put } from "../../apps/paxos/kv/commands.ts"
@@ -128,15 +128,18 @@ describe("triggered faults", () => {
     expect(lateDueMs).toEqual([])
   })
 
-  it.effect("hold the calls of programs after their end, and stop those programs' timers", () =>
+  it.effect("hold the operations of programs after their end, before their deadlines are set", () =>
     Effect.gen(function* () {
       const add = Raft.use((raft) => raft.add({ amount: 1 }))
-      const timed = Effect.ignore(operation("add", 1, Effect.timeout(add, "4 seconds")))
-      const client = everySecond(timed)
+      const addTwice = Effect.gen(function* () {
+        const endMs = (yield* Clock.currentTimeMillis) + 4_000
+        for (const _ of [1, 2]) yield* Effect.timeout(add, endMs - (yield* Clock.currentTimeMillis))
+      })
+      const client = everySecond(Effect.ignore(operation("add", 1, addTwice)))
       const waitsMs: Array<number> = []
       yield* Simulation.check(RaftNode, { clients: [client], runs: 8 }, (run) => {
         const late = run.operations.find(({ beganMs }) => beganMs >= run.faultsEndMs)
-        if (late !== undefined) waitsMs.push(late.endedMs - late.beganMs)
+        if (late !== undefined) waitsMs.push(late.beganMs - run.faultsEndMs)
         return allCompleted(run.operations, run.faultsEndMs)
       })
       // Ten of Raft's shortest election timeouts.

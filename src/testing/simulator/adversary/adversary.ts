@@ -74,7 +74,7 @@ export class Adversary {
   readonly corruptInputs: ReturnType<typeof planCorruptInputs> = (spec) => spec
   /** The calls that are waiting for a stage, or `undefined` if calls need not wait. */
   private deferred: Array<() => void> | undefined
-  /** The calls that are waiting for the group to recover from the faults. */
+  /** The operations that are waiting for the group to recover from the faults. */
   private recovering: Array<() => void> | undefined
   private hosts: ReadonlyArray<SimHost> = []
   private readonly parts: AdversaryOptions
@@ -123,8 +123,8 @@ export class Adversary {
   }
 
   /**
-   * Defers a call that must meet its deadline. Timeouts that grew during the faults can delay it
-   * for a while after their end, because partial synchrony promises no bound at that point.
+   * Defers an operation that must meet its deadline. Timeouts that grew during the faults can delay
+   * it for a while after their end, because partial synchrony promises no bound at that point.
    */
   readonly whenStable = (call: () => void): void => {
     if (this.recovering === undefined || this.nowMs < this.endMs) call()
@@ -220,7 +220,7 @@ export class Adversary {
   }
 
   /**
-   * Releases the held calls once the correct nodes have had no pending call for a while. The
+   * Releases the held operations once the correct nodes have had no pending call for a while. The
    * clients cannot tell that, because the nodes keep working on a call that has timed out.
    */
   private awaitStable(idleSinceMs: number): void {

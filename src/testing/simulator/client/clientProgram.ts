@@ -10,7 +10,7 @@ import type * as Fiber from "effect/Fiber"
 import type { Prng } from "../../../base/prng.ts"
 import type { CallPort, CallSpec } from "../../../client/callTypes.ts"
 import type { MethodSpec } from "../../../server/engine/types/protocol.ts"
-import type { History } from "../../History.ts"
+import { BeforeOperation, type History } from "../../History.ts"
 import { START_MS } from "../network/world.ts"
 import { makeProgramServices } from "../time/effectServices.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
@@ -33,23 +33,18 @@ export interface ClientProgramOptions {
   readonly pauseMsMax: number
   /** Defers a call until the adversary is ready for it. */
   readonly pace: (call: () => void) => void
-  /** Once the faults have ended, holds a call until the protocol's backoff can have reset. */
-  readonly whenStable: (call: () => void) => void
+  /** Once the faults have ended, holds an operation until the protocol's backoff can have reset. */
+  readonly whenStable: (begin: () => void) => void
   /** Reports a defect in the program, which fails the run. */
   readonly onDefect: (what: string) => void
   /** Reports a typed error or an interruption that ended the program. */
   readonly onError: (what: string) => void
 }
 
-const HELD_POLL_MS = 100
-
 export class ClientProgram implements Workload {
   private readonly options: ClientProgramOptions
   private fiber: Fiber.Fiber<unknown, unknown> | undefined
   private isDone = false
-  /** The program's timers pause while a call is held, or they would time that call out. */
-  private heldMs = 0
-  private heldSinceMs: number | undefined
 
   constructor(options: ClientProgramOptions) {
     this.options = options
@@ -79,34 +74,16 @@ export class ClientProgram implements Workload {
     this.fiber?.interruptUnsafe()
   }
 
-  private get timerMs(): number {
-    return (this.heldSinceMs ?? this.options.time.nowMs) - this.heldMs
-  }
-
-  private hold(call: () => void): void {
-    const { time, whenStable } = this.options
-    this.heldSinceMs ??= time.nowMs
-    whenStable(() => {
-      this.heldMs += time.nowMs - (this.heldSinceMs ?? time.nowMs)
-      this.heldSinceMs = undefined
-      call()
-    })
-  }
-
   /** Replaces Effect's clock, random generator and scheduler with simulated versions. */
   private makeServices(): Context.Context<never> {
-    const { client, time, random } = this.options
-    const later = (ms: number, run: () => void): void => {
-      const dueMs = this.timerMs + ms
-      const fire = (): void => {
-        // Timers must not fire after the client has been killed.
-        if (client.dead) return
-        if (this.timerMs >= dueMs) run()
-        else time.after(Math.max(dueMs - this.timerMs, HELD_POLL_MS), fire)
-      }
-      time.after(ms, fire)
-    }
-    return makeProgramServices(random, () => START_MS + time.nowMs, later)
+    const { client, time, random, whenStable } = this.options
+    // Timers must not fire after the client has been killed.
+    const later = (ms: number, run: () => void) => time.after(ms, () => client.dead || run())
+    const ready = Effect.callback<void>((resume) =>
+      whenStable(() => client.dead || resume(Effect.void))
+    )
+    const services = makeProgramServices(random, () => START_MS + time.nowMs, later)
+    return Context.add(services, BeforeOperation, ready)
   }
 
   /** Returns a port that delays half of the calls by a random pause, as a busy machine would. */
@@ -127,11 +104,9 @@ export class ClientProgram implements Workload {
           const method = this.getMethod(spec)
           cancel = client.call(spec, { method, consistent: true, mustComplete: false }, system)
         }
-        this.hold(() => {
-          if (calls++ > 0 && random.chance(500))
-            time.after(random.below(pauseMsMax), () => pace(begin))
-          else time.after(0, begin)
-        })
+        if (calls++ > 0 && random.chance(500))
+          time.after(random.below(pauseMsMax), () => pace(begin))
+        else time.after(0, begin)
         return () => {
           canceled = true
           cancel?.()

@@ -67,7 +67,8 @@ export const makeClient = (
       random,
       program,
       pace,
-      // If this client is not guaranteed progress, the run would end before releasing its calls.
+      // If this client is not guaranteed progress, the run would end before releasing its
+      // operations.
       whenStable: mustProgress ? whenStable : (call) => call(),
       methods: spec.methods,
       history: operations,

@@ -100,6 +100,7 @@ import { SlowNetworkCheck } from "./slowNetwork.ts"
 const CLIENTS_UNTIL_MS = 2500
 /** The time after the faults end by which all liveness properties must hold. */
 const QUIET_MS_MAX = 60_000
+const PROGRAM_LIMIT = `; it must finish within ${QUIET_MS_MAX} ms after the faults end`
 const CHECK_MS = 100
 const ABORT_CHECK_STEPS = 256
 /** How long the run waits after the faults for clients that have no liveness guarantee. */
@@ -620,7 +621,8 @@ class Simulator {
       if (missing !== undefined) return missing
     }
     const busy = this.clients.find((client) => !this.isDone(client))
-    if (busy !== undefined) return `liveness: the program of client ${busy.endpoint} never finished`
+    if (busy !== undefined)
+      return `liveness: the program of client ${busy.endpoint} never finished${PROGRAM_LIMIT}`
     const client = this.clients.find(
       ({ epochs, hasPendingCalls }) => epochs.length > 1 && !hasPendingCalls
     )
