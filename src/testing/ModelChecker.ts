@@ -25,6 +25,8 @@ import { TraceFormatter } from "./model-checker/format.ts"
 import {
   bindProperties,
   type Call,
+  checkProgramReplies,
+  countCompleted,
   type GroupState,
   makeAgreementProperty,
   withValidityCheck
@@ -448,16 +450,23 @@ const prepare = <Self, R, RP>(
     })
     const reach = { completed: 0, resultsSeen: 0, hasQuiesced: false }
     const hasProperty = (property ?? atQuiescence) !== undefined
-    const agreement = options.repliesMayDiffer === true ? undefined : makeAgreementProperty(calls)
-    // What the default check reads must not hide a vacuous property.
-    const agrees = bindProperties(calls, [agreement], false, hasProperty ? undefined : reach)
+    // What the default checks read must not hide a vacuous property.
+    const defaultReach = hasProperty ? undefined : reach
+    const agrees = bindProperties(calls, [makeAgreementProperty(calls)], false, defaultReach)
+    const programsAgree = checkProgramReplies(identities, defaultReach)
     const always = bindProperties(calls, [property], false, reach)
+    const count = countCompleted(calls, system)
     const rules: Pick<SearchOptions, "property" | "atQuiescence"> = {
-      property: (...state) => always(...state) ?? agrees(...state),
+      property: (...state) => {
+        reach.completed = Math.max(reach.completed, count(...state))
+        const reason = always(...state)
+        return options.repliesMayDiffer
+          ? reason
+          : (reason ?? agrees(...state) ?? programsAgree(...state))
+      },
       atQuiescence: bindProperties(calls, [property, atQuiescence], true, reach)
     }
-    const prefix =
-      options.prefix && simulatePrefix(space, options.prefix.seed, options.prefix.rewind)
+    const prefix = options.prefix && simulatePrefix(space, count, options.prefix)
     const search = new Search(space, { statesMax, prefix, ...rules })
     const findVacuityReason = (): string | undefined => {
       const reason = findVacuity(reach.completed, reach.resultsSeen, hasProperty)

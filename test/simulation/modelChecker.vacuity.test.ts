@@ -6,6 +6,7 @@ import { onTestFinished, vi } from "vitest"
 import { CommonSubsetNode } from "../../apps/blocks/commonSubset.ts"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+import { SimpleCounter, SlotSchema } from "../../examples/counter/gen/counter/v1/simple_quorate.ts"
 
 const calls = { broadcast: [{ text: "a" }] }
 const GROUP = { nodes: 3, byzantine: [], calls }
@@ -24,6 +25,12 @@ describe("a model check is vacuous", () => {
   it.effect("if no node can reply", () =>
     Effect.map(getReason(ModelChecker.check(replyingOn([]), GROUP)), (reason) =>
       expect(reason).toMatch(/^vacuous check: in \d+ states, no call completed\.$/)
+    )
+  )
+
+  it.effect("if too few nodes reply to convince a client", () =>
+    Effect.map(getReason(ModelChecker.check(replyingOn([1]), { ...GROUP, nodes: 4 })), (reason) =>
+      expect(reason).toContain("no call completed")
     )
   )
 
@@ -58,6 +65,38 @@ const broadcaster = operation(
   "a",
   ReliableBroadcast.use((it) => it.broadcast({ text: "a" }))
 )
+
+it.effect("a model check compares the replies to a program's calls too", () =>
+  Effect.gen(function* () {
+    const options = { nodes: 2, byzantine: [], clients: [broadcaster] }
+    expect(yield* getReason(ModelChecker.check(replyingOn([1, 2]), options))).toBe(
+      "agreement: nodes 1 and 2 sent different replies to client 1, call 1"
+    )
+    yield* ModelChecker.check(Bracha, options)
+  })
+)
+
+it.effect("a model check of Byzantine nodes stops although the protocol never falls silent", () => {
+  const at = { lane: "slots", index: ({ slot }: { slot: number }) => slot } as const
+  const Chain = SimpleCounter.protocol(
+    {
+      lanes: { slots: { window: 4 } },
+      stateMachine: { command: SlotSchema, initial: () => 0, apply: () => ({}) }
+    },
+    {
+      add: ({ forward }) => forward.accept({ slot: 1 }),
+      accept: { ...at, each: ({ message, forward }) => forward.accepted(message) },
+      accepted: {
+        ...at,
+        agreed: ({ index, forward, apply }) => [apply([]), forward.accepted({ slot: index + 1 })]
+      }
+    }
+  )
+  const options = { nodes: 4, byzantine: [4], calls: { add: [{}] }, statesMax: 10 }
+  return Effect.map(getReason(ModelChecker.check(Chain, options)), (reason) =>
+    expect(reason).toContain("no call completed")
+  )
+})
 
 it.each([
   ["brodcast", GROUP],
@@ -120,7 +159,7 @@ it.effect.each<readonly [string, any]>([
 it.effect("a prefix lets a search reach the decisions of a composed protocol", () =>
   Effect.gen(function* () {
     const calls = { propose: [{ data: Uint8Array.of(1) }] }
-    const options = { nodes: 4, byzantine: [], calls, statesMax: 50, cpuSecondsMax: 300 }
+    const options = { nodes: 4, byzantine: [], calls, statesMax: 1_000, cpuSecondsMax: 300 }
     const reason = yield* getReason(ModelChecker.check(CommonSubsetNode, options))
     expect(reason).toMatch(/no call completed.* increase statesMax.* use prefix/)
 

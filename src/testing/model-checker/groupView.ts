@@ -1,5 +1,6 @@
 /** Converts the automata's observations into the `GroupState` that properties inspect. */
-import { toHex } from "../../base/bytes.ts"
+import { bytesEqual, toHex } from "../../base/bytes.ts"
+import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import type { MethodSpec, ProtocolSpec } from "../../server/engine/types/protocol.ts"
 import type { Request } from "../../wire/messages/message.ts"
 import type { SentRequests } from "../invariants/checkValidity.ts"
@@ -7,7 +8,8 @@ import type { Operation } from "../linearizability/operation.ts"
 import { HOLDS, listFailures, type Property as PropertyOf } from "../linearizability/properties.ts"
 import { checkAgreement, type Run, type SimulatedReply } from "../simulator/run/run.ts"
 import type { Observation } from "./automaton.ts"
-import type { Property } from "./stateSpace.ts"
+import type { Identities } from "./identities.ts"
+import { formatProcess, type Property } from "./stateSpace.ts"
 
 /**
  * The global state that a model checker property inspects: the correct nodes' replies to `calls`,
@@ -36,13 +38,23 @@ const NO_CALLS = "but `calls` has no such request; to check `clients`, read `ope
 const countSuccesses = (operations: ReadonlyArray<Operation>): number =>
   operations.filter(({ outcome }) => outcome.kind === "ok").length
 
-/** A call of `calls` has no waiting client, so it completes with the first node's reply. */
-export const countCompleted: (...state: Parameters<Property>) => number = (nodes, operations) => {
-  const replied = nodes.flatMap(({ finals }) =>
-    finals.flatMap(({ session, index, code }) => (code === undefined ? `${session}/${index}` : []))
-  )
-  return Math.max(new Set(replied).size, countSuccesses(operations))
-}
+/** A call of `calls` has no waiting client, so it completes once a client would trust a reply. */
+export const countCompleted =
+  (calls: ReadonlyArray<Call>, system: QuorumSystem) =>
+  (...[nodes, operations]: Parameters<Property>): number => {
+    const completed = calls.filter(({ method, request }) => {
+      const repliers = nodes.flatMap((it) => (findReply(it, request) ? it.process : []))
+      return method.call === "multiparty" && system.model === "byzantine" && !system.learners
+        ? system.isQuorum(repliers, system.oneCorrect)
+        : repliers.length > 0
+    })
+    return Math.max(new Set(completed.map((it) => it.number)).size, countSuccesses(operations))
+  }
+
+const findReply = (
+  { finals }: Observation,
+  { session, index }: Pick<Request, "session" | "index">
+) => finals.find((it) => it.session === session && it.index === index && it.code === undefined)
 
 /** @param isQuiescent whether no message remains that could make a liveness verdict hold */
 export const bindProperties =
@@ -56,10 +68,7 @@ export const bindProperties =
     const onInspected = (count: number): void => {
       if (reach !== undefined) reach.resultsSeen += count
     }
-    if (reach !== undefined) {
-      reach.completed = Math.max(reach.completed, countCompleted(observations, operations))
-      reach.hasQuiesced ||= isQuiescent
-    }
+    if (reach !== undefined) reach.hasQuiesced ||= isQuiescent
     const group = {
       ...toGroupState(observations, calls, (count, method) => {
         // A replay has no `reach`, and its run may have made no call of this method.
@@ -87,6 +96,25 @@ export const makeAgreementProperty =
         : []
     )
 
+/** Requires the same of the multiparty calls that client programs make. */
+export const checkProgramReplies =
+  (identities: Identities, reach?: Reach): Property =>
+  (nodes) => {
+    for (const { process: node, finals } of nodes)
+      for (const { session, index, code, body } of finals) {
+        const owner = identities.getOwner(session, index)
+        if (owner > 0 || code !== undefined) continue
+        if (reach !== undefined) reach.resultsSeen++
+        const other = nodes.find(
+          (it) => !bytesEqual(findReply(it, { session, index })?.body ?? body, body)
+        )
+        if (other === undefined) continue
+        const call = `${formatProcess(owner)}, call ${index}`
+        return `agreement: nodes ${node} and ${other.process} sent different replies to ${call}`
+      }
+    return undefined
+  }
+
 /** Makes the state machine throw on a command that is not the request of its call. */
 export const withValidityCheck = (spec: ProtocolSpec, requests: SentRequests): ProtocolSpec => {
   const stateMachine = spec.stateful?.stateMachine
@@ -109,15 +137,12 @@ const toGroupState = (
     // A Byzantine client sends several requests with the same call number. Keep one request per
     // call, so that each reply is listed once.
     const byNumber = new Map(called.map((call) => [call.number, call]))
-    const found = [...byNumber.values()].flatMap(
-      ({ number, method, request: { session, index } }) =>
-        observations.flatMap(({ process: node, finals }) => {
-          const final = finals.find(
-            (it) => it.session === session && it.index === index && it.code === undefined
-          )
-          if (final === undefined) return []
-          return [{ from: node, call: number, message: method.output.decode(final.body) }]
-        })
+    const found = [...byNumber.values()].flatMap(({ number, method, request }) =>
+      observations.flatMap((node) => {
+        const final = findReply(node, request)
+        if (final === undefined) return []
+        return [{ from: node.process, call: number, message: method.output.decode(final.body) }]
+      })
     )
     onInspected(found.length, name)
     return found

@@ -74,6 +74,10 @@ export class Identities {
     return session
   }
 
+  isMultiparty(client: ProcessId, session: LaneKey): boolean {
+    return this.sessions.get(`${client} true`) === session
+  }
+
   /** Registers a call from a simulation run. */
   registerCall(session: LaneKey, index: number, number: number, name: string): void {
     this.calls.set(`${session}/${index}`, { number, name })

@@ -3,21 +3,22 @@
  * composed protocol, a search from the initial state runs out of time long before it reaches one.
  */
 import { Prng } from "../../base/prng.ts"
-import { countCompleted } from "./groupView.ts"
 import type { Choice, Prefix } from "./search.ts"
 import type { Property, StateSpace } from "./stateSpace.ts"
 
 /** Ends the schedule of a protocol that keeps sending messages without completing a call. */
 const STEPS_MAX = 10_000
 
-const isCompleted: Property = (...state) =>
-  countCompleted(...state) > 0 ? "a call has completed" : undefined
-
 /**
  * Delivers messages in a random order until a call completes, and then undoes the last `rewind`
  * steps. A timer fires only when no message is in flight, and no faults occur.
  */
-export const simulatePrefix = (space: StateSpace, seed: number, rewind: number): Prefix => {
+export const simulatePrefix = (
+  space: StateSpace,
+  countCompleted: (...state: Parameters<Property>) => number,
+  { seed, rewind }: { readonly seed: number; readonly rewind: number }
+): Prefix => {
+  const isCompleted: Property = (...state) => (countCompleted(...state) > 0 ? "done" : undefined)
   const random = new Prng(seed)
   const delivered = space.automata.map(() => new Set<number>())
   const steps: Array<{ readonly before: Int32Array; readonly choice: Choice }> = []

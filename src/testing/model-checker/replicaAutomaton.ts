@@ -337,14 +337,16 @@ export class ReplicaAutomaton extends Automaton {
     // Read the replies from the reply cache. The WAL omits a state machine's replies, because a
     // restarted node recomputes them from the decisions.
     for (const { key: session, replies } of engine.state.sessions.table.values())
-      for (const index of replies.keys())
-        if (identities.getOwner(session, index) > 0)
+      for (const index of replies.keys()) {
+        const owner = identities.getOwner(session, index)
+        if (owner > 0 || identities.isMultiparty(owner, session))
           finals.set(`${session}/${index}`, {
             ...replies.get(index)!,
             kind: "final",
             session,
             index
           })
+      }
   }
 
   private recordOutputs(running: RunningReplica, outputs: ReadonlyArray<Output>): void {

@@ -30,6 +30,9 @@ export type Property = (
   operations: ReadonlyArray<Operation>
 ) => string | undefined
 
+/** Bounds the message delays of a sample run, because a chained protocol never falls silent. */
+const PASSES_MAX = 32
+
 export class StateSpace {
   /** Correct nodes, then clients. */
   readonly automata: ReadonlyArray<Automaton>
@@ -196,14 +199,14 @@ export class StateSpace {
     ))
   }
 
-  /** Runs one schedule to a fixed point, in order to add the messages that it sends to `events`. */
+  /** Runs one schedule for a while, in order to add the messages that it sends to `events`. */
   private runOnce(
     parts: ReadonlyArray<Automaton>,
     processIds: ReadonlyArray<ProcessId>,
     requests: ReadonlyArray<ReadonlyArray<number>>
   ): void {
     const states = parts.map(() => 0)
-    for (let before = ""; before !== `${states}`; ) {
+    for (let [before, pass] = ["", 0]; before !== `${states}` && pass < PASSES_MAX; pass++) {
       before = `${states}`
       for (const [i, part] of parts.entries()) {
         const others = parts.flatMap(({ states: all }, from) => all[states[from]!]!.sent)

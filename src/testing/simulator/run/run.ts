@@ -244,6 +244,8 @@ export const checkAgreement = (
   for (const reply of replies) {
     const { call, from, message } = reply
     const replyKey = key(message)
+    if (replyKey === undefined)
+      return { holds: false, reason: "the key function of `agreement` returned undefined" }
     const first = firsts.get(call)
     if (first === undefined) firsts.set(call, { reply, key: replyKey })
     else if (!valuesEqual(first.key, replyKey)) {
