@@ -16,7 +16,7 @@
  *
  * @source Gągol et al., Aleph, AFT 2019, appendix H, where accusations and claims form *alerts*
  */
-import { type Directive, Proof, type QuorumSystem, type ReadOnly } from "quorate"
+import { type Directive, Proof, type QuorumSystem, type ReadOnly, type Step } from "quorate"
 import type { Accusation, Claim } from "../../gen/hetpaxos/v1/hetpaxos_quorate.ts"
 import { WINDOW } from "./checkpoints.ts"
 import { ACCEPTORS_MAX, hasBit } from "./learnerGraph.ts"
@@ -92,14 +92,15 @@ const startDispute = (
 }
 
 type SignedContext = AccuserContext &
-  Pick<Context, "bodyBytesMax" | "lanes" | "wait"> & {
+  Pick<Context, "bodyBytesMax" | "lanes"> & {
+    readonly wait: Directive
     readonly proof: Proof.Verified<Signed>
     readonly votes: { readonly certificate: { readonly body: Uint8Array } }
   }
 
 /** Returns the handler for a signed phase, which calls `store` if the message may be stored. */
 export const storeUnlessForked =
-  <C extends SignedContext>(store: (context: C) => Directive | ReadonlyArray<Directive>) =>
+  <C extends SignedContext>(store: (context: C) => Step) =>
   (context: C) => {
     const { proof, state, self, system } = context
     if (proof.author === self) return store(context)
@@ -114,7 +115,7 @@ export const storeUnlessForked =
     // The `slots` lane may have moved in this turn, and `followSlots` runs only at its end.
     const index = toIndex({ slot: proof.index, accused: system.rank(proof.author) })
     if (index > context.lanes.forks.last) return context.wait
-    return [...startDispute(context, first, proof), ...withhold(context)]
+    return [startDispute(context, first, proof), withhold(context)]
   }
 
 /**

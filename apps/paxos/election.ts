@@ -95,9 +95,9 @@ export const onStart: When = ({ state, lanes: { slots }, update, setTimer }) => 
  * Retransmission cannot fill such a gap, but the pre-vote replies can.
  */
 export const onLagging: When<{ readonly lane: string }> = (context) => {
-  const { lane, state, self, system, lanes, update, setTimer, wait } = context
+  const { lane, state, self, system, lanes, update, setTimer } = context
   const electionTicks = getElectionTicks(self, system)
-  if (lane !== "slots" || state.progress.stalledTicks >= electionTicks) return wait
+  if (lane !== "slots" || state.progress.stalledTicks >= electionTicks) return []
   const progress = { applied: lanes.slots.applied, stalledTicks: electionTicks - 1 }
   return [update.progress(progress), setTimer("tick", 0)]
 }
@@ -125,7 +125,7 @@ export const onSnapshotInstalled: When<{ readonly index: number }> = (context) =
 
 /** Checks for progress. If there is none, proposes a no-op or starts a pre-vote when one is due. */
 export const tick: When = (context) => {
-  const { state, self, system, update, forward, setTimer, clock, wait } = context
+  const { state, self, system, update, forward, setTimer } = context
   const { slots } = context.lanes
   // A state transfer counts as progress only while its snapshot is ahead of this node. The transfer
   // can keep running for seconds after the missing slots have arrived by other means, and must not
@@ -143,7 +143,7 @@ export const tick: When = (context) => {
   if (stalledTicks > 0 && canPropose(state, slots) && state.next === slots.applied + 1)
     return [
       ...bookkeeping,
-      renewLease(state.next, { state, clock, update, wait }),
+      renewLease(state.next, context),
       forward.accept({ ballot: state.promised, slot: state.next }),
       update.next(state.next + 1)
     ]
@@ -209,9 +209,9 @@ export const requestTransfer: When = (context) => startPreVote(context, true)
  * because peers ignore a `Prepare` that starts at a slot they have already discarded.
  */
 export const completeTransfer: When = (context) => {
-  const { state, lanes, wait } = context
+  const { state, lanes } = context
   const { transferBallot, promised } = state
-  if (transferBallot === 0 || state.lastAccepted > lanes.slots.applied) return wait
+  if (transferBallot === 0 || state.lastAccepted > lanes.slots.applied) return []
   return prepareAbove(Math.max(promised, transferBallot), context, transferBallot)
 }
 
@@ -298,8 +298,8 @@ export const preVote: On<"preVote"> = {
     const granted = hasLeaderTimedOut(state, system) && !isFollowing(state, clock.uptimeMs)
     const isBehind = !message.isTransfer && message.slot > slots.applied + 1
     return [
-      ...(isBehind ? [update.catchUpSource(author), setTimer("catchUp", 0)] : []),
-      ...missing.map((proposal) => forward.chosen(proposal, toCandidate)),
+      isBehind ? [update.catchUpSource(author), setTimer("catchUp", 0)] : [],
+      missing.map((proposal) => forward.chosen(proposal, toCandidate)),
       forward.preVoteReply({ ...reply, granted }, toCandidate)
     ]
   }

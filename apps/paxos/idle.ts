@@ -35,10 +35,9 @@ export const recordActivity = ({
   state,
   clock: { uptimeMs },
   update,
-  setTimer,
-  wait
-}: Pick<Context, "state" | "clock" | "update" | "setTimer" | "wait">) => {
-  if (uptimeMs < state.lastActivityMs + ACTIVITY_INTERVAL_MS) return wait
+  setTimer
+}: Pick<Context, "state" | "clock" | "update" | "setTimer">) => {
+  if (uptimeMs < state.lastActivityMs + ACTIVITY_INTERVAL_MS) return []
   const recordCall = update.lastActivityMs(uptimeMs)
   return isIdle(state, uptimeMs) ? [recordCall, setTimer("tick", 0)] : recordCall
 }

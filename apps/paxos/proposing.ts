@@ -27,36 +27,29 @@ export const submit =
 
 export const onTurnEnd =
   <Op extends DescMessage>(stateMachine: Replication.OperationValidator<Op>): When =>
-  (context) => {
-    const steps = [
-      compactSlots(context),
-      completeTransfer(context),
-      propose(stateMachine, context),
-      wakeIfPending(context)
-    ]
-    // Most turns have nothing to do.
-    return steps.every((step) => step === context.wait) ? context.wait : steps.flat()
-  }
-
-const wakeIfPending: When = (context) =>
-  context.calls.count > 0 ? recordActivity(context) : context.wait
+  (context) => [
+    compactSlots(context),
+    completeTransfer(context),
+    propose(stateMachine, context),
+    context.calls.count > 0 ? recordActivity(context) : []
+  ]
 
 const propose = <Op extends DescMessage>(
   stateMachine: Replication.OperationValidator<Op>,
   context: Parameters<When>[0]
 ) => {
-  const { state, lanes, calls, clock, bodyBytesMax, update, forward, wait } = context
+  const { state, lanes, calls, clock, bodyBytesMax, update, forward } = context
   const { slots } = lanes
   const { next: slot, proposed } = state
-  if (!canPropose(state, slots)) return wait
+  if (!canPropose(state, slots)) return []
   const atMs = clock.nowMs
-  if (!Replication.shouldPropose(slot - 1 - slots.applied, proposed.atMs, atMs)) return wait
+  if (!Replication.shouldPropose(slot - 1 - slots.applied, proposed.atMs, atMs)) return []
   const limits = { bytes: bodyBytesMax - PROPOSAL_OVERHEAD_BYTES, countMax: BATCH_MAX }
   const waiting = calls.after(proposed.lastCall)
   const { batch, last: lastCall } = Commands.takeBatch(waiting, limits, atMs, (operation) =>
     Replication.checkPeerSupport(stateMachine.operation, operation.content, state.unknownFields)
   )
-  if (lastCall === 0) return wait
+  if (lastCall === 0) return []
   return [
     renewLease(slot, context),
     forward.accept({ ballot: state.promised, slot, batch }),
@@ -75,18 +68,17 @@ export const compactSlots: When = ({
   lanes: { slots },
   bodyBytesMax,
   persist,
-  setLowWatermark,
-  wait
+  setLowWatermark
 }) => {
   const { applied, lowWatermark, window } = slots
   let { acceptedBytes } = state
-  if (acceptedBytes <= bodyBytesMax && applied - lowWatermark < window / 2) return wait
+  if (acceptedBytes <= bodyBytesMax && applied - lowWatermark < window / 2) return []
   let from = lowWatermark
   // Compact to half of each limit, so that compaction runs rarely.
   for (; from <= applied; from++) {
     if (acceptedBytes <= bodyBytesMax / 2 && applied - from < window / 4) break
     acceptedBytes -= state.accepted.get(from)?.batch.length ?? 0
   }
-  if (from === lowWatermark) return wait
+  if (from === lowWatermark) return []
   return [persist.lowWatermark(from), setLowWatermark("slots", from)]
 }

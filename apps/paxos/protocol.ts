@@ -80,11 +80,10 @@ export const makePaxosParts = <State, Op extends DescMessage, Res extends DescMe
     leader: (node: LeaderContext) =>
       hasLeaderTimedOut(node.state, node.system) ? 0 : getLeader(node),
     routeToLeader: true,
-    onStart: (context: Parameters<When>[0]) =>
-      [
-        announceFields(context, Replication.listFieldIds(stateMachine.operation)),
-        onStart(context)
-      ].flat(),
+    onStart: (context: Parameters<When>[0]) => [
+      announceFields(context, Replication.listFieldIds(stateMachine.operation)),
+      onStart(context)
+    ],
     onLagging,
     onSnapshotInstalled,
     onStateDigest: onDigest,

@@ -97,9 +97,9 @@ export const read =
 
 /** The primary proposes the batches that `NewView` carried over, and then pending requests. */
 export const propose: When = (context) => {
-  const { state, lanes, calls, clock, bodyBytesMax, update, forward, wait } = context
+  const { state, lanes, calls, clock, bodyBytesMax, update, forward } = context
   const { view, active } = state
-  if (!active) return wait
+  if (!active) return []
   const { lowWatermark, last } = getWatermarks(context)
   const { applied } = lanes.slots
   const steps = []
@@ -208,13 +208,13 @@ export const prePrepare = <Op extends DescMessage>(
       // The message is delivered again after a restart.
       const isStored = slot < state.next && getBatch(state, { slot, digest }) !== undefined
       const { bytes } = packBatch(message.batch)
-      const accepted = isStored ? wait : persist.accepted({ view, slot, digest, batch: bytes })
+      const accepted = isStored ? [] : persist.accepted({ view, slot, digest, batch: bytes })
       // In an open group, a Byzantine primary can invent clients. The replica therefore admits
       // unknown requests, which applies the limits on sessions. The second step does not prepare
       // the batch until all of its requests have been admitted.
       const shouldAdmit =
         getNewViewDigest(state, slot) === undefined && isCurrentBatch(batch, context)
-      return [accepted, ...(shouldAdmit ? getUnknownRequests(batch, context).map(admit) : [])]
+      return [accepted, shouldAdmit ? getUnknownRequests(batch, context).map(admit) : []]
     },
     (context) => {
       const { message, state, bodyBytesMax, forward, wait } = context
@@ -312,7 +312,7 @@ export const prepare = <Op extends DescMessage>(
       return [
         persist.prepared(votes.certificate),
         forward.commit(votes.value),
-        stateMachine.tentative ? apply(decodeCached(batch).commands, { tentative: true }) : wait
+        stateMachine.tentative ? apply(decodeCached(batch).commands, { tentative: true }) : []
       ]
     }
   }
@@ -327,11 +327,10 @@ export const commit: On<"commit"> = {
     releaseBatch(state, votes.value)
     if (slot <= lanes.slots.applied) return []
     const time = getNextClusterTime(state, view, batch, clock.nowMs)
-    const recordTime = time && persist.time(time)
     const { commands, isBackup } = decodeCached(batch)
     const snapshot = isBackup || Batches.isCheckpoint(slot, getWatermarks(context))
     if (snapshot && !mayTakeCheckpoint(context, slot)) return wait
-    return [apply(commands, { snapshot }), recordTime ?? wait]
+    return [apply(commands, { snapshot }), time ? persist.time(time) : []]
   }
 }
 

@@ -72,17 +72,16 @@ it("onStart checkpoints a state inherited from the previous epoch, but no later 
       lanes: { slots: { applied: 17 } },
       update: { timer: () => "starts" },
       setTimer: () => "looks",
-      wait: "waits",
       snapshot: () => ({ index: 17 }),
       offer: () => "offers",
       forward: { checkpoint: () => "vouches" }
     } as unknown as Parameters<ReturnType<typeof onStart>>[0])
-  assert.deepStrictEqual(boot(initialState()), ["starts", "looks", "offers", "vouches"] as never)
+  assert.deepStrictEqual(boot(initialState()), ["starts", "looks", ["offers", "vouches"]] as never)
   // This replica has executed slots in this epoch, although the new view resets `next` to slot 1.
   const state = initialState()
   add(state, { record: { case: "accepted", value: { slot: 17 } } })
   add(state, { record: { case: "viewInstalled", value: { view: 1 } } })
-  assert.deepStrictEqual(boot(state), ["starts", "looks", "waits"] as never)
+  assert.deepStrictEqual(boot(state), ["starts", "looks", []] as never)
 })
 
 describe.each([4, 16])("tick of a replica that is behind a checkpoint (%d replicas)", (size) => {

@@ -32,15 +32,11 @@ import { advanceTimer, hasExpired, startTimer } from "./viewTimer.ts"
 export const onStart =
   (tickMs: number): When =>
   (context) => {
-    const { state, lanes, update, setTimer, wait } = context
+    const { state, lanes, update, setTimer } = context
     const hasBegun = state.batches.size > 0 || state.stable !== undefined
     const isInherited = lanes.slots.applied > 0 && !hasBegun
     const timer = update.timer(startTimer(state.view, state.active))
-    return [
-      timer,
-      setTimer("tick", tickMs),
-      isInherited ? onSnapshotInstalled(context) : wait
-    ].flat()
+    return [timer, setTimer("tick", tickMs), isInherited ? onSnapshotInstalled(context) : []]
   }
 
 /** Builds a `ViewChange` message from the stable checkpoint and the prepared certificates. */
@@ -132,10 +128,10 @@ const RELAYED_MAX = { bytes: 2_097_152, countMax: 2_048 }
 
 /** Relays new calls to a primary that is on probation; see throughputMonitor.ts. */
 export const relayNewCalls: When = (context) => {
-  const { state, calls, bodyBytesMax, update, wait } = context
-  if (state.throughput.probationTicks === 0 || !state.active) return wait
+  const { state, calls, bodyBytesMax, update } = context
+  if (state.throughput.probationTicks === 0 || !state.active) return []
   const limit = Batches.takeBatch(calls.after(0), RELAYED_MAX).last
-  if (state.lastRelayedCall >= limit) return wait
+  if (state.lastRelayedCall >= limit) return []
   const { requests, last } = takeBatch(calls.after(state.lastRelayedCall), bodyBytesMax)
   return [update.lastRelayedCall(last), ...sendRelay(context, requests)]
 }

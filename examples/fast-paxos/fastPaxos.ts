@@ -55,9 +55,9 @@ export const FastPaxosNode = FastPaxos.protocol(
     ],
     timers: {
       // Starts a classic round if the fast round has stalled or a coordinator has failed.
-      prepare: ({ state, self, system, calls, forward, setTimer, wait }) =>
+      prepare: ({ state, self, system, calls, forward, setTimer }) =>
         state.chosen !== undefined || calls.count === 0
-          ? wait
+          ? []
           : [
               forward.prepare({ round: Ballot.next(state.promised, self, system) }),
               setTimer("prepare", 200 + 100 * system.rank(self) + 20 * state.promised)
@@ -65,12 +65,12 @@ export const FastPaxosNode = FastPaxos.protocol(
     }
   },
   {
-    propose: ({ message, state, self, system, calls, persist, forward, reply, setTimer, wait }) => {
+    propose: ({ message, state, self, system, calls, persist, forward, reply, setTimer }) => {
       if (state.chosen !== undefined) return reply({ text: state.chosen })
       const vote = { round: FAST, text: message.text }
       return [
-        calls.count > 0 ? wait : setTimer("prepare", 200 + 100 * system.rank(self)),
-        ...(state.promised > FAST || state.vote ? [] : [persist.vote(vote), forward.accepted(vote)])
+        calls.count > 0 ? [] : setTimer("prepare", 200 + 100 * system.rank(self)),
+        state.promised > FAST || state.vote ? [] : [persist.vote(vote), forward.accepted(vote)]
       ]
     },
     // Phase 1b

@@ -282,15 +282,15 @@ export const HotStuffNode = HotStuff.protocol(
       }
     },
     // onBeat: propose once the previous block has a QC. Empty blocks commit the blocks below them.
-    onTurnEnd: ({ state, self, system, lanes, calls, bodyBytesMax, update, forward, wait }) => {
+    onTurnEnd: ({ state, self, system, lanes, calls, bodyBytesMax, update, forward }) => {
       const { view, high, proposed, settledView } = state
       const parent = getTip(high.chain!)
       const height = parent.height + 1
-      if (getLeader(view, system) !== self || parent.view > view) return wait
+      if (getLeader(view, system) !== self || parent.view > view) return []
       // A faulty leader may have committed a call on only some nodes. Its successor therefore
       // commits a block even if it has no pending calls, which commits all earlier blocks too.
-      if (calls.count === 0 && settledView === view) return wait
-      if (!isAbove({ view, height }, proposed) || height > lanes.blocks.last) return wait
+      if (calls.count === 0 && settledView === view) return []
+      if (!isAbove({ view, height }, proposed) || height > lanes.blocks.last) return []
       // A call that outlives its block's height is proposed again. A late QC has abandoned that
       // block, or the engine has dropped it in favor of the block from before a restart.
       const isInFlight = view === proposed.view && proposed.callHeight > lanes.blocks.applied
@@ -300,7 +300,7 @@ export const HotStuffNode = HotStuff.protocol(
       const callHeight = requests.length > 0 ? height : proposed.callHeight
       return [
         update.proposed({ height, view, call: Math.max(before, last), callHeight }),
-        ...(high.chain!.blocks[2]?.view === view ? [update.settledView(view)] : []),
+        high.chain!.blocks[2]?.view === view ? update.settledView(view) : [],
         forward.propose({ height, view, justify: high.certificate, requests })
       ]
     },
@@ -347,8 +347,8 @@ export const HotStuffNode = HotStuff.protocol(
         const ref = toBlockRef(message)
         const learned = [
           persist.block(toStored(message)),
-          ...updateHighQc(context, chain, justify),
-          ...update(context, chain, justify)
+          updateHighQc(context, chain, justify),
+          update(context, chain, justify)
         ]
         const isSafe = isAbove(message, state.voted) && !isAbove(state.locked, getTip(chain))
         return view === state.view && isSafe
@@ -419,7 +419,7 @@ export const HotStuffNode = HotStuff.protocol(
           return [
             update.offered({ state: votes.value, from: votes.matching.map(({ from }) => from) }),
             // If this node was already behind, the timer is running and must not be postponed.
-            ...(isBehind(state, applied) ? [] : [setTimer("catchUp", CATCH_UP_MS, applied)])
+            isBehind(state, applied) ? [] : setTimer("catchUp", CATCH_UP_MS, applied)
           ]
         },
         quorum: ({ round: index, setLowWatermark, wait, ...context }) =>

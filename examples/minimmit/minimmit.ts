@@ -9,7 +9,7 @@
  * @source Chou, Lewis-Pye and O'Grady, Minimmit: Fast Finality with Even Faster Blocks, 2025
  */
 import type { DescMessage } from "@bufbuild/protobuf"
-import { Proof, type Service, type StateMachine } from "quorate"
+import { type Directive, Proof, type Service, type StateMachine } from "quorate"
 import { Batches, Replication } from "quorate/consensus"
 import type { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import * as Chain from "./chain.ts"
@@ -27,8 +27,8 @@ interface Declared {
   readonly command: typeof CommandSchema
   readonly query: never
 }
-type Hook = Parameters<Service.HookOf<Minimmit, Declared>>[0]
-type Context<Part extends keyof Hook = never> = Pick<Hook, Part | "state" | "persist" | "forward">
+type Parts = Parameters<Service.HookOf<Minimmit, Declared>>[0] & { readonly wait: Directive }
+type Context<Part extends keyof Parts = never> = Pick<Parts, Part | "state" | "persist" | "forward">
 type Certificate = Proof.Verified<Proof.Certificate>
 type Seen = Service.VotesContext<Service.MethodsOf<Minimmit>, "vote", unknown>["seen"]
 
@@ -70,9 +70,9 @@ const notarize = (context: Context<"wait">, { view, digest }: Chain.Ref, votes: 
   const relay = forward.notarized({ view, digest, votes }, { to: "others" })
   return [
     // The L-notarization may need the vote of every correct node, so a node votes before it leaves.
-    ...(mayVote(context, view) ? vote(context, { view, digest }) : []),
+    mayVote(context, view) ? vote(context, { view, digest }) : [],
     persist.notarized({ view, digest }),
-    ...(state.notarized.has(view) ? [] : [relay])
+    state.notarized.has(view) ? [] : relay
   ]
 }
 
@@ -184,8 +184,8 @@ export const minimmit = <App, Op extends DescMessage, Res extends DescMessage>(
         each: [
           // Admitting a request applies the same checks as if its client had sent it to this node.
           ({ message, proof, state, calls, persist, admit }) => [
-            ...(state.blocks.has(Views.toKey(Proof.digestOf(proof))) ? [] : [persist.block(proof)]),
-            ...message.requests.filter((request) => !calls.hasSeen(request)).map(admit)
+            state.blocks.has(Views.toKey(Proof.digestOf(proof))) ? [] : persist.block(proof),
+            message.requests.filter((request) => !calls.hasSeen(request)).map(admit)
           ],
           (context) => {
             const { message: block, proof, state, calls, wait } = context

@@ -16,7 +16,7 @@ export const ThreePhaseCommit = Commitment.protocol(
     onStart: ({ setTimer }) => setTimer("timeout", 1000),
     timers: {
       // Fires one second after the node starts.
-      timeout: ({ wait }) => wait
+      timeout: () => []
     }
   },
   {

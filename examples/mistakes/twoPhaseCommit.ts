@@ -14,12 +14,11 @@ export const TwoPhaseCommit = Commitment.protocol(
     record: OutcomeSchema,
     evolve: (state, { committed }) => void (state.committed = committed),
     lanes: { transaction: { window: 1, rounds: 2 } },
-    onStart: ({ self, setTimer, wait }) =>
-      self === COORDINATOR ? setTimer("timeout", 1000) : wait,
+    onStart: ({ self, setTimer }) => (self === COORDINATOR ? setTimer("timeout", 1000) : []),
     timers: {
-      timeout: ({ state, persist, forward, wait }) => {
+      timeout: ({ state, persist, forward }) => {
         const outcome = { committed: false }
-        return state.committed === undefined ? [persist(outcome), forward.decide(outcome)] : wait
+        return state.committed === undefined ? [persist(outcome), forward.decide(outcome)] : []
       }
     }
   },
@@ -35,7 +34,7 @@ export const TwoPhaseCommit = Commitment.protocol(
       }
     },
     // Unused: this phase belongs to three-phase commit, which shares the service definition.
-    prepared: { ...transaction, each: ({ wait }) => wait },
+    prepared: { ...transaction, each: () => [] },
     decide: {
       ...decision,
       each: ({ message, calls, reply }) =>

@@ -388,16 +388,16 @@ export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
           if (lanes.log.applied >= index) return again
           return [
             again,
-            ...(stable === undefined ? [] : skipTo(context, stable)),
-            ...(lanes.log.fetching === 0 ? [update.fetching(position)] : []),
+            stable === undefined ? [] : skipTo(context, stable),
+            lanes.log.fetching === 0 ? update.fetching(position) : [],
             fetch({ index: position!.index, digest, length, from })
           ]
         }
       },
       onTurnEnd: (context) => [
-        ...claim(context),
-        ...commit(context, stateMachine, settings),
-        ...propose(context, settings)
+        claim(context),
+        commit(context, stateMachine, settings),
+        propose(context, settings)
       ],
       onSnapshotTaken: ({ index, digest, length, state, forward }) => {
         const position = state.checkpoints.get(index)
@@ -407,7 +407,7 @@ export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
       onSnapshotInstalled: ({ snapshot, offer, forward, ...context }) => {
         const [installed, position] = [snapshot(), context.state.fetching!]
         return [
-          ...skipTo(context, position),
+          skipTo(context, position),
           offer(installed),
           forward.checkpoint({ position, digest: installed.digest, length: installed.length })
         ]
@@ -447,7 +447,7 @@ export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
           if (system.rank(author) !== message.claimer) return []
           if (!hasPassed(context, message.round)) return wait
           const isNew = !state.disputes.has(message.round)
-          return [forward.echo(message), ...(isNew ? [persist.disputed(message.round)] : [])]
+          return [forward.echo(message), isNew ? persist.disputed(message.round) : []]
         },
         agreed: ({ votes: { value }, ...context }) =>
           hasPassed(context, value.round) ? context.forward.ready(value) : context.wait

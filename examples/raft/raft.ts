@@ -92,9 +92,9 @@ export const RaftNode = Raft.protocol(
           again
         ]
       },
-      heartbeat: ({ state, lanes, forward, setTimer, wait }) => {
+      heartbeat: ({ state, lanes, forward, setTimer }) => {
         const { currentTerm: term, last, role } = state
-        if (role !== LEADER) return wait
+        if (role !== LEADER) return []
         const again = setTimer("heartbeat", HEARTBEAT_MS)
         const prevLogTerm = termAt(state, last)
         // Section 8: the leader commits old entries with the first one of its own term.
@@ -198,7 +198,7 @@ export const RaftNode = Raft.protocol(
           return [
             // Section 5.4: a leader that lacks a committed entry has been deposed. It must step
             // down, or it could reuse an index after this entry has truncated its log.
-            ...(hasEntry(state, entry) ? [] : [update.role(FOLLOWER)]),
+            hasEntry(state, entry) ? [] : update.role(FOLLOWER),
             // Relay the committed entry before applying it, in case the leader has crashed.
             forward.committed(entry),
             persist.entry(entry),

@@ -27,9 +27,9 @@ export const DecreeNode = Decree.protocol(
     timers: {
       // Each node has a different timeout, to avoid dueling proposers. The timeout grows with the
       // ballot, so that the promises eventually arrive in time on a slow network.
-      propose: ({ state, self, system, calls, forward, setTimer, wait }) =>
+      propose: ({ state, self, system, calls, forward, setTimer }) =>
         state.chosen !== undefined || calls.count === 0
-          ? wait
+          ? []
           : [
               forward.prepare({ ballot: Ballot.next(state.promised, self, system) }),
               setTimer("propose", 200 + 100 * system.rank(self) + 20 * state.promised)

@@ -24,10 +24,10 @@ export const StorageNode = Storage.protocol(
     read: ({ message, state, reply }) => reply(getEntry(state.entries, message.key)),
     write: ({ message, state, persist, reply }) =>
       isNewer(state.entries, message) ? [persist(message), reply({})] : reply({}),
-    notify: ({ message, state, persist, wait }) =>
-      isNewer(state.entries, message) ? persist(message) : wait,
-    notifyAll: ({ message, state, persist, wait }) =>
-      isNewer(state.entries, message) ? persist(message) : wait,
+    notify: ({ message, state, persist }) =>
+      isNewer(state.entries, message) ? persist(message) : [],
+    notifyAll: ({ message, state, persist }) =>
+      isNewer(state.entries, message) ? persist(message) : [],
     proxyRead: ({ message, reply }) =>
       Storage.use((storage) => storage.read(message)).pipe(
         Effect.map((replies) => reply(newest(replies.map((one) => one.message)))),

@@ -47,7 +47,6 @@ interface Context<Lane extends string> extends CheckpointContext {
   readonly fetch: (offered: ReadOnly<NonNullable<Offered>>) => Directive
   readonly setLowWatermark: (lane: Lane, index: number) => Directive
   readonly setTimer: (timer: "catchUp", ms: number, applied: number) => Directive
-  readonly wait: Directive
 }
 interface Votes {
   readonly value: Announcement
@@ -84,7 +83,9 @@ export interface Checkpoints<Lane extends string> {
       /** Notes a snapshot that a correct node holds. */
       readonly oneCorrect: (context: Context<Lane> & { readonly votes: Votes }) => Step
       /** Discards the indexes that a stable checkpoint covers. */
-      readonly quorum: (context: Context<Lane> & { readonly round: number }) => Step
+      readonly quorum: (
+        context: Context<Lane> & { readonly round: number; readonly wait: Directive }
+      ) => Step
     }
   }
 }
@@ -113,8 +114,8 @@ export const makeCheckpoints = <Lane extends string>(lane: Lane): Checkpoints<La
       onSnapshotTaken: ({ index, digest, length, forward }) =>
         forward.checkpoint({ slot: index, digest, length }),
       onSnapshotInstalled: (context) => [
-        ...compact(context, context.index),
-        ...announceCheckpoint(context)
+        compact(context, context.index),
+        announceCheckpoint(context)
       ]
     },
     catchUp: ({ state: { offered }, lanes, fetch, setTimer }, before) => {

@@ -301,7 +301,7 @@ export interface HandlerClock {
  * messages or state. Use `clock` and `random` instead of `Date.now()` and `Math.random()`. To
  * perform I/O, a phase handler returns an Effect of directives, which the node runs at least once.
  */
-export interface BaseContext extends Pick<Directives, "wait" | "ignore" | "report"> {
+export interface BaseContext extends Pick<Directives, "ignore" | "report"> {
   /**
    * Counts the signed messages in a `SignedMessage` or `Certificate` as votes, as if their authors
    * had sent them directly. Votes for an instance that is not currently accepting votes are
@@ -433,7 +433,7 @@ export interface PendingCall<M> {
   readonly proof: Verified<SignedRequest>
 }
 
-interface EntryContext extends BaseContext, Pick<Directives, "refuse" | "fail"> {
+interface EntryContext extends BaseContext, Pick<Directives, "refuse" | "fail" | "wait"> {
   /** The call's identity and caller. */
   readonly call: IncomingCall
   /** The key-value pairs that the client attached to the call. */
@@ -519,7 +519,8 @@ export interface VotesContext<M, K extends keyof M, P> extends BaseContext {
    * field, a lane, the pending calls or the votes. To limit the wait, read
    * {@link Votes.waited}.
    *
-   * `wait` has no effect inside an array. To do nothing and not run again, return `[]`.
+   * To ask for what is missing, return `[forward.PHASE(question), wait]`. Only `forward` and
+   * `start` may accompany `wait`. To do nothing and not run again, return `[]`.
    */
   readonly wait: Directive
   /** The votes that this node has received for this phase, instance and round. */

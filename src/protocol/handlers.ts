@@ -22,7 +22,7 @@ import type {
   VotesContext
 } from "./context.ts"
 import type { HandlerError } from "./HandlerError.ts"
-import type { KeyOf, OutputInit, Received } from "./method.ts"
+import type { KeyOf, OutputInit, Received, WithAnyStep } from "./method.ts"
 import type { HasOutput, Subprotocols } from "./subprotocolTypes.ts"
 
 /**
@@ -101,12 +101,13 @@ type PhaseScope<M, K extends keyof M, L extends string, E> = [L] extends [never]
   : LanePhaseContext<M, K, E>
 type AppliesOf<E> = [E] extends [never] ? unknown : HasApplyDirective<E>
 
+// A phase's handlers share `A`, which TypeScript infers from only one of them.
 type MessageRule<M, K extends keyof M, S, L extends string, E, A, P> = (
   context: MessageContext<M, K, P> & PhaseScope<M, K, L, E> & S
-) => A
+) => A | Step
 type VotesRule<M, K extends keyof M, S, L extends string, E, A, P> = (
   context: VotesContext<M, K, P> & PhaseScope<M, K, L, E> & S
-) => A
+) => A | Step
 /**
  * The definition of a phase: its handlers (`each`, `agreed` and `heard`), and the options that
  * control how its messages are validated and tallied.
@@ -183,26 +184,19 @@ export type Handler<
 /** A streaming handler has no directives. It can read the state, which may change while it runs. */
 type StreamState<S> = Pick<S, keyof S & ("state" | "offeredSnapshot")>
 
-/** Adds a phase that stands for a subprotocol's output, and may lead to any other method. */
-type WithOutput<M> = M & {
-  readonly "~output": {
-    readonly forwards: KeyOf<M, "phase">
-    readonly replies: KeyOf<M, "multiparty">
-  }
-}
 type OutputRule<
-  M extends { readonly "~output": unknown },
+  M extends { readonly "~any": unknown },
   S,
   L extends string,
   E,
   Sub extends Subprotocols[string],
   A
 > = (
-  context: Omit<VotesContext<M, "~output", never>, "votes"> &
+  context: Omit<VotesContext<M, "~any", never>, "votes"> &
     HasOutput<Sub> &
-    PhaseScope<M, "~output", L, E> &
+    PhaseScope<M, "~any", L, E> &
     S
-) => A
+) => A | Step
 
 type UnknownMethod<K> = `"${K & string}" is not a method of this service`
 /**
@@ -241,7 +235,7 @@ export type Handlers<
   readonly [K in keyof A]: K extends keyof M
     ? Handler<M, K, S, L, E, A[K], K extends keyof P ? P[K] : Value, N, Params>
     : K extends ([Subs] extends [never] ? never : keyof Subs)
-      ? Rules<OutputRule<WithOutput<M>, S, L, E, Subs[K], A[K]>>
+      ? Rules<OutputRule<WithAnyStep<M>, S, L, E, Subs[K], A[K]>>
       : UnknownMethod<K>
 }
 

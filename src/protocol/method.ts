@@ -96,6 +96,14 @@ export type ReplyKey<M, K extends keyof M> = M[K] extends { readonly replies: in
   ? R & keyof M
   : K
 
+/** Adds a method that stands for a hook or a subprotocol's output, and may lead to any other. */
+export type WithAnyStep<M> = M & {
+  readonly "~any": {
+    readonly forwards: KeyOf<M, "phase">
+    readonly replies: KeyOf<M, "multiparty">
+  }
+}
+
 /** A generated service class whose methods are `M`. */
 export interface ServiceOf<M> {
   /** The Protobuf descriptor of the service. */

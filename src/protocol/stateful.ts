@@ -15,9 +15,10 @@ import type {
   CallIdentity,
   ForwardOptions,
   HasApplyDirective,
+  LaneReply,
   PendingCalls
 } from "./context.ts"
-import type { Input, InputInit, KeyOf, OutputInit } from "./method.ts"
+import type { Input, InputInit, KeyOf, OutputInit, WithAnyStep } from "./method.ts"
 import type { HasSubprotocols, Subprotocols } from "./subprotocolTypes.ts"
 import type { OnlyVerified, Verified } from "./verified.ts"
 
@@ -115,7 +116,7 @@ export interface Stateful<
 
 /**
  * The context of hooks and timers. They are not triggered by a message or a call, so the context
- * has no `message`, `votes` or `reply`.
+ * has no `message` or `votes`. They do not run again, so it has no `wait` either.
  */
 export type HookContext<
   M,
@@ -137,6 +138,8 @@ export type HookContext<
      * Available only in a protocol with lanes.
      */
     readonly forward: HookForward<M, L>
+    /** Sends this node's final reply to a multiparty call: `reply(message, { call })`. */
+    readonly reply: LaneReply<WithAnyStep<M>, "~any">
     /**
      * Returns true if this node is connected to the member, or is that member. Use it only as a
      * hint that shortens a timeout: a connected member may be unresponsive, and a disconnected

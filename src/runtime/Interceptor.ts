@@ -280,9 +280,9 @@ export const mapReply = <Message extends object = object>(
   step: Step,
   change: (reply: Reply<Message>) => Reply<Message>
 ): Step => {
-  const mapDirective = (directive: Directive): Directive =>
-    directive.kind === "reply"
-      ? { ...directive, ...change(directive as Reply as Reply<Message>) }
-      : directive
-  return Array.isArray(step) ? step.map(mapDirective) : mapDirective(step as Directive)
+  if (Array.isArray(step)) return step.map((part) => mapReply(part, change))
+  const directive = step as Directive
+  return directive.kind === "reply"
+    ? { ...directive, ...change(directive as Reply as Reply<Message>) }
+    : directive
 }

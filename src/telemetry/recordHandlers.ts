@@ -4,6 +4,7 @@
  */
 
 import { wrapHandlers } from "../server/engine/handlers/wrapHandlers.ts"
+import { flattenStep } from "../server/engine/types/directive.ts"
 import {
   describeRound,
   getPhaseSpec,
@@ -26,7 +27,7 @@ export const recordHandlers = (
       origin.kind === "method"
         ? { kind: "handled" as const, ...describeInvocation(eventLog, origin.method, context) }
         : origin
-    const { directives } = listDirectives(result)
+    const directives = flattenStep(result).map(getDirectiveKind)
     eventLog.handled({ ...event, directives })
     if (directives.includes("update")) eventLog.markStateChanged(spec.name)
     return result
@@ -75,10 +76,6 @@ const describeInvocation = (
   }
 }
 
-const listDirectives = (result: unknown): { readonly directives: ReadonlyArray<string> } => {
-  const list: ReadonlyArray<unknown> = Array.isArray(result) ? result : [result]
-  return { directives: list.map(getDirectiveKind) }
-}
 const getDirectiveKind = (directive: unknown): string => {
   const kind = (directive as { readonly kind?: unknown } | undefined)?.kind
   return typeof kind === "string" ? kind : "effect"

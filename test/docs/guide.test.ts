@@ -30,7 +30,7 @@ const KvNode = Kv.protocol({
   info: ({ self, reply }) => reply({ labels: { node: String(self) } }),
   plain: ({ refuse }) => refuse.overloaded(),
   // MULTICAST and UNICAST: one-way messages have no reply.
-  hint: ({ wait }) => wait,
+  hint: () => [],
   tell: ({ ignore }) => ignore("hints are not supported"),
   // PHASE: a function alone runs for each message. This handler forwards the first to one node.
   accept: ({ message, votes, system, forward }) =>

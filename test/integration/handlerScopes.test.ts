@@ -29,7 +29,7 @@ it.live("a node releases a handler's resources when its call or stream ends for 
     const kvNode = Kv.protocol({
       ...unusedHandlers,
       plain: ({ message, reply }) => Effect.map(run(message.key), reply),
-      tell: ({ wait }) => Effect.as(run(""), wait)
+      tell: () => Effect.as(run(""), [])
     })
     const feedNode = Feed.protocol({
       total: ({ wait }) => wait,

@@ -43,8 +43,8 @@ const start = Effect.fnUntraced(function* () {
     learn: ({ reply }) => reply.put({}),
     read: ({ reply }) => handle(reply({})),
     plain: ({ reply }) => handle(reply({})),
-    hint: ({ wait }) => handle(wait),
-    tell: ({ wait }) => handle(wait)
+    hint: () => handle([]),
+    tell: () => handle([])
   })
   const greet = Stream.fromEffect(Effect.map(User, (text) => ({ text })))
   const feedNode = Feed.protocol({

@@ -18,9 +18,9 @@ const Echo = Kv.protocol({
       ? fail("aborted", "as asked")
       : reply({ labels: { ...metadata, key: message.key } })
   },
-  tell: ({ metadata, wait }) => {
+  tell: ({ metadata }) => {
     received.push(metadata["user"] ?? "nobody")
-    return wait
+    return []
   },
   plain: ({ message, reply, fail }) =>
     message.key === "third" && ++tries % 3 !== 0

@@ -13,10 +13,10 @@ it.live("a protocol timer can re-arm itself at intervals shorter than the host's
       {
         onStart: ({ setTimer }) => setTimer("beat", 1),
         timers: {
-          beat: ({ setTimer, wait }) => {
+          beat: ({ setTimer }) => {
             if (++beats < 200) return setTimer("beat", 1)
             Effect.runSync(Deferred.succeed(done, undefined))
-            return wait
+            return []
           }
         }
       },
@@ -37,12 +37,12 @@ it.live("a timer that expires while its node is busy fires without a Node.js war
       {
         onStart: ({ setTimer }) => setTimer("beat", 1),
         timers: {
-          beat: ({ setTimer, wait }) => {
+          beat: ({ setTimer }) => {
             const until = performance.now() + 5
             while (performance.now() < until);
             if (++beats < 5) return setTimer("beat", 1)
             Effect.runSync(Deferred.succeed(done, undefined))
-            return wait
+            return []
           }
         }
       },

@@ -23,8 +23,8 @@ export const LeasedLeader = Paxos.protocol(
     ...declarations,
     state: () => ({ ...initialState(), promised: BALLOT }),
     onStart: (context) => {
-      const { self, clock, update, forward, wait } = context
-      if (self !== 1) return self === 2 ? onStart(context) : wait
+      const { self, clock, update, forward } = context
+      if (self !== 1) return self === 2 ? onStart(context) : []
       return [
         update.leading(BALLOT),
         update.next(2),

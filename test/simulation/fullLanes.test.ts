@@ -2,8 +2,10 @@
  * In these protocols, every failed attempt to decide uses up an index or a round of a lane. They
  * must recover once attempts can succeed again, however many have failed.
  */
+
 import { describe, expect, it } from "vitest"
 import { wrapHandlers } from "../../src/server/engine/handlers/wrapHandlers.ts"
+import { flattenStep } from "../../src/server/engine/types/directive.ts"
 import type { LaneSpec, ProtocolSpec } from "../../src/server/engine/types/protocol.ts"
 import { encodeCalls, type ScriptContext, simulate } from "../../src/testing/internal.ts"
 import { RUNS } from "../sim/protocols.ts"
@@ -25,7 +27,7 @@ const splitSupport = (directive: any, { self, system, state }: any) => {
   if (directive.method !== "propose" || directive.message.round === 1) return directive
   const { round, parents } = directive.message
   const below = [...state.dag.get(round - 1).values()]
-  if (below.length < 4) return { kind: "wait" }
+  if (below.length < 4) return []
   const leader = below.find(({ author }) => author === system.member((round - 1) % 4))
   const isKept = ({ digest }: any) =>
     (self - leader.author + 4) % 4 < 2 || digest.toString("hex") !== leader.id
@@ -72,7 +74,7 @@ const run = (
   const spec: ProtocolSpec = wrapHandlers({ ...original, stateful }, (handler) => (context) => {
     const step = handler(context)
     const change = (it: any) => hurry(obstruct(it, context))
-    return !isObstructed ? step : Array.isArray(step) ? step.map(change) : change(step)
+    return isObstructed ? flattenStep(step).map(change) : step
   })
   const script = ({ world: { time }, nodes }: ScriptContext) =>
     time.after(HEALS_MS, () => {

@@ -56,12 +56,9 @@ describe("Paxos", () => {
   it("commits puts across slot 2^32, and again after every node restarts", () => {
     const { declarations, handlers } = makePaxosParts(store)
     const onStart: typeof declarations.onStart = (context) => {
-      const { lanes, install, snapshot, wait } = context
+      const { lanes, install, snapshot } = context
       const state = { index: 2 ** 32 - 8, bytes: snapshot().bytes }
-      return [
-        lanes.slots.applied === 0 ? install(state) : wait,
-        declarations.onStart(context)
-      ].flat()
+      return [lanes.slots.applied === 0 ? install(state) : [], declarations.onStart(context)].flat()
     }
     const group = new PaxosGroup(3, Paxos.protocol({ ...declarations, onStart }, handlers).spec)
     const answered = () =>

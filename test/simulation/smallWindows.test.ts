@@ -17,7 +17,7 @@ it.effect("Simulation.check shrinks lane windows to detect a call that stalls at
   Effect.gen(function* () {
     // The primary never proposes beyond slot 4.
     const stuck = changed((step) =>
-      step.method === "prePrepare" && step.message.slot > 4 ? { kind: "wait" } : step
+      step.method === "prePrepare" && step.message.slot > 4 ? [] : step
     )
     const { message } = yield* Effect.flip(Simulation.check(stuck, options))
     expect(message).toMatch(/liveness: call.*\nLane windows reduced for this run: slots = \d/s)

@@ -2,8 +2,10 @@
  * The learner graph that the repository once shipped can deadlock although no node fails. Random
  * link delays must find that stall, and the liveness check must report it.
  */
+
 import { expect, it } from "vitest"
 import { wrapHandlers } from "../../src/server/engine/handlers/wrapHandlers.ts"
+import { flattenStep } from "../../src/server/engine/types/directive.ts"
 import { encodeCalls, FAULT_KINDS, loadGroupOptions, simulate } from "../../src/testing/internal.ts"
 import { RUNS } from "../sim/protocols.ts"
 import { findSeed } from "../support/seeds.ts"
@@ -16,7 +18,7 @@ it("link delays alone stall a learner graph that sets allowStalls", () => {
   const blocked: Array<string> = []
   const reporting = wrapHandlers(spec, (handler) => (context: unknown) => {
     const step = handler(context)
-    for (const it of [step].flat() as Array<any>)
+    for (const it of flattenStep(step) as Array<any>)
       if (it?.event === "slot blocked") blocked.push(it.detail)
     return step
   })

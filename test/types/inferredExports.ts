@@ -40,4 +40,4 @@ export const vote = {
   each: ({ wait }) => wait,
   agreed: ({ wait }) => wait
 } satisfies Service.HandlerOf<Simplex, Declared, "vote">
-export const onStart = (({ wait }) => wait) satisfies Service.HookOf<Simplex, Declared>
+export const onStart = (({ ignore }) => ignore("idle")) satisfies Service.HookOf<Simplex, Declared>

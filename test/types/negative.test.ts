@@ -14,7 +14,7 @@ const FILES = {
   "negativeClients.ts": 27,
   "negativeStreams.ts": 10,
   "negativeDirectives.ts": 6,
-  "negativeTimers.ts": 10,
+  "negativeTimers.ts": 11,
   "negativeStateMachines.ts": 12,
   "negativeReplicated.ts": 13,
   "negativeRecords.ts": 10,

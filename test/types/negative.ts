@@ -221,12 +221,12 @@ export const kv = Kv.protocol({
     context.forward
     return reply({})
   },
-  hint: ({ wait, ...context }) => {
+  hint: (context) => {
     // @ts-expect-error Property 'reply' does not exist: a multicast has no reply
     context.reply
     // @ts-expect-error Property 'key' does not exist: a multicast has no call ID
     context.call.key
-    return wait
+    return []
   },
   tell: ({ message, ignore }) =>
     Effect.as(

@@ -30,14 +30,16 @@ export const timed = Slots.protocol(
       setTimer("silenc", 500)
       // @ts-expect-error 'nest' does not exist in type 'MessageInit<Note>'
       persist({ nest: 1 })
-      // @ts-expect-error there is no current call to reply to
-      context.reply
+      // @ts-expect-error a hook has no call of its own, so a reply must name one
+      context.reply({})
+      // @ts-expect-error a hook does not run again
+      context.wait
       // @ts-expect-error this handler is not triggered by a message
       context.message
       return setTimer("silence", 500)
     },
-    onLagging: ({ lane, lowWatermark, lanes, wait }) =>
-      lanes.slots.lowWatermark > lowWatermark + lane.length ? wait : [],
+    onLagging: ({ lane, lowWatermark, lanes, ignore }) =>
+      lanes.slots.lowWatermark > lowWatermark + lane.length ? ignore("stale") : [],
     onTurnEnd: ({ forward, state, setTimer }) => [
       forward.accept({ slot: state.leading }),
       setTimer("silence", 1)
@@ -50,17 +52,17 @@ export const timed = Slots.protocol(
           ? setTimer("silence", 500)
           : forward.accept({ slot: lanes.slots.last })
       },
-      other: ({ wait }) => wait
+      other: () => []
     }
   },
   {
     ...handlers,
-    submit: ({ setTimer, setLowWatermark, wait }) => {
+    submit: ({ setTimer, setLowWatermark }) => {
       // @ts-expect-error "slot" is not a declared lane
       setLowWatermark("slot", 1)
       // @ts-expect-error "silent" is not a declared timer
       setTimer("silent", 500)
-      return [setTimer("other", 1), wait]
+      return setTimer("other", 1)
     }
   }
 )

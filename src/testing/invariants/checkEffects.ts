@@ -2,7 +2,7 @@ import { isEffect } from "effect/Effect"
 import type { NodeId } from "../../base/NodeId.ts"
 import { wrapHandlers } from "../../server/engine/handlers/wrapHandlers.ts"
 import type { CallView } from "../../server/engine/types/batch.ts"
-import { completesOwnCall, type Step } from "../../server/engine/types/directive.ts"
+import { completesOwnCall, flattenStep } from "../../server/engine/types/directive.ts"
 import type { ProtocolSpec } from "../../server/engine/types/protocol.ts"
 import type { CallRef } from "../../server/engine/types/reply.ts"
 import type { WalEntry } from "../../server/engine/types/walRecord.ts"
@@ -63,7 +63,7 @@ export class EffectChecker {
       if (info.kind !== "method" || info.method.call !== "phase") return run
       return (context) => {
         const result = run(context)
-        if (isEffect(result) || [result as Step].flat().some(completesOwnCall))
+        if (isEffect(result) || flattenStep(result).some(completesOwnCall))
           this.getProgress(context.self, toCallRef(context.call)).hasActed = true
         return result
       }

@@ -1,7 +1,7 @@
 import { isEffect } from "effect/Effect"
 import type { NodeId } from "../../base/NodeId.ts"
-import { DIRECTIVES } from "../../server/engine/handlers/directives.ts"
 import { wrapHandlers } from "../../server/engine/handlers/wrapHandlers.ts"
+import { flattenStep, isWait } from "../../server/engine/types/directive.ts"
 import { isReferable, type ProtocolSpec } from "../../server/engine/types/protocol.ts"
 import { digestMessage, type SignedMessage } from "../../wire/messages/signedMessage.ts"
 
@@ -54,7 +54,7 @@ export const withDuplicateCheck = (
         )
       }
       const result = run(context)
-      if (result !== DIRECTIVES.wait && !isEffect(result)) seen.add(key)
+      if (!flattenStep(result).some(isWait) && !isEffect(result)) seen.add(key)
       return result
     }
   })

@@ -106,7 +106,7 @@ const decideUnnoticed = (suite: Suite, replaceVote: (context: Context) => unknow
     })
   })
 
-export const proposeAfterDecision = (suite: Suite) => decideUnnoticed(suite, ({ wait }) => wait)
+export const proposeAfterDecision = (suite: Suite) => decideUnnoticed(suite, () => [])
 
 /** Node 1 gets caught on purpose, with a second promise that does not reference its first. */
 export const getCaughtAfterDecision = (suite: Suite) =>

@@ -11,6 +11,7 @@ import { store } from "../../../apps/pbft/store.ts"
 import { startTimer } from "../../../apps/pbft/viewTimer.ts"
 import { RelayedSchema, VoteSchema } from "../../../gen/pbft/v1/pbft_pb.ts"
 import type { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
+import { flattenStep } from "../../../src/server/engine/types/directive.ts"
 import type { ScriptContext } from "../../../src/testing/internal.ts"
 import { withWindow } from "../../sim/protocols.ts"
 import { BYZANTINE_PRIMARY } from "../../sim/smallGroups.ts"
@@ -91,7 +92,7 @@ const doNothing: Handler = ({ wait }) => wait
 /** Leaves the first view before any other node does. */
 const leavingEarly: Handler = ({ state, forward }, correct) =>
   state.view === 0 && state.next > 1
-    ? [correct(), forward.suspect({ view: 1 }), forward.viewChange({ view: 1 })].flat()
+    ? [correct(), forward.suspect({ view: 1 }), forward.viewChange({ view: 1 })]
     : correct()
 
 /** Lets only node 3 commit the first view's batches, and hides those batches from node 2. */
@@ -201,7 +202,7 @@ export const noBackoff = scripted({ script: slow(600, () => true), clients: [pat
 /** The primary is silent, and the timer of node 4 never expires, so a quorum needs its echo. */
 export const noSuspicionEcho = scripted({
   protocol: overrideHandlers({
-    tick: ({ self, wait }, correct) => (self === 4 ? wait : correct())
+    tick: ({ self }, correct) => (self === 4 ? [] : correct())
   }),
   attack: dropMessages(() => true)
 })
@@ -245,13 +246,13 @@ export const proposalBelowCheckpoint = scripted({
         : [again, forward.suspect({ view: 1 })]
     },
     viewChange: ({ votes }, correct) =>
-      [correct()].flat().filter(({ method }) => method !== "newView" || votes.count === 4),
-    onTurnEnd: ({ state: { view, active, viewStart }, forward, wait }) =>
+      flattenStep(correct()).filter(({ method }: any) => method !== "newView" || votes.count === 4),
+    onTurnEnd: ({ state: { view, active, viewStart }, forward }) =>
       active && view === 1
         ? Array.from({ length: viewStart.stableSlot }, (_, at) =>
             forward.prePrepare({ view, slot: at + 1, batch: {} })
           )
-        : wait
+        : []
   }),
   attack: {
     toMember: ({ phase, to, round, body }) => {

@@ -12,12 +12,12 @@ const { spec } = TendermintNode
 const Short = {
   ...TendermintNode,
   spec: mutateHandlers(spec, ["onTurnEnd"], (context, run) =>
-    context.state.height === 1 ? run(context) : context.wait
+    context.state.height === 1 ? run(context) : []
   )
 }
 /** Also suppresses decision broadcasts, so that each node decides from the votes alone. */
-const Once = mutateContext(Short, ["precommit"], ({ forward, wait }) => ({
-  forward: { ...forward, decided: () => wait }
+const Once = mutateContext(Short, ["precommit"], ({ forward }) => ({
+  forward: { ...forward, decided: () => [] }
 }))
 
 export const checkTwoRounds = makeModelCheck(Once, TWO_ROUNDS, (group) =>

@@ -43,9 +43,9 @@ export const suite = defineSuite(
       edits: {
         [ORDERING]: [
           ["],\n    quorum: (context) => {", ", (context) => {"],
-          ["true }) : wait\n      ]\n    }", "true }) : wait] }]"],
+          ["true }) : []\n      ]\n    }", "true }) : []] }]"],
           ["agreed: (context) => {", "agreed: { oneCorrect: (context) => {"],
-          ["recordTime ?? wait]", "recordTime ?? wait] }"]
+          ["persist.time(time) : []]", "persist.time(time) : []] }"]
         ]
       },
       violation: UNSAFE,
@@ -303,10 +303,7 @@ export const suite = defineSuite(
           ["state.viewStart = { stableSlot,", "state.viewStart = { view, stableSlot,"]
         ],
         [VIEW_CHANGE]: [
-          [
-            "      timer,\n",
-            "timer, state.active ? wait : context.persist.viewInstalled(state.viewStart),"
-          ]
+          ["[timer,", "[timer, state.active ? [] : context.persist.viewInstalled(state.viewStart),"]
         ]
       },
       violation: UNSAFE,

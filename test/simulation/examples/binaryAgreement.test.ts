@@ -10,8 +10,8 @@ import { mutateContext } from "../../support/protocols/mutateHandlers.ts"
 
 it("binary agreement decides although a Byzantine node drives it to the round limit", () => {
   // While node 3 is down, nodes 1 and 2 can finish rounds but cannot collect a quorum of `term`.
-  const WithholdsTerm = mutateContext(AgreementNode, ["toss", "term"], ({ forward, wait }) => ({
-    forward: { ...forward, term: () => wait }
+  const WithholdsTerm = mutateContext(AgreementNode, ["toss", "term"], ({ forward }) => ({
+    forward: { ...forward, term: () => [] }
   }))
   let lastRound = 0
   const Observed = mutateContext(AgreementNode, ["toss"], ({ round }) => {
@@ -48,9 +48,9 @@ it("binary agreement decides although a Byzantine node drives it to the round li
 it.effect("two nodes decide in one round in every interleaving if the coin is their value", () =>
   Effect.gen(function* () {
     // Later rounds would make the state space too large.
-    const OneRound = mutateContext(AgreementNode, ["toss"], ({ forward, wait }) => ({
+    const OneRound = mutateContext(AgreementNode, ["toss"], ({ forward }) => ({
       votes: { coin: [1] },
-      forward: { ...forward, bval: () => wait }
+      forward: { ...forward, bval: () => [] }
     }))
     const options = { nodes: 2, byzantine: [], calls: { agree: [{ yes: [1, 2] }] } }
     const { isComplete } = yield* ModelChecker.check(

@@ -1,4 +1,5 @@
 import { describe, expect, it } from "@effect/vitest"
+import { flattenStep } from "../../../src/server/engine/types/directive.ts"
 import { encodeCalls, type SimulateOptions, simulate } from "../../../src/testing/internal.ts"
 import { RUNS } from "../../sim/protocols.ts"
 import { mutateHandlers } from "../../support/protocols/mutateHandlers.ts"
@@ -26,7 +27,7 @@ describe("Simplex", () => {
   it("orders each request once, although a leader proposes before its parent is final", () => {
     const decided = new Map<number, ReadonlyArray<any>>()
     const record = (_: unknown, step: any) => {
-      for (const { kind, index, items } of [step].flat())
+      for (const { kind, index, items } of flattenStep(step) as Array<any>)
         if (kind === "apply") decided.set(index, items)
     }
     observe(["finalize"], record, { clients: 4, callsPerClient: 4, behavior: { gapMsMax: 5 } })

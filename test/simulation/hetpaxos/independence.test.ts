@@ -1,4 +1,5 @@
 /** A learner makes progress while the nodes that only another learner needs are down. */
+
 import { readFileSync } from "node:fs"
 import { Effect } from "effect"
 import type { GroupConfig, QuorumRule } from "quorate"
@@ -7,6 +8,7 @@ import { makeClient } from "../../../apps/hetpaxos/client.ts"
 import { log as application } from "../../../apps/hetpaxos/log.ts"
 import { hetpaxos } from "../../../apps/hetpaxos/protocol.ts"
 import { wrapHandlers } from "../../../src/server/engine/handlers/wrapHandlers.ts"
+import { flattenStep } from "../../../src/server/engine/types/directive.ts"
 import { simulate, toPrograms } from "../../../src/testing/internal.ts"
 import type {
   LearnerOptions,
@@ -88,7 +90,7 @@ const outage = (
     const step = handler(context)
     if (context.self !== observer) return step
     peak.slots = Math.max(peak.slots, context.state.open.size + context.state.decided.size)
-    for (const it of [step].flat() as Array<any>)
+    for (const it of flattenStep(step) as Array<any>)
       if (it?.event === "slot blocked") reports.push(it.detail)
     return step
   })

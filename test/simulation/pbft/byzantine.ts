@@ -1,5 +1,6 @@
 // biome-ignore-all lint/nursery/noJsRestrictedProperties: these sleeps use virtual time
 /** Builds Byzantine PBFT replicas, and runs clients against a group that contains one. */
+
 import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf"
 import { assert } from "@effect/vitest"
 import * as Effect from "effect/Effect"
@@ -22,6 +23,7 @@ import { LIMITS, type Limits } from "../../../src/base/limits.ts"
 import { sha256 } from "../../../src/base/sha256.ts"
 import { ClientKey } from "../../../src/client/clientKey.ts"
 import { wrapHandlers } from "../../../src/server/engine/handlers/wrapHandlers.ts"
+import { flattenStep } from "../../../src/server/engine/types/directive.ts"
 import type { ReplicaDecorator, SimulateOptions } from "../../../src/testing/internal.ts"
 import type { Program } from "../../../src/testing/simulator/client/clientProgram.ts"
 import { SimKeys } from "../../../src/testing/simulator/network/simKeys.ts"
@@ -122,7 +124,7 @@ export const mutateProposals = (
   overrideHandlers(
     {
       onTurnEnd: ({ state, forward }, correct) =>
-        [correct()].flat().map((step) => {
+        flattenStep(correct()).map((step: any) => {
           if (step.method !== "prePrepare" || step.message.batch === undefined) return step
           return forward.prePrepare({ ...step.message, batch: change(step.message.batch, state) })
         })

@@ -120,7 +120,7 @@ const MUTANTS: { readonly [name: string]: Mutant } = {
   "backups that do not relay client requests to the primary": {
     expectedFailure: /AssertionError/,
     handlers: {
-      tick: withContext(({ forward, wait }) => ({ forward: { ...forward, relay: () => wait } }))
+      tick: withContext(({ forward }) => ({ forward: { ...forward, relay: () => [] } }))
     },
     node: 4,
     faultyProtocol: overrideHandlers({ tick: ({ forward }) => forward.relay(oneCall) }),

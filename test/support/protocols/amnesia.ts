@@ -17,7 +17,7 @@ export const withAmnesia = (spec: ProtocolSpec, forget: (state: any) => void): P
         decode: (bytes) => (isForget(bytes) ? FORGET : record!.decode(bytes))
       },
       evolve: (state, value) => (value === FORGET ? forget(state) : evolve!(state, value)),
-      onStart: (context) => [{ kind: "persist", record: FORGET }, onStart?.(context) ?? []].flat()
+      onStart: (context) => [{ kind: "persist", record: FORGET }, onStart?.(context) ?? []]
     }
   }
 }

@@ -16,12 +16,12 @@ export const classicPaxos = ({ askAll, isThrifty = false }: PaxosVariant) =>
       ...stateful,
       onStart: ({ self, system, setTimer }) => setTimer("propose", 100 + 100 * system.rank(self)),
       timers: {
-        propose: ({ state, self, system, calls, forward, setTimer, wait }) => {
+        propose: ({ state, self, system, calls, forward, setTimer }) => {
           const last = Math.max(state.round, state.proposal?.round ?? 0)
           const round = Ballot.next(last, self, system)
           const to = askAll.includes(self) ? system.members : [self, VOTER]
           return [
-            calls.count === 0 ? wait : forward.prepare({ round }, { to }),
+            calls.count === 0 ? [] : forward.prepare({ round }, { to }),
             setTimer("propose", 200 + 100 * system.rank(self) + 20 * last)
           ]
         }

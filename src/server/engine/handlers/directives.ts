@@ -12,14 +12,16 @@ import type {
   SignedRequest
 } from "../../../wire/messages/signedMessage.ts"
 import { type ErrorDetailInit, encodeDetail, encodeStatus } from "../../../wire/status.ts"
-import type {
-  ApplyOptions,
-  BatchItem,
-  CallId,
-  Directive,
-  FetchOptions,
-  ReadOptions,
-  Target
+import { TURN_END } from "../timers.ts"
+import {
+  type ApplyOptions,
+  type BatchItem,
+  type CallId,
+  type Directive,
+  type FetchOptions,
+  isWait,
+  type ReadOptions,
+  type Target
 } from "../types/directive.ts"
 import type { RecordCases } from "../types/protocol.ts"
 import type { FinalReply } from "../types/reply.ts"
@@ -29,7 +31,7 @@ import type { Snapshot } from "../types/snapshot.ts"
 export const DIRECTIVES = {
   /**
    * Takes no action yet. A client's call stays pending, and a phase handler runs again when
-   * something that it read has changed. `wait` has no effect inside an array.
+   * something that it read has changed. In an array, only `forward` and `start` may accompany it.
    */
   wait: /* @__PURE__ */ Object.freeze({ kind: "wait" }) as Directive,
   /**
@@ -234,6 +236,23 @@ export const checkBodySize = (
 export const makeTooLargeError = ({ bodyBytesMax }: Limits, bytes: number): InvalidStepError =>
   new InvalidStepError(`sent a message that is too large: ${bytes} bytes (limit: ${bodyBytesMax})`)
 
+/** @throws InvalidStepError if a handler that waits would repeat an action on each run */
+export const checkWait = (list: ReadonlyArray<Directive>): void => {
+  const repeated = list.some(isWait) ? list.find((it) => !isRepeatable(it)) : undefined
+  if (repeated !== undefined) {
+    throw new InvalidStepError(
+      `combined wait with ${repeated.kind}, which only forward and start may accompany; ` +
+        "to do nothing, use [] instead of wait"
+    )
+  }
+}
+
+/** `start` is a message to this node. A subprotocol schedules its hook whenever a handler runs. */
+const isRepeatable = (directive: Directive): boolean =>
+  isWait(directive) ||
+  directive?.kind === "forward" ||
+  (directive?.kind === "setTimer" && directive.timer.endsWith(TURN_END))
+
 /** How a handler or a state machine fails a call. */
 export interface Failure {
   readonly code: Code
@@ -263,12 +282,3 @@ export const getFailure = (result: unknown): Error | undefined =>
   typeof result === "object" && result !== null && "failure" in result
     ? new Error(String(result.failure), "cause" in result ? { cause: result.cause } : {})
     : undefined
-
-/** `wait`. That of a subprotocol's handler can carry the directive that schedules its hook. */
-export interface Waiting {
-  readonly kind: "wait"
-  readonly meanwhile?: ReadonlyArray<Directive>
-}
-
-export const isWait = (step: unknown): step is Waiting =>
-  (step as Directive | undefined)?.kind === "wait"

@@ -27,6 +27,7 @@ import {
   type Instances,
   isReferable,
   type LaneSpec,
+  listNames,
   type MethodSpec,
   type Nesting,
   type PhaseSpec,
@@ -305,7 +306,7 @@ export class Registry {
       ...protocol.shared,
       ...reserveContextFields(spec.call),
       forward: makeForward(spec.forwards),
-      reply: makeReply(isPhase ? spec.replies : [spec.name]),
+      reply: makeReply(isPhase || spec.call === "hook" ? spec.replies : [spec.name]),
       proof: makeMissingProof(spec.fullName)
     }
     return {
@@ -332,17 +333,16 @@ export class Registry {
     }
   }
 
-  /** Compiles a hook or a timer as a method that cannot be called and may forward to any phase. */
+  /** Compiles a hook or a timer as a method that cannot be called and may lead to any other. */
   private makeHook(protocol: Protocol, name: string, handler: HandlerFunction): Method {
-    const phases = protocol.spec.methods.filter(({ call, nested }) => call === "phase" && !nested)
     return this.makeMethod(protocol, {
       name,
       fullName: `${protocol.spec.name} ${name}`,
       call: "hook",
       input: NO_MESSAGE,
       output: NO_MESSAGE,
-      forwards: phases.map((phase) => phase.name),
-      replies: [],
+      forwards: listNames(protocol.spec, "phase"),
+      replies: listNames(protocol.spec, "multiparty"),
       handler
     })
   }

@@ -12,18 +12,23 @@ import { decodeLane } from "../../../wire/messages/laneKey.ts"
 import type { Proof } from "../../../wire/messages/signedMessage.ts"
 import { makeMissingProof } from "../handlers/contexts.ts"
 import {
+  checkWait,
   DIRECTIVES,
   InvalidStepError,
-  isWait,
   makeForward,
   makePersistCases,
   makeReply,
-  makeUpdateFields,
-  type Waiting
+  makeUpdateFields
 } from "../handlers/directives.ts"
 import { TURN_END } from "../timers.ts"
 import { CallView } from "../types/batch.ts"
-import type { Directive, Position } from "../types/directive.ts"
+import {
+  type Directive,
+  flattenStep,
+  isWait,
+  type Position,
+  type Step
+} from "../types/directive.ts"
 import {
   type GroupView,
   getPhaseSpec,
@@ -59,7 +64,7 @@ export const withStartField = (spec: ProtocolSpec): ProtocolSpec => {
 export const makeStartRules = (child: Child): ReadonlyArray<HandlerFunction> => {
   const { onStart } = child.spec.stateful ?? {}
   if (onStart === undefined) return []
-  const start: HandlerFunction = (context) => [context.update[START](true), onStart(context)].flat()
+  const start: HandlerFunction = (context) => [context.update[START](true), onStart(context)]
   return [wrapHandler(child, START, start)]
 }
 
@@ -124,12 +129,14 @@ export const wrapHandler = (
       state: state.view,
       update: makeUpdateFields(Object.keys(state.volatile ?? {}))
     })
-    const waits = isWait(step)
-    const own = [waits ? (step.meanwhile ?? []) : step].flat() as Array<Directive>
-    if (onTurnEnd !== undefined && method !== TURN_END) own.push(DIRECTIVES.setTimer(TURN_END, 0))
-    const meanwhile = own.flatMap((directive) => translate(child, parent, at, state, directive))
-    if (!waits || isHook || method === entry) return meanwhile
-    return meanwhile.length === 0 ? step : ({ ...step, meanwhile } satisfies Waiting)
+    const turnEnd = onTurnEnd && method !== TURN_END ? DIRECTIVES.setTimer(TURN_END, 0) : []
+    const own = flattenStep([step, turnEnd])
+    // A reply becomes a message to this node, so the engine could not tell it from a `forward`.
+    checkWait(own)
+    // An input is a phase message in the parent, but a call's handler does not run again.
+    return own.map((it) =>
+      method === entry && isWait(it) ? [] : translate(child, parent, at, state, it)
+    )
   }
 }
 
@@ -243,7 +250,7 @@ const translate = (
   at: Position,
   state: ChildState,
   directive: Directive
-): Directive | ReadonlyArray<Directive> => {
+): Step => {
   switch (directive?.kind) {
     case "forward": {
       const own = directive.at ?? CHILD_CALL

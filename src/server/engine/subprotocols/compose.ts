@@ -27,6 +27,7 @@ import {
   type GroupView,
   getPhaseSpec,
   type HandlerFunction,
+  listNames,
   locate,
   type MethodSpec,
   type Nesting,
@@ -176,9 +177,6 @@ const isKeyField = (field: KeyFields[string]): boolean =>
     : field === "member" || typeof field === "object"
 
 // ---------------------------------------------------------------- phases
-
-const listNames = ({ methods }: ProtocolSpec, kind: MethodSpec["call"]) =>
-  methods.flatMap(({ call, name }) => (call === kind ? name : []))
 
 /** @param phase the child's phase, or `undefined` for its input and output */
 const makeNesting = ({ name, spec, embedding }: Child, phase?: MethodSpec): Nesting => {

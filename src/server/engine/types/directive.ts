@@ -202,12 +202,13 @@ export type Directive =
   | { readonly kind: "admit"; readonly request: SignedRequest }
 
 /**
- * The result of a handler: one directive or an array of directives. Return `[]` to do nothing.
+ * The result of a handler: a directive, or an array of steps. Return `[]` to do nothing, also
+ * inside an array, as in `[forward.vote(vote), isNew ? persist.voted(vote) : []]`.
  *
  * The node validates the whole step before it executes any part, and treats an invalid step as if
  * the handler had thrown. It processes the step's messages first, so a directive that ends the
- * instance does not suppress them. A phase handler that returns `wait` on its own runs again when
- * something that it read has changed.
+ * instance does not suppress them. A step that contains `wait` may otherwise only `forward` and
+ * `start`, which have no effect when the handler repeats them.
  *
  * @example
  * ```ts
@@ -220,7 +221,21 @@ export type Directive =
  *   message.text === "" ? fail("invalid_argument", "missing text") : forward.echo(message)
  * ```
  */
-export type Step = Directive | ReadonlyArray<Directive>
+export type Step = Directive | ReadonlyArray<Step>
+
+/** Returns a step's directives in order. It does not check that they are directives. */
+export const flattenStep = (
+  step: unknown,
+  into: Array<Directive> = []
+): ReadonlyArray<Directive> => {
+  // `Array.prototype.flat` is ten times slower, and this runs for every step.
+  if (Array.isArray(step)) for (const part of step) flattenStep(part, into)
+  else into.push(step as Directive)
+  return into
+}
+
+export const isWait = (directive: unknown): boolean =>
+  (directive as Directive | undefined)?.kind === "wait"
 
 export const completesOwnCall = (directive: Directive): boolean =>
   (directive?.kind === "fail" && directive.call === undefined) ||

@@ -290,6 +290,10 @@ export interface Instances {
   readonly isFinished: (at: Position) => boolean
 }
 
+/** Returns the names of a protocol's own methods of one kind, without those of subprotocols. */
+export const listNames = ({ methods }: ProtocolSpec, kind: CallKind): ReadonlyArray<string> =>
+  methods.flatMap(({ call, name, nested }) => (call === kind && !nested ? name : []))
+
 /** Returns a phase's options. A bare handler and a method that clients call have none. */
 export const getPhaseSpec = ({ handler }: Pick<MethodSpec, "handler">): PhaseSpec =>
   typeof handler === "object" ? handler : {}

@@ -31,8 +31,14 @@ import { formatLane } from "../../../wire/messages/laneKey.ts"
 import { recordGap } from "../calls/gaps.ts"
 import type { EngineState } from "../engineState.ts"
 import { makeRuleContext } from "../handlers/contexts.ts"
-import { getFailure, InvalidStepError, isWait } from "../handlers/directives.ts"
-import { completesOwnCall, type Directive, type Step } from "../types/directive.ts"
+import { getFailure, InvalidStepError } from "../handlers/directives.ts"
+import {
+  completesOwnCall,
+  type Directive,
+  flattenStep,
+  isWait,
+  type Step
+} from "../types/directive.ts"
 import type { Input } from "../types/input.ts"
 import type { CallRef } from "../types/reply.ts"
 import type { EffectStartedEntry } from "../types/walRecord.ts"
@@ -270,7 +276,7 @@ const endEffect = (state: EngineState, pending: PendingEffect, run: RuleRun, res
   const step = result as Step
   let plan: Plan
   try {
-    if (isWait(step))
+    if (flattenStep(step).some(isWait))
       throw new InvalidStepError("succeeded with wait; wait before you return the Effect")
     plan = planStep(state, { method, instance, call: undefined, received }, step)
   } catch (thrown) {
@@ -281,7 +287,7 @@ const endEffect = (state: EngineState, pending: PendingEffect, run: RuleRun, res
   const open = state.sessions.get(session)?.open.get(index)
   endStep(state, pending.entry, getStepName(run))
   plan.execute(state.outbox)
-  if (open === undefined && ![step].flat().some(completesOwnCall))
+  if (open === undefined && !flattenStep(step).some(completesOwnCall))
     recordGap(state, `call ${formatLane(session)}/${index} was closed before its last step`)
   resumeRules(state, open)
 }

@@ -6,7 +6,9 @@ import {
   makeRequest
 } from "../../../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
+import { compose } from "../subprotocols/compose.ts"
 import type { Step } from "../types/directive.ts"
+import type { HandlerFunction } from "../types/protocol.ts"
 
 /** Builds a group, and calls a handler on node 1 that returns `step`. */
 const nodeWith = (step: Step): SteppedGroup => {
@@ -21,7 +23,7 @@ const nodeWith = (step: Step): SteppedGroup => {
       evolve: () => {},
       state: () => ({}),
       lanes: { slots: { window: 4 } },
-      timers: { retry: ({ wait }) => wait }
+      timers: { retry: () => [] }
     }
   )
   const nodes = new SteppedGroup(register, 3, "crash")
@@ -35,8 +37,7 @@ describe("a step", () => {
     const message = { slot: 2, value: "a" }
     const nodes = nodeWith([
       { kind: "persist", record: { value: "a" } },
-      { kind: "forward", method: "accept", message, to: [2, 3] },
-      { kind: "wait" },
+      [[], [{ kind: "forward", method: "accept", message, to: [2, 3] }]],
       { kind: "setTimer", timer: "retry", ms: 50 },
       { kind: "reply", message: { ok: true } }
     ])
@@ -66,4 +67,67 @@ describe("a step", () => {
     expect(nodes.logged(1)).toEqual(["final"])
     expect(nodes.replies[0]!.reply.detail).toMatch("combined refuse with other directives")
   })
+})
+
+describe.each(["a protocol", "a subprotocol"])("wait inside an array, in %s,", (where) => {
+  /** Runs a call whose phase `ask` has this handler, on one node. */
+  const run = (ask: HandlerFunction): SteppedGroup => {
+    const asker = makeProtocol(
+      "asker",
+      {
+        go: ["multiparty", ({ forward, wait }) => [forward.ask({}), wait]],
+        ask: ["phase", ask],
+        question: ["phase", ({ forward }) => forward.answer({ text: "a" })],
+        answer: ["phase", () => []]
+      },
+      { volatile: () => ({ runs: 0 }), onTurnEnd: () => [] }
+    )
+    const parent = compose(
+      makeProtocol("parent", { go: ["multiparty", ({ start }) => start.child({}, {})] }),
+      { child: { spec: asker, call: "go", key: {} } },
+      { child: ({ output, reply }) => reply(output) }
+    )
+    const nodes = new SteppedGroup(where === "a protocol" ? asker : parent, 1, "crash")
+    nodes.callAll("go", {})
+    nodes.settle()
+    return nodes
+  }
+
+  it("forwards at once, and runs the handler again", () => {
+    const nodes = run(({ seen, forward, reply, wait }) => {
+      const { message } = seen("answer")
+      return message ? reply(message) : [[forward.question({})], [wait]]
+    })
+    expect(nodes.answers()).toEqual(['1: {"text":"a"}'])
+  })
+
+  it.each<[string, HandlerFunction]>([
+    ["update", ({ state, update, wait }) => [update.runs(state.runs + 1), [wait]]],
+    ["reply", ({ reply, wait }) => [reply({}), wait]]
+  ])("is invalid beside %s", (kind, ask) => {
+    expect(run(ask).replies[0]!.reply.detail).toContain(`combined wait with ${kind}`)
+  })
+})
+
+it("a hook's reply is durable, and the first reply stands", () => {
+  let count = 0
+  const spec = makeProtocol(
+    "p",
+    { go: ["multiparty", ({ call, setTimer }) => setTimer("answer", 1, call)] },
+    {
+      timers: {
+        answer: ({ argument: call, reply, setTimer }) => [
+          reply({ count: ++count }, { call }),
+          setTimer("answer", 1, call)
+        ]
+      }
+    }
+  )
+  const nodes = new SteppedGroup(spec, 1, "crash")
+  nodes.callAll("go", {})
+  nodes.later(500)
+  nodes.restart(1)
+  nodes.callAll("go", {})
+  expect(count).toBeGreaterThan(1)
+  expect(nodes.answers()).toEqual(['1: {"count":1}', '1: {"count":1}'])
 })

@@ -24,7 +24,12 @@ import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
 import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import { wrapHandlers } from "../../../server/engine/handlers/wrapHandlers.ts"
-import type { CallId, Directive, Position } from "../../../server/engine/types/directive.ts"
+import {
+  type CallId,
+  type Directive,
+  flattenStep,
+  type Position
+} from "../../../server/engine/types/directive.ts"
 import {
   describeRound,
   formatPhase,
@@ -114,12 +119,8 @@ export class Coalition {
 
   /** Makes a member's handlers mutate some of their messages and replies. */
   wrap(spec: ProtocolSpec, member: NodeId): ProtocolSpec {
-    const falsifyStep = (
-      result: Directive | Array<Directive>,
-      called: string | undefined,
-      current: Position
-    ) => {
-      const step = [result].flat().flatMap((directive): ReadonlyArray<Directive> => {
+    const falsifyStep = (result: unknown, called: string | undefined, current: Position) => {
+      return flattenStep(result).flatMap((directive): ReadonlyArray<Directive> => {
         if (directive?.kind !== "forward" && directive?.kind !== "reply") return [directive]
         const method = spec.methods.find(({ name }) => name === (directive.method ?? called))
         if (method === undefined || (method.call === "phase") !== (directive.kind === "forward"))
@@ -130,7 +131,6 @@ export class Coalition {
           message
         }))
       })
-      return Array.isArray(result) || step.length > 1 ? step : step[0]
     }
     return wrapHandlers(spec, (run, info) => (context) => {
       const called = info.kind === "method" ? info.method.name : undefined
@@ -138,8 +138,8 @@ export class Coalition {
       const at = { lane: call ? decodeLane(call.session) : "", index: call?.index ?? 0, round: 0 }
       const result = run(context)
       return Effect.isEffect(result)
-        ? Effect.map(result, (step) => falsifyStep(step as Directive, called, at))
-        : falsifyStep(result as Directive, called, at)
+        ? Effect.map(result, (step) => falsifyStep(step, called, at))
+        : falsifyStep(result, called, at)
     })
   }
 

@@ -2,12 +2,13 @@
 import type { NodeId } from "../../../base/NodeId.ts"
 import { tryOrUndefined } from "../../../base/tryOrUndefined.ts"
 import { type HandlerInfo, wrapHandlers } from "../../../server/engine/handlers/wrapHandlers.ts"
-import type {
-  CallId,
-  Directive,
-  Position,
-  Step,
-  Target
+import {
+  type CallId,
+  type Directive,
+  flattenStep,
+  isWait,
+  type Position,
+  type Target
 } from "../../../server/engine/types/directive.ts"
 import {
   getPhaseSpec,
@@ -83,9 +84,8 @@ const describeStep = (
   result: unknown,
   hasThrown: boolean
 ) => {
-  const waiting = result as { readonly kind?: string; readonly meanwhile?: Step }
-  const isWaiting = waiting.kind === "wait"
-  const directives = [isWaiting ? (waiting.meanwhile ?? []) : (result as Step)].flat()
+  const isWaiting = flattenStep(result).some(isWait)
+  const directives = flattenStep(result).filter((it) => !isWait(it))
   if (directives.length === 0 && !hasThrown) return undefined
   const { call, index = call?.index ?? 0, round = 0, author } = context
   const phase = info.kind === "method" && info.method.call === "phase" ? info.method : undefined
