@@ -5,12 +5,7 @@
 import { type NodeId, Proof, type QuorumSystem, type ReadOnly, type Service } from "quorate"
 import type { Replication } from "quorate/consensus"
 import type { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
-import {
-  type Batch,
-  type ClockSample,
-  HetPaxos,
-  type RecordSchema
-} from "../../gen/hetpaxos/v1/hetpaxos_quorate.ts"
+import { type Batch, HetPaxos, type RecordSchema } from "../../gen/hetpaxos/v1/hetpaxos_quorate.ts"
 import type { Ballot } from "./dag.ts"
 import { buildGraph } from "./groupGraph.ts"
 import { type Bits, type LearnerGraph, merge, type SetFamily } from "./learnerGraph.ts"
@@ -92,7 +87,7 @@ export interface State {
    * years, so it only measures the time that has elapsed since the sample; see
    * `Batches.estimateTime`.
    */
-  time: Pick<ClockSample, "timeMs" | "atMs"> | undefined
+  time: { timeMs: number; atMs: number } | undefined
 }
 
 export interface Volatile {

@@ -9,7 +9,6 @@ import {
   type Accepted,
   type Batch,
   BatchSchema,
-  type ClockSample,
   type Pbft,
   ProposalSchema,
   type RecordSchema,
@@ -42,7 +41,7 @@ export interface Durable {
   /** The number of this replica's last `Relay` message. */
   relayed: number
   /** The latest sample of cluster time; see ordering.ts. */
-  time: Omit<ClockSample, "$typeName"> | undefined
+  time: { timeMs: number; atMs: number; view: number } | undefined
 }
 
 interface StoredBatch {

@@ -26,9 +26,7 @@ it.effect.each([90, 100, 105, 230])("4.4: one view change suffices for a call at
 
 const add = (state: Durable, init: MessageInitShape<typeof RecordSchema>): void => {
   const { record } = create(RecordSchema, init)
-  const change = evolve[record.case!] as ((state: Durable, value: unknown) => void) | undefined
-  if (change === undefined) Object.assign(state, { [record.case!]: record.value })
-  else change(state, record.value)
+  evolve[record.case!](state, record.value as never)
 }
 
 it("4.3: a stable checkpoint discards earlier slots, and a new view starts above it", () => {

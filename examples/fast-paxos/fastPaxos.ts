@@ -5,13 +5,13 @@
  * @source Lamport, Fast Paxos, 2006
  */
 import { Ballot } from "quorate"
-import { FastPaxos, RecordSchema, type Vote } from "./gen/fastpaxos/v1/fastpaxos_quorate.ts"
+import { FastPaxos, type Vote } from "./gen/fastpaxos/v1/fastpaxos_quorate.ts"
 
 interface State {
   /** The highest round in which this acceptor has participated: the paper's `rnd`. */
   promised: number
   /** The node's last vote: `vrnd` and `vval`. */
-  vote: Vote | undefined
+  vote: Omit<Vote, "$typeName"> | undefined
   chosen: string | undefined
 }
 /** The only fast round, in which an acceptor votes for the first proposal that it receives. */
@@ -37,14 +37,6 @@ const pick = (
 export const FastPaxosNode = FastPaxos.protocol(
   {
     state: (): State => ({ promised: FAST, vote: undefined, chosen: undefined }),
-    record: RecordSchema,
-    // By default, a record replaces the state field of the same name.
-    evolve: {
-      vote: (state, vote) => {
-        state.vote = vote
-        state.promised = vote.round
-      }
-    },
     lanes: { decision: { rounds: "latest" } },
     requires: { faults: "crash" },
     quorums: { classic: "quorum", fast: ({ n }) => Math.ceil((3 * n) / 4) },
@@ -102,7 +94,7 @@ export const FastPaxosNode = FastPaxos.protocol(
       each: ({ message, state, persist, forward, ignore }) =>
         message.round < state.promised
           ? ignore("stale round")
-          : [persist.vote(message), forward.accepted(message)]
+          : [persist.promised(message.round), persist.vote(message), forward.accepted(message)]
     },
     accepted: {
       ...lane,

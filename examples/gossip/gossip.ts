@@ -23,14 +23,10 @@ export const gossip = (fanOut: number) => {
       .sort((a, b) => random(a) - random(b))
       .slice(0, fanOut)
   return Gossip.protocol(
-    {
-      state: () => ({ latest: create(DataSchema) }),
-      record: DataSchema,
-      evolve: (state, data) => void (state.latest = data)
-    },
+    { state: () => ({ latest: create(DataSchema) }) },
     {
       spread: ({ message: data, persist, forward, reply, ...context }) => [
-        persist(data),
+        persist.latest(data),
         forward.push(data, { to: pickPeers(context) }),
         reply({})
       ],
@@ -38,7 +34,7 @@ export const gossip = (fanOut: number) => {
         heard: {
           // This fires once. With Byzantine faults, it waits until a sender is sure to be correct.
           oneCorrect: ({ votes: { message: data }, persist, forward, ...context }) => [
-            persist(data),
+            persist.latest(data),
             forward.push(data, { to: pickPeers(context) })
           ]
         }

@@ -9,7 +9,7 @@ import { create, type DescMessage } from "@bufbuild/protobuf"
 import { Proof, type Service, type StateMachine, subprotocol } from "quorate"
 import { CommonSubsetNode } from "quorate/blocks"
 import { Batches, Replication } from "quorate/consensus"
-import { BatchSchema, HoneyBadger, RecordSchema } from "./gen/honeybadger/v1/honeybadger_quorate.ts"
+import { BatchSchema, HoneyBadger } from "./gen/honeybadger/v1/honeybadger_quorate.ts"
 
 export interface HoneyBadgerOptions {
   /** The paper's B: the number of requests that the nodes propose in an epoch. Default: 1,024. */
@@ -67,7 +67,6 @@ export const honeyBadger = <App, Op extends DescMessage, Res extends DescMessage
       subprotocols: { acs },
       state: () => ({ compacted: 0 }),
       volatile: checkpoints.volatile,
-      record: RecordSchema,
       lanes: {
         epochs: { window: 2 * checkpointInterval, manualWatermark: true },
         checkpoints: { rounds: "latest" }

@@ -15,8 +15,6 @@ import {
   type BlockRef,
   BlockRefSchema,
   BlockSchema,
-  type CertifiedChain,
-  CertifiedChainSchema,
   type Chain,
   ChainSchema,
   CommandSchema,
@@ -40,7 +38,7 @@ interface State {
   /** `voted`, `locked` and `high` correspond to the paper's `vheight`, `b_lock` and `qc_high`. */
   voted: BlockRef
   locked: BlockRef
-  high: Proof.Verified<CertifiedChain>
+  high: { chain: Chain; certificate: Proof.Verified<Proof.Certificate> | undefined }
   /** The view of the last committed block. */
   committedView: number
   /** The number of this node's last `relay` message. */
@@ -107,7 +105,7 @@ const updateHighQc = (
   chain: Chain,
   certificate: Proof.Verified<Proof.Certificate> | undefined
 ) =>
-  isAbove(getTip(chain), getTip(state.high.chain!)) ? [persist.high({ chain, certificate })] : []
+  isAbove(getTip(chain), getTip(state.high.chain)) ? [persist.high({ chain, certificate })] : []
 
 type Committer = Context<"state" | "lanes" | "update" | "forward" | "apply">
 
@@ -213,7 +211,7 @@ export const HotStuffNode = HotStuff.protocol(
       view: 0,
       voted: GENESIS,
       locked: GENESIS,
-      high: Proof.assumeVerified(create(CertifiedChainSchema, { chain: {} })),
+      high: { chain: create(ChainSchema), certificate: undefined },
       committedView: 0,
       relayed: 0,
       blocks: new Map()
@@ -284,7 +282,7 @@ export const HotStuffNode = HotStuff.protocol(
     // onBeat: propose once the previous block has a QC. Empty blocks commit the blocks below them.
     onTurnEnd: ({ state, self, system, lanes, calls, bodyBytesMax, update, forward }) => {
       const { view, high, proposed, settledView } = state
-      const parent = getTip(high.chain!)
+      const parent = getTip(high.chain)
       const height = parent.height + 1
       if (getLeader(view, system) !== self || parent.view > view) return []
       // A faulty leader may have committed a call on only some nodes. Its successor therefore
@@ -300,7 +298,7 @@ export const HotStuffNode = HotStuff.protocol(
       const callHeight = requests.length > 0 ? height : proposed.callHeight
       return [
         update.proposed({ height, view, call: Math.max(before, last), callHeight }),
-        high.chain!.blocks[2]?.view === view ? update.settledView(view) : [],
+        high.chain.blocks[2]?.view === view ? update.settledView(view) : [],
         forward.propose({ height, view, justify: high.certificate, requests })
       ]
     },

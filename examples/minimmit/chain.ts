@@ -1,11 +1,6 @@
 /** A Minimmit node's durable state: its blocks, its last vote and each view's certificates. */
 import { Proof, type ReadOnly, type Service } from "quorate"
-import {
-  type Block,
-  type ClockSample,
-  Minimmit,
-  type RecordSchema
-} from "./gen/minimmit/v1/minimmit_quorate.ts"
+import { type Block, Minimmit, type RecordSchema } from "./gen/minimmit/v1/minimmit_quorate.ts"
 import { toKey } from "./views.ts"
 
 /** Identifies a block. The view is not enough, because a view can notarize several blocks. */
@@ -24,7 +19,7 @@ export interface State {
   /** The last view that this node has decided, and the last view of its stable checkpoint. */
   finalized: number
   compacted: number
-  time: ClockSample | undefined
+  time: { timeMs: number; atMs: number } | undefined
   /** The signed proposals, by the result of `toKey`. A block is stored after its parent. */
   readonly blocks: Map<string, Proof.Verified<Proof.SignedMessage>>
   /** Each view's M-notarized blocks, in the order in which this node accepted them. */

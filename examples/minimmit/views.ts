@@ -1,7 +1,6 @@
 /** Leader rotation, timeouts, and the contents and timestamp of a block. */
 import type { Directive, Proof, QuorumSystem, ReadOnly } from "quorate"
 import { Batches } from "quorate/consensus"
-import type { ClockSample } from "./gen/minimmit/v1/minimmit_quorate.ts"
 
 export interface Options {
   /** How long a node with pending calls stays in a view before it nullifies it. Default: 1,000. */
@@ -31,8 +30,10 @@ export const getLeader = (view: number, system: QuorumSystem) => system.member(v
 
 export const toKey = (digest: Uint8Array): string => String.fromCharCode(...digest)
 
+type ClusterTime = { timeMs: number; atMs: number }
+
 interface Timed {
-  readonly state: ReadOnly<{ finalized: number; time: ClockSample | undefined }>
+  readonly state: ReadOnly<{ finalized: number; time: ClusterTime | undefined }>
   readonly clock: { readonly nowMs: number }
 }
 interface Call {
@@ -71,11 +72,7 @@ export const isTimely = (
 /** Adopts a finalized block's timestamp if this node's estimate is missing or wrong. */
 export const adoptTime = (
   block: Batches.Batch,
-  {
-    state,
-    clock,
-    persist
-  }: Timed & { persist: { time: (time: Omit<ClockSample, "$typeName">) => Directive } }
+  { state, clock, persist }: Timed & { persist: { time: (time: ClusterTime) => Directive } }
 ) =>
   state.time !== undefined && Batches.isWithinClockSkew(state.time, block, clock.nowMs)
     ? []

@@ -3,7 +3,7 @@
  * leaseholder increments the total and writes it back, with the lease number as a fencing token.
  * @source Gray and Cheriton, Leases, 1989; Burrows, The Chubby lock service, 2006, section 2.4
  */
-import { Account, AccountRecordSchema } from "./gen/mistakes/v1/mistakes_quorate.ts"
+import { Account } from "./gen/mistakes/v1/mistakes_quorate.ts"
 
 const BANK = 1
 
@@ -11,7 +11,6 @@ export const Leases = Account.protocol(
   {
     state: () => ({ number: 0, total: 0 }),
     volatile: () => ({ leased: false }),
-    record: AccountRecordSchema,
     timers: {
       // The lease expires here, but a slow leaseholder may still send its write.
       lease: ({ update }) => update.leased(false)

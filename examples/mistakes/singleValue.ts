@@ -1,16 +1,15 @@
 /** Definitions shared by the protocols in which three nodes reach consensus on a single value. */
 import type { ModelChecker, Verdict } from "quorate/testing"
-import { type Proposal, RecordSchema } from "./gen/mistakes/v1/mistakes_quorate.ts"
+import type { Proposal } from "./gen/mistakes/v1/mistakes_quorate.ts"
 
 interface State {
   /** The highest round that the node has joined. It ignores proposals from lower rounds. */
   round: number
-  proposal: Proposal | undefined
+  proposal: Pick<Proposal, "round" | "text"> | undefined
   certificate: Proposal | undefined
 }
 export const stateful = {
   state: (): State => ({ round: 0, proposal: undefined, certificate: undefined }),
-  record: RecordSchema,
   lanes: { decision: { rounds: "latest" } }
 } as const
 export const decision = {

@@ -4,14 +4,12 @@
  * @source Bernstein, Hadzilacos and Goodman, Concurrency control and recovery in database systems,
  * 1987, section 7.5
  */
-import { Commitment, OutcomeSchema } from "./gen/mistakes/v1/mistakes_quorate.ts"
+import { Commitment } from "./gen/mistakes/v1/mistakes_quorate.ts"
 import { decision, transaction } from "./transaction.ts"
 
 export const ThreePhaseCommit = Commitment.protocol(
   {
     state: () => ({ committed: false }),
-    record: OutcomeSchema,
-    evolve: (state, { committed }) => void (state.committed = committed),
     lanes: { transaction: { window: 1, rounds: 2 } },
     onStart: ({ setTimer }) => setTimer("timeout", 1000),
     timers: {
@@ -24,7 +22,7 @@ export const ThreePhaseCommit = Commitment.protocol(
     vote: {
       ...transaction,
       agreed: {
-        all: ({ persist, forward }) => [persist({ committed: true }), forward.prepared({})]
+        all: ({ persist, forward }) => [persist.committed(true), forward.prepared({})]
       }
     },
     prepared: {

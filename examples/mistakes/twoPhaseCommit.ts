@@ -3,7 +3,7 @@
  * @source Bernstein, Hadzilacos and Goodman, Concurrency control and recovery in database systems,
  * 1987, section 7.4
  */
-import { Commitment, OutcomeSchema } from "./gen/mistakes/v1/mistakes_quorate.ts"
+import { Commitment } from "./gen/mistakes/v1/mistakes_quorate.ts"
 import { decision, transaction } from "./transaction.ts"
 
 const COORDINATOR = 1
@@ -11,27 +11,23 @@ const COORDINATOR = 1
 export const TwoPhaseCommit = Commitment.protocol(
   {
     state: (): { committed: boolean | undefined } => ({ committed: undefined }),
-    record: OutcomeSchema,
-    evolve: (state, { committed }) => void (state.committed = committed),
     lanes: { transaction: { window: 1, rounds: 2 } },
     onStart: ({ self, setTimer }) => (self === COORDINATOR ? setTimer("timeout", 1000) : []),
     timers: {
-      timeout: ({ state, persist, forward }) => {
-        const outcome = { committed: false }
-        return state.committed === undefined ? [persist(outcome), forward.decide(outcome)] : []
-      }
+      timeout: ({ state, persist, forward }) =>
+        state.committed === undefined
+          ? [persist.committed(false), forward.decide({ committed: false })]
+          : []
     }
   },
   {
     transact: ({ forward }) => forward.vote({}, { to: COORDINATOR }),
     vote: {
       ...transaction,
-      each: ({ votes, state, system, persist, forward }) => {
-        const outcome = { committed: true }
-        return votes.agreed(system.all) && state.committed === undefined
-          ? [persist(outcome), forward.decide(outcome)]
+      each: ({ votes, state, system, persist, forward }) =>
+        votes.agreed(system.all) && state.committed === undefined
+          ? [persist.committed(true), forward.decide({ committed: true })]
           : []
-      }
     },
     // Unused: this phase belongs to three-phase commit, which shares the service definition.
     prepared: { ...transaction, each: () => [] },

@@ -54,7 +54,6 @@ export const RaftNode = Raft.protocol(
     state: (): State => ({ currentTerm: 0, votedFor: 0, log: new Map(), last: 0 }),
     volatile: (): Volatile => ({ role: FOLLOWER, appended: 0 }),
     record: RecordSchema,
-    // By default, a record replaces the state field of the same name.
     evolve: {
       currentTerm: (state, term) => void Object.assign(state, { currentTerm: term, votedFor: 0 }),
       entry: (state, entry) => {

@@ -9,21 +9,11 @@ import {
 export const isNewer = (a: TaggedValue, b: TaggedValue): boolean =>
   a.number > b.number || (a.number === b.number && a.tiebreaker > b.tiebreaker)
 
-interface State {
-  newest: TaggedValue
-}
-
 export const RegisterNode = Register.protocol(
-  {
-    state: (): State => ({ newest: create(TaggedValueSchema) }),
-    record: TaggedValueSchema,
-    evolve: (state, stored) => {
-      state.newest = stored
-    }
-  },
+  { state: () => ({ newest: create(TaggedValueSchema) }) },
   {
     query: ({ state, reply }) => reply(state.newest),
     update: ({ message, state, persist, reply }) =>
-      isNewer(message, state.newest) ? [persist(message), reply({})] : reply({})
+      isNewer(message, state.newest) ? [persist.newest(message), reply({})] : reply({})
   }
 )

@@ -2,7 +2,6 @@
 import { Proof, type ReadOnly, type Service } from "quorate"
 import {
   type Block,
-  type ClockSample,
   type RecordSchema,
   Simplex,
   type StoredBlock
@@ -20,7 +19,7 @@ export interface State {
   /** The last view that a snapshot replaces. The collections below contain only later views. */
   compacted: number
   /** Relates the local clock to the timestamps of finalized blocks. */
-  time: ClockSample | undefined
+  time: { timeMs: number; atMs: number } | undefined
   /** The proposals, by the result of `toKey`. */
   readonly blocks: Map<string, Proof.Verified<StoredBlock>>
   /** The key of each view's notarized block. The block's ancestors are notarized too. */

@@ -3,7 +3,7 @@
  * @source Lamport, Paxos made simple, 2001, section 2
  */
 import { Ballot } from "quorate"
-import { Decree, type Proposal, RecordSchema } from "./gen/decree/v1/decree_quorate.ts"
+import { Decree, type Proposal } from "./gen/decree/v1/decree_quorate.ts"
 
 interface State {
   promised: number
@@ -15,14 +15,6 @@ const lane = { lane: "decree", index: () => 1, round: (m: { ballot: number }) =>
 export const DecreeNode = Decree.protocol(
   {
     state: (): State => ({ promised: 0, accepted: undefined, chosen: undefined }),
-    record: RecordSchema,
-    // By default, a record replaces the state field of the same name.
-    evolve: {
-      accepted: (state, proposal) => {
-        state.accepted = proposal
-        state.promised = proposal.ballot
-      }
-    },
     lanes: { decree: { rounds: "latest" } },
     timers: {
       // Each node has a different timeout, to avoid dueling proposers. The timeout grows with the
@@ -71,13 +63,13 @@ export const DecreeNode = Decree.protocol(
       each: ({ message, state, persist, forward, ignore }) =>
         message.ballot < state.promised
           ? ignore("stale ballot")
-          : [persist.accepted(message), forward.accepted(message)]
+          : [persist.promised(message.ballot), persist.accepted(message), forward.accepted(message)]
     },
     accepted: {
       ...lane,
       agreed: ({ votes: { value: chosen }, calls, persist, reply }) => [
         persist.chosen(chosen),
-        ...[...calls.after(0)].map(({ call }) => reply({ text: chosen.text }, { call }))
+        [...calls.after(0)].map(({ call }) => reply({ text: chosen.text }, { call }))
       ]
     }
   }

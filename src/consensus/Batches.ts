@@ -182,11 +182,8 @@ export const isValid = <Op extends DescMessage>(
       validateOperation(stateMachine, command) === undefined
   )
 
-/**
- * A reference point that relates cluster time to this node's clock.
- * @inline
- */
-interface ClusterTime {
+/** A reference point that relates cluster time to this node's clock. */
+export interface ClusterTime {
   /** The timestamp of a decided batch, in milliseconds since the Unix epoch. */
   readonly timeMs: number
   /**

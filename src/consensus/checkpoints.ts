@@ -97,7 +97,7 @@ export interface Checkpoints<Lane extends string> {
  * - the members of the result
  * - a phase `Checkpoint`, whose message has the fields `slot`, `digest` and `length`
  * - the lane `checkpoints: { rounds: "latest" }`
- * - a record and a state field `compacted`, whose reducer discards everything up to that index
+ * - a state field `compacted`. A record case of that name can discard what the index covers.
  *
  * @param lane the state machine's lane, which must set `manualWatermark`
  * @source Castro and Liskov, Practical Byzantine Fault Tolerance, OSDI 1999, section 4.3

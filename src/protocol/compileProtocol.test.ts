@@ -1,18 +1,6 @@
 /** Tests protocol compilation, including the errors that the type checker cannot catch. */
-import {
-  create,
-  createFileRegistry,
-  type DescMessage,
-  type DescService,
-  type MessageInitShape,
-  toBinary
-} from "@bufbuild/protobuf"
+import { create, createFileRegistry, type DescService, toBinary } from "@bufbuild/protobuf"
 import { assert, describe, it } from "@effect/vitest"
-import {
-  Decree as decree,
-  ProposalSchema,
-  RecordSchema
-} from "../../examples/single-decree/gen/decree/v1/decree_pb.ts"
 import { compileProtos } from "../../test/support/generateCode.ts"
 import { Kv as kv, PutReplySchema } from "../../test/support/golden/ts/kv/v1/kv_pb.ts"
 import {
@@ -21,22 +9,12 @@ import {
   Slots as slots
 } from "../../test/support/golden/ts/slots/v1/slots_pb.ts"
 import { broadcastDescriptor as rb } from "../../test/support/protocols/services.ts"
-import { LIMITS } from "../base/limits.ts"
-import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
-import { type EngineAccess, Registry } from "../server/engine/handlers/registry.ts"
 import { ProtocolDefinitionError } from "../server/engine/types/protocol.ts"
 import { getMethodId } from "../wire/messages/message.ts"
 import { type AnyHandlers, compileProtocol } from "./compileProtocol.ts"
 import { getMethods } from "./methodOptions.ts"
 
 const wait = () => []
-const node = {
-  self: 1,
-  system: makeQuorumSystem([1], "crash"),
-  limits: LIMITS,
-  isEffect: () => false
-}
-const running = {} as EngineAccess
 const all = (service: DescService, others: AnyHandlers = {}): AnyHandlers => ({
   ...Object.fromEntries(service.methods.map((method) => [method.localName, wait])),
   ...others
@@ -50,57 +28,6 @@ const getRejection = (body: () => unknown): string => {
     return error.message
   }
 }
-
-describe("oneof records", () => {
-  const changes = (evolve: object, record: DescMessage = RecordSchema) =>
-    compileProtocol(
-      decree,
-      all(decree, { prepare: lane, promise: lane, accept: lane, accepted: lane }),
-      {
-        state: () => ({ promised: 0, accepted: undefined }),
-        record,
-        lanes: { decree: { rounds: "latest" } },
-        evolve: evolve as {}
-      }
-    )
-  const lane = { lane: "decree", index: () => 1, each: wait }
-
-  it("call the evolve function named after the case, or else replace the state field", () => {
-    const { stateful } = changes({ chosen: (state: any, it: any) => void (state.text = it.text) })
-    const state: any = { promised: 0 }
-    const decode = (record: MessageInitShape<typeof RecordSchema>["record"]) =>
-      stateful!.evolve!(state, create(RecordSchema, { record: record! }))
-    decode({ case: "promised", value: 4 })
-    decode({ case: "chosen", value: create(ProposalSchema, { text: "a" }) })
-    decode({ case: undefined })
-    assert.deepEqual(state, { promised: 4, text: "a" })
-  })
-
-  it("reject a single evolve function", () => {
-    assert.equal(
-      getRejection(() => changes(() => {})),
-      'invalid "evolve" for decree.v1.Decree: expected one function per case, ' +
-        "because decree.v1.Record is a single oneof"
-    )
-  })
-
-  it("are the only records that accept one evolve function per case", () => {
-    assert.equal(
-      getRejection(() => changes({ text: () => {} }, ProposalSchema)),
-      'invalid "evolve" for decree.v1.Decree: expected a function, ' +
-        "because decree.v1.Proposal is not a single oneof"
-    )
-  })
-
-  it("prevent the node from starting if a case has no effect on the state", () => {
-    const start = () => new Registry({ ...node, protocols: [changes({})] }, running)
-    const hint = 'define evolve.chosen or add a field "chosen" to the state'
-    assert.equal(
-      getRejection(start),
-      `record "chosen" of decree.v1.Decree has no effect on the state; ${hint}`
-    )
-  })
-})
 
 describe("getMethods", () => {
   it("reads the call type, forwards and replies from the method options", () => {

@@ -6,7 +6,7 @@
  * In a protocol with lanes, every phase names its lane and has an `index` function that maps a
  * message to an instance.
  */
-import type { DescMessage, DescOneof, DescService } from "@bufbuild/protobuf"
+import type { DescMessage, DescService } from "@bufbuild/protobuf"
 import type { compose, SubprotocolSpec } from "../server/engine/subprotocols/compose.ts"
 import type { CallId } from "../server/engine/types/directive.ts"
 import type {
@@ -21,7 +21,8 @@ import type {
 } from "../server/engine/types/protocol.ts"
 import { ProtocolDefinitionError } from "../server/engine/types/protocol.ts"
 import { isStanding } from "../server/engine/voting/lanes.ts"
-import { getCodec, makeLocalCodec } from "./codec.ts"
+import { getCodec } from "./codec.ts"
+import { type AnyEvolve, compileRecords } from "./compileRecords.ts"
 import { findNarrowIndex, formatCounterField } from "./counters.ts"
 import { makeProofFinder } from "./findProofs.ts"
 import { getMethods, type MethodInfo } from "./methodOptions.ts"
@@ -29,13 +30,9 @@ import { makeStreamMethod } from "./streamMethod.ts"
 
 /** `Stateful` with its type parameters erased. */
 export interface AnyStateful extends Declarations<DescMessage> {
-  readonly evolve?: NonNullable<StatefulSpec["evolve"]> | CaseReducers
+  readonly evolve?: AnyEvolve
   readonly subprotocols?: { readonly [name: string]: SubprotocolSpec & { compose: typeof compose } }
   readonly stateMachine?: StateMachineOptions<DescMessage> & Pick<StateMachineSpec, "apply">
-}
-/** One reducer for each case of a record's `oneof`. */
-interface CaseReducers {
-  readonly [name: string]: (state: any, value: unknown) => void
 }
 export interface AnyHandlers {
   readonly [method: string]: AnyHandler
@@ -148,7 +145,7 @@ const compileStateful = (name: string, stateful: AnyStateful): StatefulSpec => {
   return {
     ...unchanged,
     ...(timers && { timers: compileTimers(timers) }),
-    ...(record && { record: makeLocalCodec(record), ...compileEvolve(name, record, evolve) }),
+    ...compileRecords(name, stateful.state, record, evolve),
     ...(stateMachine && { stateMachine: compileStateMachine(stateMachine) })
   }
 }
@@ -160,44 +157,6 @@ const compileTimers = (
   Object.fromEntries(
     Object.entries(timers).map(([name, run]) => [name, (context) => run(context, context.argument)])
   )
-
-/** The record's schema determines the form of `evolve`, and with it the form of `persist`. */
-const compileEvolve = (
-  name: string,
-  record: DescMessage,
-  evolve: AnyStateful["evolve"]
-): Partial<StatefulSpec> => {
-  const [only, ...others] = record.members
-  if (only?.kind === "oneof" && others.length === 0) {
-    if (typeof evolve !== "function") return compileCases(only, evolve)
-    throw new ProtocolDefinitionError(
-      `invalid "evolve" for ${name}: expected one function per case, ` +
-        `because ${record.typeName} is a single oneof`
-    )
-  }
-  if (typeof evolve !== "object") return { ...(evolve && { evolve }) }
-  throw new ProtocolDefinitionError(
-    `invalid "evolve" for ${name}: expected a function, ` +
-      `because ${record.typeName} is not a single oneof`
-  )
-}
-
-const compileCases = (
-  { localName: oneof, fields }: DescOneof,
-  reducers: CaseReducers = {}
-): Partial<StatefulSpec> => {
-  const names = fields.map((field) => field.localName)
-  const evolve = (state: any, record: any): void => {
-    const { case: name, value } = record[oneof]
-    // A newer version of the application may have persisted a case that this version lacks.
-    if (name === undefined) return
-    const reducer = reducers[name]
-    if (reducer === undefined) state[name] = value
-    else reducer(state, value)
-  }
-  const replacing = names.filter((name) => reducers[name] === undefined)
-  return { records: { oneof, names, replacing }, evolve }
-}
 
 const compileStateMachine = (
   stateMachine: NonNullable<AnyStateful["stateMachine"]>

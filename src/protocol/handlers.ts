@@ -104,10 +104,10 @@ type AppliesOf<E> = [E] extends [never] ? unknown : HasApplyDirective<E>
 // A phase's handlers share `A`, which TypeScript infers from only one of them.
 type MessageRule<M, K extends keyof M, S, L extends string, E, A, P> = (
   context: MessageContext<M, K, P> & PhaseScope<M, K, L, E> & S
-) => A | Step
+) => A | NoInfer<Step>
 type VotesRule<M, K extends keyof M, S, L extends string, E, A, P> = (
   context: VotesContext<M, K, P> & PhaseScope<M, K, L, E> & S
-) => A | Step
+) => A | NoInfer<Step>
 /**
  * The definition of a phase: its handlers (`each`, `agreed` and `heard`), and the options that
  * control how its messages are validated and tallied.
@@ -196,7 +196,7 @@ type OutputRule<
     HasOutput<Sub> &
     PhaseScope<M, "~any", L, E> &
     S
-) => A | Step
+) => A | NoInfer<Step>
 
 type UnknownMethod<K> = `"${K & string}" is not a method of this service`
 /**

@@ -20,7 +20,7 @@ import type {
 } from "./context.ts"
 import type { Input, InputInit, KeyOf, OutputInit, WithAnyStep } from "./method.ts"
 import type { HasSubprotocols, Subprotocols } from "./subprotocolTypes.ts"
-import type { OnlyVerified, Verified } from "./verified.ts"
+import type { OnlyVerified, Verified, VerifiedMark } from "./verified.ts"
 
 /**
  * The optional first argument of a service's `protocol` function. It declares everything that a
@@ -99,9 +99,9 @@ export interface Stateful<
    * Applies a persisted record to the durable state, in place. It must be deterministic, because a
    * restarting node replays its records through it. If it throws, the node halts.
    *
-   * If the record consists of a single `oneof`, it is an object with one function per case, and a
-   * case without a function replaces the state field of the same name. For any other record, it is
-   * a function of the state and the record.
+   * If the record consists of a single `oneof`, it is an object with one function per case. For
+   * any other record, it is a function of the state and the record. A node also halts if its log
+   * has a case that the record lacks.
    */
   readonly evolve?: Evolve<NoInfer<State>, NoInfer<Rec>>
   /** The replicated state machine that executes the commands passed to the `apply` directive. */
@@ -219,7 +219,7 @@ export type StatefulContext<
   N extends string = never,
   Params = never,
   Subs extends Subprotocols = never
-> = HasState<Combined<State, Vol>, Rec, L> &
+> = HasState<Combined<State, Vol>, Rec, L, State> &
   ([Vol] extends [never] ? {} : HasVolatile<Vol>) &
   ([L] extends [never] ? {} : HasLanes<M, L>) &
   ([T] extends [never] ? {} : HasTimers<T>) &
@@ -247,8 +247,8 @@ type Combined<State, Vol> = [Vol] extends [never]
     : State & Vol
 /**
  * A deeply read-only view of `T`, and the type of `state` in handlers. Use it for the parameters of
- * helper functions that receive the state. Protobuf messages are read-only at the top level only,
- * so that a handler can forward a stored message.
+ * helper functions that receive the state. Protobuf messages and proofs are read-only at the top
+ * level only, so that a handler can forward them.
  *
  * @example
  * ```ts
@@ -262,17 +262,19 @@ type Combined<State, Vol> = [Vol] extends [never]
  *   state.accepted.get(slot)?.ballot ?? 0
  * ```
  */
-export type ReadOnly<T> = T extends { readonly $typeName: string }
-  ? Readonly<T>
-  : T extends Table<infer Value>
-    ? Pick<Table<ReadOnly<Value>>, "size" | "get" | "has" | "entries">
-    : T extends ReadonlyMap<infer Key, infer Value>
-      ? ReadonlyMap<Key, ReadOnly<Value>>
-      : T extends ReadonlySet<infer Value>
-        ? ReadonlySet<ReadOnly<Value>>
-        : T extends ArrayBufferView | Date | ((...args: never) => unknown)
-          ? T
-          : { readonly [Key in keyof T]: ReadOnly<T[Key]> }
+export type ReadOnly<T> = 0 extends 1 & T
+  ? T
+  : T extends { readonly $typeName: string } | VerifiedMark
+    ? Readonly<T>
+    : T extends Table<infer Value>
+      ? Pick<Table<ReadOnly<Value>>, "size" | "get" | "has" | "entries">
+      : T extends ReadonlyMap<infer Key, infer Value>
+        ? ReadonlyMap<Key, ReadOnly<Value>>
+        : T extends ReadonlySet<infer Value>
+          ? ReadonlySet<ReadOnly<Value>>
+          : T extends ArrayBufferView | Date | ((...args: never) => unknown)
+            ? T
+            : { readonly [Key in keyof T]: ReadOnly<T[Key]> }
 // If a record consists of a single `oneof`, `evolve` and `persist` have one function per case.
 interface Case {
   readonly case: string
@@ -301,19 +303,14 @@ type Evolve<State, Rec extends DescMessage> =
   | EvolveOf<State, Rec>
 /**
  * The type of `evolve` for a record that consists of a single `oneof`: one reducer per case. Use it
- * to define `evolve` outside the call to `protocol`.
- *
- * A reducer modifies the state in place. It is optional if the state has a field with the case's
- * name and type, which the record then replaces.
+ * to define `evolve` outside the call to `protocol`. A reducer modifies the state in place.
  *
  * @typeParam State the durable state
  * @typeParam Rec the type of the record schema
  */
 export type EvolveOf<State, Rec extends DescMessage> = {
-  readonly [Name in CasesOf<Rec>["case"]]?:
-    | ((state: State, value: ValueOf<Rec, Name>) => void)
-    | undefined
-} & { readonly [Name in CasesWithoutField<State, Rec>]: unknown }
+  readonly [Name in CasesOf<Rec>["case"]]: (state: State, value: ValueOf<Rec, Name>) => void
+} & { readonly [Name in [CasesOf<Rec>] extends [never] ? ExpectedFunction : never]: unknown }
 type WholeRecord<Rec extends DescMessage> = [Rec] extends [never]
   ? Undeclared
   : [CasesOf<Rec>] extends [never]
@@ -323,21 +320,9 @@ type ValueOf<Rec extends DescMessage, Name> = Extract<
   CasesOf<Rec>,
   { readonly case: Name }
 >["value"]
-/**
- * The cases that need a reducer, because the state has no field of the same name and type. `State`
- * is `never` until TypeScript has inferred it, and no case may be required before then.
- */
-type CasesWithoutField<State, Rec extends DescMessage> = [CasesOf<Rec>] extends [never]
-  ? ExpectedFunction
-  : [State] extends [never]
-    ? never
-    : Exclude<CasesOf<Rec>, FieldCases<State>>["case"]
-type FieldCases<State> = {
-  [Name in keyof State & string]: { readonly case: Name; readonly value: State[Name] }
-}[keyof State & string]
 
 type PersistDirective<Rec extends DescMessage> = [Rec] extends [never]
-  ? (record: Undeclared) => Directive
+  ? unknown
   : [InitsOf<Rec>] extends [never]
     ? (record: MessageInitShape<Rec> & OnlyVerified<MessageShape<Rec>>) => Directive
     : {
@@ -346,8 +331,16 @@ type PersistDirective<Rec extends DescMessage> = [Rec] extends [never]
         ) => Directive
       }
 
+/** An optional field may be absent from the initial state, so only `evolve` can set it. */
+type PersistFields<State, Rec extends DescMessage> = {
+  readonly [Field in RequiredKeys<State> as Exclude<Field, CasesOf<Rec>["case"]>]: (
+    value: ReadOnly<State[Field]>
+  ) => Directive
+}
+type RequiredKeys<T> = { [K in keyof T]-?: {} extends Pick<T, K> ? never : K }[keyof T]
+
 /** The context properties that every stateful protocol has. */
-export interface HasState<State, Rec extends DescMessage, L extends string> {
+export interface HasState<State, Rec extends DescMessage, L extends string, Durable = State> {
   /**
    * The protocol's durable and volatile fields, as one read-only object. Change them by returning
    * `persist` or `update`.
@@ -356,14 +349,14 @@ export interface HasState<State, Rec extends DescMessage, L extends string> {
   /** The progress of each lane on this node, by name. */
   readonly lanes: { readonly [Name in L]: LaneView }
   /**
-   * Appends a record to the write-ahead log and applies it to the durable state through `evolve`.
-   * It is `persist.CASE(value)` if the record consists of a single `oneof`, and `persist(record)`
-   * for any other record.
+   * Changes the durable state through the write-ahead log. `persist.FIELD(value)` replaces a field,
+   * and logs the whole value. With a `record`, `persist.CASE(value)` passes a case of its `oneof` to
+   * `evolve`, and `persist(record)` passes any other record.
    *
    * The messages of the same step are sent only once the record is durable. In a group with
    * `"durable": false`, the state changes but nothing is written to disk.
    */
-  readonly persist: PersistDirective<Rec>
+  readonly persist: PersistDirective<Rec> & PersistFields<Durable, Rec>
 }
 /** The context properties of a protocol that declares `volatile` state. */
 export interface HasVolatile<Vol> {

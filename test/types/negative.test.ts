@@ -17,7 +17,7 @@ const FILES = {
   "negativeTimers.ts": 11,
   "negativeStateMachines.ts": 12,
   "negativeReplicated.ts": 13,
-  "negativeRecords.ts": 10,
+  "negativeRecords.ts": 11,
   "negativeProofs.ts": 9
 }
 const EXPECTED = /^\s*\/\/ @ts-expect-error (?<reason>.+)$/

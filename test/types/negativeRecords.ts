@@ -1,11 +1,8 @@
 /** Type tests for protocols whose record is a `oneof` with several cases. */
 import type { Message } from "@bufbuild/protobuf"
 import type { GenMessage } from "@bufbuild/protobuf/codegenv2"
-import {
-  Decree,
-  type Record,
-  RecordSchema
-} from "../../examples/single-decree/gen/decree/v1/decree_quorate.ts"
+import { type Record, RecordSchema } from "../../examples/raft/gen/raft/v1/raft_quorate.ts"
+import { Decree } from "../../examples/single-decree/gen/decree/v1/decree_quorate.ts"
 import { idle } from "./assertions.ts"
 
 const lane = { lane: "decree", index: () => 1 } as const
@@ -20,17 +17,18 @@ const base = {
   lanes: { decree: { rounds: "latest" } }
 } as const
 const change = () => {}
-const evolve = { accepted: change, chosen: change }
+const evolve = { currentTerm: change, entry: change, compacted: change }
 
 Decree.protocol(
   {
     ...base,
     volatile: () => ({ asked: 0 }),
     evolve: {
-      // @ts-expect-error Property 'ballt' does not exist on type 'Proposal'. Did you mean 'ballot'?
-      accepted: (state, proposal) => void (state.promised = proposal.ballt),
+      currentTerm: change,
+      // @ts-expect-error Property 'trm' does not exist on type 'Entry'. Did you mean 'term'?
+      entry: (state, entry) => void (state.promised = entry.trm),
       // @ts-expect-error Property 'asked' does not exist: evolve cannot access volatile state
-      chosen: (state) => void state.asked
+      compacted: (state) => void state.asked
     }
   },
   {
@@ -42,19 +40,21 @@ Decree.protocol(
       // @ts-expect-error Property 'promised' does not exist: update cannot write durable state
       update.promised(1)
       // @ts-expect-error This expression is not callable: persist has one function per case
-      persist({ record: { case: "promised", value: 1 } })
-      return persist.accepted({ ballot: 1 })
+      persist({ record: { case: "compacted", value: 1 } })
+      // @ts-expect-error Property 'asked' does not exist: persist cannot write volatile state
+      persist.asked(1)
+      return [persist.promised(1), persist.entry({ term: 1 })]
     },
     ...rest
   }
 )
 Decree.protocol(
-  // @ts-expect-error Property 'chosen' is missing: the state has no field of that name
-  { ...base, evolve: { accepted: change } },
+  // @ts-expect-error Property 'compacted' is missing: every case needs a reducer
+  { ...base, evolve: { currentTerm: change, entry: change } },
   { propose: idle, ...rest }
 )
-// @ts-expect-error 'chosn' does not exist
-Decree.protocol({ ...base, evolve: { ...evolve, chosn: idle } }, { propose: idle, ...rest })
+// @ts-expect-error 'compactd' does not exist
+Decree.protocol({ ...base, evolve: { ...evolve, compactd: idle } }, { propose: idle, ...rest })
 Decree.protocol(
   // @ts-expect-error expected one function per case
   { ...base, evolve: (_, record) => void record.record },
@@ -67,7 +67,7 @@ Decree.protocol(
     ...base,
     state: ({ system }) => ({ promised: system.size }),
     volatile: ({ self }) => ({ asked: self }),
-    evolve: { accepted: (state, { ballot }) => void (state.promised = ballot), chosen: change }
+    evolve: { ...evolve, entry: (state, { term }) => void (state.promised = term) }
   },
   { propose: ({ state, update }) => update.asked(state.promised + state.asked), ...rest }
 )
@@ -76,13 +76,17 @@ Decree.protocol(
   {
     ...base,
     state: ({ system }) => ({ promised: system.size }),
-    evolve: { accepted: annotated, chosen: annotated }
+    evolve: { currentTerm: annotated, entry: annotated, compacted: annotated }
   },
   { propose: ({ state, persist }) => persist.promised(state.promised), ...rest }
 )
 Decree.protocol(
-  // @ts-expect-error Property 'chosen' is missing: the state has no field of that name
-  { ...base, state: ({ self }) => ({ promised: self }), evolve: { accepted: change } },
+  {
+    ...base,
+    state: ({ self }) => ({ promised: self }),
+    // @ts-expect-error Property 'compacted' is missing: every case needs a reducer
+    evolve: { currentTerm: change, entry: change }
+  },
   { propose: idle, ...rest }
 )
 
@@ -91,5 +95,5 @@ type Choice = Record["record"]
 declare const PairSchema: GenMessage<Message<"Pair"> & { left: Choice; right: Choice }>
 Decree.protocol(
   { ...base, record: PairSchema, evolve: (_, { left, right }) => void [left.case, right.case] },
-  { propose: ({ persist }) => persist({ left: { case: "promised", value: 1 } }), ...rest }
+  { propose: ({ persist }) => persist({ left: { case: "compacted", value: 1 } }), ...rest }
 )

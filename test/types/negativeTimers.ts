@@ -73,7 +73,7 @@ const evolve = (state: { next: number }, record: Note) => {
 export const base = { state: () => ({ next: 1 }), record: NoteSchema, evolve }
 Slots.protocol(
   // @ts-expect-error hooks are synchronous, so they cannot return an Effect
-  { ...base, lanes: { slots: { window: 4 } }, onStart: ({ wait }) => Effect.succeed(wait) },
+  { ...base, lanes: { slots: { window: 4 } }, onStart: () => Effect.succeed([]) },
   handlers
 )
 // @ts-expect-error a timer handler must return a step

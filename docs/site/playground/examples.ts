@@ -210,9 +210,8 @@ export const FROM_PAPERS: ReadonlyArray<Example> = [
     files: fromPaper("twoPhaseCommit.ts", "twoPhaseCommit.test.ts", "transaction.ts"),
     bug: [
       ["state: (): {", "volatile: (): {"],
-      ["    evolve: (state, { committed }) => void (state.committed = committed),\n", ""],
       ["persist,", "update,"],
-      ["persist(outcome)", "update.committed(outcome.committed)"]
+      ["persist.", "update."]
     ],
     explanation:
       "The coordinator does not persist its decision, so it can make the opposite decision " +

@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file hetpaxos/v1/hetpaxos.proto.
  */
 export const file_hetpaxos_v1_hetpaxos: GenFile = /*@__PURE__*/
-  fileDesc("ChpoZXRwYXhvcy92MS9oZXRwYXhvcy5wcm90bxILaGV0cGF4b3MudjEiRQoFQmF0Y2gSKwoIcmVxdWVzdHMYASADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSDwoHdGltZV9tcxgCIAEoASIsCgZCYWxsb3QSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZiYWxsb3QYAiABKA0icAoIUHJvcG9zYWwSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZiYWxsb3QYAiABKA0SIwoFYmF0Y2gYAyABKAsyEi5oZXRwYXhvcy52MS5CYXRjaEgAEhIKCG9yaWdpbmFsGAQgASgMSABCBwoFdmFsdWUiVwoPQWNjZXB0b3JNZXNzYWdlEhIKBHNsb3QYASABKAFCBJjkGAESEAoIcG9zaXRpb24YAiABKA0SDAoEcmVmcxgDIAMoDBIQCghwcm9wb3NhbBgEIAEoDCIsCghEZWNpc2lvbhISCgRzbG90GAEgASgBQgSY5BgBEgwKBHJlZnMYAiADKAwiKwoERm9yaxISCgRzbG90GAEgASgBQgSY5BgBEg8KB2FjY3VzZWQYAiABKA0ihAEKCkFjY3VzYXRpb24SEgoEc2xvdBgBIAEoAUIEmOQYARIPCgdhY2N1c2VkGAIgASgNEhEKCWlzX3NlY29uZBgDIAEoCBIOCgZtZXRob2QYBCABKAcSDQoFcm91bmQYBSABKA0SDAoEYm9keRgGIAEoDBIRCglzaWduYXR1cmUYByABKAwiXAoFQ2xhaW0SEgoEc2xvdBgBIAEoAUIEmOQYARIPCgdhY2N1c2VkGAIgASgNEg8KB2NsYWltZXIYAyABKA0SDAoEcGFnZRgEIAEoDRIPCgdkaWdlc3RzGAUgAygMIj4KCFNuYXBzaG90EhIKBHNsb3QYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSLHAgoGUmVjb3JkEi0KCHJlY2VpdmVkGAEgASgLMhkucXVvcmF0ZS52MS5TaWduZWRNZXNzYWdlSAASLQoOYmFsbG90X2NoYW5nZWQYAiABKAsyEy5oZXRwYXhvcy52MS5CYWxsb3RIABIXCgdkZWNpZGVkGAMgASgBQgSY5BgBSAASFgoGc3RhYmxlGAQgASgBQgSY5BgBSAASKAoEdGltZRgFIAEoCzIYLmhldHBheG9zLnYxLkNsb2NrU2FtcGxlSAASJAoHYWNjdXNlZBgGIAEoCzIRLmhldHBheG9zLnYxLkZvcmtIABIlCgdjbGFpbWVkGAcgASgLMhIuaGV0cGF4b3MudjEuQ2xhaW1IABItCgh3aXRoaGVsZBgIIAEoCzIZLnF1b3JhdGUudjEuU2lnbmVkTWVzc2FnZUgAQggKBnJlY29yZCItCgtDbG9ja1NhbXBsZRIPCgd0aW1lX21zGAEgASgBEg0KBWF0X21zGAIgASgBMrcGCghIZXRQYXhvcxJFCgZTdWJtaXQSFS5xdW9yYXRlLnYxLk9wZXJhdGlvbhoSLnF1b3JhdGUudjEuUmVzdWx0IhD44xgFguQYBG5vbmWI5BgBEjoKBFJlYWQSFS5xdW9yYXRlLnYxLk9wZXJhdGlvbhoSLnF1b3JhdGUudjEuUmVzdWx0IgeQAgH44xgEEloKB1Byb3Bvc2USFS5oZXRwYXhvcy52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIg+OMYBoLkGAZBY2N1c2WC5BgERWNob4jkGAGo5BiAgAgSZgoNUHJvbWlzZU9yVm90ZRIcLmhldHBheG9zLnYxLkFjY2VwdG9yTWVzc2FnZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIf+OMYBoLkGAZBY2N1c2WC5BgERWNob4jkGAGo5BiAYBJKCgZEZWNpZGUSFS5oZXRwYXhvcy52MS5EZWNpc2lvbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIR+OMYBoLkGARub25lqOQYgGASVgoMQmFsbG90Q2hhbmdlEhMuaGV0cGF4b3MudjEuQmFsbG90GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihn44xgGguQYDEJhbGxvdENoYW5nZajkGIABElcKBkFjY3VzZRIXLmhldHBheG9zLnYxLkFjY3VzYXRpb24aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiHPjjGAaC5BgGQWNjdXNlguQYBEVjaG+o5BiQgwgSTgoERWNobxISLmhldHBheG9zLnYxLkNsYWltGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihr44xgGguQYBEVjaG+C5BgFUmVhZHmo5BiACRJHCgVSZWFkeRISLmhldHBheG9zLnYxLkNsYWltGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhL44xgGguQYBVJlYWR5qOQYgAkSTgoKQ2hlY2twb2ludBIVLmhldHBheG9zLnYxLlNuYXBzaG90GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhH44xgGguQYBG5vbmWo5BiAAWIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChpoZXRwYXhvcy92MS9oZXRwYXhvcy5wcm90bxILaGV0cGF4b3MudjEiRQoFQmF0Y2gSKwoIcmVxdWVzdHMYASADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSDwoHdGltZV9tcxgCIAEoASIsCgZCYWxsb3QSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZiYWxsb3QYAiABKA0icAoIUHJvcG9zYWwSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZiYWxsb3QYAiABKA0SIwoFYmF0Y2gYAyABKAsyEi5oZXRwYXhvcy52MS5CYXRjaEgAEhIKCG9yaWdpbmFsGAQgASgMSABCBwoFdmFsdWUiVwoPQWNjZXB0b3JNZXNzYWdlEhIKBHNsb3QYASABKAFCBJjkGAESEAoIcG9zaXRpb24YAiABKA0SDAoEcmVmcxgDIAMoDBIQCghwcm9wb3NhbBgEIAEoDCIsCghEZWNpc2lvbhISCgRzbG90GAEgASgBQgSY5BgBEgwKBHJlZnMYAiADKAwiKwoERm9yaxISCgRzbG90GAEgASgBQgSY5BgBEg8KB2FjY3VzZWQYAiABKA0ihAEKCkFjY3VzYXRpb24SEgoEc2xvdBgBIAEoAUIEmOQYARIPCgdhY2N1c2VkGAIgASgNEhEKCWlzX3NlY29uZBgDIAEoCBIOCgZtZXRob2QYBCABKAcSDQoFcm91bmQYBSABKA0SDAoEYm9keRgGIAEoDBIRCglzaWduYXR1cmUYByABKAwiXAoFQ2xhaW0SEgoEc2xvdBgBIAEoAUIEmOQYARIPCgdhY2N1c2VkGAIgASgNEg8KB2NsYWltZXIYAyABKA0SDAoEcGFnZRgEIAEoDRIPCgdkaWdlc3RzGAUgAygMIj4KCFNuYXBzaG90EhIKBHNsb3QYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSKdAgoGUmVjb3JkEi0KCHJlY2VpdmVkGAEgASgLMhkucXVvcmF0ZS52MS5TaWduZWRNZXNzYWdlSAASLQoOYmFsbG90X2NoYW5nZWQYAiABKAsyEy5oZXRwYXhvcy52MS5CYWxsb3RIABIXCgdkZWNpZGVkGAMgASgBQgSY5BgBSAASFgoGc3RhYmxlGAQgASgBQgSY5BgBSAASJAoHYWNjdXNlZBgFIAEoCzIRLmhldHBheG9zLnYxLkZvcmtIABIlCgdjbGFpbWVkGAYgASgLMhIuaGV0cGF4b3MudjEuQ2xhaW1IABItCgh3aXRoaGVsZBgHIAEoCzIZLnF1b3JhdGUudjEuU2lnbmVkTWVzc2FnZUgAQggKBnJlY29yZDK3BgoISGV0UGF4b3MSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARI6CgRSZWFkEhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIHkAIB+OMYBBJaCgdQcm9wb3NlEhUuaGV0cGF4b3MudjEuUHJvcG9zYWwaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiIPjjGAaC5BgGQWNjdXNlguQYBEVjaG+I5BgBqOQYgIAIEmYKDVByb21pc2VPclZvdGUSHC5oZXRwYXhvcy52MS5BY2NlcHRvck1lc3NhZ2UaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiH/jjGAaC5BgGQWNjdXNlguQYBEVjaG+I5BgBqOQYgGASSgoGRGVjaWRlEhUuaGV0cGF4b3MudjEuRGVjaXNpb24aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEfjjGAaC5BgEbm9uZajkGIBgElYKDEJhbGxvdENoYW5nZRITLmhldHBheG9zLnYxLkJhbGxvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIZ+OMYBoLkGAxCYWxsb3RDaGFuZ2Wo5BiAARJXCgZBY2N1c2USFy5oZXRwYXhvcy52MS5BY2N1c2F0aW9uGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihz44xgGguQYBkFjY3VzZYLkGARFY2hvqOQYkIMIEk4KBEVjaG8SEi5oZXRwYXhvcy52MS5DbGFpbRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIa+OMYBoLkGARFY2hvguQYBVJlYWR5qOQYgAkSRwoFUmVhZHkSEi5oZXRwYXhvcy52MS5DbGFpbRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIS+OMYBoLkGAVSZWFkeajkGIAJEk4KCkNoZWNrcG9pbnQSFS5oZXRwYXhvcy52MS5TbmFwc2hvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIR+OMYBoLkGARub25lqOQYgAFiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * The requests for one slot. Their clients have signed them, so a leader cannot forge a request.
@@ -367,15 +367,9 @@ export type Record = Message<"hetpaxos.v1.Record"> & {
     case: "stable";
   } | {
     /**
-     * @generated from field: hetpaxos.v1.ClockSample time = 5;
-     */
-    value: ClockSample;
-    case: "time";
-  } | {
-    /**
      * The node has accused this acceptor, and has made its claims.
      *
-     * @generated from field: hetpaxos.v1.Fork accused = 6;
+     * @generated from field: hetpaxos.v1.Fork accused = 5;
      */
     value: Fork;
     case: "accused";
@@ -383,7 +377,7 @@ export type Record = Message<"hetpaxos.v1.Record"> & {
     /**
      * The reliable broadcast has delivered this claim.
      *
-     * @generated from field: hetpaxos.v1.Claim claimed = 7;
+     * @generated from field: hetpaxos.v1.Claim claimed = 6;
      */
     value: Claim;
     case: "claimed";
@@ -391,7 +385,7 @@ export type Record = Message<"hetpaxos.v1.Record"> & {
     /**
      * This message of an accused acceptor is received once a delivered claim lists it.
      *
-     * @generated from field: quorate.v1.SignedMessage withheld = 8;
+     * @generated from field: quorate.v1.SignedMessage withheld = 7;
      */
     value: SignedMessage;
     case: "withheld";
@@ -404,30 +398,6 @@ export type Record = Message<"hetpaxos.v1.Record"> & {
  */
 export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
   messageDesc(file_hetpaxos_v1_hetpaxos, 9);
-
-/**
- * A batch's timestamp, paired with this node's local time when the batch was decided.
- *
- * @generated from message hetpaxos.v1.ClockSample
- */
-export type ClockSample = Message<"hetpaxos.v1.ClockSample"> & {
-  /**
-   * @generated from field: double time_ms = 1;
-   */
-  timeMs: number;
-
-  /**
-   * @generated from field: double at_ms = 2;
-   */
-  atMs: number;
-};
-
-/**
- * Describes the message hetpaxos.v1.ClockSample.
- * Use `create(ClockSampleSchema)` to create a new message.
- */
-export const ClockSampleSchema: GenMessage<ClockSample> = /*@__PURE__*/
-  messageDesc(file_hetpaxos_v1_hetpaxos, 10);
 
 /**
  * The Heterogeneous Paxos service (Sheff, Wang, van Renesse and Myers, OPODIS 2020). It totally

@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file pbft/v1/pbft.proto.
  */
 export const file_pbft_v1_pbft: GenFile = /*@__PURE__*/
-  fileDesc("ChJwYmZ0L3YxL3BiZnQucHJvdG8SB3BiZnQudjEibgoKTm9kZVN0YXR1cxISCgR2aWV3GAEgASgBQgSY5BgBEg8KB3ByaW1hcnkYAiABKA0SDgoGYWN0aXZlGAMgASgIEhUKB2FwcGxpZWQYBCABKAFCBJjkGAESFAoGc3RhYmxlGAUgASgBQgSY5BgBIkwKB1JlbGF5ZWQSFAoGbnVtYmVyGAEgASgBQgSY5BgBEisKCHJlcXVlc3RzGAIgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0IkUKBUJhdGNoEisKCHJlcXVlc3RzGAEgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0Eg8KB3RpbWVfbXMYAiABKAEiYQoIUHJvcG9zYWwSEgoEdmlldxgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBEh0KBWJhdGNoGAMgASgLMg4ucGJmdC52MS5CYXRjaBIOCgZkaWdlc3QYBCABKAwiPgoEVm90ZRISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESDgoGZGlnZXN0GAMgASgMIlUKCERlY2xpbmVkEhIKBHZpZXcYASABKAFCBJjkGAESEgoEc2xvdBgCIAEoAUIEmOQYARIOCgZkaWdlc3QYAyABKAwSEQoJcG9zaXRpb25zGAQgAygNIj4KCFNuYXBzaG90EhIKBHNsb3QYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSI6ChBTdGFibGVDaGVja3BvaW50EiYKBXZvdGVzGAEgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSIfCglTdXNwaWNpb24SEgoEdmlldxgBIAEoAUIEmOQYASKMAQoRVmlld0NoYW5nZU1lc3NhZ2USEgoEdmlldxgBIAEoAUIEmOQYARInCgZzdGFibGUYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlEikKCHByZXBhcmVkGAMgAygLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZRIPCgd0aW1lX21zGAQgASgBIlMKDk5ld1ZpZXdNZXNzYWdlEhIKBHZpZXcYASABKAFCBJjkGAESLQoMdmlld19jaGFuZ2VzGAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJGCgRWaWV3EhIKBHZpZXcYASABKAFCBJjkGAESGQoLc3RhYmxlX3Nsb3QYAiABKAFCBJjkGAESDwoHZGlnZXN0cxgDIAMoDCJRCghBY2NlcHRlZBISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESDgoGZGlnZXN0GAMgASgMEg0KBWJhdGNoGAQgASgMIkEKC0Nsb2NrU2FtcGxlEhIKBHZpZXcYASABKAFCBJjkGAESDwoHdGltZV9tcxgCIAEoARINCgVhdF9tcxgDIAEoASLfAgoGUmVjb3JkEiUKCGFjY2VwdGVkGAEgASgLMhEucGJmdC52MS5BY2NlcHRlZEgAEisKCHByZXBhcmVkGAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZUgAEikKBnN0YWJsZRgDIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGVIABIjChN2aWV3X2NoYW5nZV9zdGFydGVkGAQgASgBQgSY5BgBSAASJwoOdmlld19pbnN0YWxsZWQYBSABKAsyDS5wYmZ0LnYxLlZpZXdIABIXCgdyZWxheWVkGAYgASgBQgSY5BgBSAASJAoHZmV0Y2hlZBgMIAEoCzIRLnBiZnQudjEuQWNjZXB0ZWRIABIkCgR0aW1lGA0gASgLMhQucGJmdC52MS5DbG9ja1NhbXBsZUgAEhkKCXN1c3BlY3RlZBgOIAEoAUIEmOQYAUgAQggKBnJlY29yZDL4CAoEUGJmdBJFCgZTdWJtaXQSFS5xdW9yYXRlLnYxLk9wZXJhdGlvbhoSLnF1b3JhdGUudjEuUmVzdWx0IhD44xgFguQYBG5vbmWI5BgBEjoKBFJlYWQSFS5xdW9yYXRlLnYxLk9wZXJhdGlvbhoSLnF1b3JhdGUudjEuUmVzdWx0IgeQAgH44xgEEjsKBlN0YXR1cxIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoTLnBiZnQudjEuTm9kZVN0YXR1cyIE+OMYARJBCgtHZXRTbmFwc2hvdBIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoRLnBiZnQudjEuU25hcHNob3QiB5ACAfjjGAQSOQoIRG93bmxvYWQSES5wYmZ0LnYxLlNuYXBzaG90GhIucXVvcmF0ZS52MS5SZXN1bHQiBPjjGAEwARJLCgVSZWxheRIQLnBiZnQudjEuUmVsYXllZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIY+OMYBoLkGApQcmVQcmVwYXJlqOQYgIBAElkKClByZVByZXBhcmUSES5wYmZ0LnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IiD44xgGguQYB1ByZXBhcmWC5BgHRGVjbGluZajkGICAQBJHCgdEZWNsaW5lEhEucGJmdC52MS5EZWNsaW5lZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIR+OMYBoLkGARub25lqOQYgBASVAoHUHJlcGFyZRINLnBiZnQudjEuVm90ZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIi+OMYBoLkGAdQcmVwYXJlguQYBkNvbW1pdIjkGAGo5BiAARJCCgZDb21taXQSDS5wYmZ0LnYxLlZvdGUaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEfjjGAaC5BgEbm9uZajkGIABElAKCkNoZWNrcG9pbnQSES5wYmZ0LnYxLlNuYXBzaG90GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihf44xgGguQYBlN0YWJsZYjkGAGo5BiAARJLCgZTdGFibGUSGS5wYmZ0LnYxLlN0YWJsZUNoZWNrcG9pbnQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaC5BgGU3RhYmxlElkKB1N1c3BlY3QSEi5wYmZ0LnYxLlN1c3BpY2lvbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIi+OMYBoLkGAdTdXNwZWN0guQYClZpZXdDaGFuZ2Wo5BiAARJbCgpWaWV3Q2hhbmdlEhoucGJmdC52MS5WaWV3Q2hhbmdlTWVzc2FnZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIZ+OMYBoLkGAdOZXdWaWV3iOQYAajkGICAQBJQCgdOZXdWaWV3EhcucGJmdC52MS5OZXdWaWV3TWVzc2FnZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIU+OMYBoLkGAZTdGFibGWo5BiAgEBiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChJwYmZ0L3YxL3BiZnQucHJvdG8SB3BiZnQudjEibgoKTm9kZVN0YXR1cxISCgR2aWV3GAEgASgBQgSY5BgBEg8KB3ByaW1hcnkYAiABKA0SDgoGYWN0aXZlGAMgASgIEhUKB2FwcGxpZWQYBCABKAFCBJjkGAESFAoGc3RhYmxlGAUgASgBQgSY5BgBIkwKB1JlbGF5ZWQSFAoGbnVtYmVyGAEgASgBQgSY5BgBEisKCHJlcXVlc3RzGAIgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0IkUKBUJhdGNoEisKCHJlcXVlc3RzGAEgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0Eg8KB3RpbWVfbXMYAiABKAEiYQoIUHJvcG9zYWwSEgoEdmlldxgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBEh0KBWJhdGNoGAMgASgLMg4ucGJmdC52MS5CYXRjaBIOCgZkaWdlc3QYBCABKAwiPgoEVm90ZRISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESDgoGZGlnZXN0GAMgASgMIlUKCERlY2xpbmVkEhIKBHZpZXcYASABKAFCBJjkGAESEgoEc2xvdBgCIAEoAUIEmOQYARIOCgZkaWdlc3QYAyABKAwSEQoJcG9zaXRpb25zGAQgAygNIj4KCFNuYXBzaG90EhIKBHNsb3QYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSI6ChBTdGFibGVDaGVja3BvaW50EiYKBXZvdGVzGAEgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSIfCglTdXNwaWNpb24SEgoEdmlldxgBIAEoAUIEmOQYASKMAQoRVmlld0NoYW5nZU1lc3NhZ2USEgoEdmlldxgBIAEoAUIEmOQYARInCgZzdGFibGUYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlEikKCHByZXBhcmVkGAMgAygLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZRIPCgd0aW1lX21zGAQgASgBIlMKDk5ld1ZpZXdNZXNzYWdlEhIKBHZpZXcYASABKAFCBJjkGAESLQoMdmlld19jaGFuZ2VzGAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJGCgRWaWV3EhIKBHZpZXcYASABKAFCBJjkGAESGQoLc3RhYmxlX3Nsb3QYAiABKAFCBJjkGAESDwoHZGlnZXN0cxgDIAMoDCJRCghBY2NlcHRlZBISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESDgoGZGlnZXN0GAMgASgMEg0KBWJhdGNoGAQgASgMIoUCCgZSZWNvcmQSJQoIYWNjZXB0ZWQYASABKAsyES5wYmZ0LnYxLkFjY2VwdGVkSAASKwoIcHJlcGFyZWQYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlSAASKQoGc3RhYmxlGAMgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZUgAEiMKE3ZpZXdfY2hhbmdlX3N0YXJ0ZWQYBCABKAFCBJjkGAFIABInCg52aWV3X2luc3RhbGxlZBgFIAEoCzINLnBiZnQudjEuVmlld0gAEiQKB2ZldGNoZWQYBiABKAsyES5wYmZ0LnYxLkFjY2VwdGVkSABCCAoGcmVjb3JkMvgICgRQYmZ0EkUKBlN1Ym1pdBIVLnF1b3JhdGUudjEuT3BlcmF0aW9uGhIucXVvcmF0ZS52MS5SZXN1bHQiEPjjGAWC5BgEbm9uZYjkGAESOgoEUmVhZBIVLnF1b3JhdGUudjEuT3BlcmF0aW9uGhIucXVvcmF0ZS52MS5SZXN1bHQiB5ACAfjjGAQSOwoGU3RhdHVzEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhMucGJmdC52MS5Ob2RlU3RhdHVzIgT44xgBEkEKC0dldFNuYXBzaG90EhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhEucGJmdC52MS5TbmFwc2hvdCIHkAIB+OMYBBI5CghEb3dubG9hZBIRLnBiZnQudjEuU25hcHNob3QaEi5xdW9yYXRlLnYxLlJlc3VsdCIE+OMYATABEksKBVJlbGF5EhAucGJmdC52MS5SZWxheWVkGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihj44xgGguQYClByZVByZXBhcmWo5BiAgEASWQoKUHJlUHJlcGFyZRIRLnBiZnQudjEuUHJvcG9zYWwaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiIPjjGAaC5BgHUHJlcGFyZYLkGAdEZWNsaW5lqOQYgIBAEkcKB0RlY2xpbmUSES5wYmZ0LnYxLkRlY2xpbmVkGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhH44xgGguQYBG5vbmWo5BiAEBJUCgdQcmVwYXJlEg0ucGJmdC52MS5Wb3RlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IiL44xgGguQYB1ByZXBhcmWC5BgGQ29tbWl0iOQYAajkGIABEkIKBkNvbW1pdBINLnBiZnQudjEuVm90ZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIR+OMYBoLkGARub25lqOQYgAESUAoKQ2hlY2twb2ludBIRLnBiZnQudjEuU25hcHNob3QaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiF/jjGAaC5BgGU3RhYmxliOQYAajkGIABEksKBlN0YWJsZRIZLnBiZnQudjEuU3RhYmxlQ2hlY2twb2ludBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIO+OMYBoLkGAZTdGFibGUSWQoHU3VzcGVjdBISLnBiZnQudjEuU3VzcGljaW9uGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IiL44xgGguQYB1N1c3BlY3SC5BgKVmlld0NoYW5nZajkGIABElsKClZpZXdDaGFuZ2USGi5wYmZ0LnYxLlZpZXdDaGFuZ2VNZXNzYWdlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihn44xgGguQYB05ld1ZpZXeI5BgBqOQYgIBAElAKB05ld1ZpZXcSFy5wYmZ0LnYxLk5ld1ZpZXdNZXNzYWdlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhT44xgGguQYBlN0YWJsZajkGICAQGIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message pbft.v1.NodeStatus
@@ -404,36 +404,6 @@ export const AcceptedSchema: GenMessage<Accepted> = /*@__PURE__*/
   messageDesc(file_pbft_v1_pbft, 12);
 
 /**
- * A sample of cluster time, the clock that the replicas agree on. Cluster time was `time_ms` when
- * this node's own clock read `at_ms`.
- *
- * @generated from message pbft.v1.ClockSample
- */
-export type ClockSample = Message<"pbft.v1.ClockSample"> & {
-  /**
-   * @generated from field: double view = 1;
-   */
-  view: number;
-
-  /**
-   * @generated from field: double time_ms = 2;
-   */
-  timeMs: number;
-
-  /**
-   * @generated from field: double at_ms = 3;
-   */
-  atMs: number;
-};
-
-/**
- * Describes the message pbft.v1.ClockSample.
- * Use `create(ClockSampleSchema)` to create a new message.
- */
-export const ClockSampleSchema: GenMessage<ClockSample> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 13);
-
-/**
  * One change to a node's protocol state.
  *
  * @generated from message pbft.v1.Record
@@ -484,36 +454,12 @@ export type Record = Message<"pbft.v1.Record"> & {
     case: "viewInstalled";
   } | {
     /**
-     * The number of the node's last `Relay` message.
-     *
-     * @generated from field: double relayed = 6;
-     */
-    value: number;
-    case: "relayed";
-  } | {
-    /**
      * The node has fetched this batch from a peer.
      *
-     * @generated from field: pbft.v1.Accepted fetched = 12;
+     * @generated from field: pbft.v1.Accepted fetched = 6;
      */
     value: Accepted;
     case: "fetched";
-  } | {
-    /**
-     * The node has taken a new sample of cluster time, normally at the first batch of a view.
-     *
-     * @generated from field: pbft.v1.ClockSample time = 13;
-     */
-    value: ClockSample;
-    case: "time";
-  } | {
-    /**
-     * The highest view that this replica has asked for.
-     *
-     * @generated from field: double suspected = 14;
-     */
-    value: number;
-    case: "suspected";
   } | { case: undefined; value?: undefined };
 };
 
@@ -522,7 +468,7 @@ export type Record = Message<"pbft.v1.Record"> & {
  * Use `create(RecordSchema)` to create a new message.
  */
 export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 14);
+  messageDesc(file_pbft_v1_pbft, 13);
 
 /**
  * The Practical Byzantine Fault Tolerance service (Castro and Liskov, OSDI 1999). It totally orders

@@ -58,14 +58,6 @@ describe("volatile state", () => {
     expect(node.hasHalted).toBe(true)
   })
 
-  it("is not overwritten by a checkpoint from a version in which the field was durable", () => {
-    const old = new Node({ state: () => ({ view: 7, backoff: 6 }), volatile: () => ({}) })
-    old.compact(1)
-    const node = new Node()
-    node.restart(1, old.disk(1))
-    expect(node.read()).toEqual({ view: 7, backoff: 0 })
-  })
-
   it("is the only state that the update directive can write", () => {
     const node = new Node()
     node.ask("set", { field: "view", value: 7 })

@@ -43,18 +43,23 @@ export const writeDurable = (
   if (state !== durable) Object.assign(state as Fields, durable)
 }
 
-/** Replaces the durable part with the state from a checkpoint. */
-export const restoreDurable = (protocol: ProtocolState, saved: unknown): void => {
-  if (protocol.state === protocol.durable) {
+/**
+ * Replaces the durable part with the state from a checkpoint. A field that is newer than the
+ * checkpoint keeps its initial value.
+ *
+ * @returns a field of the checkpoint that the state cannot have, and would therefore forget
+ */
+export const restoreDurable = (protocol: ProtocolState, saved: unknown): string | undefined => {
+  const { durable } = protocol
+  if (durable !== protocol.state || (isPlainObject(durable) && isPlainObject(saved))) {
+    const unknown = Object.keys(saved ?? {}).find((field) => !hasOwn(durable, field))
+    if (unknown !== undefined && Object.isSealed(durable)) return unknown
+    if (saved !== undefined) writeDurable(protocol, (it) => Object.assign(it as Fields, saved))
+  } else {
     protocol.state = protocol.durable = saved
     protocol.waits.watch(saved, saved)
-    return
   }
-  // An older version's checkpoint may contain a field that is now volatile.
-  writeDurable(protocol, (durable) => {
-    for (const [field, value] of Object.entries(saved as Fields))
-      if (hasOwn(durable, field)) durable[field] = value
-  })
+  return undefined
 }
 
 export const isVolatile = ({ state, durable }: ProtocolState, field: string): boolean =>

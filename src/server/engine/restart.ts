@@ -174,7 +174,12 @@ const replayEntry = (state: EngineState, entry: WalEntry): void => {
     case "state": {
       // A newer version of the application may have removed the protocol.
       const protocol = handlers.protocols.get(entry.protocol)
-      return protocol && restoreDurable(protocol, decodeState(entry.body))
+      const field = protocol && restoreDurable(protocol, decodeState(entry.body))
+      if (field === undefined) return
+      const name = protocol!.spec.name
+      return state.outbox.halt(
+        `the log sets the field "${field}", which the state of ${name} lacks`
+      )
     }
   }
 }

@@ -31,9 +31,9 @@ export const suite = defineSuite(
       edits: {
         [DECREE]: [
           [
-            "record: RecordSchema,",
-            `record: RecordSchema,
-            onStart: ({ state, persist }) => persist.promised(state.accepted?.ballot ?? 0),`
+            "lanes: {",
+            `onStart: ({ state, persist }) => persist.promised(state.accepted?.ballot ?? 0),
+            lanes: {`
           ]
         ]
       },

@@ -44,7 +44,6 @@ export const suite = defineSuite(
       edits: {
         [HOTSTUFF]: [
           ["      locked: GENESIS,\n", ""],
-          ["evolve: {", "evolve: { locked: () => {},"],
           ["requestedView: 0,", "requestedView: 0, locked: GENESIS,"],
           ["[persist.locked(parent)]", "[context.update.locked(parent)]"]
         ]

@@ -31,9 +31,9 @@ export const suite = defineSuite(
       source: "Michael et al., 2017",
       edits: {
         [NODE]: [
-          ["state: (): State =>", "state: () => ({}), volatile: (): State =>"],
+          ["state: () =>", "volatile: () =>"],
           ["state, persist, reply", "state, update, reply"],
-          ["persist(message)", "update.newest(message)"]
+          ["persist.newest", "update.newest"]
         ]
       },
       violation: STALE_READ

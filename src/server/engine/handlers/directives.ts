@@ -26,6 +26,7 @@ import {
 import type { RecordCases } from "../types/protocol.ts"
 import type { FinalReply } from "../types/reply.ts"
 import type { Snapshot } from "../types/snapshot.ts"
+import { isPlainObject } from "../voting/waits.ts"
 
 /** The directive constructors that are the same for every method. */
 export const DIRECTIVES = {
@@ -161,17 +162,26 @@ export const DIRECTIVES = {
 } as const
 export type Directives = typeof DIRECTIVES
 
-/** Returns the functions of `persist`, such as `persist.promised(...)`: one per record case. */
-export const makePersistCases = ({ oneof, names }: RecordCases): object =>
-  Object.fromEntries(
-    names.map((name) => [
-      name,
-      (value: unknown): Directive => ({
-        kind: "persist",
-        record: { [oneof]: { case: name, value } }
-      })
-    ])
-  )
+/** The key of a record that replaces one field of the durable state. */
+export const FIELD = "~field"
+
+/** Returns `persist`, which has a function for each durable field and each case of the record. */
+export const makePersist = (cases: RecordCases | undefined, durable: unknown): object => {
+  const { persist } = DIRECTIVES
+  const functions = cases ? {} : (record: object) => persist(record)
+  // A field can have the name of a function's read-only property, such as `length`.
+  const define = (name: string, toRecord: (value: unknown) => object) =>
+    Object.defineProperty(functions, name, {
+      value: (value: unknown) => persist(toRecord(value)),
+      configurable: true,
+      enumerable: true
+    })
+  if (isPlainObject(durable))
+    for (const name of Object.keys(durable)) define(name, (value) => ({ [FIELD]: [name, value] }))
+  for (const name of cases?.names ?? [])
+    define(name, (value) => ({ [cases!.oneof]: { case: name, value } }))
+  return functions
+}
 
 /** Returns the functions of `update`, such as `update.role(...)`: one for each volatile field. */
 export const makeUpdateFields = (fields: ReadonlyArray<string>): object =>

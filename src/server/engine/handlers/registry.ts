@@ -44,13 +44,7 @@ import {
 } from "../voting/lanes.ts"
 import { CALLS, LANES, LOCAL_MESSAGES, type ReadSet, WaitingRules } from "../voting/waits.ts"
 import { makeMissingProof, PendingCallsView, reserveContextFields } from "./contexts.ts"
-import {
-  DIRECTIVES,
-  makeForward,
-  makePersistCases,
-  makeReply,
-  makeUpdateFields
-} from "./directives.ts"
+import { DIRECTIVES, makeForward, makePersist, makeReply, makeUpdateFields } from "./directives.ts"
 import type { Method, Protocol, Sign } from "./method.ts"
 import { getRules, type Rule } from "./rules.ts"
 
@@ -150,13 +144,6 @@ export class Registry {
     const conflict = findStateConflict(durable, volatile)
     if (conflict !== undefined)
       throw new ProtocolDefinitionError(`invalid state of ${spec.name}: ${conflict}`)
-    const unusedRecord = stateful.records?.replacing.find((name) => !hasField(durable, name))
-    if (unusedRecord !== undefined) {
-      const hint = `define evolve.${unusedRecord} or add a field "${unusedRecord}" to the state`
-      throw new ProtocolDefinitionError(
-        `record "${unusedRecord}" of ${spec.name} has no effect on the state; ${hint}`
-      )
-    }
     const { stateMachine } = stateful
     if (stateMachine !== undefined)
       checkSerializable(`the state machine of ${spec.name}`, stateMachine.initial())
@@ -174,11 +161,10 @@ export class Registry {
       },
       isFinished: engine.isFinished
     }
-    const { records } = stateful
     const hasChildren = spec.methods.some(({ nested }) => nested)
     const shared = {
       ...DIRECTIVES,
-      ...(records && { persist: makePersistCases(records) }),
+      persist: makePersist(stateful.records, durable),
       update: makeUpdateFields(Object.keys(volatile ?? {})),
       ...node,
       // Every context is a copy of this object, so it has only the fields that the protocol uses.
@@ -420,9 +406,6 @@ const checkThresholdPhase = (
       : sendBeforeSync === true && 'cannot set "sendBeforeSync"'
   if (problem) throw new ProtocolDefinitionError(`${method} is threshold-signed, so it ${problem}`)
 }
-
-const hasField = (state: unknown, name: string): boolean =>
-  typeof state === "object" && state !== null && name in state
 
 const isInRange = (count: number | undefined, max: number): boolean =>
   count !== undefined && Number.isInteger(count) && count >= 1 && count <= max

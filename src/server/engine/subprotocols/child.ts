@@ -16,7 +16,7 @@ import {
   DIRECTIVES,
   InvalidStepError,
   makeForward,
-  makePersistCases,
+  makePersist,
   makeReply,
   makeUpdateFields
 } from "../handlers/directives.ts"
@@ -106,8 +106,7 @@ export const wrapHandler = (
   const phases = spec.methods.flatMap(({ call, name }) => (call === "phase" ? name : []))
   const directives = {
     forward: makeForward(isHook ? phases : method.forwards),
-    reply: makeReply(isHook || method === entry ? [entry.name] : method.replies),
-    persist: records ? makePersistCases(records) : DIRECTIVES.persist
+    reply: makeReply(isHook || method === entry ? [entry.name] : method.replies)
   }
   const hasLanes = Object.keys(lanes).length > 0
   return (parent) => {
@@ -127,6 +126,7 @@ export const wrapHandler = (
         ? { argument: parent.argument?.argument }
         : method.call === "phase" && describeVotes(child, method, parent, position)),
       state: state.view,
+      persist: makePersist(records, state.durable),
       update: makeUpdateFields(Object.keys(state.volatile ?? {}))
     })
     const turnEnd = onTurnEnd && method !== TURN_END ? DIRECTIVES.setTimer(TURN_END, 0) : []

@@ -85,7 +85,7 @@ export class ChildState {
   private readonly parent: ParentContext
   private readonly at: Position
   private readonly id: string
-  private readonly durable: unknown
+  readonly durable: unknown
   /** Includes the updates of the current step. */
   volatile: Fields | undefined
 

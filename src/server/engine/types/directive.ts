@@ -111,7 +111,7 @@ export type Target = "all" | "others" | NodeId | ReadonlyArray<NodeId>
  * | `wait` | Reruns a phase handler when something that it read changes. |
  * | `ignore(reason)` | Drops the message and counts it in a metric. |
  * | `report(event, detail)` | Logs a warning. |
- * | `persist(record)` | Changes the durable state through the write-ahead log. |
+ * | `persist.FIELD(value)` | Replaces a field of the durable state through the write-ahead log. |
  * | `update.FIELD(value)` | Replaces a field of the volatile state. |
  * | `setTimer(timer, ms)` | Starts or restarts a timer. |
  * | `apply(command)` | Decides an index, and executes its command in log order. |

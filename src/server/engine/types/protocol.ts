@@ -496,8 +496,8 @@ export interface Declarations<
   Params = object
 > extends Hooks<Context, Result> {
   /**
-   * Returns the initial durable state, which must be plain data. Handlers change it only through
-   * `persist`.
+   * Returns the initial durable state, which must be plain data. `persist.FIELD(value)` replaces one
+   * of the fields that it lists, so list even those that start as `undefined`.
    */
   readonly state?: (node: { readonly self: NodeId; readonly system: QuorumSystem }) => State
   /**
@@ -513,8 +513,9 @@ export interface Declarations<
     readonly epoch: number
   }) => Volatile
   /**
-   * The Protobuf schema of the records that `persist` writes to the write-ahead log. If the message
-   * consists of a single `oneof`, `persist` has one function per case.
+   * The Protobuf schema of records that change a part of a field, such as one entry of a map, which
+   * `persist.FIELD` would log whole. If the message consists of a single `oneof`, `persist` has one
+   * function per case.
    */
   readonly record?: Type
   /**
@@ -624,7 +625,7 @@ export interface GroupProblem {
 }
 
 export interface StatefulSpec extends Declarations {
-  /** Present if the record type consists of a single `oneof`. */
+  /** Absent if `persist` takes a whole record. */
   readonly records?: RecordCases
   readonly evolve?: (state: any, record: any) => void
   /** Unlike in the public API, these handlers read `argument` from their context. */
@@ -640,8 +641,6 @@ export interface RecordCases {
   /** The name of the `oneof`. */
   readonly oneof: string
   readonly names: ReadonlyArray<string>
-  /** The cases that `evolve` does not define. Each replaces the state field of the same name. */
-  readonly replacing: ReadonlyArray<string>
 }
 
 /**

@@ -15,7 +15,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file counter/v1/counter.proto.
  */
 export const file_counter_v1_counter: GenFile = /*@__PURE__*/
-  fileDesc("Chhjb3VudGVyL3YxL2NvdW50ZXIucHJvdG8SCmNvdW50ZXIudjEiGAoGQW1vdW50Eg4KBmFtb3VudBgBIAEoESIWCgVUb3RhbBINCgV0b3RhbBgBIAEoASI5CgVFbnRyeRIgCgRjYWxsGAEgASgLMhIucXVvcmF0ZS52MS5DYWxsSWQSDgoGYW1vdW50GAIgASgRIlYKCFByb3Bvc2FsEhQKBmJhbGxvdBgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBEiAKBWVudHJ5GAMgASgLMhEuY291bnRlci52MS5FbnRyeSIeCgZCYWxsb3QSFAoGYmFsbG90GAEgASgBQgSY5BgBIkgKCFByb21pc2VkEhQKBmJhbGxvdBgBIAEoAUIEmOQYARImCghhY2NlcHRlZBgCIAMoCzIULmNvdW50ZXIudjEuUHJvcG9zYWwiVgoGUmVjb3JkEhgKCHByb21pc2VkGAEgASgBQgSY5BgBSAASKAoIYWNjZXB0ZWQYAiABKAsyFC5jb3VudGVyLnYxLlByb3Bvc2FsSABCCAoGcmVjb3JkMrIDCgdDb3VudGVyEjoKA0FkZBISLmNvdW50ZXIudjEuQW1vdW50GhEuY291bnRlci52MS5Ub3RhbCIM+OMYBYLkGARub25lEkYKB1ByZXBhcmUSEi5jb3VudGVyLnYxLkJhbGxvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIP+OMYBoLkGAdQcm9taXNlEkcKB1Byb21pc2USFC5jb3VudGVyLnYxLlByb21pc2VkGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ig744xgGguQYBkFjY2VwdBJICgZBY2NlcHQSFC5jb3VudGVyLnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhD44xgGguQYCEFjY2VwdGVkEkgKCEFjY2VwdGVkEhQuY291bnRlci52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIO+OMYBoLkGAZDaG9zZW4SRgoGQ2hvc2VuEhQuY291bnRlci52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIO+OMYBoLkGAZDaG9zZW5iBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_call, file_quorate_v1_options]);
+  fileDesc("Chhjb3VudGVyL3YxL2NvdW50ZXIucHJvdG8SCmNvdW50ZXIudjEiGAoGQW1vdW50Eg4KBmFtb3VudBgBIAEoESIWCgVUb3RhbBINCgV0b3RhbBgBIAEoASI5CgVFbnRyeRIgCgRjYWxsGAEgASgLMhIucXVvcmF0ZS52MS5DYWxsSWQSDgoGYW1vdW50GAIgASgRIlYKCFByb3Bvc2FsEhQKBmJhbGxvdBgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBEiAKBWVudHJ5GAMgASgLMhEuY291bnRlci52MS5FbnRyeSIeCgZCYWxsb3QSFAoGYmFsbG90GAEgASgBQgSY5BgBIkgKCFByb21pc2VkEhQKBmJhbGxvdBgBIAEoAUIEmOQYARImCghhY2NlcHRlZBgCIAMoCzIULmNvdW50ZXIudjEuUHJvcG9zYWwysgMKB0NvdW50ZXISOgoDQWRkEhIuY291bnRlci52MS5BbW91bnQaES5jb3VudGVyLnYxLlRvdGFsIgz44xgFguQYBG5vbmUSRgoHUHJlcGFyZRISLmNvdW50ZXIudjEuQmFsbG90GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ig/44xgGguQYB1Byb21pc2USRwoHUHJvbWlzZRIULmNvdW50ZXIudjEuUHJvbWlzZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaC5BgGQWNjZXB0EkgKBkFjY2VwdBIULmNvdW50ZXIudjEuUHJvcG9zYWwaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEPjjGAaC5BgIQWNjZXB0ZWQSSAoIQWNjZXB0ZWQSFC5jb3VudGVyLnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ig744xgGguQYBkNob3NlbhJGCgZDaG9zZW4SFC5jb3VudGVyLnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ig744xgGguQYBkNob3NlbmIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_call, file_quorate_v1_options]);
 
 /**
  * @generated from message counter.v1.Amount
@@ -142,41 +142,6 @@ export type Promised = Message<"counter.v1.Promised"> & {
  */
 export const PromisedSchema: GenMessage<Promised> = /*@__PURE__*/
   messageDesc(file_counter_v1_counter, 5);
-
-/**
- * A write-ahead log record: one change to a node's durable state.
- *
- * @generated from message counter.v1.Record
- */
-export type Record = Message<"counter.v1.Record"> & {
-  /**
-   * @generated from oneof counter.v1.Record.record
-   */
-  record: {
-    /**
-     * The node promised to reject ballots lower than this one.
-     *
-     * @generated from field: double promised = 1;
-     */
-    value: number;
-    case: "promised";
-  } | {
-    /**
-     * The node accepted this proposal.
-     *
-     * @generated from field: counter.v1.Proposal accepted = 2;
-     */
-    value: Proposal;
-    case: "accepted";
-  } | { case: undefined; value?: undefined };
-};
-
-/**
- * Describes the message counter.v1.Record.
- * Use `create(RecordSchema)` to create a new message.
- */
-export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
-  messageDesc(file_counter_v1_counter, 6);
 
 /**
  * A counter replicated with Multi-Paxos. The leader assigns each call to a log slot. If the leader

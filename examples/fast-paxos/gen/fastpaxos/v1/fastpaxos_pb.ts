@@ -13,7 +13,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file fastpaxos/v1/fastpaxos.proto.
  */
 export const file_fastpaxos_v1_fastpaxos: GenFile = /*@__PURE__*/
-  fileDesc("ChxmYXN0cGF4b3MvdjEvZmFzdHBheG9zLnByb3RvEgxmYXN0cGF4b3MudjEiFAoEVGV4dBIMCgR0ZXh0GAEgASgJIhYKBVJvdW5kEg0KBXJvdW5kGAEgASgNIiMKBFZvdGUSDQoFcm91bmQYASABKA0SDAoEdGV4dBgCIAEoCSI7CghQcm9taXNlZBINCgVyb3VuZBgBIAEoDRIgCgR2b3RlGAIgASgLMhIuZmFzdHBheG9zLnYxLlZvdGUiXAoGUmVjb3JkEhIKCHByb21pc2VkGAEgASgNSAASIgoEdm90ZRgCIAEoCzISLmZhc3RwYXhvcy52MS5Wb3RlSAASEAoGY2hvc2VuGAMgASgJSABCCAoGcmVjb3JkMvQCCglGYXN0UGF4b3MSQwoHUHJvcG9zZRISLmZhc3RwYXhvcy52MS5UZXh0GhIuZmFzdHBheG9zLnYxLlRleHQiEPjjGAWC5BgIQWNjZXB0ZWQSRwoHUHJlcGFyZRITLmZhc3RwYXhvcy52MS5Sb3VuZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIP+OMYBoLkGAdQcm9taXNlEkkKB1Byb21pc2USFi5mYXN0cGF4b3MudjEuUHJvbWlzZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaC5BgGQWNjZXB0EkYKBkFjY2VwdBISLmZhc3RwYXhvcy52MS5Wb3RlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhD44xgGguQYCEFjY2VwdGVkEkYKCEFjY2VwdGVkEhIuZmFzdHBheG9zLnYxLlZvdGUaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaC5BgGQWNjZXB0YgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_options]);
+  fileDesc("ChxmYXN0cGF4b3MvdjEvZmFzdHBheG9zLnByb3RvEgxmYXN0cGF4b3MudjEiFAoEVGV4dBIMCgR0ZXh0GAEgASgJIhYKBVJvdW5kEg0KBXJvdW5kGAEgASgNIiMKBFZvdGUSDQoFcm91bmQYASABKA0SDAoEdGV4dBgCIAEoCSI7CghQcm9taXNlZBINCgVyb3VuZBgBIAEoDRIgCgR2b3RlGAIgASgLMhIuZmFzdHBheG9zLnYxLlZvdGUy9AIKCUZhc3RQYXhvcxJDCgdQcm9wb3NlEhIuZmFzdHBheG9zLnYxLlRleHQaEi5mYXN0cGF4b3MudjEuVGV4dCIQ+OMYBYLkGAhBY2NlcHRlZBJHCgdQcmVwYXJlEhMuZmFzdHBheG9zLnYxLlJvdW5kGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ig/44xgGguQYB1Byb21pc2USSQoHUHJvbWlzZRIWLmZhc3RwYXhvcy52MS5Qcm9taXNlZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIO+OMYBoLkGAZBY2NlcHQSRgoGQWNjZXB0EhIuZmFzdHBheG9zLnYxLlZvdGUaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEPjjGAaC5BgIQWNjZXB0ZWQSRgoIQWNjZXB0ZWQSEi5mYXN0cGF4b3MudjEuVm90ZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIO+OMYBoLkGAZBY2NlcHRiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_options]);
 
 /**
  * @generated from message fastpaxos.v1.Text
@@ -94,43 +94,6 @@ export type Promised = Message<"fastpaxos.v1.Promised"> & {
  */
 export const PromisedSchema: GenMessage<Promised> = /*@__PURE__*/
   messageDesc(file_fastpaxos_v1_fastpaxos, 3);
-
-/**
- * A write-ahead log record: one change to a node's durable state.
- *
- * @generated from message fastpaxos.v1.Record
- */
-export type Record = Message<"fastpaxos.v1.Record"> & {
-  /**
-   * @generated from oneof fastpaxos.v1.Record.record
-   */
-  record: {
-    /**
-     * @generated from field: uint32 promised = 1;
-     */
-    value: number;
-    case: "promised";
-  } | {
-    /**
-     * @generated from field: fastpaxos.v1.Vote vote = 2;
-     */
-    value: Vote;
-    case: "vote";
-  } | {
-    /**
-     * @generated from field: string chosen = 3;
-     */
-    value: string;
-    case: "chosen";
-  } | { case: undefined; value?: undefined };
-};
-
-/**
- * Describes the message fastpaxos.v1.Record.
- * Use `create(RecordSchema)` to create a new message.
- */
-export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
-  messageDesc(file_fastpaxos_v1_fastpaxos, 4);
 
 /**
  * Single-decree Fast Paxos, which chooses a value in two message delays unless proposals collide.

@@ -15,7 +15,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file hotstuff/v1/hotstuff.proto.
  */
 export const file_hotstuff_v1_hotstuff: GenFile = /*@__PURE__*/
-  fileDesc("Chpob3RzdHVmZi92MS9ob3RzdHVmZi5wcm90bxILaG90c3R1ZmYudjEiKgoHQ29tbWFuZBIOCgZhbW91bnQYASABKAUSDwoHcGF5bG9hZBgCIAEoDCIVCgZSZXN1bHQSCwoDc3VtGAEgASgFIogBCgVCbG9jaxIUCgZoZWlnaHQYASABKAFCBJjkGAESEgoEdmlldxgCIAEoAUIEmOQYARIoCgdqdXN0aWZ5GAMgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZRIrCghyZXF1ZXN0cxgEIAMoCzIZLnF1b3JhdGUudjEuU2lnbmVkUmVxdWVzdCJACghCbG9ja1JlZhIUCgZoZWlnaHQYASABKAFCBJjkGAESEgoEdmlldxgCIAEoAUIEmOQYARIKCgJpZBgDIAEoDCIuCgVDaGFpbhIlCgZibG9ja3MYASADKAsyFS5ob3RzdHVmZi52MS5CbG9ja1JlZiJECgRWaWV3EhIKBHZpZXcYASABKAFCBJjkGAESKAoHanVzdGlmeRgCIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUiTAoHUmVsYXllZBIUCgZudW1iZXIYASABKAFCBJjkGAESKwoIcmVxdWVzdHMYAiADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QiSgoIRGVjaXNpb24SFAoGaGVpZ2h0GAEgASgBQgSY5BgBEigKB2p1c3RpZnkYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlIj8KCFNuYXBzaG90EhMKBWluZGV4GAEgASgBQgSY5BgBEg4KBmRpZ2VzdBgCIAEoDBIOCgZsZW5ndGgYAyABKA0iogIKBlJlY29yZBIUCgR2aWV3GAEgASgBQgSY5BgBSAASJgoFdm90ZWQYAyABKAsyFS5ob3RzdHVmZi52MS5CbG9ja1JlZkgAEicKBmxvY2tlZBgEIAEoCzIVLmhvdHN0dWZmLnYxLkJsb2NrUmVmSAASKwoEaGlnaBgFIAEoCzIbLmhvdHN0dWZmLnYxLkNlcnRpZmllZENoYWluSAASKQoFYmxvY2sYBiABKAsyGC5ob3RzdHVmZi52MS5TdG9yZWRCbG9ja0gAEhYKBnBydW5lZBgHIAEoAUIEmOQYAUgAEhcKB3JlbGF5ZWQYCCABKAFCBJjkGAFIABIeCg5jb21taXR0ZWRfdmlldxgJIAEoAUIEmOQYAUgAQggKBnJlY29yZCJhCg5DZXJ0aWZpZWRDaGFpbhIhCgVjaGFpbhgBIAEoCzISLmhvdHN0dWZmLnYxLkNoYWluEiwKC2NlcnRpZmljYXRlGAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJCCgtTdG9yZWRCbG9jaxIUCgZoZWlnaHQYASABKAFCBJjkGAESDQoFYnl0ZXMYAiABKAwSDgoGZGlnZXN0GAMgASgMMtMDCghIb3RTdHVmZhJFCgZTdWJtaXQSFC5ob3RzdHVmZi52MS5Db21tYW5kGhMuaG90c3R1ZmYudjEuUmVzdWx0IhD44xgFguQYBG5vbmWI5BgBEkEKB1Byb3Bvc2USEi5ob3RzdHVmZi52MS5CbG9jaxoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIK+OMYBqjkGICAQBI8CgRWb3RlEhIuaG90c3R1ZmYudjEuQ2hhaW4aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCPjjGAaI5BgBEjoKB05ld1ZpZXcSES5ob3RzdHVmZi52MS5WaWV3GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEkEKBVJlbGF5EhQuaG90c3R1ZmYudjEuUmVsYXllZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIK+OMYBqjkGICAQBI9CgZEZWNpZGUSFS5ob3RzdHVmZi52MS5EZWNpc2lvbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhJBCgpDaGVja3BvaW50EhUuaG90c3R1ZmYudjEuU25hcHNob3QaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAZiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("Chpob3RzdHVmZi92MS9ob3RzdHVmZi5wcm90bxILaG90c3R1ZmYudjEiKgoHQ29tbWFuZBIOCgZhbW91bnQYASABKAUSDwoHcGF5bG9hZBgCIAEoDCIVCgZSZXN1bHQSCwoDc3VtGAEgASgFIogBCgVCbG9jaxIUCgZoZWlnaHQYASABKAFCBJjkGAESEgoEdmlldxgCIAEoAUIEmOQYARIoCgdqdXN0aWZ5GAMgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZRIrCghyZXF1ZXN0cxgEIAMoCzIZLnF1b3JhdGUudjEuU2lnbmVkUmVxdWVzdCJACghCbG9ja1JlZhIUCgZoZWlnaHQYASABKAFCBJjkGAESEgoEdmlldxgCIAEoAUIEmOQYARIKCgJpZBgDIAEoDCIuCgVDaGFpbhIlCgZibG9ja3MYASADKAsyFS5ob3RzdHVmZi52MS5CbG9ja1JlZiJECgRWaWV3EhIKBHZpZXcYASABKAFCBJjkGAESKAoHanVzdGlmeRgCIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUiTAoHUmVsYXllZBIUCgZudW1iZXIYASABKAFCBJjkGAESKwoIcmVxdWVzdHMYAiADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QiSgoIRGVjaXNpb24SFAoGaGVpZ2h0GAEgASgBQgSY5BgBEigKB2p1c3RpZnkYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlIj8KCFNuYXBzaG90EhMKBWluZGV4GAEgASgBQgSY5BgBEg4KBmRpZ2VzdBgCIAEoDBIOCgZsZW5ndGgYAyABKA0iVQoGUmVjb3JkEikKBWJsb2NrGAEgASgLMhguaG90c3R1ZmYudjEuU3RvcmVkQmxvY2tIABIWCgZwcnVuZWQYAiABKAFCBJjkGAFIAEIICgZyZWNvcmQiQgoLU3RvcmVkQmxvY2sSFAoGaGVpZ2h0GAEgASgBQgSY5BgBEg0KBWJ5dGVzGAIgASgMEg4KBmRpZ2VzdBgDIAEoDDLTAwoISG90U3R1ZmYSRQoGU3VibWl0EhQuaG90c3R1ZmYudjEuQ29tbWFuZBoTLmhvdHN0dWZmLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARJBCgdQcm9wb3NlEhIuaG90c3R1ZmYudjEuQmxvY2saFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCvjjGAao5BiAgEASPAoEVm90ZRISLmhvdHN0dWZmLnYxLkNoYWluGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igj44xgGiOQYARI6CgdOZXdWaWV3EhEuaG90c3R1ZmYudjEuVmlldxoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhJBCgVSZWxheRIULmhvdHN0dWZmLnYxLlJlbGF5ZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCvjjGAao5BiAgEASPQoGRGVjaWRlEhUuaG90c3R1ZmYudjEuRGVjaXNpb24aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSQQoKQ2hlY2twb2ludBIVLmhvdHN0dWZmLnYxLlNuYXBzaG90GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message hotstuff.v1.Command
@@ -243,7 +243,7 @@ export const SnapshotSchema: GenMessage<Snapshot> = /*@__PURE__*/
   messageDesc(file_hotstuff_v1_hotstuff, 8);
 
 /**
- * A write-ahead log record. By default, a case replaces the state field of the same name.
+ * A write-ahead log record.
  *
  * @generated from message hotstuff.v1.Record
  */
@@ -253,31 +253,7 @@ export type Record = Message<"hotstuff.v1.Record"> & {
    */
   record: {
     /**
-     * @generated from field: double view = 1;
-     */
-    value: number;
-    case: "view";
-  } | {
-    /**
-     * @generated from field: hotstuff.v1.BlockRef voted = 3;
-     */
-    value: BlockRef;
-    case: "voted";
-  } | {
-    /**
-     * @generated from field: hotstuff.v1.BlockRef locked = 4;
-     */
-    value: BlockRef;
-    case: "locked";
-  } | {
-    /**
-     * @generated from field: hotstuff.v1.CertifiedChain high = 5;
-     */
-    value: CertifiedChain;
-    case: "high";
-  } | {
-    /**
-     * @generated from field: hotstuff.v1.StoredBlock block = 6;
+     * @generated from field: hotstuff.v1.StoredBlock block = 1;
      */
     value: StoredBlock;
     case: "block";
@@ -285,22 +261,10 @@ export type Record = Message<"hotstuff.v1.Record"> & {
     /**
      * Discards the blocks up to this height.
      *
-     * @generated from field: double pruned = 7;
+     * @generated from field: double pruned = 2;
      */
     value: number;
     case: "pruned";
-  } | {
-    /**
-     * @generated from field: double relayed = 8;
-     */
-    value: number;
-    case: "relayed";
-  } | {
-    /**
-     * @generated from field: double committed_view = 9;
-     */
-    value: number;
-    case: "committedView";
   } | { case: undefined; value?: undefined };
 };
 
@@ -310,28 +274,6 @@ export type Record = Message<"hotstuff.v1.Record"> & {
  */
 export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
   messageDesc(file_hotstuff_v1_hotstuff, 9);
-
-/**
- * @generated from message hotstuff.v1.CertifiedChain
- */
-export type CertifiedChain = Message<"hotstuff.v1.CertifiedChain"> & {
-  /**
-   * @generated from field: hotstuff.v1.Chain chain = 1;
-   */
-  chain?: Chain | undefined;
-
-  /**
-   * @generated from field: quorate.v1.Certificate certificate = 2;
-   */
-  certificate?: Certificate | undefined;
-};
-
-/**
- * Describes the message hotstuff.v1.CertifiedChain.
- * Use `create(CertifiedChainSchema)` to create a new message.
- */
-export const CertifiedChainSchema: GenMessage<CertifiedChain> = /*@__PURE__*/
-  messageDesc(file_hotstuff_v1_hotstuff, 10);
 
 /**
  * @generated from message hotstuff.v1.StoredBlock
@@ -360,7 +302,7 @@ export type StoredBlock = Message<"hotstuff.v1.StoredBlock"> & {
  * Use `create(StoredBlockSchema)` to create a new message.
  */
 export const StoredBlockSchema: GenMessage<StoredBlock> = /*@__PURE__*/
-  messageDesc(file_hotstuff_v1_hotstuff, 11);
+  messageDesc(file_hotstuff_v1_hotstuff, 10);
 
 /**
  * Chained HotStuff (Yin, Malkhi, Reiter, Gueta, Abraham, PODC 2019, algorithms 4 and 5).

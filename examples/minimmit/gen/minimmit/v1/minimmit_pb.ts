@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file minimmit/v1/minimmit.proto.
  */
 export const file_minimmit_v1_minimmit: GenFile = /*@__PURE__*/
-  fileDesc("ChptaW5pbW1pdC92MS9taW5pbW1pdC5wcm90bxILbWluaW1taXQudjEihgEKBUJsb2NrEhIKBHZpZXcYASABKAFCBJjkGAESFAoGcGFyZW50GAIgASgBQgSY5BgBEhUKDXBhcmVudF9kaWdlc3QYAyABKAwSKwoIcmVxdWVzdHMYBCADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSDwoHdGltZV9tcxgFIAEoASIaCgRWaWV3EhIKBHZpZXcYASABKAFCBJjkGAEiLgoIQmxvY2tSZWYSEgoEdmlldxgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwiSwoNTnVsbGlmaWNhdGlvbhISCgR2aWV3GAEgASgBQgSY5BgBEiYKBXZvdGVzGAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJaCgxOb3Rhcml6YXRpb24SEgoEdmlldxgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwSJgoFdm90ZXMYAyABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlIj4KCFNuYXBzaG90EhIKBHNsb3QYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSLCAgoGUmVjb3JkEioKBWJsb2NrGAEgASgLMhkucXVvcmF0ZS52MS5TaWduZWRNZXNzYWdlSAASJgoFdm90ZWQYAiABKAsyFS5taW5pbW1pdC52MS5CbG9ja1JlZkgAEioKCW5vdGFyaXplZBgDIAEoCzIVLm1pbmltbWl0LnYxLkJsb2NrUmVmSAASGAoIcHJvcG9zZWQYBCABKAFCBJjkGAFIABIZCglhYmFuZG9uZWQYBSABKAFCBJjkGAFIABIZCgludWxsaWZpZWQYBiABKAFCBJjkGAFIABIZCglmaW5hbGl6ZWQYByABKAFCBJjkGAFIABIZCgljb21wYWN0ZWQYCCABKAFCBJjkGAFIABIoCgR0aW1lGAkgASgLMhgubWluaW1taXQudjEuQ2xvY2tTYW1wbGVIAEIICgZyZWNvcmQiLQoLQ2xvY2tTYW1wbGUSDwoHdGltZV9tcxgBIAEoARINCgVhdF9tcxgCIAEoATKvBAoITWluaW1taXQSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARJFCgdQcm9wb3NlEhIubWluaW1taXQudjEuQmxvY2saFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaI5BgBqOQYgIBAEj8KBFZvdGUSFS5taW5pbW1pdC52MS5CbG9ja1JlZhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSII+OMYBojkGAESPgoHTnVsbGlmeRIRLm1pbmltbWl0LnYxLlZpZXcaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCPjjGAaI5BgBEkQKCU5vdGFyaXplZBIZLm1pbmltbWl0LnYxLk5vdGFyaXphdGlvbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhJECglGaW5hbGl6ZWQSGS5taW5pbW1pdC52MS5Ob3Rhcml6YXRpb24aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSRQoJTnVsbGlmaWVkEhoubWluaW1taXQudjEuTnVsbGlmaWNhdGlvbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhJBCgpDaGVja3BvaW50EhUubWluaW1taXQudjEuU25hcHNob3QaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAZiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChptaW5pbW1pdC92MS9taW5pbW1pdC5wcm90bxILbWluaW1taXQudjEihgEKBUJsb2NrEhIKBHZpZXcYASABKAFCBJjkGAESFAoGcGFyZW50GAIgASgBQgSY5BgBEhUKDXBhcmVudF9kaWdlc3QYAyABKAwSKwoIcmVxdWVzdHMYBCADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSDwoHdGltZV9tcxgFIAEoASIaCgRWaWV3EhIKBHZpZXcYASABKAFCBJjkGAEiLgoIQmxvY2tSZWYSEgoEdmlldxgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwiSwoNTnVsbGlmaWNhdGlvbhISCgR2aWV3GAEgASgBQgSY5BgBEiYKBXZvdGVzGAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJaCgxOb3Rhcml6YXRpb24SEgoEdmlldxgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwSJgoFdm90ZXMYAyABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlIj4KCFNuYXBzaG90EhIKBHNsb3QYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSKgAQoGUmVjb3JkEioKBWJsb2NrGAEgASgLMhkucXVvcmF0ZS52MS5TaWduZWRNZXNzYWdlSAASKgoJbm90YXJpemVkGAIgASgLMhUubWluaW1taXQudjEuQmxvY2tSZWZIABIZCgludWxsaWZpZWQYAyABKAFCBJjkGAFIABIZCgljb21wYWN0ZWQYBCABKAFCBJjkGAFIAEIICgZyZWNvcmQyrwQKCE1pbmltbWl0EkUKBlN1Ym1pdBIVLnF1b3JhdGUudjEuT3BlcmF0aW9uGhIucXVvcmF0ZS52MS5SZXN1bHQiEPjjGAWC5BgEbm9uZYjkGAESRQoHUHJvcG9zZRISLm1pbmltbWl0LnYxLkJsb2NrGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ig744xgGiOQYAajkGICAQBI/CgRWb3RlEhUubWluaW1taXQudjEuQmxvY2tSZWYaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCPjjGAaI5BgBEj4KB051bGxpZnkSES5taW5pbW1pdC52MS5WaWV3GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igj44xgGiOQYARJECglOb3Rhcml6ZWQSGS5taW5pbW1pdC52MS5Ob3Rhcml6YXRpb24aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSRAoJRmluYWxpemVkEhkubWluaW1taXQudjEuTm90YXJpemF0aW9uGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEkUKCU51bGxpZmllZBIaLm1pbmltbWl0LnYxLk51bGxpZmljYXRpb24aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSQQoKQ2hlY2twb2ludBIVLm1pbmltbWl0LnYxLlNuYXBzaG90GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message minimmit.v1.Block
@@ -194,52 +194,22 @@ export type Record = Message<"minimmit.v1.Record"> & {
     case: "block";
   } | {
     /**
-     * @generated from field: minimmit.v1.BlockRef voted = 2;
-     */
-    value: BlockRef;
-    case: "voted";
-  } | {
-    /**
-     * @generated from field: minimmit.v1.BlockRef notarized = 3;
+     * @generated from field: minimmit.v1.BlockRef notarized = 2;
      */
     value: BlockRef;
     case: "notarized";
   } | {
     /**
-     * @generated from field: double proposed = 4;
-     */
-    value: number;
-    case: "proposed";
-  } | {
-    /**
-     * @generated from field: double abandoned = 5;
-     */
-    value: number;
-    case: "abandoned";
-  } | {
-    /**
-     * @generated from field: double nullified = 6;
+     * @generated from field: double nullified = 3;
      */
     value: number;
     case: "nullified";
   } | {
     /**
-     * @generated from field: double finalized = 7;
-     */
-    value: number;
-    case: "finalized";
-  } | {
-    /**
-     * @generated from field: double compacted = 8;
+     * @generated from field: double compacted = 4;
      */
     value: number;
     case: "compacted";
-  } | {
-    /**
-     * @generated from field: minimmit.v1.ClockSample time = 9;
-     */
-    value: ClockSample;
-    case: "time";
   } | { case: undefined; value?: undefined };
 };
 
@@ -249,30 +219,6 @@ export type Record = Message<"minimmit.v1.Record"> & {
  */
 export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
   messageDesc(file_minimmit_v1_minimmit, 6);
-
-/**
- * A finalized block's timestamp, and the local clock when the node finalized the block.
- *
- * @generated from message minimmit.v1.ClockSample
- */
-export type ClockSample = Message<"minimmit.v1.ClockSample"> & {
-  /**
-   * @generated from field: double time_ms = 1;
-   */
-  timeMs: number;
-
-  /**
-   * @generated from field: double at_ms = 2;
-   */
-  atMs: number;
-};
-
-/**
- * Describes the message minimmit.v1.ClockSample.
- * Use `create(ClockSampleSchema)` to create a new message.
- */
-export const ClockSampleSchema: GenMessage<ClockSample> = /*@__PURE__*/
-  messageDesc(file_minimmit_v1_minimmit, 7);
 
 /**
  * Minimmit (Chou, Lewis-Pye and O'Grady, 2025).

@@ -13,7 +13,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file mistakes/v1/mistakes.proto.
  */
 export const file_mistakes_v1_mistakes: GenFile = /*@__PURE__*/
-  fileDesc("ChptaXN0YWtlcy92MS9taXN0YWtlcy5wcm90bxILbWlzdGFrZXMudjEiFAoEVGV4dBIMCgR0ZXh0GAEgASgJIhYKBVJvdW5kEg0KBXJvdW5kGAEgASgNIicKCFByb3Bvc2FsEg0KBXJvdW5kGAEgASgNEgwKBHRleHQYAiABKAkibAoGUmVwb3J0Eg0KBXJvdW5kGAEgASgNEicKCHByb3Bvc2FsGAIgASgLMhUubWlzdGFrZXMudjEuUHJvcG9zYWwSKgoLY2VydGlmaWNhdGUYAyABKAsyFS5taXN0YWtlcy52MS5Qcm9wb3NhbCJ8CgZSZWNvcmQSDwoFcm91bmQYASABKA1IABIpCghwcm9wb3NhbBgCIAEoCzIVLm1pc3Rha2VzLnYxLlByb3Bvc2FsSAASLAoLY2VydGlmaWNhdGUYAyABKAsyFS5taXN0YWtlcy52MS5Qcm9wb3NhbEgAQggKBnJlY29yZCIcCgdPdXRjb21lEhEKCWNvbW1pdHRlZBgBIAEoCCIcCghQb3NpdGlvbhIQCghwb3NpdGlvbhgBIAEoDSI4CgtUaW1lc3RhbXBlZBIMCgR0ZXh0GAEgASgJEgwKBHRpbWUYAiABKA0SDQoFZmluYWwYAyABKAgiFAoEVGltZRIMCgR0aW1lGAEgASgNIhYKBVRvdGFsEg0KBXRvdGFsGAEgASgNIiYKBUxlYXNlEg4KBm51bWJlchgBIAEoDRINCgV0b3RhbBgCIAEoDSI8Cg1BY2NvdW50UmVjb3JkEhAKBm51bWJlchgBIAEoDUgAEg8KBXRvdGFsGAIgASgNSABCCAoGcmVjb3JkMrkCCgVQYXhvcxI1CgdQcm9wb3NlEhEubWlzdGFrZXMudjEuVGV4dBoRLm1pc3Rha2VzLnYxLlRleHQiBPjjGAUSOwoHUHJlcGFyZRISLm1pc3Rha2VzLnYxLlJvdW5kGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEjwKB1Byb21pc2USEy5taXN0YWtlcy52MS5SZXBvcnQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSPQoGQWNjZXB0EhUubWlzdGFrZXMudjEuUHJvcG9zYWwaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSPwoIQWNjZXB0ZWQSFS5taXN0YWtlcy52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBjK6AgoEUmFmdBI1CgdQcm9wb3NlEhEubWlzdGFrZXMudjEuVGV4dBoRLm1pc3Rha2VzLnYxLlRleHQiBPjjGAUSQAoLUmVxdWVzdFZvdGUSEy5taXN0YWtlcy52MS5SZXBvcnQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSOAoEVm90ZRISLm1pc3Rha2VzLnYxLlJvdW5kGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEkAKC0FwcGVuZEVudHJ5EhMubWlzdGFrZXMudjEuUmVwb3J0GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEj0KCEFwcGVuZGVkEhMubWlzdGFrZXMudjEuUmVwb3J0GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGMoICCgdaeXp6eXZhEjUKB1Byb3Bvc2USES5taXN0YWtlcy52MS5UZXh0GhEubWlzdGFrZXMudjEuVGV4dCIE+OMYBRI/CghBY2NlcHRlZBIVLm1pc3Rha2VzLnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEj8KClZpZXdDaGFuZ2USEy5taXN0YWtlcy52MS5SZXBvcnQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSPgoHTmV3VmlldxIVLm1pc3Rha2VzLnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGMooCCgpDb21taXRtZW50Ej4KCFRyYW5zYWN0EhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhQubWlzdGFrZXMudjEuT3V0Y29tZSIE+OMYBRI8CgRWb3RlEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEkAKCFByZXBhcmVkEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEjwKBkRlY2lkZRIULm1pc3Rha2VzLnYxLk91dGNvbWUaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYykQEKD0F0b21pY0Jyb2FkY2FzdBI7CglCcm9hZGNhc3QSES5taXN0YWtlcy52MS5UZXh0GhUubWlzdGFrZXMudjEuUG9zaXRpb24iBPjjGAUSQQoHUHJvcG9zZRIYLm1pc3Rha2VzLnYxLlRpbWVzdGFtcGVkGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGMsUBCglFeGNsdXNpb24SPQoFRW50ZXISFi5nb29nbGUucHJvdG9idWYuRW1wdHkaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAUSOgoHUmVxdWVzdBIRLm1pc3Rha2VzLnYxLlRpbWUaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSPQoFQWxsb3cSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYy+QEKB0FjY291bnQSNwoDQWRkEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhIubWlzdGFrZXMudjEuVG90YWwiBPjjGAUSPwoHQWNxdWlyZRIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI5CgVHcmFudBISLm1pc3Rha2VzLnYxLkxlYXNlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEjkKBVdyaXRlEhIubWlzdGFrZXMudjEuTGVhc2UaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAZiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_options]);
+  fileDesc("ChptaXN0YWtlcy92MS9taXN0YWtlcy5wcm90bxILbWlzdGFrZXMudjEiFAoEVGV4dBIMCgR0ZXh0GAEgASgJIhYKBVJvdW5kEg0KBXJvdW5kGAEgASgNIicKCFByb3Bvc2FsEg0KBXJvdW5kGAEgASgNEgwKBHRleHQYAiABKAkibAoGUmVwb3J0Eg0KBXJvdW5kGAEgASgNEicKCHByb3Bvc2FsGAIgASgLMhUubWlzdGFrZXMudjEuUHJvcG9zYWwSKgoLY2VydGlmaWNhdGUYAyABKAsyFS5taXN0YWtlcy52MS5Qcm9wb3NhbCIcCgdPdXRjb21lEhEKCWNvbW1pdHRlZBgBIAEoCCIcCghQb3NpdGlvbhIQCghwb3NpdGlvbhgBIAEoDSI4CgtUaW1lc3RhbXBlZBIMCgR0ZXh0GAEgASgJEgwKBHRpbWUYAiABKA0SDQoFZmluYWwYAyABKAgiFAoEVGltZRIMCgR0aW1lGAEgASgNIhYKBVRvdGFsEg0KBXRvdGFsGAEgASgNIiYKBUxlYXNlEg4KBm51bWJlchgBIAEoDRINCgV0b3RhbBgCIAEoDTK5AgoFUGF4b3MSNQoHUHJvcG9zZRIRLm1pc3Rha2VzLnYxLlRleHQaES5taXN0YWtlcy52MS5UZXh0IgT44xgFEjsKB1ByZXBhcmUSEi5taXN0YWtlcy52MS5Sb3VuZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI8CgdQcm9taXNlEhMubWlzdGFrZXMudjEuUmVwb3J0GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEj0KBkFjY2VwdBIVLm1pc3Rha2VzLnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEj8KCEFjY2VwdGVkEhUubWlzdGFrZXMudjEuUHJvcG9zYWwaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYyugIKBFJhZnQSNQoHUHJvcG9zZRIRLm1pc3Rha2VzLnYxLlRleHQaES5taXN0YWtlcy52MS5UZXh0IgT44xgFEkAKC1JlcXVlc3RWb3RlEhMubWlzdGFrZXMudjEuUmVwb3J0GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEjgKBFZvdGUSEi5taXN0YWtlcy52MS5Sb3VuZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhJACgtBcHBlbmRFbnRyeRITLm1pc3Rha2VzLnYxLlJlcG9ydBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI9CghBcHBlbmRlZBITLm1pc3Rha2VzLnYxLlJlcG9ydBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBjKCAgoHWnl6enl2YRI1CgdQcm9wb3NlEhEubWlzdGFrZXMudjEuVGV4dBoRLm1pc3Rha2VzLnYxLlRleHQiBPjjGAUSPwoIQWNjZXB0ZWQSFS5taXN0YWtlcy52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI/CgpWaWV3Q2hhbmdlEhMubWlzdGFrZXMudjEuUmVwb3J0GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEj4KB05ld1ZpZXcSFS5taXN0YWtlcy52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBjKKAgoKQ29tbWl0bWVudBI+CghUcmFuc2FjdBIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoULm1pc3Rha2VzLnYxLk91dGNvbWUiBPjjGAUSPAoEVm90ZRIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhJACghQcmVwYXJlZBIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI8CgZEZWNpZGUSFC5taXN0YWtlcy52MS5PdXRjb21lGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGMpEBCg9BdG9taWNCcm9hZGNhc3QSOwoJQnJvYWRjYXN0EhEubWlzdGFrZXMudjEuVGV4dBoVLm1pc3Rha2VzLnYxLlBvc2l0aW9uIgT44xgFEkEKB1Byb3Bvc2USGC5taXN0YWtlcy52MS5UaW1lc3RhbXBlZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBjLFAQoJRXhjbHVzaW9uEj0KBUVudGVyEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgFEjoKB1JlcXVlc3QSES5taXN0YWtlcy52MS5UaW1lGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEj0KBUFsbG93EhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGMvkBCgdBY2NvdW50EjcKA0FkZBIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoSLm1pc3Rha2VzLnYxLlRvdGFsIgT44xgFEj8KB0FjcXVpcmUSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSOQoFR3JhbnQSEi5taXN0YWtlcy52MS5MZWFzZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI5CgVXcml0ZRISLm1pc3Rha2VzLnYxLkxlYXNlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_options]);
 
 /**
  * @generated from message mistakes.v1.Text
@@ -105,41 +105,6 @@ export const ReportSchema: GenMessage<Report> = /*@__PURE__*/
   messageDesc(file_mistakes_v1_mistakes, 3);
 
 /**
- * @generated from message mistakes.v1.Record
- */
-export type Record = Message<"mistakes.v1.Record"> & {
-  /**
-   * @generated from oneof mistakes.v1.Record.record
-   */
-  record: {
-    /**
-     * @generated from field: uint32 round = 1;
-     */
-    value: number;
-    case: "round";
-  } | {
-    /**
-     * @generated from field: mistakes.v1.Proposal proposal = 2;
-     */
-    value: Proposal;
-    case: "proposal";
-  } | {
-    /**
-     * @generated from field: mistakes.v1.Proposal certificate = 3;
-     */
-    value: Proposal;
-    case: "certificate";
-  } | { case: undefined; value?: undefined };
-};
-
-/**
- * Describes the message mistakes.v1.Record.
- * Use `create(RecordSchema)` to create a new message.
- */
-export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
-  messageDesc(file_mistakes_v1_mistakes, 4);
-
-/**
  * @generated from message mistakes.v1.Outcome
  */
 export type Outcome = Message<"mistakes.v1.Outcome"> & {
@@ -154,7 +119,7 @@ export type Outcome = Message<"mistakes.v1.Outcome"> & {
  * Use `create(OutcomeSchema)` to create a new message.
  */
 export const OutcomeSchema: GenMessage<Outcome> = /*@__PURE__*/
-  messageDesc(file_mistakes_v1_mistakes, 5);
+  messageDesc(file_mistakes_v1_mistakes, 4);
 
 /**
  * @generated from message mistakes.v1.Position
@@ -171,7 +136,7 @@ export type Position = Message<"mistakes.v1.Position"> & {
  * Use `create(PositionSchema)` to create a new message.
  */
 export const PositionSchema: GenMessage<Position> = /*@__PURE__*/
-  messageDesc(file_mistakes_v1_mistakes, 6);
+  messageDesc(file_mistakes_v1_mistakes, 5);
 
 /**
  * @generated from message mistakes.v1.Timestamped
@@ -200,7 +165,7 @@ export type Timestamped = Message<"mistakes.v1.Timestamped"> & {
  * Use `create(TimestampedSchema)` to create a new message.
  */
 export const TimestampedSchema: GenMessage<Timestamped> = /*@__PURE__*/
-  messageDesc(file_mistakes_v1_mistakes, 7);
+  messageDesc(file_mistakes_v1_mistakes, 6);
 
 /**
  * @generated from message mistakes.v1.Time
@@ -217,7 +182,7 @@ export type Time = Message<"mistakes.v1.Time"> & {
  * Use `create(TimeSchema)` to create a new message.
  */
 export const TimeSchema: GenMessage<Time> = /*@__PURE__*/
-  messageDesc(file_mistakes_v1_mistakes, 8);
+  messageDesc(file_mistakes_v1_mistakes, 7);
 
 /**
  * @generated from message mistakes.v1.Total
@@ -234,7 +199,7 @@ export type Total = Message<"mistakes.v1.Total"> & {
  * Use `create(TotalSchema)` to create a new message.
  */
 export const TotalSchema: GenMessage<Total> = /*@__PURE__*/
-  messageDesc(file_mistakes_v1_mistakes, 9);
+  messageDesc(file_mistakes_v1_mistakes, 8);
 
 /**
  * @generated from message mistakes.v1.Lease
@@ -258,38 +223,7 @@ export type Lease = Message<"mistakes.v1.Lease"> & {
  * Use `create(LeaseSchema)` to create a new message.
  */
 export const LeaseSchema: GenMessage<Lease> = /*@__PURE__*/
-  messageDesc(file_mistakes_v1_mistakes, 10);
-
-/**
- * @generated from message mistakes.v1.AccountRecord
- */
-export type AccountRecord = Message<"mistakes.v1.AccountRecord"> & {
-  /**
-   * @generated from oneof mistakes.v1.AccountRecord.record
-   */
-  record: {
-    /**
-     * The fencing token of the most recent lease.
-     *
-     * @generated from field: uint32 number = 1;
-     */
-    value: number;
-    case: "number";
-  } | {
-    /**
-     * @generated from field: uint32 total = 2;
-     */
-    value: number;
-    case: "total";
-  } | { case: undefined; value?: undefined };
-};
-
-/**
- * Describes the message mistakes.v1.AccountRecord.
- * Use `create(AccountRecordSchema)` to create a new message.
- */
-export const AccountRecordSchema: GenMessage<AccountRecord> = /*@__PURE__*/
-  messageDesc(file_mistakes_v1_mistakes, 11);
+  messageDesc(file_mistakes_v1_mistakes, 9);
 
 /**
  * Consensus on a single value. A round is a Paxos ballot.

@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file mysticeti/v1/mysticeti.proto.
  */
 export const file_mysticeti_v1_mysticeti: GenFile = /*@__PURE__*/
-  fileDesc("ChxteXN0aWNldGkvdjEvbXlzdGljZXRpLnByb3RvEgxteXN0aWNldGkudjEiiQEKBUJsb2NrEhMKBXJvdW5kGAEgASgBQgSY5BgBEicKB3BhcmVudHMYAiADKAsyFi5teXN0aWNldGkudjEuQmxvY2tSZWYSKwoIcmVxdWVzdHMYAyADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSFQoHdGltZV9tcxgEIAEoAUIEmOQYASIvCghCbG9ja1JlZhITCgVyb3VuZBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwiPgoFQ2xhaW0SEwoFcm91bmQYASABKAFCBJjkGAESDwoHY2xhaW1lchgCIAEoDRIPCgdkaWdlc3RzGAMgAygMInsKCFBvc2l0aW9uEhMKBXJvdW5kGAEgASgBQgSY5BgBEhMKBWluZGV4GAIgASgBQgSY5BgBEhcKCWNvbW1pdHRlZBgDIAEoAUIEmOQYARIVCgd0aW1lX21zGAQgASgBQgSY5BgBEhUKB29yZGVyZWQYBSADKAFCBJjkGAEiVAoIU25hcHNob3QSKAoIcG9zaXRpb24YASABKAsyFi5teXN0aWNldGkudjEuUG9zaXRpb24SDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSI6ChBTdGFibGVDaGVja3BvaW50EiYKBXZvdGVzGAEgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSKMAgoGUmVjb3JkEioKBWJsb2NrGAEgASgLMhkubXlzdGljZXRpLnYxLlN0b3JlZEJsb2NrSAASKQoHZGVjaWRlZBgCIAEoCzIWLm15c3RpY2V0aS52MS5Qb3NpdGlvbkgAEiwKCmNoZWNrcG9pbnQYAyABKAsyFi5teXN0aWNldGkudjEuUG9zaXRpb25IABIWCgZwcnVuZWQYBCABKAFCBJjkGAFIABIYCghkaXNwdXRlZBgFIAEoAUIEmOQYAUgAEhcKB2NsYWltZWQYBiABKAFCBJjkGAFIABIoCglkZWxpdmVyZWQYByABKAsyEy5teXN0aWNldGkudjEuQ2xhaW1IAEIICgZyZWNvcmQifAoLU3RvcmVkQmxvY2sSCgoCaWQYASABKAkSKAoFcHJvb2YYAiABKAsyGS5xdW9yYXRlLnYxLlNpZ25lZE1lc3NhZ2USEgoKaGFzX3F1b3J1bRgDIAEoCBIQCghzdXBwb3J0cxgEIAEoCRIRCgljZXJ0aWZpZXMYBSABKAkiFQoDQWRkEg4KBmFtb3VudBgBIAEoBSISCgNTdW0SCwoDc3VtGAEgASgFMt8DCglNeXN0aWNldGkSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARJOCgdQcm9wb3NlEhMubXlzdGljZXRpLnYxLkJsb2NrGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihb44xgGguQYBG5vbmWI5BgBqOQYgIBAEk8KBEVjaG8SEy5teXN0aWNldGkudjEuQ2xhaW0aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiGvjjGAaC5BgERWNob4LkGAVSZWFkeajkGIAkEkgKBVJlYWR5EhMubXlzdGljZXRpLnYxLkNsYWltGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhL44xgGguQYBVJlYWR5qOQYgCQSUAoKQ2hlY2twb2ludBIWLm15c3RpY2V0aS52MS5TbmFwc2hvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIS+OMYBoLkGAZTdGFibGWI5BgBEk4KBlN0YWJsZRIeLm15c3RpY2V0aS52MS5TdGFibGVDaGVja3BvaW50GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igz44xgGguQYBG5vbmViBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChxteXN0aWNldGkvdjEvbXlzdGljZXRpLnByb3RvEgxteXN0aWNldGkudjEiiQEKBUJsb2NrEhMKBXJvdW5kGAEgASgBQgSY5BgBEicKB3BhcmVudHMYAiADKAsyFi5teXN0aWNldGkudjEuQmxvY2tSZWYSKwoIcmVxdWVzdHMYAyADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSFQoHdGltZV9tcxgEIAEoAUIEmOQYASIvCghCbG9ja1JlZhITCgVyb3VuZBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwiPgoFQ2xhaW0SEwoFcm91bmQYASABKAFCBJjkGAESDwoHY2xhaW1lchgCIAEoDRIPCgdkaWdlc3RzGAMgAygMInsKCFBvc2l0aW9uEhMKBXJvdW5kGAEgASgBQgSY5BgBEhMKBWluZGV4GAIgASgBQgSY5BgBEhcKCWNvbW1pdHRlZBgDIAEoAUIEmOQYARIVCgd0aW1lX21zGAQgASgBQgSY5BgBEhUKB29yZGVyZWQYBSADKAFCBJjkGAEiVAoIU25hcHNob3QSKAoIcG9zaXRpb24YASABKAsyFi5teXN0aWNldGkudjEuUG9zaXRpb24SDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSI6ChBTdGFibGVDaGVja3BvaW50EiYKBXZvdGVzGAEgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSLhAQoGUmVjb3JkEioKBWJsb2NrGAEgASgLMhkubXlzdGljZXRpLnYxLlN0b3JlZEJsb2NrSAASLAoKY2hlY2twb2ludBgCIAEoCzIWLm15c3RpY2V0aS52MS5Qb3NpdGlvbkgAEhYKBnBydW5lZBgDIAEoAUIEmOQYAUgAEhgKCGRpc3B1dGVkGAQgASgBQgSY5BgBSAASFwoHY2xhaW1lZBgFIAEoAUIEmOQYAUgAEigKCWRlbGl2ZXJlZBgGIAEoCzITLm15c3RpY2V0aS52MS5DbGFpbUgAQggKBnJlY29yZCJ8CgtTdG9yZWRCbG9jaxIKCgJpZBgBIAEoCRIoCgVwcm9vZhgCIAEoCzIZLnF1b3JhdGUudjEuU2lnbmVkTWVzc2FnZRISCgpoYXNfcXVvcnVtGAMgASgIEhAKCHN1cHBvcnRzGAQgASgJEhEKCWNlcnRpZmllcxgFIAEoCSIVCgNBZGQSDgoGYW1vdW50GAEgASgFIhIKA1N1bRILCgNzdW0YASABKAUy3wMKCU15c3RpY2V0aRJFCgZTdWJtaXQSFS5xdW9yYXRlLnYxLk9wZXJhdGlvbhoSLnF1b3JhdGUudjEuUmVzdWx0IhD44xgFguQYBG5vbmWI5BgBEk4KB1Byb3Bvc2USEy5teXN0aWNldGkudjEuQmxvY2saFi5nb29nbGUucHJvdG9idWYuRW1wdHkiFvjjGAaC5BgEbm9uZYjkGAGo5BiAgEASTwoERWNobxITLm15c3RpY2V0aS52MS5DbGFpbRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIa+OMYBoLkGARFY2hvguQYBVJlYWR5qOQYgCQSSAoFUmVhZHkSEy5teXN0aWNldGkudjEuQ2xhaW0aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEvjjGAaC5BgFUmVhZHmo5BiAJBJQCgpDaGVja3BvaW50EhYubXlzdGljZXRpLnYxLlNuYXBzaG90GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhL44xgGguQYBlN0YWJsZYjkGAESTgoGU3RhYmxlEh4ubXlzdGljZXRpLnYxLlN0YWJsZUNoZWNrcG9pbnQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEbm9uZWIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message mysticeti.v1.Block
@@ -217,15 +217,9 @@ export type Record = Message<"mysticeti.v1.Record"> & {
     case: "block";
   } | {
     /**
-     * @generated from field: mysticeti.v1.Position decided = 2;
-     */
-    value: Position;
-    case: "decided";
-  } | {
-    /**
      * The position of a snapshot that the node is about to take.
      *
-     * @generated from field: mysticeti.v1.Position checkpoint = 3;
+     * @generated from field: mysticeti.v1.Position checkpoint = 2;
      */
     value: Position;
     case: "checkpoint";
@@ -233,7 +227,7 @@ export type Record = Message<"mysticeti.v1.Record"> & {
     /**
      * The rounds below this round are discarded.
      *
-     * @generated from field: double pruned = 4;
+     * @generated from field: double pruned = 3;
      */
     value: number;
     case: "pruned";
@@ -241,7 +235,7 @@ export type Record = Message<"mysticeti.v1.Record"> & {
     /**
      * A round in which some node has found a fork.
      *
-     * @generated from field: double disputed = 5;
+     * @generated from field: double disputed = 4;
      */
     value: number;
     case: "disputed";
@@ -249,7 +243,7 @@ export type Record = Message<"mysticeti.v1.Record"> & {
     /**
      * A round for which this node has made its claim.
      *
-     * @generated from field: double claimed = 6;
+     * @generated from field: double claimed = 5;
      */
     value: number;
     case: "claimed";
@@ -257,7 +251,7 @@ export type Record = Message<"mysticeti.v1.Record"> & {
     /**
      * A claim that the reliable broadcast has delivered.
      *
-     * @generated from field: mysticeti.v1.Claim delivered = 7;
+     * @generated from field: mysticeti.v1.Claim delivered = 6;
      */
     value: Claim;
     case: "delivered";

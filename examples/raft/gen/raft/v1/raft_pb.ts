@@ -15,7 +15,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file raft/v1/raft.proto.
  */
 export const file_raft_v1_raft: GenFile = /*@__PURE__*/
-  fileDesc("ChJyYWZ0L3YxL3JhZnQucHJvdG8SB3JhZnQudjEiGAoGQW1vdW50Eg4KBmFtb3VudBgBIAEoESIWCgVUb3RhbBINCgV0b3RhbBgBIAEoESI7CgdDb21tYW5kEiAKBGNhbGwYASABKAsyEi5xdW9yYXRlLnYxLkNhbGxJZBIOCgZhbW91bnQYAiABKBEicAoFRW50cnkSEwoFaW5kZXgYASABKAFCBJjkGAESEgoEdGVybRgCIAEoAUIEmOQYARIbCg1wcmV2X2xvZ190ZXJtGAMgASgBQgSY5BgBEiEKB2NvbW1hbmQYBCABKAsyEC5yYWZ0LnYxLkNvbW1hbmQiWgoJQ2FuZGlkYXRlEhIKBHRlcm0YASABKAFCBJjkGAESHAoObGFzdF9sb2dfaW5kZXgYAiABKAFCBJjkGAESGwoNbGFzdF9sb2dfdGVybRgDIAEoAUIEmOQYASIvCgRUZXJtEhIKBHRlcm0YASABKAFCBJjkGAESEwoFaW5kZXgYAiABKAFCBJjkGAEiOwoGQXBwZW5kEhIKBHRlcm0YASABKAFCBJjkGAESHQoFZW50cnkYAiABKAsyDi5yYWZ0LnYxLkVudHJ5IoEBCgZSZWNvcmQSHAoMY3VycmVudF90ZXJtGAEgASgBQgSY5BgBSAASEwoJdm90ZWRfZm9yGAIgASgNSAASHwoFZW50cnkYAyABKAsyDi5yYWZ0LnYxLkVudHJ5SAASGQoJY29tcGFjdGVkGAQgASgBQgSY5BgBSABCCAoGcmVjb3JkMqUDCgRSYWZ0EjQKA0FkZBIPLnJhZnQudjEuQW1vdW50Gg4ucmFmdC52MS5Ub3RhbCIM+OMYBYLkGARub25lEkcKC1JlcXVlc3RWb3RlEhIucmFmdC52MS5DYW5kaWRhdGUaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEVm90ZRJECgRWb3RlEg0ucmFmdC52MS5UZXJtGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhX44xgGguQYDUFwcGVuZEVudHJpZXMSSgoNQXBwZW5kRW50cmllcxIPLnJhZnQudjEuQXBwZW5kGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhD44xgGguQYCEFwcGVuZGVkEkQKCEFwcGVuZGVkEg0ucmFmdC52MS5UZXJtGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhH44xgGguQYCUNvbW1pdHRlZBJGCglDb21taXR0ZWQSDi5yYWZ0LnYxLkVudHJ5GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhH44xgGguQYCUNvbW1pdHRlZGIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_call, file_quorate_v1_options]);
+  fileDesc("ChJyYWZ0L3YxL3JhZnQucHJvdG8SB3JhZnQudjEiGAoGQW1vdW50Eg4KBmFtb3VudBgBIAEoESIWCgVUb3RhbBINCgV0b3RhbBgBIAEoESI7CgdDb21tYW5kEiAKBGNhbGwYASABKAsyEi5xdW9yYXRlLnYxLkNhbGxJZBIOCgZhbW91bnQYAiABKBEicAoFRW50cnkSEwoFaW5kZXgYASABKAFCBJjkGAESEgoEdGVybRgCIAEoAUIEmOQYARIbCg1wcmV2X2xvZ190ZXJtGAMgASgBQgSY5BgBEiEKB2NvbW1hbmQYBCABKAsyEC5yYWZ0LnYxLkNvbW1hbmQiWgoJQ2FuZGlkYXRlEhIKBHRlcm0YASABKAFCBJjkGAESHAoObGFzdF9sb2dfaW5kZXgYAiABKAFCBJjkGAESGwoNbGFzdF9sb2dfdGVybRgDIAEoAUIEmOQYASIvCgRUZXJtEhIKBHRlcm0YASABKAFCBJjkGAESEwoFaW5kZXgYAiABKAFCBJjkGAEiOwoGQXBwZW5kEhIKBHRlcm0YASABKAFCBJjkGAESHQoFZW50cnkYAiABKAsyDi5yYWZ0LnYxLkVudHJ5ImwKBlJlY29yZBIcCgxjdXJyZW50X3Rlcm0YASABKAFCBJjkGAFIABIfCgVlbnRyeRgCIAEoCzIOLnJhZnQudjEuRW50cnlIABIZCgljb21wYWN0ZWQYAyABKAFCBJjkGAFIAEIICgZyZWNvcmQypQMKBFJhZnQSNAoDQWRkEg8ucmFmdC52MS5BbW91bnQaDi5yYWZ0LnYxLlRvdGFsIgz44xgFguQYBG5vbmUSRwoLUmVxdWVzdFZvdGUSEi5yYWZ0LnYxLkNhbmRpZGF0ZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARWb3RlEkQKBFZvdGUSDS5yYWZ0LnYxLlRlcm0aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiFfjjGAaC5BgNQXBwZW5kRW50cmllcxJKCg1BcHBlbmRFbnRyaWVzEg8ucmFmdC52MS5BcHBlbmQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEPjjGAaC5BgIQXBwZW5kZWQSRAoIQXBwZW5kZWQSDS5yYWZ0LnYxLlRlcm0aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEfjjGAaC5BgJQ29tbWl0dGVkEkYKCUNvbW1pdHRlZBIOLnJhZnQudjEuRW50cnkaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEfjjGAaC5BgJQ29tbWl0dGVkYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_call, file_quorate_v1_options]);
 
 /**
  * @generated from message raft.v1.Amount
@@ -201,13 +201,7 @@ export type Record = Message<"raft.v1.Record"> & {
     case: "currentTerm";
   } | {
     /**
-     * @generated from field: uint32 voted_for = 2;
-     */
-    value: number;
-    case: "votedFor";
-  } | {
-    /**
-     * @generated from field: raft.v1.Entry entry = 3;
+     * @generated from field: raft.v1.Entry entry = 2;
      */
     value: Entry;
     case: "entry";
@@ -215,7 +209,7 @@ export type Record = Message<"raft.v1.Record"> & {
     /**
      * Discards the entries below this index, which have been applied.
      *
-     * @generated from field: double compacted = 4;
+     * @generated from field: double compacted = 3;
      */
     value: number;
     case: "compacted";

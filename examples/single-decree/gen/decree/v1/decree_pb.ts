@@ -13,7 +13,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file decree/v1/decree.proto.
  */
 export const file_decree_v1_decree: GenFile = /*@__PURE__*/
-  fileDesc("ChZkZWNyZWUvdjEvZGVjcmVlLnByb3RvEglkZWNyZWUudjEiFAoEVGV4dBIMCgR0ZXh0GAEgASgJIhgKBkJhbGxvdBIOCgZiYWxsb3QYASABKA0iKAoIUHJvcG9zYWwSDgoGYmFsbG90GAEgASgNEgwKBHRleHQYAiABKAkiQQoIUHJvbWlzZWQSDgoGYmFsbG90GAEgASgNEiUKCGFjY2VwdGVkGAIgASgLMhMuZGVjcmVlLnYxLlByb3Bvc2FsInYKBlJlY29yZBISCghwcm9taXNlZBgBIAEoDUgAEicKCGFjY2VwdGVkGAIgASgLMhMuZGVjcmVlLnYxLlByb3Bvc2FsSAASJQoGY2hvc2VuGAMgASgLMhMuZGVjcmVlLnYxLlByb3Bvc2FsSABCCAoGcmVjb3JkMuICCgZEZWNyZWUSOQoHUHJvcG9zZRIPLmRlY3JlZS52MS5UZXh0Gg8uZGVjcmVlLnYxLlRleHQiDPjjGAWC5BgEbm9uZRJFCgdQcmVwYXJlEhEuZGVjcmVlLnYxLkJhbGxvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIP+OMYBoLkGAdQcm9taXNlEkYKB1Byb21pc2USEy5kZWNyZWUudjEuUHJvbWlzZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaC5BgGQWNjZXB0EkcKBkFjY2VwdBITLmRlY3JlZS52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIQ+OMYBoLkGAhBY2NlcHRlZBJFCghBY2NlcHRlZBITLmRlY3JlZS52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_options]);
+  fileDesc("ChZkZWNyZWUvdjEvZGVjcmVlLnByb3RvEglkZWNyZWUudjEiFAoEVGV4dBIMCgR0ZXh0GAEgASgJIhgKBkJhbGxvdBIOCgZiYWxsb3QYASABKA0iKAoIUHJvcG9zYWwSDgoGYmFsbG90GAEgASgNEgwKBHRleHQYAiABKAkiQQoIUHJvbWlzZWQSDgoGYmFsbG90GAEgASgNEiUKCGFjY2VwdGVkGAIgASgLMhMuZGVjcmVlLnYxLlByb3Bvc2FsMuICCgZEZWNyZWUSOQoHUHJvcG9zZRIPLmRlY3JlZS52MS5UZXh0Gg8uZGVjcmVlLnYxLlRleHQiDPjjGAWC5BgEbm9uZRJFCgdQcmVwYXJlEhEuZGVjcmVlLnYxLkJhbGxvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIP+OMYBoLkGAdQcm9taXNlEkYKB1Byb21pc2USEy5kZWNyZWUudjEuUHJvbWlzZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaC5BgGQWNjZXB0EkcKBkFjY2VwdBITLmRlY3JlZS52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIQ+OMYBoLkGAhBY2NlcHRlZBJFCghBY2NlcHRlZBITLmRlY3JlZS52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_options]);
 
 /**
  * @generated from message decree.v1.Text
@@ -94,43 +94,6 @@ export type Promised = Message<"decree.v1.Promised"> & {
  */
 export const PromisedSchema: GenMessage<Promised> = /*@__PURE__*/
   messageDesc(file_decree_v1_decree, 3);
-
-/**
- * A write-ahead log record: one change to a node's durable state.
- *
- * @generated from message decree.v1.Record
- */
-export type Record = Message<"decree.v1.Record"> & {
-  /**
-   * @generated from oneof decree.v1.Record.record
-   */
-  record: {
-    /**
-     * @generated from field: uint32 promised = 1;
-     */
-    value: number;
-    case: "promised";
-  } | {
-    /**
-     * @generated from field: decree.v1.Proposal accepted = 2;
-     */
-    value: Proposal;
-    case: "accepted";
-  } | {
-    /**
-     * @generated from field: decree.v1.Proposal chosen = 3;
-     */
-    value: Proposal;
-    case: "chosen";
-  } | { case: undefined; value?: undefined };
-};
-
-/**
- * Describes the message decree.v1.Record.
- * Use `create(RecordSchema)` to create a new message.
- */
-export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
-  messageDesc(file_decree_v1_decree, 4);
 
 /**
  * Single-decree Paxos: the nodes choose exactly one of the proposed values.

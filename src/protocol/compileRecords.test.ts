@@ -1,0 +1,92 @@
+import { describe, expect, it } from "vitest"
+import { EntrySchema, RecordSchema } from "../../examples/raft/gen/raft/v1/raft_pb.ts"
+import { makeProtocol } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
+import { compose } from "../server/engine/subprotocols/compose.ts"
+import type { HandlerFunction, StatefulSpec } from "../server/engine/types/protocol.ts"
+import { compileRecords } from "./compileRecords.ts"
+
+const idle = () => {}
+const reducers = { currentTerm: idle, entry: idle, compacted: idle }
+
+/** Its call `set` runs the handler, and its call `get` returns the state. */
+const makeStore = (stateful: StatefulSpec, set: HandlerFunction = () => []) =>
+  makeProtocol(
+    "p",
+    { set: ["multiparty", set], get: ["multiparty", ({ state, reply }) => reply({ ...state })] },
+    stateful
+  )
+const withFields = (fields: object) =>
+  compileRecords("p", () => ({ ...fields }), undefined, undefined)
+const setPromised: HandlerFunction = ({ persist }) => persist.promised(4)
+
+/** Runs `set` in one version of a protocol, and starts another version from the same disk. */
+const upgrade = (from: StatefulSpec, set: HandlerFunction, to: StatefulSpec, compacts = false) => {
+  const old = new SteppedGroup(makeStore(from, set), 1, "crash")
+  old.callAll("set", {})
+  if (compacts) old.compact(1)
+  const nodes = new SteppedGroup(makeStore(to), 1, "crash")
+  nodes.restart(1, old.disk(1))
+  nodes.callAll("get", {}, { index: 2 })
+  return nodes
+}
+
+describe.each([
+  ["its log", false],
+  ["a checkpoint", true]
+])("a node that restarts from %s", (_, compacts) => {
+  const old = withFields({ promised: 0 })
+
+  it("restores a persisted field, and initializes a new one", () => {
+    const nodes = upgrade(old, setPromised, withFields({ promised: 0, added: 1 }), compacts)
+    expect(nodes.answers()).toEqual(['1: {"promised":4,"added":1}'])
+  })
+
+  it.each([
+    ["renamed", withFields({ ballot: 0 })],
+    ["made volatile", { ...withFields({}), volatile: () => ({ promised: 0 }) }]
+  ])("halts if a persisted field has been %s", (_, current) =>
+    expect(upgrade(old, setPromised, current, compacts).hasHalted).toBe(true)
+  )
+})
+
+it("a node halts if its log has a case, or a record, that the protocol no longer declares", () => {
+  const state = () => ({ promised: 0 })
+  const old = compileRecords("p", state, RecordSchema, reducers)
+  const set: HandlerFunction = ({ persist }) => persist.compacted(1)
+  expect(upgrade(old, set, old).hasHalted).toBe(false)
+  expect(upgrade(old, set, withFields(state())).hasHalted).toBe(true)
+  const unknownCase = Uint8Array.of(15 << 3, 1)
+  const newer = { ...old, record: { ...old.record!, encode: () => unknownCase } }
+  expect(upgrade(newer, set, old).hasHalted).toBe(true)
+})
+
+it("persist.FIELD stores a copy, also beside a whole record and in a subprotocol", () => {
+  const length = [1]
+  const spec = makeProtocol(
+    "child",
+    {
+      set: ["multiparty", ({ persist, forward }) => [persist.length(length), forward.done({})]],
+      done: ["phase", ({ state, reply }) => reply({ ...state, isCopy: state.length !== length })]
+    },
+    compileRecords("child", () => ({ length: [] }), EntrySchema, idle)
+  )
+  const parent = compose(
+    makeProtocol("parent", { set: ["multiparty", ({ start }) => start.child({}, {})] }),
+    { child: { spec, call: "set", key: {} } },
+    { child: ({ output, reply }) => reply(output) }
+  )
+  for (const protocol of [spec, parent]) {
+    const nodes = new SteppedGroup(protocol, 1, "crash")
+    nodes.callAll("set", {})
+    expect(nodes.answers()).toEqual(['1: {"length":[1],"isCopy":true}'])
+  }
+})
+
+it.each([
+  [RecordSchema, idle, "expected one function per case, because raft.v1.Record is a single oneof"],
+  [EntrySchema, reducers, "expected a function, because raft.v1.Entry is not a single oneof"],
+  [RecordSchema, { entry: idle }, "missing evolve.currentTerm for p; to replace a field"]
+])("the form of evolve must suit the record (%#)", (schema, evolve, error) =>
+  expect(() => compileRecords("p", undefined, schema, evolve)).toThrow(error)
+)
