@@ -44,7 +44,10 @@ describe("the API report", () => {
         export const push = () => {}
         export const SIZE_MAX = 8
         const hidden = 1`,
-      "item.ts": "export class Item {}\nexport class Unlisted {}"
+      "item.ts": `export * from "./hidden.ts"
+        export class Item {}
+        export class Unlisted {}`,
+      "hidden.ts": "export const Item = 1"
     }
     const read = (path: string) => ({ path, text: files[path]! })
     expect(formatApiReport(new Map([["lib", "index.ts"]]), read).split("\n")).toEqual([

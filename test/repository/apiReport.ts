@@ -75,12 +75,20 @@ export const listPublicExports = (
         return select(listDeclarations(statement, getDoc(statement)), name, name)
       })
 
+    /** The module's own exports, which hide those of the same name from `export *`. */
+    const declared = new Set(
+      body.flatMap((it) =>
+        it.type === "ExportNamedDeclaration" && it.declaration !== null
+          ? listDeclarations(it.declaration, undefined).map(({ name }) => name)
+          : []
+      )
+    )
     const exports = body.flatMap((statement): ReadonlyArray<Export> => {
       const doc = getDoc(statement)
       if (statement.type === "ExportAllDeclaration") {
         const all = listExportsOf(statement.source.value)
         const members = statement.exportKind === "type" ? all.map(toType) : all
-        if (statement.exported === null) return members
+        if (statement.exported === null) return members.filter(({ name }) => !declared.has(name))
         const name = getText(statement.exported)
         const qualified = members.map((it) => ({ ...it, name: `${name}.${it.name}` }))
         return [{ name, kind: "namespace", doc }, ...qualified]
