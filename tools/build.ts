@@ -63,8 +63,17 @@ const entryPoints = published.map(({ types }) => types)
 const listing = tsc("--ignoreConfig", "--listFilesOnly", "--module", "nodenext", ...entryPoints)
 const reachable = new Set(listing.split(/\r?\n/).map((path) => resolve(path)))
 
-/** The compiler keeps the comments of private members, which users cannot access. */
-const PRIVATE_DOC_COMMENT = /^ *\/\*\*(?:(?!\*\/).)*\*\/\n(?= *private )/gms
+const CLASS = /^(?:export )?declare (?:abstract )?class .*?^}/gms
+const PRIVATE_MEMBER =
+  /^(?: *\/\*\*(?:(?!\*\/).)*\*\/\n)? *private (?!static|constructor)[^\n]*\n/gms
+
+/** Users cannot access private members. One suffices to keep a class from matching other types. */
+const omitPrivateMembers = (declaration: string): string => {
+  let count = 0
+  return declaration.replaceAll(PRIVATE_MEMBER, (member) =>
+    count++ === 0 ? member.slice(member.search(/^ *private /m)) : ""
+  )
+}
 
 for (const path of globSync("dist/**/*.d.ts")) {
   if (!reachable.has(resolve(path))) rmSync(path)
@@ -72,7 +81,7 @@ for (const path of globSync("dist/**/*.d.ts")) {
     // The compiler indents by four spaces, and the sources by two, which makes the package smaller.
     const text = readFileSync(path, "utf8")
       .replaceAll(/^( {4})+/gm, (it) => it.slice(it.length / 2))
-      .replaceAll(PRIVATE_DOC_COMMENT, "")
+      .replaceAll(CLASS, omitPrivateMembers)
     // The compiler spells out this default type argument, which TypeScript 5.6 rejects.
     writeFileSync(path, text.replaceAll("Uint8Array<ArrayBufferLike>", "Uint8Array"))
   }
