@@ -101,13 +101,14 @@ type PhaseScope<M, K extends keyof M, L extends string, E> = [L] extends [never]
   : LanePhaseContext<M, K, E>
 type AppliesOf<E> = [E] extends [never] ? unknown : HasApplyDirective<E>
 
-// A phase's handlers share `A`, which TypeScript infers from only one of them.
+/** A phase's handlers share `A`, which TypeScript infers from only one of them. */
+type Widened<A> = [A] extends [Step] ? NoInfer<Step> : A
 type MessageRule<M, K extends keyof M, S, L extends string, E, A, P> = (
   context: MessageContext<M, K, P> & PhaseScope<M, K, L, E> & S
-) => A | NoInfer<Step>
+) => Widened<A>
 type VotesRule<M, K extends keyof M, S, L extends string, E, A, P> = (
   context: VotesContext<M, K, P> & PhaseScope<M, K, L, E> & S
-) => A | NoInfer<Step>
+) => Widened<A>
 /**
  * The definition of a phase: its handlers (`each`, `agreed` and `heard`), and the options that
  * control how its messages are validated and tallied.
@@ -196,7 +197,7 @@ type OutputRule<
     HasOutput<Sub> &
     PhaseScope<M, "~any", L, E> &
     S
-) => A | NoInfer<Step>
+) => Widened<A>
 
 type UnknownMethod<K> = `"${K & string}" is not a method of this service`
 /**
@@ -205,9 +206,11 @@ type UnknownMethod<K> = `"${K & string}" is not a method of this service`
  * Requiring the methods in {@link Handlers} instead would break inference for the other handlers.
  * An empty object passes this check, but its node fails to start.
  */
-export type ExhaustiveHandlers<M, A> = [Exclude<keyof M, keyof A>] extends [never]
+export type ExhaustiveHandlers<M, A, Subs = never> = [Exclude<keyof M, keyof A>] extends [never]
   ? unknown
-  : `no handler for ${Exclude<keyof M, keyof A> & string}`
+  : [Exclude<keyof A, keyof M | ([Subs] extends [never] ? never : keyof Subs)>] extends [never]
+    ? `no handler for ${Exclude<keyof M, keyof A> & string}`
+    : unknown // A name is misspelled, which the error at that handler shows better.
 /**
  * An object with one handler for each method of a service. TypeScript infers the type parameters.
  *

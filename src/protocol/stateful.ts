@@ -262,19 +262,17 @@ type Combined<State, Vol> = [Vol] extends [never]
  *   state.accepted.get(slot)?.ballot ?? 0
  * ```
  */
-export type ReadOnly<T> = 0 extends 1 & T
-  ? T
-  : T extends { readonly $typeName: string } | VerifiedMark
-    ? Readonly<T>
-    : T extends Table<infer Value>
-      ? Pick<Table<ReadOnly<Value>>, "size" | "get" | "has" | "entries">
-      : T extends ReadonlyMap<infer Key, infer Value>
-        ? ReadonlyMap<Key, ReadOnly<Value>>
-        : T extends ReadonlySet<infer Value>
-          ? ReadonlySet<ReadOnly<Value>>
-          : T extends ArrayBufferView | Date | ((...args: never) => unknown)
-            ? T
-            : { readonly [Key in keyof T]: ReadOnly<T[Key]> }
+export type ReadOnly<T> = T extends { readonly $typeName: string } | VerifiedMark
+  ? Readonly<T>
+  : T extends Table<infer Value>
+    ? Pick<Table<ReadOnly<Value>>, "size" | "get" | "has" | "entries">
+    : T extends ReadonlyMap<infer Key, infer Value>
+      ? ReadonlyMap<Key, ReadOnly<Value>>
+      : T extends ReadonlySet<infer Value>
+        ? ReadonlySet<ReadOnly<Value>>
+        : T extends ArrayBufferView | Date | ((...args: never) => unknown)
+          ? T
+          : { readonly [Key in keyof T]: ReadOnly<T[Key]> }
 // If a record consists of a single `oneof`, `evolve` and `persist` have one function per case.
 interface Case {
   readonly case: string
@@ -291,7 +289,7 @@ type InitsOf<Rec extends DescMessage> = CasesIn<
 >
 
 /** A message that appears in the compiler error if a protocol does not declare `record`. */
-type Undeclared = "missing record schema: declare `record: …Schema` first"
+type Undeclared = "missing record schema: declare `record: …Schema`, or use persist.FIELD(value)"
 type ExpectedCases = "expected one function per case: { name: (state, value) => … }"
 type ExpectedFunction = "expected a function: (state, record) => …"
 
@@ -322,7 +320,7 @@ type ValueOf<Rec extends DescMessage, Name> = Extract<
 >["value"]
 
 type PersistDirective<Rec extends DescMessage> = [Rec] extends [never]
-  ? unknown
+  ? (record: Undeclared) => Directive
   : [InitsOf<Rec>] extends [never]
     ? (record: MessageInitShape<Rec> & OnlyVerified<MessageShape<Rec>>) => Directive
     : {
@@ -350,8 +348,8 @@ export interface HasState<State, Rec extends DescMessage, L extends string, Dura
   readonly lanes: { readonly [Name in L]: LaneView }
   /**
    * Changes the durable state through the write-ahead log. `persist.FIELD(value)` replaces a field,
-   * and logs the whole value. With a `record`, `persist.CASE(value)` passes a case of its `oneof` to
-   * `evolve`, and `persist(record)` passes any other record.
+   * and logs the whole value. With a `record`, `persist.CASE(value)` passes a case of its `oneof`
+   * to `evolve`, and `persist(record)` passes any other record.
    *
    * The messages of the same step are sent only once the record is durable. In a group with
    * `"durable": false`, the state changes but nothing is written to disk.
@@ -376,9 +374,9 @@ export interface HasLanes<M, L extends string> {
    * record, so that a crash cannot leave the node with neither the instances nor the record.
    *
    * The lane must have `manualWatermark: true`. In the state machine's lane, `index` may be at most
-   * the applied index plus 1.
+   * the applied index plus 1. In a `perMember` lane, `owner` selects the sequence.
    */
-  readonly setLowWatermark: (lane: L, index: number) => Directive
+  readonly setLowWatermark: (lane: L, index: number, owner?: NodeId) => Directive
 }
 /**
  * The context properties of a protocol that declares a `stateMachine`.

@@ -1,7 +1,7 @@
 /** Types that distinguish the proofs whose signatures have been verified from all others. */
 
 /** Exists only in the type. It is not an interface, so declaration files can spell it out. */
-export type VerifiedMark = Readonly<Record<"~quorate/Verified", true>>
+export type VerifiedMark = Readonly<Record<"~quorate/Proof.Verified (see Proof.verify)", true>>
 
 /** `SignedMessage`, `Certificate` or `SignedRequest`, as a Protobuf message or a plain object. */
 type AnyProof = { readonly method: number; readonly body: Uint8Array } & (
