@@ -3,6 +3,7 @@
  * Nodes, membership changes, the simulator, the model checker, `quorate keygen` and the benchmarks
  * all use this module, so they accept the same groups.
  */
+import { LIMITS } from "../base/limits.ts"
 import { type FaultModel, getBlockingSize, getMembersMin } from "../quorum/FaultModel.ts"
 import {
   checkIntersection,
@@ -65,7 +66,8 @@ export const validateGroup = (
   for (const spec of specs) {
     const { stateful, methods } = spec
     const carrier = methods.find(({ call }) => call === "multiparty")
-    const problem = checkFaults(spec, system) ?? checkQuorums(spec, system)
+    const problem =
+      checkFaults(spec, system) ?? checkQuorums(spec, system) ?? checkSequences(spec, system)
     if (problem !== undefined) return problem
     if (system.model === "byzantine" && stateful?.stateMachine?.reconfigurable && !carrier?.signed)
       return {
@@ -95,6 +97,19 @@ const checkFaults = (
     reason: `${name} needs ${needed} for f = ${f}, but the group has ${n}`,
     hint: `add nodes or set "f": ${getFaultsTolerated(requires, model, n)}`
   }
+}
+
+/** A peer can vote in every open instance of every sequence, and a node tracks each such vote. */
+const checkSequences = ({ name, stateful }: ProtocolSpec, { size }: QuorumSystem) => {
+  const windowMax = Math.floor(LIMITS.peerUnfinishedMax / size)
+  for (const [lane, { perMember, window = 1 }] of Object.entries(stateful?.lanes ?? {})) {
+    if (perMember !== true || window <= windowMax) continue
+    return {
+      reason: `lane "${lane}" of ${name} is too large for a sequence for each of ${size} members`,
+      hint: `reduce its window to ${windowMax}`
+    }
+  }
+  return undefined
 }
 
 const rejectLearners = (name: string): GroupProblem => ({

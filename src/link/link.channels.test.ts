@@ -39,7 +39,7 @@ describe("Link flow control", () => {
     const asks = Array.from({ length: 150 }, (_, i) => {
       return {
         kind: "retransmitLane",
-        lane: "abcdefghijklmnopqrst",
+        lane: "abcdefghijklmno.65535",
         from: 2 ** 50 + i,
         to: 2 ** 51
       } as const

@@ -67,6 +67,15 @@ export const compileProtocol = (
       `unknown lane "${stateMachineLane}" for the state machine of ${name}; declare it in "lanes"`
     )
   }
+  if (
+    stateful?.stateMachine &&
+    stateful.lanes![stateMachineLane ?? lanes[0]!]!.perMember === true
+  ) {
+    throw new ProtocolDefinitionError(
+      `the state machine of ${name} needs one order, but its lane is perMember; ` +
+        'set its "lane" to an ordinary lane'
+    )
+  }
   const methods = infos.map((info): MethodSpec => {
     const handler = handlers[info.name]
     if (handler === undefined) {

@@ -18,6 +18,7 @@ interface SubprotocolOptions<Call, Fields, Replaced, Outer> {
    * The fields that identify an instance, such as `{ proposer: "member" }`, or `{}` for a single
    * instance. If the parent declares lanes, exactly one field is an index in one of them, as in
    * `{ epoch: { lane: "epochs" } }`. Otherwise, each of the parent's calls has its own instances.
+   * In a `perMember` lane, exactly one field is `"member"`, and selects the sequence.
    */
   readonly key: Fields
   /**
@@ -50,8 +51,8 @@ interface WithoutEffects {
  * durable, and is discarded when the parent's call or index finishes.
  *
  * The parent's definition is invalid if the protocol has a state machine, `lookup`, a signed
- * request, or a lane that sets `manualWatermark` or `grows`. Its handlers must not return an
- * Effect or `refuse`, and `fail` has the effect of an exception in the parent's handler.
+ * request, or a lane that sets `manualWatermark`, `grows` or `perMember`. Its handlers must not
+ * return an Effect or `refuse`, and `fail` has the effect of an exception in the parent's handler.
  *
  * @source Cachin, Guerraoui and Rodrigues, Introduction to Reliable and Secure Distributed
  * Programming, 2nd edition, 2011, section 1.4

@@ -48,6 +48,7 @@ export const recordHandlers = (
  */
 interface Context {
   readonly call?: { readonly session: Uint8Array; readonly index: number }
+  readonly laneKey?: string
   readonly index?: number
   readonly round?: number
   readonly author?: number
@@ -58,17 +59,18 @@ interface Context {
 const describeInvocation = (
   eventLog: ReplicaEventRecorder,
   spec: MethodSpec,
-  { call, index, round, author, message, votes }: Context
+  { call, laneKey = "", index, round, author, message, votes }: Context
 ): EventDetails & { readonly author?: number; readonly value?: Json } => {
   const { fullName: method, nested } = spec
   const { lane } = getPhaseSpec(spec)
   const voteAuthor = author ?? votes?.author
   return {
-    ...(lane !== undefined && { lane }),
+    ...(lane !== undefined && { lane: laneKey }),
     ...(lane === undefined && call && eventLog.getPosition(decodeLane(call.session), call.index)),
     ...(index !== undefined && { index }),
     method,
-    ...(round !== undefined && describeRound(nested, { index: index!, round }, eventLog.system)),
+    ...(round !== undefined &&
+      describeRound(nested, { lane: laneKey, index: index!, round }, eventLog.system)),
     ...(voteAuthor !== undefined && {
       author: voteAuthor,
       value: toBoundedJson(votes === undefined || author !== undefined ? message : votes.value)

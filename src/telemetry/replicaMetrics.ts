@@ -221,7 +221,9 @@ export class ReplicaMetrics {
     return (this.lastStats = this.byMethod.get(id) ?? this.other)
   }
 
-  private getPhaseStats(message: Pick<PhaseMessage, "method" | "index" | "round">): MethodStats {
+  private getPhaseStats(
+    message: Pick<PhaseMessage, "method" | "lane" | "index" | "round">
+  ): MethodStats {
     const row = this.getStats(message.method)
     if (row.instances === undefined) return row
     const { spec, byKey } = row.instances

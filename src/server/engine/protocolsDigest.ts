@@ -29,8 +29,9 @@ const describeProtocol = ({ name, methods, stateful }: ProtocolSpec): Part => [
     .sort(compareByName),
   Object.entries(stateful?.lanes ?? {})
     .map(([lane, spec]): Part => {
-      const { window = 0, rounds = 1, manualWatermark = false, grows } = spec
-      return [lane, window, rounds, manualWatermark, ...(grows ? [grows] : [])]
+      const { window = 0, rounds = 1, manualWatermark = false, grows, perMember } = spec
+      const name = perMember === true ? `${lane}.*` : lane
+      return [name, window, rounds, manualWatermark, ...(grows ? [grows] : [])]
     })
     .sort(compareByName)
 ]

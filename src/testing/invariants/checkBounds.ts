@@ -23,7 +23,8 @@ export const toGroupShape = (spec: ProtocolSpec, members: number): GroupShape =>
     rows += copies * (retained === "latest" ? 1 : retained)
   }
   const laneInstances = Object.values(lanes).reduce(
-    (sum, lane) => sum + (lane.window ?? 1) * getGrowth(lane, "window"),
+    (sum, lane) =>
+      sum + (lane.window ?? 1) * getGrowth(lane, "window") * (lane.perMember ? members : 1),
     0
   )
   const applications = spec.stateful?.stateMachine ? 1 : 0

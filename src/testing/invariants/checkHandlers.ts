@@ -7,6 +7,7 @@ import { digestMessage, type SignedMessage } from "../../wire/messages/signedMes
 
 /** The fields of a phase handler's context that identify its message. */
 interface MessageContext {
+  readonly laneKey: string
   readonly index: number
   readonly round: number
   readonly author?: NodeId
@@ -41,7 +42,8 @@ export const withDuplicateCheck = (
     const lane = typeof handler === "function" ? undefined : handler.lane
     return (context: MessageContext) => {
       const author = context.author ?? context.votes?.author
-      const instance = lane === undefined ? context.call?.key : `${lane}/${context.index}`
+      const instance =
+        lane === undefined ? context.call?.key : `${context.laneKey}/${context.index}`
       // Only `each` handlers, which receive `author`, may read `proof`.
       const isParent = canBeParent && context.author !== undefined
       const value = isParent ? `${context.proof?.body}` : ""

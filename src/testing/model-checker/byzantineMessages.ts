@@ -10,7 +10,7 @@ import {
   type MethodSpec,
   makeGroupView
 } from "../../server/engine/types/protocol.ts"
-import { isSession } from "../../wire/messages/laneKey.ts"
+import { isSession, parseLaneKey } from "../../wire/messages/laneKey.ts"
 import { getMethodId, type MethodId, type PhaseMessage } from "../../wire/messages/message.ts"
 import { type Proof, unpackProof } from "../../wire/messages/signedMessage.ts"
 import type { Event, EventTable } from "./automaton.ts"
@@ -118,7 +118,9 @@ export class ByzantineMessages {
     if (index !== undefined) return [{ lane: lane!, index: 0, round: 0 }]
     const keys = method.nested?.listKeys(this.options.system.size) ?? [0]
     return [...this.instances.values()]
-      .filter((it) => (lane === undefined ? isSession(it.lane) : it.lane === lane))
+      .filter((it) =>
+        lane === undefined ? isSession(it.lane) : parseLaneKey(it.lane).name === lane
+      )
       .flatMap((instance) => keys.map((round) => ({ ...instance, round })))
   }
 

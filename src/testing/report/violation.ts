@@ -64,7 +64,7 @@ export const findViolation = ({ run, reason = "", failedProperty }: CheckedRun):
   const calls = run.epochs.flatMap(({ checkers }) => checkers.calls)
   const nodes = [...firstLine.matchAll(/\bnode (\d+)/g)].map(([, id]) => Number(id))
   const call = findCall(calls, text)
-  const indexes = firstLine.match(/\b[a-z]\w*\/\d+\b/g) ?? []
+  const indexes = firstLine.match(/\b[a-z][\w.]*\/\d+\b/g) ?? []
   return {
     property: known ?? (failedProperty ? "the test's property" : "the integrity of Quorate itself"),
     summary: firstLine,

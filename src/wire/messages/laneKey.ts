@@ -5,12 +5,13 @@
  * kinds of instance in the same way: by a key and an index.
  */
 import { assert } from "../../base/assert.ts"
+import type { NodeId } from "../../base/NodeId.ts"
 import { sha256 } from "../../base/sha256.ts"
 
 /**
  * Identifies a protocol lane or a session, which are distinguished by length. A protocol lane's key
- * is its name, which has at most 20 characters. A session's key has 22 characters, one for each
- * byte of its ID: the opening time (6 bytes, big-endian), followed by a digest (16 bytes).
+ * has at most 21 characters (see {@link toLaneKey}). A session's key has 22 characters, one for
+ * each byte of its ID: the opening time (6 bytes, big-endian), followed by a digest (16 bytes).
  */
 export type LaneKey = string
 
@@ -23,7 +24,19 @@ const OPENED_BYTES = 6
 export const COUNT_MAX = 2 ** 52
 /** The highest call index in a session. A client that reaches it opens a new session. */
 export const CALL_INDEX_MAX = 2 ** 32 - 1
-export const LANE_NAME = /^[a-z][a-zA-Z0-9]{0,19}$/
+export const LANE_NAME = /^[a-z][a-zA-Z0-9]{0,14}$/
+export const LANE_KEY = /^[a-z][a-zA-Z0-9]{0,14}(\.[1-9]\d{0,4})?$/
+
+/** Returns the key of a lane, or of one member's sequence in it, such as `queues.3`. */
+export const toLaneKey = (name: string, owner: NodeId | undefined): LaneKey =>
+  owner === undefined ? name : `${name}.${owner}`
+
+/** Reverses {@link toLaneKey}. */
+export const parseLaneKey = (key: LaneKey): { name: string; owner: NodeId | undefined } => {
+  const dot = isSession(key) ? -1 : key.indexOf(".")
+  if (dot < 0) return { name: key, owner: undefined }
+  return { name: key.slice(0, dot), owner: Number(key.slice(dot + 1)) }
+}
 
 export const isSession = (lane: LaneKey): boolean => lane.length === SESSION_BYTES
 

@@ -25,7 +25,7 @@ export const arbCounter = (min: number) =>
 export const arbUint32 = fc.oneof(fc.integer({ min: 0, max: 0xffff_ffff }), fc.constant(0))
 const node = fc.integer({ min: 1, max: 65_535 })
 const session = arbBytes(22).map(decodeLane)
-const lane = fc.oneof(session, fc.stringMatching(/^[a-z][a-zA-Z0-9]{0,19}$/))
+const lane = fc.oneof(session, fc.stringMatching(/^[a-z][a-zA-Z0-9]{0,14}(\.[1-9]\d{0,4})?$/))
 const body = fc.oneof(
   fc.uint8Array({ maxLength: 40 }),
   fc.uint8Array({ maxLength: 300, size: "max" }),

@@ -46,7 +46,9 @@ import type { CallState, Method, ReceivedVote } from "./method.ts"
  */
 export const reserveContextFields = (call: Method["call"]): object => {
   const own =
-    call === "phase" ? ["index", "round", "author", "votes", "seen"] : ["metadata", "response"]
+    call === "phase"
+      ? ["laneKey", "index", "round", "author", "votes", "seen"]
+      : ["metadata", "response"]
   const names = call === "hook" ? ["state"] : ["state", "message", "call", ...own]
   return Object.fromEntries(names.map((name) => [name, undefined]))
 }
@@ -166,6 +168,7 @@ export const makeRuleContext = (run: RuleRun): object => {
   const context = {
     ...shared,
     state: protocol.waits.view,
+    laneKey: instance.lane.key,
     index: instance.index,
     round,
     message: isEach ? message : undefined,

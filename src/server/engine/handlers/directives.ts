@@ -146,10 +146,11 @@ export const DIRECTIVES = {
    * evidence that faulty nodes could forge.
    */
   halt: (reason: string): Directive => ({ kind: "halt", reason }),
-  setLowWatermark: (lane: string, index: number): Directive => ({
+  setLowWatermark: (lane: string, index: number, owner?: NodeId): Directive => ({
     kind: "setLowWatermark",
     lane,
-    index
+    index,
+    ...(owner !== undefined && { owner })
   }),
   setTimer: (timer: string, ms: number, argument?: unknown): Directive => ({
     kind: "setTimer",

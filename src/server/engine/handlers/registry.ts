@@ -11,7 +11,7 @@ import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import type { Quorum } from "../../../quorum/quorumPredicate.ts"
 import { resolveQuorums } from "../../../quorum/requirements.ts"
 import { encodeState } from "../../../state/stateCodec.ts"
-import { COUNT_MAX, LANE_NAME, type LaneKey } from "../../../wire/messages/laneKey.ts"
+import { COUNT_MAX, LANE_NAME, type LaneKey, toLaneKey } from "../../../wire/messages/laneKey.ts"
 import { getMethodId, type MethodId } from "../../../wire/messages/message.ts"
 import type { ProofVerifier } from "../../../wire/messages/signedMessage.ts"
 import { PendingCalls } from "../calls/pendingCalls.ts"
@@ -44,7 +44,14 @@ import {
 } from "../voting/lanes.ts"
 import { CALLS, LANES, LOCAL_MESSAGES, type ReadSet, WaitingRules } from "../voting/waits.ts"
 import { makeMissingProof, PendingCallsView, reserveContextFields } from "./contexts.ts"
-import { DIRECTIVES, makeForward, makePersist, makeReply, makeUpdateFields } from "./directives.ts"
+import {
+  DIRECTIVES,
+  InvalidStepError,
+  makeForward,
+  makePersist,
+  makeReply,
+  makeUpdateFields
+} from "./directives.ts"
 import type { Method, Protocol, Sign } from "./method.ts"
 import { getRules, type Rule } from "./rules.ts"
 
@@ -149,7 +156,7 @@ export class Registry {
       checkSerializable(`the state machine of ${spec.name}`, stateMachine.initial())
     const id = getMethodId(spec.name)
     const calls = new PendingCalls()
-    const ownLanes = Object.keys(lanes).map((name) => this.lanes.get(name)!)
+    const ownLanes = [...this.lanes.values()].filter(({ name }) => Object.hasOwn(lanes, name))
     const waits = new WaitingRules(this.reads, ownLanes, calls)
     const { engine, node } = this
     const { clock, random, isConnected } = engine
@@ -227,16 +234,32 @@ export class Registry {
         throw new ProtocolDefinitionError(
           `invalid name for ${description}: expected a match for ${LANE_NAME}`
         )
-      if (this.lanes.has(name))
+      if (this.lanes.has(name) || this.lanes.has(toLaneKey(name, this.node.self)))
         throw new ProtocolDefinitionError(
           `duplicate ${description}: lane names must be unique on a node`
         )
       checkLane(description, spec, this.limits)
-      const lane = new ProtocolLane(name, spec)
-      this.lanes.set(name, lane)
-      views[name] = makeLaneView(lane, () => void (this.reads.bits |= LANES))
+      const byOwner = new Map<NodeId | undefined, LaneView>()
+      const of = (owner: NodeId): LaneView => {
+        const view = byOwner.get(owner)
+        if (view !== undefined) return view
+        throw new InvalidStepError(`read lane "${name}", in which node ${owner} has no sequence`)
+      }
+      for (const owner of this.listOwners(spec)) {
+        const lane = new ProtocolLane(toLaneKey(name, owner), spec)
+        this.lanes.set(lane.key, lane)
+        byOwner.set(
+          owner,
+          makeLaneView(lane, of, () => void (this.reads.bits |= LANES))
+        )
+      }
+      views[name] = byOwner.get(this.node.self) ?? byOwner.get(undefined)!
     }
     return views
+  }
+
+  private listOwners({ perMember }: LaneSpec): ReadonlyArray<NodeId | undefined> {
+    return perMember === true ? this.node.system.members : [undefined]
   }
 
   private makeMethod(protocol: Protocol, spec: MethodSpec): Method {
@@ -261,6 +284,7 @@ export class Registry {
         `missing "index" for ${spec.fullName}, which uses lane "${phaseSpec.lane}"`
       )
     }
+    if (spec.nested === undefined) checkOwner(spec.fullName, phaseSpec, lane)
     if (phaseSpec.rounds !== undefined && phaseSpec.lane !== undefined) {
       const hint = `set it on lane "${phaseSpec.lane}" instead`
       throw new ProtocolDefinitionError(
@@ -314,6 +338,7 @@ export class Registry {
       rounds: getRoundsMax(spec.nested ?? lane ?? phaseSpec),
       latestKeys: countLatest(spec, protocol.spec),
       isStanding: lane !== undefined && isStanding(lane),
+      laneKeys: lane && new Set(this.listOwners(lane).map((it) => toLaneKey(phaseSpec.lane!, it))),
       shared,
       sign: this.sign
     }
@@ -364,6 +389,10 @@ const checkLane = (description: string, lane: LaneSpec, limits: Limits): void =>
       `${description} already allows any round; remove "grows", or set "rounds" to a number`
     )
   }
+  if (lane.perMember === true && lane.grows !== undefined)
+    throw new ProtocolDefinitionError(
+      `${description} is perMember, so it cannot grow; remove "grows"`
+    )
   if (lane.rounds !== "latest" && !isInRange(lane.rounds ?? 1, ROUNDS_MAX)) {
     throw new ProtocolDefinitionError(
       `invalid "rounds" for ${description}: expected 1 to ` +
@@ -376,6 +405,17 @@ const checkLane = (description: string, lane: LaneSpec, limits: Limits): void =>
       `invalid "window" for ${description}: expected 1 to ${limits.laneWindowMax}, got ${window}`
     )
   }
+}
+
+const checkOwner = (method: string, phase: PhaseSpec, { perMember }: LaneSpec = {}): void => {
+  const { owner, parents, digest } = phase
+  const problem =
+    perMember !== true
+      ? owner && 'sets "owner"; remove it, or declare its lane with "perMember: true"'
+      : owner === undefined
+        ? 'is in a perMember lane; set "owner" to a function that returns the member of a message'
+        : (parents ?? digest) && "has parents, which need one sequence; use an ordinary lane"
+  if (problem) throw new ProtocolDefinitionError(`${method} ${problem}`)
 }
 
 const checkParents = (

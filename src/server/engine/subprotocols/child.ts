@@ -76,12 +76,12 @@ export interface TimerArgument {
 
 /** Returns the position of the instance for which a handler runs, unless it is a hook. */
 export const getPosition = (
-  { call, index, round = 0 }: any,
+  { call, laneKey, index, round = 0 }: any,
   lane?: string
 ): Position | undefined =>
   lane === undefined
     ? call?.session && { lane: decodeLane(call.session), index: call.index, round }
-    : { lane, index, round }
+    : { lane: laneKey, index, round }
 
 export const makeLocalMessage = (
   method: string,
@@ -213,7 +213,7 @@ export const toParentProofs = (embedding: Embedding, at: Position, proofs: Reado
 /** Returns the parts of a context that only phase handlers have. */
 const describeVotes = (child: Child, phase: MethodSpec, parent: any, at: Position): object => {
   const { name, embedding } = child
-  const { index, round } = embedding.toChild(at, getPhaseSpec(phase).lane)
+  const { lane: laneKey, index, round } = embedding.toChild(at, getPhaseSpec(phase).lane)
   const certificate = (proof: Signed | undefined) => embedding.toChildProof(at, proof)
   const tallies = {
     certificate,
@@ -225,6 +225,7 @@ const describeVotes = (child: Child, phase: MethodSpec, parent: any, at: Positio
   const seen = (other: string, own = round) =>
     parent.seen(`${name}.${other}`, embedding.toParent(at, { index, round: own }).round)
   return {
+    laneKey,
     index,
     round,
     votes: mapFields(parent.votes, tallies),

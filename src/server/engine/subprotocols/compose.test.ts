@@ -331,7 +331,7 @@ describe("compose", () => {
 describe("Embedding", () => {
   const system = makeQuorumSystem([2, 5, 9], "crash")
   const fields = { epoch: { lane: "epochs" }, proposer: "member", attempt: 3 } as const
-  const embedding = new Embedding("parent", "child", bracha, fields)
+  const embedding = new Embedding(makeProtocol("parent", {}), "child", bracha, fields)
   const keys = fc.record({
     epoch: fc.integer({ min: 1, max: 2 }),
     proposer: fc.constantFrom(...system.members),
@@ -344,7 +344,7 @@ describe("Embedding", () => {
       const [at, otherAt] = [key, other].map((it) => embedding.find(it, system, undefined))
       const proof = embedding.toParentProof(at!, { ...own, round })
       const isSame = JSON.stringify(key) === JSON.stringify(other)
-      expect(embedding.getKey(proof, system)).toEqual(key)
+      expect(embedding.getKey({ ...proof, lane: "epochs" }, system)).toEqual(key)
       expect(embedding.toChildProof(otherAt!, proof)).toEqual(
         isSame ? { ...own, round } : undefined
       )

@@ -96,7 +96,7 @@ export const compose = (
       name,
       spec,
       entry: spec.methods.find((method) => method.name === subprotocol.call)!,
-      embedding: new Embedding(parent.name, name, spec, fields),
+      embedding: new Embedding(parent, name, spec, fields),
       getParameters: (group, at, key) => {
         const { system, bodyBytesMax, parameters } = group
         return {
@@ -154,6 +154,8 @@ const findProblem = (
   const endless = (["stateMachine", "lookup"] as const).find((it) => stateful[it])
   if (endless !== undefined || Object.values(stateful.lanes ?? {}).some(isSliding))
     return `${spec.name} declares ${endless ?? "a sliding lane"}, but an instance has one output`
+  if (Object.values(stateful.lanes ?? {}).some(({ perMember }) => perMember === true))
+    return `${spec.name} declares a perMember lane; add a "member" field to its key instead`
   const lanes = Object.keys(parent.stateful?.lanes ?? {})
   const indexes = Object.values(key).flatMap((it) => (typeof it === "object" ? it.lane : []))
   if (indexes.length !== Math.min(1, lanes.length) || indexes.some((it) => !lanes.includes(it)))
@@ -163,8 +165,11 @@ const findProblem = (
   const invalid = Object.entries(key).find(([, it]) => !isKeyField(it))
   if (invalid !== undefined)
     return `field "${invalid[0]}" of its key must be "member" or 1 to ${LIMITS.laneWindowMax}`
+  const owners = Object.values(key).filter((it) => it === "member")
+  if (parent.stateful?.lanes?.[indexes[0]!]?.perMember === true && owners.length !== 1)
+    return `its key must have one "member" field, which selects a sequence of "${indexes[0]}"`
   const keys = Math.max(...spec.methods.map(({ nested }) => nested?.keys ?? 1))
-  const { span } = new Embedding(parent.name, name, spec, key)
+  const { span } = new Embedding(parent, name, spec, key)
   return keys * span > KEYS_MAX ? "it has too many keys; remove a field from its key" : undefined
 }
 
@@ -221,7 +226,7 @@ const makeOutputPhase = (parent: ProtocolSpec, child: Child, rules: Rules = []):
       (context) =>
         run({
           ...context,
-          key: embedding.getKey(context, context.system),
+          key: embedding.getKey(getPosition(context, embedding.lane)!, context.system),
           output: context.message,
           round: 0,
           seen: (phase: string, round = 0) => context.seen(phase, round)

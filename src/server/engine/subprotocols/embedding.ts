@@ -19,7 +19,9 @@ import {
   decodeLane,
   encodeLane,
   type LaneKey,
-  SESSION_BYTES
+  parseLaneKey,
+  SESSION_BYTES,
+  toLaneKey
 } from "../../../wire/messages/laneKey.ts"
 import { getMethodId, type MethodId } from "../../../wire/messages/message.ts"
 import type { SignedMessage } from "../../../wire/messages/signedMessage.ts"
@@ -29,7 +31,7 @@ import { getPhaseSpec, type MethodSpec, type ProtocolSpec } from "../types/proto
 
 /**
  * The values of one field of a subprotocol's key:
- * - `"member"`: the ID of any member.
+ * - `"member"`: the ID of any member. In a `perMember` lane, it selects the sequence.
  * - A number n: the integers from 0 to n - 1.
  * - `{ lane }`: an index in that lane of the parent.
  * @inline
@@ -64,6 +66,8 @@ export class Embedding {
   private readonly parent: string
   private readonly child: ProtocolSpec
   private readonly indexField: string | undefined
+  /** In a `perMember` lane, the field that selects the sequence. */
+  private readonly ownerField: string | undefined
   /** The other fields of the key, from the least significant digit. */
   private readonly digits: ReadonlyArray<readonly [field: string, values: "member" | number]>
   /** The largest window among the child's lanes. A child's index is the lowest digit of all. */
@@ -71,8 +75,8 @@ export class Embedding {
   private readonly byOwnId = new Map<MethodId, MethodSpec>()
   private readonly byEmbeddedId = new Map<MethodId, MethodSpec>()
 
-  constructor(parent: string, name: string, child: ProtocolSpec, fields: KeyFields) {
-    this.parent = parent
+  constructor(parent: ProtocolSpec, name: string, child: ProtocolSpec, fields: KeyFields) {
+    this.parent = parent.name
     this.name = name
     this.child = child
     const digits: Array<[string, "member" | number]> = []
@@ -80,10 +84,12 @@ export class Embedding {
       if (typeof values === "object") [this.indexField, this.lane] = [field, values.lane]
       else digits.push([field, values])
     }
-    this.digits = digits
+    if (parent.stateful?.lanes?.[this.lane ?? ""]?.perMember === true)
+      this.ownerField = digits.find(([, values]) => values === "member")?.[0]
+    this.digits = digits.filter(([field]) => field !== this.ownerField)
     const lanes = Object.values(child.stateful?.lanes ?? {})
     this.window = Math.max(1, ...lanes.map(({ window = 1 }) => window))
-    this.span = digits.reduce((span, [, values]) => span * getRadix(values), this.window)
+    this.span = this.digits.reduce((span, [, values]) => span * getRadix(values), this.window)
     for (const method of child.methods.filter(({ call }) => call === "phase")) {
       this.byOwnId.set(getMethodId(method.fullName), method)
       this.byEmbeddedId.set(getMethodId(this.toFullName(method)), method)
@@ -102,7 +108,7 @@ export class Embedding {
    * @throws InvalidStepError if the key is invalid
    */
   find(key: Key, system: QuorumSystem, call: Omit<Position, "round"> | undefined): Position {
-    const { name, lane, indexField } = this
+    const { name, lane, indexField, ownerField } = this
     const fail = (field: string) =>
       new InvalidStepError(`used an invalid key for ${name}: ${field} is ${key[field]}`)
     let round = 0
@@ -118,12 +124,15 @@ export class Embedding {
     }
     const index = key[indexField!]!
     if (!Number.isSafeInteger(index) || index < 1) throw fail(indexField!)
-    return { lane, index, round }
+    if (ownerField === undefined) return { lane, index, round }
+    if (system.rank(key[ownerField]!) < 0) throw fail(ownerField)
+    return { lane: toLaneKey(lane, key[ownerField]), index, round }
   }
 
   /** Returns the key of the instance at a position, or `undefined` if it names a non-member. */
-  getKey({ index, round }: Omit<Position, "lane">, { members }: QuorumSystem): Key | undefined {
+  getKey({ lane, index, round }: Position, { members }: QuorumSystem): Key | undefined {
     const key = this.indexField === undefined ? {} : { [this.indexField]: index }
+    if (this.ownerField !== undefined) key[this.ownerField] = parseLaneKey(lane).owner!
     let rest = Math.floor(round / this.window)
     for (const [field, values] of this.digits) {
       const digit = rest % getRadix(values)
@@ -147,7 +156,7 @@ export class Embedding {
   }
 
   /** Returns the parts of an instance's name, such as `["epoch=7", "proposer=2"]`. */
-  formatKey(at: Omit<Position, "lane">, system: QuorumSystem): ReadonlyArray<string> {
+  formatKey(at: Position, system: QuorumSystem): ReadonlyArray<string> {
     return Object.entries(this.getKey(at, system) ?? {}).map(([field, it]) => `${field}=${it}`)
   }
 

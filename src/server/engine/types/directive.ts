@@ -21,7 +21,7 @@ export interface CallId {
   readonly method: string
 }
 
-/** Where a phase message counts as a vote. `lane` is a lane's name or a session's key. */
+/** Where a phase message counts as a vote. `lane` is the key of a lane or of a session. */
 export interface Position {
   readonly lane: string
   readonly index: number
@@ -188,7 +188,12 @@ export type Directive =
   | { readonly kind: "offer"; readonly snapshot: Snapshot }
   | ({ readonly kind: "fetch" } & FetchOptions)
   /** Durably finishes the instances below `index`, in a lane with `manualWatermark: true`. */
-  | { readonly kind: "setLowWatermark"; readonly lane: string; readonly index: number }
+  | {
+      readonly kind: "setLowWatermark"
+      readonly lane: string
+      readonly index: number
+      readonly owner?: NodeId
+    }
   | {
       readonly kind: "setTimer"
       readonly timer: string

@@ -9,6 +9,7 @@ import { tryOrUndefined } from "../../../base/tryOrUndefined.ts"
 import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import type { QuorumSize, Requirements } from "../../../quorum/requirements.ts"
 import type { VoteValue } from "../../../quorum/tally.ts"
+import { toLaneKey } from "../../../wire/messages/laneKey.ts"
 import type { CallKind } from "../../../wire/messages/message.ts"
 import type { Proof, SignedMessage } from "../../../wire/messages/signedMessage.ts"
 import type { StateDigest } from "../replication/stateDigests.ts"
@@ -114,6 +115,11 @@ export interface PhaseSpec<
    * together with `lane`.
    */
   readonly index?: (message: Message) => number
+  /**
+   * Returns the member in whose sequence a message belongs. Required in a `perMember` lane. Any
+   * member may vote in any sequence, so restrict the author of a large message in `isValid`.
+   */
+  readonly owner?: (message: Message) => NodeId
   /**
    * Returns a message's round (its view or ballot), starting at 0. Votes are tallied separately for
    * each round.
@@ -280,7 +286,7 @@ export interface Nesting {
   /** Returns the encoded keys of all instances that can exist in a group with `size` members. */
   readonly listKeys: (size: number) => ReadonlyArray<number>
   /** Returns the fields of the key at a position, such as `["epoch=7", "proposer=2"]`. */
-  readonly formatKey: (at: Omit<Position, "lane">, system: QuorumSystem) => ReadonlyArray<string>
+  readonly formatKey: (at: Position, system: QuorumSystem) => ReadonlyArray<string>
 }
 
 /** The context's `instances`, through which a protocol with subprotocols reads their progress. */
@@ -302,11 +308,12 @@ export const getPhaseSpec = ({ handler }: Pick<MethodSpec, "handler">): PhaseSpe
  * Returns the position at which a phase message must count.
  *
  * @param at supplies what the message does not: the call, and the instance of a subprotocol
- * @throws whatever the phase's `index` and `round` throw
+ * @throws whatever the phase's `owner`, `index` and `round` throw
  */
 export const locate = (method: MethodSpec, message: object, at: Position): Position => {
   if (method.nested !== undefined) return method.nested.locate(message, at)
-  const { lane = at.lane, index, round } = getPhaseSpec(method)
+  const { lane: name = at.lane, owner, index, round } = getPhaseSpec(method)
+  const lane = toLaneKey(name, owner?.(message))
   return { lane, index: index?.(message) ?? at.index, round: round?.(message) ?? 0 }
 }
 
@@ -323,14 +330,14 @@ export const countLatest = (method: MethodSpec, { stateful }: ProtocolSpec): num
 /** Names a phase, as in `echo` or `rbc.echo[proposer=2]`. */
 export const formatPhase = (
   { name, nested }: MethodSpec,
-  at: Omit<Position, "lane">,
+  at: Position,
   system: QuorumSystem
 ): string => (nested === undefined ? name : `${name}[${describeRound(nested, at, system).key}]`)
 
 /** Separates a subprotocol's key from its own round, for reports and diagrams. */
 export const describeRound = (
   nested: Nesting | undefined,
-  at: Omit<Position, "lane">,
+  at: Position,
   system: QuorumSystem
 ): { readonly round: number; readonly key?: string } =>
   nested === undefined
@@ -425,6 +432,17 @@ export interface LaneSpec {
    * restart.
    */
   readonly grows?: "window" | "rounds"
+  /**
+   * Gives every member its own sequence of indexes, with its own window and low watermark, so that
+   * a quiet or faulty member stalls only its own sequence. Each phase of the lane then sets
+   * `owner`, and a subprotocol's key has one `"member"` field, which is the owner.
+   *
+   * The window times the number of members may be at most 65,536. The lane cannot grow, have
+   * messages with `parents`, or be the state machine's lane.
+   *
+   * @defaultValue false
+   */
+  readonly perMember?: boolean
 }
 
 /** Lifecycle hooks. Like phase handlers, they are synchronous and return directives. */
@@ -440,6 +458,8 @@ export interface Hooks<Context = any, Result = unknown> {
     context: Context & {
       /** The name of the lane in which this node has fallen behind. */
       readonly lane: string
+      /** In a `perMember` lane, the member in whose sequence this node has fallen behind. */
+      readonly owner: NodeId | undefined
       /** A lower bound on the peers' first unfinished index. */
       readonly lowWatermark: number
     }
@@ -496,8 +516,8 @@ export interface Declarations<
   Params = object
 > extends Hooks<Context, Result> {
   /**
-   * Returns the initial durable state, which must be plain data. `persist.FIELD(value)` replaces one
-   * of the fields that it lists, so list even those that start as `undefined`.
+   * Returns the initial durable state, which must be plain data. `persist.FIELD(value)` replaces
+   * one of the fields that it lists, so list even those that start as `undefined`.
    */
   readonly state?: (node: { readonly self: NodeId; readonly system: QuorumSystem }) => State
   /**
@@ -519,7 +539,7 @@ export interface Declarations<
    */
   readonly record?: Type
   /**
-   * The protocol's lanes, by name. A name has 1 to 20 letters or digits, and starts with a
+   * The protocol's lanes, by name. A name has 1 to 15 letters or digits, and starts with a
    * lowercase letter.
    */
   readonly lanes?: { readonly [Name in L]: LaneSpec }

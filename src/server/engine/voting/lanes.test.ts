@@ -121,7 +121,7 @@ describe("protocol lanes", () => {
     [
       "No",
       { window: 4 },
-      'invalid name for lane "No" of ctr: expected a match for /^[a-z][a-zA-Z0-9]{0,19}$/'
+      'invalid name for lane "No" of ctr: expected a match for /^[a-z][a-zA-Z0-9]{0,14}$/'
     ]
   ])("reject an invalid lane definition at startup: %s %j", (name, lane, message) => {
     const stateful = { ...counter.stateful!, lanes: { [name]: lane } }

@@ -99,11 +99,11 @@ export class WaitingRules {
   private addedBytes = 0
   /** Whether any entry in `suspended` has `isDue` set. */
   private hasDue = false
-  /** The lane and call counters at the last poll, serialized for comparison. */
-  private lastCounters = ""
+  /** The lane and call counters at the last poll. */
+  private lastCounters: ReadonlyArray<number> = []
   private readonly fieldMasks = new Map<PropertyKey, number>()
   private readonly currentReads: ReadSet
-  private readonly lanes: ReadonlyArray<ProtocolLane>
+  readonly lanes: ReadonlyArray<ProtocolLane>
   private readonly calls: PendingCalls
 
   constructor(currentReads: ReadSet, lanes: ReadonlyArray<ProtocolLane>, calls: PendingCalls) {
@@ -270,12 +270,10 @@ export class WaitingRules {
     // compares each entry's own version.
     this.dirty |= VOTES
     if ((this.combinedReadSet & (LANES | CALLS)) === 0) return
-    const lanes = this.lanes.map(
-      ({ lastUsed, lowWatermark, end, applied, fetching }) =>
-        `${lastUsed} ${lowWatermark} ${end} ${applied} ${fetching?.index}`
-    )
-    const counters = `${lanes} ${this.calls.newest} ${this.calls.count}`
-    if (counters !== this.lastCounters) this.dirty |= LANES | CALLS
+    const counters = [this.calls.newest, this.calls.count]
+    for (const { lastUsed, lowWatermark, end, applied, fetching } of this.lanes)
+      counters.push(lastUsed, lowWatermark, end, applied, fetching?.index ?? 0)
+    if (counters.some((it, i) => it !== this.lastCounters[i])) this.dirty |= LANES | CALLS
     this.lastCounters = counters
   }
 
@@ -304,6 +302,7 @@ const compareRuns = (a: RuleRun, b: RuleRun): number => {
   return (
     a.rule.number - b.rule.number ||
     voteA.instance.index - voteB.instance.index ||
+    (voteA.instance.lane.member ?? 0) - (voteB.instance.lane.member ?? 0) ||
     voteA.round - voteB.round ||
     voteA.rank - voteB.rank
   )

@@ -111,7 +111,7 @@ export class MessageMutator {
         if (bytesEqual(bytes, body) || !this.isValid(method, author, bytes, at)) continue
         const message = codec.decode(bytes)
         const [from, to] = [locate(method, original, at), locate(method, message, at)]
-        const isMoved = from.index !== to.index || from.round !== to.round
+        const isMoved = from.lane !== to.lane || from.index !== to.index || from.round !== to.round
         return { body: bytes, message, isMoved, change }
       } catch {
         // A number is out of range, or `index` or `round` needs a field that is now missing.
@@ -133,7 +133,7 @@ export class MessageMutator {
     if (mutation === "trim") return trim(message, random)
     if (mutation === "splice") return splice(message, random, this.nested)
     const bodies = this.bodies.get(method.name) ?? []
-    const { index, round } = getPhaseSpec(method)
+    const { owner, index, round } = getPhaseSpec(method)
     const decode = (body = NO_BYTES) => getCodec(method).decode(body) as Message
     // In a lane with rounds, a new leader may go back to an earlier index, which forks the log.
     if (isFork && index !== undefined && round !== undefined) {
@@ -147,7 +147,7 @@ export class MessageMutator {
     // An empty body supplies the default value of every field.
     const other = decode(random.chance(850) ? pickRecent(bodies, random) : undefined)
     const perMille = random.pick([600, 600, 1000])
-    return replay(message, other, [round, index], () => random.chance(perMille))
+    return replay(message, other, [round, index, owner], () => random.chance(perMille))
   }
 }
 

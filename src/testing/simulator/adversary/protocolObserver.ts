@@ -13,7 +13,12 @@ import {
   type MethodSpec,
   type ProtocolSpec
 } from "../../../server/engine/types/protocol.ts"
-import { decodeLane, isSession, type LaneKey } from "../../../wire/messages/laneKey.ts"
+import {
+  decodeLane,
+  isSession,
+  type LaneKey,
+  parseLaneKey
+} from "../../../wire/messages/laneKey.ts"
 import { getMethodId, type MethodId, type PhaseMessage } from "../../../wire/messages/message.ts"
 import type { Coverage } from "../run/coverage.ts"
 
@@ -186,7 +191,7 @@ export class ProtocolObserver {
     const phase = this.phases.get(method)!
     const describe = (nth: string) =>
       `sent the ${nth} ${formatMessage(phase, message, system, this.formatInstance)}`
-    const name = isSession(lane) ? "calls" : lane
+    const name = isSession(lane) ? "calls" : parseLaneKey(lane).name
     this.highestRounds[name] = Math.max(
       this.highestRounds[name] ?? 0,
       Math.floor(round / (phase.nested?.keys ?? 1))

@@ -11,7 +11,6 @@ import {
   type Target
 } from "../../../server/engine/types/directive.ts"
 import {
-  getPhaseSpec,
   locate,
   type MethodSpec,
   type ProtocolSpec
@@ -44,6 +43,7 @@ export interface HandlerStep {
 
 interface Context {
   readonly call?: CallId
+  readonly laneKey?: string
   readonly index?: number
   readonly round?: number
   readonly author?: NodeId
@@ -89,7 +89,7 @@ const describeStep = (
   if (directives.length === 0 && !hasThrown) return undefined
   const { call, index = call?.index ?? 0, round = 0, author } = context
   const phase = info.kind === "method" && info.method.call === "phase" ? info.method : undefined
-  const lane = (phase && getPhaseSpec(phase).lane) ?? (call ? decodeLane(call.session) : "")
+  const lane = context.laneKey ?? (call ? decodeLane(call.session) : "")
   const at = { lane, index, round }
   const listVotes = () => {
     if (author !== undefined) return [{ from: author, message: context.message }]

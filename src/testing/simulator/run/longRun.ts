@@ -33,14 +33,14 @@ export class LongRun extends Epilogue<LongRunOptions> {
     for (const node of random.shuffled(epoch.plan.system.members))
       if (!down.includes(node) && tolerates([...down, node])) down.push(node)
     this.stepsMax = epoch.world.time.steps + STEPS_MAX
-    this.origins = new Map(this.listLanes().map((lane) => [lane.key, lane.lowWatermark]))
+    this.origins = new Map(this.listSequences().map((lane) => [lane.key, lane.lowWatermark]))
     if (down.length > 0) this.note("longRun", `${formatNodes(down)} crashed for a long time`)
     for (const host of hosts) if (down.includes(host.node)) host.crash()
     const isLive = yield* this.load(WINDOWS_MIN, down)
     if (epoch.checkers.failure !== undefined) return
     const lanes = this.listLanes()
     this.windows = Object.fromEntries(
-      lanes.map((it) => [it.key, Math.floor(this.countWindows(it))])
+      lanes.map((it) => [it.name, Math.floor(this.countWindows(it))])
     )
     if (down.length > 0) this.note("longRun", `${formatNodes(down)} restarted`)
     for (const host of hosts) host.boot()
@@ -78,17 +78,22 @@ export class LongRun extends Epilogue<LongRunOptions> {
     return false
   }
 
-  /** Returns each lane whose instances finish, from the running correct node that is furthest. */
+  /** Returns each lane at its furthest. The sequence of a quiet member rightly stays in place. */
   private listLanes() {
+    const lanes = this.listSequences().sort((a, b) => this.countWindows(a) - this.countWindows(b))
+    return [...new Map(lanes.map((lane) => [lane.name, lane])).values()]
+  }
+
+  /** Returns the running correct nodes' sequences whose instances finish, the furthest last. */
+  private listSequences() {
     const { hosts, epoch, faulty } = this.options
-    const lanes = hosts
+    return hosts
       .filter(({ node }) => !faulty.includes(node))
       .flatMap(({ nodes }) => [
         ...(nodes.get(epoch.plan.number)?.running?.engine.state.lanes.values() ?? [])
       ])
       .filter(({ isStanding }) => !isStanding)
       .sort((a, b) => a.lowWatermark - b.lowWatermark)
-    return [...new Map(lanes.map((lane) => [lane.key, lane])).values()]
   }
 
   private countWindows(lane: { key: string; lowWatermark: number; window: number }): number {

@@ -681,8 +681,8 @@ class Simulator {
     const lanes = this.nodes.flatMap(({ running }) => [
       ...(running?.engine.state.lanes.values() ?? [])
     ])
-    return lanes.flatMap(({ key, isStanding, lastUsed }) =>
-      !isStanding && lastUsed > (this.declaredLanes[key]?.window === 1 ? 1 : 0) ? key : []
+    return lanes.flatMap(({ name, isStanding, lastUsed }) =>
+      !isStanding && lastUsed > (this.declaredLanes[name]?.window === 1 ? 1 : 0) ? name : []
     )
   }
 
