@@ -38,6 +38,14 @@ import {
   WINDOW
 } from "./state.ts"
 
+/** A pre-vote and its replies are in the candidate's sequence, where no other replaces them. */
+const preVotes = {
+  lane: "preVotes",
+  owner: (m: { candidate: NodeId }) => m.candidate,
+  index: () => 1,
+  round: (m: { number: number }) => m.number
+} as const
+
 /** The interval between progress checks. An idle cluster ticks less often; see idle.ts. */
 const TICK_MS = 100
 /** The number of ticks without progress after which a node grants pre-votes, before any backoff. */
@@ -161,7 +169,7 @@ export const tick: When = (context) => {
 type HookContext = Parameters<When>[0]
 
 const startPreVote = (
-  { state, lanes, persist, update, forward }: HookContext,
+  { state, self, lanes, persist, update, forward }: HookContext,
   isTransfer = false
 ) => {
   const number = state.lastPreVote + 1
@@ -171,7 +179,7 @@ const startPreVote = (
     // ignore a number that was reused after a restart.
     persist.lastPreVote(number),
     update.pendingPreVote(number),
-    forward.preVote({ number, slot, promised: state.promised, isTransfer })
+    forward.preVote({ candidate: self, number, slot, promised: state.promised, isTransfer })
   ]
 }
 
@@ -180,9 +188,14 @@ const startPreVote = (
  * this node for its quorum, and this node may be waiting for a snapshot from the failed leader. The
  * request leaves `pendingPreVote` unchanged, so its reply cannot start a competing ballot.
  */
-export const catchUp: When = ({ state, lanes, persist, forward }) => {
+export const catchUp: When = ({ state, self, lanes, persist, forward }) => {
   const number = state.lastPreVote + 1
-  const request = { number, slot: lanes.slots.applied + 1, promised: state.promised }
+  const request = {
+    candidate: self,
+    number,
+    slot: lanes.slots.applied + 1,
+    promised: state.promised
+  }
   return [persist.lastPreVote(number), forward.preVote(request, { to: state.catchUpSource })]
 }
 
@@ -259,16 +272,14 @@ export const prepareAbove = (promised: number, context: PrepareContext, transfer
  * proposal number retries with a number above it)
  */
 export const preVote: On<"preVote"> = {
-  lane: "preVotes",
-  index: () => 1,
-  round: (m) => m.number,
+  ...preVotes,
   each: (context) => {
     const { message, author, state, self, system, clock, recentSnapshot } = context
     const { offer, persist, update, forward, setTimer, ignore } = context
     const { slots } = context.lanes
     const { number } = message
     const toCandidate = { to: author }
-    const reply = { candidateIndex: system.rank(author) + 1, number, promised: state.promised }
+    const reply = { candidate: author, number, promised: state.promised }
     const retained = getChosenProposals(message.slot, state, slots)
     // A transfer request does not ask for catch-up, as the missing slots may still be in flight.
     const missing = message.isTransfer ? [] : retained
@@ -326,11 +337,7 @@ const getChosenProposals = (
 
 /** Handles a pre-vote reply, which may offer a snapshot, concede leadership or cast a vote. */
 export const preVoteReply: On<"preVoteReply"> = {
-  lane: "preVoteReplies",
-  // A node keeps only its latest message at each index. With a shared index, its reply to one
-  // candidate would replace its reply to another.
-  index: (m) => m.candidateIndex,
-  round: (m) => m.number,
+  ...preVotes,
   agreeOn: (m) => m.granted,
   each: (context) => {
     const { message, author, votes, round: number, state, system, lanes } = context

@@ -63,9 +63,7 @@ export const makePaxosParts = <State, Op extends DescMessage, Res extends DescMe
     lanes: {
       slots: { window: WINDOW, rounds: "latest", manualWatermark: true },
       ballots: { rounds: "latest" },
-      preVotes: { rounds: "latest" },
-      // Replies to each candidate use a separate index, so the window must cover all candidates.
-      preVoteReplies: { rounds: "latest", window: 1_024 },
+      preVotes: { rounds: "latest", perMember: true },
       replicas: { rounds: "latest" }
     },
     // A chosen slot is already durable on a quorum, so results need not wait for a local fsync.

@@ -77,7 +77,7 @@ interface Declarations {
   readonly state: Durable
   readonly volatile: Volatile
   readonly record: typeof RecordSchema
-  readonly lanes: "slots" | "ballots" | "preVotes" | "preVoteReplies" | "replicas"
+  readonly lanes: "slots" | "ballots" | "preVotes" | "replicas"
   readonly quorums: "elect" | "accept"
   readonly timers: "tick" | "catchUp" | "requestTransfer" | "raiseBallot" | "dispute"
   readonly command: typeof CommandSchema
