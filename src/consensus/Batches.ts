@@ -15,7 +15,13 @@ import type { SignedRequest } from "../wire/messages/signedMessage.ts"
 import { takePrefix } from "./batchPrefix.ts"
 import { type OperationValidator, validateOperation } from "./Replication.ts"
 
-export { announceCheckpoint, type Checkpoints, makeCheckpoints } from "./checkpoints.ts"
+export {
+  announceCheckpoint,
+  type Checkpoints,
+  isCheckpoint,
+  makeCheckpoints
+} from "./checkpoints.ts"
+export { type MemberCheckpoints, makeMemberCheckpoints } from "./memberCheckpoints.ts"
 
 /** The value that a leader proposes for one slot. */
 export interface Batch {
@@ -182,8 +188,11 @@ export const isValid = <Op extends DescMessage>(
       validateOperation(stateMachine, command) === undefined
   )
 
-/** A reference point that relates cluster time to this node's clock. */
-export interface ClusterTime {
+/**
+ * A reference point that relates cluster time to this node's clock.
+ * @inline
+ */
+interface ClusterTime {
   /** The timestamp of a decided batch, in milliseconds since the Unix epoch. */
   readonly timeMs: number
   /**
@@ -218,16 +227,3 @@ export const isWithinClockSkew = (
   { timeMs }: Pick<Batch, "timeMs">,
   nowMs: number
 ): boolean => Math.abs(timeMs - estimateTime(time, nowMs)) <= CLOCK_SKEW_MS_MAX
-
-/**
- * Returns true if the nodes should take a checkpoint after `slot`.
- *
- * Nodes accept messages only for the window of slots from `lowWatermark` to `last`, and the window
- * advances only when a quorum confirms a checkpoint. The checkpoint interval is half of the window,
- * so that the nodes can keep working on the second half while they wait for that quorum.
- *
- * @param slot the slot that is being applied
- * @param lane the lane of slots, such as `lanes.slots`
- */
-export const isCheckpoint = (slot: number, { window }: { readonly window: number }): boolean =>
-  slot % Math.ceil(window / 2) === 0

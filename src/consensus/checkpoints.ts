@@ -5,6 +5,19 @@ import type { Directive, Step } from "../server/engine/types/directive.ts"
 import type { Snapshot, SnapshotMetadata } from "../server/engine/types/snapshot.ts"
 
 /**
+ * Returns true if the nodes should take a checkpoint after `slot`.
+ *
+ * Nodes accept messages only for the window of slots from `lowWatermark` to `last`, and the window
+ * advances only when a quorum confirms a checkpoint. The checkpoint interval is half of the window,
+ * so that the nodes can keep working on the second half while they wait for that quorum.
+ *
+ * @param slot the slot that is being applied
+ * @param lane the lane of slots, such as `lanes.slots`
+ */
+export const isCheckpoint = (slot: number, { window }: { readonly window: number }): boolean =>
+  slot % Math.ceil(window / 2) === 0
+
+/**
  * Takes a snapshot, offers it for state transfer and broadcasts its digest. Use it as the
  * `onSnapshotInstalled` hook of a protocol whose `checkpoint` phase has the fields `slot`, `digest`
  * and `length`.
@@ -34,12 +47,12 @@ interface CheckpointContext {
 const CATCH_UP_MS = 250
 
 /** The latest snapshot that a correct node has announced, and the nodes that hold it. */
-type Offered = (SnapshotMetadata & { from: Array<number> }) | undefined
+export type Offered = (SnapshotMetadata & { from: Array<number> }) | undefined
 
-type Announcement = Parameters<CheckpointContext["forward"]["checkpoint"]>[0]
+export type Announcement = Parameters<CheckpointContext["forward"]["checkpoint"]>[0]
 
 /** The parts of a handler's context that this module uses. */
-interface Context<Lane extends string> extends CheckpointContext {
+export interface Context<Lane extends string> extends CheckpointContext {
   readonly state: ReadOnly<{ compacted: number; offered: Offered }>
   readonly lanes: { readonly [name in Lane]: { readonly applied: number } }
   readonly persist: { readonly compacted: (index: number) => Directive }
@@ -131,12 +144,12 @@ export const makeCheckpoints = <Lane extends string>(lane: Lane): Checkpoints<La
       agreed: {
         oneCorrect: (context) => {
           const { votes, state, lanes, update, setTimer } = context
-          const { slot: index, digest, length } = votes.value
+          const { slot: index } = votes.value
           const { applied } = lanes[lane]
           const known = state.offered?.index ?? 0
           if (index <= Math.max(applied, known)) return []
           const from = votes.matching.map((vote) => vote.from)
-          const offered = update.offered({ index, digest, length, from })
+          const offered = update.offered({ ...votes.value, index, from })
           return known > applied ? offered : [offered, setTimer("catchUp", CATCH_UP_MS, applied)]
         },
         quorum: (context) => {
