@@ -14,7 +14,10 @@ import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedSt
 import { pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
+import { alea } from "../../examples/alea/alea.ts"
 import { CounterNode } from "../../examples/counter/counter.ts"
+import { epaxos } from "../../examples/epaxos/epaxos.ts"
+import * as Register from "../../examples/epaxos/register.ts"
 import * as Badger from "../../examples/honey-badger/counter.ts"
 import { honeyBadger } from "../../examples/honey-badger/honeyBadger.ts"
 import { HotStuffNode } from "../../examples/hotstuff/hotstuff.ts"
@@ -217,6 +220,14 @@ const simplexCounterRun: SimulatedProtocol = {
   limits: { bodyBytesMax: 1_048_576 }
 }
 
+const aleaRun: SimulatedProtocol = {
+  ...simplexCounterRun,
+  // With windows of four, a few calls exercise garbage collection and state transfer.
+  spec: alea(Badger.counter, { checkpointInterval: 2 }).spec,
+  startsAtOne: false,
+  calls: { submit: amounts.map(({ amount }) => Badger.toAddition(amount)) }
+}
+
 const RECONFIGURATION = { epochs: 3, decommissions: true }
 
 /** A rolling upgrade in which a client uses new fields too early. */
@@ -288,6 +299,18 @@ export const RUNS: typeof PROTOCOLS = {
     calls: { submit: amounts.map(({ amount }) => Badger.toAddition(amount)) },
     // An epoch's output includes every node's batch.
     limits: { bodyBytesMax: 1_048_576 }
+  },
+  alea: aleaRun,
+  epaxos: {
+    spec: epaxos({ window: 4 }).spec,
+    model: "crash",
+    // Only the nodes that receive a call reply to it, and the fast path needs no second quorum.
+    guarantees: { totality: false, quorums: false },
+    nodes: 3,
+    programs: toPrograms(epaxos(), Register.clients),
+    property: Register.isLinearizable,
+    // These calls are outside the recorded history, so they use another key.
+    calls: { swap: texts.map(({ text }) => ({ key: "y", value: text })) }
   },
   raft: {
     spec: RaftNode.spec,
@@ -372,7 +395,8 @@ export const RUNS: typeof PROTOCOLS = {
   // begun the abandoned change would be unavailable in addition to the Byzantine members, and too
   // few would remain to form a quorum.
   "pbft-members": { ...pbftStore, ...RECONFIGURATION },
-  "hetpaxos-members": { ...hetpaxos, ...RECONFIGURATION }
+  "hetpaxos-members": { ...hetpaxos, ...RECONFIGURATION },
+  "alea-members": { ...aleaRun, ...RECONFIGURATION }
 }
 
 /** Returns the options for a fault-free run in which one client makes three calls. */

@@ -49,6 +49,8 @@ describe("npm run sim", () => {
       "binary-agreement",
       "common-subset",
       "honey-badger",
+      "alea",
+      "epaxos",
       "raft",
       "hotstuff",
       "mysticeti",
@@ -65,7 +67,8 @@ describe("npm run sim", () => {
       "changing-members",
       "paxos-members",
       "pbft-members",
-      "hetpaxos-members"
+      "hetpaxos-members",
+      "alea-members"
     ])
     for (const { runs, failures, decided, steps, virtualSeconds, traffic } of alone) {
       expect([runs, failures]).toEqual([1, 0])

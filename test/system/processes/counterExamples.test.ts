@@ -7,7 +7,8 @@ it.each([
   { example: "examples/simplex", size: 4, hasGroupFile: true },
   { example: "examples/mysticeti", size: 4, hasGroupFile: true },
   { example: "examples/minimmit", size: 6, hasGroupFile: false },
-  { example: "examples/honey-badger", size: 4, hasGroupFile: false }
+  { example: "examples/honey-badger", size: 4, hasGroupFile: false },
+  { example: "examples/alea", size: 4, hasGroupFile: false }
 ])("$example keeps its sum while one node after another is down", async (test) => {
   const { example, size, hasGroupFile } = test
   const [keygen, server, client] = readScripts(example)

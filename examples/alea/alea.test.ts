@@ -1,0 +1,12 @@
+import { it } from "@effect/vitest"
+import { Simulation } from "quorate/testing"
+import { toAddition } from "../honey-badger/counter.ts"
+import { CounterNode } from "./counter.ts"
+
+it.effect("correct Alea-BFT nodes execute the same log when one node is Byzantine", () =>
+  Simulation.check(CounterNode, {
+    runs: 3,
+    mayLag: true,
+    calls: { submit: [1, 10].map(toAddition) }
+  })
+)

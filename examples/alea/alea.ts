@@ -1,0 +1,150 @@
+/**
+ * Alea-BFT: asynchronous state machine replication, with neither a leader nor timeouts. Each node
+ * broadcasts batches into its own queue. In each round, a binary agreement decides whether to
+ * execute the head of one queue, and the queues take turns.
+ *
+ * @source Antunes, Oliveira, Breda, Franco, Moniz and Rodrigues, Alea-BFT: Practical asynchronous
+ * Byzantine fault tolerance, NSDI 2024, algorithms 2 and 3
+ */
+import { create, type DescMessage } from "@bufbuild/protobuf"
+import { Proof, type QuorumSystem, type Service, type StateMachine, subprotocol } from "quorate"
+import { AgreementNode, isVcbcProof, VcbcNode } from "quorate/blocks"
+import { Batches, Replication } from "quorate/consensus"
+import { Alea, BatchSchema } from "./gen/alea/v1/alea_quorate.ts"
+
+export interface AleaOptions {
+  /** The paper's B: the maximum number of requests in a batch. Default: 1,024. */
+  readonly batchMax?: number
+  /** The number of rounds between checkpoints. Default: 16. */
+  readonly checkpointInterval?: number
+}
+
+type Group = Pick<Service.BaseContext, "system" | "bodyBytesMax">
+
+/** A node proposes a call that it was not assigned once the call has waited for about this long. */
+const OVERDUE_MS = 500
+
+/** Leaves the rest of a `filler` message for the certificate. */
+const getBatchBytesMax = ({ bodyBytesMax }: Group) => bodyBytesMax / 2
+
+const vcbc = subprotocol(VcbcNode, {
+  call: "broadcast",
+  key: { proposer: "member", slot: { lane: "queues" } },
+  parameters: (it) => ({ sender: it.key.proposer, valueBytesMax: getBatchBytesMax(it) })
+})
+const aba = subprotocol(AgreementNode, {
+  call: "agree",
+  key: { round: { lane: "rounds" } },
+  parameters: () => ({ fixedCoins: [true, false] })
+})
+const checkpoints = Batches.makeMemberCheckpoints("rounds", "queues")
+const inRound = { lane: "rounds", index: (m: { round: number }) => m.round } as const
+
+/** The paper's F: returns the member whose queue a round considers. */
+const getLeader = (round: number, system: QuorumSystem) => system.member(round % system.size)
+
+/** Returns the key of the first unexecuted batch in the queue of a round's leader. */
+const getHead = (round: number, heads: ReadonlyArray<number>, system: QuorumSystem) => ({
+  proposer: getLeader(round, system),
+  slot: heads[round % system.size]!
+})
+
+/** Replicates a deterministic state machine. Every node needs the same options. */
+export const alea = <App, Op extends DescMessage, Res extends DescMessage>(
+  stateMachine: StateMachine.StateMachine<App, Op, Res>,
+  { batchMax = 1_024, checkpointInterval = 16 }: AleaOptions = {}
+) => {
+  /** A Byzantine node can broadcast any bytes. Every node skips the same batches and requests. */
+  const toCommands = ({ verifier }: Service.BaseContext, data: Uint8Array) => {
+    const { requests = [] } = Proof.verify(verifier, BatchSchema, data) ?? {}
+    return Batches.toCommands({ requests: requests.slice(0, batchMax), timeMs: 0 }, (signed) =>
+      Proof.readRequest(Alea, "submit", signed)
+    ).filter((command) => Batches.isValid(stateMachine, [command]))
+  }
+
+  return Alea.protocol(
+    {
+      subprotocols: { vcbc, aba },
+      state: checkpoints.state,
+      // This node has proposed its share of the calls up to `proposed`, and must propose all of
+      // those up to `overdue`. Both are numbers of pending calls.
+      volatile: () => ({ ...checkpoints.volatile(), proposed: 0, overdue: 0 }),
+      lanes: {
+        rounds: { window: 2 * checkpointInterval, manualWatermark: true },
+        queues: { window: 2 * checkpointInterval, manualWatermark: true, perMember: true },
+        checkpoints: { rounds: "latest" }
+      },
+      stateMachine: Replication.toSpec(stateMachine),
+      ...checkpoints.hooks,
+      onStart: (context) => [checkpoints.hooks.onStart(context), context.setTimer("overdue", 0, 0)],
+      timers: {
+        catchUp: checkpoints.catchUp,
+        // The paper's client sends a slow request to more nodes. Ours has already sent it to all.
+        overdue: ({ calls, update, setTimer }, before: number) => [
+          update.overdue(before),
+          setTimer("overdue", OVERDUE_MS, [...calls.after(before)].at(-1)?.number ?? before)
+        ]
+      },
+      onTurnEnd: (context) => {
+        const { state, self, system, calls, lanes, outputs, isConnected, start, update } = context
+        const { index: round, watermarks: heads } = checkpoints.getNext(context)
+        const steps = []
+        // Algorithm 2, the broadcast component. A node has one batch at a time in its queue.
+        const slot = lanes.queues.next
+        if (slot === heads[system.rank(self)] && slot <= lanes.queues.last) {
+          const peers = system.members.filter(isConnected)
+          const own = [...calls.after(0)].filter(
+            ({ number, call }) =>
+              number <= state.overdue ||
+              (number > state.proposed && peers[call.session.at(-1)! % peers.length] === self)
+          )
+          const room = { bytes: getBatchBytesMax(context), countMax: batchMax }
+          const { requests, last } = Batches.takeBatch(own, room)
+          const { bytes: data } = Batches.pack(BatchSchema, create(BatchSchema, { requests }))
+          const proposed = [update.proposed(Math.max(state.proposed, last)), update.overdue(0)]
+          if (last > 0) steps.push(start.vcbc({ proposer: self, slot }, { data }), proposed)
+        }
+        // Algorithm 3, the agreement component. Rounds run only while some queue has a batch.
+        const has = (at: number) => outputs.vcbc(getHead(at, heads, system)) !== undefined
+        if (round <= lanes.rounds.last && heads.some((_, rank) => has(rank)))
+          steps.push(start.aba({ round }, { yes: has(round) ? [self] : [] }))
+        return steps
+      }
+    },
+    {
+      submit: (context) => {
+        const error = Batches.validateRequest(stateMachine, context, getBatchBytesMax(context))
+        return error === undefined ? context.wait : context.fail("invalid_argument", error)
+      },
+      aba: (context) => {
+        const { key, output, system, outputs, seen, proofOf, forward, wait } = context
+        const { index, watermarks } = checkpoints.getNext(context)
+        if (key.round !== index) return key.round > index ? wait : []
+        if (!output.yes) return checkpoints.decide(context, { index, watermarks }, [])
+        const head = getHead(index, watermarks, system)
+        const batch =
+          outputs.vcbc(head) ??
+          seen("filler")
+            .all.map(({ message }) => message)
+            .find((it) => isVcbcProof(it.data, proofOf(vcbc, head, it.certificate), system))
+        // A correct node has voted yes, so it can supply the batch.
+        if (batch === undefined) return [forward.fillGap({ round: index, slot: head.slot }), wait]
+        const decided = { index, watermarks: watermarks.with(index % system.size, head.slot + 1) }
+        return checkpoints.decide(context, decided, toCommands(context, batch.data))
+      },
+      fillGap: {
+        ...inRound,
+        isValid: ({ message }) => message.slot >= 1,
+        each: ({ message: { round, slot }, author, system, outputs, forward, wait }) => {
+          const batch = outputs.vcbc({ proposer: getLeader(round, system), slot })
+          if (batch === undefined) return wait
+          const { data, certificate } = batch
+          return forward.filler({ round, data, certificate }, { to: author })
+        }
+      },
+      // A Byzantine node can ask for another slot, so the answers to one round can differ.
+      filler: { ...inRound, perNode: true, each: () => [] },
+      checkpoint: checkpoints.phase
+    }
+  )
+}
