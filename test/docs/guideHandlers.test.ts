@@ -1,4 +1,4 @@
-/** Runs the Effect handlers in docs/reference/handlers.md over the in-memory transport. */
+/** Runs the Effect handlers in docs/reference/call-handlers.md over the in-memory transport. */
 import { assert, describe, it } from "@effect/vitest"
 import { Context, Effect, Layer } from "effect"
 import { HandlerError, Quorum, Sequential } from "quorate"
