@@ -21,6 +21,8 @@ import {
 
 const { UNSPECIFIED, PRE_ACCEPTED, UNCHANGED, ACCEPTED, COMMITTED } = Status
 
+/** Keeps every message about a command within the default `max_bytes`, even during recovery. */
+const LENGTH_MAX = 16_384
 /** How long a leader waits for a fast quorum once a majority has answered. */
 const FAST_PATH_MS = 200
 
@@ -92,7 +94,10 @@ export const epaxos = ({ window = 256 } = {}) =>
     },
     {
       // Phase 1. If this node's sequence is full, Quorate makes the client retry.
-      swap: ({ message: { key, value }, call, state, self, system, lanes, forward, persist }) => {
+      swap: ({ message: { key, value }, call, state, self, system, lanes, ...context }) => {
+        const { forward, persist, fail } = context
+        if (key.length + value.length > LENGTH_MAX)
+          return fail("invalid_argument", "pair is too long")
         const command = { call, acknowledgedBelow: call.acknowledgedBelow, key, value }
         const none = { seq: 1, deps: system.members.map(() => 0) }
         const id = { owner: self, slot: lanes.instances.next }
