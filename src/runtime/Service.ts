@@ -142,6 +142,7 @@ interface ProtocolFactory<Self, M> {
    * @param handlers one handler for each method of the service
    */
   <
+    Declared = never,
     A extends ResultsWithHints<M, A, State | L | Vol | Subs> = Results<M, Partial<M>, unknown>,
     State = never,
     Rec extends DescMessage = never,
@@ -155,7 +156,6 @@ interface ProtocolFactory<Self, M> {
     N extends string = never,
     Params extends object = never,
     Subs extends Subprotocols = never,
-    Declared = never,
     P0 extends Value = Value,
     P1 extends Value = Value,
     P2 extends Value = Value,
