@@ -154,7 +154,7 @@ const compileStateful = (name: string, stateful: AnyStateful): StatefulSpec => {
   return {
     ...unchanged,
     ...(timers && { timers: compileTimers(timers) }),
-    ...compileRecords(name, stateful.state, record, evolve),
+    ...compileRecords(name, stateful.state !== undefined, record, evolve),
     ...(stateMachine && { stateMachine: compileStateMachine(stateMachine) })
   }
 }

@@ -1,10 +1,11 @@
+import type { DescMessage } from "@bufbuild/protobuf"
 import { describe, expect, it } from "vitest"
 import { EntrySchema, RecordSchema } from "../../examples/raft/gen/raft/v1/raft_pb.ts"
 import { makeProtocol } from "../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 import { compose } from "../server/engine/subprotocols/compose.ts"
 import type { HandlerFunction, StatefulSpec } from "../server/engine/types/protocol.ts"
-import { compileRecords } from "./compileRecords.ts"
+import { type AnyEvolve, compileRecords } from "./compileRecords.ts"
 
 const idle = () => {}
 const reducers = { currentTerm: idle, entry: idle, compacted: idle }
@@ -16,8 +17,10 @@ const makeStore = (stateful: StatefulSpec, set: HandlerFunction = () => []) =>
     { set: ["multiparty", set], get: ["multiparty", ({ state, reply }) => reply({ ...state })] },
     stateful
   )
-const withFields = (fields: object) =>
-  compileRecords("p", () => ({ ...fields }), undefined, undefined)
+const withFields = (fields: object, schema?: DescMessage, evolve?: AnyEvolve) => ({
+  state: () => ({ ...fields }),
+  ...compileRecords("p", true, schema, evolve)
+})
 const setPromised: HandlerFunction = ({ persist }) => persist.promised(4)
 
 /** Runs `set` in one version of a protocol, and starts another version from the same disk. */
@@ -44,18 +47,59 @@ describe.each([
 
   it.each([
     ["renamed", withFields({ ballot: 0 })],
+    ["renamed beside a record", withFields({ ballot: 0 }, EntrySchema, idle)],
     ["made volatile", { ...withFields({}), volatile: () => ({ promised: 0 }) }]
   ])("halts if a persisted field has been %s", (_, current) =>
     expect(upgrade(old, setPromised, current, compacts).hasHalted).toBe(true)
   )
 })
 
+describe.each([false, true])("an open instance of a subprotocol (compacted: %s)", (compacts) => {
+  /** Its input persists the fields. After an upgrade, it persists and outputs them. */
+  const upgradeChild = (fields: object, persisted: string) => {
+    const start = (initial: object, set: HandlerFunction) =>
+      new SteppedGroup(
+        compose(
+          makeProtocol("parent", { set: ["multiparty", ({ start }) => start.child({}, {})] }),
+          {
+            child: {
+              spec: makeProtocol(
+                "c",
+                { set: ["multiparty", set], done: ["phase", ({ state, reply }) => reply(state)] },
+                withFields(initial)
+              ),
+              call: "set",
+              key: {}
+            }
+          },
+          { child: ({ output, reply }) => reply(output) }
+        ),
+        1,
+        "crash"
+      )
+    const old = start({ promised: 0 }, setPromised)
+    old.callAll("set", {})
+    if (compacts) old.compact(1)
+    const nodes = start(fields, ({ persist, forward }) => [persist[persisted](2), forward.done({})])
+    nodes.restart(1, old.disk(1))
+    nodes.callAll("set", {})
+    return nodes
+  }
+
+  it("can persist a new field", () =>
+    expect(upgradeChild({ promised: 0, added: 1 }, "added").answers()).toEqual([
+      '1: {"promised":4,"added":2}'
+    ]))
+
+  it("halts the node if a field has been renamed", () =>
+    expect(upgradeChild({ ballot: 0 }, "ballot").hasHalted).toBe(true))
+})
+
 it("a node halts if its log has a case, or a record, that the protocol no longer declares", () => {
-  const state = () => ({ promised: 0 })
-  const old = compileRecords("p", state, RecordSchema, reducers)
+  const old = withFields({ promised: 0 }, RecordSchema, reducers)
   const set: HandlerFunction = ({ persist }) => persist.compacted(1)
   expect(upgrade(old, set, old).hasHalted).toBe(false)
-  expect(upgrade(old, set, withFields(state())).hasHalted).toBe(true)
+  expect(upgrade(old, set, withFields({ promised: 0 })).hasHalted).toBe(true)
   const unknownCase = Uint8Array.of(15 << 3, 1)
   const newer = { ...old, record: { ...old.record!, encode: () => unknownCase } }
   expect(upgrade(newer, set, old).hasHalted).toBe(true)
@@ -69,7 +113,7 @@ it("persist.FIELD stores a copy, also beside a whole record and in a subprotocol
       set: ["multiparty", ({ persist, forward }) => [persist.length(length), forward.done({})]],
       done: ["phase", ({ state, reply }) => reply({ ...state, isCopy: state.length !== length })]
     },
-    compileRecords("child", () => ({ length: [] }), EntrySchema, idle)
+    withFields({ length: [] }, EntrySchema, idle)
   )
   const parent = compose(
     makeProtocol("parent", { set: ["multiparty", ({ start }) => start.child({}, {})] }),
@@ -88,5 +132,5 @@ it.each([
   [EntrySchema, reducers, "expected a function, because raft.v1.Entry is not a single oneof"],
   [RecordSchema, { entry: idle }, "missing evolve.currentTerm for p; to replace a field"]
 ])("the form of evolve must suit the record (%#)", (schema, evolve, error) =>
-  expect(() => compileRecords("p", undefined, schema, evolve)).toThrow(error)
+  expect(() => compileRecords("p", false, schema, evolve)).toThrow(error)
 )

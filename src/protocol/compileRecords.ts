@@ -19,7 +19,7 @@ interface CaseReducers {
   readonly [name: string]: (state: any, value: unknown) => void
 }
 
-type Records = Pick<StatefulSpec, "state" | "record" | "records" | "evolve">
+type Records = Pick<StatefulSpec, "record" | "records" | "evolve">
 
 /** No Protobuf message starts with this byte. The records of subprotocols start with 0. */
 const FIELD_MARKER = Uint8Array.of(1)
@@ -28,22 +28,20 @@ const UNKNOWN_HINT = "restore it, or start from a backup that this version has w
 /** @throws ProtocolDefinitionError */
 export const compileRecords = (
   name: string,
-  state: StatefulSpec["state"],
+  hasState: boolean,
   schema: DescMessage | undefined,
   reducers: AnyEvolve | undefined
 ): Records => {
   const own: Records = schema
     ? { record: makeLocalCodec(schema), ...compileEvolve(name, schema, reducers) }
     : { records: { oneof: "", names: [] } }
-  if (state === undefined) return schema ? own : {}
+  if (!hasState) return schema ? own : {}
   const getCodec = () => {
     if (own.record !== undefined) return own.record
     throw new Error(`the log has a record, but "record" is not declared; ${UNKNOWN_HINT}`)
   }
   return {
     ...own,
-    // Only `evolve` can add a field, so without it a checkpoint's other fields are unknown too.
-    state: schema ? state : (node) => Object.seal(state(node)),
     record: {
       encode: (it) =>
         FIELD in it ? concatBytes(FIELD_MARKER, encodeState(it[FIELD])) : getCodec().encode(it),

@@ -27,8 +27,10 @@ export const makeProtocolState = (
   volatile: object | undefined,
   waits: WaitingRules
 ): ProtocolState => {
-  // Sealing keeps `evolve` from adding a durable field that would shadow a volatile one.
-  if (volatile !== undefined) Object.seal(durable)
+  // With fixed fields, `evolve` cannot shadow a volatile field, and a checkpoint's other fields
+  // must be from another version. An object that starts empty may be a dictionary.
+  if (isPlainObject(durable) && (volatile !== undefined || Object.keys(durable).length > 0))
+    Object.seal(durable)
   const state = volatile === undefined ? durable : { ...(durable as Fields), ...volatile }
   waits.watch(state, durable)
   return { state, durable, waits }

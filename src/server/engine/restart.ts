@@ -192,6 +192,10 @@ const replayMessage = (state: EngineState, envelope: PhaseMessage): void => {
     ? reopenSession(state, envelope.lane)
     : state.lanes.get(envelope.lane)
   const method = state.handlers.byId.get(envelope.method)
+  if (method?.laneKeys?.has(envelope.lane) === false) {
+    const { fullName } = method.spec
+    return state.outbox.halt(`the log has a vote of ${fullName} in a lane that it no longer uses`)
+  }
   if (lane === undefined || method === undefined) return
   if (lane instanceof Session) lane.acknowledge(envelope.ackedBelow)
   if (lane.isFinished(index)) return

@@ -117,6 +117,8 @@ export const wrapHandler = (
     if ((!hasLanes || method === entry) && parent.instances.getLocal(name, at) !== undefined)
       return []
     const state = new ChildState(name, spec.stateful ?? {}, parent, at)
+    if (state.unknownField !== undefined)
+      return DIRECTIVES.halt(`the log sets the field "${state.unknownField}", which ${name} lacks`)
     if (method === START && state.volatile![START] === true) return []
     const step = run({
       ...parent,

@@ -27,7 +27,7 @@ interface ChildRecord {
   readonly id: string
   /** The child's own record, encoded. */
   readonly body: Uint8Array
-  /** Present if the instance has no state yet. */
+  /** Present if the instance has no state yet, or lacks fields that an upgrade has added. */
   readonly first?: { readonly at: Position; readonly state: unknown; readonly finished: string[] }
 }
 
@@ -65,12 +65,24 @@ export const addChildStates = (
       const { child, id, body, first }: ChildRecord = it[DURABLE]
       const states: States = state[DURABLE]
       for (const finished of first?.finished ?? []) states.delete(finished)
-      if (!states.has(id)) states.set(id, { at: first!.at, state: first!.state })
+      const known = states.get(id)?.state
+      if (first !== undefined)
+        states.set(id, { at: first.at, state: withDefaults(known, first.state) })
       const spec = children.get(child)!
       spec.evolve?.(states.get(id)!.state, spec.record!.decode(body))
     }
   }
 }
+
+const listNewFields = (state: unknown, than: unknown): ReadonlyArray<string> =>
+  isPlainObject(state) && isPlainObject(than)
+    ? Object.keys(state).filter((field) => !Object.hasOwn(than, field))
+    : []
+
+const withDefaults = (state: unknown, initial: unknown): unknown =>
+  listNewFields(initial, state).length > 0
+    ? { ...(initial as Fields), ...(state as Fields) }
+    : (state ?? initial)
 
 /** What a child's state needs from the context of its parent. */
 type ParentContext = Parameters<NonNullable<StatefulSpec["volatile"]>>[0] & {
@@ -85,7 +97,10 @@ export class ChildState {
   private readonly parent: ParentContext
   private readonly at: Position
   private readonly id: string
+  private readonly isStored: boolean
   readonly durable: unknown
+  /** A logged field that the child no longer declares, and would therefore forget. */
+  readonly unknownField: string | undefined
   /** Includes the updates of the current step. */
   volatile: Fields | undefined
 
@@ -95,7 +110,11 @@ export class ChildState {
     this.parent = parent
     this.at = at
     this.id = `${child} ${at.round} ${at.index} ${at.lane}`
-    this.durable = (spec.record && this.find(DURABLE)) ?? spec.state?.(parent)
+    const [stored, initial] = [spec.record && this.find(DURABLE), spec.state?.(parent)]
+    this.durable = withDefaults(stored, initial)
+    this.isStored = stored !== undefined && stored === this.durable
+    const isDictionary = listNewFields(initial, {}).length === 0
+    this.unknownField = isDictionary ? undefined : listNewFields(stored, initial)[0]
     this.volatile = spec.volatile && (this.find(VOLATILE) ?? spec.volatile(parent))
   }
 
@@ -110,7 +129,7 @@ export class ChildState {
   persist(record: object): Directive {
     const { child, id, at, spec, parent } = this
     const states: States = parent.state[DURABLE]
-    const first = !states.has(id) && {
+    const first = !this.isStored && {
       at,
       state: this.durable,
       finished: this.listFinished(states)

@@ -63,6 +63,15 @@ describe("a perMember lane", () => {
     expect(nodes.reports(1).join()).toContain(error)
   })
 
+  it("halts a node whose log has votes from before the lane was perMember", () => {
+    const each: HandlerFunction = ({ message, forward }) => forward.vote(message)
+    const old = new SteppedGroup(makeQueues({ each }, { window: 2 }), 4, "byzantine")
+    old.send(4, 1, "vote", { owner: 2, slot: 1 }, { lane: "queues", index: 1 })
+    const { nodes } = start(each)
+    nodes.restart(1, old.disk(1))
+    expect(nodes.hasHalted).toBe(true)
+  })
+
   it("keeps a subprotocol's proof from counting in another member's sequence", () => {
     const child = makeProtocol("c", { echo: ["phase", () => []] })
     const fields = { sender: "member", slot: { lane: "queues" } } as const
