@@ -16,7 +16,7 @@ import { toPrograms } from "../../../src/testing/internal.ts"
 import { getMethodId, type PhaseMessage } from "../../../src/wire/messages/message.ts"
 import { mutateHandlers } from "../../support/protocols/mutateHandlers.ts"
 import type { Suite } from "../bug.ts"
-import { afterStartup, type Hold, runScenario } from "./heldMessages.ts"
+import { afterStartup, runScenario } from "./heldMessages.ts"
 
 const PROMISE_OR_VOTE = getMethodId("hetpaxos.v1.HetPaxos/PromiseOrVote")
 /** A delay that outlasts the run, with which a Byzantine node withholds its messages. */
@@ -32,28 +32,6 @@ const fillSlots = (slots: number) =>
       .submit({ operation: { case: "append", value: "entry" } })
       .pipe(Effect.repeat({ times: slots - 1 }), afterStartup)
   ])
-
-/** Nodes 1 and 2 vote in ballot 0. The others miss those votes, and vote for another value. */
-const splitVotes: Hold = (from, to, { method }) => {
-  if (from <= 2 && to >= 3 && (to >= 5 || method === PROMISE_OR_VOTE)) return 400
-  return from <= 4 && to >= 5 ? 200 : 0
-}
-
-/** The stall from docs/protocols/hetpaxos.md, in which the second value is the customer's. */
-export const decideForCustomerOnly = (suite: Suite) =>
-  runScenario(suite, { programs: fillSlots(1), hold: splitVotes })
-
-/** Node 6 falls silent after its promise, so a quorum needs an acceptor to change its vote. */
-export const splitVotesAndFallSilent = (suite: Suite) =>
-  runScenario(suite, {
-    programs: fillSlots(1),
-    hold: splitVotes,
-    byzantine: [6],
-    byzantineSpec: suite.options.spec,
-    attack: {
-      toMember: ({ phase, round, body }) => (phase !== "decide" && round <= 1 ? body : undefined)
-    }
-  })
 
 /** Node 4 proposes two values in a late ballot of slot 1, which it leads, and does not vote. */
 export const equivocateInLateBallot = (suite: Suite) =>

@@ -197,8 +197,6 @@ export const smallCheckpointQuorum = modelChecked({
   steps: 5
 })
 
-export const noBackoff = scripted({ script: slow(600, () => true), clients: [patientPut] })
-
 /** The primary is silent, and the timer of node 4 never expires, so a quorum needs its echo. */
 export const noSuspicionEcho = scripted({
   protocol: overrideHandlers({

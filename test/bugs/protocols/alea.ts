@@ -26,7 +26,8 @@ export const suite = defineSuite(
       summary: "A node executes the batch of any `filler` message",
       source: "Antunes et al., 2024, the rule for FILLER",
       edits: { [ALEA]: [["(it) => isVcbcProof(", "(it) => true || isVcbcProof("]] },
-      violation: DIVERGENCE
+      violation: DIVERGENCE,
+      isRare: true
     },
     "alea-no-overdue-calls": {
       summary: "Only one node ever proposes a client's requests",

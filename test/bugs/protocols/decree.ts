@@ -22,8 +22,7 @@ export const suite = defineSuite(
       summary: "A proposer adopts the reported value with the lowest ballot",
       source: "Lamport, 2001, section 2.2, P2c",
       edits: { [DECREE]: [["b.ballot - a.ballot", "a.ballot - b.ballot"]] },
-      violation: /agreement/,
-      isRare: true
+      violation: /agreement/
     },
     "decree-promise-not-persisted": {
       summary: "A restarted acceptor remembers only the ballot that it last accepted",

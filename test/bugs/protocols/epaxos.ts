@@ -18,7 +18,8 @@ export const suite = defineSuite(
       summary: "A recovery compares the ballots of the promises instead of those of the votes",
       source: "Sutra, 2020",
       edits: { [EPAXOS]: [["b.voted - a.voted", "b.ballot - a.ballot"]] },
-      violation: UNSAFE
+      violation: UNSAFE,
+      isRare: true
     },
     "epaxos-unmerged-attributes": {
       summary: "The slow path accepts the leader's attributes without those of the replies",

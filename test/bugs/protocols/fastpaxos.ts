@@ -16,8 +16,7 @@ export const suite = defineSuite(
       summary: "The coordinator recovers from a collision with any reported value",
       source: "Lamport, 2006, figure 2",
       edits: { [FAST_PAXOS]: [["values.find(mayBeChosen) ?? values[0]", "values[0]"]] },
-      violation: /agreement/,
-      isRare: true
+      violation: /agreement/
     }
   }
 )

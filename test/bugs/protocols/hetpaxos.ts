@@ -39,17 +39,13 @@ export const suite: Suite = defineSuite(
       summary: "Acceptors vote for each learner separately, so one learner can block the other",
       source: "Sheff et al., 2020, as published; see docs/protocols/hetpaxos.md",
       edits: { [STATE]: [["declared.isMerged ? merge(declared) : declared", "declared"]] },
-      violation: /liveness/,
-      isRare: true,
-      counterexamples: { "a script": () => scripts.decideForCustomerOnly(suite) }
+      violation: /liveness/
     },
     "hetpaxos-never-buried": {
       summary: "A vote binds its acceptor even after a quorum has seen a higher, conflicting vote",
       source: "Sheff et al., 2020, the definition of Buried",
       edits: { [DAG]: [[" && !isBuried(graph, nodes, past, { author, vote, l })", ""]] },
-      violation: /liveness/,
-      isRare: true,
-      counterexamples: { "a script": () => scripts.splitVotesAndFallSilent(suite) }
+      violation: /liveness/
     },
     "hetpaxos-unjustified-ballot": {
       summary:

@@ -13,8 +13,7 @@ export const suite = defineSuite(
       summary: "The common subset omits a chosen proposal whose broadcast has not finished",
       source: "Miller et al., 2016, figure 4, the last rule",
       edits: { [SUBSET]: [["proposals.length < chosen.length ? wait : ", ""]] },
-      violation: /agreement|conflicting|durability/,
-      isRare: true
+      violation: /agreement|conflicting|durability/
     },
     "honey-badger-unverified-batch": {
       summary: "A node executes a chosen batch without verifying it",
@@ -27,8 +26,7 @@ export const suite = defineSuite(
           ]
         ]
       },
-      violation: /handler error|validity/,
-      isRare: true
+      violation: /handler error|validity/
     },
     "honey-badger-no-rejection": {
       summary: "A node never votes against a proposal that has not arrived",

@@ -51,8 +51,7 @@ export const suite: Suite = defineSuite(
           ]
         ]
       },
-      violation: DIVERGENCE,
-      isRare: true
+      violation: DIVERGENCE
     },
     "mysticeti-commit-on-support": {
       summary: "A node commits a leader that a quorum supports, without waiting for certificates",
@@ -101,7 +100,8 @@ export const suite: Suite = defineSuite(
       summary: "A node jumps to the round of any block, even one that lacks a quorum of parents",
       source: "Babel et al., 2023: a valid block references a quorum of the previous round",
       edits: { [MYSTICETI]: [["decided.round + 1)", "decided.round + 1, ...dag.keys())"]] },
-      violation: /liveness/
+      violation: /liveness/,
+      isRare: true
     }
   }
 )

@@ -84,7 +84,8 @@ export const suite = defineSuite(
           ]
         ]
       },
-      violation: DIVERGENCE
+      violation: DIVERGENCE,
+      isRare: true
     },
     "paxos-restart-reuses-ballot": {
       summary:

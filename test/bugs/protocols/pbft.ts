@@ -121,7 +121,8 @@ export const suite = defineSuite(
       summary: "A client does not order a read on which the replicas disagree",
       source: "Castro and Liskov, 1999, section 5.1",
       edits: { [CLIENT]: [['Effect.catchTag("CallError", () => submit(operation))', ""]] },
-      violation: STALLED
+      violation: STALLED,
+      isRare: true
     },
     "pbft-small-read-quorum": {
       summary: "A client accepts the result of an unordered read from f + 1 replicas",
@@ -171,9 +172,7 @@ export const suite = defineSuite(
       summary: "The view-change timeout does not grow from one view to the next",
       source: "Castro and Liskov, 1999, section 4.5.2",
       edits: { [VIEW_TIMER]: [["Math.min(backoff + 1, BACKOFF_MAX)", "backoff"]] },
-      violation: STALLED,
-      isRare: true,
-      counterexamples: show.noBackoff
+      violation: STALLED
     },
     "pbft-leaves-view-alone": {
       summary: "A replica leaves its view on its own timeout, without waiting for a quorum",
@@ -259,7 +258,8 @@ export const suite = defineSuite(
       summary: "A backup accepts a batch that conflicts with the NewView message",
       source: "Castro and Liskov, 1999, section 4.4",
       edits: { [ORDERING]: [['"batch conflicts with the NewView message"', "undefined"]] },
-      violation: UNSAFE
+      violation: UNSAFE,
+      isRare: true
     },
     "pbft-proposal-below-checkpoint": {
       summary: "A backup ignores a new view's checkpoint, and accepts proposals below it",

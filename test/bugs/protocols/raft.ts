@@ -18,7 +18,8 @@ export const suite = defineSuite(
       edits: {
         [RAFT]: [["lastLogTerm < ownLastTerm || (lastLogTerm === ownLastTerm && ", "("]]
       },
-      violation: /agreement|durability|conflicting/
+      violation: /agreement|durability|conflicting/,
+      isRare: true
     },
     "raft-commits-old-term": {
       summary: "A leader commits an entry of an earlier term by counting replicas",
@@ -78,7 +79,8 @@ export const suite = defineSuite(
           ]
         ]
       },
-      violation: /never completed|liveness|totality/
+      violation: /never completed|liveness|totality/,
+      isRare: true
     }
   }
 )

@@ -42,7 +42,8 @@ export const suite = defineSuite(
       summary: "Concurrent writers use the same timestamp",
       source: "Lynch and Shvartsman, 1997",
       edits: { [CLIENT]: [["tiebreaker: yield* Random.next", "tiebreaker: 0"]] },
-      violation: STALE_READ
+      violation: STALE_READ,
+      isRare: true
     }
   }
 )

@@ -19,7 +19,6 @@ export const suite = defineSuite(
       source: "Fischer, Lynch and Paterson, 1985",
       edits: { "examples/simplex/simplex.ts": [[', grows: "window"', ""]] },
       violation: /liveness/,
-      isRare: true,
       regressionTest: {
         file: "test/simulation/fullLanes.test.ts",
         title: "recovers after every node has restarted"

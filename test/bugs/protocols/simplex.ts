@@ -26,7 +26,8 @@ export const suite = defineSuite(
           ]
         ]
       },
-      violation: /agreement|durability|conflicting/
+      violation: /agreement|durability|conflicting/,
+      isRare: true
     },
     "simplex-finalize-after-nullify": {
       summary: "A node finalizes a view although it has timed out in that view",
