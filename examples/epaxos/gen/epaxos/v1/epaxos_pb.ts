@@ -204,7 +204,8 @@ export const StatusSchema: GenEnum<Status> = /*@__PURE__*/
  */
 export const EPaxos: GenService<{
   /**
-   * Stores a value, and returns the key's previous value. Each node that receives the call leads it.
+   * Stores a value, and returns the key's previous value. Each node that receives the call leads
+   * it.
    *
    * @generated from rpc epaxos.v1.EPaxos.Swap
    */

@@ -21,7 +21,8 @@ export class EPaxos extends Service.make<EPaxos, EPaxosMethods, EPaxosClient>()(
  */
 export interface EPaxosClient {
   /**
-   * Stores a value, and returns the key's previous value. Each node that receives the call leads it.
+   * Stores a value, and returns the key's previous value. Each node that receives the call leads
+   * it.
    *
    * @generated from rpc epaxos.v1.EPaxos.Swap
    */
@@ -34,7 +35,8 @@ export interface EPaxosClient {
  */
 export interface EPaxosMethods {
   /**
-   * Stores a value, and returns the key's previous value. Each node that receives the call leads it.
+   * Stores a value, and returns the key's previous value. Each node that receives the call leads
+   * it.
    *
    * @generated from rpc epaxos.v1.EPaxos.Swap
    */
