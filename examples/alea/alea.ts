@@ -72,7 +72,7 @@ export const alea = <App, Op extends DescMessage, Res extends DescMessage>(
       lanes: {
         rounds: { window: 2 * checkpointInterval, manualWatermark: true },
         queues: { window: 2 * checkpointInterval, manualWatermark: true, perMember: true },
-        checkpoints: { rounds: "latest" }
+        checkpoints: checkpoints.lane
       },
       stateMachine: Replication.toSpec(stateMachine),
       ...checkpoints.hooks,
@@ -144,7 +144,7 @@ export const alea = <App, Op extends DescMessage, Res extends DescMessage>(
       },
       // A Byzantine node can ask for another slot, so the answers to one round can differ.
       filler: { ...inRound, perNode: true, each: () => [] },
-      checkpoint: checkpoints.phase
+      checkpoint: checkpoints.phase(checkpointInterval)
     }
   )
 }

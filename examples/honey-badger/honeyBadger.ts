@@ -69,7 +69,7 @@ export const honeyBadger = <App, Op extends DescMessage, Res extends DescMessage
       volatile: checkpoints.volatile,
       lanes: {
         epochs: { window: 2 * checkpointInterval, manualWatermark: true },
-        checkpoints: { rounds: "latest" }
+        checkpoints: checkpoints.lane
       },
       stateMachine: { ...Replication.toSpec(stateMachine), reconfigurable: false },
       // Epochs run only while calls are pending, so an idle group sends no messages.
@@ -106,7 +106,7 @@ export const honeyBadger = <App, Op extends DescMessage, Res extends DescMessage
           : apply(toCommands(context, output.proposals), {
               snapshot: epoch % checkpointInterval === 0
             }),
-      checkpoint: checkpoints.phase
+      checkpoint: checkpoints.phase(checkpointInterval)
     }
   )
 }

@@ -143,7 +143,7 @@ export const minimmit = <App, Op extends DescMessage, Res extends DescMessage>(
       evolve: Chain.evolve,
       lanes: {
         views: { window: Views.WINDOW, manualWatermark: true, grows: "window" },
-        checkpoints: { rounds: "latest" }
+        checkpoints: checkpoints.lane
       },
       stateMachine: { ...Replication.toSpec(stateMachine), reconfigurable: false },
       ...checkpoints.hooks,
@@ -243,7 +243,7 @@ export const minimmit = <App, Op extends DescMessage, Res extends DescMessage>(
         each: ({ message, state, countVotes }) =>
           message.votes && !state.nullified.has(message.view) ? countVotes(message.votes) : []
       },
-      checkpoint: checkpoints.phase
+      checkpoint: checkpoints.phase(checkpointInterval)
     }
   )
 }

@@ -1,6 +1,8 @@
 /** Checkpoints, garbage collection and state transfer for Byzantine protocols. */
 
+import type { NodeId } from "../base/NodeId.ts"
 import type { ReadOnly } from "../protocol/stateful.ts"
+import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { Directive, Step } from "../server/engine/types/directive.ts"
 import type { Snapshot, SnapshotMetadata } from "../server/engine/types/snapshot.ts"
 
@@ -46,24 +48,31 @@ interface CheckpointContext {
 /** A node that is behind a checkpoint fetches the snapshot after this long without progress. */
 const CATCH_UP_MS = 250
 
-/** The latest snapshot that a correct node has announced, and the nodes that hold it. */
-export type Offered = (SnapshotMetadata & { from: Array<number> }) | undefined
+/**
+ * The number of announcements that the nodes keep of each member. The nodes that hold a stable
+ * checkpoint can be up to two checkpoints apart, so their latest announcements may all differ.
+ */
+const KEPT_CHECKPOINTS = 4
+
+/** The latest snapshot that a correct node has announced. */
+export type Offered = SnapshotMetadata | undefined
 
 export type Announcement = Parameters<CheckpointContext["forward"]["checkpoint"]>[0]
 
 /** The parts of a handler's context that this module uses. */
 export interface Context<Lane extends string> extends CheckpointContext {
+  readonly self: NodeId
+  readonly system: QuorumSystem
   readonly state: ReadOnly<{ compacted: number; offered: Offered }>
   readonly lanes: { readonly [name in Lane]: { readonly applied: number } }
   readonly persist: { readonly compacted: (index: number) => Directive }
   readonly update: { readonly offered: (offered: Offered) => Directive }
-  readonly fetch: (offered: ReadOnly<NonNullable<Offered>>) => Directive
+  readonly fetch: (offered: SnapshotMetadata & { from: Array<NodeId> }) => Directive
   readonly setLowWatermark: (lane: Lane, index: number) => Directive
   readonly setTimer: (timer: "catchUp", ms: number, applied: number) => Directive
 }
 interface Votes {
   readonly value: Announcement
-  readonly matching: ReadonlyArray<{ readonly from: number }>
 }
 
 /**
@@ -83,12 +92,14 @@ export interface Checkpoints<Lane extends string> {
   }
   /** The timer `catchUp`, which fetches a snapshot once the node has stopped making progress. */
   readonly catchUp: (context: Context<Lane>, applied: number) => Step
-  /** The handler of the phase `Checkpoint`. */
-  readonly phase: {
+  /** The declaration of the lane `checkpoints`. */
+  readonly lane: { readonly rounds: "latest"; readonly window: number }
+  /** Returns the handler of the phase `Checkpoint`, given the indexes between two snapshots. */
+  readonly phase: (interval: number) => {
     /** The phase's lane. */
     readonly lane: "checkpoints"
-    /** Returns the lane's only index. */
-    readonly index: () => number
+    /** Returns the index that the announcement takes from an earlier one. */
+    readonly index: (announcement: Announcement) => number
     /** Returns the index of the announced snapshot. */
     readonly round: (announcement: Announcement) => number
     /** The quorum functions. */
@@ -109,7 +120,7 @@ export interface Checkpoints<Lane extends string> {
  * at the same indexes on every node, and declares:
  * - the members of the result
  * - a phase `Checkpoint`, whose message has the fields `slot`, `digest` and `length`
- * - the lane `checkpoints: { rounds: "latest" }`
+ * - the lane `checkpoints`, which is the result's `lane`
  * - a state field `compacted`. A record case of that name can discard what the index covers.
  *
  * @param lane the state machine's lane, which must set `manualWatermark`
@@ -131,15 +142,18 @@ export const makeCheckpoints = <Lane extends string>(lane: Lane): Checkpoints<La
         announceCheckpoint(context)
       ]
     },
-    catchUp: ({ state: { offered }, lanes, fetch, setTimer }, before) => {
+    catchUp: ({ state: { offered }, self, system, lanes, fetch, setTimer }, before) => {
       const { applied } = lanes[lane]
       if (offered === undefined || offered.index <= applied) return []
       const again = setTimer("catchUp", CATCH_UP_MS, applied)
-      return applied === before ? [again, fetch(offered)] : again
+      // The first nodes to announce the snapshot may have replaced it since.
+      const from = system.members.filter((node) => node !== self)
+      return applied === before ? [again, fetch({ ...offered, from })] : again
     },
-    phase: {
+    lane: { rounds: "latest", window: KEPT_CHECKPOINTS },
+    phase: (interval) => ({
       lane: "checkpoints",
-      index: () => 1,
+      index: ({ slot }) => 1 + (Math.floor(slot / interval) % KEPT_CHECKPOINTS),
       round: ({ slot }) => slot,
       agreed: {
         oneCorrect: (context) => {
@@ -148,8 +162,7 @@ export const makeCheckpoints = <Lane extends string>(lane: Lane): Checkpoints<La
           const { applied } = lanes[lane]
           const known = state.offered?.index ?? 0
           if (index <= Math.max(applied, known)) return []
-          const from = votes.matching.map((vote) => vote.from)
-          const offered = update.offered({ ...votes.value, index, from })
+          const offered = update.offered({ ...votes.value, index })
           return known > applied ? offered : [offered, setTimer("catchUp", CATCH_UP_MS, applied)]
         },
         quorum: (context) => {
@@ -158,6 +171,6 @@ export const makeCheckpoints = <Lane extends string>(lane: Lane): Checkpoints<La
           return index > state.compacted ? compact(context, index) : []
         }
       }
-    }
+    })
   }
 }

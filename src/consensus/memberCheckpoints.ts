@@ -21,6 +21,8 @@ import {
 /** An index, and by rank the first index of each member's sequence that is unconsumed after it. */
 type Position = { readonly index: number; readonly watermarks: ReadonlyArray<number> }
 
+type BasePhase<Lane extends string> = ReturnType<Checkpoints<Lane>["phase"]>
+
 type Stable = {
   readonly round: number
   readonly votes: { readonly value: Pick<Position, "watermarks"> }
@@ -29,7 +31,6 @@ type Stable = {
 
 /** `positions` holds the checkpoints since the stable one, and the last decided index. */
 type Context<Lane extends string, Members extends string> = BaseContext<Lane> & {
-  readonly system: QuorumSystem
   readonly state: {
     readonly positions: ReadonlyArray<Position>
     readonly fetched: Position | undefined
@@ -82,10 +83,12 @@ export interface MemberCheckpoints<Lane extends string, Members extends string> 
   }
   /** The timer `catchUp`, which fetches a snapshot once the node has stopped making progress. */
   readonly catchUp: (context: Context<Lane, Members>, applied: number) => Step
-  /** The handler of the phase `Checkpoint`. */
-  readonly phase: Omit<Checkpoints<Lane>["phase"], "agreed"> & {
+  /** The declaration of the lane `checkpoints`. */
+  readonly lane: Checkpoints<Lane>["lane"]
+  /** Returns the handler of the phase `Checkpoint`, given half the window of the state machine's lane. */
+  readonly phase: (interval: number) => Omit<BasePhase<Lane>, "agreed"> & {
     /** The quorum functions. */
-    readonly agreed: Pick<Checkpoints<Lane>["phase"]["agreed"], "oneCorrect"> & {
+    readonly agreed: Pick<BasePhase<Lane>["agreed"], "oneCorrect"> & {
       /** Discards the instances that a stable checkpoint covers. */
       readonly quorum: (context: Context<Lane, Members> & Stable) => Step
     }
@@ -100,12 +103,13 @@ export interface MemberCheckpoints<Lane extends string, Members extends string> 
  * - the result's `state`, `volatile` fields, `hooks` and timer `catchUp`
  * - a phase `Checkpoint`, whose message has the fields `slot`, `digest`, `length` and the list of
  *   numbers `watermarks`, and whose handler is the result's `phase`
- * - the lane `checkpoints: { rounds: "latest" }`
+ * - the lane `checkpoints`, which is the result's `lane`
  *
  * After a membership change, every sequence restarts at 1.
  *
  * @param lane the state machine's lane, which must set `manualWatermark`
- * @param members the `perMember` lane, which must set `manualWatermark`
+ * @param members the `perMember` lane, which must set `manualWatermark`. Its window must hold all
+ * that the decisions between two checkpoints can consume from one sequence.
  */
 export const makeMemberCheckpoints = <Lane extends string, Members extends string>(
   lane: Lane,
@@ -170,20 +174,16 @@ export const makeMemberCheckpoints = <Lane extends string, Members extends strin
       const isIdle = offered !== undefined && context.lanes[lane].fetching === 0
       return [isIdle ? context.update.fetched(offered) : [], base.catchUp(context, applied)]
     },
-    phase: {
-      ...base.phase,
-      agreed: {
-        ...base.phase.agreed,
-        quorum: (context) => {
-          const { round: index, votes, state, lanes } = context
-          const isNew = index > state.compacted && index <= lanes[lane].applied
-          const { watermarks } = votes.value
-          return [
-            base.phase.agreed.quorum(context),
-            isNew ? compact(context, { index, watermarks }) : []
-          ]
-        }
+    lane: base.lane,
+    phase: (interval) => {
+      const { agreed, ...position } = base.phase(interval)
+      const quorum = (context: Own & Stable): Step => {
+        const { round: index, votes, state, lanes } = context
+        const isNew = index > state.compacted && index <= lanes[lane].applied
+        const { watermarks } = votes.value
+        return [agreed.quorum(context), isNew ? compact(context, { index, watermarks }) : []]
       }
+      return { ...position, agreed: { ...agreed, quorum } }
     }
   }
 }
