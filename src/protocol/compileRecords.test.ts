@@ -47,6 +47,7 @@ describe.each([
 
   it.each([
     ["renamed", withFields({ ballot: 0 })],
+    ["removed with the whole state", {}],
     ["renamed beside a record", withFields({ ballot: 0 }, EntrySchema, idle)],
     ["made volatile", { ...withFields({}), volatile: () => ({ promised: 0 }) }]
   ])("halts if a persisted field has been %s", (_, current) =>
@@ -134,3 +135,36 @@ it.each([
 ])("the form of evolve must suit the record (%#)", (schema, evolve, error) =>
   expect(() => compileRecords("p", false, schema, evolve)).toThrow(error)
 )
+
+it.each([false, true])(
+  "a node halts if a subprotocol has been renamed (compacted: %s)",
+  (compacts) => {
+    const child = {
+      spec: makeStore(withFields({ promised: 0 }), setPromised),
+      call: "set",
+      key: {}
+    }
+    const makeParent = (name: string) => {
+      const set: HandlerFunction = ({ start }) => start[name]({}, {})
+      return compose(makeProtocol("parent", { set: ["multiparty", set] }), { [name]: child }, {})
+    }
+    const [old, current] = ["a", "b"].map((name) => new SteppedGroup(makeParent(name), 1, "crash"))
+    old!.callAll("set", {})
+    if (compacts) old!.compact(1)
+    current!.restart(1, old!.disk(1))
+    expect(current!.hasHalted).toBe(true)
+  }
+)
+
+it.each([false, true])("a node halts if a compacted lane changes from perMember: %s", (before) => {
+  const [old, current] = [before, !before].map((perMember) => {
+    const lanes = { q: { window: 2, manualWatermark: true, perMember } }
+    const set: HandlerFunction = ({ setLowWatermark }) =>
+      setLowWatermark("q", 2, perMember ? 1 : undefined)
+    return new SteppedGroup(makeStore({ lanes }, set), 1, "crash")
+  })
+  old!.callAll("set", {})
+  old!.compact(1)
+  current!.restart(1, old!.disk(1))
+  expect(current!.hasHalted).toBe(true)
+})

@@ -53,6 +53,7 @@ export const writeDurable = (
  */
 export const restoreDurable = (protocol: ProtocolState, saved: unknown): string | undefined => {
   const { durable } = protocol
+  if (durable === undefined) return Object.keys(saved ?? {})[0]
   if (durable !== protocol.state || (isPlainObject(durable) && isPlainObject(saved))) {
     const unknown = Object.keys(saved ?? {}).find((field) => !hasOwn(durable, field))
     if (unknown !== undefined && Object.isSealed(durable)) return unknown

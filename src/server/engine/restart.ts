@@ -170,7 +170,7 @@ const replayEntry = (state: EngineState, entry: WalEntry): void => {
     case "session":
       return sessions.add(entry.session).restore(entry)
     case "lane":
-      return state.lanes.get(entry.lane)?.restore(entry)
+      return replayLane(state, entry)
     case "state": {
       // A newer version of the application may have removed the protocol.
       const protocol = handlers.protocols.get(entry.protocol)
@@ -182,6 +182,15 @@ const replayEntry = (state: EngineState, entry: WalEntry): void => {
       )
     }
   }
+}
+
+/** A lane that has gained or lost its members' sequences would reopen its finished indexes. */
+const replayLane = (state: EngineState, entry: Extract<WalEntry, { kind: "lane" }>): void => {
+  const lane = state.lanes.get(entry.lane)
+  if (lane !== undefined) return lane.restore(entry)
+  const [name] = entry.lane.split(".")
+  if (entry.lowWatermark > 1 && [...state.lanes.values()].some((it) => it.name === name))
+    state.outbox.halt(`the log has lane "${name}" with another value of "perMember"`)
 }
 
 /** Restores a logged message to the sent log, and counts it as this node's own vote again. */

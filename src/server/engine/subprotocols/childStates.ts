@@ -45,11 +45,13 @@ export const addChildStates = (
     ? { ...parent, volatile: (node) => ({ ...volatile?.(node), [VOLATILE]: new Map() }) }
     : parent
   if (declared.every((it) => it.record === undefined)) return withVolatile
+  // A field for each child makes a node halt at a checkpoint from before the child was renamed.
+  const names = [...children].flatMap(([name, it]) => (it.record ? [[`~${name}`, true]] : []))
   return {
     ...withVolatile,
     state: (node) => {
       const own = state?.(node) ?? {}
-      if (isPlainObject(own)) return { ...own, [DURABLE]: new Map() }
+      if (isPlainObject(own)) return { ...own, ...Object.fromEntries(names), [DURABLE]: new Map() }
       throw new ProtocolDefinitionError(
         'a subprotocol has state, so "state" must return an object with named fields'
       )
@@ -68,8 +70,9 @@ export const addChildStates = (
       const known = states.get(id)?.state
       if (first !== undefined)
         states.set(id, { at: first.at, state: withDefaults(known, first.state) })
-      const spec = children.get(child)!
-      spec.evolve?.(states.get(id)!.state, spec.record!.decode(body))
+      const spec = children.get(child)
+      if (spec?.record === undefined) throw new Error(`no subprotocol "${child}" has durable state`)
+      spec.evolve?.(states.get(id)!.state, spec.record.decode(body))
     }
   }
 }

@@ -120,7 +120,9 @@ describe("an instance of a subprotocol", () => {
     tick(nodes, 3)
     const engine = nodes.engines.get(1)!
     const [protocol] = engine.state.handlers.protocols.values()
-    expect(Object.values(protocol!.state as object).map(({ size }) => size)).toEqual([2, 2])
+    expect(Object.values(protocol!.state as object).flatMap(({ size }) => size ?? [])).toEqual([
+      2, 2
+    ])
     expect(engine.state.timers.all.size).toBe(0)
   })
 
