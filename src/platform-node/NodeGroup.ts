@@ -600,7 +600,7 @@ const makeMember = Effect.fnUntraced(function* (
   }
   if (options?.dataDir === undefined) {
     const reason = `missing data directory for node ${id} of durable group "${group.name}"`
-    return yield* makeConfigError(path, reason, 'set "dataDir"')
+    return yield* makeConfigError(path, reason, 'set "dataDir" (--data-dir) for this node')
   }
   const disk = yield* openDisk(options.dataDir)
   return Member.of({ ...common, disk })
