@@ -1,16 +1,14 @@
 /**
  * Compiles the two ways to change durable state, `persist.FIELD` and a `record` with `evolve`, into
- * the one codec and the one reducer that the engine runs.
+ * the one reducer that the engine runs.
  *
  * Invariant: a logged record that this version of the protocol does not know halts the node, which
  * would otherwise forget a promise.
  */
 import type { DescMessage, DescOneof } from "@bufbuild/protobuf"
-import { concatBytes } from "../base/bytes.ts"
 import { FIELD } from "../server/engine/handlers/directives.ts"
 import { ProtocolDefinitionError, type StatefulSpec } from "../server/engine/types/protocol.ts"
 import { isPlainObject } from "../server/engine/voting/waits.ts"
-import { decodeState, encodeState } from "../state/stateCodec.ts"
 import { makeLocalCodec } from "./codec.ts"
 
 /** One reducer for the whole record, or one for each case of its `oneof`. */
@@ -21,8 +19,6 @@ interface CaseReducers {
 
 type Records = Pick<StatefulSpec, "record" | "records" | "evolve">
 
-/** No Protobuf message starts with this byte. The records of subprotocols start with 0. */
-const FIELD_MARKER = Uint8Array.of(1)
 const UNKNOWN_HINT = "restore it, or start from a backup that this version has written"
 
 /** @throws ProtocolDefinitionError */
@@ -36,20 +32,12 @@ export const compileRecords = (
     ? { record: makeLocalCodec(schema), ...compileEvolve(name, schema, reducers) }
     : { records: { oneof: "", names: [] } }
   if (!hasState) return schema ? own : {}
-  const getCodec = () => {
-    if (own.record !== undefined) return own.record
+  const reject = (): never => {
     throw new Error(`the log has a record, but "record" is not declared; ${UNKNOWN_HINT}`)
   }
   return {
+    record: { encode: reject, decode: reject },
     ...own,
-    record: {
-      encode: (it) =>
-        FIELD in it ? concatBytes(FIELD_MARKER, encodeState(it[FIELD])) : getCodec().encode(it),
-      decode: (bytes) =>
-        bytes[0] === FIELD_MARKER[0]
-          ? { [FIELD]: decodeState(bytes.slice(1)) }
-          : getCodec().decode(bytes)
-    },
     evolve: (durable, it) => {
       if (!(FIELD in it)) return own.evolve?.(durable, it)
       const [field, value] = it[FIELD]

@@ -11,6 +11,10 @@
  * - A volatile field changes only through `update`, and has its initial value after a restart.
  * - No field belongs to both parts, so handlers read both through one object.
  */
+import { concatBytes } from "../../base/bytes.ts"
+import { decodeState, encodeState } from "../../state/stateCodec.ts"
+import { FIELD } from "./handlers/directives.ts"
+import type { Codec } from "./types/protocol.ts"
 import { type Fields, isPlainObject, type WaitingRules } from "./voting/waits.ts"
 
 export interface ProtocolState {
@@ -35,6 +39,16 @@ export const makeProtocolState = (
   waits.watch(state, durable)
   return { state, durable, waits }
 }
+
+/** No Protobuf message starts with this byte. The records of subprotocols start with 0. */
+const FIELD_MARKER = Uint8Array.of(1)
+
+/** Encodes a protocol's own record, or one that `persist.FIELD` has made. */
+export const encodeChange = (codec: Codec, record: object): Uint8Array =>
+  FIELD in record ? concatBytes(FIELD_MARKER, encodeState(record[FIELD])) : codec.encode(record)
+
+export const decodeChange = (codec: Codec, bytes: Uint8Array): object =>
+  bytes[0] === FIELD_MARKER[0] ? { [FIELD]: decodeState(bytes.slice(1)) } : codec.decode(bytes)
 
 /** Applies a logged change. `write` updates the durable part in place. */
 export const writeDurable = (

@@ -8,6 +8,7 @@
 import { concatBytes } from "../../../base/bytes.ts"
 import { decodeState, encodeState } from "../../../state/stateCodec.ts"
 import { DIRECTIVES } from "../handlers/directives.ts"
+import { decodeChange, encodeChange } from "../protocolState.ts"
 import type { Directive, Position } from "../types/directive.ts"
 import type { Instances, StatefulSpec } from "../types/protocol.ts"
 import { ProtocolDefinitionError } from "../types/protocol.ts"
@@ -72,7 +73,7 @@ export const addChildStates = (
         states.set(id, { at: first.at, state: withDefaults(known, first.state) })
       const spec = children.get(child)
       if (spec?.record === undefined) throw new Error(`no subprotocol "${child}" has durable state`)
-      spec.evolve?.(states.get(id)!.state, spec.record.decode(body))
+      spec.evolve?.(states.get(id)!.state, decodeChange(spec.record, body))
     }
   }
 }
@@ -137,7 +138,7 @@ export class ChildState {
       state: this.durable,
       finished: this.listFinished(states)
     }
-    const body = spec.record!.encode(record)
+    const body = encodeChange(spec.record!, record)
     return DIRECTIVES.persist({ [DURABLE]: { child, id, body, ...(first && { first }) } })
   }
 
