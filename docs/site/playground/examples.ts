@@ -223,7 +223,7 @@ export const FROM_PAPERS: ReadonlyArray<Example> = [
     files: fromPaper("threePhaseCommit.ts", "threePhaseCommit.test.ts", "transaction.ts"),
     bug: [
       [
-        "timeout: ({ wait }) => wait",
+        "timeout: () => []",
         "timeout: ({ state: { committed }, self, forward }) =>\n" +
           "        forward.decide({ committed }, { to: self })"
       ]

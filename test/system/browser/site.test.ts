@@ -328,7 +328,7 @@ describe("the playground", () => {
     expect(await press(page, "#simulate")).toContain("forwards to unknown phase Shout")
     await write(page, "broadcast.proto", proto.replaceAll("Echo", "Shout"))
     expect(await press(page, "#simulate")).toMatch(
-      /^error: Type error in bracha.ts, line \d+: .*shout/
+      /^error: Type error in bracha.ts, line 4: Property 'echo' does not exist/
     )
     await page.locator(".squiggly-error").first().waitFor()
     await write(page, "bracha.ts", example("bracha.ts").replaceAll("echo", "shout"))
