@@ -11,7 +11,7 @@
 import { mark } from "../../base/coverageMark.ts"
 import { formatThrown } from "../../base/errorMessage.ts"
 import { decodeState, encodeState } from "../../state/stateCodec.ts"
-import { COUNT_MAX, isSession, type LaneKey } from "../../wire/messages/laneKey.ts"
+import { COUNT_MAX, isSession, type LaneKey, parseLaneKey } from "../../wire/messages/laneKey.ts"
 import type { PhaseMessage } from "../../wire/messages/message.ts"
 import { completeCall } from "./calls/replies.ts"
 import { Session } from "./calls/sessions.ts"
@@ -184,11 +184,18 @@ const replayEntry = (state: EngineState, entry: WalEntry): void => {
   }
 }
 
+/** The log that `quorate recover` writes still mentions the sequences of the lost members. */
+const isFormerSequence = ({ system }: EngineState, lane: LaneKey): boolean => {
+  const { owner } = parseLaneKey(lane)
+  return owner !== undefined && system.rank(owner) < 0
+}
+
 /** A lane that has gained or lost its members' sequences would reopen its finished indexes. */
 const replayLane = (state: EngineState, entry: Extract<WalEntry, { kind: "lane" }>): void => {
   const lane = state.lanes.get(entry.lane)
   if (lane !== undefined) return lane.restore(entry)
   const [name] = entry.lane.split(".")
+  if (isFormerSequence(state, entry.lane)) return
   if (entry.lowWatermark > 1 && [...state.lanes.values()].some((it) => it.name === name))
     state.outbox.halt(`the log has lane "${name}" with another value of "perMember"`)
 }
@@ -201,7 +208,7 @@ const replayMessage = (state: EngineState, envelope: PhaseMessage): void => {
     ? reopenSession(state, envelope.lane)
     : state.lanes.get(envelope.lane)
   const method = state.handlers.byId.get(envelope.method)
-  if (method?.laneKeys?.has(envelope.lane) === false) {
+  if (method?.laneKeys?.has(envelope.lane) === false && !isFormerSequence(state, envelope.lane)) {
     const { fullName } = method.spec
     return state.outbox.halt(`the log has a vote of ${fullName} in a lane that it no longer uses`)
   }
