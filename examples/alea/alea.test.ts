@@ -1,7 +1,6 @@
 import { it } from "@effect/vitest"
 import { Simulation } from "quorate/testing"
-import { toAddition } from "../honey-badger/counter.ts"
-import { CounterNode } from "./counter.ts"
+import { CounterNode, toAddition } from "./counter.ts"
 
 it.effect("correct Alea-BFT nodes execute the same log when one node is Byzantine", () =>
   Simulation.check(CounterNode, {

@@ -1,5 +1,4 @@
-import { CounterNode } from "../../../examples/alea/counter.ts"
-import { toAddition } from "../../../examples/honey-badger/counter.ts"
+import { CounterNode, toAddition } from "../../../examples/alea/counter.ts"
 import { defineSuite } from "../bug.ts"
 
 const ALEA = "examples/alea/alea.ts"
