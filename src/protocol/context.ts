@@ -72,7 +72,7 @@ export interface ReplyOptions {
   readonly call?: CallId | undefined
 }
 /** Options for the `reply` directive in a lane, where a handler has no call of its own. */
-export interface LaneReplyOptions {
+type LaneReplyOptions = {
   /** The call to reply to, usually taken from a `quorate.v1.CallId` field of the message. */
   readonly call: CallId
 }
@@ -133,7 +133,7 @@ export interface ReplySender<Message> {
   readonly tentative: (message: Message, options?: ReplyOptions) => Directive
 }
 /** The `reply` directive in a lane, where `options.call` must identify the call. */
-export interface LaneReplySender<Message> {
+type LaneReplySender<Message> = {
   /** Sends this node's final reply to `options.call`, and completes that call on this node. */
   (message: Message, options: LaneReplyOptions): Directive
   /** Sends a tentative reply to `options.call`. The call stays pending until the final reply. */
