@@ -49,7 +49,7 @@ describe("the duplicate checker (P1)", () => {
       { ...message, round: 1 },
       { ...message, call: { key: "t" } }
     ]
-    const votes = { index: 1, round: 0, votes: { author: 2 } }
+    const votes = { laneKey: "slots", index: 1, round: 0, votes: { author: 2 } }
     expect(show([message, ...others, votes, { ...votes, index: 2 }])).toEqual([])
     expect(show([message, message])[0]).toContain(
       "P1: a handler on node 1 received the same message from node 2 twice"

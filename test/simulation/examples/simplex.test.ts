@@ -46,7 +46,7 @@ describe("Simplex", () => {
     const spec = mutateHandlers(group.spec, handlers, (context, run) => {
       const { self, index, state, forward, wait } = context
       const propose = (block: { view: number }) => {
-        if (block.view === 1 && parent === 0) return wait
+        if (block.view === 1 && parent === 0) return []
         return forward.propose(self === 3 ? { ...block, timeMs } : block)
       }
       const vote = (ref: object) => {

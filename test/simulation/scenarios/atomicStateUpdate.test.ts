@@ -160,7 +160,8 @@ describe("an exception between two writes to the state", () => {
   }
   const pad = "x".repeat(900)
   const mended = pairs({
-    evolve: (state: Pair, record) => void Object.assign(state, record),
+    evolve: (state: Pair, { left = state.left, right = state.right }) =>
+      void Object.assign(state, { left, right }),
     stateMachine: application(false)
   })
   const ask = (nodes: WalGroup, index: number, method: string, message: object): void => {

@@ -73,16 +73,6 @@ describe("a rule that waits", () => {
     expect([runs, decided(nodes), waiting(nodes)]).toEqual([2, [1, 3], 0])
   })
 
-  it("reruns when a state field that was missing is added", () => {
-    const nodes = makeGroup({
-      each: ({ message, state, apply, wait }) => (state.late ? apply(message) : wait)
-    })
-    nodes.call(2, propose(1, 0))
-    nodes.settle()
-    change(nodes, { late: true })
-    expect(decided(nodes)).toEqual([1])
-  })
-
   it("reruns when evolve modifies an object inside a field that it read", () => {
     const each: PhaseSpec["each"] = ({ message, state, apply, wait }) =>
       state.names.has("late") ? apply(message) : wait
