@@ -11,6 +11,7 @@ import {
 import { PROTOCOLS } from "../sim/protocols.ts"
 import { SCENARIOS } from "../sim/scenarios.ts"
 import { Sum } from "../sim/sumProtocol.ts"
+import { findSeed } from "../support/seeds.ts"
 import { findFirstFailure, wrapStep } from "./mutations.ts"
 
 const { stateMachine } = Sum.stateful!
@@ -72,14 +73,13 @@ describe("the state checker", () => {
         return step({ ...input, record: { entries } })
       })
     }
-    const scenario = { ...SCENARIOS["state transfer"]!(2), decorate: stale }
-    // Only the last crash points expose the bug.
-    const points = listCrashPoints(scenario)
-      .filter(({ node }) => node === 3)
-      .slice(-60)
-      .reverse()
-    let failure: string | undefined
-    for (const point of points) failure ??= crashAt(scenario, point).failure
-    expect(failure).toMatch(/state: at slots\/\d+, node 3 holds .*, but a sequential execution/)
+    // The bug shows only if the index after the snapshot changes the state.
+    findSeed("a restart from a misplaced snapshot", 10, (seed) => {
+      const scenario = { ...SCENARIOS["state transfer"]!(seed), decorate: stale }
+      const points = listCrashPoints(scenario).filter(({ node }) => node === 3)
+      const wrong = /state: at slots\/\d+, node 3 holds .*, but a sequential execution/
+      const sample = points.filter((_, at) => at % 20 === 0)
+      return sample.some((point) => wrong.test(crashAt(scenario, point).failure ?? ""))
+    })
   })
 })
