@@ -131,11 +131,11 @@ const runChange = Effect.fnUntraced(function* (
 
 /** Returns what `status --json` prints. */
 const summarize = ({ view, statuses, problems, problem }: Discovery) => {
-  const { group } = view?.active ?? view?.epochs.at(-1) ?? {}
+  const { group } = view?.active ?? {}
   const findMember = (status: NodeStatus) => group?.nodes.find((node) => isStatusOf(node, status))
   const describe = (status: NodeStatus) => {
-    const { address, cluster, isReady, waitingFor, epochs } = status
-    if (epochs.length === 0) return { address, state: "waiting", detail: waitingFor }
+    const { address, cluster, isReady, waitingFor } = status
+    if (waitingFor !== "") return { address, state: "waiting", detail: waitingFor }
     if (view !== undefined && cluster !== view.cluster)
       return { address, state: "foreign", detail: `it belongs to cluster ${cluster}` }
     const id = findMember(status)?.id
@@ -162,7 +162,8 @@ const formatStatus = (status: ReturnType<typeof summarize>): string => {
   const width = Math.max(...nodes.map(({ address }) => address.length))
   const rows = nodes.map(({ address, state, ...node }) => {
     const detail = "detail" in node ? `: ${node.detail}` : ""
-    return `${address.padEnd(width)}  ${state}${detail}`
+    const id = "id" in node && node.id !== undefined ? ` (node ${node.id})` : ""
+    return `${address.padEnd(width)}  ${state}${id}${detail}`
   })
   const title = problem ?? `${name}: cluster ${cluster}, epoch ${epoch}`
   return [title, ...rows].map(formatValue).join("\n")
@@ -206,8 +207,10 @@ ${AUTHENTICATION_HELP}`,
   )
   const remove = Command.make(
     "remove",
-    { leaving, keep, ...FLAGS, timeout: TIMEOUT },
-    Effect.fnUntraced(function* ({ leaving, keep, ...flags }) {
+    { leaving, keep, ...FLAGS, nodes: optional(FLAGS.nodes), timeout: TIMEOUT },
+    Effect.fnUntraced(function* ({ leaving, keep, nodes = keep, ...rest }) {
+      if (nodes === undefined) return yield* new UsageError("expected --nodes or QUORATE_NODES")
+      const flags = { ...rest, nodes }
       if ((keep === undefined) === (leaving.length === 0))
         return yield* new UsageError("expected either addresses or --keep")
       const addresses = yield* Effect.tryPromise({

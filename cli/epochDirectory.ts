@@ -4,7 +4,7 @@
  */
 import { appendFileSync, existsSync, readdirSync, renameSync, rmdirSync, rmSync } from "node:fs"
 import { join } from "node:path"
-import { concatAll, NO_BYTES, toHex } from "../src/base/bytes.ts"
+import { concatAll, toHex } from "../src/base/bytes.ts"
 import { LIMITS } from "../src/base/limits.ts"
 import type { NodeId } from "../src/base/NodeId.ts"
 import type { Disk } from "../src/base/ports.ts"
@@ -23,11 +23,8 @@ import { formatOwner } from "../src/runtime/host/epochRuntime.ts"
 import { EpochStore, MANIFEST_FILE } from "../src/runtime/host/epochStore.ts"
 import { randomBytes } from "../src/runtime/transport/clocks.ts"
 import type { WalRecord } from "../src/server/engine/types/walRecord.ts"
-import {
-  type AppliedIndex,
-  buildRestoreWal,
-  type SavedState
-} from "../src/server/membership/recovery.ts"
+import { EMPTY_MANIFEST, type Manifest } from "../src/server/membership/membership.ts"
+import { buildRestoreWal, type SavedState } from "../src/server/membership/recovery.ts"
 import { encodeRecord } from "../src/server/wal/recordCodec.ts"
 import { OTHER_FILES } from "../src/server/wal/scan.ts"
 import { type StorageProblem as Problem, Wal } from "../src/server/wal/wal.ts"
@@ -104,8 +101,6 @@ export const RECOVERY_NAME_BYTES = 6
 interface RecoveredEpoch {
   readonly id: NodeId
   readonly plan: GroupPlan
-  /** The superseded epochs. The new member rejects their members and clients as outdated. */
-  readonly previous: ReadonlyArray<GroupPlan>
   /** Identifies the recovery, and must be the same at every member. See `RecoveredEntry`. */
   readonly recoveryName: string
 }
@@ -114,21 +109,16 @@ interface RecoveredEpoch {
  * Writes the WAL and the metadata of a recovered epoch.
  *
  * @param directory an empty directory
- * @param copy appends the WAL records, and returns the applied index of each lane
- * @returns the result of `copy`
+ * @param copy appends the WAL records, and returns the chain that leads to the epoch
  */
-export const writeEpoch = <A extends ReadonlyArray<AppliedIndex> | undefined>(
+export const writeEpoch = (
   directory: string,
-  { id, plan, previous, recoveryName }: RecoveredEpoch,
-  copy: (append: (record: WalRecord) => void) => A
-): A => {
+  { id, plan, recoveryName }: RecoveredEpoch,
+  copy: (append: (record: WalRecord) => void) => Pick<Manifest<GroupPlan>, "root" | "chain">
+): void => {
   const disk = openDiskOrThrow(directory, true)
   try {
     const store = unwrapStorage(EpochStore.open(disk, plan.group.name))
-    for (const ended of previous) store.end(ended, () => {})
-    // A node that chooses its own ID picks one above those in the epochs that its peers report.
-    // Listing the old epochs keeps it from reusing an old member's ID.
-    for (const ended of previous) store.cancel(ended)
     const log = openWal(withSyncWrites(store.getDisk(plan.number)), id, plan.group.name, true)
     let bytes = 0
     const append = (record: WalRecord): void => {
@@ -139,17 +129,10 @@ export const writeEpoch = <A extends ReadonlyArray<AppliedIndex> | undefined>(
       bytes = 0
       log.flush()
     }
-    const copied = copy(append)
-    store.recordRecovery(Math.max(0, ...(copied ?? []).map(({ index }) => index)))
-    append({
-      entries: [
-        { kind: "recovered", name: recoveryName },
-        { kind: "epoch", state: "active", next: NO_BYTES }
-      ]
-    })
+    const { root, chain } = copy(append)
+    append({ entries: [{ kind: "recovered", name: recoveryName }] })
     log.flush()
-    store.add(plan)
-    return copied
+    store.save({ ...EMPTY_MANIFEST, root, chain, opened: plan.number, live: [plan] })
   } finally {
     disk.close()
   }
@@ -174,7 +157,7 @@ export const writeRestoredEpoch = (
   const recoveryName = toHex(nameBytes.subarray(0, RECOVERY_NAME_BYTES))
   writeEpoch(directory, { ...epoch, recoveryName }, (append) => {
     for (const record of buildRestoreWal(saved, snapshot)) append(record)
-    return [saved]
+    return { root: epoch.plan, chain: [] }
   })
 }
 

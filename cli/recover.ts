@@ -125,7 +125,7 @@ const restoreBackup = (
   const plan = parsePlan({ ...group, epoch })
   // The recovery's name is derived from the inputs, so that every member computes the same name.
   const inputs = encodeState([backup.index, replyCache.data, digest])
-  const restored = { id, plan, previous: [before], nameBytes: sha256(inputs) }
+  const restored = { id, plan, nameBytes: sha256(inputs) }
   writeRestoredEpoch(staging, restored, backup, pieces())
   writeJson(`${out}.json`, toGroupConfig(plan))
   return `Restored node ${id} of group "${name}" from the backup.

@@ -8,15 +8,15 @@
  * See docs/decisions/0038-recovery.md.
  */
 
-import { statSync } from "node:fs"
 import { join } from "node:path"
 import { toHex } from "../src/base/bytes.ts"
-import type { Disk } from "../src/base/ports.ts"
 import type { GroupConfig } from "../src/group/Group.ts"
 import { type GroupPlan, toGroupConfig } from "../src/group/groupPlan.ts"
 import { EpochStore, QUARANTINED_EPOCHS_DIR } from "../src/runtime/host/epochStore.ts"
 import { randomBytes } from "../src/runtime/transport/clocks.ts"
-import { buildRecoveryWal } from "../src/server/membership/recovery.ts"
+import { type AppliedIndex, buildRecoveryWal } from "../src/server/membership/recovery.ts"
+import { makeStateInfo } from "../src/wire/membershipStatus.ts"
+import { makeStatement, RECOVERY } from "../src/wire/statement.ts"
 import {
   openDiskOrThrow,
   parsePlan,
@@ -27,7 +27,7 @@ import {
 } from "./epochDirectory.ts"
 import { CommandError } from "./shared/errors.ts"
 import { optional, stringFlag } from "./shared/flags.ts"
-import { SurvivorWals } from "./survivorWals.ts"
+import { SurvivorWal } from "./survivorWal.ts"
 
 export const ADDRESS_FLAG = optional(
   stringFlag("address", "HOST:PORT", "The survivor's new address (default: its old address)")
@@ -38,8 +38,9 @@ If a majority of the members can still start from their data directories, start 
 instead, and no data is lost.
 
 Creates a data directory from which the surviving member continues alone. The original directory
-is not modified. If several members survive, choose the member that wrote last. A corrupt log is
-salvaged up to the corruption, and the output states what is missing.
+is not modified. If several members survive, run the command for each, and keep the result with
+the most progress. A corrupt log is salvaged up to the corruption, and the output states what is
+missing.
 
 An old member that restarts contacts the survivor at its old address, quarantines its own data and
 exits. Old members cannot find the survivor at a new address. To read quarantined data, pass the
@@ -76,35 +77,41 @@ export const recoverSurvivor = (survivor: Survivor, out: string): Recovered => {
     const configuredPlan = parsePlan(group)
     const { name } = configuredPlan.group
     const store = unwrapStorage(EpochStore.open(withoutRepairs(disk), name))
-    if (store.live.length === 0 && disk.list().includes(QUARANTINED_EPOCHS_DIR))
+    const { root = configuredPlan, chain, live } = store.manifest
+    const [last, quarantine] = [live.at(-1), join(directory, QUARANTINED_EPOCHS_DIR)]
+    if (last === undefined)
       throw new CommandError(
-        `${directory} has been quarantined; ` +
-          `pass --data-dir ${join(directory, QUARANTINED_EPOCHS_DIR)}`
+        disk.list().includes(QUARANTINED_EPOCHS_DIR)
+          ? `${directory} has been quarantined; pass --data-dir ${quarantine}`
+          : `${directory} contains no state; use another member's data directory`
       )
-    const plans = store.live.length > 0 ? store.live : [configuredPlan]
-    const previous = [...plans, ...store.canceled]
-    const plan = planSoloEpoch(previous, survivor)
-    const disks = new Map(
-      plans.map(({ number }) => [number, withoutRepairs(store.getDisk(number))])
-    )
-    const source = new SurvivorWals(disks, id, name)
-    const epoch = { id, plan, previous, recoveryName: toHex(randomBytes(RECOVERY_NAME_BYTES)) }
-    const applied = writeEpoch(out, epoch, (append) => buildRecoveryWal(source.logs, append))
-    const [corruption] = source.corruptions
-    if (corruption !== undefined && (applied ?? []).length === 0) {
+    const plans = [root, ...chain.map(({ plan }) => plan)]
+    const newest = plans.at(-1)!
+    const plan = planSoloEpoch(last, newest.number + 1, survivor)
+    const source = new SurvivorWal(withoutRepairs(store.getDisk(last.number)), id, name)
+    let applied: ReadonlyArray<AppliedIndex> = []
+    const recoveryName = toHex(randomBytes(RECOVERY_NAME_BYTES))
+    writeEpoch(out, { id, plan, recoveryName }, (append) => {
+      applied = buildRecoveryWal(source.replay, append)
+      const index = Math.max(0, ...applied.map((it) => it.index))
+      const states = [makeStateInfo({ index })]
+      const certificate = makeStatement(RECOVERY, newest, { next: plan.encodedConfig, states })
+      return { root, chain: [...chain, { certificate, plan }] }
+    })
+    if (source.corruption !== undefined && applied.length === 0) {
       const hint = "use another member's data directory, or restore a backup"
-      throw new CommandError(`${corruption}; no complete state precedes the corruption: ${hint}`)
+      throw new CommandError(
+        `${source.corruption}; no complete state precedes the corruption: ${hint}`
+      )
     }
-    if (applied === undefined)
-      throw new CommandError(`${directory} contains no state; use another member's data directory`)
-    const appliedRanges = applied.map(({ lane, index }) => `${lane} 1 to ${index}`).join(", ")
-    const highestId = Math.max(...previous.flatMap(({ system }) => system.members))
+    const ranges = applied.map(({ lane, index }) => `${lane} 1 to ${index}`).join(", ")
+    const highestId = Math.max(...plans.flatMap(({ system }) => system.members))
     const losses = [...source.describeLosses(applied)]
     if (warning !== undefined) losses.unshift(`Warning: ${warning}.`)
     const report = `Recovered group "${name}" with node ${id} as its only member.
-Last write: ${getLastWriteTime([...disks.values()])}
-Applied: ${appliedRanges || "nothing"}
+Progress: epoch ${last.number}, ${ranges || "nothing applied"}
 ${losses.length > 0 ? `\n${losses.join("\n")}\n` : ""}
+If other members have survived, use the one with the highest epoch, and then the highest index.
 Commands that never reached this node are lost, even if they were acknowledged to clients.
 Commands that this node received but had not committed are now applied, even if they were never
 acknowledged.
@@ -121,11 +128,12 @@ node at its old address would continue to serve the old state (split brain).
 
 /** Plans the next epoch, with the survivor as its only member. */
 const planSoloEpoch = (
-  plans: ReadonlyArray<GroupPlan>,
+  last: GroupPlan,
+  epoch: number,
   { id, address, key }: Survivor
 ): GroupPlan => {
-  const { quorums: _, ...config } = toGroupConfig(plans[0]!)
-  const { name, faults, system, transport, durable } = plans[0]!.group
+  const { quorums: _, ...config } = toGroupConfig(last)
+  const { name, faults, system, transport, durable } = last.group
   const fail = (reason: string): never => {
     throw new CommandError(`cannot recover group "${name}": ${reason}`)
   }
@@ -137,18 +145,9 @@ const planSoloEpoch = (
     return fail("its threshold keys need a quorum; use --backup to start a new group")
   if (!durable) return fail("the group is not durable, so it has no data on disk")
   if (transport === "unary") return fail('"transport": "unary" does not support membership changes')
-  const node = plans.flatMap((plan) => toGroupConfig(plan).nodes).findLast((it) => it.id === id)
+  const node = config.nodes.find((it) => it.id === id)
   if (node === undefined)
     return fail(`unknown node ${id}; expected one of ${system.members.join(", ")}`)
-  const epoch = Math.max(...plans.map(({ number }) => number)) + 1
   const nodes = [{ ...node, ...(address && { address }), ...(key && { key }) }]
   return parsePlan({ ...config, epoch, f: 0, nodes })
-}
-
-/** Returns the latest modification time of any WAL segment, in ISO 8601 format. */
-const getLastWriteTime = (disks: ReadonlyArray<Disk>): string => {
-  const logs = disks.flatMap((disk) =>
-    disk.list().flatMap((name) => (name.startsWith("wal-") ? join(disk.path, name) : []))
-  )
-  return new Date(Math.max(...logs.map((path) => statSync(path).mtimeMs))).toISOString()
 }

@@ -43,7 +43,7 @@ describe("a learner graph that can stall", () => {
       const { stalling, start } = yield* makeGroup
       expect((yield* Effect.flip(start(stalling, 1))).message).toMatch(REJECTION)
       const reconfigurator = yield* start({ ...stalling, allowStalls: true }, 1)
-      expect(reconfigurator.epochs()[0]!.group.allowStalls).toBe(true)
+      expect(reconfigurator.epoch()!.group.allowStalls).toBe(true)
     })
   )
 
@@ -54,12 +54,9 @@ describe("a learner graph that can stall", () => {
     Effect.gen(function* () {
       const { six, stalling, start } = yield* makeGroup
       const reconfigurator = yield* start(six, id)
-      const epochs = () => reconfigurator.epochs().map(({ epoch }) => epoch)
       const next = { ...stalling, epoch: 2 }
-      expect((yield* Effect.flip(reconfigurator.announce(next))).message).toMatch(REJECTION)
-      expect(epochs()).toEqual([1])
-      yield* reconfigurator.announce({ ...next, allowStalls: true })
-      expect(epochs()).toEqual([1, 2])
+      expect((yield* Effect.flip(reconfigurator.change(next))).message).toMatch(REJECTION)
+      expect(reconfigurator.explain({ ...next, allowStalls: true })).not.toMatch(REJECTION)
     })
   )
 

@@ -49,10 +49,16 @@ export const accessOptions = Effect.gen(function* () {
   }
 })
 
-/** Connects to the group's members as a client, with `options` in place of the flags. */
-export const layerGroup = Effect.fnUntraced(function* (options: NodeGroup.FileOptions) {
+/**
+ * Connects to the group's members as a client, with `options` in place of the flags. `faults` lets
+ * the client believe a single member of a cluster.
+ */
+export const layerGroup = Effect.fnUntraced(function* ({
+  faults,
+  ...options
+}: NodeGroup.FileOptions & { readonly faults?: "crash" }) {
   const access = { ...(yield* accessOptions), ...options }
-  if (yield* isCluster) return Cluster.layerClient({ key: access.key })
+  if (yield* isCluster) return Cluster.layerClient({ key: access.key, ...(faults && { faults }) })
   return NodeGroup.layerFile(yield* GroupFile, access)
 }, Layer.unwrap)
 

@@ -91,9 +91,9 @@ export const ERROR_CODES = {
   /** The node will execute this call, but later calls belong to the next epoch. */
   epoch_closing: { number: 45, retry: true, code: "unavailable" },
   /** The call's epoch has ended on this node, which will never execute the call. */
-  epoch_ended: { number: 46, retry: false, code: "failed_precondition" },
+  epoch_ended: { number: 46, retry: false, code: "unavailable" },
   /** The epoch has ended on this node, which has deleted the epoch's state. */
-  epoch_gone: { number: 47, retry: false, code: "failed_precondition" },
+  epoch_gone: { number: 47, retry: false, code: "unavailable" },
   /** The request lacks its client's signature, or contains an invalid proof. */
   bad_signature: { number: 50, retry: false, code: "unauthenticated" }
 } as const

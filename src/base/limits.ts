@@ -8,10 +8,10 @@ export const LIMITS = {
   /** The maximum number of members in a group. A larger group is rejected. */
   membersMax: 1024,
   /**
-   * How long an epoch continues to accept calls once it has a successor, for clients that have not
-   * learned of the change. After that, nodes keep the epoch for a second period of the same length,
-   * in which they only retransmit its messages and replies. The second period shrinks to
-   * `CALL_TIMEOUT_MS` if the protocol has a state machine and `EPOCHS_MAX` epochs are running.
+   * How long an epoch without a state machine continues to accept calls once it has a successor,
+   * for clients that have not learned of the change. After that, nodes keep the epoch for up to a
+   * second period of the same length, in which they only retransmit its messages and replies. Both
+   * periods shrink to `CALL_TIMEOUT_MS` if another change is waiting.
    */
   epochLingerMs: 60_000,
   /** The largest window that a lane may declare. A node refuses to start with a larger window. */

@@ -37,8 +37,8 @@ export interface Clock {
 export type DiskFailure = string
 
 /**
- * A directory of append-only files. The synchronous read functions are used only at startup. Writes
- * report their result through a callback, and each file has at most one write in flight.
+ * A directory of append-only files. The synchronous functions serve startup and membership changes.
+ * Writes report their result through a callback, and each file has at most one write in flight.
  */
 export interface Disk {
   /** The directory's path, for logs and errors. */
@@ -72,7 +72,7 @@ export interface Disk {
    * without syncing. It is used only at startup, and throws the same errors as `read`.
    */
   readonly sync: (name: string) => void
-  /** Creates a file that contains `bytes`, and syncs it and the directory. Used only at startup. */
+  /** Creates a file that contains `bytes`, and syncs it and the directory. */
   readonly create: (name: string, bytes: Uint8Array) => void
   /** Truncates a file to `length` bytes and syncs it. Used only at startup. */
   readonly truncate: (name: string, length: number) => void

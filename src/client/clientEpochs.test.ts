@@ -7,9 +7,17 @@ import { LIMITS } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import { first, matching } from "../quorum/Policy.ts"
 import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
+import { makeStateInfo } from "../wire/membershipStatus.ts"
 import type { EpochPlan } from "../wire/messages/epochState.ts"
 import { makeSessionKey } from "../wire/messages/laneKey.ts"
 import type { Request } from "../wire/messages/message.ts"
+import {
+  encodeChain,
+  HANDOVER,
+  makeStatement,
+  mergeStatements,
+  signStatement
+} from "../wire/statement.ts"
 import { CallTable } from "./callTable.ts"
 import type { CallResult, CallSpec } from "./callTypes.ts"
 import { ClientEpochs } from "./clientEpochs.ts"
@@ -17,10 +25,20 @@ import { ClientEpochs } from "./clientEpochs.ts"
 const makePlan = (number: number, ...members: ReadonlyArray<NodeId>): EpochPlan => ({
   number,
   system: makeQuorumSystem(members, "byzantine"),
-  encodedConfig: Uint8Array.from([number, ...members])
+  encodedConfig: Uint8Array.from([number, ...members]),
+  digest: Uint8Array.of(number),
+  addresses: new Map(),
+  keys: new Map()
 })
 const ONE = makePlan(1, 1, 2, 3, 4)
 const TWO = makePlan(2, 3, 4, 5, 6)
+/** Returns the chain from epoch 1 to epoch 2, with the signatures of these members. */
+const makeChain = (...signers: ReadonlyArray<NodeId>): Uint8Array => {
+  const fields = { next: TWO.encodedConfig, states: [makeStateInfo({})] }
+  const handover = makeStatement(HANDOVER, ONE, fields)
+  return encodeChain(mergeStatements(signers.map((id) => signStatement(handover, id))))
+}
+const CHAIN = makeChain(1, 2)
 
 class Client {
   readonly cores = new Map<number, CallTable>()
@@ -34,7 +52,8 @@ class Client {
     const clock = { nowMs: () => this.nowMs }
     this.epochs = new ClientEpochs(ONE, {
       clock,
-      read: (text) => [ONE, TWO].find((plan) => plan.encodedConfig.join() === text.join()),
+      verify: undefined,
+      parsePlan: (text) => [ONE, TWO].find((plan) => plan.encodedConfig.join() === text.join()),
       open: ({ number, system }) => {
         const core = new CallTable({
           system,
@@ -51,9 +70,8 @@ class Client {
           }
         })
         this.cores.set(number, core)
-        return core
-      },
-      close: (number) => this.cores.delete(number)
+        return { core, close: () => this.cores.delete(number) }
+      }
     })
     this.up(ONE)
   }
@@ -92,13 +110,13 @@ class Client {
 }
 
 describe("a client in a closing epoch", () => {
-  it("sends new calls to the next epoch once f + 1 nodes announce it", () => {
+  it("sends new calls to the next epoch once it has a certificate", () => {
     const client = new Client()
     client.call()
-    client.reply(1, [1], "epoch_closing", TWO.encodedConfig)
-    client.reply(1, [2], "epoch_closing", bytes(9))
+    for (const chain of [makeChain(1), makeChain(1, 5), bytes(9)])
+      client.reply(1, [1, 2], "epoch_closing", chain)
     expect(client.epochs.newest.number).toBe(1)
-    client.reply(1, [2], "epoch_closing", TWO.encodedConfig)
+    client.reply(1, [2], "epoch_closing", CHAIN)
     expect(client.epochs.newest.number).toBe(2)
     client.up(TWO)
     client.call()
@@ -133,7 +151,7 @@ describe("a client in a closing epoch", () => {
   it("closes the old epoch once its last call there completes", () => {
     const client = new Client()
     client.call()
-    client.reply(1, [1, 2], "epoch_closing", TWO.encodedConfig)
+    client.reply(1, [1, 2], "epoch_closing", CHAIN)
     client.epochs.tick()
     expect(client.epochs.numbers).toEqual([1, 2])
     client.reply(1, [3, 4])
@@ -150,7 +168,7 @@ describe("a call whose epoch is over", () => {
     client.call()
     const { session, index } = client.asked[0]!.it
     const reject = (node: NodeId) => {
-      const error = { code: "epoch_ended", detail: "stopped", body: TWO.encodedConfig } as const
+      const error = { code: "epoch_ended", detail: "stopped", body: CHAIN } as const
       client.epochs.onReply(1, node, { kind: "reply", session, index, ...error })
       client.up(TWO)
       return client.asked.some(({ number }) => number === 2)
@@ -162,10 +180,10 @@ describe("a call whose epoch is over", () => {
   it("is retried in the next epoch and completes once if a quorum rejects it", () => {
     const client = new Client()
     client.call()
-    client.reply(1, [1, 2], "epoch_ended", TWO.encodedConfig)
+    client.reply(1, [1, 2], "epoch_ended", CHAIN)
     client.up(TWO)
     expect(client.results).toEqual([])
-    client.reply(1, [3], "epoch_ended", TWO.encodedConfig)
+    client.reply(1, [3], "epoch_ended", CHAIN)
     client.reply(2, [3, 4])
     expect(client.ends).toEqual([7])
     const [first, again] = [client.asked[0]!.it, client.asked.at(-1)!.it]
@@ -175,7 +193,7 @@ describe("a call whose epoch is over", () => {
   it("fails with outcome_unknown if less than a quorum rejects it", () => {
     const client = new Client()
     client.call()
-    client.reply(1, [1, 2], "epoch_ended", TWO.encodedConfig)
+    client.reply(1, [1, 2], "epoch_ended", CHAIN)
     client.epochs.handleEpochEnded(1, 3)
     // Node 4 might still reject the call.
     expect(client.ends).toEqual([])
@@ -189,9 +207,9 @@ describe("a call whose epoch is over", () => {
     const client = new Client()
     client.call()
     client.reply(1, [2], "aborted")
-    client.reply(1, [1, 4], "epoch_ended", TWO.encodedConfig)
+    client.reply(1, [1, 4], "epoch_ended", CHAIN)
     expect(client.ends).toEqual([])
-    client.reply(1, [3], "epoch_ended", TWO.encodedConfig)
+    client.reply(1, [3], "epoch_ended", CHAIN)
     client.up(TWO)
     client.reply(2, [3, 4])
     expect(client.ends).toEqual([7])
@@ -201,19 +219,19 @@ describe("a call whose epoch is over", () => {
     const client = new Client()
     client.cores.get(1)!.linkDown(4, "not there yet")
     client.call()
-    client.reply(1, [1, 2], "epoch_ended", TWO.encodedConfig)
-    client.epochs.handleEpochEnded(1, 4, TWO.encodedConfig)
+    client.reply(1, [1, 2], "epoch_ended", CHAIN)
+    client.epochs.handleEpochEnded(1, 4, CHAIN)
     client.up(TWO)
     client.reply(2, [3, 4])
     expect(client.ends).toEqual([7])
   })
 
-  it("is retried if members that never received it announce the next epoch", () => {
+  it("is retried if members that never received it report the next epoch", () => {
     const client = new Client()
     const cores = client.cores
     for (const node of [1, 2, 3]) cores.get(1)!.linkDown(node, "not there yet")
     client.call()
-    for (const node of [1, 2, 3]) client.epochs.handleEpochEnded(1, node, TWO.encodedConfig)
+    for (const node of [1, 2, 3]) client.epochs.handleEpochEnded(1, node, CHAIN)
     client.up(TWO)
     client.reply(2, [3, 4])
     expect(client.ends).toEqual([7])
@@ -223,7 +241,7 @@ describe("a call whose epoch is over", () => {
     const client = new Client()
     for (const node of [1, 2, 3, 4]) client.cores.get(1)!.linkDown(node, "not there yet")
     client.call()
-    for (const node of [3, 4]) client.epochs.handleEpochEnded(1, node, TWO.encodedConfig)
+    for (const node of [3, 4]) client.epochs.handleEpochEnded(1, node, CHAIN)
     client.up(TWO)
     client.reply(2, [3, 4])
     expect(client.ends).toEqual([7])
@@ -236,7 +254,7 @@ describe("a call whose epoch is over", () => {
     client.reply(1, [1])
     for (const node of [1, 2]) {
       expect(client.asked.filter(({ number }) => number === 2)).toEqual([])
-      client.epochs.handleEpochEnded(1, node, TWO.encodedConfig)
+      client.epochs.handleEpochEnded(1, node, CHAIN)
     }
     client.up(TWO)
     client.reply(2, [3, 4])
@@ -247,11 +265,11 @@ describe("a call whose epoch is over", () => {
     const client = new Client()
     client.cores.get(1)!.linkDown(4, "not there")
     client.call(5_000, { policy: first() })
-    client.reply(1, [1], "epoch_ended", TWO.encodedConfig)
+    client.reply(1, [1], "epoch_ended", CHAIN)
     client.epochs.handleEpochEnded(1, 1)
-    client.epochs.handleEpochEnded(1, 2, TWO.encodedConfig)
+    client.epochs.handleEpochEnded(1, 2, CHAIN)
     expect(client.ends).toEqual([])
-    client.epochs.handleEpochEnded(1, 3, TWO.encodedConfig)
+    client.epochs.handleEpochEnded(1, 3, CHAIN)
     expect(client.ends).toEqual(["outcome_unknown"])
   })
 
@@ -270,7 +288,7 @@ describe("a call whose epoch is over", () => {
     const client = new Client()
     client.call()
     client.epochs.handleEpochEnded(1, 1)
-    client.reply(1, [2], "epoch_ended", TWO.encodedConfig)
+    client.reply(1, [2], "epoch_ended", CHAIN)
     client.reply(1, [3, 4])
     expect(client.ends).toEqual([7])
   })
@@ -284,7 +302,7 @@ describe("a call whose epoch is over", () => {
       for (const { it } of client.asked.filter(({ to }) => to === node)) {
         const { session, index } = it
         const reply = { kind: "reply", session, index, code: "epoch_ended" } as const
-        client.epochs.onReply(1, node, { ...reply, body: TWO.encodedConfig })
+        client.epochs.onReply(1, node, { ...reply, body: CHAIN })
       }
     }
     client.up(TWO)

@@ -5,54 +5,47 @@
  * newest epoch. A call that fails with `epoch_ended` is safe to retry, so the client restarts it in
  * the newest epoch with the remainder of its timeout.
  *
- * The client learns about the next epoch from the current nodes, which send that epoch's
- * description. A Byzantine node could send a false description to redirect the client. The client
- * therefore accepts a description only once enough nodes have sent identical bytes to guarantee
- * that one of these nodes is correct.
+ * A node that has moved on sends the client its chain of certificates. The client verifies the
+ * chain against the epoch that it knows, so it need not trust that node.
  */
 import { assert } from "../base/assert.ts"
-import { bytesEqual } from "../base/bytes.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { Clock } from "../base/ports.ts"
 import { RankSet } from "../base/rankSet.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
-import { type EpochPlan, findMatchingRanks } from "../wire/messages/epochState.ts"
+import type { EpochPlan } from "../wire/messages/epochState.ts"
 import type { Reply } from "../wire/messages/message.ts"
+import { type ChainPorts, decodeChain, followChain } from "../wire/statement.ts"
 import type { CallTable } from "./callTable.ts"
 import type { CallResult, CallSpec } from "./callTypes.ts"
 
-export interface ClientEpochPorts {
-  readonly clock: Clock
-  /** Parses an epoch's description. Returns `undefined` if it is not an epoch of this group. */
-  readonly read: (description: Uint8Array) => EpochPlan | undefined
-  /** Creates the epoch's call table and connects to the epoch's members. */
-  readonly open: (plan: EpochPlan) => CallTable
-  /** Closes the connections of an epoch that has no pending calls. */
-  readonly close: (number: number) => void
+/** A client's calls and connections in one epoch. */
+export interface EpochCalls {
+  readonly core: CallTable
+  /** Closes the connections, once the epoch has no pending calls. */
+  readonly close: () => void
 }
 
-class LiveEpoch {
+export interface ClientEpochPorts<Calls> extends ChainPorts {
+  readonly clock: Clock
+  /** Creates the epoch's call table and connects to the epoch's members. */
+  readonly open: (plan: EpochPlan) => Calls
+}
+
+interface LiveEpoch<Calls> {
   readonly plan: EpochPlan
-  readonly callTable: CallTable
-  /** The description of the next epoch that each member has sent, in the order of the members. */
-  readonly next: Array<Uint8Array | undefined>
+  readonly calls: Calls
   /** The members on which the epoch has ended. */
   readonly ended: RankSet
-
-  constructor(plan: EpochPlan, callTable: CallTable) {
-    this.plan = plan
-    this.callTable = callTable
-    this.next = new Array<Uint8Array | undefined>(plan.system.size).fill(undefined)
-    this.ended = new RankSet(plan.system.size)
-  }
 }
 
-export class ClientEpochs {
-  private readonly ports: ClientEpochPorts
-  private readonly live = new Map<number, LiveEpoch>()
-  private current: LiveEpoch
+export class ClientEpochs<Calls extends EpochCalls = EpochCalls> {
+  /** The newest epoch and any older epochs that still have calls, by number. */
+  readonly live = new Map<number, LiveEpoch<Calls>>()
+  private readonly ports: ClientEpochPorts<Calls>
+  private current: LiveEpoch<Calls>
 
-  constructor(first: EpochPlan, ports: ClientEpochPorts) {
+  constructor(first: EpochPlan, ports: ClientEpochPorts<Calls>) {
     this.ports = ports
     this.current = this.open(first)
   }
@@ -86,35 +79,35 @@ export class ClientEpochs {
       if (next === undefined) return spec.done(result)
       epoch = this.current
       spec = { ...next, timeoutMs }
-      id = epoch.callTable.start(spec, onEnd)
+      id = epoch.calls.core.start(spec, onEnd)
     }
-    const firstId = epoch.callTable.start(spec, onEnd)
+    const firstId = epoch.calls.core.start(spec, onEnd)
     if (spec === first) id = firstId
-    return () => epoch.callTable.cancel(id)
+    return () => epoch.calls.core.cancel(id)
   }
 
   onReply(number: number, node: NodeId, reply: Reply): void {
     const live = this.live.get(number)
     if (live === undefined) return
     const { code, body } = reply
-    if (code === "epoch_closing" || code === "epoch_ended") this.handleNextEpoch(live, node, body)
+    if (code === "epoch_closing" || code === "epoch_ended") this.follow(body)
     // `epoch_closing` is only a notification. The node still executes the call and replies later.
-    if (code !== "epoch_closing") live.callTable.onReply(node, reply)
+    if (code !== "epoch_closing") live.calls.core.onReply(node, reply)
   }
 
   /**
    * Handles a node that refused a connection for epoch `number` because it has ended that epoch.
    *
-   * @param next the description of the epoch in which that node now accepts calls
+   * @param chain the encoded certificates that follow that epoch
    */
-  handleEpochEnded(number: number, node: NodeId, next?: Uint8Array): void {
+  handleEpochEnded(number: number, node: NodeId, chain?: Uint8Array): void {
     const live = this.live.get(number)
     if (live === undefined) return
-    if (next !== undefined) this.handleNextEpoch(live, node, next)
-    live.callTable.linkRejected(node, "epoch_gone", `epoch ${number} has ended on this node`)
+    if (chain !== undefined) this.follow(chain)
+    live.calls.core.linkRejected(node, "epoch_gone", `epoch ${number} has ended on this node`)
     const { system } = live.plan
     if (system.rank(node) >= 0) live.ended.add(system.rank(node))
-    if (live !== this.current) live.callTable.epochEnded(live.ended)
+    if (live !== this.current) live.calls.core.epochEnded(live.ended)
   }
 
   /** Starts future calls in `next`, provided that it is newer than the current epoch. */
@@ -124,28 +117,21 @@ export class ClientEpochs {
 
   /** Closes superseded epochs that have no pending calls. Call it every `tickMs`. */
   tick(): void {
-    for (const [number, { callTable }] of this.live) {
-      if (number === this.current.plan.number || callTable.size()["calls"]! > 0) continue
+    for (const [number, { calls }] of this.live) {
+      if (number === this.current.plan.number || calls.core.size()["calls"]! > 0) continue
       this.live.delete(number)
-      callTable.close()
-      this.ports.close(number)
+      calls.core.close()
+      calls.close()
     }
   }
 
-  /** Opens the next epoch once the nodes that agree on its description include a correct node. */
-  private handleNextEpoch(live: LiveEpoch, node: NodeId, description: Uint8Array): void {
-    const { system } = live.plan
-    const rank = system.rank(node)
-    if (rank < 0) return
-    if (bytesEqual(this.current.plan.encodedConfig, description)) return
-    live.next[rank] = description
-    if (!system.oneCorrect.has(findMatchingRanks(live.next, description))) return
-    const next = this.ports.read(description)
-    if (next !== undefined) this.moveTo(next)
+  private follow(chain: Uint8Array): void {
+    const newest = followChain(this.current.plan, decodeChain(chain), this.ports).at(-1)
+    if (newest !== undefined) this.moveTo(newest.plan)
   }
 
-  private open(plan: EpochPlan): LiveEpoch {
-    const live = new LiveEpoch(plan, this.ports.open(plan))
+  private open(plan: EpochPlan): LiveEpoch<Calls> {
+    const live = { plan, calls: this.ports.open(plan), ended: new RankSet(plan.system.size) }
     this.live.set(plan.number, live)
     return live
   }

@@ -4,6 +4,7 @@ import { type Batch, BatchSchema, InlineBatchSchema } from "../../gen/quorate/v1
 import { type CallerFields, toCaller } from "../protocol/caller.ts"
 import { getCodec } from "../protocol/codec.ts"
 import type { CallId } from "../server/engine/types/directive.ts"
+import { decodeLane, isStopSignSession } from "../wire/messages/laneKey.ts"
 import { takePrefix } from "./batchPrefix.ts"
 
 /** Returns an upper bound on the bytes that the operation occupies in a batch. */
@@ -45,11 +46,9 @@ export const takeBatch = (
   )
   const entries = prefix.map(({ call, message }) => {
     const rejection = reject?.(message)
+    const isKept = rejection === undefined || isStopSignSession(decodeLane(call.session))
     // Build a new command, so that a client cannot supply its own timestamp or identity.
-    const command =
-      rejection === undefined
-        ? { content: message.content, timeMs, ...toCaller(call) }
-        : { rejection }
+    const command = isKept ? { content: message.content, timeMs, ...toCaller(call) } : { rejection }
     return { call, command }
   })
   const batch = getCodec(InlineBatchSchema).encode({ entries })

@@ -85,7 +85,10 @@ export interface MemberCheckpoints<Lane extends string, Members extends string> 
   readonly catchUp: (context: Context<Lane, Members>, applied: number) => Step
   /** The declaration of the lane `checkpoints`. */
   readonly lane: Checkpoints<Lane>["lane"]
-  /** Returns the handler of the phase `Checkpoint`, given half the window of the state machine's lane. */
+  /**
+   * Returns the handler of the phase `Checkpoint`, given half the window of the state machine's
+   * lane.
+   */
   readonly phase: (interval: number) => Omit<BasePhase<Lane>, "agreed"> & {
     /** The quorum functions. */
     readonly agreed: Pick<BasePhase<Lane>["agreed"], "oneCorrect"> & {

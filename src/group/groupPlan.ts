@@ -2,8 +2,8 @@
  * Converts between a parsed group and an `EpochPlan`, the form in which the pure core handles one
  * epoch.
  *
- * A plan's `encodedConfig` is the group file in canonical JSON. After a membership change, nodes
- * send these bytes to the members and clients that do not have the new file, which can then rebuild
+ * A plan's `encodedConfig` is the group file in canonical JSON. A certificate carries these bytes
+ * to the members and clients that do not have the new file, which can then rebuild
  * the group with {@link decodePlan}.
  */
 import { bytesEqual, toHex } from "../base/bytes.ts"
@@ -64,7 +64,9 @@ export const toEpochPlan = (group: Group["Service"]): GroupPlan => {
       }
     })
   })
-  return { number: epoch, system, encodedConfig: new TextEncoder().encode(text), group }
+  const { digest, addresses, keys } = group
+  const encodedConfig = new TextEncoder().encode(text)
+  return { number: epoch, system, encodedConfig, digest, addresses, keys, group }
 }
 
 /** Returns an epoch's group file as an operator would write it, with common defaults omitted. */

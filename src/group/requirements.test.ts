@@ -16,12 +16,13 @@ it.each<[string, "crash" | "byzantine", Weights, Weights, RegExp]>([
   ["add a second member", "byzantine", [10], [10, 10], /accepted/],
   ["lower a dominant weight", "byzantine", [1, 1, 1, 20], [1, 1, 1, 1], /accepted/],
   ["shrink to one member", "crash", [1, 1, 1], [1], /accepted/],
-  ["replace a majority", "crash", [1, 1, 1], [1, 0, 0, 1, 1], /too many new members/],
-  ["remove a dominant member", "byzantine", [1, 1, 1, 20], [1, 1, 1], /end the current epoch/],
+  ["replace a majority", "crash", [1, 1, 1], [1, 0, 0, 1, 1], /accepted/],
+  ["replace all", "crash", [1, 1, 1], [0, 0, 0, 1, 1], /vouch/],
+  ["remove a dominant member", "byzantine", [1, 1, 1, 20], [1, 1, 1], /accepted/],
   ["add a heavy member", "byzantine", [1, 1, 1, 1], [1, 1, 1, 1, 3], /vouch/],
   ["replace two of four", "byzantine", [1, 1, 1, 1], [1, 1, 0, 0, 1, 1], /vouch/]
 ])("validateHandover: %s (%s)", (_, model, previous, next, expected) => {
-  const problem = validateHandover([], toSystem(model, previous), toSystem(model, next))
+  const problem = validateHandover(toSystem(model, previous), toSystem(model, next))
   expect(problem?.reason ?? "accepted").toMatch(expected)
 })
 
@@ -56,17 +57,6 @@ it.each<[StatefulSpec, "crash" | "byzantine", Weights, RegExp]>([
 ])("validateGroup checks declaration %#", (stateful, model, weights, expected) => {
   const problem = validateGroup([toSpec(stateful)], toSystem(model, weights))
   expect(problem ? `${problem.reason}; ${problem.hint}` : "accepted").toMatch(expected)
-})
-
-it("validateHandover rejects a declared quorum that members without the state could form", () => {
-  const check = (size: number) =>
-    validateHandover(
-      [toSpec({ quorums: { accept: () => size } })],
-      toSystem("crash", ones(4)),
-      toSystem("crash", ones(5))
-    )
-  expect(check(2)?.reason).toMatch(/without the state/)
-  expect(check(3)).toBeUndefined()
 })
 
 it("QuorumSystem.named throws for an unknown name, unless it has a fallback", () => {

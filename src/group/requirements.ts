@@ -4,13 +4,8 @@
  * all use this module, so they accept the same groups.
  */
 import { LIMITS } from "../base/limits.ts"
-import { type FaultModel, getBlockingSize, getMembersMin } from "../quorum/FaultModel.ts"
-import {
-  checkIntersection,
-  listQuorums,
-  type QuorumSystem,
-  sumWeights
-} from "../quorum/QuorumSystem.ts"
+import { type FaultModel, getMembersMin } from "../quorum/FaultModel.ts"
+import { checkIntersection, type QuorumSystem } from "../quorum/QuorumSystem.ts"
 import { computeSizes, getFaultsTolerated } from "../quorum/requirements.ts"
 import {
   findThresholdPhase,
@@ -179,39 +174,26 @@ export const validateReconfigurable = (
 }
 
 /**
- * Rejects a change of a state machine's members that would be unsafe, or that the members which
- * stay might be unable to complete.
+ * Rejects a change whose new members could not join. They know only their own configuration, so
+ * the members that stay must vouch for the group's history.
  */
 export const validateHandover = (
-  specs: ReadonlyArray<ProtocolSpec>,
   previous: QuorumSystem,
   next: QuorumSystem
 ): GroupProblem | undefined => {
   const staying = next.members.filter((member) => previous.rank(member) >= 0)
-  const added = next.members.filter((member) => previous.rank(member) < 0)
-  const hint = "change fewer members at a time, and change weights in a separate epoch"
-  const sizeMin = Math.min(
-    ...specs.flatMap(({ stateful }) => [...computeSizes(next, stateful?.quorums).values()])
-  )
-  // An old epoch ends once a standard quorum has the state, so the rest must not form any quorum.
-  if (sizeMin < getBlockingSize(next.model, next.totalWeight, next.faults))
-    return {
-      reason: `a declared quorum of size ${sizeMin} could consist of members without the state`,
-      hint: 'define that quorum under "quorums" in the group file'
-    }
-  const isNewQuorum = listQuorums(next).some((quorum) => next.isQuorum(added, quorum))
-  if (isNewQuorum || sumWeights(next, added) >= sizeMin) {
-    const count = `${added.length} of ${next.size}`
-    return { reason: `too many new members: ${count} could form a quorum without the state`, hint }
-  }
-  if (previous.model === "byzantine" && !previous.isQuorum(staying, previous.oneCorrect))
-    return { reason: "the members that stay weigh too little to end the current epoch", hint }
-  if (added.length === 0 || next.model !== "byzantine" || next.learners) return
-  // A new member trusts a state only if correct members that outweigh f vouch for it.
   const weights = staying.map(next.weightOf)
-  const mayFail = weights.filter((weight) => weight <= next.faults)
-  if (sum(weights) - Math.min(sum(mayFail), next.faults) > next.faults) return undefined
-  return { reason: "the members that stay weigh too little to vouch for the state", hint }
+  const mayFail = sum(weights.filter((weight) => weight <= next.faults))
+  const faults = previous.isWeighted || next.isWeighted ? next.faults : previous.faults
+  const canVouch =
+    next.model === "byzantine" && next.learners === undefined
+      ? sum(weights) - Math.min(mayFail, faults, next.faults) > next.faults
+      : next.isQuorum(staying, next.oneCorrect)
+  if (staying.length === next.size || canVouch) return undefined
+  return {
+    reason: "too few members stay to vouch for the group to its new members",
+    hint: "change fewer members at a time, and change weights in a separate epoch"
+  }
 }
 
 const sum = (values: ReadonlyArray<number>): number => values.reduce((a, b) => a + b, 0)

@@ -67,7 +67,7 @@ describe("Link handshake", () => {
     const a = new TestLink({ hello: makeHello(1), handshake: plaintextDialer() })
     const b = new TestLink({ hello: makeHello(2) })
     a.core.open(a.port)
-    b.core.close({ code: "epoch_gone", detail: "", nextEpoch: Uint8Array.of(1) })
+    b.core.close({ code: "epoch_gone", detail: "", chain: Uint8Array.of(1) })
     a.take(b.flushAll())
     expect([a.core.end, ...a.ends].map((end) => end?.goodbye?.code)).toEqual([
       "malformed",

@@ -57,7 +57,7 @@ export interface GroupName {
 export type HostCheck = (peerKey: Uint8Array | undefined) => Goodbye | undefined
 
 interface OfferedGroup extends GroupName {
-  readonly getPort: (peerHello: Hello) => ChannelPort
+  readonly getPort: (peerHello: Hello) => ChannelPort | Goodbye
   readonly checkHost: HostCheck
 }
 
@@ -302,6 +302,11 @@ export class PersistentChannel {
   get dueMs(): number {
     return this.isClosed ? this.backoff.dueMs : Number.POSITIVE_INFINITY
   }
+  /** Skips the rest of the backoff. */
+  retry(): void {
+    this.backoff.dueMs = 0
+    this.link.retry()
+  }
   /** Opens a channel on a new link. The old channel stays until the peer accepts the new one. */
   open(link: LinkDriver): void {
     const channel = link.core.open(this.port)
@@ -343,6 +348,9 @@ export class PooledLink {
     this.channels.add(channel)
     if (this.link === undefined && this.backoff.dueMs === 0) this.link = this.dial(this)
     else if (this.link?.core.isOpen === true) channel.open(this.link)
+  }
+  retry(): void {
+    this.backoff.dueMs = 0
   }
   /** Returns true if `link` has been replaced and all of its channels have moved. */
   isDrained(link: LinkDriver): boolean {

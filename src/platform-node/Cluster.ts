@@ -53,6 +53,7 @@ import { exitOnHalt } from "./exitOnHalt.ts"
 import { readKeyFile } from "./files/readText.ts"
 import { LINK_PATH } from "./http2/frameStream.ts"
 import { layerPrometheus } from "./Metrics.ts"
+import { stopMain } from "./runMain.ts"
 
 /** The settings that a program fixes for all of its nodes and clients. */
 type Definition = Pick<GroupConfig, "faults" | "durable" | "stateBytesMax"> & {
@@ -92,7 +93,8 @@ const readNodes = Effect.gen(function* () {
  * In a durable group, the layer is built once the node is a member and has caught up. A node with
  * an empty data directory waits until it can join the running members, or until an operator runs
  * `quorate bootstrap`. If its data turns out to be corrupt, `node` is built again for a new member.
- * A group that is not durable has a fixed size and needs no bootstrap.
+ * A group that is not durable has a fixed size and needs no bootstrap. Once the node has been
+ * removed and the cluster no longer needs it, it is idle, and `runMain` exits with code 0.
  *
  * The layer fails with `GroupConfigError` if a variable is invalid, and with `ReplicaError` if the
  * data directory or the address cannot be used.
@@ -139,8 +141,12 @@ const startNode = Effect.fnUntraced(function* <A, E, R>(
   const start = async (member: ClusterMember): Promise<Context.Context<A>> => {
     const failure = Promise.withResolvers<never>()
     failure.promise.catch(() => {})
-    // After a restart, a halted node rejoins, or else waits and reports why it must not.
-    const onHalt = (error: Error) => (member.isStarting ? failure.reject(error) : exitOnHalt())
+    const onHalt = (error: Error): void => {
+      if (member.isStarting) failure.reject(error)
+      else if (error instanceof ReplicaError && error.removed === true) stopMain()
+      // After a restart, a halted node rejoins, or else waits and reports why it must not.
+      else exitOnHalt()
+    }
     const own = Scope.forkUnsafe(scope)
     await run(
       Scope.addFinalizer(
@@ -176,7 +182,7 @@ const startNode = Effect.fnUntraced(function* <A, E, R>(
 
 const catchUp = async (member: ClusterMember): Promise<void> => {
   if (!member.identity.group.durable) return
-  await member.activate()
+  await member.join()
   const { signal } = member
   while (!member.isReady) await sleep(POLL_MS, undefined, { signal })
 }
@@ -272,8 +278,8 @@ const FOLLOW_MS = { min: 250, max: 5_000 }
  *
  * The layer fails with `GroupConfigError` unless it finds the cluster within 10 seconds.
  *
- * @param options the cluster's name and fault model, which the nodes' responses decide by default,
- * and the path of a private key (PEM) that identifies the client in `call.clientKey`. With its own
+ * @param options the cluster's name (default: any), its fault model (default: `"byzantine"`), and
+ * the path of a private key (PEM) that identifies the client in `call.clientKey`. With its own
  * key, a client is not an operator.
  */
 export const layerClient = (
@@ -289,7 +295,11 @@ export const layerClient = (
         if (options.key !== undefined) return readKeyFile(options.key)
         return findRole(key ?? "") === undefined ? deriveOperator(dial?.shared) : undefined
       })
-      const endpoints = { call: makeHttpCaller(dial), addresses, expected: options }
+      const endpoints = {
+        call: makeHttpCaller(dial),
+        addresses,
+        expected: { name: options.name, faults: options.faults ?? "byzantine" }
+      }
       const { cluster, group } = yield* Effect.tryPromise({
         try: (signal) =>
           pollUntil({ timeoutMs: CONNECT_TIMEOUT_MS, signal }, () => findGroup(endpoints)),
@@ -330,7 +340,7 @@ export const layerClient = (
 
 const findGroup = async (endpoints: Endpoints) => {
   const { view, problem } = await discover(endpoints)
-  if (view?.active === undefined) return view ? "a membership change is in progress" : problem
+  if (view?.active === undefined) return problem
   const group = parseGroup(view.active.group, `cluster ${view.cluster}`)
   return group instanceof GroupConfigError ? group.message : { cluster: view.cluster, group }
 }

@@ -40,7 +40,6 @@ import { validateLearner, withLearnerView, withMemberView } from "../group/learn
 import { checkListenAddress } from "../group/linkPolicy.ts"
 import { Member } from "../runtime/host/Member.ts"
 import { validatePenalties } from "../runtime/host/penaltyOptions.ts"
-import type { Reconfigurator } from "../runtime/host/Reconfigurator.ts"
 import { makeSharedHost, SharedHost } from "../runtime/host/SharedHost.ts"
 import { makeLogPrinter } from "../runtime/telemetry/operatorLog.ts"
 import { Transport } from "../runtime/transport/Transport.ts"
@@ -49,7 +48,7 @@ import { type Discovery, withDiscovery } from "./discovery/discovery.ts"
 import { exitOnHalt } from "./exitOnHalt.ts"
 import { readJson, readKeyFile, tryConfig } from "./files/readText.ts"
 import type { DialTlsFiles, ListenTlsFiles } from "./files/tlsFiles.ts"
-import { followGroup, watchGroup } from "./files/watchGroup.ts"
+import { watchGroup } from "./files/watchGroup.ts"
 import { openTls } from "./files/watchTls.ts"
 import { HostPorts } from "./hostPorts.ts"
 import { splitHostPort } from "./http2/http2Sessions.ts"
@@ -129,7 +128,9 @@ export const layerFile = (
   layerClient(
     path,
     options,
-    (options?.watch === true ? loadWatchedGroup : loadGroup)(path, options?.learner)
+    options?.watch === true
+      ? loadWatchedGroup("client", path, options.learner)
+      : loadGroup(path, options?.learner)
   )
 
 /**
@@ -485,6 +486,10 @@ export const layerMember = (
   options?: MemberOptions
 ): Layer.Layer<Group | Transport | Member, GroupConfigError | StorageError> => {
   const location = typeof group === "string" ? group : INLINE_GROUP
+  const loaded =
+    options?.watch === true && typeof group === "string"
+      ? loadWatchedGroup("node", group, options.learner)
+      : loadGroup(group, options?.learner)
   const withKey = Effect.flatMap(Group, (it) => withOwnKey(it, location, options))
   return Layer.unwrap(
     Effect.map(withKey, (resolved) =>
@@ -497,9 +502,7 @@ export const layerMember = (
     Layer.provideMerge(
       Layer.effect(
         Group,
-        Effect.map(loadGroup(group, options?.learner), (it) =>
-          withMemberView(it, { id, learner: options?.learner })
-        )
+        Effect.map(loaded, (it) => withMemberView(it, { id, learner: options?.learner }))
       )
     )
   )
@@ -526,6 +529,8 @@ const findDefaultShare = (key: string | undefined, group: Group["Service"]): str
   return existsSync(file) ? file : undefined
 }
 
+const LEAVING_HINT = "; a member that is being removed restarts with its previous group file"
+
 const makeMember = Effect.fnUntraced(function* (
   path: string,
   id: NodeId,
@@ -539,7 +544,7 @@ const makeMember = Effect.fnUntraced(function* (
       ? makeConfigError(
           path,
           `unknown node ${id} in group "${group.name}"`,
-          `expected one of ${members}`
+          `expected one of ${members}${group.epoch > 1 ? LEAVING_HINT : ""}`
         )
       : makeConfigError(path, `missing or invalid node ID (${id})`, `expected one of ${members}`)
   }
@@ -570,8 +575,6 @@ const makeMember = Effect.fnUntraced(function* (
     const reason = `workPerTick is below ${LIMITS.workPerTick}`
     return yield* makeConfigError(path, reason, "raise it, or omit it to use that default")
   }
-  const onStart =
-    options?.watch === true ? yield* followGroupFile(path, id, options) : options?.onStart
   const problem = penalties && validatePenalties(penalties)
   if (problem !== undefined) return yield* new GroupConfigError({ location: path, ...problem })
   const ports = yield* HostPorts
@@ -589,7 +592,7 @@ const makeMember = Effect.fnUntraced(function* (
     learner,
     penalties,
     limits,
-    onStart,
+    onStart: options?.onStart,
     ...ports.member
   }
   if (!group.durable) {
@@ -604,27 +607,6 @@ const makeMember = Effect.fnUntraced(function* (
   }
   const disk = yield* openDisk(options.dataDir)
   return Member.of({ ...common, disk })
-})
-
-/** Returns an `onStart` callback that makes the node poll its group file until the scope closes. */
-const followGroupFile = Effect.fnUntraced(function* (
-  path: string,
-  self: NodeId,
-  { onStart }: MemberOptions
-) {
-  const controller = yield* Effect.acquireRelease(
-    Effect.sync(() => new AbortController()),
-    (acquired) => Effect.sync(() => acquired.abort())
-  )
-  const print = makeLogPrinter(yield* Effect.context<never>(), {})
-  return (running: Reconfigurator) => {
-    void followGroup(() => readJson(path), running, {
-      self,
-      signal: controller.signal,
-      log: (level, line) => print(level, `node ${self}: ${line}`, { reason: "group_file" })
-    })
-    onStart?.(running)
-  }
 })
 
 /** Resolves the listen address, and checks that the node's TLS setup matches how peers dial it. */
@@ -697,8 +679,12 @@ const loadGroup = (
     return withLearnerView(group, learner)
   })
 
-const loadWatchedGroup = Effect.fnUntraced(function* (path: string, learner: string | undefined) {
+const loadWatchedGroup = Effect.fnUntraced(function* (
+  reader: "client" | "node",
+  path: string,
+  learner: string | undefined
+) {
   const read = loadGroup(path, learner)
   const group = yield* read
-  return Group.of({ ...group, watch: (changed) => watchGroup(group, path, read, changed) })
+  return Group.of({ ...group, watch: (changed) => watchGroup(reader, group, path, read, changed) })
 })

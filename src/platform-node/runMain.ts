@@ -75,6 +75,12 @@ const stopping = new AbortController()
 /** Aborted when a signal asks the program of {@link runMain} to stop. */
 export const PROCESS_STOPPING: AbortSignal = stopping.signal
 
+let isRunning = false
+/** Shuts down the program of {@link runMain} with exit code 0. Any other program continues. */
+export const stopMain = (): void => {
+  if (isRunning && !stopping.signal.aborted) process.kill(process.pid, "SIGTERM")
+}
+
 const run = Runtime.makeRunMain(({ fiber }) => {
   let signalled: "SIGINT" | "SIGTERM" | undefined
   const stop = (signal: "SIGINT" | "SIGTERM"): void => {
@@ -83,6 +89,7 @@ const run = Runtime.makeRunMain(({ fiber }) => {
     stopping.abort()
     fiber.interruptUnsafe()
   }
+  isRunning = true
   process.on("SIGINT", stop)
   process.on("SIGTERM", stop)
   fiber.addObserver((exit) => {

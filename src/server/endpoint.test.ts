@@ -9,9 +9,8 @@ import {
   makeSession
 } from "../../test/support/stepped/jsonProtocol.ts"
 import { MemoryDisk } from "../../test/support/storage/memoryDisk.ts"
-import { openWithoutReplay, SteppedDisk, writeWalFiles } from "../../test/support/storage/wal.ts"
-import { NO_BYTES } from "../base/bytes.ts"
 import { LIMITS } from "../base/limits.ts"
+import { runToEnd } from "../base/runToEnd.ts"
 import { ClientKey } from "../client/clientKey.ts"
 import { nodeCrypto } from "../platform-node/keys/nodeCrypto.ts"
 import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
@@ -20,7 +19,6 @@ import type { Cancel, Message, Reply, Request } from "../wire/messages/message.t
 import type { DialTarget } from "./dialOrder.ts"
 import type { EndpointChannel } from "./endpoint.ts"
 import { makeNode, type NodeOptions } from "./node.ts"
-import { encodeRecord } from "./wal/recordCodec.ts"
 import { Wal } from "./wal/wal.ts"
 
 const NOW_MS = 1_000_000
@@ -51,10 +49,15 @@ const makeTestNode = (nowMs: () => number, overrides: Partial<NodeOptions<Endpoi
     ...overrides
   } as unknown as NodeOptions<EndpointChannel>)
 
+const bootNode = ({ endpoint }: ReturnType<typeof makeTestNode>): void => {
+  runToEnd(endpoint.bootSteps())
+  endpoint.start()
+}
+
 const start = (limits = LIMITS) => {
   let nowMs = NOW_MS
   const node = makeTestNode(() => nowMs, { limits })
-  node.endpoint.boot()
+  bootNode(node)
   node.endpoint.drain()
   nowMs = OPENED_MS
   return node
@@ -70,7 +73,7 @@ it("ReplicaEndpoint does not count routes without a link toward clientLinksMax",
 it("ReplicaEndpoint becomes ready only after peers have had time to report their progress", () => {
   let nowMs = OPENED_MS
   const node = makeTestNode(() => nowMs, { system: makeQuorumSystem([1, 2, 3], "crash") })
-  node.endpoint.boot()
+  bootNode(node)
   node.endpoint.drain()
   const channel = { localHello: node.endpoint.makeHello(), session: undefined, send: () => {} }
   node.endpoint.makePort().onOpen(channel as never, makeHello(2))
@@ -89,7 +92,7 @@ it("ReplicaEndpoint withholds credit, and drops nothing, while verification lags
     limits: { ...LIMITS, peerInFlightBytesMax: 200, inboxMax: 10 },
     keyring: { ...makeKeyring(1), verifier: { ...makeKeyring(1).verifier, verify } }
   })
-  node.endpoint.boot()
+  bootNode(node)
   const port = node.endpoint.makePort()
   const released: Array<number> = []
   const channels = [2, 3, 4].map((peer) => {
@@ -141,7 +144,7 @@ it("ReplicaEndpoint raises its expiry watermark if it started alone with a slow 
     node.endpoint.drain()
     return node.endpoint.makeHello().expiryWatermarkMs - NOW_MS - LIMITS.sessionAheadMsMax
   }
-  node.endpoint.boot()
+  bootNode(node)
   nowMs += LIMITS.startWaitMs
   node.endpoint.drain()
   expect(node.endpoint.notReadyReason).toBeUndefined()
@@ -150,27 +153,7 @@ it("ReplicaEndpoint raises its expiry watermark if it started alone with a slow 
   expect(connect(3, 500_000)).toBe(180_000)
 })
 
-it("ReplicaEndpoint redirects clients to the next epoch if an ended epoch has no quorum", () => {
-  let nowMs = NOW_MS
-  const next = new Uint8Array(8).fill(2)
-  const over = encodeRecord({ entries: [{ kind: "epoch", state: "over", next }] })
-  const node = makeTestNode(() => nowMs, {
-    group: { name: "g", digest, durable: true, keys: new Map() },
-    system: makeQuorumSystem([1, 2, 3], "crash"),
-    wal: openWithoutReplay(new SteppedDisk(writeWalFiles([[...over]]))) as Wal
-  })
-  node.endpoint.boot()
-  const checkClientHello = () => {
-    const channel = { localHello: node.endpoint.makeHello(), session: undefined }
-    return node.endpoint.makePort().check(makeHello(0), channel as never)
-  }
-  // The other members may still connect, in which case the node can answer old calls.
-  expect(checkClientHello()).toMatchObject({ code: "not_ready" })
-  nowMs += LIMITS.startWaitMs
-  expect(checkClientHello()).toMatchObject({ code: "epoch_gone", nextEpoch: next })
-})
-
-it("ReplicaEndpoint logs the store ID of a peer that has activated the epoch", () => {
+it("ReplicaEndpoint logs the store ID of a peer in a later epoch as soon as it connects", () => {
   const disk = new MemoryDisk({ later: (run) => run() })
   const boot = (init: boolean) => {
     const storeId = new Uint8Array(16)
@@ -180,7 +163,7 @@ it("ReplicaEndpoint logs the store ID of a peer that has activated the epoch", (
       epoch: 2,
       wal: Wal.open({ disk, limits: LIMITS, init, storeId, owner: "node 1" }) as Wal
     })
-    node.endpoint.boot()
+    bootNode(node)
     const channel = {
       localHello: node.endpoint.makeHello(2),
       client: "",
@@ -197,7 +180,6 @@ it("ReplicaEndpoint logs the store ID of a peer that has activated the epoch", (
   const first = boot(true)
   const hello = { ...first.node.endpoint.makeHello(), node: 2 }
   first.port.onOpen(first.channel, hello)
-  first.port.receive(first.channel, { kind: "epoch", state: "active", next: NO_BYTES })
   first.node.endpoint.drain()
   first.node.endpoint.stop()
   const { port, channel } = boot(false)
@@ -210,7 +192,6 @@ describe.each([
   ["byzantine", 4]
 ] as const)("ReplicaEndpoint at the startup barrier of a %s group", (model, size) => {
   const members = Array.from({ length: size }, (_, i) => i + 1)
-  const next = new Uint8Array(8).fill(2)
 
   /** Boots node 1 from a WAL without messages, and queues a call on which the node will vote. */
   const boot = (epoch = 1) => {
@@ -224,8 +205,7 @@ describe.each([
       epoch,
       wal: Wal.open({ disk, limits: LIMITS, init: true, storeId, owner: "node 1" }) as Wal
     })
-    node.endpoint.boot()
-    if (epoch > 1) node.core.advanceEpoch({ kind: "epoch", state: "active", next: NO_BYTES })
+    bootNode(node)
     const send = ({ kind }: Message) => void sent.push(kind)
     const session = makeSession(1, NOW_MS)
     const request = makeRequest("rb", "broadcast", { text: "b" }, { session })
@@ -251,46 +231,23 @@ describe.each([
     return { node, connect, drain }
   }
 
-  it("does not wait for members on which the epoch has ended", () => {
-    const { node, drain } = boot()
-    drain(LIMITS.startWaitMs)
-    expect(node.endpoint.isStalled).toBe(true)
-    for (const peer of members.slice(1))
-      node.endpoint.handleEpochEnded(peer, { code: "epoch_gone", detail: "" })
-    drain()
-    expect(node.endpoint.isStalled).toBe(false)
-  })
-
-  it("does not vote from a stale WAL when its epoch starts closing", () => {
+  it("does not vote from a stale WAL", () => {
     const { node, connect, drain } = boot()
     // Only the other peers have received the lost vote, which was for a different value.
     connect(2)
-    node.core.advanceEpoch({ kind: "epoch", state: "closing", next })
     expect(drain()).toEqual([])
     for (const peer of members.slice(2)) connect(peer, 1)
     expect(drain()).toEqual([])
     expect(node.core.stopped).toBe(true)
   })
 
-  it("does not vote in an activated epoch until a quorum has confirmed the WAL", () => {
+  it("does not vote in a later epoch until a quorum has confirmed the WAL", () => {
     const { connect, drain } = boot(2)
     for (const peer of members.slice(1, -1)) {
       expect(drain(LIMITS.startWaitMs)).toEqual([])
       connect(peer)
     }
-    expect(drain()).toEqual(expect.arrayContaining(["epoch", "phase"]))
-  })
-
-  it("applies a queued membership change once the barrier opens", () => {
-    const { node, connect, drain } = boot()
-    node.core.advanceEpoch({ kind: "epoch", state: "closing", next })
-    expect(node.endpoint.isStalled).toBe(false)
-    drain(LIMITS.startWaitMs)
-    expect(node.endpoint.isStalled).toBe(true)
-    for (const peer of members.slice(1)) connect(peer)
-    drain()
-    expect(node.endpoint.isStalled).toBe(false)
-    expect(node.engine.status.epoch?.status.state).toBe("closing")
+    expect(drain()).toContain("phase")
   })
 })
 

@@ -22,7 +22,6 @@ import { mark } from "../base/coverageMark.ts"
 import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import { RankSet } from "../base/rankSet.ts"
-import { runToEnd } from "../base/runToEnd.ts"
 import { sha256 } from "../base/sha256.ts"
 import { type Channel, type ChannelPort, isPeerViolation, type LinkEnd } from "../link/channel.ts"
 import { checkHello, checkNodeId, checkRollback, checkStoreId } from "../link/checkHello.ts"
@@ -47,17 +46,15 @@ import type {
 import type { SigningScope } from "../wire/signedBytes.ts"
 import { type DialTarget, shouldDial } from "./dialOrder.ts"
 import { ANONYMOUS_CLIENTS, getProxiedIdentity } from "./engine/calls/sessions.ts"
-import type { Engine } from "./engine/engine.ts"
 import { digestProtocols } from "./engine/protocolsDigest.ts"
 import type { EngineStatus } from "./engine/status.ts"
 import type { Route } from "./engine/types/input.ts"
-import { inheritsState, type ProtocolSpec } from "./engine/types/protocol.ts"
+import type { ProtocolSpec } from "./engine/types/protocol.ts"
 import { getMeteredBytes, type Penalties, type Penalty } from "./penalties.ts"
 import type { ReplicaPorts } from "./ports.ts"
 import type { ReplicaCore } from "./replicaCore.ts"
 import { SessionOwnerCache } from "./signing/verifiedCache.ts"
 import { StartupBarrier } from "./startupBarrier.ts"
-import type { StateTransfer } from "./transfer/stateTransfer.ts"
 import type { StorageProblem } from "./wal/wal.ts"
 import type { WorkBudget } from "./workBudget.ts"
 
@@ -79,14 +76,11 @@ export interface EndpointPorts extends Pick<ReplicaPorts, "clock" | "wake"> {
   readonly randomBytes: (length: number) => Uint8Array
   /** Called when a channel is closed or rejected. */
   readonly onChannelClosed?: (remote: string, end: LinkEnd, wasOpen: boolean) => void
-  /** Called when a member's goodbye reports that the epoch has ended on that member. */
-  readonly onEpochEnded?: (member: NodeId, goodbye: Goodbye) => void
 }
 
 export interface EndpointParts {
   readonly core: ReplicaCore
   readonly status: EngineStatus
-  readonly transfer: StateTransfer
   readonly penalties: Penalties
   readonly budget: WorkBudget | undefined
 }
@@ -94,7 +88,6 @@ export interface EndpointParts {
 export interface EndpointOptions<C extends EndpointChannel> {
   readonly self: NodeId
   readonly system: QuorumSystem
-  readonly epoch: number
   readonly protocols: ReadonlyArray<ProtocolSpec>
   readonly limits: Limits
   /** The WAL's store ID, or `undefined` if there is no WAL. */
@@ -147,7 +140,6 @@ const NOT_MOUNTED =
 export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   private readonly core: ReplicaCore
   private readonly status: EngineStatus
-  private readonly transfer: StateTransfer
   private readonly penalties: Penalties
   private readonly budget: WorkBudget | undefined
   private readonly options: EndpointOptions<C>
@@ -178,6 +170,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   private unreadBytes = 0
   /** Caches reply digests, because a client may request the same reply many times. */
   private readonly digests = new WeakMap<Uint8Array, Uint8Array>()
+  private mayBegin = false
   private stopping = false
   private readonly scope: SigningScope
   private readonly sessions: SessionOwnerCache
@@ -185,11 +178,10 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   constructor(parts: EndpointParts, options: EndpointOptions<C>) {
     this.core = parts.core
     this.status = parts.status
-    this.transfer = parts.transfer
     this.penalties = parts.penalties
     this.budget = parts.budget
     this.options = options
-    const { self, system, epoch, protocols, limits, ports } = options
+    const { self, system, protocols, limits, ports } = options
     this.protocolsDigest = digestProtocols(protocols)
     this.scope = { digest: options.group.digest, epoch: 0 }
     this.sessions = new SessionOwnerCache(this.scope)
@@ -199,14 +191,11 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     this.clusterClock = new ClusterClock(system, clock)
     const { durable } = options.group
     this.startupBarrier = new StartupBarrier(system, system.rank(self), limits, clock, durable)
-    this.startupBarrier.awaitsState = epoch > 1 && inheritsState(protocols)
   }
 
-  /** Replays the WAL. Call this once, before any other method. */
-  boot(): StorageProblem | undefined {
-    return runToEnd(this.bootSteps())
-  }
-  /** The incremental form of {@link boot}. See {@link ReplicaCore.bootSteps}. */
+  /**
+   * Replays the WAL. Call this first, and then {@link start}. See {@link ReplicaCore.bootSteps}.
+   */
   *bootSteps(): Generator<number, StorageProblem | undefined> {
     const { group, ports, self, system } = this.options
     const problem = yield* this.core.bootSteps(false)
@@ -216,37 +205,22 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     // may have been set back since then, so take the later of the two.
     this.clusterClock.record(system.rank(self), Math.max(ports.clock.nowMs(), evictedMs))
     if (group.durable) for (const [node, storeId] of storeIds) this.storeIds.set(node, storeId)
-    this.tryBegin()
     return undefined
   }
 
-  /** Whether the node is waiting for a call to {@link inherit}. */
-  get awaitsState(): boolean {
-    return this.startupBarrier.awaitsState
-  }
-  /** @param previous the previous epoch's engine, or `undefined` to start without its state */
-  inherit(previous: Pick<Engine, "stoppedMachines"> | undefined): void {
-    const ended = previous?.stoppedMachines
-    assert(ended?.length !== 0, "an ended epoch must leave a state to inherit")
-    if (ended !== undefined) this.core.inherit(ended)
-    this.transfer.release()
-    this.startupBarrier.awaitsState = false
+  /**
+   * Lets the node start. Until then, it stays out of the protocol even if it is a quorum by itself.
+   * @param isNew whether this process has created the WAL, which no peer can then dispute
+   */
+  start(isNew = false): void {
+    this.mayBegin = true
+    if (isNew) this.startupBarrier.skipWait()
     this.tryBegin()
-  }
-
-  /** Lets a new member download the snapshots that its peers offer before the epoch begins. */
-  prefetch(): void {
-    this.transfer.prefetch([...this.peers.keys()].sort((a, b) => a - b))
-  }
-
-  /** Whether the startup barrier is still closed although `startWaitMs` has elapsed. */
-  get isStalled(): boolean {
-    return !this.core.hasStarted && this.startupBarrier.hasTimedOut && !this.startupBarrier.isOpen
   }
 
   /** Starts the core if the barrier is open. No other code may start an endpoint's core. */
   private tryBegin(): void {
-    if (this.core.hasStarted || !this.startupBarrier.isOpen) return
+    if (this.core.hasStarted || !this.mayBegin || !this.startupBarrier.isOpen) return
     const { self, system } = this.options
     this.clusterClock.isMonotonic = true
     this.core.begin(this.clusterClock.nowMs(), this.clusterClock.getStartMs(system.rank(self)))
@@ -254,12 +228,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
 
   /** The goodbye with which clients are rejected, or `undefined` once the node has started. */
   get notReadyReason(): Goodbye | undefined {
-    if (this.core.hasStarted) return undefined
-    const status = this.status.epoch?.status
-    if (status?.state !== "over" || !this.startupBarrier.hasTimedOut) return STARTING
-    // The other members may have left permanently, in which case the barrier will never open.
-    const detail = "epoch has ended and too few of its members remain"
-    return { code: "epoch_gone", detail, nextEpoch: status.next }
+    return this.core.hasStarted ? undefined : STARTING
   }
 
   /** Whether the node is running, has links to a quorum, and is not known to be lagging. */
@@ -354,14 +323,8 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
       expiryWatermarkMs: this.core.expiryWatermarkMs,
       protocols: this.protocolsDigest,
       receivedSequence: group.durable ? this.status.getHeard(to).from : 0,
-      clockMs: this.clusterClock.nowMs(),
-      applied: this.applied
+      clockMs: this.clusterClock.nowMs()
     }
-  }
-
-  /** The highest index that any of this node's state machines has applied. */
-  get applied(): number {
-    return Math.max(0, ...Object.values(this.status.applied))
   }
 
   /** Returns the port for outgoing channels to `dialed`, or by default for incoming channels. */
@@ -375,21 +338,8 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
         this.check(peerHello, dialed),
       onOpen: (channel, peerHello) => this.handleOpened(channel, peerHello),
       receive: (channel, message) => this.receive(channel, message),
-      onClose: (channel, end) => {
-        this.handleClosed(channel, end)
-        const member = dialed?.node ?? channel.peerHello?.node
-        const { goodbye } = end
-        if (end.by === "peer" && goodbye?.code === "epoch_gone" && member)
-          this.handleEpochEnded(member, goodbye)
-      }
+      onClose: (channel, end) => this.handleClosed(channel, end)
     }
-  }
-
-  /** Records that a member has ended the epoch, and so needs no more messages from this node. */
-  handleEpochEnded(member: NodeId, goodbye: Goodbye): void {
-    const { ports, system } = this.options
-    this.startupBarrier.confirm(system.rank(member))
-    ports.onEpochEnded?.(member, goodbye)
   }
 
   private check(peerHello: Hello, dialed: DialTarget | undefined): Goodbye | undefined {
@@ -420,8 +370,6 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
       }
     }
     if (shouldDial(group.keys, node, self)) return this.checkStores(peerHello)
-    // By the dial order, this node should dial the peer. The peer dials anyway only to find out
-    // whether the epoch has ended on this node. See src/runtime/host/hostBinding.ts.
     return {
       code: "not_ready",
       detail: `wrong dial direction: node ${self} initiates the link to node ${node}`

@@ -16,14 +16,14 @@
  * The other modules support the node's lifecycle and its streams:
  * - startupBarrier.ts keeps a starting node out of the protocol until its peers have checked in.
  * - dialOrder.ts decides which of two members opens their link.
- * - transfer/ serves and downloads snapshots for lagging and new members.
- * - membership/epochs.ts reconfigures the group, and runs one node for each epoch.
+ * - transfer/ serves and downloads snapshots for lagging members.
+ * - membership/membership.ts changes the members, and opens a node for each epoch.
  * - membership/recovery.ts builds a new WAL after permanent quorum loss, or from a backup.
  * - streamBuffer.ts retains a stream's items until the reader acknowledges them.
  */
 
 import { getMethodId, type MethodId } from "../wire/messages/message.ts"
-import { encodeStopSignPreimage, type Keyring } from "../wire/signedBytes.ts"
+import type { Keyring } from "../wire/signedBytes.ts"
 import {
   type EndpointChannel,
   type EndpointOptions,
@@ -93,7 +93,7 @@ const COIN_SECRET_BYTES = 16
 export const makeNode = <C extends EndpointChannel = EndpointChannel>(
   options: NodeOptions<C>
 ): ReplicaNode<C> => {
-  const { self, system, epoch = 1, protocols, limits, group, checkLink, wal, ports } = options
+  const { self, system, protocols, limits, group, checkLink, wal, ports } = options
   const coreOptions: CoreOptions = {
     ...options,
     secret: () => ports.randomBytes(COIN_SECRET_BYTES),
@@ -105,10 +105,10 @@ export const makeNode = <C extends EndpointChannel = EndpointChannel>(
     }
   }
   const parts = makeCore(options.decorateCore?.(coreOptions) ?? coreOptions)
-  const { engine, core, transfer, penalties, budget } = parts
+  const { engine, core, penalties, budget } = parts
   const endpoint = new ReplicaEndpoint<C>(
-    { core, status: engine.status, transfer, penalties, budget },
-    { self, system, epoch, protocols, limits, group, checkLink, storeId: wal?.storeId, ports }
+    { core, status: engine.status, penalties, budget },
+    { self, system, protocols, limits, group, checkLink, storeId: wal?.storeId, ports }
   )
   return { ...parts, endpoint }
 }
@@ -126,7 +126,6 @@ export const makeCore = (options: CoreOptions): CoreParts => {
   // The parts call back into the core, but never before it has been constructed.
   const deliver = (input: Input): void => core.push(input)
   const transfer = new StateTransfer({
-    protocols: protocols.filter((it) => it.stateful?.stateMachine !== undefined).map(getProtocolId),
     limits,
     clock,
     request: ports.requestRange,
@@ -150,8 +149,7 @@ export const makeCore = (options: CoreOptions): CoreParts => {
         })
       : undefined
 
-  const verifier =
-    keyring && new BatchVerifier({ limits, keyring, system, epoch, methods, deliver })
+  const verifier = keyring && new BatchVerifier({ limits, keyring, system, methods, deliver })
   const thresholdSigner =
     keyring?.threshold && new ThresholdSigner(keyring.scope, keyring.threshold)
   const signer =
@@ -179,10 +177,7 @@ export const makeCore = (options: CoreOptions): CoreParts => {
     reportsWork: budget !== undefined,
     listsClients: keyring?.isListed !== undefined,
     sign: signer && ((message) => signer.signNow(message)),
-    verifier: verifier?.verifySync,
-    signStopSign:
-      keyring &&
-      ((session) => keyring.signer.sign(encodeStopSignPreimage(keyring.scope, session, epoch)))
+    verifier: verifier?.verifySync
   })
   const engine = options.decorateEngine?.(plainEngine) ?? plainEngine
 

@@ -1,7 +1,6 @@
 /** The interface through which a replica performs I/O. The host and the simulator implement it. */
 import type { NodeId } from "../base/NodeId.ts"
 import type { Clock } from "../base/ports.ts"
-import type { EpochStatus } from "../wire/messages/epochStatus.ts"
 import type { PeerMessage, Reply } from "../wire/messages/message.ts"
 import type { Route } from "./engine/types/input.ts"
 import type { ReportKind, ReportSubject } from "./engine/types/output.ts"
@@ -20,11 +19,6 @@ export interface ReplicaPorts {
    */
   readonly run: (token: number, effect: unknown, about?: ReportSubject) => void
   readonly interrupt: (token: number) => void
-  /**
-   * Receives a member's status in the current membership epoch: a peer's status when the peer
-   * reports it, and this node's status once it is durable.
-   */
-  readonly epoch?: (of: NodeId, status: EpochStatus) => void
   /**
    * Requests a snapshot range from a peer, and passes the result to `StateTransfer.handleResult`.
    * If this is absent, the node cannot download snapshots.

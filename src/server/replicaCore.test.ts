@@ -9,7 +9,6 @@ import { MemoryDisk } from "../../test/support/storage/memoryDisk.ts"
 import { LIMITS } from "../base/limits.ts"
 import type { Disk, DiskFailure } from "../base/ports.ts"
 import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
-import { getMethodId } from "../wire/messages/message.ts"
 import type { Engine } from "./engine/engine.ts"
 import type { Input } from "./engine/types/input.ts"
 import type { Output } from "./engine/types/output.ts"
@@ -519,27 +518,4 @@ it("ReplicaCore spends at most READ_RETRY_BUDGET_MS per tick on retrying waiting
     for (let turns = 0; turns < 3; turns++) node.drain()
   }
   expect(retries).toBe(Math.ceil((100 * READ_RETRY_BUDGET_MS) / 12))
-})
-
-it("ReplicaCore halts if a replayed decision fails on the previous epoch's state", () => {
-  const stateMachine = {
-    command: jsonCodec,
-    initial: () => ({}),
-    apply: (_: unknown, { isSupported }: { readonly isSupported: boolean }) => {
-      if (!isSupported) throw new Error("too old")
-    }
-  }
-  const protocols = [makeProtocol("log", {}, { lanes: { slots: { window: 4 } }, stateMachine })]
-  const replayDecision = (index: number, isSupported: boolean) => {
-    const replica = nodeOn(undefined, { protocols })
-    const items = [{ command: jsonCodec.encode({ isSupported }) }]
-    const at = { protocol: getMethodId("log"), lane: "slots", index }
-    const record = { entries: [{ kind: "decided", ...at, items } as const] }
-    expect(replica.engine.step({ kind: "replay", record })).toEqual([])
-    return replica
-  }
-  const previous = replayDecision(1, true).engine
-  const { node, take } = replayDecision(2, false)
-  node.inherit([...previous.state.machines.values()])
-  expect(take()).toEqual([expect.stringMatching(/^halt: .*too old/)])
 })

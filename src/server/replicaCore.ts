@@ -23,7 +23,6 @@ import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import { runToEnd } from "../base/runToEnd.ts"
 import { isControl } from "../link/sendQueue.ts"
-import type { EpochStatus } from "../wire/messages/epochStatus.ts"
 import type { ClientMessage, MethodId, PeerMessage } from "../wire/messages/message.ts"
 import { DuplicateFilter } from "./duplicateFilter.ts"
 import { getClientIdentity } from "./engine/calls/sessions.ts"
@@ -115,7 +114,7 @@ export class ReplicaCore {
   /** The number of the last record with the result of an Effect. */
   private lastEffectEnd = 0
   /** The progress of {@link inheritGaps}, as epoch numbers. */
-  private readonly gapEpochs = { requested: 0, durable: 0 }
+  private readonly gapEpochs = { requested: new Set<number>(), durable: new Set<number>() }
   /** The number of the last record that replaced a sent message with one of a higher round. */
   private lastReplacing = 0
   private readonly inbox = new Fifo<Input>()
@@ -196,16 +195,18 @@ export class ReplicaCore {
       })
     }
     this.isReplayed = true
-    const { epoch: output } = this.engine.status
-    if (output !== undefined) this.emit({ output, link: 0, requiredRecord: 0 })
     if (begins) this.begin()
     return undefined
   }
 
-  /** See {@link Engine.inherit}. Halts the node if it cannot apply its replayed decisions. */
-  inherit(ended: Engine["stoppedMachines"]): void {
-    this.handleOutputs(this.engine.inherit(ended))
-    if (this.haltReason !== undefined) this.release()
+  /** Logs the state from which a new epoch starts. Call it before {@link begin}. */
+  inherit(protocol: MethodId, index: number, bytes: Uint8Array): void {
+    this.pushEarly({ kind: "inherit", atMs: this.ports.clock.nowMs(), protocol, index, bytes })
+  }
+
+  /** Whether the node is running, and everything that it has logged is on disk. */
+  get isDurable(): boolean {
+    return !this.stopped && this.haltReason === undefined && this.durable >= this.lastMustSync
   }
 
   /**
@@ -241,7 +242,6 @@ export class ReplicaCore {
     if (this.stopped) return
     this.budget?.dropMember(peer)
     this.verifier?.dropSender(peer)
-    this.transfer.forget(peer)
     this.links.set(peer, ++this.linkCount)
     this.filters.set(peer, new DuplicateFilter())
     this.linksUp.push(this.linkCount)
@@ -265,8 +265,6 @@ export class ReplicaCore {
     this.penalties.recordMessage(from, atMs)
     const isDuplicate = this.filters.get(from)?.isDuplicate(message) === true
     if (isDuplicate && !this.penalties.admitDuplicate(from, atMs)) return
-    // A node that cannot finish the previous epoch starts this one once its peers have begun it.
-    if (!this.hasStarted && message.kind === "epoch") this.ports.epoch?.(from, message)
     const input = { kind: "message", atMs, from, message } as const
     // Flow control does not limit control messages, so queuing them could exhaust memory.
     if (this.budget !== undefined && !isControl(message)) return this.budget.fromMember(from, input)
@@ -328,11 +326,6 @@ export class ReplicaCore {
     this.wake()
   }
 
-  /** Queues a change of the epoch's status. It waits for {@link begin}. */
-  advanceEpoch(status: EpochStatus): void {
-    this.push({ kind: "epoch", atMs: this.ports.clock.nowMs(), status })
-  }
-
   /** Whether a phase handler's Effect has yet to succeed, or its result is not durable yet. */
   get hasPendingEffects(): boolean {
     return this.engine.status.hasPendingEffects || this.lastEffectEnd > (this.wal?.durable ?? 0)
@@ -340,16 +333,11 @@ export class ReplicaCore {
 
   /** Takes over the gaps of an earlier epoch, once. Returns true when they are durable. */
   inheritGaps(epoch: number, count: number): boolean {
-    if (epoch > this.gapEpochs.requested) {
-      this.gapEpochs.requested = epoch
+    if (!this.gapEpochs.requested.has(epoch)) {
+      this.gapEpochs.requested.add(epoch)
       this.pushEarly({ kind: "inheritGaps", atMs: this.ports.clock.nowMs(), epoch, count })
     }
-    return epoch <= this.gapEpochs.durable
-  }
-
-  /** See {@link Wal.ensureCheckpoint}. */
-  ensureCheckpoint(): boolean {
-    return this.wal?.ensureCheckpoint() === true
+    return this.gapEpochs.durable.has(epoch)
   }
 
   /** Whether all calls have finished and every member has received all of this node's messages. */
@@ -431,13 +419,7 @@ export class ReplicaCore {
     if (isTick)
       this.readBudgetMs = Math.min(this.readBudgetMs + READ_RETRY_BUDGET_MS, READ_RETRY_BUDGET_MS)
     this.ticked = false
-    // A checkpoint allows the previous epoch's WAL to be deleted, so it must contain the state.
-    if (
-      this.wal?.checkpointDue &&
-      this.haltReason === undefined &&
-      !this.engine.status.waitsForState
-    )
-      this.checkpoint(this.wal)
+    if (this.wal?.checkpointDue && this.haltReason === undefined) this.checkpoint(this.wal)
     if (isTick) this.wal?.requestSync()
     this.wal?.flush()
     this.release()
@@ -696,13 +678,11 @@ export class ReplicaCore {
       case "interrupt":
         return ports.interrupt(output.token)
       case "gapsInherited":
-        this.gapEpochs.durable = output.epoch
+        this.gapEpochs.durable.add(output.epoch)
         return
       case "expiryWatermark":
         this.expiryWatermarkMs = output.expiryWatermarkMs
         return
-      case "epoch":
-        return ports.epoch?.(output.of, output.status)
       case "report":
         return ports.report(output.type, output.detail, output.about, output.thrown)
       case "fault": {

@@ -1,12 +1,11 @@
 /**
  * The startup barrier, which keeps a node out of the protocol until its peers have checked in.
  *
- * A starting node cannot rely on its local state alone, for three reasons:
+ * A starting node cannot rely on its local state alone, for two reasons:
  * - Its data directory may have been restored from an older copy. The WAL would then be missing
  *   messages that peers have received, and the node could contradict them.
  * - Its clock may be wrong. Client sessions are opened and evicted by cluster time, which the node
  *   derives from its peers' clocks.
- * - After a reconfiguration, it may need the final state of the previous epoch.
  *
  * When a peer connects, it reports its clock and the last message that it received from this
  * node. The peer confirms the WAL if the WAL accounts for that message, and disputes it otherwise.
@@ -18,12 +17,9 @@
  *   confirmed its WAL.
  * - The barrier stays closed once a correct peer is known to dispute the WAL.
  * - Byzantine peers alone cannot force a node to shut down by disputing its WAL.
- * - The barrier stays closed while the node awaits the previous epoch's state, even after the
- *   timeout.
  *
  * Detection of a stale WAL is best effort. If the peers that received the lost messages stay
  * unreachable past the timeout, the node starts anyway, and shuts down only when they reconnect.
- * A peer that has deleted the epoch can no longer check the WAL, and counts as confirming it.
  * See docs/decisions/0004-log-before-send.md for this trade-off.
  */
 import type { Limits } from "../base/limits.ts"
@@ -37,13 +33,11 @@ export class StartupBarrier {
   private readonly durable: boolean
   private readonly clock: Clock
   /** The local time at which the node stops waiting for unreachable peers. */
-  private readonly deadlineMs: number
+  private deadlineMs: number
   /** This node, and the peers that have confirmed its WAL. */
   private readonly confirming: RankSet
   /** The peers that claim to have received messages that are missing from the WAL. */
   private readonly denying: RankSet
-  /** Keeps the barrier closed while the node is waiting for the previous epoch's final state. */
-  awaitsState = false
 
   constructor(
     system: QuorumSystem,
@@ -60,10 +54,7 @@ export class StartupBarrier {
     this.denying = new RankSet(system.size)
   }
 
-  /**
-   * Records that a peer has no objection to the WAL, either because it passed the check or because
-   * the peer has finished the epoch and needs no further messages from this node.
-   */
+  /** Records that a peer has no objection to the WAL. */
   confirm(rank: number): void {
     this.confirming.add(rank)
   }
@@ -79,15 +70,16 @@ export class StartupBarrier {
     return this.system.oneCorrect.has(this.denying)
   }
 
-  /** Whether `startWaitMs` has elapsed, by which time every running peer should have connected. */
-  get hasTimedOut(): boolean {
-    return this.clock.nowMs() >= this.deadlineMs
+  /** Settles for a quorum at once. Call it only if the WAL cannot have been restored. */
+  skipWait(): void {
+    this.deadlineMs = 0
   }
 
   /** Whether the node may start participating in the protocol and serving clients. */
   get isOpen(): boolean {
-    const { system, confirming, denying, hasTimedOut: timedOut } = this
-    if (this.awaitsState || system.oneCorrect.has(denying)) return false
+    const { system, confirming, denying } = this
+    const timedOut = this.clock.nowMs() >= this.deadlineMs
+    if (system.oneCorrect.has(denying)) return false
     // A node without a WAL waits only to learn cluster time, and can fall back on its own clock.
     if (!system.quorum.has(confirming)) return timedOut && !this.durable
     // The first quorum is not enough for a durable node, because a slower peer may still dispute

@@ -8,8 +8,7 @@
  * 3. blob.ts splits those bytes into content-defined chunks, and identifies them by a digest that
  *    replicas can compare and verify.
  *
- * In addition, clone.ts copies a state without encoding it, and stateLimit.ts keeps a state small
- * enough to transfer.
+ * In addition, stateLimit.ts keeps a state small enough to transfer.
  *
  * Millions of small objects would slow down the garbage collector, so a large table *packs* its
  * entries: it stores them as encoded bytes, which the collector does not have to trace. A write

@@ -46,9 +46,16 @@ export const getManifestBytesMax = (length: number, chunkBytes: number): number 
 
 export const makeBlob = (bytes: Uint8Array, chunkBytes: number, hash: Sha256 = sha256): Blob => {
   const manifest = new ManifestBuilder(chunkBytes, hash).build([bytes])
-  const slice = (offset: number, length: number): Uint8Array =>
-    bytes.subarray(offset, offset + length)
-  return { bytes, length: bytes.length, slice, manifest, digest: hash(manifest) }
+  return toBlob(bytes, { manifest, digest: hash(manifest) })
+}
+
+/** Like {@link makeBlob}, for bytes whose manifest is known. */
+export const toBlob = (
+  bytes: Uint8Array,
+  { manifest, digest }: Pick<Blob, "manifest" | "digest">
+): Blob => {
+  const slice = (offset: number, length: number) => bytes.subarray(offset, offset + length)
+  return { bytes, length: bytes.length, slice, manifest, digest }
 }
 
 /** A chunk spans from offset `from` in its first piece to offset `to` in its last piece. */

@@ -230,28 +230,6 @@ const writePageEntry = (to: Writer, page: Page<unknown>, at: number, path: Path)
   to.raw(bytes)
 }
 
-/**
- * Encodes and caches table pages ahead of time, so that {@link encodePieces} has less work later.
- *
- * @param from the index of the first page to visit, counted across all tables
- * @param pagesMax the maximum number of pages to encode, not counting those already cached
- * @returns the index at which to resume, or `undefined` if the last page has been visited
- */
-export const encodePages = (
-  tables: ReadonlyArray<Table<unknown>>,
-  from: number,
-  pagesMax: number
-): number | undefined => {
-  const pages = tables.flatMap((table) => table.listPages())
-  let left = pagesMax
-  for (let at = from; at < pages.length; at++) {
-    if (pages[at]!.bytes !== undefined) continue
-    if (left-- === 0) return at
-    for (const _ of encodePage(pages[at]!, []));
-  }
-  return undefined
-}
-
 /** The maximum number of pages that one {@link packPages} call compacts, in a few milliseconds. */
 const REPACK_PAGES_MAX = 16
 

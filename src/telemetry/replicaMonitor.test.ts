@@ -17,7 +17,7 @@ const watched = () => {
     leaders.push(by)
     if (previous !== undefined) replaced.push(previous)
   }
-  const others = () => [2, 3]
+  const others = () => [2, 3].map((id) => [id, `node ${id}`] as const)
   const watch = new HealthMonitor({
     endpoint: node,
     status: engine,

@@ -34,6 +34,7 @@ interface MonitoredEndpoint {
   /** Returns `undefined` if the member is not connected. */
   readonly channelTo: (member: NodeId) => unknown
 }
+type NamedPeer = readonly [member: NodeId, name: string]
 type MonitoredStatus = Pick<EngineStatus, "isLagging" | "leader" | "pendingCalls">
 
 /**
@@ -79,7 +80,7 @@ export class HealthMonitor {
   private readonly endpoint: MonitoredEndpoint
   private readonly status: MonitoredStatus
   private readonly writingMs: () => number
-  private readonly getPeers: () => ReadonlyArray<NodeId>
+  private readonly getPeers: () => ReadonlyArray<NamedPeer>
   private readonly report: (line: string, reason: HealthChange, peer?: NodeId) => void
   private readonly onLeaderChange: (by: NodeId | 0, replaced?: NodeId) => void
   /** When each peer was last connected, and whether it has been reported as unreachable. */
@@ -95,7 +96,7 @@ export class HealthMonitor {
     /** Returns the age of the WAL write in flight, or 0 if there is none. */
     readonly writingMs: () => number
     /** Returns the peers that should be connected. */
-    readonly others: () => ReadonlyArray<NodeId>
+    readonly others: () => ReadonlyArray<NamedPeer>
     /** @param about the member that the log line concerns */
     readonly report: (line: string, reason: HealthChange, peer?: NodeId) => void
     /**
@@ -166,13 +167,13 @@ export class HealthMonitor {
    * has connected once, so members that start at different times cause no warnings.
    */
   private checkPeers(atMs: number): void {
-    for (const member of this.getPeers()) {
+    for (const [member, name] of this.getPeers()) {
       const seen = this.seen.get(member)
       if (this.endpoint.channelTo(member) === undefined) {
         if (seen === undefined || seen.isUnreachable || atMs - seen.atMs < UNREACHABLE_MS) continue
         seen.isUnreachable = true
         this.report(
-          `peer unreachable: node ${member} has been disconnected for ${UNREACHABLE_MS / 1_000} s`,
+          `peer unreachable: ${name} has been disconnected for ${UNREACHABLE_MS / 1_000} s`,
           "unreachable",
           member
         )
@@ -181,7 +182,7 @@ export class HealthMonitor {
         const downMs = atMs - seen.atMs
         if (seen.isUnreachable)
           this.report(
-            `peer reconnected: node ${member} was unreachable for ${Math.round(downMs / 1_000)} s`,
+            `peer reconnected: ${name} was unreachable for ${Math.round(downMs / 1_000)} s`,
             "reconnected",
             member
           )

@@ -256,7 +256,7 @@ const normalizeWithProtobuf = (bytes: Uint8Array, read: Message): Uint8Array => 
     retransmitByDigest: ["lane", "index", "body"],
     transfer: ["index", "body"],
     progress: ["sequence", "finished"],
-    epoch: ["sequence", "body"],
+    epoch: ["sequence"],
     request: ["lane", "index", "method", "acknowledgedBelow", "deadlineMs", "body"],
     oneWay: ["method", "body"],
     cancel: ["lane", "index"],

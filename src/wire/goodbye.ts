@@ -15,14 +15,9 @@ export interface Goodbye {
   readonly detail: string
   /**
    * The code `epoch_gone` means that the channel was for an epoch that has ended. This field then
-   * holds the encoded configuration of its successor.
+   * holds the encoded chain of certificates that starts at that epoch.
    */
-  readonly nextEpoch?: Uint8Array
-  /**
-   * With the code `epoch_gone`, whether an operator ended the epoch with `quorate recover`. The old
-   * epoch's members may then hold writes that the recovered group has lost.
-   */
-  readonly recovered?: boolean
+  readonly chain?: Uint8Array
   /**
    * Whether the two hosts have different group files: the group's digest or a member's key is not
    * the expected one. This is normal during a membership change.
@@ -31,22 +26,14 @@ export interface Goodbye {
 }
 
 const DETAIL_BYTES_MAX = 512
-/** A larger configuration is omitted. The peer must then be given the latest group file. */
-const NEXT_EPOCH_BYTES_MAX = 65_536
+export const GOODBYE_CHAIN_BYTES_MAX = 65_536
 
 export const encodeGoodbye = (goodbye: Goodbye): Uint8Array => {
-  const {
-    code,
-    detail,
-    nextEpoch = NO_BYTES,
-    recovered = false,
-    groupFileDiffers = false
-  } = goodbye
+  const { code, detail, chain = NO_BYTES, groupFileDiffers = false } = goodbye
   const message = create(GoodbyeSchema, {
     code: toErrorNumber(code) as WireErrorCode,
     detail: truncateUtf8(detail, DETAIL_BYTES_MAX),
-    nextEpoch: nextEpoch.length > NEXT_EPOCH_BYTES_MAX ? NO_BYTES : nextEpoch,
-    recovered,
+    chain,
     groupFileDiffers
   })
   return toBinary(GoodbyeSchema, message)
@@ -56,14 +43,13 @@ export const decodeGoodbye = (bytes: Uint8Array): Goodbye | undefined => {
   const message = decodeStrict(GoodbyeSchema, bytes)
   const code = message && fromErrorNumber(message.code)
   if (message === undefined || code === undefined) return undefined
-  const { detail, nextEpoch, recovered, groupFileDiffers } = message
-  if (getUtf8Length(detail) > DETAIL_BYTES_MAX || nextEpoch.length > NEXT_EPOCH_BYTES_MAX)
+  const { detail, chain, groupFileDiffers } = message
+  if (getUtf8Length(detail) > DETAIL_BYTES_MAX || chain.length > GOODBYE_CHAIN_BYTES_MAX)
     return undefined
   return {
     code,
     detail,
-    ...(nextEpoch.length > 0 && { nextEpoch: new Uint8Array(nextEpoch) }),
-    ...(recovered && { recovered }),
+    ...(chain.length > 0 && { chain: new Uint8Array(chain) }),
     ...(groupFileDiffers && { groupFileDiffers })
   }
 }

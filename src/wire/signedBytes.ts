@@ -7,6 +7,7 @@
  * another group or epoch. Section 15 of docs/reference/wire-protocol.md contains test vectors.
  */
 
+import { UINT32_MAX } from "../base/binary.ts"
 import { Slab } from "../base/buffers.ts"
 import { bytesEqual, concatBytes, encodeAscii, toBigEndian, writeBigEndian } from "../base/bytes.ts"
 import { isSmallOrder } from "../base/ed25519.ts"
@@ -15,7 +16,7 @@ import type { Signer, ThresholdScheme, Verifier, VerifyJob } from "../base/ports
 import { sha256 } from "../base/sha256.ts"
 import { encoder } from "../base/utf8.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
-import { isSignature, SIGNATURE_BYTES } from "./merkleBatch.ts"
+import { isSignature } from "./merkleBatch.ts"
 import {
   decodeLane,
   encodeLane,
@@ -23,6 +24,7 @@ import {
   isSession,
   isStopSignSession,
   type LaneKey,
+  makeStopSignSession,
   OWNER_BYTES
 } from "./messages/laneKey.ts"
 import type { Request, RequestProof } from "./messages/message.ts"
@@ -35,7 +37,15 @@ import {
   type ThresholdFields,
   unpackProof
 } from "./messages/signedMessage.ts"
-import { decodeStopSignProof } from "./stopSignProof.ts"
+import {
+  decodeSignatures,
+  decodeStopSign,
+  ENDORSEMENT,
+  encodeStatementPreimage,
+  encodeStopSign,
+  isSignedBy,
+  makeStatement
+} from "./statement.ts"
 
 export const KEY_BYTES = 32
 export const NONCE_BYTES = 16
@@ -90,7 +100,6 @@ export interface ThresholdKeyring {
 const PHASE_MESSAGE = /* @__PURE__ */ encodeAscii("quorate-phase-message/1")
 const THRESHOLD_MESSAGE = /* @__PURE__ */ encodeAscii("quorate-threshold-message/1")
 const REQUEST = /* @__PURE__ */ encodeAscii("quorate-request/1")
-const STOP_SIGN = /* @__PURE__ */ encodeAscii("quorate-stop-sign/1")
 const ANNOUNCEMENT = /* @__PURE__ */ encodeAscii("quorate-announcement/1")
 
 /**
@@ -117,13 +126,6 @@ export const encodeThresholdPreimage = (
     toBigEndian(scope.epoch, 8),
     encodeSignedFields({ ...message, author: 0 })
   )
-
-/** @param epoch the number of the epoch that ends, which is the stop sign's call index */
-export const encodeStopSignPreimage = (
-  { digest }: SigningScope,
-  session: LaneKey,
-  epoch: number
-): Uint8Array => concatBytes(STOP_SIGN, digest, encodeLane(session), toBigEndian(epoch, 8))
 
 /** A dedicated buffer would cost more than hashing a small request. */
 const preimageSlab = new Slab()
@@ -204,13 +206,8 @@ export const makeRequestJobs = (
   { clientKey: key, nonce, signature }: RequestProof
 ): Jobs => {
   if (isSession(session) && isStopSignSession(session)) {
-    const isBare = key.length + nonce.length + body.length === 0
-    const signers = isBare && group.system && decodeStopSignProof(group.system, signature)
-    if (!signers) return undefined
-    const jobs = Array.from(signers, ([node, it]) =>
-      makeStopSignJob(group, session, index, node, it)
-    )
-    return jobs.every((job) => job !== undefined) ? jobs : undefined
+    const isBare = key.length + nonce.length === 0
+    return isBare ? makeStopSignJobs(group, { session, index, body }, signature) : undefined
   }
   if (!(group.ownsSession ?? ownsSession)(group.scope, session, key, nonce)) return undefined
   const job = makeJob(key, signature, () =>
@@ -219,16 +216,23 @@ export const makeRequestJobs = (
   return job && [job]
 }
 
-export const makeStopSignJob = (
-  { scope, keys }: GroupKeys,
-  session: LaneKey,
-  epoch: number,
-  author: NodeId,
-  signature: Uint8Array
-): VerifyJob | undefined => {
-  const key = keys.get(author)
-  if (key === undefined || signature.length !== SIGNATURE_BYTES) return undefined
-  return makeJob(key, signature, () => encodeStopSignPreimage(scope, session, epoch))
+/** A stop sign's index is the number of the epoch that it ends. */
+const makeStopSignJobs = (
+  { scope, keys, system }: GroupKeys,
+  { session, index, body }: Pick<Request, "session" | "index" | "body">,
+  signatures: Uint8Array
+): Jobs => {
+  const next = decodeStopSign(body)
+  const isCanonical =
+    makeStopSignSession(next) === session && bytesEqual(encodeStopSign(next), body)
+  if (!isCanonical || index > UINT32_MAX || system === undefined) return undefined
+  if (!isSignedBy(system, "oneCorrect", signatures)) return undefined
+  const endorsement = makeStatement(ENDORSEMENT, { number: index, digest: scope.digest }, { next })
+  const jobs = Array.from(decodeSignatures(signatures), ([node, signature]) => {
+    const key = keys.get(node)
+    return key && makeJob(key, signature, () => encodeStatementPreimage(endorsement))
+  })
+  return jobs.every((job) => job !== undefined) ? jobs : undefined
 }
 
 export const makeProofJobs = (group: GroupKeys, proof: Proof): Jobs => {

@@ -131,7 +131,7 @@ describe("a group that keygen made with its defaults", () => {
     await group.deploy(1, paxos(store), { groupFile: `${out}.json`, dataDir: out })
 
     const former = await group.deploy(2, paxos(store))
-    await eventually(() => former.epochs().every(({ epoch }) => epoch > 1))
+    await eventually(() => former.epoch()!.role === "released")
     const asFormer = NodeGroup.layerFile(`${out}.json`, { key: group.keyFile(2) })
     expect(await write(asFormer)).toMatch(/unauthenticated.*unauthorized key/)
   })

@@ -13,6 +13,10 @@ import { store } from "../../apps/pbft/store.ts"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
+import type { GroupConfig } from "../../src/group/Group.ts"
+import { makeHttpCaller } from "../../src/platform-node/cluster/service.ts"
+import { deriveKeys } from "../../src/platform-node/cluster/sharedSecret.ts"
+import { generateKey } from "../../src/platform-node/keys/nodeKeys.ts"
 import { runQuorate } from "../support/cli.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
@@ -32,12 +36,13 @@ const setUp = async (protocol: Protocol<any, never>, definition: Definition, mac
   // A negative size selects the last addresses.
   const list = (size: number) =>
     (size < 0 ? addresses.slice(size) : addresses.slice(0, size)).join()
-  const start = (id: number, size: number, disk = "a", dataDir = `${disk}-${id}`) => {
+  const start = (id: number, size: number, disk = "a", dataDir = `${disk}-${id}`, more = {}) => {
     const variables = {
       QUORATE_NODES: list(size),
       QUORATE_ID: `${id}`,
       QUORATE_SECRET: SECRET,
-      QUORATE_DATA_DIR: join(root, dataDir)
+      QUORATE_DATA_DIR: join(root, dataDir),
+      ...more
     }
     const logger = Logger.layer([Logger.make(({ message }) => lines.push(String(message)))])
     const runtime = ManagedRuntime.make(
@@ -70,6 +75,7 @@ const setUp = async (protocol: Protocol<any, never>, definition: Definition, mac
   return { root, addresses, start, startAll, quorate, connect, logs }
 }
 
+const STORE = { name: "store", faults: "crash", durable: true } as const
 const VALUE = "seven"
 const PUT = { operation: { case: "put", value: { key: "a", value: VALUE } } } as const
 const GET = { operation: { case: "get", value: "a" } } as const
@@ -128,6 +134,58 @@ describe.each([
   })
 })
 
+it.each([
+  [
+    "a mistyped address",
+    1,
+    (at: ReadonlyArray<string>) => ({ QUORATE_NODES: `${at[0]},127.0.0.1:1` })
+  ],
+  ["the ID of a healthy member", 3, () => ({ QUORATE_ID: "2" })]
+])(
+  "a node with %s changes nothing, and joins once that is corrected",
+  async (_, size, getMistake) => {
+    const { addresses, start, startAll, quorate, logs } = await setUp(paxos(store), STORE, size + 1)
+    startAll(size)
+    await quorate(size, "bootstrap")
+    const mistake = { ...getMistake(addresses), QUORATE_LISTEN: addresses[size] }
+    const mistaken = start(size + 1, size + 1, "a", "new", mistake)
+    await logs(
+      /cannot join: the members cannot reach node \d \(127.0.0.1:\d+\).*; correct this node's ID/
+    )
+    await mistaken.stop()
+    const getStatus = async () => JSON.parse((await quorate(size, "status", "--json")).stdout)
+    expect(await getStatus()).toMatchObject({ epoch: 1 })
+    await start(size + 1, size + 1, "a", "new").started
+    expect(await getStatus()).toMatchObject({ epoch: 2, nodes: { length: size + 1 } })
+  }
+)
+
+it("a second node with the first one's ID is told so, and not to bootstrap", async () => {
+  const { addresses, start, startAll, quorate, logs } = await setUp(paxos(store), STORE, 2)
+  startAll(1)
+  await quorate(1, "bootstrap")
+  start(1, 2, "a", "new", { QUORATE_LISTEN: addresses[1] })
+  await logs(/cannot join: \S+ leads to this node, whose ID selects \S+; correct the ID/)
+})
+
+it("a node that dies after it has asked to join is not added", async () => {
+  const { addresses, start, startAll, quorate } = await setUp(paxos(store), STORE, 3)
+  startAll(1)
+  await quorate(1, "bootstrap")
+  const call = makeHttpCaller({ shared: deriveKeys(SECRET)[0] })
+  const { cluster, epoch } = await call(addresses[0]!)
+  const group: GroupConfig = JSON.parse(epoch!.group)
+  const dead = { id: 2, address: addresses[2], key: generateKey().publicKey }
+  const value = JSON.stringify({ ...group, epoch: 2, nodes: [...group.nodes, dead] })
+  await eventually(async () => {
+    const { error } = await call(addresses[0]!, { cluster, step: { case: "change", value } })
+    expect(error).toContain(`cannot reach node 2 (${dead.address})`)
+  })
+  await start(2, 2).started
+  const { stdout } = await quorate(2, "status", "--json")
+  expect(JSON.parse(stdout)).toMatchObject({ epoch: 2, nodes: Array(2).fill({ state: "ready" }) })
+})
+
 it("a cluster that is not durable needs no bootstrap, and has a fixed size", async () => {
   const cluster = await setUp(Bracha, { name: "rb", faults: "byzantine", durable: false }, 5)
   cluster.startAll(4)
@@ -153,8 +211,6 @@ it("an empty node reports that a cluster's protocol is not reconfigurable", asyn
   cluster.start(2, 2)
   await cluster.logs(/cannot join cluster .*: .* has no "reconfigurable" state machine/)
 })
-
-const STORE = { name: "store", faults: "crash", durable: true } as const
 
 it("a waiting node locks its data directory", async () => {
   const cluster = await setUp(paxos(store), STORE, 2)
@@ -230,8 +286,8 @@ describe("two of three members, whose list has grown to five,", () => {
   })
 })
 
-it("quorate recover rebuilds a cluster from one node, which the others then join", async () => {
-  const cluster = await setUp(paxos(store), STORE, 3)
+it("quorate recover finds the most advanced survivor, which the others then join", async () => {
+  const cluster = await setUp(paxos(store), STORE, 5)
   const old = cluster.startAll(3)
   await cluster.quorate(3, "bootstrap")
   await Promise.all(old.map(({ started }) => started))
@@ -239,9 +295,22 @@ it("quorate recover rebuilds a cluster from one node, which the others then join
   const { submit } = makePaxosClient(store)
   await (await cluster.connect(Paxos.layer, 3)).runPromise(submit(PUT, LONG_TIMEOUT))
   await Promise.all(old.map(({ stop }) => stop()))
-  const [from, to] = [join(cluster.root, "a-2"), join(cluster.root, "b-2")]
-  expect(await runQuorate(["recover", "--data-dir", from, "--out", to])).toMatchObject({ code: 0 })
-  for (const id of [2, 1, 3]) await cluster.start(id, 3, "b").started
-  const client = await cluster.connect(Paxos.layer, 3)
+  // A restart gives the stale member the newest files.
+  const stale = cluster.start(3, 3)
+  await eventually(async () => /epoch 1/.test((await cluster.quorate(3, "status")).stdout))
+  await stale.stop()
+  const recover = async (id: number) => {
+    const [from, to] = [join(cluster.root, `a-${id}`), join(cluster.root, `b-${id}`)]
+    const { stdout } = await runQuorate(["recover", "--data-dir", from, "--out", to])
+    return Number(/Progress: epoch 1, (?:slots 1 to (\d+)|nothing applied)/.exec(stdout)![1] ?? 0)
+  }
+  expect(await recover(2)).toBeGreaterThan(await recover(3))
+
+  await cluster.start(2, 3, "b").started
+  // Only one of five listed nodes responds.
+  const client = await cluster.connect(Paxos.layer, 5)
+  expect(await client.runPromise(submit(GET, LONG_TIMEOUT))).toMatchObject({ value: VALUE })
+  expect((await cluster.quorate(5, "status")).stdout).toMatch(/ ready/)
+  for (const id of [1, 3]) await cluster.start(id, 3, "c").started
   expect(await client.runPromise(submit(GET, LONG_TIMEOUT))).toMatchObject({ value: VALUE })
 })

@@ -25,7 +25,7 @@ import { encodeMetadata } from "../../src/base/metadata.ts"
 import type { CallPort } from "../../src/client/callTypes.ts"
 import { parseSigner } from "../../src/platform-node/keys/nodeKeys.ts"
 import { first } from "../../src/quorum/Policy.ts"
-import type { ReplicaEpochs } from "../../src/runtime/host/replicaEpochs.ts"
+import type { GroupNode } from "../../src/runtime/host/groupNode.ts"
 import { getMethodId } from "../../src/wire/messages/message.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { Feed as FeedService } from "../support/golden/ts/feed/v1/feed_pb.ts"
@@ -131,7 +131,7 @@ const MOUNTED = { keys: true, security: "encrypted", allowAnonymous: "mounted" }
 
 /** Returns the client with which a node relays calls, or with which its handlers make calls. */
 const getClient = (node: Reconfigurator, name: "anonymousClient" | "client"): CallPort =>
-  (node as ReplicaEpochs).runtimes.get(1)![name]
+  (node as GroupNode).runtimes.get(1)![name]
 
 /** Calls a node with an identity in the name of member `by`, and describes the outcome. */
 const claim = (client: CallPort, to: number, by: number | undefined): Promise<string> =>
@@ -217,7 +217,7 @@ describe('a group with "allowAnonymous": "mounted"', () => {
   })
 
   it("sends the identity with every read of a stream", async () => {
-    const call = vi.spyOn((nodes[0] as ReplicaEpochs).runtimes.get(1)!.gateway, "call")
+    const call = vi.spyOn((nodes[0] as GroupNode).runtimes.get(1)!.gateway, "call")
     onTestFinished(() => call.mockRestore())
     const controller = new AbortController()
     const ended = getError(readAll(feed.watch({}, watchAs("ann", controller.signal))))
@@ -384,9 +384,7 @@ describe("ConnectRoutes", () => {
 
     const node = await start(group, 1, routes, { dataDir })
     expect(await call()).toEqual(served)
-    await Effect.runPromise(node.announce({ ...group.config, epoch: 2 }))
-    await Effect.runPromise(node.activate(2))
-    await eventually(() => node.epochs().at(-1)!.state === "active")
+    await Effect.runPromise(node.change({ ...group.config, epoch: 2 }))
     seen.length = 0
     expect(await call()).toEqual(served)
     const identities = seen.map(({ identity }) => identity)
@@ -395,29 +393,23 @@ describe("ConnectRoutes", () => {
     // The routes must not suggest that they protect a service whose own port is open.
     const changes = [{ clients: "any", allowAnonymous: true }, { allowAnonymous: false }] as const
     for (const [i, change] of changes.entries()) {
-      await Effect.runPromise(node.announce({ ...group.config, epoch: 3 + i, ...change }))
-      await Effect.runPromise(node.activate(3 + i))
-      await eventually(() => node.epochs().at(-1)!.state === "active")
+      await Effect.runPromise(node.change({ ...group.config, epoch: 3 + i, ...change }))
       for (const error of await call()) expect(error).toMatch(/mounted routes are disabled/)
     }
   })
 
   it("returns unavailable on a removed member, and keeps serving on the others", async () => {
     const group = await SocketGroup.make({ ...MOUNTED, size: 2, f: 0, durable: true })
-    // The removed member serves calls until its epoch ends, which takes a minute by default.
-    const limits: object = { epochLingerMs: 1_600 }
     const routes = group.ids.map(() => ConnectRoutes.make(Kv, { identify }))
     const nodes = await Promise.all(
       group.ids.map((id) =>
         start(group, id, [routes[id - 1]!], {
-          dataDir: group.dataDir(id),
-          limits
+          dataDir: group.dataDir(id)
         })
       )
     )
     const next = { ...group.config, epoch: 2, nodes: group.config.nodes.slice(0, 1) }
-    for (const node of nodes) await Effect.runPromise(node.announce(next))
-    for (const node of nodes) await Effect.runPromise(node.activate(2))
+    await Effect.runPromise(nodes[0]!.change(next))
     const put = (id: number) => getError(connect(KvService, routes[id - 1]!).put({}, as("ann")))
     await eventually(async () => expect(await put(2)).toMatch(/^\[unavailable\]/))
     await eventually(async () => expect(await put(1)).toBe("no error"))

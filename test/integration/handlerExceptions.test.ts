@@ -11,8 +11,8 @@ import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedSt
 import { Paxos as PaxosDescriptor } from "../../gen/paxos/v1/paxos_pb.ts"
 import { AmountSchema, SumSchema } from "../../gen/pbft/v1/normal_pb.ts"
 import { HandlerError, Interceptor, Table } from "../../src/index.ts"
+import { GroupNode } from "../../src/runtime/host/groupNode.ts"
 import { Host } from "../../src/runtime/host/host.ts"
-import { HostBinding } from "../../src/runtime/host/hostBinding.ts"
 import * as Replica from "../../src/runtime/host/Replica.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { Feed as FeedDescriptor } from "../support/golden/ts/feed/v1/feed_pb.ts"
@@ -127,7 +127,7 @@ it.live("a node hides its state machine's exceptions from clients and logs their
     const group = yield* SocketGroup.effect({ network: "memory", size: 1, f: 0, durable: true })
     // Only a node that shares its host with another node notifies clients when it halts.
     const hostSize = vi.spyOn(Host.prototype, "size", "get").mockReturnValue(2)
-    const stop = vi.spyOn(HostBinding.prototype, "stop")
+    const stop = vi.spyOn(GroupNode.prototype, "stop")
     yield* Effect.addFinalizer(() =>
       Effect.sync(() => [hostSize, stop].map((it) => it.mockRestore()))
     )
@@ -154,7 +154,7 @@ it.live("the key-value store hides its exceptions from clients and logs their st
     const logger = Logger.make(({ cause }) => logged.push(Cause.pretty(cause)))
     const group = yield* SocketGroup.effect({ network: "http2", size: 1, f: 0, durable: true })
     const getItem = Table.prototype.get
-    const stop = vi.spyOn(HostBinding.prototype, "stop")
+    const stop = vi.spyOn(GroupNode.prototype, "stop")
     const spies = [
       stop,
       vi.spyOn(Host.prototype, "size", "get").mockReturnValue(2),

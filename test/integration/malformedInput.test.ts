@@ -22,10 +22,10 @@ import { SocketGroup } from "../support/sockets/socketGroup.ts"
 /** Starts node 2 of a three-node group whose other nodes are not running. */
 const startNode = async (limits: Partial<Limits> = {}, { durable = false } = {}) => {
   const group = await SocketGroup.make({ durable, limits, autoClose: false })
-  const { binding, printed } = await group.start(2, makeKv())
+  const { runtime, printed } = await group.start(2, makeKv())
   // Skip the startup barrier, at which the node would wait for its peers indefinitely.
-  if (!durable) binding.node.core.begin()
-  return { binding, printed, group: group.parsed, port: group.port(2), stop: () => group.close() }
+  if (!durable) runtime.node.core.begin()
+  return { runtime, printed, group: group.parsed, port: group.port(2), stop: () => group.close() }
 }
 type TestNode = Awaited<ReturnType<typeof startNode>>
 
@@ -152,22 +152,22 @@ describe("a node's socket", () => {
       Buffer.from(`PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n${"x".repeat(99)}`)
     ]
   ])("closes and counts a protocol error on %s", async (_, data) => {
-    const before = node.binding.counters.protocolErrors
+    const before = node.runtime.counters.protocolErrors
     await raw(data)
-    assert.isAbove(node.binding.counters.protocolErrors, before)
+    assert.isAbove(node.runtime.counters.protocolErrors, before)
     await alive()
   })
 })
 
 it("a node does not count an empty connection, such as a health check, as an error", async () => {
-  const before = node.binding.counters.protocolErrors
+  const before = node.runtime.counters.protocolErrors
   await new Promise<void>((resolve) => {
     const socket = connectSocket(node.port, "127.0.0.1", () => socket.end())
     socket.resume()
     socket.on("close", () => resolve())
   })
   await alive()
-  assert.strictEqual(node.binding.counters.protocolErrors, before)
+  assert.strictEqual(node.runtime.counters.protocolErrors, before)
 })
 
 it("a node keeps serving after dialers cancel their links immediately", async () => {
@@ -234,7 +234,7 @@ it("a node closes a connection that sends nothing, and counts a protocol error",
   const socket = connectSocket(hasty.port, "127.0.0.1")
   socket.resume()
   await new Promise<void>((resolve) => socket.on("close", () => resolve()))
-  assert.strictEqual(hasty.binding.counters.protocolErrors, 1)
+  assert.strictEqual(hasty.runtime.counters.protocolErrors, 1)
 })
 
 describe("a link stream", () => {
@@ -245,9 +245,9 @@ describe("a link stream", () => {
     ["a length above every limit", [message(bytes(10, 0), 0, 0xffff_ffff)]],
     ["a first message that is too large for a hello", [message(bytes(10, 0), 0, 4121)]]
   ])("closes and counts a protocol error on %s", async (_, parts) => {
-    const before = node.binding.counters.protocolErrors
+    const before = node.runtime.counters.protocolErrors
     await post(parts)
-    assert.strictEqual(node.binding.counters.protocolErrors, before + 1)
+    assert.strictEqual(node.runtime.counters.protocolErrors, before + 1)
     await alive()
   })
 
@@ -276,23 +276,23 @@ describe("a link stream", () => {
     ["a node that is not a member", "wrong_group", () => opening(member(9))],
     ["a peer with the node's own ID", "wrong_group", () => opening(member(2))]
   ])("responds to %s with the goodbye code %s", async (_, code, parts) => {
-    const before = node.binding.counters.linksRejected + node.binding.counters.linksDropped
+    const before = node.runtime.counters.linksRejected + node.runtime.counters.linksDropped
     const { status, frames } = await post(parts())
     assert.strictEqual(status, 200)
     const last = frames.at(-1)?.content
     assert.strictEqual(last?.kind === "goodbye" ? last.goodbye.code : last?.kind, code)
     assert.strictEqual(
-      node.binding.counters.linksRejected + node.binding.counters.linksDropped,
+      node.runtime.counters.linksRejected + node.runtime.counters.linksDropped,
       before + 1
     )
     await alive()
   })
   it("returns not_ready, without counting an error, to a member that should not dial", async () => {
-    const { linksRejected, linksDropped } = node.binding.counters
+    const { linksRejected, linksDropped } = node.runtime.counters
     const { frames } = await post(opening(member(3)))
     const last = frames.at(-1)?.content
     assert.strictEqual(last?.kind === "goodbye" && last.goodbye.code, "not_ready")
-    assert.include(node.binding.counters, { linksRejected, linksDropped })
+    assert.include(node.runtime.counters, { linksRejected, linksDropped })
   })
   const member = (id: number): Partial<Hello> => ({
     node: id,
@@ -390,7 +390,7 @@ describe("a node with tight limits", () => {
     const small = await startNode({ clientLinksMax: 1 })
     onTestFinished(() => small.stop())
     const first = post(opening(), {}, small.port)
-    while (small.binding.node.endpoint.clientCount < 1) await new Promise(setImmediate)
+    while (small.runtime.node.endpoint.clientCount < 1) await new Promise(setImmediate)
     const { frames } = await post(opening(), {}, small.port)
     assert.strictEqual(lastCode(frames), "resource_exhausted")
     const late = new Promise<string>((resolve) => setImmediate(resolve, "stays"))

@@ -9,10 +9,10 @@ import { RegisterNode } from "../../examples/register/node.ts"
 import type { GroupConfig } from "../../src/group/Group.ts"
 import * as NodeGroup from "../../src/platform-node/NodeGroup.ts"
 import type { Protocol } from "../../src/protocol/protocol.ts"
+import type { GroupNode } from "../../src/runtime/host/groupNode.ts"
 import { Member } from "../../src/runtime/host/Member.ts"
 import type { Reconfigurator } from "../../src/runtime/host/Reconfigurator.ts"
 import * as Replica from "../../src/runtime/host/Replica.ts"
-import type { EpochState } from "../../src/wire/messages/epochStatus.ts"
 import { eventually } from "../support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
 import { ReliableBroadcast } from "../support/protocols/services.ts"
@@ -94,13 +94,22 @@ type Running = Effect.Success<ReturnType<typeof node>>
 
 const until = (holds: () => boolean) =>
   Effect.promise(() => eventually(() => assert.isTrue(holds())))
-const getEpochState = ({ reconfigurator }: Running, epoch: number) =>
-  reconfigurator.epochs().find((it) => it.epoch === epoch)
+const listLogs = ({ reconfigurator }: Running) => [...(reconfigurator as GroupNode).runtimes.keys()]
 const broadcast = (text: string) =>
   ReliableBroadcast.use((rb) => rb.broadcast({ text }, { timeout: 300_000 }))
 
-const announce = (nodes: ReadonlyArray<Running>, file: GroupConfig) =>
-  Effect.all(nodes.map(({ reconfigurator }) => reconfigurator.announce(file)))
+const change = (nodes: ReadonlyArray<Running>, file: GroupConfig) =>
+  Effect.all(
+    nodes.map(({ reconfigurator }) => reconfigurator.change(file)),
+    { concurrency: "unbounded" }
+  )
+
+/** Makes epoch 2 the one in which node 5 replaces node 1. */
+const replaceFirst = ({ folder, files }: Place): GroupConfig => {
+  const next = { ...files[1]!, nodes: files[1]!.nodes.slice(1, 5) }
+  writeFileSync(getEpochFile(folder, 2), JSON.stringify(next))
+  return next
+}
 
 describe("reconfiguration", () => {
   it.live("grows from four to seven nodes and back, and answers each call once", () =>
@@ -125,23 +134,11 @@ describe("reconfiguration", () => {
         for (const epoch of [2, 3]) {
           const members = EPOCHS[epoch - 1]!
           for (const id of members) if (!nodes.has(id)) nodes.set(id, yield* node(at, id, epoch))
-          const all = [...nodes.values()]
-          yield* announce(all, at.files[epoch - 1]!)
-          const inIt = members.map((id) => nodes.get(id)!)
-          // The next epoch's channels open before it is activated, and every member reports them.
-          yield* until(() =>
-            inIt.every((it) => getEpochState(it, epoch)?.connected.length === members.length - 1)
-          )
-          assert.deepEqual(
-            inIt.map((it) => getEpochState(it, epoch)?.state),
-            inIt.map((): EpochState => "announced")
-          )
           const before = calls
           yield* until(() => calls > before + 3)
-          const deciding = EPOCHS[epoch - 2]!.slice(-3).map((id) => nodes.get(id)!)
-          yield* Effect.all(deciding.map(({ reconfigurator }) => reconfigurator.activate(epoch)))
-          yield* until(() => inIt.every((it) => getEpochState(it, epoch)?.state === "active"))
-          yield* until(() => all.every((it) => getEpochState(it, epoch - 1) === undefined))
+          const previous = EPOCHS[epoch - 2]!.map((id) => nodes.get(id)!)
+          yield* change(previous.slice(1), at.files[epoch - 1]!)
+          yield* until(() => previous.every((it) => !listLogs(it).includes(epoch - 1)))
           const since = calls
           yield* until(() => calls > since + 3)
         }
@@ -155,46 +152,23 @@ describe("reconfiguration", () => {
     }).pipe(Effect.scoped)
   )
 
-  it.live("lets a restarted node resume its live epochs, but not an epoch that has ended", () =>
+  it.live("lets a restarted node resume its newest epoch, but not an epoch that has ended", () =>
     Effect.gen(function* () {
       const at = yield* place
       const nodes = yield* Effect.all(EPOCHS[0]!.map((id) => node(at, id, 1)))
-      // Use the third configuration as epoch 2, so that only node 4 belongs to both epochs.
-      const next = { ...at.files[2]!, epoch: 2 }
-      writeFileSync(getEpochFile(at.folder, 2), JSON.stringify(next))
-      const others = yield* Effect.all([5, 6, 7].map((id) => node(at, id, 2)))
-      yield* announce(nodes, next)
-      // Node 4 restarts while it belongs to both epochs, and must resume both.
-      yield* nodes[3]!.stop
-      const both = yield* node(at, 4, 1)
-      assert.deepEqual(
-        both.reconfigurator.epochs().map(({ epoch, state }) => [epoch, state]),
-        [
-          [1, "active"],
-          [2, "announced"]
-        ]
-      )
-      for (const { reconfigurator } of [...nodes.slice(0, 3), both, others[0]!])
-        yield* reconfigurator.activate(2)
-      yield* until(() => [both, ...others].every((it) => getEpochState(it, 2)?.state === "active"))
-      yield* until(() => [both, nodes[0]!].every((it) => getEpochState(it, 1) === undefined))
-
+      const next = replaceFirst(at)
+      yield* node(at, 5, 2)
+      yield* change(nodes, next)
+      yield* until(() => nodes[0]!.reconfigurator.epoch()!.role === "released")
       yield* nodes[0]!.stop
       const left = yield* Effect.flip(node(at, 1, 1))
       assert.include(String(left), "epoch 1 has ended, and the data directory contains no later")
-      yield* both.stop
-      const again = yield* node(at, 4, 1)
-      assert.deepEqual(
-        again.reconfigurator.epochs().map(({ epoch, state }) => [epoch, state]),
-        [[2, "active"]]
-      )
-      yield* until(() => getEpochState(again, 2)?.connected.length === 3)
-      const client = ReliableBroadcast.layer.pipe(
-        Layer.provide(NodeGroup.layerFile(getEpochFile(at.folder, 2)))
-      )
-      const { text } = yield* broadcast("a").pipe(Effect.provide(client))
-      assert.strictEqual(text, "a")
-      yield* nodes[1]!.stop
+      yield* nodes[3]!.stop
+      const { reconfigurator } = yield* node(at, 4, 1)
+      assert.include(reconfigurator.epoch(), { number: 2, role: "member" })
+      yield* until(() => reconfigurator.epoch()!.connected.length === 3)
+      const client = NodeGroup.layerFile(getEpochFile(at.folder, 2))
+      yield* Effect.provide(broadcast("a"), Layer.provide(ReliableBroadcast.layer, client))
     }).pipe(Effect.scoped)
   )
 
@@ -208,8 +182,7 @@ describe("reconfiguration", () => {
       Effect.gen(function* () {
         const isPresent = when === "after"
         const at = yield* place
-        const next = { ...at.files[2]!, epoch: 2 }
-        writeFileSync(getEpochFile(at.folder, 2), JSON.stringify(next))
+        const next = replaceFirst(at)
         const runs: Array<string> = []
         const booking = (name: string, end: Effect.Effect<void>) =>
           ReliableBroadcast.protocol({
@@ -227,23 +200,20 @@ describe("reconfiguration", () => {
         yield* Effect.provide(broadcast("a"), Layer.provide(ReliableBroadcast.layer, client))
         yield* until(() => runs.length === 1)
 
-        const joining = yield* Effect.all([5, 6, 7].map((id) => node(at, id, 2)))
-        yield* announce([...old, stuck], next)
+        yield* node(at, 5, 2)
         if (!isPresent) yield* stuck.stop
-        for (const { reconfigurator } of [...old, ...joining]) yield* reconfigurator.activate(2)
-        yield* until(() => joining.every((it) => getEpochState(it, 2)?.state === "active"))
-        if (isPresent) yield* until(() => getEpochState(stuck, 1)?.state === "over")
+        yield* change(old, next)
+        if (isPresent) yield* until(() => listLogs(stuck).length === 2)
         for (const { stop } of [stuck, ...old]) yield* stop
 
         const restarted = yield* node(at, id, 1, booking("booked", Effect.void))
         yield* until(() => runs.length > 1)
-        // Node 1 has been removed, and no node remains that could tell it so.
-        if (id === 4) yield* until(() => getEpochState(restarted, 1) === undefined)
+        if (isPresent) yield* until(() => !listLogs(restarted).includes(1))
         assert.deepEqual(runs, ["stuck", "booked"])
       }).pipe(Effect.scoped)
   )
 
-  it.live("rejects an invalid next epoch, and activation without an announcement", () =>
+  it.live("rejects an invalid next epoch", () =>
     Effect.gen(function* () {
       const at = yield* place
       const { reconfigurator } = yield* node(at, 4, 1)
@@ -251,21 +221,16 @@ describe("reconfiguration", () => {
       const wrong: ReadonlyArray<readonly [object, string]> = [
         [{ group: "other" }, 'configuration is for a different group, "other"'],
         [{ epoch: 0 }, "invalid epoch 0"],
-        [{ epoch: 2 ** 32 - 1 }, 'more than 1000 above the last; set "epoch": 2'],
-        [{ epoch: 1 }, "a different configuration was already announced for this epoch"],
+        [{ epoch: 1 }, 'has another configuration; set "epoch": 2'],
         [{ durable: false }, "membership changes require a durable group"],
         [{ transport: "unary" }, 'transport "unary" does not support membership changes']
       ]
-      for (const [change, what] of wrong) {
-        const { message } = yield* Effect.flip(reconfigurator.announce({ ...next, ...change }))
+      for (const [fields, what] of wrong) {
+        const { message } = yield* Effect.flip(reconfigurator.change({ ...next, ...fields }))
         assert.include(message, what)
       }
-      const { message } = yield* Effect.flip(reconfigurator.activate(2))
-      assert.include(message, "has not been announced; announce the epoch first")
-      const group = at.files[0]!
-      assert.deepEqual(reconfigurator.epochs(), [
-        { epoch: 1, state: "active", connected: [], seen: [], starting: [], group }
-      ])
+      assert.include(reconfigurator.explain({ ...next, epoch: 9 }), 'set "epoch": 2')
+      assert.deepInclude(reconfigurator.epoch(), { number: 1, role: "member", group: at.files[0]! })
     }).pipe(Effect.scoped)
   )
 
@@ -277,32 +242,26 @@ describe("reconfiguration", () => {
         writeFileSync(getEpochFile(at.folder, 2), JSON.stringify({ ...at.files[1]!, ...change }))
         if ("durable" in change) rmSync(join(at.folder, "data-5", "epochs"))
         const failure = yield* Effect.flip(node(at, 5, 2))
-        assert.include(
-          String(failure),
-          "epoch 2 is invalid: this group does not support membership"
-        )
+        assert.match(String(failure), /epoch 2 is invalid: this group does not support membership/)
       }).pipe(Effect.scoped)
   )
 
   it.live.each([
     ["lanes", CounterNode],
     ["a write-ahead log record", RegisterNode]
-  ] as const)("neither announces nor starts a later epoch if a service has %s", ([, protocol]) =>
+  ] as const)("neither asks for nor starts a later epoch if a service has %s", ([, protocol]) =>
     Effect.gen(function* () {
       const at = yield* place
       const expected = `${protocol.spec.name} does not support membership changes`
-      const announce = ({ reconfigurator }: { readonly reconfigurator: Reconfigurator }) =>
-        reconfigurator.announce(at.files[1]!)
       const getError = (run: Effect.Effect<unknown, unknown, Scope.Scope>) =>
         Effect.map(Effect.flip(Effect.scoped(run)), String)
-      assert.include(yield* getError(Effect.flatMap(node(at, 1, 1, protocol), announce)), expected)
-      assert.include(yield* getError(node(at, 1, 2, protocol)), expected)
-      // Node 2 learns of the change before it runs the protocol.
-      yield* Effect.scoped(Effect.flatMap(node(at, 2, 1), announce))
-      assert.include(yield* getError(node(at, 2, 1, protocol)), expected)
-      // A group that is no longer changing may run it, but a new member cannot begin its epoch.
-      const { reconfigurator } = yield* node(at, 5, 2, protocol)
-      assert.include(yield* getError(reconfigurator.activate(2)), expected)
+      assert.include(
+        yield* getError(
+          Effect.flatMap(node(at, 1, 1, protocol), (it) => change([it], at.files[1]!))
+        ),
+        expected
+      )
+      for (const id of [1, 5]) assert.include(yield* getError(node(at, id, 2, protocol)), expected)
     }).pipe(Effect.scoped)
   )
 
@@ -328,18 +287,12 @@ describe("reconfiguration", () => {
   it.live("refuses to restart after a change of the clients in an outdated group file", () =>
     Effect.gen(function* () {
       const at = yield* place
-      const announce = ({ reconfigurator }: { reconfigurator: Reconfigurator }) =>
-        reconfigurator.announce(at.files[1]!)
-      yield* Effect.scoped(Effect.flatMap(node(at, 1, 1), announce))
+      const nodes = yield* Effect.all(EPOCHS[0]!.map((id) => node(at, id, 1)))
+      yield* change(nodes, { ...at.files[0]!, epoch: 2 })
+      yield* nodes[0]!.stop
       yield* Effect.scoped(node(at, 1, 1))
       writeFileSync(getEpochFile(at.folder, 1), JSON.stringify({ ...at.files[0], clients: [] }))
       assert.include(String(yield* Effect.flip(node(at, 1, 1))), "describes an earlier epoch")
-      yield* Effect.scoped(
-        Effect.flatMap(node(at, 1, 2), ({ reconfigurator }) =>
-          reconfigurator.announce(at.files[2]!)
-        )
-      )
-      yield* node(at, 1, 2)
     }).pipe(Effect.scoped)
   )
 })

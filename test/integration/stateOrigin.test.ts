@@ -4,11 +4,10 @@ import { Effect, Layer } from "effect"
 import type { GroupConfig, StateMachine } from "quorate"
 import { makePaxosClient, Paxos, paxos } from "quorate/paxos"
 import { NodeGroup } from "quorate/platform-node"
-import { assert, it, vi } from "vitest"
+import { assert, it } from "vitest"
 import { AmountSchema, SumSchema } from "../../gen/pbft/v1/normal_pb.ts"
-import type { ReplicaEpochs } from "../../src/runtime/host/replicaEpochs.ts"
 import { runRecover } from "../support/cli.ts"
-import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
+import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 /** A recovery multiplies the sum, which shows where it falls among the commands. */
@@ -29,31 +28,6 @@ const add = async (group: GroupConfig, amount: number): Promise<number> => {
   return (await Effect.runPromise(Effect.provide(call, layer))).sum
 }
 
-it("members that start an epoch without the state do not begin a second history", async () => {
-  const group = await SocketGroup.make({ size: 3, durable: true })
-  const nodes = await Promise.all(group.ids.map((id) => group.deploy(id, paxos(counter))))
-  await add(group.config, 5)
-  const next = { ...group.config, epoch: 2 }
-  const nextNodes = []
-  for (const node of nodes) {
-    await Effect.runPromise(node.announce(next))
-    nextNodes.push((node as ReplicaEpochs).runtimes.get(2)!.node)
-  }
-  for (const { endpoint } of nextNodes) endpoint.inherit(undefined)
-  // The new leader fills the first slot.
-  for (const { core, engine } of nextNodes) {
-    const [machine] = engine.state.machines.values()
-    await eventually(() => machine!.isDecided(1))
-    const checkpoint = vi.spyOn(engine, "checkpoint")
-    core.ensureCheckpoint()
-    core.drain()
-    assert.isEmpty(checkpoint.mock.calls, "a checkpoint would stand in for the missing state")
-  }
-  for (const node of nodes) await Effect.runPromise(node.activate(2))
-  await eventually(() => nodes.every((node) => node.epochs().at(-1)!.state === "active"))
-  assert.strictEqual(await add(next, 1), 6)
-})
-
 it.each([false, true])("a second recovery preserves the first (new epoch: %s)", async (moves) => {
   const group = await SocketGroup.make({ size: 1, f: 0, durable: true })
   const recover = async (dataDir: string, file: string) => {
@@ -69,12 +43,7 @@ it.each([false, true])("a second recovery preserves the first (new epoch: %s)", 
   for (const amount of [3, 0]) await add(group.config, amount)
   const { node, out, groupFile } = await recover(group.dataDir(1), group.groupFile)
   assert.strictEqual(await add(groupFile, 2), 32)
-  assert.strictEqual(node.epochs()[0]!.state, "canceled", "joining nodes avoid the old IDs")
-  if (moves) {
-    await Effect.runPromise(node.announce({ ...groupFile, epoch: 3 }))
-    await Effect.runPromise(node.activate(3))
-    await eventually(() => node.epochs().at(-1)!.state === "active")
-  }
+  if (moves) await Effect.runPromise(node.change({ ...groupFile, epoch: 3 }))
   await add(groupFile, 0)
   assert.strictEqual(await add((await recover(out, `${out}.json`)).groupFile, 0), 320)
 })

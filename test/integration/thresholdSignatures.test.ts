@@ -99,12 +99,13 @@ it("a group tosses a verifiable coin, across a restart and a change of keys", as
   expect(check(certificate, { quorum: ({ all }) => all })).toMatch(/only the default quorum/)
 
   const second = await deal(group, "second", { epoch: 2 })
-  const refused = nodes.get(1)!.announce(second.config)
+  const refused = nodes.get(1)!.change(second.config)
   await expect(Effect.runPromise(refused)).rejects.toThrow(/has no key share for epoch 2/)
   group.ids.forEach(second.install)
   await Promise.all(group.ids.map(start))
-  for (const node of nodes.values()) await Effect.runPromise(node.announce(second.config))
-  await Promise.all([...nodes.values()].map((node) => Effect.runPromise(node.activate(2))))
+  await Promise.all(
+    [...nodes.values()].map((node) => Effect.runPromise(node.change(second.config)))
+  )
   group.update(second.config)
   const after = await flip()
   expect(toHex(after.coin)).not.toBe(toHex(before.coin))

@@ -228,7 +228,7 @@ const aleaRun: SimulatedProtocol = {
   calls: { submit: amounts.map(({ amount }) => Badger.toAddition(amount)) }
 }
 
-const RECONFIGURATION = { epochs: 3, decommissions: true }
+const RECONFIGURATION = { epochs: 3, decommissions: true, abandonsChanges: true }
 
 /** A rolling upgrade in which a client uses new fields too early. */
 const makeUpgradeRun = <Self>(
@@ -385,15 +385,8 @@ export const RUNS: typeof PROTOCOLS = {
     ...hetpaxos,
     ...makeUpgradeRun(hetpaxosOf, makePrematureClient(makeHetPaxosClient(newPayments).submit))
   },
-  "changing-members": {
-    ...PROTOCOLS["reliable-broadcast"]!,
-    ...RECONFIGURATION,
-    abandonsChanges: true
-  },
-  "paxos-members": { ...PROTOCOLS["paxos"]!, ...RECONFIGURATION, abandonsChanges: true },
-  // Unlike the runs above, these Byzantine runs never abandon a membership change. Members that had
-  // begun the abandoned change would be unavailable in addition to the Byzantine members, and too
-  // few would remain to form a quorum.
+  "changing-members": { ...PROTOCOLS["reliable-broadcast"]!, ...RECONFIGURATION },
+  "paxos-members": { ...PROTOCOLS["paxos"]!, ...RECONFIGURATION },
   "pbft-members": { ...pbftStore, ...RECONFIGURATION },
   "hetpaxos-members": { ...hetpaxos, ...RECONFIGURATION },
   "alea-members": { ...aleaRun, ...RECONFIGURATION }

@@ -9,21 +9,27 @@ import { encodeCalls, simulate } from "../../src/testing/internal.ts"
 import { SimKeys } from "../../src/testing/simulator/network/simKeys.ts"
 import { encodeLane, makeStopSignSession } from "../../src/wire/messages/laneKey.ts"
 import type { SignedRequest } from "../../src/wire/messages/signedMessage.ts"
-import { encodeStopSignPreimage } from "../../src/wire/signedBytes.ts"
+import {
+  ENDORSEMENT,
+  encodeStatementPreimage,
+  encodeStopSign,
+  makeStatement
+} from "../../src/wire/statement.ts"
 import { RUNS } from "../sim/protocols.ts"
 import { findSeed } from "../support/seeds.ts"
 
 const scope = { digest: sha256(Uint8Array.of(1)), epoch: 0 }
-const STOP_SIGN = makeStopSignSession(Uint8Array.of(2))
+const next = Uint8Array.of(2)
+const endorsement = makeStatement(ENDORSEMENT, { ...scope, number: 1 }, { next })
 
 /** Returns a stop sign whose proof names these members, but only node `faulty` has signed. */
 const makeStopSign = (faulty: number, signers: ReadonlyArray<number>) => {
   const signature = new SimKeys()
     .signer(`node ${faulty}`)
-    .sign(encodeStopSignPreimage(scope, STOP_SIGN, 1))
+    .sign(encodeStatementPreimage(endorsement))
   const proof = concatAll(signers.flatMap((node) => [toBigEndian(node, 2), signature]))
-  const empty = { body: NO_BYTES, clientKey: NO_BYTES, nonce: NO_BYTES }
-  return { session: encodeLane(STOP_SIGN), index: 1, ...empty, signature: proof }
+  const fields = { body: encodeStopSign(next), clientKey: NO_BYTES, nonce: NO_BYTES }
+  return { session: encodeLane(makeStopSignSession(next)), index: 1, ...fields, signature: proof }
 }
 
 const makeUnlisted = ({ method, body }: SignedRequest) => {

@@ -8,7 +8,6 @@ import { RegisterNode } from "../../examples/register/node.ts"
 import { simulate, toSimulateOptions } from "../../src/testing/internal.ts"
 import { PATHS, readSource } from "../repository/sources.ts"
 import { GROUP_FILES } from "../sim/groupFiles.ts"
-import { makeFaultFreeRun, RUNS } from "../sim/protocols.ts"
 import { runSeeds } from "../sim/seeds.ts"
 import { scaleSeeds } from "../support/seeds.ts"
 
@@ -88,14 +87,6 @@ describe("the `group` option of Simulation", () => {
     expect(() => simulate({ ...optionsOf({ group, epochs: 2 }), seed: 1 })).toThrow(
       /^invalid epochs 2: /
     )
-  })
-
-  it("rejects membership changes if a declared quorum could lack the state", () => {
-    const { spec } = RUNS["paxos"]!
-    const quorums = { elect: ({ n }: { n: number }) => n, accept: () => 1 }
-    const flexible = { ...spec, stateful: { ...spec.stateful, quorums } }
-    const options = { ...makeFaultFreeRun("paxos", 1), spec: flexible, epochs: 2 }
-    expect(() => simulate(options)).toThrow(/^invalid epochs 2: .* without the state/)
   })
 
   it("rejects membership changes that a node would reject, with the same error", () => {

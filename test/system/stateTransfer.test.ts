@@ -57,12 +57,12 @@ const put = async (group: SocketGroup, count: number, bytes: number): Promise<vo
   }
 }
 
-const transfer = (group: SocketGroup, id: number) => group.running.get(id)!.binding.node.transfer
+const transfer = (group: SocketGroup, id: number) => group.running.get(id)!.runtime.node.transfer
 const applied = (group: SocketGroup, id: number): number =>
-  group.running.get(id)!.binding.node.engine.state.lanes.get("slots")!.applied
+  group.running.get(id)!.runtime.node.engine.state.lanes.get("slots")!.applied
 /** Returns the application snapshot from a node's checkpoint. */
 const state = (group: SocketGroup, id: number): Uint8Array => {
-  const { entries } = group.running.get(id)!.binding.node.engine.checkpoint()
+  const { entries } = group.running.get(id)!.runtime.node.engine.checkpoint()
   return entries.flatMap((e) => (e.kind === "installed" ? [e.body] : []))[0]!
 }
 const until = (condition: () => boolean): Promise<void> =>
@@ -153,7 +153,7 @@ describe("state transfer to a lagging member", () => {
   it("closes the transfer channel of a member that breaks its rules, and only that", async () => {
     const group = await small(2 ** 30, "encrypted")
     await until(() => applied(group, 3) >= 100)
-    const { node } = group.running.get(2)!.binding
+    const { node } = group.running.get(2)!.runtime
     const ordinary = node.endpoint.channelTo(1)!
     /** Opens a channel from node 2 to node 1, and resolves to the reason for which it closes. */
     const attack = (claimed: number, act: (channel: Channel) => void) =>
@@ -188,7 +188,7 @@ describe("state transfer to a lagging member", () => {
     const limits = { workBurst: 10_000, workPerTick: 100 }
     const group = await SocketGroup.make({ size: 4, faults: "byzantine", keys: true, limits })
     for (const id of [1, 2]) await group.start(id, Bracha)
-    const { node } = group.running.get(2)!.binding
+    const { node } = group.running.get(2)!.runtime
     await until(() => node.endpoint.channelTo(1) !== undefined)
     const list = { digest: new Uint8Array(), manifest: true, offset: 0, length: 0 }
     const ask = (channel: Channel) => {

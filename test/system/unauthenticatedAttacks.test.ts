@@ -69,7 +69,7 @@ const assertServes = async (): Promise<void> => {
 
 const countRejections = (): number => {
   const { linksRejected, linksDropped, protocolErrors } =
-    group.running.get(VICTIM)!.binding.counters
+    group.running.get(VICTIM)!.runtime.counters
   return linksRejected + linksDropped + protocolErrors
 }
 /** Counts the open TCP sockets of this process, in which the nodes run. */

@@ -5,12 +5,12 @@
 
 import { setTimeout as sleep } from "node:timers/promises"
 import { Layer, ManagedRuntime } from "effect"
+import { layer as layerStore } from "quorate/paxos/kv"
 import { Cluster } from "quorate/platform-node"
 import type { Operation } from "quorate/testing"
 import { connect } from "quorate-replicated"
 import * as kv from "../../apps/paxos/kv/client.ts"
 import { put } from "../../apps/paxos/kv/commands.ts"
-import { Paxos } from "../../apps/paxos/protocol.ts"
 import { makeClient } from "../../apps/pbft/client.ts"
 import { Pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
@@ -39,7 +39,7 @@ const onStore =
 
 const WORKLOADS: Record<string, () => Workload> = {
   kv: () => {
-    const { runPromise } = ManagedRuntime.make(Layer.provide(Paxos.layer, Cluster.layerClient()))
+    const { runPromise } = ManagedRuntime.make(layerStore())
     return onStore(
       (key, value) => runPromise(kv.submit(put(key, value))),
       (key) => runPromise(kv.readText(key))

@@ -20,7 +20,10 @@ export const AREAS: { readonly [area: string]: ReadonlyArray<Target> } = {
     ["apps/paxos/kv/roles.ts"],
     ["src/platform-node/http2/tls.ts", /^isPathAllowed$/]
   ],
-  membership: [["src/server/membership/epochs.ts"], ["src/server/**/stopSign.ts"]],
+  membership: [
+    ["src/server/membership/{membership,ballot,oldEpoch}.ts"],
+    ["src/server/**/stopSign.ts"]
+  ],
   "wake-ups": [["src/server/**/waits.ts"]],
   restore: [["src/server/membership/recovery.ts"], ["src/platform-node/Backup.ts"]],
   table: [["src/state/Table.ts"]]

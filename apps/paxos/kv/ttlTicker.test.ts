@@ -42,7 +42,7 @@ it.effect("runTtlTicker expires a key with a TTL, and makes no calls while there
       observed.store.size(state)
       return observed.hasTtl()
     }
-    yield* Effect.forkScoped(Effect.provide(runTtlTicker(hasTtl), nodes))
+    yield* Effect.forkScoped(runTtlTicker(hasTtl, Effect.provide(nodes)))
     yield* TestClock.adjust("5 seconds")
     assert.strictEqual(reads, 0)
     const write = submit(putWithTtl("a", "", 5)).pipe(Effect.provide(nodes))

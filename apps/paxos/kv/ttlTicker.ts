@@ -1,5 +1,6 @@
 /** Advances the store's logical clock from every node while any key has a TTL; see ttl.ts. */
 import * as Effect from "effect/Effect"
+import type { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
 import { readStale, SIZE_QUERY, submit } from "./client.ts"
 import { makeCommand } from "./commands.ts"
 import { store } from "./store.ts"
@@ -7,11 +8,15 @@ import { store } from "./store.ts"
 const SECOND_MS = 1_000
 
 /**
- * Runs indefinitely and ignores all errors. It requires a client of the group.
+ * Runs indefinitely and ignores all errors.
  *
  * @param mayHaveTtl whether to poll in this second. Each poll keeps all nodes from going idle.
+ * @param withClient provides a client of the group to each poll
  */
-export const runTtlTicker = (mayHaveTtl: () => boolean) =>
+export const runTtlTicker = <R>(
+  mayHaveTtl: () => boolean,
+  withClient: (poll: Effect.Effect<void, never, Paxos>) => Effect.Effect<void, never, R>
+) =>
   Effect.suspend(() => {
     /** The store's clock at the previous poll, at least one second ago. */
     let seen = -1
@@ -24,7 +29,12 @@ export const runTtlTicker = (mayHaveTtl: () => boolean) =>
       if (isDue) yield* submit(makeCommand({ case: "tick", value: seconds }))
       seen = isDue ? seconds + 1 : seconds
     })
-    return poll.pipe(Effect.ignore, Effect.andThen(Effect.sleep(SECOND_MS)), Effect.forever)
+    return poll.pipe(
+      Effect.ignore,
+      withClient,
+      Effect.andThen(Effect.sleep(SECOND_MS)),
+      Effect.forever
+    )
   })
 
 /**

@@ -12,7 +12,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file quorate/v1/cluster.proto.
  */
 export const file_quorate_v1_cluster: GenFile = /*@__PURE__*/
-  fileDesc("ChhxdW9yYXRlL3YxL2NsdXN0ZXIucHJvdG8SCnF1b3JhdGUudjEinQEKDUNoYW5nZVJlcXVlc3QSDwoHY2x1c3RlchgBIAEoCRISCghhbm5vdW5jZRgCIAEoCUgAEhIKCGFjdGl2YXRlGAMgASgNSAASEAoGY2FuY2VsGAQgASgNSAASEwoJYm9vdHN0cmFwGAUgASgISAASEQoHcHJlcGFyZRgGIAEoCEgAEhEKB3JlYWRtaXQYByABKAhIAEIGCgRzdGVwIoACCgpOb2RlU3RhdHVzEgwKBG5hbWUYASABKAkSDwoHYWRkcmVzcxgCIAEoCRIPCgdjbHVzdGVyGAMgASgJEgsKA2tleRgEIAEoCRIhCgZlcG9jaHMYBSADKAsyES5xdW9yYXRlLnYxLkVwb2NoEiQKB2ZvdW5kZXIYBiABKAsyEy5xdW9yYXRlLnYxLkZvdW5kZXISEAoIaXNfcmVhZHkYByABKAgSEwoLd2FpdGluZ19mb3IYCCABKAkSFAoMZml4ZWRfcmVhc29uGAkgASgJEg0KBWVycm9yGAogASgJEhIKCnlpZWxkZWRfdG8YCyABKAkSDAoEc2l6ZRgMIAEoDSIwCgdGb3VuZGVyEhAKCHRlbXBsYXRlGAEgASgJEhMKC3ByZXBhcmVkX21zGAIgASgBImgKBUVwb2NoEg4KBm51bWJlchgBIAEoDRINCgVzdGF0ZRgCIAEoCRIRCgljb25uZWN0ZWQYAyADKA0SDQoFZ3JvdXAYBCABKAkSDAoEc2VlbhgFIAMoDRIQCghzdGFydGluZxgGIAMoDTKDAQoHQ2x1c3RlchI7CglHZXRTdGF0dXMSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaFi5xdW9yYXRlLnYxLk5vZGVTdGF0dXMSOwoGQ2hhbmdlEhkucXVvcmF0ZS52MS5DaGFuZ2VSZXF1ZXN0GhYucXVvcmF0ZS52MS5Ob2RlU3RhdHVzQiJaIHF1b3JhdGUvZ2VuL3F1b3JhdGUvdjE7cXVvcmF0ZXYxYgZwcm90bzM", [file_google_protobuf_empty]);
+  fileDesc("ChhxdW9yYXRlL3YxL2NsdXN0ZXIucHJvdG8SCnF1b3JhdGUudjEihgEKDUNoYW5nZVJlcXVlc3QSDwoHY2x1c3RlchgBIAEoCRIPCgVmb3VuZBgCIAEoCUgAEhAKBmNoYW5nZRgDIAEoCUgAEhMKCWJvb3RzdHJhcBgFIAEoCEgAEhEKB3ByZXBhcmUYBiABKAhIABIRCgdyZWFkbWl0GAcgASgISABCBgoEc3RlcCL/AQoKTm9kZVN0YXR1cxIMCgRuYW1lGAEgASgJEg8KB2FkZHJlc3MYAiABKAkSDwoHY2x1c3RlchgDIAEoCRILCgNrZXkYBCABKAkSIAoFZXBvY2gYBSABKAsyES5xdW9yYXRlLnYxLkVwb2NoEiQKB2ZvdW5kZXIYBiABKAsyEy5xdW9yYXRlLnYxLkZvdW5kZXISEAoIaXNfcmVhZHkYByABKAgSEwoLd2FpdGluZ19mb3IYCCABKAkSFAoMZml4ZWRfcmVhc29uGAkgASgJEg0KBWVycm9yGAogASgJEhIKCnlpZWxkZWRfdG8YCyABKAkSDAoEc2l6ZRgMIAEoDSIwCgdGb3VuZGVyEhAKCHRlbXBsYXRlGAEgASgJEhMKC3ByZXBhcmVkX21zGAIgASgBIlUKBUVwb2NoEg0KBWdyb3VwGAEgASgJEg8KB2lzX29wZW4YAiABKAgSDAoEc2VlbhgDIAMoDRIOCgZpZF9tYXgYBCABKA0SDgoGb2xkZXN0GAUgASgNMoMBCgdDbHVzdGVyEjsKCUdldFN0YXR1cxIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoWLnF1b3JhdGUudjEuTm9kZVN0YXR1cxI7CgZDaGFuZ2USGS5xdW9yYXRlLnYxLkNoYW5nZVJlcXVlc3QaFi5xdW9yYXRlLnYxLk5vZGVTdGF0dXNCIlogcXVvcmF0ZS9nZW4vcXVvcmF0ZS92MTtxdW9yYXRldjFiBnByb3RvMw", [file_google_protobuf_empty]);
 
 /**
  * @generated from message quorate.v1.ChangeRequest
@@ -30,28 +30,20 @@ export type ChangeRequest = Message<"quorate.v1.ChangeRequest"> & {
    */
   step: {
     /**
-     * Announces an epoch's group file, as JSON. An empty node accepts only the first epoch.
+     * Gives an empty node the group file of a new cluster's first epoch, as JSON.
      *
-     * @generated from field: string announce = 2;
+     * @generated from field: string found = 2;
      */
     value: string;
-    case: "announce";
+    case: "found";
   } | {
     /**
-     * Activates the announced epoch with this number.
+     * Asks a member for 10 seconds to move to this group file, as JSON. Repeat it to keep asking.
      *
-     * @generated from field: uint32 activate = 3;
+     * @generated from field: string change = 3;
      */
-    value: number;
-    case: "activate";
-  } | {
-    /**
-     * Cancels the announced epoch with this number.
-     *
-     * @generated from field: uint32 cancel = 4;
-     */
-    value: number;
-    case: "cancel";
+    value: string;
+    case: "change";
   } | {
     /**
      * Asks an empty node to bootstrap the cluster, provided that all other nodes are empty too.
@@ -119,11 +111,11 @@ export type NodeStatus = Message<"quorate.v1.NodeStatus"> & {
   key: string;
 
   /**
-   * The epochs that the node is running. There are none while it is waiting.
+   * The newest epoch that the node knows. It is absent while the node is waiting or joining.
    *
-   * @generated from field: repeated quorate.v1.Epoch epochs = 5;
+   * @generated from field: quorate.v1.Epoch epoch = 5;
    */
-  epochs: Epoch[];
+  epoch?: Epoch | undefined;
 
   /**
    * Present if the node has no data, and can therefore take part in a bootstrap.
@@ -152,7 +144,7 @@ export type NodeStatus = Message<"quorate.v1.NodeStatus"> & {
   fixedReason: string;
 
   /**
-   * Why the node has rejected the step, if it has.
+   * Why the node has rejected the step or has yet to endorse the change, if that is the case.
    *
    * @generated from field: string error = 10;
    */
@@ -211,44 +203,39 @@ export const FounderSchema: GenMessage<Founder> = /*@__PURE__*/
  */
 export type Epoch = Message<"quorate.v1.Epoch"> & {
   /**
-   * @generated from field: uint32 number = 1;
-   */
-  number: number;
-
-  /**
-   * "announced", "active", "closing", "over" or "canceled".
-   *
-   * @generated from field: string state = 2;
-   */
-  state: string;
-
-  /**
-   * The members to which the node is connected.
-   *
-   * @generated from field: repeated uint32 connected = 3;
-   */
-  connected: number[];
-
-  /**
    * The group file, as JSON.
    *
-   * @generated from field: string group = 4;
+   * @generated from field: string group = 1;
    */
   group: string;
 
   /**
+   * Whether the node is a member that runs this epoch, and therefore holds its state.
+   *
+   * @generated from field: bool is_open = 2;
+   */
+  isOpen: boolean;
+
+  /**
    * The members that have connected to the node at any time during this epoch.
    *
-   * @generated from field: repeated uint32 seen = 5;
+   * @generated from field: repeated uint32 seen = 3;
    */
   seen: number[];
 
   /**
-   * The connected members that have not started this epoch. A new member needs a snapshot first.
+   * The highest ID that any member has had.
    *
-   * @generated from field: repeated uint32 starting = 6;
+   * @generated from field: uint32 id_max = 4;
    */
-  starting: number[];
+  idMax: number;
+
+  /**
+   * The oldest epoch from which the node has the chain of certificates.
+   *
+   * @generated from field: uint32 oldest = 5;
+   */
+  oldest: number;
 };
 
 /**

@@ -1,6 +1,5 @@
 import { expect, it } from "vitest"
 import { bytesEqual } from "../../../src/base/bytes.ts"
-import { cloneState } from "../../../src/state/clone.ts"
 import { decodeState, encodeState } from "../../../src/state/stateCodec.ts"
 import {
   appendRecord,
@@ -54,7 +53,7 @@ it("the history has the same bytes regardless of reads, snapshots and copies", (
     append(restarting)
     getRecord(restarting, i >> 1)
     if (i % 3 === 0) restarting = decodeState(encodeState(restarting)) as Owner
-    if (i % 5 === 0) restarting = cloneState(restarting) as Owner
+    if (i % 5 === 0) restarting = decodeState(encodeState(restarting)) as Owner
     expect(bytesEqual(encodeState(restarting), encodeState(steady))).toBe(true)
   }
 })

@@ -13,7 +13,6 @@ const PREFIX = /^(node|replica) \d+: (group \S+: )?/
 
 /** The level of each `reason` for which the node's own level would mislead an application. */
 const LEVELS = new Map<unknown, LogLevel>([
-  ["epoch_progress", "info"],
   ["reconnected", "info"],
   ["recovered", "info"],
   ["handler_threw", "error"]

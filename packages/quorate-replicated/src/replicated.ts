@@ -266,8 +266,9 @@ export interface Replica<State, C, Q = NoQueries, Older extends ServiceTypes = n
    */
   readonly stop: () => Promise<void>
   /**
-   * Resolves after `stop`, or rejects if the replica halts because of a fatal error, such as
-   * a full disk. In that case, exit the process and restart it.
+   * Resolves after `stop`, or once the cluster has removed the replica. Rejects if the replica
+   * halts because of a fatal error, such as a full disk. In that case, exit the process and restart
+   * it.
    */
   readonly stopped: Promise<void>
 }

@@ -9,7 +9,7 @@ import * as Layer from "effect/Layer"
 import * as Scope from "effect/Scope"
 import type { GroupConfig, Protocol } from "quorate"
 import { Telemetry } from "quorate"
-import { type Reconfigurator, Replica } from "quorate/runtime"
+import { type Reconfigurator, Replica, ReplicaError } from "quorate/runtime"
 import { StalenessTracker } from "./cluster/staleness.ts"
 import { OutcomeUnknownError } from "./errors.ts"
 import type { ClusterMember } from "./internal/node.ts"
@@ -76,7 +76,10 @@ export const runReplica = async <State>({
     return closed
   }
   const halt = (failure: Error): void => {
-    reject(failure)
+    const hasLeft =
+      failure instanceof ReplicaError && failure.removed === true && !member.isStarting
+    if (hasLeft) resolve()
+    else reject(failure)
     void close(failure)
   }
   let reconfigurator: Reconfigurator | undefined
@@ -102,7 +105,7 @@ export const runReplica = async <State>({
   )
   try {
     await startup.waitFor("the write-ahead log to be replayed", building)
-    await waitFor("the group to add this replica as a member", member.activate())
+    await waitFor("the group to add this replica as a member", member.join())
     await waitFor(
       "a quorum of replicas to respond and for this replica to catch up",
       replica.ready()

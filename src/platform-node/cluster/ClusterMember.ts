@@ -2,7 +2,7 @@
  * The lifecycle of a cluster's node. Start reading this folder here.
  *
  * 1. admission.ts waits until the node has an identity (identity.ts), which it has stored, receives
- *    in a bootstrap (bootstrap.ts) or announces to the running members (changes.ts).
+ *    in a bootstrap (bootstrap.ts) or chooses as a candidate (changes.ts).
  * 2. {@link ClusterMember} provides the layers that run the node, and completes its join.
  * 3. monitor.ts explains the peers that are missing, and rivals.ts deals with other clusters.
  *
@@ -17,20 +17,21 @@ import * as Layer from "effect/Layer"
 import { getErrorMessage } from "../../base/errorMessage.ts"
 import type { Disk } from "../../base/ports.ts"
 import { formatCause, isDataLossError, ReplicaError, StorageError } from "../../group/errors.ts"
+import type { GroupConfig } from "../../group/Group.ts"
 import { Member } from "../../runtime/host/Member.ts"
 import type { Reconfigurator } from "../../runtime/host/Reconfigurator.ts"
 import { type HostServices, Transport } from "../../runtime/transport/Transport.ts"
+import { CHANGES_MAX, UNREACHABLE } from "../../server/membership/membership.ts"
 import { HostPorts } from "../hostPorts.ts"
 import { layerMember } from "../NodeGroup.ts"
-import { Admission, type Finding, makePeers } from "./admission.ts"
+import { Admission, makePeers, REPORT_AFTER_MS } from "./admission.ts"
 import {
-  activateJoin,
-  cancelAbandonedJoins,
+  CHANGE_HOLD_MS,
   JoinPreemptedError,
   POLL_MS,
+  requestChange,
   stepRemoval
 } from "./changes.ts"
-import { reportEpochs } from "./epochViews.ts"
 import {
   getOwnNode,
   isJoining,
@@ -39,7 +40,7 @@ import {
   removeFormerMembers,
   saveIdentity
 } from "./identity.ts"
-import { checkPeers, monitor, RemovedError } from "./monitor.ts"
+import { checkPeers, monitor } from "./monitor.ts"
 import {
   decodeGroup,
   getQuorumSize,
@@ -52,10 +53,12 @@ import { type Answer, type Change, makeStatus, withClusterService } from "./serv
 import type { ClusterSettings } from "./settings.ts"
 import { dialWithTls } from "./sharedSecret.ts"
 
-/** A group runs at most `EPOCHS_MAX` epochs at once, so a removal may wait for one to end. */
 const WITHDRAW_TIMEOUT_MS = 30_000
 /** The shorter timeout after an abort, whose caller is waiting. A removal takes about a second. */
 const ABORTED_WITHDRAW_MS_MAX = 3_000
+
+const ADDRESS_HINT =
+  "correct this node's ID or its entry in the list of nodes, or let that address lead here"
 
 /**
  * Obtains an identity and calls `start`. It does so again whenever the start reveals that the
@@ -66,23 +69,23 @@ export const startMember = async <A>(
   start: (member: ClusterMember) => Promise<A>
 ): Promise<A> => {
   const data = settings.ports.openDirectory(settings.dataDir)
-  for (let finding: Finding | undefined = {}; ; ) {
-    const identity = await admit(settings, data, finding)
+  for (let dataLoss: string | undefined; ; ) {
+    const identity = await admit(settings, data, dataLoss)
     try {
       return await start(new ClusterMember(settings, identity, data))
     } catch (error) {
-      finding = toFinding(error)
-      if (finding === undefined) throw error
+      if (!needsNewIdentity(error)) throw error
+      dataLoss = isDataLossError(error) ? formatCause(error) : undefined
     }
   }
 }
 
 /** Locks the directory until it holds the node's identity. From then on, the log has a lock. */
-const admit = async (settings: ClusterSettings, data: Disk, finding: Finding) => {
+const admit = async (settings: ClusterSettings, data: Disk, dataLoss: string | undefined) => {
   const unlock = settings.ports.lockDirectory(data.path)
   if (typeof unlock !== "function") throw new StorageError(unlock)
   try {
-    const identity = await new Admission(settings, data, finding).resolve()
+    const identity = await new Admission(settings, data, dataLoss).resolve()
     if (!identity.hasJoined) saveIdentity(data, identity)
     return identity
   } finally {
@@ -90,16 +93,11 @@ const admit = async (settings: ClusterSettings, data: Disk, finding: Finding) =>
   }
 }
 
-/** Returns what a failed start has revealed about the identity, or `undefined` if it is fatal. */
-const toFinding = (error: unknown): Finding | undefined => {
-  if (isDataLossError(error)) return { dataLoss: formatCause(error) }
-  if (error instanceof RemovedError) return { isRemoved: true, dataLoss: error.dataLoss }
-  const isOver =
-    error instanceof JoinPreemptedError ||
-    error instanceof RivalError ||
-    (error instanceof ReplicaError && error.removed === true)
-  return isOver ? {} : undefined
-}
+const needsNewIdentity = (error: unknown): boolean =>
+  isDataLossError(error) ||
+  error instanceof JoinPreemptedError ||
+  error instanceof RivalError ||
+  (error instanceof ReplicaError && error.removed === true)
 
 export interface MemberHooks extends Pick<Member["Service"], "onStart" | "onStatus"> {
   /** Called when the node cannot continue, or has left the cluster. The caller must stop it. */
@@ -115,7 +113,11 @@ export class ClusterMember {
   /** Absent if the group is not durable. */
   private readonly data: Disk | undefined
   private readonly stopping = new AbortController()
-  reconfigurator: Reconfigurator | undefined
+  private reconfigurator: Reconfigurator | undefined
+  /** Whether the members may have endorsed this node's request to join. */
+  private mayBeEndorsed = false
+  /** The changes that this node is asking for, as JSON, and until when. */
+  private readonly asked = new Map<string, number>()
   private host: HostServices | undefined
 
   constructor(settings: ClusterSettings, identity: MemberIdentity, data?: Disk) {
@@ -125,12 +127,10 @@ export class ClusterMember {
     this.peers = makePeers(settings, this.answer)
   }
 
-  /** The newest epoch that has taken effect at this node, or else the epoch that it is joining. */
+  /** The newest epoch that the node knows, or else the epoch that it is joining. */
   get epoch() {
-    const epochs = this.reconfigurator?.epochs() ?? []
-    const begun = epochs.findLast(({ state }) => state !== "announced" && state !== "canceled")
     const { group } = this.identity
-    return begun ?? { group, state: "announced", connected: [], seen: [] }
+    return this.reconfigurator?.epoch() ?? { group, role: "candidate", connected: [], seen: [] }
   }
 
   /** Aborts when the member stops or its start is canceled. */
@@ -140,9 +140,9 @@ export class ClusterMember {
 
   /** Whether the node is serving in an epoch, with links to a quorum of its members. */
   get isReady(): boolean {
-    const { group, state, connected } = this.epoch
+    const { group, role, connected } = this.epoch
     const linked = new Set([this.identity.id, ...connected]).size
-    return state === "active" && linked >= getQuorumSize(group) && this.host?.isReady?.("") === true
+    return role === "member" && linked >= getQuorumSize(group) && this.host?.isReady?.("") === true
   }
 
   /** Provides what `Replica.layer` requires. */
@@ -188,9 +188,29 @@ export class ClusterMember {
     }
   }
 
-  /** Resolves once the cluster has added the node. Call it when the node is listening. */
-  async activate(): Promise<void> {
-    if (isJoining(this.identity)) await activateJoin(this.peers, this.identity, this.signal)
+  /**
+   * Resolves once the cluster has added the node. Call it when the node is listening.
+   * @throws JoinPreemptedError
+   */
+  async join(): Promise<void> {
+    const { peers, identity, settings, signal } = this
+    if (!isJoining(identity)) return
+    const { cluster, group } = identity
+    const own = getOwnNode(identity)
+    const others = listAddresses([...group.nodes, ...settings.template.nodes]).filter(
+      (address) => address !== own.address
+    )
+    for (let reachedMs = performance.now(); this.epoch.role === "candidate"; ) {
+      const { view, obstacle } = await requestChange(peers, cluster, others, group)
+      const isDecided = view.active !== undefined && view.active.number >= group.epoch!
+      if (isDecided && view.active.group.nodes.every(({ key }) => key !== own.key))
+        throw new JoinPreemptedError("a concurrent membership change took precedence: try again")
+      if (!obstacle.startsWith(UNREACHABLE)) reachedMs = performance.now()
+      this.mayBeEndorsed = performance.now() < reachedMs + REPORT_AFTER_MS
+      if (!this.mayBeEndorsed)
+        peers.report(own.address, `cannot join: the members ${obstacle}; ${ADDRESS_HINT}`)
+      await sleep(POLL_MS, undefined, { signal })
+    }
   }
 
   /**
@@ -203,10 +223,9 @@ export class ClusterMember {
 
   /** Completes the start. Call it after {@link confirm}. */
   async markStarted(): Promise<void> {
-    const { peers, identity, data } = this
+    const { identity, data } = this
     this.isStarting = false
     if (data === undefined) return
-    void cancelAbandonedJoins(peers, identity, () => this.epoch.group, this.stopping.signal)
     const addresses = listAddresses(this.settings.template.nodes)
     if (identity.hasJoined && `${identity.addresses}` === `${addresses}`) return
     saveIdentity(data, { ...identity, addresses, hasJoined: true })
@@ -218,7 +237,7 @@ export class ClusterMember {
    * node still runs, because the change may need the node's vote. It never rejects.
    */
   async withdraw(error: unknown): Promise<void> {
-    if (!isJoining(this.identity) || toFinding(error) !== undefined) return
+    if (!isJoining(this.identity) || needsNewIdentity(error)) return
     const { peers, identity, settings } = this
     const { address, program, report, signal } = settings
     report(`withdrawing from the cluster after a failed start: ${getErrorMessage(error)}`)
@@ -227,7 +246,7 @@ export class ClusterMember {
     const limitMs = () => (signal?.aborted ? ABORTED_WITHDRAW_MS_MAX : WITHDRAW_TIMEOUT_MS)
     for (; performance.now() < startMs + limitMs(); await sleep(POLL_MS)) {
       const view = await peers.send(identity.cluster, listAddresses(identity.group.nodes))
-      const pending = stepRemoval(peers, view, isOwn, identity.group.epoch)
+      const pending = stepRemoval(peers, view, isOwn, this.mayBeEndorsed ? identity.group.epoch : 0)
       if ((await pending.catch(getErrorMessage)) === undefined) return
     }
     const hint = `restart it, or run: npx ${program} remove ${address} --nodes HOST:PORT`
@@ -257,33 +276,57 @@ export class ClusterMember {
   }
 
   private readonly answer: Answer = async (change) => {
-    const error = (change && (await this.change(change))) ?? ""
+    const error = (change && this.change(change)) ?? ""
     const { identity, reconfigurator: node } = this
+    const epoch = node?.epoch()
     return makeStatus({
       name: identity.group.group,
       address: this.settings.address,
       cluster: identity.cluster,
       key: getOwnNode(identity).key!,
-      size: (node?.epochs().findLast(({ state }) => state === "active") ?? identity).group.nodes
-        .length,
-      epochs: node === undefined ? [] : reportEpochs(node),
+      size: this.epoch.group.nodes.length,
+      ...(epoch && {
+        epoch: {
+          group: JSON.stringify(epoch.group),
+          isOpen: epoch.role === "member",
+          seen: [...epoch.seen],
+          idMax: epoch.idMax,
+          oldest: epoch.oldest
+        }
+      }),
       isReady: this.isReady && !this.isStarting,
       fixedReason: node?.fixedReason ?? "",
       error
     })
   }
 
-  /** Returns the reason for rejecting the step, if it is rejected. */
-  private async change({ cluster, step }: Change): Promise<string | undefined> {
-    const { identity, reconfigurator: node } = this
+  /** Returns the reason why the step is rejected, or has not taken effect yet. */
+  private change({ cluster, step }: Change): string {
+    const { identity } = this
     if (cluster !== identity.cluster) return `this node belongs to cluster ${identity.cluster}`
-    if (node === undefined || this.stopping.signal.aborted) return "the node is not running"
-    const run = (effect: Effect.Effect<void, Error>) =>
-      Effect.runPromise(
-        Effect.match(effect, { onFailure: getErrorMessage, onSuccess: () => undefined })
-      )
-    if (step.case === "activate" || step.case === "cancel") return run(node[step.case](step.value))
-    const group = step.case === "announce" ? decodeGroup(step.value) : undefined
-    return group === undefined ? "invalid step: expected a valid epoch" : run(node.announce(group))
+    const next = step.case === "change" ? decodeGroup(step.value) : undefined
+    return next === undefined ? "invalid step: expected a valid group" : this.ask(next)
+  }
+
+  /** Asks the node for a change during the next `CHANGE_HOLD_MS`, and returns what it waits for. */
+  ask(next: GroupConfig): string {
+    const { asked, reconfigurator: node, stopping } = this
+    if (node === undefined || stopping.signal.aborted) return "the node is not running"
+    const json = JSON.stringify(next)
+    const isNew = !asked.has(json)
+    if (isNew && asked.size >= CHANGES_MAX) return `too many changes (limit: ${CHANGES_MAX})`
+    asked.set(json, performance.now() + CHANGE_HOLD_MS)
+    if (isNew) void this.hold(node, next, json)
+    return node.explain(next)
+  }
+
+  private async hold(node: Reconfigurator, next: GroupConfig, json: string): Promise<void> {
+    const fiber = Effect.runFork(Effect.ignore(node.change(next)))
+    const isWanted = () =>
+      performance.now() < this.asked.get(json)! && !this.stopping.signal.aborted
+    while (fiber.pollUnsafe() === undefined && isWanted())
+      await sleep(POLL_MS, undefined, { ref: false })
+    fiber.interruptUnsafe()
+    this.asked.delete(json)
   }
 }

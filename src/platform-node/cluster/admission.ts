@@ -5,6 +5,7 @@
  * |---|---|
  * | nothing | founds a cluster during a bootstrap, or joins a running one with a new key |
  * | a member | resumes as that member |
+ * | a candidate | keeps its key, and asks to join again with its current settings |
  * | corrupt or stale data | joins its cluster with a new key, and then moves that data aside |
  * | a member that was removed | waits to be readmitted, because its machine may be about to stop |
  * | a member of another cluster | waits while a rival runs at the node's addresses |
@@ -12,6 +13,8 @@
  * Invariants:
  * - Only a node without data takes part in a bootstrap. A cluster whose disks are all corrupt thus
  *   stays down, instead of starting over with an empty state.
+ * - A candidate gives up its key only once the group has decided against it. Until then, a quorum
+ *   may be about to depend on that key.
  * - A node never joins another cluster than its data's, and never deletes data that it cannot use.
  */
 import { setTimeout as sleep } from "node:timers/promises"
@@ -21,7 +24,7 @@ import { toHex } from "../../base/bytes.ts"
 import type { Disk } from "../../base/ports.ts"
 import type { GroupConfig } from "../../group/Group.ts"
 import { bootstrap, findConflict, findObstacle } from "./bootstrap.ts"
-import { announceJoin, ChangeRefusedError, checkChangeable, POLL_MS } from "./changes.ts"
+import { findFixedReason, POLL_MS, planJoin } from "./changes.ts"
 import {
   type FounderKey,
   getOwnNode,
@@ -47,12 +50,6 @@ import type { ClusterSettings } from "./settings.ts"
 
 /** A shorter wait is normal and is not reported. */
 export const REPORT_AFTER_MS = 3_000
-
-/** What an attempt to run the stored member has revealed about it. */
-export interface Finding {
-  readonly dataLoss?: string | undefined
-  readonly isRemoved?: boolean
-}
 
 /** Returns peers that answer for the node's own address locally, since it may be unreachable. */
 export const makePeers = (settings: ClusterSettings, answer: Answer): Peers => {
@@ -84,15 +81,20 @@ export class Admission {
   private isReadmitted = false
   private waitingFor = "the node is starting"
 
-  /** @throws if the data directory cannot be used by this node */
-  constructor(settings: ClusterSettings, data: Disk, finding: Finding) {
-    const { member, founder, dataLoss = finding.dataLoss } = readIdentity(data)
-    if (member !== undefined) checkOwner(member, settings, data.path)
+  /**
+   * @param foundLoss the data loss that an attempt to run the stored member has revealed
+   * @throws if the data directory cannot be used by this node
+   */
+  constructor(settings: ClusterSettings, data: Disk, foundLoss: string | undefined) {
+    const { member, founder, dataLoss = foundLoss } = readIdentity(data)
+    if (member !== undefined) checkName(member, settings, data.path)
+    // A candidate's address may have been a mistake.
+    if (member !== undefined && !isJoining(member)) checkAddress(member, settings, data.path)
     this.settings = settings
     this.data = data
     this.stored = { member, dataLoss }
     this.group = member && readNewestGroup(data, member)
-    this.isIntact = this.group !== undefined && dataLoss === undefined && finding.isRemoved !== true
+    this.isIntact = this.group !== undefined && dataLoss === undefined
     this.addresses = listAddresses(settings.template.nodes)
     this.peers = makePeers(settings, this.answer)
     this.founderKey = founder
@@ -196,10 +198,12 @@ export class Admission {
     const contest = describeContest(peers, member, group, { addresses, statuses })
     if (contest !== undefined) return `data directory ${data.path} ${contest}`
     const view = peers.view(member.cluster, statuses, group.nodes.length)
-    // An interrupted join may have been canceled. It starts over, unless the quorum needs its vote.
-    if (isIntact && !(isJoining && view.hasQuorum)) return member
-    if (!view.hasQuorum) return this.describeWait(`a quorum of cluster ${member.cluster} must run`)
-    return this.describeRemoval(view) ?? this.join(view)
+    const isListed = view.active?.group.nodes.some(({ key }) => key === this.getKey()) === true
+    if (isIntact && (!isJoining || isListed)) return checkAddress(member, this.settings, data.path)
+    if (view.hasQuorum) return this.describeRemoval(view) ?? this.join(view)
+    // The quorum may need the vote of a candidate whose change has been decided.
+    if (isIntact && getOwnNode(member).address === this.settings.address) return member
+    return this.describeWait(`a quorum of cluster ${member.cluster} must run`)
   }
 
   /** Returns a message if the node has been a member, and the cluster does not want it back. */
@@ -218,29 +222,24 @@ export class Admission {
   }
 
   private async join(view: ClusterView): Promise<MemberIdentity | string> {
-    const { address, signal } = this.settings
-    const { number, group, seen } = view.active!
+    const { address } = this.settings
+    const { number, group, seen, idMax } = view.active!
     const founder = group.nodes.find(({ key }) => key === this.getKey())
     if (this.isEmpty && number === 1 && founder !== undefined && !seen.includes(founder.id))
       return this.describeWait("the other founders have yet to announce the cluster")
-    try {
-      checkChangeable(view)
-    } catch (error) {
-      if (!(error instanceof ChangeRefusedError)) throw error
-      return `cannot join cluster ${view.cluster}: ${error.message}`
-    }
+    const fixed = findFixedReason(view)
+    if (fixed !== undefined) return `cannot join cluster ${view.cluster}: ${fixed}`
+    const { member } = this.stored
+    if (member !== undefined && number < (member.group.epoch ?? 1) - 1)
+      return this.describeWait("the members that respond are catching up")
+    const isUndecided = this.isIntact && this.isJoining && number < member!.group.epoch!
     // The key is new even if the node has offered another, which an older disk may still hold.
-    const seed = makeSeed()
-    const node = { address, key: this.toPublicKey(seed) }
-    const joiner = {
-      node,
-      addresses: this.addresses,
-      formerId: this.stored.member?.id ?? 0,
-      signal
-    }
-    const joined = await announceJoin(this.peers, view, joiner)
-    if (typeof joined === "string") return this.describeWait(joined)
-    return { ...joined, cluster: view.cluster, seed, hasJoined: false }
+    const { id, seed } = isUndecided
+      ? member!
+      : { id: Math.max(idMax, member?.id ?? 0) + 1, seed: makeSeed() }
+    const node = { id, address, key: this.toPublicKey(seed) }
+    const next = await planJoin(this.peers, view, node, this.addresses)
+    return { cluster: view.cluster, id, seed, group: next, hasJoined: false }
   }
 
   private async waitForBootstrap(statuses: ReadonlyArray<NodeStatus>): Promise<string> {
@@ -254,13 +253,20 @@ export class Admission {
     const files = tls?.dial.ca === undefined ? "" : " --ca FILE --cert FILE --cert-key FILE"
     const secret = tls?.dial.shared === undefined ? "" : "set QUORATE_SECRET and "
     const command = `${secret}run: npx ${program} bootstrap --nodes ${address}${files}`
+    const absent = this.addresses.filter((at) => !statuses.some((it) => it.address === at))
     const advice = canBootstrap
-      ? "the cluster will bootstrap once all nodes are running: start the other nodes"
+      ? `the cluster will bootstrap once all respond (missing: ${absent.join(", ") || "none"})`
       : `if this is a new cluster, ${command}`
     return findConflict(template, statuses) ?? this.describeWait(advice)
   }
 
   private describeWait(advice: string): string {
+    const { address } = this.settings
+    const alias = this.addresses.find(
+      (it) => it !== address && this.peers.routes.get(it) === address
+    )
+    if (alias !== undefined)
+      return `cannot join: ${alias} leads to this node, whose ID selects ${address}; correct the ID`
     const contents = this.isEmpty ? "no state" : "no usable state"
     return `waiting to join a cluster: ${this.data.path} contains ${contents}; ${advice}`
   }
@@ -301,7 +307,7 @@ export class Admission {
     this.isReadmitted ||= step.case === "readmit" && cluster === this.stored.member?.cluster
     if (!this.isEmpty) return this.waitingFor
     if (step.case === "bootstrap") return bootstrap(this.peers, this.settings.template)
-    if (step.case === "announce") return this.found(cluster, step.value)
+    if (step.case === "found") return this.found(cluster, step.value)
     if (step.case !== "prepare") return this.waitingFor
     if (this.founderKey !== undefined) return undefined
     const founderKey = { seed: makeSeed(), preparedMs: Date.now() }
@@ -324,17 +330,21 @@ export class Admission {
 
 const ADDRESS_HINT = 'use a different port, or set listen: "127.0.0.1:0" to pick a free port'
 
-const checkOwner = (member: MemberIdentity, settings: ClusterSettings, path: string): void => {
+const checkName = (member: MemberIdentity, settings: ClusterSettings, path: string): void => {
   const [name, expected] = [member.group.group, settings.template.group]
   if (name !== expected)
     throw new Error(
       `data directory ${path} belongs to service "${name}": ` +
         `use a different directory for "${expected}"`
     )
+}
+
+const checkAddress = (member: MemberIdentity, settings: ClusterSettings, path: string) => {
   const { address } = getOwnNode(member)
   if (address !== settings.address)
     throw new Error(
       `data directory ${path} belongs to the node at ${address} in cluster ${member.cluster}: ` +
         "give each node its own directory, or mount this node's own volume"
     )
+  return member
 }

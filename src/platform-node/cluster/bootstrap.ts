@@ -38,7 +38,7 @@ export const bootstrap = async (
   const group = { ...template, nodes }
   const createdMs = Math.max(...founders.map(({ founder }) => founder!.preparedMs))
   // A founder that misses this announcement receives it from the others. See monitor.ts.
-  const step = { case: "announce", value: JSON.stringify(group) } as const
+  const step = { case: "found", value: JSON.stringify(group) } as const
   await peers.send(makeClusterId(createdMs, group), addresses, step)
   return undefined
 }

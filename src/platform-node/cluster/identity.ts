@@ -13,7 +13,12 @@ import type { Disk } from "../../base/ports.ts"
 import { sha256 } from "../../base/sha256.ts"
 import { formatCause, StorageError } from "../../group/errors.ts"
 import type { GroupConfig } from "../../group/Group.ts"
-import { EpochStore, MANIFEST_FILE, QUARANTINED_EPOCHS_DIR } from "../../runtime/host/epochStore.ts"
+import {
+  EpochStore,
+  type EpochsFile,
+  MANIFEST_FILE,
+  QUARANTINED_EPOCHS_DIR
+} from "../../runtime/host/epochStore.ts"
 import { randomBytes } from "../../runtime/transport/clocks.ts"
 import { encodeMetadataFile, readMetadataFile } from "../../server/wal/metadataFile.ts"
 
@@ -23,7 +28,9 @@ export interface MemberIdentity {
   readonly id: NodeId
   /** The seed of the member's Ed25519 key, in hexadecimal. */
   readonly seed: string
-  /** The group's configuration when the member joined. It does not reflect later changes. */
+  /**
+   * The configuration with which the member has asked to join. It does not reflect later changes.
+   */
   readonly group: GroupConfig
   /** Whether the group has accepted this member and the member has caught up. */
   readonly hasJoined: boolean
@@ -117,11 +124,10 @@ export const readNewestGroup = (
 ): GroupConfig | undefined => {
   if (!data.list().includes(`${id}`)) return group
   const disk = data.openDirectory!(`${id}`)
-  const file = readMetadataFile<{ live: Array<GroupConfig>; ended: number }>(disk, MANIFEST_FILE)
+  const file = readMetadataFile<EpochsFile>(disk, MANIFEST_FILE)
   // The node reports a corrupt file when it starts.
-  if (!("value" in file) || file.value === undefined) return group
-  const { live, ended } = file.value
-  return live.at(-1) ?? (ended > 0 ? undefined : group)
+  if (!("value" in file) || !file.value?.opened) return group
+  return file.value.live.at(-1)
 }
 
 /** Returns the path of a member's WAL directory, which it creates if the member has never run. */

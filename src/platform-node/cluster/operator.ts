@@ -5,15 +5,14 @@
 import { setTimeout as sleep } from "node:timers/promises"
 import type { NodeStatus } from "../../../gen/quorate/v1/cluster_pb.ts"
 import type { FaultModel } from "../../quorum/FaultModel.ts"
-import { checkChangeable, POLL_MS, stepRemoval } from "./changes.ts"
-import { mergeEpochs } from "./epochViews.ts"
+import { ChangeRefusedError, findFixedReason, POLL_MS, stepRemoval } from "./changes.ts"
 import {
   type ClusterView,
-  countUntrusted,
   decodeGroup,
   describeFailure,
   isServing,
   isStatusOf,
+  isValidStatus,
   listAddresses,
   Peers
 } from "./peers.ts"
@@ -25,7 +24,9 @@ export interface Endpoints {
   /** Any of the cluster's nodes, under any names, such as that of a forwarded port. */
   readonly addresses: ReadonlyArray<string>
   /** The expected name and fault model. By default, they are taken from the responses. */
-  readonly expected?: { readonly name?: string; readonly faults?: FaultModel } | undefined
+  readonly expected?:
+    | { readonly name?: string | undefined; readonly faults?: FaultModel }
+    | undefined
 }
 
 /** What the nodes at the endpoints, and the members that they know of, have reported. */
@@ -49,23 +50,21 @@ export const discover = async ({ call, addresses, expected }: Endpoints): Promis
     )
   )
   const first = dedupe(responses.filter((it) => it !== undefined))
-  const valid = first.filter((it) => it.epochs.every(({ group }) => decodeGroup(group)))
-  const faults = expected?.faults ?? inferFaults(valid, addresses.length)
+  const valid = first.filter(isValidStatus)
+  const faults = expected?.faults ?? inferFaults(valid)
   const name = expected?.name ?? findMostCommon(valid, (it) => it.name)[0] ?? ""
   const peers = new Peers({ call, name, faults, size: addresses.length })
   const named = valid.filter((it) => it.name === name)
-  const running = named.filter(({ epochs }) => epochs.length > 0)
+  const running = named.filter(({ epoch }) => epoch !== undefined)
   const clusters = findMostCommon(running, (it) => it.cluster)
-  const { epochs } = peers.view(clusters[0] ?? "", named)
-  const known = epochs.filter(({ state }) => state !== "canceled" && state !== "over")
-  const members = listAddresses(known.flatMap(({ group }) => group.nodes))
+  const members = listAddresses(peers.view(clusters[0] ?? "", named).active?.group.nodes ?? [])
   // An endpoint can claim any address, so a Byzantine node could otherwise be counted twice.
   const usable = named.filter(
     (it) => faults === "crash" || responses[addresses.indexOf(it.address)] === it
   )
   const more = await peers.survey(members.filter((at) => !usable.some((it) => it.address === at)))
   const statuses = dedupe([
-    ...first.filter((it) => usable.includes(it) || !named.includes(it) || it.epochs.length === 0),
+    ...first.filter((it) => usable.includes(it) || !named.includes(it) || !it.epoch),
     ...more
   ])
   for (const [address, problem] of peers.problems) problems.set(address, problem)
@@ -73,9 +72,9 @@ export const discover = async ({ call, addresses, expected }: Endpoints): Promis
   const causes = [...first.map((it) => describeNode(it, name)), ...problems.values()].join("; ")
   // While most endpoints are down, one misrouted address must not select another cluster.
   const isConfirmed =
-    view.epochs.some(({ group }) => group.nodes.some((it) => addresses.includes(it.address))) ||
+    view.active?.group.nodes.some((it) => addresses.includes(it.address)) === true ||
     2 * responses.filter((it) => it?.cluster === view.cluster).length > addresses.length
-  const isFound = clusters.length === 1 && view.epochs.length > 0
+  const isFound = clusters.length === 1 && view.active !== undefined
   let problem = clusters.length > 1 ? "the nodes belong to different clusters" : "no cluster found"
   if (isFound && !isConfirmed) problem = "too few addresses respond to rule out a misrouted one"
   return {
@@ -103,10 +102,15 @@ const findMostCommon = <A>(items: ReadonlyArray<A>, getValue: (item: A) => strin
   return groups.filter(([, same]) => same.length === most).map(([value]) => value)
 }
 
-/** A Byzantine member could claim that its group is not Byzantine, so that it is believed alone. */
-const inferFaults = (statuses: ReadonlyArray<NodeStatus>, size: number): FaultModel => {
-  const claims = statuses.filter((it) => mergeEpochs([it])[0]?.group.faults === "crash")
-  return claims.length > countUntrusted("byzantine", size) ? "crash" : "byzantine"
+/**
+ * A Byzantine member could claim that its group is not Byzantine, so that it is believed alone.
+ * Only the nodes that respond count, because a recovered cluster has one member, however long the
+ * list.
+ */
+const inferFaults = (statuses: ReadonlyArray<NodeStatus>): FaultModel => {
+  const claims = statuses.flatMap(({ epoch }) => (epoch ? decodeGroup(epoch.group)!.faults : []))
+  const byzantine = claims.filter((it) => it === "byzantine").length
+  return 2 * byzantine < claims.length ? "crash" : "byzantine"
 }
 
 export interface Patience {
@@ -144,8 +148,8 @@ export const bootstrapCluster = (endpoints: Endpoints, patience: Patience): Prom
     return error || "the founders have yet to start"
   })
 
-const describeMissing = ({ cluster, epochs, statuses }: ClusterView): string => {
-  const { nodes } = epochs.at(-1)!.group
+const describeMissing = ({ cluster, active, statuses }: ClusterView): string => {
+  const { nodes } = active!.group
   const missing = nodes.filter((node) => !statuses.some((it) => isStatusOf(node, it) && it.isReady))
   return `cluster ${cluster} exists, but is waiting for ${listAddresses(missing).join(", ")}`
 }
@@ -166,12 +170,12 @@ export const removeMembers = (
   return pollUntil(patience, async () => {
     const { peers, view, problem } = await discover({ ...endpoints, addresses })
     if (view === undefined) return problem
-    const known = listAddresses((view.active ?? view.epochs.at(-1)!).group.nodes)
+    const known = listAddresses(view.active!.group.nodes)
     if (cluster === undefined) onAbsent?.(leaving.filter((address) => !known.includes(address)))
     cluster ??= view.cluster
     if (view.cluster !== cluster) return `expected cluster ${cluster}, but found ${view.cluster}`
     // The endpoints may be among the members that leave.
-    if (view.active !== undefined) addresses = listAddresses(view.active.group.nodes)
+    addresses = known
     return (await stepRemoval(peers, view, ({ address }) => leaving.includes(address))) ?? view
   })
 }
@@ -189,10 +193,12 @@ export const readmitMembers = (endpoints: Endpoints, patience: Patience): Promis
       return !nodes.some((node) => (status ? isStatusOf(node, status) : node.address === address))
     })
     if (missing.length === 0) return view
-    checkChangeable(view)
+    const fixed = findFixedReason(view)
+    if (fixed !== undefined) throw new ChangeRefusedError(fixed)
     await peers.send(view.cluster, missing, { case: "readmit", value: true })
     const explain = (address: string) =>
-      problems.get(address) ?? statuses.find((it) => it.address === address)?.waitingFor
+      problems.get(address) ??
+      (statuses.find((it) => it.address === address)?.waitingFor || "it is joining")
     return missing.map((address) => `${address} is not a member (${explain(address)})`).join("; ")
   })
 }

@@ -9,22 +9,28 @@
  * - In a Byzantine group, a view contains only what f + 1 nodes have reported.
  */
 import { ConnectError } from "@connectrpc/connect"
-import type { NodeStatus } from "../../../gen/quorate/v1/cluster_pb.ts"
+import type { Epoch, NodeStatus } from "../../../gen/quorate/v1/cluster_pb.ts"
 import { GroupConfigError } from "../../group/errors.ts"
 import { type GroupConfig, parseGroup } from "../../group/Group.ts"
 import { type FaultModel, getFaultsMax } from "../../quorum/FaultModel.ts"
 import { mayRequireTls } from "../http2/controlTransport.ts"
-import { type EpochView, mergeEpochs } from "./epochViews.ts"
 import type { CallNode, Change } from "./service.ts"
 
 export type MemberConfig = GroupConfig["nodes"][number]
+
+/** An epoch, as merged from the reports of several nodes. */
+export interface EpochView extends Pick<Epoch, "seen" | "idMax" | "oldest"> {
+  readonly number: number
+  readonly group: GroupConfig
+  /** Whether a quorum of the members runs the epoch, and therefore holds its state. */
+  readonly isEstablished: boolean
+}
 
 /** What the running members of one cluster have reported. */
 export interface ClusterView {
   readonly cluster: string
   readonly statuses: ReadonlyArray<NodeStatus>
-  readonly epochs: ReadonlyArray<EpochView>
-  /** The newest epoch that has begun, unless it is being replaced. */
+  /** The newest epoch that enough nodes report. */
   readonly active: EpochView | undefined
   /** Whether a quorum of `active` has responded. */
   readonly hasQuorum: boolean
@@ -66,6 +72,39 @@ export const decodeGroup = (json: string): GroupConfig | undefined => {
   }
 }
 
+/** Returns the newest epoch that more than `untrusted` of the statuses report. */
+const findNewest = (
+  statuses: ReadonlyArray<NodeStatus>,
+  untrusted: number
+): EpochView | undefined => {
+  const views = Array.from(Map.groupBy(statuses, (it) => it.epoch!.group))
+    .filter(([, reporters]) => reporters.length > untrusted)
+    .map(([json, reporters]): EpochView => {
+      const group: GroupConfig = JSON.parse(json)
+      const epochs = reporters.map(({ epoch }) => epoch!)
+      const getHighest = (field: "idMax" | "oldest") =>
+        epochs.map((it) => it[field]).sort((a, b) => b - a)[untrusted]!
+      const isSeen = (id: number) =>
+        epochs.filter(({ seen }) => seen.includes(id)).length > untrusted
+      return {
+        number: group.epoch ?? 1,
+        group,
+        isEstablished: isQuorum(
+          group,
+          reporters.filter(({ epoch }) => epoch!.isOpen)
+        ),
+        seen: group.nodes.map(({ id }) => id).filter(isSeen),
+        idMax: getHighest("idMax"),
+        oldest: getHighest("oldest")
+      }
+    })
+  return views.sort((a, b) => b.number - a.number)[0]
+}
+
+/** Returns false if the status has a malformed group. */
+export const isValidStatus = ({ epoch }: NodeStatus): boolean =>
+  epoch === undefined || decodeGroup(epoch.group) !== undefined
+
 interface PeersOptions {
   readonly call: CallNode
   readonly name: string
@@ -79,6 +118,8 @@ interface PeersOptions {
 export class Peers {
   /** Why the last call to each address has no usable response. */
   readonly problems = new Map<string, string>()
+  /** The own address of the node that each address has last led to. */
+  readonly routes = new Map<string, string>()
   private readonly options: PeersOptions
   private readonly reported = new Map<string, string>()
 
@@ -104,14 +145,10 @@ export class Peers {
   /** @param members the size of the cluster, if it is known to have outgrown the list of nodes */
   view(cluster: string, all: ReadonlyArray<NodeStatus>, members = 0): ClusterView {
     const { faults, size } = this.options
-    const statuses = all.filter((it) => it.cluster === cluster && it.epochs.length > 0)
-    const untrusted = countUntrusted(faults, Math.max(size, members, all.length))
-    const epochs = mergeEpochs(statuses, (reporters) => reporters.length > untrusted)
-    // A lagging member reports an earlier epoch as active long after the others have ended it.
-    const begun = epochs.findLast(({ state }) => state !== "announced" && state !== "canceled")
-    const active = begun?.state === "active" ? begun : undefined
+    const statuses = all.filter((it) => it.cluster === cluster && it.epoch !== undefined)
+    const active = findNewest(statuses, countUntrusted(faults, Math.max(size, members, all.length)))
     const hasQuorum = active !== undefined && isQuorum(active.group, statuses)
-    return { cluster, statuses, epochs, active, hasQuorum }
+    return { cluster, statuses, active, hasQuorum }
   }
 
   /** Returns the clusters of which a quorum has responded, from the oldest to the newest. */
@@ -138,6 +175,7 @@ export class Peers {
       this.problems.set(address, problem)
       return
     }
+    this.routes.set(address, status.address)
     const mismatch = this.findMismatch(address, status)
     if (mismatch === undefined) {
       this.problems.delete(address)
@@ -147,7 +185,8 @@ export class Peers {
     this.problems.set(address, mismatch)
   }
 
-  private findMismatch(dialed: string, { name, address, epochs }: NodeStatus): string | undefined {
+  private findMismatch(dialed: string, status: NodeStatus): string | undefined {
+    const { name, address } = status
     const expected = this.options.name
     if (name !== expected) {
       const problem = `${dialed} runs ${JSON.stringify(name)}, not "${expected}"`
@@ -157,8 +196,9 @@ export class Peers {
       const problem = `${dialed} leads to the node whose address is ${JSON.stringify(address)}`
       return `misrouted address: ${problem}; check DNS, port mappings and each node's ID`
     }
-    const isValid = epochs.every(({ group }) => decodeGroup(group) !== undefined)
-    return isValid ? undefined : `invalid status: ${dialed} has sent a malformed group`
+    return isValidStatus(status)
+      ? undefined
+      : `invalid status: ${dialed} has sent a malformed group`
   }
 }
 

@@ -73,7 +73,7 @@ export const describeContest = (
   if (foreign.length > 0)
     return (
       `may belong to another cluster: it holds ${cluster}, unlike ` +
-      `${foreign.map(({ address }) => address).join(", ")}; start the other nodes, or decide ` +
+      `${foreign.map(({ address }) => address).join(", ")}; start all nodes, or decide ` +
       "which cluster should run here and give the other's nodes empty directories"
     )
   const hasGrown = addresses.some((address) => !known.includes(address))

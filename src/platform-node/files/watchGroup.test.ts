@@ -1,11 +1,10 @@
 import { assert, it } from "@effect/vitest"
 import { Effect, Logger } from "effect"
 import { TestClock } from "effect/testing"
-import { CLIENT_POLL_MS, watchGroup } from "../../../src/platform-node/files/watchGroup.ts"
+import { POLL_MS, watchGroup } from "../../../src/platform-node/files/watchGroup.ts"
 import { GroupConfigError } from "../../group/errors.ts"
 import { type ParsedGroup, parseGroup } from "../../group/Group.ts"
 
-const RAISE = 'increment "epoch" with each membership change'
 const nodes = (port: number, size = 3) =>
   Array.from({ length: size }, (_, i) => ({ id: i + 1, address: `127.0.0.1:${port + i}` }))
 const file = (change: object = {}): ParsedGroup | GroupConfigError =>
@@ -22,7 +21,7 @@ it.effect("watchGroup applies valid changes and warns once about each invalid ve
       void seen.push(`${epoch}: ${[...addresses.values()].join()}`)
     const logger = Logger.make(({ message }) => void seen.push(String(message)))
     yield* Effect.forkChild(
-      watchGroup(now as ParsedGroup, "a.json", read, changed).pipe(
+      watchGroup("client", now as ParsedGroup, "a.json", read, changed).pipe(
         Effect.provide(Logger.layer([logger]))
       ),
       { startImmediately: true }
@@ -31,24 +30,22 @@ it.effect("watchGroup applies valid changes and warns once about each invalid ve
       {},
       { security: "plaintext", nodes: nodes(11) },
       { nodes: "none" },
-      { nodes: nodes(11, 4) },
       { epoch: 2, nodes: nodes(11, 4) },
       { epoch: 1 },
       { group: "b", epoch: 3 }
     ]
     for (const version of versions) {
       now = file(version)
-      yield* TestClock.adjust(3 * CLIENT_POLL_MS)
+      yield* TestClock.adjust(3 * POLL_MS.client)
     }
     assert.deepEqual(seen, [
       "1: 127.0.0.1:11,127.0.0.1:12,127.0.0.1:13",
       'a.json: "nodes": invalid value "none"; ' +
         'expected [{ "id": 1, "address": "127.0.0.1:7001" }, …]',
-      `a.json: the membership changed, but "epoch" did not increase (was 1, now 1); ${RAISE}`,
       "2: 127.0.0.1:11,127.0.0.1:12,127.0.0.1:13,127.0.0.1:14",
-      `a.json: the membership changed, but "epoch" did not increase (was 2, now 1); ${RAISE}`,
+      "1: 127.0.0.1:1,127.0.0.1:2,127.0.0.1:3",
       'a.json: the group name changed from "a" to "b"; restore the previous file, ' +
-        "or restart the client"
+        "or restart the program"
     ])
   })
 )

@@ -5,19 +5,14 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import type { CallPort } from "../../client/callTypes.ts"
 import { Group } from "../../group/Group.ts"
 import { currentObservers } from "../telemetry/attachObservers.ts"
 import { Transport } from "../transport/Transport.ts"
 import { GroupClient } from "./groupClient.ts"
 
-export class ClientLinks extends Context.Service<
-  ClientLinks,
-  CallPort & {
-    /** Returns the sizes of the client's tables, for tests. */
-    readonly size: () => Record<string, number>
-  }
->()("quorate/ClientLinks") {
+export class ClientLinks extends Context.Service<ClientLinks, GroupClient>()(
+  "quorate/ClientLinks"
+) {
   /**
    * Connects to every node in the group, and keeps redialing unreachable nodes. A client may
    * therefore start before the nodes do.
@@ -35,14 +30,7 @@ export class ClientLinks extends Context.Service<
       if (group.watch !== undefined) {
         yield* Effect.forkScoped(group.watch((changed) => client.follow(changed)))
       }
-      return ClientLinks.of({
-        get system() {
-          return client.system
-        },
-        nodes: () => client.nodes(),
-        start: (spec) => client.start(spec),
-        size: () => client.size()
-      })
+      return client
     })
   )
 }

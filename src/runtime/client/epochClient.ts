@@ -61,7 +61,7 @@ export class EpochClient {
   private readonly deps: ClientDeps
   private group: Group["Service"]
   private readonly onReply: (node: NodeId, reply: Reply) => void
-  private readonly onEnded: (node: NodeId, next?: Uint8Array) => void
+  private readonly onEnded: (node: NodeId, chain?: Uint8Array) => void
   private readonly hello: Hello
   private readonly key: ClientKey
   private readonly observed: ObservedClient
@@ -73,14 +73,13 @@ export class EpochClient {
 
   /**
    * @param onReply receives every reply, including those that only report the node's epoch status
-   * @param onEnded called when a node reports that the epoch has ended; `next` describes the
-   * successor if the node knows it
+   * @param onEnded called when a node reports that the epoch has ended, with the certificates since
    */
   constructor(
     group: Group["Service"],
     deps: ClientDeps,
     onReply: (node: NodeId, reply: Reply) => void,
-    onEnded: (node: NodeId, next?: Uint8Array) => void = () => {}
+    onEnded: (node: NodeId, chain?: Uint8Array) => void = () => {}
   ) {
     this.group = group
     this.deps = deps
@@ -175,7 +174,7 @@ export class EpochClient {
       // Reconnection attempts happen on ticks, which are infrequent while the client is idle.
       // Running a turn restores the normal tick rate.
       this.deps.wake()
-      if (goodbye?.code === "epoch_gone") this.onEnded(node, goodbye.nextEpoch)
+      if (goodbye?.code === "epoch_gone") this.onEnded(node, goodbye.chain)
       else if (goodbye === undefined || !PERMANENT_CODES.has(goodbye.code))
         core.linkDown(node, reason)
       else core.linkRejected(node, goodbye.code, goodbye.detail)

@@ -3,13 +3,14 @@
  *
  * During a change, calls may still be pending in the old epoch while new calls start in the next
  * epoch. `ClientEpochs` in src/client decides which epoch serves each call, and when an epoch opens
- * or closes. This file carries out those decisions by keeping an `EpochClient` for each live epoch.
+ * or closes. This file gives it an `EpochClient` for each epoch.
  *
  * It also owns what the epochs share:
  * - The pool of links, over which each epoch opens its own channel to each member.
  * - The scheduler of turns, which batches outgoing messages.
  * - The ticker, which runs periodic work such as reconnecting.
  */
+import { bytesEqual } from "../../base/bytes.ts"
 import { LIMITS, type Limits } from "../../base/limits.ts"
 import type { Signer } from "../../base/ports.ts"
 import type { CallTable } from "../../client/callTable.ts"
@@ -53,11 +54,11 @@ export class GroupClient implements CallPort {
   private readonly turn: TurnScheduler
   private readonly links: LinkPool
   private readonly deps: ClientDeps
-  private readonly epochs: ClientEpochs
-  /** The newest epoch and any older epochs that still have calls, by epoch number. */
-  private readonly live = new Map<number, EpochClient>()
+  private readonly epochs: ClientEpochs<EpochClient>
   /** The signed methods among those that the client has called. */
   private readonly signed = new Set<MethodId>()
+  /** The epoch in a newer group file, and the connections that test whether it runs. */
+  private announced: { readonly plan: GroupPlan; probe?: EpochClient } | undefined
   private readonly ticker: Ticker
   private readonly unsubscribeTicks: (() => void) | undefined
   /**
@@ -100,10 +101,10 @@ export class GroupClient implements CallPort {
     }
     this.epochs = new ClientEpochs(toEpochPlan(group), {
       clock,
-      read: (text) => (followsEpochs ? decodePlan(text, group.name, this.view) : undefined),
-      // Every plan comes from `toEpochPlan` or `read`, so it is a GroupPlan.
-      open: (plan) => this.open(plan as GroupPlan),
-      close: (number) => this.closeEpoch(number)
+      verify: transport.crypto?.verifySync,
+      parsePlan: (text) => (followsEpochs ? decodePlan(text, group.name, this.view) : undefined),
+      // Every plan comes from `toEpochPlan` or `parsePlan`, so it is a GroupPlan.
+      open: (plan) => this.open(plan as GroupPlan)
     })
     this.ticker = new Ticker(
       limits,
@@ -120,13 +121,14 @@ export class GroupClient implements CallPort {
   }
   /** The call table of the newest epoch. */
   get core(): CallTable {
-    return this.live.get(this.epochs.newest.number)!.core
+    return this.epochs.live.get(this.epochs.newest.number)!.calls.core
   }
 
   /** Adopts a newer version of the group file, which has new addresses or the next epoch. */
   follow(group: Group["Service"]): void {
-    this.live.get(group.epoch)?.redial(group)
-    this.epochs.moveTo(toEpochPlan(this.view(group)))
+    const live = this.epochs.live.get(group.epoch)
+    if (live !== undefined && bytesEqual(live.plan.digest, group.digest)) live.calls.redial(group)
+    this.announce(toEpochPlan(this.view(group)))
   }
 
   nodes(): ReadonlyArray<PeerStatus> {
@@ -136,8 +138,8 @@ export class GroupClient implements CallPort {
   /** Returns the sizes of the call tables, summed over all live epochs. */
   size(): Record<string, number> {
     const sum: Record<string, number> = {}
-    for (const { core } of this.live.values()) {
-      for (const [table, count] of Object.entries(core.size()))
+    for (const { calls } of this.epochs.live.values()) {
+      for (const [table, count] of Object.entries(calls.core.size()))
         sum[table] = (sum[table] ?? 0) + count
     }
     return sum
@@ -153,26 +155,21 @@ export class GroupClient implements CallPort {
   close(): void {
     this.ticker.stop()
     this.unsubscribeTicks?.()
-    for (const [number, { core }] of this.live) {
-      core.close()
-      this.closeEpoch(number)
+    this.announce(undefined)
+    for (const { calls } of this.epochs.live.values()) {
+      calls.core.close()
+      calls.close()
     }
     this.links.close(CLIENT_CLOSING)
   }
 
-  private open({ number, group }: GroupPlan): CallTable {
-    const epochClient = new EpochClient(
+  private open({ number, group }: GroupPlan): EpochClient {
+    return new EpochClient(
       group,
       this.deps,
       (node, reply) => this.epochs.onReply(number, node, reply),
-      (node, next) => this.epochs.handleEpochEnded(number, node, next)
+      (node, chain) => this.epochs.handleEpochEnded(number, node, chain)
     )
-    this.live.set(number, epochClient)
-    return epochClient.core
-  }
-  private closeEpoch(number: number): void {
-    this.live.get(number)?.close()
-    this.live.delete(number)
   }
 
   /**
@@ -180,24 +177,49 @@ export class GroupClient implements CallPort {
    * not for pending calls, which have their own timers.
    */
   private get isIdle(): boolean {
-    return (
-      this.live.size === 1 && this.live.get(this.epochs.newest.number)?.isFullyConnected === true
-    )
+    const { live, newest } = this.epochs
+    return live.size === 1 && live.get(newest.number)!.calls.isFullyConnected
   }
 
   private runTurn(): void {
     this.links.flush(() => {
-      for (const epochClient of this.live.values()) epochClient.flush()
+      for (const { calls } of this.epochs.live.values()) calls.flush()
     })
     this.ticker.checkIdle()
   }
 
   private tick(): void {
     this.links.tick()
-    for (const epochClient of this.live.values()) epochClient.tick()
+    for (const { calls } of this.epochs.live.values()) calls.tick()
     this.epochs.tick()
+    this.probe()
+  }
+
+  private announce(plan: GroupPlan | undefined): void {
+    this.announced?.probe?.core.close()
+    this.announced?.probe?.close()
+    this.announced = plan && { plan }
+  }
+
+  /**
+   * A group file may describe a change that is never decided, so the client normally waits for a
+   * certificate. If the members that could send one have gone, it dials the file's members. Only a
+   * certified epoch runs, so a connection to a correct member proves as much.
+   */
+  private probe(): void {
+    const { announced, epochs } = this
+    if (announced === undefined) return
+    const { plan, probe } = announced
+    if (plan.number <= epochs.newest.number) return this.announce(undefined)
+    probe?.tick()
+    if (probe && plan.system.isQuorum(listConnected(probe.core), plan.system.oneCorrect))
+      return epochs.moveTo(plan)
+    if (!this.system.isQuorum(listConnected(this.core))) announced.probe ??= this.open(plan)
   }
 }
+
+const listConnected = (calls: CallTable) =>
+  calls.nodes().flatMap(({ node, isUp }) => (isUp ? node : []))
 
 /** Opens channels on links that the client dials. */
 const makeDialingOpener =

@@ -101,13 +101,11 @@ export class Member extends Context.Service<
      */
     readonly onHalt?: (failure: ReplicaError) => void
     /**
-     * Called when an epoch becomes active on this node, and whenever that epoch's leader changes.
-     * During a membership change, two epochs can report their status.
+     * Called when the node starts to run an epoch, and whenever that epoch's leader changes.
      */
     readonly onStatus?: (status: MemberStatus) => void
     /**
-     * Called when the node is no longer a member of the group, because the last epoch that included
-     * the node has ended.
+     * Called when the node has been removed from the group, and the group no longer needs it.
      */
     readonly onLeave?: (failure: ReplicaError) => void
   }

@@ -3,13 +3,12 @@ import type * as Context from "effect/Context"
 import type * as Effect from "effect/Effect"
 import type { GroupConfigError, ReplicaError } from "../../group/errors.ts"
 import type { GroupConfig } from "../../group/Group.ts"
-import type { EpochState } from "../../wire/messages/epochStatus.ts"
 
 /**
  * Changes the membership of a running group. A node passes it to its `onStart` callback.
  *
- * Each configuration of a group is an epoch. A membership change has two steps: {@link announce}
- * the next epoch on all old and new members, then {@link activate} it.
+ * Each configuration of a group is an epoch. To move to the next one, start each new node with that
+ * configuration, and call {@link change} on the current members.
  *
  * @source Lamport, Malkhi and Zhou, Stoppable Paxos, 2008
  * @example
@@ -18,72 +17,55 @@ import type { EpochState } from "../../wire/messages/epochStatus.ts"
  * import type { GroupConfig } from "quorate"
  * import type { Reconfigurator } from "quorate/runtime"
  *
- * // Run this on every old and new member.
- * export const prepare = (node: Reconfigurator, next: GroupConfig) => node.announce(next)
- *
- * // Then run this on at least f + 1 old members.
- * export const commit = (node: Reconfigurator, epoch: number) =>
- *   node.activate(epoch).pipe(Effect.andThen(Effect.log(`activated epoch ${epoch}`)))
+ * // Run this on every member. A change that times out before it is decided changes nothing.
+ * export const move = (node: Reconfigurator, next: GroupConfig) =>
+ *   node.change(next).pipe(Effect.timeout("5 minutes"))
  * ```
  */
 export interface Reconfigurator {
   /**
-   * Announces the next epoch. Call it with the same `config` on every member of the old and the new
-   * epoch. The new epoch's members connect to each other, but do not serve calls in that epoch yet.
-   * An earlier announcement that has not been activated is canceled.
+   * Asks for the next configuration, whose `epoch` must be one higher than the current one. The
+   * node endorses it once it has reached every added or moved node at its listed address, and each
+   * added node holds a recent state. To cancel the change, interrupt the Effect.
    *
-   * Fails with `GroupConfigError` if `config` is invalid, or with `ReplicaError` if this node
-   * cannot make the change.
-   */
-  readonly announce: (config: GroupConfig) => Effect.Effect<void, GroupConfigError | ReplicaError>
-  /**
-   * Activates an announced epoch once this node is connected to a quorum of that epoch. Call it on
-   * at least f + 1 members of the old epoch, so that a correct member is among them. The remaining
-   * members follow automatically. Fails with `ReplicaError` if the epoch cannot be activated.
-   */
-  readonly activate: (epoch: number) => Effect.Effect<void, ReplicaError>
-  /**
-   * Cancels an announced epoch. Call it on every member to which the epoch was announced. Fails
-   * with `ReplicaError` if the epoch is already taking effect, in which case all members move to
-   * it. Revert any group file that describes the epoch, or a restart announces the epoch again.
-   */
-  readonly cancel: (epoch: number) => Effect.Effect<void, ReplicaError>
-  /**
-   * Tells this node of an epoch that the other members have moved to without it. Unlike
-   * {@link announce}, it cancels nothing, and it resumes an epoch that was canceled here. The node
-   * activates the epoch once its members have. An invalid or ended epoch is ignored.
+   * With a state machine, the change needs the endorsements of f + 1 members of a Byzantine group,
+   * or of one member of a crash-tolerant group. Without a state machine, it needs a quorum.
    *
-   * The epoch replaces a different one with the same number, unless `hasBegun` is false. Pass false
-   * if the peers have only announced it, because this node may have voted in the other one.
+   * Succeeds once a quorum runs the new configuration, after which removed members may be stopped.
+   * Fails with `GroupConfigError` if `config` is invalid, and with `ReplicaError` if this node
+   * cannot make the change or the group has decided on another one.
    */
-  readonly follow: (config: GroupConfig, options?: { readonly hasBegun?: boolean }) => void
+  readonly change: (config: GroupConfig) => Effect.Effect<void, GroupConfigError | ReplicaError>
+  /** Returns why this node rejects a configuration, or else what the change is waiting for. */
+  readonly explain: (config: GroupConfig) => string
   /**
    * Returns clients for the node's own services in its newest epoch, which are the same clients
    * that its handlers use. They reuse the node's connections to its peers, and call the node itself
    * in process. Returns `undefined` if the node is not accepting calls.
    */
   readonly clients: () => Context.Context<never> | undefined
-  /** Returns the epochs that this node knows, in ascending order. */
-  readonly epochs: () => ReadonlyArray<EpochInfo>
+  /**
+   * Returns the newest epoch that this node knows, or `undefined` if it has yet to find the group.
+   */
+  readonly epoch: () => EpochInfo | undefined
   /** Why the group rejects every membership change. It is absent if the members can change. */
   readonly fixedReason?: string | undefined
 }
 
-/** The status of one epoch on one node. */
+/** The newest epoch that a node knows to be decided. */
 export interface EpochInfo {
   /** The epoch's number. */
-  readonly epoch: number
-  /**
-   * The epoch's state on this node:
-   * - `"announced"`: its members are connecting, and it does not serve calls yet.
-   * - `"active"`: it is serving calls.
-   * - `"closing"`: it still serves calls, but clients are being directed to the next epoch.
-   * - `"over"`: it has ended and rejects new calls.
-   * - `"canceled"`: it was canceled before it took effect.
-   */
-  readonly state: EpochState | "canceled"
+  readonly number: number
   /** The epoch's configuration. */
   readonly group: GroupConfig
+  /**
+   * The node's role in this epoch:
+   * - `"candidate"`: it is joining or catching up, and does not vote in the epoch yet.
+   * - `"member"`: it runs the epoch.
+   * - `"retired"`: it has been removed, but the group may still need it.
+   * - `"released"`: it has been removed, and can be stopped.
+   */
+  readonly role: "candidate" | "member" | "retired" | "released"
   /** The members to which this node is currently connected in this epoch. */
   readonly connected: ReadonlyArray<number>
   /**
@@ -91,9 +73,8 @@ export interface EpochInfo {
    * recorded the ID of each such member's data directory.
    */
   readonly seen: ReadonlyArray<number>
-  /**
-   * The connected members that have not started this epoch yet, typically because state transfer is
-   * still in progress. Do not stop a replaced member while its replacement is in this list.
-   */
-  readonly starting: ReadonlyArray<number>
+  /** The highest ID that a member has had, in this epoch or an earlier one. */
+  readonly idMax: number
+  /** The oldest epoch from which this node can bring a member or a client up to date. */
+  readonly oldest: number
 }

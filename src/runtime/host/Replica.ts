@@ -2,7 +2,7 @@
  * Runs a node of a group as an Effect layer.
  *
  * Startup validates the protocols and the member, replays the write-ahead logs (WALs), and only
- * then starts listening. A node has one WAL for each live epoch, so there are several during a
+ * then starts listening. A node has one WAL for each live epoch, so there are two during a
  * membership change. Shutdown rejects new work, lets the calls of standard clients finish,
  * interrupts handlers, waits for pending writes and then disconnects from peers and clients.
  */
@@ -27,9 +27,9 @@ import { type LogPrinter, makeLogPrinter } from "../telemetry/operatorLog.ts"
 import { Transport } from "../transport/Transport.ts"
 import { type EpochRuntime, type ReplicaDeps, toReplicaError } from "./epochRuntime.ts"
 import { EpochStore } from "./epochStore.ts"
+import { GroupNode } from "./groupNode.ts"
 import { Member } from "./Member.ts"
 import { attachMounts } from "./mount.ts"
-import { ReplicaEpochs } from "./replicaEpochs.ts"
 import { makeSharedHost, SharedHost } from "./SharedHost.ts"
 import { ThresholdCrypto } from "./ThresholdCrypto.ts"
 import { checkKeyShares, type ReplicaSetup, validateMember } from "./validateMember.ts"
@@ -132,16 +132,21 @@ const start = Effect.fnUntraced(function* (protocols: ReadonlyArray<Protocol<any
     sharedHost: yield* attachMounts(sharedHost, setup, group),
     print
   }
-  const epochs = new ReplicaEpochs(deps, group, store)
+  const epochs = new GroupNode(deps, group, store)
   yield* Effect.addFinalizer(() => stop(deps, epochs))
   yield* openEpochs(epochs, deps, group)
   yield* epochs.start
+  if (group.watch !== undefined)
+    yield* Effect.forkScoped(group.watch((it) => epochs.followFile(it)))
   // Call `onStart` before logging the start message. A script may wait for that message and then
   // immediately send an operator command, which needs the handle that `onStart` receives.
   member.onStart?.(epochs)
-  for (const runtime of epochs.runtimes.values()) {
-    print("Info", formatStartMessage(runtime, deps), { reason: "listening" })
+  const runtime = [...epochs.runtimes.values()].at(-1) ?? {
+    group,
+    log: undefined,
+    disk: member.disk
   }
+  print("Info", formatStartMessage(runtime, deps), { reason: "listening" })
   const notice = getPlaintextWarning(group, member.listen)
   if (notice !== undefined) {
     const isLocal = isLocalGroup(group.addresses.values(), member.listen)
@@ -175,13 +180,13 @@ const getListenGroup = (
   group: Group["Service"],
   store: EpochStore | undefined
 ): Group["Service"] => {
-  const newest = store?.live.at(-1)?.group
-  return newest === undefined || group.epoch > store!.ended ? group : newest
+  const newest = store?.manifest.live.at(-1)?.group
+  return newest === undefined || group.epoch >= newest.epoch ? group : newest
 }
 
 /** Replays the WALs in time slices, so that the process can answer health probes in between. */
 const openEpochs = (
-  epochs: ReplicaEpochs,
+  epochs: GroupNode,
   { observers: { metrics }, member }: ReplicaDeps,
   { name, addresses }: Group["Service"]
 ): Effect.Effect<void, ReplicaError> => {
@@ -250,11 +255,14 @@ const acquireHost = Effect.fnUntraced(function* (
   return yield* makeSharedHost({ transport, signer, explainsPeers, address, name, print })
 })
 
-const formatStartMessage = ({ group, log, disk }: EpochRuntime, deps: ReplicaDeps): string => {
+const formatStartMessage = (
+  { group, log, disk }: Pick<EpochRuntime, "group" | "log" | "disk">,
+  deps: ReplicaDeps
+): string => {
   const { id } = deps.member
   const { address } = deps.sharedHost
   const createdSuffix = log?.wasCreated === true ? " (created)" : ""
-  const store = log === undefined ? "none" : `${disk?.path}${createdSuffix}`
+  const store = !group.durable ? "none" : `${disk?.path}${createdSuffix}`
   const name = group.epoch === 1 ? group.name : `${group.name}, epoch ${group.epoch}`
   return `node ${id}: group ${name}, address ${address}, store ${store}`
 }
@@ -274,7 +282,7 @@ const waitWhile = Effect.fnUntraced(function* (isBusy: () => boolean, timeoutMs:
   while (isBusy() && getPreciseMs() < untilMs) yield* sleepRealTime(POLL_MS)
 })
 
-const stop = Effect.fnUntraced(function* (deps: ReplicaDeps, epochs: ReplicaEpochs) {
+const stop = Effect.fnUntraced(function* (deps: ReplicaDeps, epochs: GroupNode) {
   deps.sharedHost.stopAccepting()
   // Unlike Quorate clients, standard clients cannot safely retry a call, so let their calls finish.
   const gateways = [...epochs.runtimes.values()].map((run) => run.gateway)

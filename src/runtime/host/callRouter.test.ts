@@ -9,16 +9,13 @@ import type { Host } from "./host.ts"
 const METHOD = "rb.v1.ReliableBroadcast/Broadcast"
 const CALL: UnaryCall = { method: METHOD, body: new Uint8Array(0), deadlineMs: 1 }
 
-const nodesAt = (
-  ...nodes: ReadonlyArray<readonly [name: string, epoch: number, answers?: boolean]>
-) => {
+const nodesAt = (...nodes: ReadonlyArray<readonly [name: string, epoch: number]>) => {
   const router = new CallRouter({} as Host)
   const taken: Array<string> = []
-  for (const [name, epoch, answers] of nodes) {
+  for (const [name, epoch] of nodes) {
     const node: Partial<ReplicaServices> = {
       group: { name, epoch },
       services: [ReliableBroadcast.descriptor],
-      ...(answers !== undefined && { acceptsCalls: () => answers }),
       unary: () => {
         taken.push(`${name} ${epoch}`)
         return () => {}
@@ -32,16 +29,10 @@ const nodesAt = (
 }
 
 describe("CallRouter with several epochs of a group", () => {
-  it("routes a standard client's call to the newest epoch that accepts calls", () => {
-    const { make, taken } = nodesAt(["rb", 2, true], ["rb", 3, false], ["rb", 1, true])
+  it("routes a standard client's call to the newest epoch", () => {
+    const { make, taken } = nodesAt(["rb", 2], ["rb", 3], ["rb", 1])
     make()
-    assert.deepEqual(taken, ["rb 2"])
-  })
-
-  it("routes a standard client's call to an announced epoch if there is no other", () => {
-    const { make, taken } = nodesAt(["rb", 2, false])
-    make()
-    assert.deepEqual(taken, ["rb 2"])
+    assert.deepEqual(taken, ["rb 3"])
   })
 
   it("rejects a call as ambiguous if two groups serve its service", () => {

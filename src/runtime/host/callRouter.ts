@@ -30,11 +30,6 @@ export interface ReplicaServices
   /** The name, epoch and addresses of the node's group. */
   readonly group: Pick<Group["Service"], "name" | "epoch"> &
     Partial<Pick<Group["Service"], "addresses">>
-  /**
-   * Returns false while the node's epoch has been announced but not yet activated. If the function
-   * is absent, the node accepts calls.
-   */
-  readonly acceptsCalls?: () => boolean
 }
 
 export class CallRouter implements HostServices {
@@ -112,7 +107,7 @@ export class CallRouter implements HostServices {
     )
   }
   private findByName(name: string): ReplicaServices | undefined {
-    return [...this.nodes].find(({ group }) => group.name === name)
+    return selectEpoch([...this.nodes].filter(({ group }) => group.name === name))
   }
   private refreshServices(): void {
     const nodes = [...this.nodes]
@@ -127,11 +122,9 @@ const listServices = (nodes: ReadonlyArray<ReplicaServices>): ReadonlyArray<Desc
   return [...new Map(all.map((service) => [service.typeName, service])).values()]
 }
 
-/** Selects the epoch that serves a unary call: the newest epoch that accepts calls, if any. */
-const selectEpoch = (nodes: ReadonlyArray<ReplicaServices>): ReplicaServices | undefined => {
-  const newestFirst = nodes.toSorted((a, b) => b.group.epoch - a.group.epoch)
-  return newestFirst.find(({ acceptsCalls }) => acceptsCalls?.() !== false) ?? newestFirst[0]
-}
+/** Selects the newest epoch, which serves all unary calls. */
+const selectEpoch = (nodes: ReadonlyArray<ReplicaServices>): ReplicaServices | undefined =>
+  nodes.toSorted((a, b) => b.group.epoch - a.group.epoch)[0]
 
 const UNKNOWN_GROUP: Goodbye = {
   code: "wrong_group",

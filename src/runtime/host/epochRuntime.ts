@@ -1,6 +1,7 @@
 /**
  * Assembles and owns everything that a node runs for one epoch:
- * - The protocol engine, and the `HostBinding` that connects it to timers and to its peers.
+ * - The pure `ReplicaNode`, whose ports it implements with real timers and links. Of each pair of
+ *   members, one dials and the other accepts; see `shouldDial`.
  * - The WAL.
  * - The gateway, which serves calls that arrive as ordinary unary RPCs.
  * - The clients with which the node calls its own group.
@@ -22,31 +23,42 @@ import { isError } from "../../base/realm.ts"
 import { ReplicaError } from "../../group/errors.ts"
 import type { Group } from "../../group/Group.ts"
 import { applyGroupLimits } from "../../group/groupLimits.ts"
-import { checkUnaryAccess } from "../../group/hostIdentity.ts"
+import {
+  checkAdmitted,
+  checkIdentity,
+  checkUnaryAccess,
+  makeDialHandshake
+} from "../../group/hostIdentity.ts"
 import { getCaller, isLoopback, type Requesters } from "../../group/linkPolicy.ts"
 import type { Channel } from "../../link/channel.ts"
+import type { PersistentChannel } from "../../link/linkPool.ts"
 import { HandlerFibers } from "../../protocol/handlerFibers.ts"
+import { shouldDial } from "../../server/dialOrder.ts"
+import { STOPPING } from "../../server/endpoint.ts"
 import { ANONYMOUS_CLIENTS, LOCAL_CLIENT } from "../../server/engine/calls/sessions.ts"
 import {
   withDeterminismCheck,
   withMutationCheck
 } from "../../server/engine/handlers/wrapHandlers.ts"
+import { formatCall } from "../../server/engine/types/output.ts"
 import { ProtocolDefinitionError } from "../../server/engine/types/protocol.ts"
-import type { NodePorts, ReplicaNode } from "../../server/node.ts"
+import { makeNode, type NodePorts, type ReplicaNode } from "../../server/node.ts"
 import { WalScrubber } from "../../server/wal/scrubber.ts"
 import { Wal } from "../../server/wal/wal.ts"
 import { FsyncTimer } from "../../telemetry/diskLatency.ts"
 import { checkCheckpointSize, HealthMonitor } from "../../telemetry/replicaMonitor.ts"
-import { STORE_ID_BYTES } from "../../wire/channelHello.ts"
+import { type Hello, STORE_ID_BYTES } from "../../wire/channelHello.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
-import type { EpochState } from "../../wire/messages/epochStatus.ts"
 import { deriveAnonymousKey } from "../../wire/signedBytes.ts"
+import { DELAY_MS_MAX } from "../duration.ts"
 import { getPreciseMs, type Observers, observeNode } from "../telemetry/attachObservers.ts"
+import { IncidentReporter } from "../telemetry/incidents.ts"
 import { type LogPrinter, recordLine } from "../telemetry/operatorLog.ts"
-import { randomBytes } from "../transport/clocks.ts"
+import { makeClock, randomBytes } from "../transport/clocks.ts"
 import { Gateway } from "./gateway.ts"
-import { HostBinding } from "./hostBinding.ts"
 import type { MemberStatus } from "./Member.ts"
+import { PeerDialer } from "./peerDialer.ts"
+import { PeerFetcher } from "./peerFetcher.ts"
 import { toPenaltyOptions } from "./penaltyOptions.ts"
 import { ReplicaClient } from "./replicaClient.ts"
 import type { SharedHost } from "./SharedHost.ts"
@@ -69,8 +81,9 @@ export interface EpochRuntimeOptions {
   readonly disk: Disk | undefined
   /** Whether to create an empty WAL if none exists. */
   readonly init: boolean
-  readonly state: () => EpochState | undefined
-  readonly ports: Pick<NodePorts, "halt" | "epoch" | "onEpochEnded">
+  /** Returns false once the epoch has a successor. */
+  readonly isNewest: () => boolean
+  readonly ports: Pick<NodePorts, "halt" | "wake">
 }
 
 export class EpochRuntime {
@@ -81,7 +94,9 @@ export class EpochRuntime {
   /** The context of the handlers' Effects, which includes clients of the node's own services. */
   readonly context: Context.Context<never>
   readonly gateway: Gateway
-  private readonly binding: HostBinding
+  readonly fetches: PeerFetcher
+  readonly dialer: PeerDialer
+  readonly incidents: IncidentReporter
   private readonly options: EpochRuntimeOptions
   /** Makes the calls that handlers start. */
   private readonly client: ReplicaClient
@@ -89,9 +104,14 @@ export class EpochRuntime {
   private readonly anonymousClient: ReplicaClient
   private readonly fibers: HandlerFibers
   private readonly observed: ReturnType<typeof observeNode>
-  private unobserve = (): void => {}
-  private stopScrubbing = (): void => {}
-  private unregister: (() => void) | undefined
+  private readonly clock = makeClock()
+  /** The channels to the members that this node dials. */
+  private readonly dialed = new Map<NodeId, PersistentChannel>()
+  /** The periodic tasks besides the node's own. */
+  private readonly tasks: Array<() => void> = []
+  private readonly cleanups: Array<() => void> = []
+  private wakeTimer: ReturnType<typeof setTimeout> | undefined
+  private ignored = 0
 
   /**
    * Creates the runtime incrementally, yielding the fraction of the WAL that has been replayed.
@@ -103,8 +123,6 @@ export class EpochRuntime {
     const options = { ...baseOptions, deps: { ...baseOptions.deps, limits } }
     const fsyncTimer = new FsyncTimer(getPreciseMs)
     const runtime = new EpochRuntime(options, openWal(options, fsyncTimer))
-    // Boot outside the constructor. A single-node group has no peers to wait for, so booting can
-    // already run handlers, and their Effects need fields that the constructor assigns last.
     const invalid = yield* runtime.node.endpoint.bootSteps()
     if (invalid !== undefined) throw new ReplicaError(invalid)
     if (runtime.log?.repairWarning !== undefined)
@@ -132,8 +150,15 @@ export class EpochRuntime {
         member.development ? withDeterminismCheck(withMutationCheck(spec), Effect.isEffect) : spec
       )
     })
-    this.binding = this.makeBinding(this.observed)
-    this.node = this.binding.node
+    const annotations = { group: group.name, node: member.id }
+    this.incidents = new IncidentReporter({
+      members: group.system.members,
+      nowMs: this.clock.nowMs,
+      print: (line, about) => deps.sharedHost.host.warn(line, { ...about, ...annotations })
+    })
+    this.dialer = new PeerDialer({ ...common, transport, protocols: this.observed.protocols })
+    this.fetches = new PeerFetcher(limits, () => this.node)
+    this.node = this.makeNode(this.observed)
     const { signer } = member
     const { endpoint } = this.node
     const clientOptions = { ...common, endpoint, transport, observers, signer }
@@ -148,7 +173,6 @@ export class EpochRuntime {
       name: ANONYMOUS_CLIENTS
     })
     this.context = makeHandlerContext(protocols, this.client, deps.context)
-    const annotations = { group: group.name, node: member.id }
     this.fibers = new HandlerFibers(this.context, {
       annotations,
       onLateDefect: (thrown) => {
@@ -175,14 +199,17 @@ export class EpochRuntime {
     const { member, limits } = deps
     const { host } = deps.sharedHost
     const annotations = { group: group.name, node: member.id }
-    const peers = group.system.members.filter((id) => id !== member.id)
+    const getName = (id: NodeId): string => `node ${id} (${group.addresses.get(id)})`
+    const peers = group.system.members
+      .filter((id) => id !== member.id)
+      .map((id) => [id, getName(id)] as const)
     const monitor = new HealthMonitor({
       endpoint: this.node.endpoint,
       status: this.node.engine.status,
       writingMs: () => fsyncTimer.writingMs,
       // Once an epoch is ending, the operator may stop the members that are being removed. Report
       // unreachable peers only while the epoch is active, so that this raises no false alarm.
-      others: () => (this.options.state() === "active" ? peers : []),
+      others: () => (this.options.isNewest() ? peers : []),
       report: (line, reason, peer) => host.reporter.log(line, { ...annotations, reason, peer }),
       onLeaderChange: (leader, replaced) => {
         recordLine(
@@ -190,8 +217,8 @@ export class EpochRuntime {
           `node ${member.id}: leader changed: ${leader === 0 ? "no leader" : `node ${leader}`}`
         )
         if (replaced === undefined) return
-        const detail = `node ${leader} replaced node ${replaced}`
-        this.binding.incidents.report("leader change", detail, { peer: replaced })
+        const detail = `${getName(leader)} replaced ${getName(replaced)}`
+        this.incidents.report("leader change", detail, { peer: replaced })
       }
     })
     const { log } = this
@@ -199,7 +226,7 @@ export class EpochRuntime {
     const tick = (): void => {
       monitor.tick(getPreciseMs())
       const isNews = reported === undefined || reported.leader !== monitor.leader
-      if (isNews && ["active", "closing"].includes(this.options.state() ?? "")) {
+      if (isNews && this.options.isNewest() && this.node.core.hasStarted) {
         reported = { epoch: group.epoch, addresses: group.addresses, leader: monitor.leader }
         member.onStatus?.(reported)
       }
@@ -207,35 +234,26 @@ export class EpochRuntime {
       if (warning !== undefined)
         host.reporter.log(warning, { ...annotations, reason: "state_nearly_full" })
     }
-    const unwatch = host.addTickable({ tick, isIdle: true })
+    this.tasks.push(tick)
     const stateBytesMax = limits.fetchBytesMax
-    const unobserve = this.observed.begin(this.binding, {
+    const unobserve = this.observed.begin(this, {
       monitor,
       log,
       disk: fsyncTimer,
       stateBytesMax
     })
-    this.unobserve = () => {
-      unwatch()
-      unobserve()
-    }
+    this.cleanups.push(unobserve)
   }
 
   /** Rereads the WAL in the background until the epoch ends, to detect corruption early. */
   private scrub(): void {
     const { log, disk } = this
     if (log === undefined || disk === undefined) return
-    const { limits, sharedHost } = this.options.deps
+    const { limits } = this.options.deps
     const warn = (line: string) => this.warn("wal_corrupt", line)
     const scrubber = new WalScrubber({ log, disk, pauseMs: limits.scrubPauseMs, warn })
-    const stopTicks = sharedHost.host.addTickable({
-      tick: () => scrubber.tick(getPreciseMs()),
-      isIdle: true
-    })
-    this.stopScrubbing = () => {
-      stopTicks()
-      scrubber.stop()
-    }
+    this.tasks.push(() => scrubber.tick(getPreciseMs()))
+    this.cleanups.push(() => scrubber.stop())
   }
 
   /** Logs a warning about the WAL. It bypasses the host's rate limit, so it is never suppressed. */
@@ -244,38 +262,74 @@ export class EpochRuntime {
     print("Warn", `node ${member.id}: ${line}`, { reason })
   }
 
-  /** Serves the node at its host's address, and connects it to the other members. */
-  readonly listen: Effect.Effect<void, ReplicaError> = Effect.suspend(() => {
-    const { deps, group, state } = this.options
+  /**
+   * Serves the node at its host's address, and connects it to the other members.
+   * @param isNew see `ReplicaEndpoint.start`
+   */
+  listen(isNew: boolean): Effect.Effect<void, ReplicaError> {
+    const { deps, group, isNewest } = this.options
     const { sharedHost, member, protocols } = deps
     const opened = sharedHost.open({
       group,
-      acceptsCalls: () => state() !== "announced",
-      peer: (ends) => this.binding.dialer.resolvePeer(ends),
+      peer: (ends) => this.dialer.resolvePeer(ends),
       services: protocols.map(({ descriptor }) => descriptor),
       allowsReflection: checkUnaryAccess(group, "own port") === undefined,
-      // An epoch that is over rejects calls, even if its successor has not started yet.
-      isReady: () => this.node.endpoint.isReady && state() !== "over",
+      isReady: () => this.node.endpoint.isReady && isNewest(),
       checkUnary: (method) => this.gateway.check({ method }),
       unary: (call, done) => this.gateway.call(call, done)
     })
+    const location = `node ${member.id}, address ${sharedHost.address}`
     return Effect.mapBoth(opened, {
       onSuccess: (unregister) => {
-        const tick = () => this.gateway.tick(getPreciseMs())
-        const stopTicks = sharedHost.host.addTickable({ tick, isIdle: true })
-        this.unregister = () => {
-          stopTicks()
-          unregister()
-        }
-        this.binding.start()
+        this.cleanups.push(unregister)
+        this.node.endpoint.start(isNew)
+        this.connect()
       },
-      onFailure: (failure) =>
-        new ReplicaError({
-          location: `node ${member.id}, address ${sharedHost.address}`,
-          ...failure
-        })
+      onFailure: (failure) => new ReplicaError({ location, ...failure })
     })
-  })
+  }
+
+  private connect(): void {
+    const { deps, group, ports } = this.options
+    const { links, identity } = deps.sharedHost.host
+    const { endpoint } = this.node
+    const getPort = (hello: Hello) =>
+      hello.transfer ? this.fetches.uploadPort : endpoint.makePort()
+    this.cleanups.push(links.offer(group, getPort, (key) => checkAdmitted(group, key)))
+    for (const [node, address] of group.addresses) {
+      if (node === deps.member.id || !shouldDial(group.keys, deps.member.id, node)) continue
+      const handshake = () => makeDialHandshake(group, node, identity)
+      const target = { ...this.dialer.getTarget(node, address), handshake }
+      const port = { ...endpoint.makePort({ node, address }), onDialFailed: () => {} }
+      this.dialed.set(node, links.openPersistentChannel(target, port))
+    }
+    ports.wake()
+  }
+
+  /** Skips the backoff for a member that has rejected this node because it was not ready. */
+  redial(member: NodeId): void {
+    this.dialed.get(member)?.retry()
+  }
+
+  tick(): void {
+    this.fetches.tick()
+    this.node.core.tick()
+    this.gateway.tick(getPreciseMs())
+    for (const task of this.tasks) task()
+  }
+
+  /**
+   * Whether the host may tick less often. With the unary transport it may not, because there is no
+   * open connection to break, and the node detects a failed peer only by calling it on ticks.
+   */
+  get isIdle(): boolean {
+    return this.node.core.isIdle && this.fetches.isIdle && this.group.transport !== "unary"
+  }
+
+  /** The counters for metrics. The link counters cover all groups on the host. */
+  get counters() {
+    return { ...this.options.deps.sharedHost.host.counters, ignored: this.ignored }
+  }
 
   /** Rejects new calls and channels from now on. */
   stopAccepting(): void {
@@ -285,17 +339,16 @@ export class EpochRuntime {
     this.anonymousClient.close()
   }
 
-  /**
-   * Closes the node's channels with the given reason. The node sends nothing afterward.
-   * @param onReleased called when the store of an epoch after the first can be opened again
-   */
-  end(goodbye?: Goodbye, onReleased?: () => void): void {
+  /** Closes the node's channels with the given reason. The node sends nothing afterward. */
+  end(goodbye?: Goodbye): void {
     this.stopAccepting()
-    this.binding.stop(goodbye)
-    this.unregister?.()
-    this.unobserve()
-    this.stopScrubbing()
-    if (this.disk !== this.options.deps.member.disk) this.disk?.close(onReleased)
+    clearTimeout(this.wakeTimer)
+    this.fetches.stop()
+    this.node.endpoint.stop(goodbye)
+    for (const channel of this.dialed.values()) channel.close(STOPPING)
+    for (const cleanup of this.cleanups.splice(0)) cleanup()
+    this.tasks.length = 0
+    if (this.disk !== this.options.deps.member.disk) this.disk?.close()
   }
 
   /** Interrupts the handlers' Effects and waits for them to finish. */
@@ -308,9 +361,9 @@ export class EpochRuntime {
     return log !== undefined && log.failure === undefined && log.durable < log.appended
   }
 
-  private makeBinding({ protocols, observers }: ReturnType<typeof observeNode>): HostBinding {
-    const { deps, group, ports, requesters } = this.options
-    const { member, transport, limits, sharedHost } = deps
+  private makeNode({ protocols, observers }: ReturnType<typeof observeNode>): ReplicaNode<Channel> {
+    const { deps, group, requesters } = this.options
+    const { member, limits } = deps
     const location = `node ${member.id} of group "${group.name}"`
     const { signer, verifier, decorateCore } = member
     const { digest, keys } = group
@@ -323,30 +376,58 @@ export class EpochRuntime {
     const isListed = listed && ((key: Uint8Array) => listed.has(toHex(key)))
     const keyring = signer && verifier && { scope, keys, signer, verifier, isListed, threshold }
     try {
-      return new HostBinding({
-        host: sharedHost.host,
+      return makeNode<Channel>({
         group,
+        system: group.system,
+        epoch: group.epoch,
+        isEffect: Effect.isEffect,
         self: member.id,
         protocols,
         observers,
         limits,
-        transport,
         wal: this.log,
         keyring,
         decorateCore,
         penalties: toPenaltyOptions(member.penalties ?? {}, group.security !== "plaintext"),
         getCaller: (name) => getCaller(access, name, signer?.publicKey),
-        ports: {
-          ...ports,
-          run: (token, effect, about) =>
-            this.fibers.start(token, effect, about, (outcome) =>
-              this.node.core.handleEffectResult(token, outcome)
-            ),
-          interrupt: (token) => this.fibers.interrupt(token)
-        }
+        checkLink: (peerHello, { session, unary }) =>
+          this.dialer.check(peerHello, unary) ?? checkIdentity(group, peerHello, session),
+        ports: this.makePorts()
       })
     } catch (error) {
       throw toReplicaError(error, location)
+    }
+  }
+
+  private makePorts(): NodePorts {
+    const { deps, group, ports } = this.options
+    const { host } = deps.sharedHost
+    return {
+      ...ports,
+      clock: this.clock,
+      randomBytes,
+      requestRange: this.fetches.request,
+      run: (token, effect, about) =>
+        this.fibers.start(token, effect, about, (outcome) =>
+          this.node.core.handleEffectResult(token, outcome)
+        ),
+      interrupt: (token) => this.fibers.interrupt(token),
+      report: (type, detail, subject = {}, thrown) => {
+        const event = type === "equivocation" ? type : subject.event
+        const about = { ...subject, group: group.name, node: deps.member.id, thrown }
+        if (event !== undefined)
+          this.incidents.report(event, detail, { peer: subject.peer, call: formatCall(subject) })
+        else if (type === "ignored") this.ignored++
+        else host.reporter.report(type, detail, about)
+      },
+      wakeAt: (atMs) => {
+        clearTimeout(this.wakeTimer)
+        // Clamp a time in the past, because Node.js warns about negative delays.
+        // A node that wakes early sets another timer.
+        const delayMs = Math.max(0, Math.min(atMs - this.clock.nowMs(), DELAY_MS_MAX))
+        this.wakeTimer = setTimeout(() => this.node.core.handleTimer(), delayMs)
+      },
+      onChannelClosed: (remote, end, wasOpen) => host.onLinkEnd(remote, end, wasOpen)
     }
   }
 }

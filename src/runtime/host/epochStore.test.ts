@@ -1,14 +1,18 @@
 /** Tests the on-disk stores of a node's epochs, including crashes between steps. */
-import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs"
+import { existsSync, readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, describe, it } from "vitest"
 import { eventually } from "../../../test/support/eventually.ts"
 import { makeTempDir } from "../../../test/support/processes/program.ts"
 import { toHex } from "../../base/bytes.ts"
 import { type Group, type GroupConfig, parseGroup } from "../../group/Group.ts"
-import { decodePlan, toEpochPlan } from "../../group/groupPlan.ts"
+import { decodePlan, type GroupPlan, toEpochPlan } from "../../group/groupPlan.ts"
 import { FileDisk, openFileDisk } from "../../platform-node/files/fileDisk.ts"
-import { EpochStore, FORGOTTEN_EPOCHS_MAX } from "./epochStore.ts"
+import { EMPTY_MANIFEST } from "../../server/membership/membership.ts"
+import { makeBlob } from "../../state/blob.ts"
+import { makeStateInfo } from "../../wire/membershipStatus.ts"
+import { HANDOVER, makeStatement } from "../../wire/statement.ts"
+import { EpochStore } from "./epochStore.ts"
 
 const config = (epoch: number, ...ids: ReadonlyArray<number>): GroupConfig => ({
   group: "demo",
@@ -26,6 +30,18 @@ const ONE = toEpochPlan(makeGroup(config(1, 1, 2, 3)))
 const TWO = toEpochPlan(makeGroup(config(2, 2, 3, 4)))
 const text = (bytes: Uint8Array) => new TextDecoder().decode(bytes)
 const bytes = (it: string) => new TextEncoder().encode(it)
+
+const CHAIN = [
+  { certificate: makeStatement(HANDOVER, ONE, { next: TWO.encodedConfig }), plan: TWO }
+]
+const withLogs = (...live: ReadonlyArray<GroupPlan>) => ({
+  ...EMPTY_MANIFEST,
+  root: ONE,
+  chain: CHAIN,
+  opened: 2,
+  live
+})
+const LOG = "wal-0000000001"
 
 const diskAt = (directory: string): FileDisk => {
   const disk = openFileDisk({ directory, init: true })
@@ -92,161 +108,88 @@ describe("EpochStore", () => {
       return toEpochPlan(makeGroup({ ...config(epoch), faults: "byzantine", f: 0, nodes, clients }))
     }
     const disk = diskAt(join(makeTempDir(), "data"))
-    for (const clients of [[a], [b], []]) storeAt(disk).add(withClients(1, clients))
+    for (const clients of [[a], [b], []]) storeAt(disk).save(withLogs(withClients(1, clients)))
     assert.includeMembers([...storeAt(disk).getRequesters(withClients(1, []))], [a, b])
     assert.notInclude([...storeAt(disk).getRequesters(withClients(2, [b]))], a)
-    storeAt(disk).add(withClients(2, "any"))
+    storeAt(disk).save(withLogs(withClients(2, "any")))
     assert.equal(storeAt(disk).getRequesters(withClients(2, [b])), "any")
     disk.close()
   })
 
-  it("stores epoch 1 at the top of the data directory and later epochs in subdirectories", () => {
+  it("unlists a log before it deletes it, and finishes the deletion after a crash", async () => {
     const folder = join(makeTempDir(), "data")
     const disk = diskAt(folder)
     const store = storeAt(disk)
-    assert.deepEqual([store.ended, store.live], [0, []])
-    assert.equal(store.getDisk(1).path, folder)
-    assert.equal(store.getDisk(2).path, join(folder, "epoch-2"))
-    store.add(TWO)
-    store.add(ONE)
-    const later = storeAt(disk)
-    assert.deepEqual(
-      later.live.map(({ encodedConfig }) => text(encodedConfig)),
-      [ONE, TWO].map(({ encodedConfig }) => text(encodedConfig))
-    )
+    store.save(withLogs(ONE, TWO))
+    for (const number of [1, 2]) store.getDisk(number).create(LOG, bytes("words"))
+    const { remove } = disk
+    Object.assign(disk, { remove: () => {} })
+    store.save(withLogs(TWO))
+    Object.assign(disk, { remove })
+    assert.isTrue(existsSync(join(folder, LOG)))
+    const { live, chain } = storeAt(disk).manifest
+    assert.deepEqual([live.map(({ number }) => number), chain[0]!.plan.number], [[2], 2])
+    await eventually(() => assert.deepEqual(disk.list(), ["epoch-2", "epochs"]))
     disk.close()
   })
 
-  it("keeps the recovery point when a later epoch ends", () => {
+  it("quarantines a log without overwriting files, even across a crash", () => {
     const disk = diskAt(join(makeTempDir(), "data"))
     const store = storeAt(disk)
-    store.end(ONE, () => {})
-    store.recordRecovery(7)
-    store.add(TWO)
-    store.end(TWO, () => {})
-    const { recovered } = storeAt(disk)
-    assert.equal(recovered?.index, 7)
-    assert.deepEqual(recovered?.digests.map(toHex), [toHex(ONE.group.digest)])
-    disk.close()
-  })
-
-  it("persists that an epoch has ended before deleting its store", async () => {
-    const folder = join(makeTempDir(), "data")
-    const disk = diskAt(folder)
-    const store = storeAt(disk)
-    store.add(ONE)
-    store.add(TWO)
-    disk.create("wal-0000000001", bytes("words"))
-    store.getDisk(2).create("wal-0000000001", bytes("words"))
-    // Simulate a crash after the epoch list is written but before the store is deleted.
-    const [removed, { remove }] = [[] as Array<string>, disk]
-    Object.assign(disk, { remove: (name: string) => void removed.push(name) })
-    store.end(ONE, () => {})
-    assert.deepEqual(removed, ["wal-0000000001"])
-    assert.include(readFileSync(join(folder, "epochs"), "utf8"), '"ended":1')
-    Object.assign(disk, { remove })
-    const later = storeAt(disk)
-    assert.deepEqual([later.ended, later.digests], [1, [ONE.group.digest]])
-    assert.deepEqual(
-      later.live.map(({ number }) => number),
-      [2]
-    )
-    while (readdirSync(folder).includes("wal-0000000001")) await new Promise(setImmediate)
-    assert.isTrue(existsSync(join(folder, "epoch-2", "wal-0000000001")))
-    assert.isUndefined(await new Promise((done) => later.end(TWO, done)))
-    assert.isFalse(existsSync(join(folder, "epoch-2")))
-    assert.equal(storeAt(disk).ended, 2)
-    disk.close()
-  })
-
-  it("quarantines stores without overwriting files, even across a crash", async () => {
-    const folder = join(makeTempDir(), "data")
-    const disk = diskAt(folder)
-    const store = storeAt(disk)
-    const log = "wal-0000000001"
-    store.add(ONE)
-    store.add(TWO)
-    disk.create(log, bytes("one"))
-    store.getDisk(2).create(log, bytes("two"))
-    // Simulate a crash after the epoch lists are written but before the store is moved.
+    store.save(withLogs(ONE))
+    disk.create(LOG, bytes("one"))
+    const aside = store.quarantine(ONE)
     const { moveInto } = disk
     Object.assign(disk, { moveInto: () => {} })
-    const aside = store.quarantine(ONE, () => {})
+    store.save(withLogs())
     Object.assign(disk, { moveInto })
-    assert.isTrue(existsSync(join(folder, log)))
-    assert.deepEqual([storeAt(disk).ended, readFileSync(join(aside, log), "utf8")], [1, "one"])
-    // Simulate a write that was in flight while the store was being moved.
-    disk.create(log, bytes("late"))
-    const later = storeAt(disk)
-    assert.equal(readFileSync(join(aside, log), "utf8"), "one")
-    assert.equal(readFileSync(join(aside, `${log}.later`), "utf8"), "late")
-
-    assert.isUndefined(await new Promise((done) => later.quarantine(TWO, done)))
+    storeAt(disk)
+    // This write was in flight while the log was being moved.
+    disk.create(LOG, bytes("late"))
+    storeAt(disk)
     assert.deepEqual(disk.list(), ["epochs", "quarantined-epochs"])
+    assert.equal(readFileSync(join(aside, `${LOG}.later`), "utf8"), "late")
     const copy = storeAt(disk.openDirectory("quarantined-epochs"))
-    assert.deepEqual(
-      copy.live.map(({ number }) => text(copy.getDisk(number).read(log))),
-      ["one", "two"]
-    )
+    assert.equal(text(copy.getDisk(copy.manifest.live[0]!.number).read(LOG)), "one")
     disk.close()
   })
 
-  it("discards a canceled store only if a different epoch reuses its number", async () => {
+  it("keeps an initial state for as long as the manifest lists it", async () => {
+    const disk = diskAt(join(makeTempDir(), "data"))
+    const blob = makeBlob(bytes("a state".repeat(100)), 64)
+    const info = makeStateInfo({ protocol: 7, digest: blob.digest, length: blob.length })
+    await new Promise((done) => storeAt(disk).storeState(2, [{ info, blob }], done))
+    storeAt(disk).save({ ...withLogs(TWO), initial: [info] })
+    const loaded = storeAt(disk).loadState(2, info)
+    assert.deepEqual([loaded.manifest, loaded.bytes], [blob.manifest, blob.bytes])
+    storeAt(disk).save(withLogs(TWO))
+    await eventually(() => assert.deepEqual(disk.list(), ["epochs"]))
+    disk.close()
+  })
+
+  it("discards what an interrupted attempt to open an epoch has written", async () => {
     const disk = diskAt(join(makeTempDir(), "data"))
     const store = storeAt(disk)
-    store.getDisk(2).create("wal-1", bytes("two"))
-    store.cancel(TWO)
-    store.discardConflicting(TWO, () => {})
-    assert.deepEqual(store.getDisk(2).list(), ["wal-1"])
-
-    const rival = toEpochPlan(makeGroup(config(2, 2, 3, 5)))
-    const deleted = new Promise((done) => store.discardConflicting(rival, done))
+    store.getDisk(2).create(LOG, bytes("two"))
+    const deleted = new Promise((done) => store.discard(2, done))
     assert.deepEqual(store.getDisk(2).list(), [])
     assert.isUndefined(await deleted)
-    assert.deepEqual([storeAt(disk).canceled, disk.list()], [[], ["epoch-2", "epochs"]])
-    disk.close()
-  })
-
-  it("keeps a limited number of forgotten stores, until a later epoch ends", async () => {
-    const disk = diskAt(join(makeTempDir(), "data"))
-    const makePlan = (number: number) => toEpochPlan(makeGroup(config(number, 1, 2, 3)))
-    const last = 2 + FORGOTTEN_EPOCHS_MAX
-    const first = storeAt(disk)
-    for (let number = 2; number <= last; number++) {
-      first.getDisk(number)
-      first.cancel(makePlan(number))
-      first.forget(number, () => {})
-    }
-    const store = storeAt(disk)
-    store.discardConflicting(makePlan(3), () => {})
-    assert.includeMembers([...disk.list()], ["epoch-3", `epoch-${last}`])
-    // A crash may have interrupted the deletion.
-    store.getDisk(2)
-    assert.deepEqual([store.mayHaveDeleted(2), store.mayHaveDeleted(3)], [true, false])
-
-    store.end(makePlan(last - 1), () => {})
-    await eventually(() => assert.deepEqual(disk.list(), ["epoch-2", `epoch-${last}`, "epochs"]))
-    disk.close()
-  })
-
-  it("deletes a discarded store that a crash has left behind", async () => {
-    const disk = diskAt(join(makeTempDir(), "data"))
-    storeAt(disk).add(TWO)
-    disk.openDirectory!("discarded-epoch-2")
+    store.save(withLogs(TWO))
+    disk.openDirectory!("discarded-3")
     storeAt(disk)
-    await eventually(() => assert.deepEqual(disk.list(), ["epochs"]))
+    await eventually(() => assert.deepEqual(disk.list(), ["epoch-2", "epochs"]))
     disk.close()
   })
 
   it("rejects an epoch list that is corrupt or belongs to a different group", () => {
     const folder = join(makeTempDir(), "data")
     const disk = diskAt(folder)
-    storeAt(disk).add(TWO)
+    storeAt(disk).save(withLogs(TWO))
     const good = readFileSync(join(folder, "epochs"), "utf8")
     const foreign = EpochStore.open(disk, "other")
     assert.isFalse(foreign instanceof EpochStore)
     assert.notProperty(foreign, "dataLoss")
-    for (const wrong of ["", "null", '{"ended":1}', good.replace('"ended":0', '"ended":1')]) {
+    for (const wrong of ["", "null", '{"opened":1}', good.replace('"opened":2', '"opened":1')]) {
       writeFileSync(join(folder, "epochs"), wrong)
       const corrupt = { reason: "metadata file is corrupt: checksum mismatch", dataLoss: true }
       assert.include(EpochStore.open(disk, "demo"), corrupt)

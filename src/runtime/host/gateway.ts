@@ -11,11 +11,13 @@ import type { NodeId } from "../../base/NodeId.ts"
 import { isThenable } from "../../base/realm.ts"
 import { tookEffect } from "../../client/callOutcome.ts"
 import type { CallResult, FailedCall } from "../../client/callTypes.ts"
+import type { Group } from "../../group/Group.ts"
 import { checkUnaryAccess } from "../../group/hostIdentity.ts"
 import { first, type Policy } from "../../quorum/Policy.ts"
 import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import { getAddressIdentity } from "../../server/engine/calls/sessions.ts"
 import type { MethodSpec } from "../../server/engine/types/protocol.ts"
+import type { CoreOptions } from "../../server/node.ts"
 import { CALL_TIMEOUT_MS_MAX, getMethodId } from "../../wire/messages/message.ts"
 import { getPreciseMs, type Observers } from "../telemetry/attachObservers.ts"
 import { traceIncoming } from "../telemetry/spans.ts"
@@ -25,11 +27,11 @@ import {
   type UnaryError,
   type UnaryReply
 } from "../transport/Transport.ts"
-import type { HostBindingOptions } from "./hostBinding.ts"
 import { RelayedCall, type RelayedResult, withReadQuorum } from "./relayedCall.ts"
 import type { ReplicaClient } from "./replicaClient.ts"
 
-export interface GatewayOptions extends Pick<HostBindingOptions, "group" | "self" | "protocols"> {
+export interface GatewayOptions extends Pick<CoreOptions, "self" | "protocols"> {
+  readonly group: Group["Service"]
   /** Makes calls on behalf of standard gRPC and Connect clients. */
   readonly client: ReplicaClient
   readonly observers: Observers

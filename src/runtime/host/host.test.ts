@@ -17,7 +17,8 @@ const makeHost = (): Host => {
 const addNode = (host: Host, log: Array<string>, name: string, turns: number): HostedReplica => {
   let left = turns
   const node: HostedReplica = {
-    group: { name } as Group["Service"],
+    groups: [{ name } as Group["Service"]],
+    isChanging: false,
     dialer: { dial: () => assert.fail("nobody dials") },
     drain: () => {
       log.push(name)
@@ -52,18 +53,16 @@ describe("Host", () => {
     onTestFinished(() => void vi.useRealTimers())
     const host = makeHost()
     const log: Array<string> = []
-    const node = Object.assign(addNode(host, log, "node", 1), { isIdle: true })
-    const other = { tick: vi.fn(), isIdle: false }
-    host.addTickable(other)
+    const node = Object.assign(addNode(host, log, "node", 1), { tick: vi.fn(), isIdle: false })
     const ticksIn = (ms: number): number => {
-      other.tick.mockClear()
+      node.tick.mockClear()
       vi.advanceTimersByTime(ms)
-      return other.tick.mock.calls.length
+      return node.tick.mock.calls.length
     }
     assert.strictEqual(ticksIn(1_000), 20)
-    other.isIdle = true
+    node.isIdle = true
     assert.strictEqual(ticksIn(10_000), 10)
-    other.isIdle = false
+    node.isIdle = false
     host.wake(node)
     await eventually(() => assert.lengthOf(log, 1))
     assert.strictEqual(ticksIn(1_000), 20)

@@ -37,18 +37,16 @@ export interface HostOptions {
   readonly print: LogPrinter
 }
 
-interface Tickable {
+/** The interface through which a host drives a node. */
+export interface HostedReplica {
+  /** The configurations whose hosts may connect. They all have the same name. */
+  readonly groups: ReadonlyArray<Group["Service"]>
   /** Called every `tickMs`, or less often while the whole host is idle. */
   readonly tick: () => void
   /** Whether no work is waiting for the next tick. */
   readonly isIdle: boolean
   /** Whether the membership is changing, so that peers may have other keys or group files. */
-  readonly isChanging?: boolean
-}
-
-/** The interface through which a host drives a node. */
-export interface HostedReplica extends Tickable {
-  readonly group: Group["Service"]
+  readonly isChanging: boolean
   /** Dials the node's peers if its group uses the "unary" transport. */
   readonly dialer: Pick<PeerDialer, "dial">
   /** Processes up to one turn's quota of inputs. The node wakes itself again if more remain. */
@@ -63,7 +61,6 @@ export class Host {
   readonly warn: (line: string, about: LogAnnotations) => void
   readonly counters = { linksRejected: 0, linksDropped: 0, protocolErrors: 0 }
   private readonly nodes = new Set<HostedReplica>()
-  private readonly tickables = new Set<Tickable>()
   /** The nodes to drain in the next turn. */
   private woken: Array<HostedReplica> = []
   private readonly turn = new TurnScheduler(() => this.runTurn())
@@ -98,10 +95,10 @@ export class Host {
 
   /** The number of groups that have a node on this host. */
   get size(): number {
-    return new Set([...this.nodes].map(({ group }) => group.name)).size
+    return new Set(this.groups.map(({ name }) => name)).size
   }
   private get groups(): ReadonlyArray<Group["Service"]> {
-    return [...this.nodes].map(({ group }) => group)
+    return [...this.nodes].flatMap(({ groups }) => groups)
   }
 
   /** Adds a node. The host ticks as long as it has at least one node. */
@@ -115,13 +112,8 @@ export class Host {
     if (this.nodes.size === 0) this.ticker.stop()
   }
 
-  /** Adds a periodic task to the host's ticks, and returns a function that removes it. */
-  addTickable(tickable: Tickable): () => void {
-    this.tickables.add(tickable)
-    return () => void this.tickables.delete(tickable)
-  }
   private get isIdle(): boolean {
-    return [...this.nodes, ...this.tickables].every(({ isIdle }) => isIdle)
+    return [...this.nodes].every(({ isIdle }) => isIdle)
   }
 
   /** Schedules the node to be drained in the next turn. It is never drained synchronously. */
@@ -148,14 +140,12 @@ export class Host {
     if (goodbye === undefined || isGraceful(goodbye) || goodbye.code === "epoch_gone") return
     if (wasOpen) this.counters.linksDropped++
     else this.counters.linksRejected++
-    const isUnexpectedPeer = goodbye.groupFileDiffers === true
-    if (isUnexpectedPeer && this.explainsPeers) return
-    const isChanging = isUnexpectedPeer && [...this.tickables].some((it) => it.isChanging)
-    const note = isChanging ? " (this is normal for up to two minutes in a membership change)" : ""
+    const isExpected = this.explainsPeers || [...this.nodes].some((it) => it.isChanging)
+    if (goodbye.groupFileDiffers === true && isExpected) return
     const closedBy = end.by === "peer" ? "closed by peer" : "closed locally"
     const annotations = { reason: goodbye.code, remote }
     this.reporter.log(
-      `link ${closedBy}: ${remote}: ${end.text}${note}`,
+      `link ${closedBy}: ${remote}: ${end.text}`,
       annotations,
       `${closedBy}: ${end.text}`
     )
@@ -171,7 +161,7 @@ export class Host {
   }
 
   private getGroupDialer({ group: name }: UnaryEndpoints): PeerDialer["dial"] {
-    const node = [...this.nodes].find(({ group }) => group.name === name)
+    const node = [...this.nodes].find(({ groups }) => groups[0]!.name === name)
     assert(node !== undefined, "a node must join the host before it dials")
     return node.dialer.dial
   }
@@ -188,6 +178,5 @@ export class Host {
   private tick(): void {
     this.links.tick()
     for (const node of this.nodes) node.tick()
-    for (const tickable of [...this.tickables]) tickable.tick()
   }
 }

@@ -45,24 +45,21 @@ const OVER_BUDGET: Goodbye = {
   detail: "state transfer exceeds the member's work budget"
 }
 
-/** One end of a transfer channel. */
-class Transfer {
-  readonly channel: Channel
+/** One end of a channel that carries requests and replies of any size. */
+export class Transfer {
+  /** Absent until the channel has opened. */
+  channel: Channel | undefined
   /** At the requester, the IDs of the requests that await a reply. */
   readonly awaited = new Fifo<number>()
   /** The encoded messages that have not been passed to the channel in full. */
   readonly unsent = new Fifo<Uint8Array>()
-  readonly received = new Reassembler()
+  private readonly received = new Reassembler()
   private sentBytes = 0
-
-  constructor(channel: Channel) {
-    this.channel = channel
-  }
 
   /** Sends in parts, because a manifest can exceed both a message and the channel's queue. */
   flush({ bodyBytesMax, creditBytes, fragmentBytes }: Limits): void {
     const { channel, unsent } = this
-    while (unsent.length > 0 && channel.queuedBytes < creditBytes) {
+    while (unsent.length > 0 && channel !== undefined && channel.queuedBytes < creditBytes) {
       const bytes = unsent.peek()!
       const end = this.sentBytes + Math.min(bodyBytesMax, fragmentBytes)
       const body = bytes.subarray(this.sentBytes, end)
@@ -72,13 +69,29 @@ class Transfer {
       channel.send({ kind: "transfer", body, left })
     }
   }
+
+  /** Returns the message that a part completes, if any. Closes the channel if it is malformed. */
+  read<A>(part: Message, bytesMax: number, decode: (bytes: Uint8Array) => A | undefined) {
+    this.channel?.release()
+    // A transfer channel accepts no other kind of message.
+    const { body, left } = part as TransferPart
+    const bytes = this.received.take(body, left, bytesMax)
+    if (bytes === undefined) return undefined
+    const message = typeof bytes === "string" ? undefined : decode(bytes)
+    if (message === undefined)
+      this.channel?.close({ code: "malformed", detail: "malformed state transfer message" }, false)
+    return message
+  }
 }
+
+type Linked = Transfer & { readonly channel: Channel }
+const link = (channel: Channel): Linked => Object.assign(new Transfer(), { channel })
 
 export class PeerFetcher {
   private readonly limits: Limits
   private readonly getNode: () => ReplicaNode<Channel>
-  private readonly downloads = new Map<NodeId, Transfer>()
-  private readonly uploads = new Map<NodeId, Transfer>()
+  private readonly downloads = new Map<NodeId, Linked>()
+  private readonly uploads = new Map<NodeId, Linked>()
   /** The limit on a channel's requests. It leaves room for those that have timed out. */
   private readonly requestsMax: number
   private stopped = false
@@ -107,7 +120,7 @@ export class PeerFetcher {
       channel.id = node
       const replaced = { code: "replaced", detail: "replaced by a newer channel" } as const
       this.uploads.get(node)?.channel.close(replaced, false)
-      this.uploads.set(node, new Transfer(channel))
+      this.uploads.set(node, link(channel))
     },
     receive: ({ id }, message) => this.serve(this.uploads.get(id)!, message),
     onClose: ({ id }) => void this.uploads.delete(id)
@@ -131,11 +144,11 @@ export class PeerFetcher {
     for (const { channel } of this.transfers) channel.close(STOPPING, false)
   }
 
-  private get transfers(): ReadonlyArray<Transfer> {
+  private get transfers(): ReadonlyArray<Linked> {
     return [...this.downloads.values(), ...this.uploads.values()]
   }
 
-  private openDownload(peer: NodeId): Transfer | undefined {
+  private openDownload(peer: NodeId): Linked | undefined {
     const channel = this.getNode()
       .endpoint.channelTo(peer)
       ?.openSibling({
@@ -150,10 +163,10 @@ export class PeerFetcher {
       })
     if (channel === undefined || channel.isClosed) return undefined
     channel.id = peer
-    return this.downloads.set(peer, new Transfer(channel)).get(peer)
+    return this.downloads.set(peer, link(channel)).get(peer)
   }
 
-  private serve(upload: Transfer, message: Message): void {
+  private serve(upload: Linked, message: Message): void {
     const { channel, unsent } = upload
     if (!this.isLinked(channel.id, channel)) return channel.close(NOT_LINKED, false)
     const range = this.read(upload, message, FETCH_HEADER_BYTES_MAX, decodeFetchRequest)
@@ -166,7 +179,7 @@ export class PeerFetcher {
     upload.flush(this.limits)
   }
 
-  private accept(download: Transfer, message: Message): void {
+  private accept(download: Linked, message: Message): void {
     const { awaited, channel } = download
     if (awaited.length === 0)
       return channel.close({ code: "malformed", detail: "unrequested state transfer reply" }, false)
@@ -175,27 +188,15 @@ export class PeerFetcher {
     if (reply !== undefined) this.report(awaited.shift()!, reply)
   }
 
-  /** Returns the message that a part completes, if any. Closes the channel if it is malformed. */
   private read<A>(
-    { channel, received }: Transfer,
+    transfer: Linked,
     part: Message,
     bytesMax: number,
     decode: (bytes: Uint8Array) => A | undefined
   ): A | undefined {
-    const goodbye = this.charge(channel.id)
-    if (goodbye !== undefined) {
-      channel.close(goodbye, false)
-      return
-    }
-    channel.release()
-    // A transfer channel accepts no other kind of message.
-    const { body, left } = part as TransferPart
-    const bytes = received.take(body, left, bytesMax)
-    if (bytes === undefined) return undefined
-    const message = typeof bytes === "string" ? undefined : decode(bytes)
-    if (message === undefined)
-      channel.close({ code: "malformed", detail: "malformed state transfer message" }, false)
-    return message
+    const goodbye = this.charge(transfer.channel.id)
+    if (goodbye === undefined) return transfer.read(part, bytesMax, decode)
+    transfer.channel.close(goodbye, false)
   }
 
   /** Charges one message to a member. The parts of the largest transfer fit in its burst. */

@@ -1,11 +1,10 @@
-/** Tests an engine's behavior while its epoch is announced, closing or over. */
+/** Tests an engine's behavior while its epoch is closing or over. */
 import { describe, expect, it } from "vitest"
 import {
   bracha,
   latin1Bytes,
   makeProtocol,
-  makeRequest,
-  makeSession
+  makeRequest
 } from "../../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../../test/support/stepped/steppedGroup.ts"
 import type { NodeId } from "../../base/NodeId.ts"
@@ -14,16 +13,13 @@ import { decodeLane } from "../../wire/messages/laneKey.ts"
 import { decodeRecord, encodeRecord } from "../wal/recordCodec.ts"
 import type { HandlerFunction } from "./types/protocol.ts"
 
-const NEXT = latin1Bytes("two")
+const CHAIN = latin1Bytes("two")
 const setEpochState = (nodes: SteppedGroup, id: NodeId, state: EpochState): void =>
-  nodes.input(id, { kind: "epoch", status: { kind: "epoch", state, next: NEXT } })
+  nodes.input(id, { kind: "epoch", status: { kind: "epoch", state, chain: CHAIN } })
 const call = (text: string, index = 1) => makeRequest("rb", "broadcast", { text }, { index })
 const formatReplies = (nodes: SteppedGroup): ReadonlyArray<string> =>
   nodes.replies.map(({ from, reply }) => `${from}: ${reply.code} ${decodeLane(reply.body)}`)
-const statuses = (nodes: SteppedGroup, at: NodeId): ReadonlyArray<string> =>
-  nodes.outputs.flatMap(({ from, output }) =>
-    from === at && output.kind === "epoch" ? [`${output.of} ${output.status.state}`] : []
-  )
+const listOver = (nodes: SteppedGroup, at: NodeId) => nodes.engines.get(at)!.status.overMembers
 
 describe("an engine in a closing epoch", () => {
   it("runs incoming calls and notifies clients of the next epoch", () => {
@@ -37,14 +33,13 @@ describe("an engine in a closing epoch", () => {
 
   it("sends its epoch state to peers immediately and on each new link", () => {
     const nodes = new SteppedGroup(bracha, 4, "byzantine")
-    setEpochState(nodes, 1, "closing")
-    nodes.settle()
-    expect(statuses(nodes, 2)).toEqual(["1 closing"])
-    expect(statuses(nodes, 1)).toEqual(["1 closing"])
     nodes.cut(1, 2)
+    setEpochState(nodes, 1, "over")
+    nodes.settle()
+    expect([2, 3].map((id) => listOver(nodes, id))).toEqual([[], [1]])
     nodes.link(1, 2)
     nodes.settle()
-    expect(statuses(nodes, 2)).toEqual(["1 closing", "1 closing"])
+    expect(listOver(nodes, 2)).toEqual([1])
   })
 
   it("tells a peer that the epoch is over only after the votes that the peer has missed", () => {
@@ -63,9 +58,9 @@ describe("an engine in a closing epoch", () => {
     const nodes = new SteppedGroup(bracha, 4, "byzantine")
     setEpochState(nodes, 1, "over")
     setEpochState(nodes, 1, "closing")
-    expect(statuses(nodes, 1)).toEqual(["1 over"])
+    expect(listOver(nodes, 1)).toEqual([1])
     nodes.boot(1)
-    expect(nodes.engines.get(1)!.status.epoch).toMatchObject({ of: 1, status: { state: "over" } })
+    expect(listOver(nodes, 1)).toEqual([1])
     setEpochState(nodes, 1, "active")
     nodes.call(1, call("a"))
     expect(formatReplies(nodes)).toEqual(["1: epoch_ended two"])
@@ -166,22 +161,6 @@ describe("an engine whose epoch is over", () => {
     nodes.settle()
     setEpochState(nodes, 4, "over")
     nodes.call(4, call("a"))
-    expect(nodes.answers().filter((answer) => answer.startsWith("4: {"))).toHaveLength(1)
-  })
-})
-
-describe("an engine in an announced epoch", () => {
-  it("replies not_ready to clients but accepts messages from peers", () => {
-    const nodes = new SteppedGroup(bracha, 4, "byzantine", {}, { announced: [4] })
-    for (const id of nodes.ids) nodes.call(id, call("a"))
-    expect(formatReplies(nodes)).toEqual(["4: not_ready "])
-    nodes.settle()
-    nodes.input(4, {
-      kind: "epoch",
-      status: { kind: "epoch", state: "active", next: new Uint8Array(0) }
-    })
-    nodes.call(4, { ...call("a"), session: makeSession(1) })
-    expect(nodes.answers()).toHaveLength(5)
     expect(nodes.answers().filter((answer) => answer.startsWith("4: {"))).toHaveLength(1)
   })
 })

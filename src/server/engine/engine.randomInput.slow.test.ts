@@ -69,7 +69,6 @@ class Fuzz {
       system: makeQuorumSystem([1, 2, 3, 4], "byzantine"),
       protocols: PROTOCOLS,
       limits: LIMITS_TINY,
-      signStopSign: () => new Uint8Array(64),
       isEffect: (value: any) => value?.effect === true
     })
     this.tokens = []
@@ -252,7 +251,7 @@ class Fuzz {
   status(): EpochStatus {
     const { random } = this
     const state = random.chance(50) ? random.pick(["closing", "over"] as const) : "active"
-    return { kind: "epoch", state, next: latin1Bytes(random.pick(["", "next"])) }
+    return { kind: "epoch", state, chain: latin1Bytes(random.pick(["", "next"])) }
   }
 
   turn(): void {

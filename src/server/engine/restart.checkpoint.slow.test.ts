@@ -139,7 +139,7 @@ const run = (
     act(nodes, random)
     nodes.settle(() => !random.chance(30))
   }
-  const status = { kind: "epoch", state: "closing", next: new Uint8Array(1) } as const
+  const status = { kind: "epoch", state: "closing", chain: new Uint8Array(1) } as const
   if (seed % 2 === 0) nodes.input(1, { kind: "epoch", status })
   return nodes
 }

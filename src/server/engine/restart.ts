@@ -19,7 +19,6 @@ import type { EngineState } from "./engineState.ts"
 import { restoreDurable } from "./protocolState.ts"
 import { endIfDecided, execute, queueDecided, raiseLowWatermark } from "./replication/execution.ts"
 import { replayInstalled } from "./replication/installSnapshot.ts"
-import type { StateMachineRunner } from "./replication/stateMachine.ts"
 import type { CallRef } from "./types/reply.ts"
 import type { WalEntry, WalRecord } from "./types/walRecord.ts"
 import { ProtocolLane } from "./voting/lanes.ts"
@@ -52,7 +51,7 @@ export const buildCheckpoint = (state: EngineState): WalRecord => {
     if (heard > 0) entries.push({ kind: "heard", node, sequence: heard })
     if (heardBy < COUNT_MAX) entries.push({ kind: "heardBy", node, sequence: heardBy })
   }
-  if (epoch.lastStatus !== undefined) entries.push(epoch.lastStatus)
+  if (epoch.state !== "active") entries.push(epoch.status)
   for (const session of sessions.table.values()) entries.push(...session.entries())
   for (const entry of state.pendingEffects.entries) entries.push(entry)
   if (state.gaps > 0) entries.push({ kind: "gaps", count: state.gaps })
@@ -84,11 +83,7 @@ const getRetainedMessages = (state: EngineState): ReadonlyArray<PhaseMessage> =>
 
 export const replay = (state: EngineState, record: WalRecord): void => {
   for (const entry of record.entries) if (!state.outbox.halted) replayEntry(state, entry)
-  dropReplayedOutputs(state)
-}
-
-/** Discards the outputs of replay, which were already produced before the restart, except halts. */
-const dropReplayedOutputs = (state: EngineState): void => {
+  // The outputs were already produced before the restart, except halts.
   const outputs = state.outbox.takeOutputs().filter(({ kind }) => kind === "halt")
   for (const output of outputs) state.outbox.emit(output)
 }
@@ -154,7 +149,6 @@ const replayEntry = (state: EngineState, entry: WalEntry): void => {
     }
     case "recovered":
       for (const machine of state.machines.values()) {
-        machine.isRecovered = true
         execute(state, machine)
         machine.recover(entry.name)
       }
@@ -246,20 +240,3 @@ const reopenCall = (state: EngineState, { session: key, index }: CallRef): Sessi
 /** Returns a session that the WAL mentions, creating it unless it was evicted. */
 const reopenSession = ({ sessions }: EngineState, key: LaneKey): Session | undefined =>
   sessions.get(key) ?? (sessions.isExpired(key) ? undefined : sessions.add(key))
-
-/** Initializes a new epoch's state machines with the previous epoch's final states. */
-export const inheritStates = (
-  state: EngineState,
-  ended: ReadonlyArray<StateMachineRunner>
-): void => {
-  for (const previous of ended) {
-    const machine = state.machines.get(previous.protocol.id)
-    if (machine === undefined) continue
-    machine.inherit(previous)
-    // This epoch's members must not vote again on indexes that the previous epoch decided.
-    machine.lane.raiseWatermark(previous.lane.applied + 1)
-    // After a restart, this applies the replayed decisions, which may include another stop sign.
-    execute(state, machine)
-  }
-  dropReplayedOutputs(state)
-}

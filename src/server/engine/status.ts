@@ -4,11 +4,12 @@
  */
 
 import type { NodeId } from "../../base/NodeId.ts"
+import type { EpochStatus } from "../../wire/messages/epochStatus.ts"
 import { getLeader } from "./calls/replies.ts"
 import type { EngineState } from "./engineState.ts"
 import { isLagging } from "./peers/lagging.ts"
 import type { ExecutedTotals } from "./replication/stateMachine.ts"
-import type { Output } from "./types/output.ts"
+import { getReconfigurable } from "./replication/stopSign.ts"
 import type { Gauges } from "./types/protocol.ts"
 
 /** A protocol's pending calls, which are numbered in arrival order. */
@@ -25,20 +26,9 @@ export class EngineStatus {
     this.state = state
   }
 
-  /** Whether this node has yet to obtain the previous epoch's final state. */
-  get lacksState(): boolean {
-    const { epoch, machines } = this.state
-    return epoch.number > 1 && [...machines.values()].some(({ lane }) => lane.applied === 0)
-  }
-
-  /** Whether a state machine is paused until it has the previous epoch's final state. */
-  get waitsForState(): boolean {
-    return [...this.state.machines.values()].some(({ waitsForState }) => waitsForState)
-  }
-
-  /** Whether this node must catch up in a lane or fetch the previous epoch's final state. */
+  /** Whether this node must catch up in a lane. */
   get isLagging(): boolean {
-    return this.lacksState || isLagging(this.state)
+    return isLagging(this.state)
   }
 
   /** Whether the node is fetching a snapshot that is ahead of its applied index. */
@@ -69,10 +59,34 @@ export class EngineStatus {
     return { from: peer?.inbound.heard ?? 0, by: Math.min(peer?.outbound.heardBy ?? 0, sent.last) }
   }
 
-  /** The epoch's latest status, or `undefined` if the epoch is still in its initial state. */
-  get epoch(): Extract<Output, { kind: "epoch" }> | undefined {
-    const { self, epoch } = this.state
-    return epoch.lastStatus && { kind: "epoch", of: self, status: epoch.lastStatus }
+  get epoch(): EpochStatus {
+    return this.state.epoch.status
+  }
+
+  /** The members, including this node, that have reported that the epoch is over. */
+  get overMembers(): ReadonlyArray<NodeId> {
+    const { self, epoch, peers } = this.state
+    const others = peers.filter(({ epochState }) => epochState === "over").map(({ node }) => node)
+    return epoch.state === "over" ? [self, ...others] : others
+  }
+
+  /** Whether the epoch is ending, by this node's knowledge or by a peer's report. */
+  get isEnding(): boolean {
+    const { epoch, peers } = this.state
+    const isReported = peers.some(({ up, epochState }) => up && epochState !== "active")
+    return isReported || epoch.authorized !== undefined
+  }
+
+  /** The configuration that a stop sign has selected, once it has been applied. */
+  get nextConfig(): Uint8Array | undefined {
+    const [first] = getReconfigurable(this.state)
+    return first?.isStopped === true ? first.replyCache.nextConfig : undefined
+  }
+
+  /** Whether every state machine has applied a stop sign, so that the state is final. */
+  get isStopped(): boolean {
+    const machines = getReconfigurable(this.state)
+    return machines.length > 0 && machines.every(({ isStopped }) => isStopped)
   }
 
   get hasPendingEffects(): boolean {

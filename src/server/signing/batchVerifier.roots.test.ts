@@ -38,7 +38,6 @@ const setUp = () => {
   }
   const queue = new BatchVerifier({
     system: SYSTEM,
-    epoch: 1,
     limits: LIMITS,
     methods: new Map([[getMethodId(ask!.fullName), { ...ask!, signed: true }]]),
     keyring: { ...keyring, verifier: { ...keyring.verifier, verify } },

@@ -42,7 +42,6 @@ const verifying = () => {
   }
   const queue = new BatchVerifier({
     system: SYSTEM,
-    epoch: 1,
     limits,
     methods,
     keyring: { ...makeKeyring(1), verifier: { ...makeKeyring(1).verifier, verify } },
@@ -117,7 +116,6 @@ it.each([
   const delivered: Array<Input> = []
   const queue = new BatchVerifier({
     system: SYSTEM,
-    epoch: 1,
     limits,
     methods: new Map(Array.from(methods, ([id, method]) => [id, { ...method, proofs }])),
     keyring: { ...keyring, threshold: keys.makeKeyring(1, MEMBERS, 3, (job) => jobs.push(job)) },

@@ -22,7 +22,6 @@ import type { NodeId } from "../../base/NodeId.ts"
 import type { VerifyJob } from "../../base/ports.ts"
 import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import { toRootJob } from "../../wire/merkleBatch.ts"
-import { makeStopSignSession } from "../../wire/messages/laneKey.ts"
 import type { ClientMessage, MethodId } from "../../wire/messages/message.ts"
 import type { ProofVerifier } from "../../wire/messages/signedMessage.ts"
 import {
@@ -32,7 +31,6 @@ import {
   makePhaseJob,
   makeProofJobs,
   makeRequestJobs,
-  makeStopSignJob,
   makeThresholdJob
 } from "../../wire/signedBytes.ts"
 import type { Position } from "../engine/types/directive.ts"
@@ -70,7 +68,6 @@ export interface BatchVerifierOptions {
   readonly limits: Limits
   readonly keyring: Keyring
   readonly system: QuorumSystem
-  readonly epoch: number
   readonly methods: ReadonlyMap<MethodId, MethodSpec>
   /**
    * Receives each sender's messages in order. Those with invalid signatures are marked `forged`.
@@ -275,13 +272,6 @@ export class BatchVerifier {
   /** Returns the signatures to verify, or `undefined` if the message is certainly forged. */
   private collectJobs(input: IncomingInput): ReadonlyArray<VerifyJob> | undefined {
     if (input.kind === "cancel") return NO_JOBS
-    if (input.kind === "message" && input.message.kind === "epoch") {
-      const { next, signature } = input.message
-      if (signature === undefined) return NO_JOBS
-      const session = makeStopSignSession(next)
-      const job = makeStopSignJob(this.keys, session, this.options.epoch, input.from, signature)
-      return job && [job]
-    }
     const message = input.kind === "request" ? input.request : input.message
     const method = "method" in message ? this.options.methods.get(message.method) : undefined
     // The engine counts an oversized message as malformed.

@@ -121,14 +121,15 @@ describe("a threshold-signed phase", () => {
   ])("derives the coin after a restart from a checkpoint $when the quorum", ({ authors }) => {
     const coin = sha256(keys.sign(preimage))
     const { open, sync } = makeStorage()
-    const first = start({ wal: open(true) })
+    const wal = open(true)
+    const first = start({ wal })
     first.host.receive(4, makeMessage("begin"))
     for (const author of authors) first.host.receive(author, shareOf(author))
     sync(first.settle)
     expect(first.coins).toEqual(authors.length === 2 ? [coin] : [])
-    expect(first.host.ensureCheckpoint()).toBe(false)
+    wal.checkpointWanted = true
     sync(first.settle)
-    expect(first.host.ensureCheckpoint()).toBe(true)
+    expect(wal.stateBytes).toBeGreaterThan(0)
 
     // Nobody repeats `begin`, so the node's own vote can come only from the checkpoint.
     const { host, take, settle, coins } = start({ wal: open(false) })

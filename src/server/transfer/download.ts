@@ -36,8 +36,13 @@ export type FetchResult = RangeReply | { readonly kind: "unreachable" }
 export interface FetchPorts {
   /** Sends a request. Its result must never be delivered synchronously. */
   readonly request: (ask: PeerFetch) => void
-  /** Called once per fetch, with either the verified blob or an error message. */
-  readonly onEnd: (key: string, digest: Uint8Array, result: Uint8Array | string) => void
+  /** Called once per fetch, with either the verified blob and its manifest or an error message. */
+  readonly onEnd: (
+    key: string,
+    digest: Uint8Array,
+    result: Uint8Array | string,
+    manifest?: Uint8Array
+  ) => void
 }
 
 /** The number of consecutive timeouts after which a source is dropped. */
@@ -247,7 +252,7 @@ export class Downloader {
       if (blob.isComplete) this.stuckFetches = 0
       this.end(blob, nowMs)
       const result = blob.isComplete ? blob.parts!.bytes : describeFailure(blob, stalled)
-      return this.ports.onEnd(blob.key, blob.digest, result)
+      return this.ports.onEnd(blob.key, blob.digest, result, blob.parts?.manifest)
     }
     for (let hasSent = true; hasSent; ) {
       hasSent = false

@@ -2,7 +2,7 @@
  * The serving side of state transfer: the snapshots that a node offers to its peers.
  *
  * Offers are addressed by digest, held only in memory, and expire when they go unrequested. Each
- * peer has its own rate limit. Two special requests support prefetch.ts: an empty digest lists the
+ * peer has its own rate limit. Two special requests support prefetching: an empty digest lists the
  * newest offers, and a range that starts at the end of a blob acknowledges the whole blob.
  */
 
@@ -88,12 +88,11 @@ export class Offers {
    */
   private readonly newest = new Map<MethodId, string>()
   private readonly rates = new Map<NodeId, RateLimiter>()
-  /**
-   * The time of the last request from each peer that has listed the offers in order to prefetch.
-   */
-  private readonly lastRequestMs = new Map<NodeId, number>()
+  private readonly findStored: (digest: Uint8Array) => Blob | undefined
 
-  constructor(limits: Limits) {
+  /** @param findStored returns a blob that can be fetched without having been offered */
+  constructor(limits: Limits, findStored: Offers["findStored"] = () => undefined) {
+    this.findStored = findStored
     this.limits = limits
   }
 
@@ -116,19 +115,14 @@ export class Offers {
 
   serve(peer: NodeId, range: FetchRange, nowMs: number): RangeReply {
     const { digest, manifest, offset, length } = range
-    if (digest.length === 0) {
-      this.lastRequestMs.set(peer, nowMs)
-      return { kind: "ok", bytes: this.encodeNewestOffers() }
-    }
-    if (this.lastRequestMs.has(peer)) this.lastRequestMs.set(peer, nowMs)
+    if (digest.length === 0) return { kind: "ok", bytes: this.encodeNewestOffers() }
     const offer = digest.length === DIGEST_BYTES ? this.offers.get(toHex(digest)) : undefined
-    if (offer === undefined) return NOT_OFFERED
-    const { blob } = offer
+    const blob = offer?.blob ?? this.findStored(digest)
+    if (blob === undefined) return NOT_OFFERED
     const isInside = offset <= (manifest ? blob.manifest : blob).length
     if (!isInside || length > getRangeBytesMax(this.limits)) return NOT_OFFERED
-    offer.usedMs = nowMs
-    offer.wasRequested = true
-    if (!manifest && offset === blob.length) offer.fetchedBy.add(peer)
+    if (offer !== undefined) [offer.usedMs, offer.wasRequested] = [nowMs, true]
+    if (!manifest && offset === blob.length) offer?.fetchedBy.add(peer)
     let rate = this.rates.get(peer)
     if (rate === undefined) this.rates.set(peer, (rate = makeFetchLimiter(this.limits)))
     // Check the rate first, so that a flood of requests does not make the node copy ranges.
@@ -145,26 +139,14 @@ export class Offers {
     return { kind: "ok", bytes }
   }
 
-  /**
-   * Returns true if the peer has prefetched all of the newest offers, and false if it is still
-   * doing so. Returns `undefined` if it never started or has stopped, perhaps because it obtained
-   * the state before the membership change.
-   */
-  hasFetched(peer: NodeId, nowMs: number): boolean | undefined {
-    const requestedMs = this.lastRequestMs.get(peer)
-    if (requestedMs === undefined) return undefined
+  /** Returns true if the peer has prefetched all of the newest offers. */
+  hasFetched(peer: NodeId): boolean {
     const newest = [...this.newest.values()].map((key) => this.offers.get(key))
-    if (newest.length > 0 && newest.every((offer) => offer?.fetchedBy.has(peer))) return true
-    return nowMs - requestedMs < this.limits.fetchStallMs ? false : undefined
+    return newest.length > 0 && newest.every((offer) => offer?.fetchedBy.has(peer))
   }
 
-  /** Discards the peer's acknowledgments, because it may have lost what it fetched. */
-  forget(peer: NodeId): void {
-    for (const { fetchedBy } of this.offers.values()) fetchedBy.delete(peer)
-  }
-
-  /** Allows the newest offers to expire like any others. */
-  release(): void {
+  clear(): void {
+    this.offers.clear()
     this.newest.clear()
   }
 

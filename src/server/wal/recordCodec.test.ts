@@ -25,7 +25,7 @@ const getBody = (e: WalEntry): Uint8Array =>
   e.kind === "decided"
     ? (e.items[0]?.command ?? NO_BYTES)
     : e.kind === "epoch"
-      ? e.next
+      ? e.chain
       : "body" in e
         ? e.body
         : NO_BYTES

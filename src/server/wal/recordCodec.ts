@@ -123,13 +123,6 @@ const epochState: Field<EpochState> = {
   write: (to, value) => uint.write(to, EPOCH_STATES.indexOf(value) + 1),
   read: (from) => EPOCH_STATES[from.uint() - 1] ?? failRead(from)
 }
-const flag: Field<boolean | undefined> = {
-  write: (to, value) => uint.write(to, value === true ? 1 : 0),
-  read: (from) => {
-    const value = from.uint()
-    return value > 1 ? failRead(from) : value === 1 || undefined
-  }
-}
 const failRead = (from: Reader): never => from.fail() as never
 
 /** The number of items, then the items. */
@@ -240,7 +233,7 @@ const ENTRIES: Entries = {
   expiryWatermark: [11, { expiryWatermarkMs: uint }],
   member: [12, { node, storeId, finished: uint }],
   installed: [13, { protocol, lane, index: uint, body: block }],
-  epoch: [14, { state: epochState, next: block, isEstablished: flag }],
+  epoch: [14, { state: epochState, chain: block }],
   heard: [15, { node, sequence: uint }],
   heardBy: [16, { node, sequence: uint }],
   offered: [17, { protocol, index: uint }],

@@ -181,7 +181,8 @@ export const KEY_FILE = "key.pem"
 export const OTHER_FILES: ReadonlyArray<string> = [KEY_FILE, "key.share", "lost+found"]
 
 /** Matches this store's files, an interrupted `create`, other epochs, and quarantined data. */
-const STORE_FILE_PATTERN = /^(wal-\d{10}(\.tmp)?|epochs(\.tmp)?|epoch-\d+|quarantined-epochs)$/
+const STORE_FILE_PATTERN =
+  /^(wal-\d{10}(\.tmp)?|epochs(\.tmp)?|(epoch|state|discarded)-\d+|quarantined-epochs)$/
 const isStoreFile = (name: string): boolean => STORE_FILE_PATTERN.test(name)
 const isForeign = (name: string): boolean => !isStoreFile(name) && !OTHER_FILES.includes(name)
 

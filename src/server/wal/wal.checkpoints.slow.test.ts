@@ -287,18 +287,6 @@ describe("Wal checkpoints", () => {
     expect([log.checkpointDue, reopened(disk).checkpointDue]).toEqual([true, true])
   })
 
-  it("schedules a checkpoint immediately if ensureCheckpoint finds none", () => {
-    const disk = new SteppedDisk()
-    const log = openWal(disk, { init: true })
-    expect([log.ensureCheckpoint(), log.checkpointDue]).toEqual([false, true])
-    log.checkpoint([new Uint8Array(10)])
-    log.flush()
-    expect([log.ensureCheckpoint(), log.checkpointDue]).toEqual([false, false])
-    disk.settle()
-    expect([log.ensureCheckpoint(), log.checkpointDue]).toEqual([true, false])
-    expect(reopened(disk).ensureCheckpoint()).toBe(true)
-  })
-
   it.each([100, 400, 900, 5_000])(
     "schedules the next checkpoint before the WAL is full, after a checkpoint of %i bytes",
     (checkpointBytes) => {

@@ -262,17 +262,6 @@ describe("Wal group commit", () => {
   })
 })
 
-it("Wal.ensureCheckpoint requests one checkpoint, however often it is called meanwhile", () => {
-  const disk = new SteppedDisk()
-  const log = openWal(disk, { init: true })
-  expect([log.ensureCheckpoint(), log.checkpointDue]).toEqual([false, true])
-  log.checkpoint([makeRecord(100)])
-  expect([log.ensureCheckpoint(), log.checkpointing]).toEqual([false, true])
-  log.flush()
-  disk.settle()
-  expect([log.checkpointDue, log.ensureCheckpoint()]).toEqual([false, true])
-})
-
 describe("Wal.open", () => {
   it("rejects a missing or empty data directory without init", () => {
     const refused = expectProblem(tryOpenWal(new SteppedDisk()))
@@ -390,7 +379,6 @@ describe("Wal.open", () => {
       new Map([first, second].map((file, i) => [`wal-000000000${3 + i}`, Uint8Array.from(file)]))
     )
     const log = openWal(disk)
-    expect(log.ensureCheckpoint()).toBe(true)
     expect(getReplayed(log)).toEqual([[100], [1], [2]])
     log.append(makeRecord(3))
     log.checkpoint([makeRecord(101), makeRecord(102)])

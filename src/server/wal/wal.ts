@@ -361,13 +361,6 @@ export class Wal {
     }
   }
 
-  /** Requests a checkpoint if the log has none. Returns true once the log starts with one. */
-  ensureCheckpoint(): boolean {
-    const isMissing = this.checkpointBytes === 0
-    this.checkpointWanted = isMissing && this.activeCheckpoint === undefined
-    return !isMissing
-  }
-
   /** Makes checkpoints due until the log no longer depends on a corrupt segment. */
   replaceSegment(segment: number): void {
     this.corruptSegment = Math.max(this.corruptSegment, segment)

@@ -75,7 +75,7 @@ export class DecisionChecker {
     readonly state: InstalledEntry
   }> = []
 
-  /** The checkers of earlier epochs, including epochs that were never activated. */
+  /** The checkers of earlier epochs. */
   private readonly earlier: ReadonlyArray<DecisionChecker>
   private readonly skipped: number
   private readonly formatCall: CallFormatter
@@ -210,9 +210,8 @@ export class DecisionChecker {
     return this.indexesByNode.get(`${node} ${lane}`)?.has(index) ?? false
   }
 
-  /** The checker of the most recent earlier epoch that decided anything. */
   private get previous(): DecisionChecker | undefined {
-    return this.earlier.findLast((checker) => checker.lanes.size > 0)
+    return this.earlier.at(-1)
   }
 
   /** The first index of the lane in this epoch. */

@@ -18,7 +18,7 @@ it.each([
   const epoch = { continuesWithoutGap: () => !expected.hasGap }
   const context = { options: { epoch }, formatCall: () => "call 1" }
   const checker = new EffectChecker(context as unknown as CheckerContext)
-  if (expected.isOver) checker.onLogged(2, { kind: "epoch", state: "over", next: NO_BYTES })
+  if (expected.isOver) checker.onLogged(2, { kind: "epoch", state: "over", chain: NO_BYTES })
   const group = new SteppedGroup(checker.wrap(protocol), 1, "crash")
   group.callAll("submit", {})
   for (const entry of group.logEntries(1)) checker.onLogged(1, entry)

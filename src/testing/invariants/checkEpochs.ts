@@ -14,8 +14,6 @@ export interface EpochOptions {
   readonly mayEndEarly: boolean
   /** Returns true if the node belongs to a later epoch, but has reported a gap in none. */
   readonly continuesWithoutGap: (node: NodeId) => boolean
-  /** Whether the epoch has a member whose process is never started. */
-  readonly hasGhostMember: boolean
 }
 
 /**

@@ -71,8 +71,6 @@ export class Checkers implements CheckerContext {
   readonly stuck = new Map<NodeId, string>()
   /** The time at which the epoch ended on each node. The node needs no later messages. */
   readonly epochEndedMs = new Map<NodeId, number>()
-  /** The nodes that missed the end of the epoch. They receive its state in the next epoch. */
-  readonly absent = new Set<NodeId>()
 
   constructor(options: CheckersOptions) {
     const { spec, correct, windowCalls, epoch, trust = makeUniformTrust() } = options
@@ -132,7 +130,7 @@ export class Checkers implements CheckerContext {
 
   /** The nodes that must eventually finish every instance. */
   get mustProgress(): ReadonlyArray<NodeId> {
-    return this.liveNodes.filter((node) => this.trust.mustProgress(node) && !this.absent.has(node))
+    return this.liveNodes.filter((node) => this.trust.mustProgress(node))
   }
 
   /** Returns the checker for the learner class of a node or client, which must belong to one. */
@@ -297,10 +295,9 @@ export class Checkers implements CheckerContext {
    */
   private isCallLost(call: SimCall): boolean {
     // In an epoch that has ended, a call can wait until its deadline for a node that has lost its
-    // disk or was never started.
+    // disk.
     const { epoch, correct } = this.options
-    if (epoch?.mayEndEarly && (epoch.hasGhostMember || this.liveNodes.length < correct.length))
-      return true
+    if (epoch?.mayEndEarly && this.liveNodes.length < correct.length) return true
     return (
       call.key !== undefined &&
       (this.sessions.isEvicted(call.key) || this.messages.isTruncated(call.key))

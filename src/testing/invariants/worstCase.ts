@@ -10,7 +10,7 @@ import { VIEWS_MAX } from "../../server/engine/calls/sessions.ts"
 import { EVIDENCE_MAX } from "../../server/engine/voting/evidence.ts"
 import { EFFECT_UNIT_BYTES } from "../../server/engine/voting/pendingEffects.ts"
 import { EXEMPT_CALLS, SMALL_VOTE_BYTES } from "../../server/engine/voting/voteBudget.ts"
-import { EPOCHS_MAX } from "../../server/membership/epochs.ts"
+import { CHAIN_MAX } from "../../server/membership/membership.ts"
 import { STREAM_BYTES_MAX } from "../../server/streamBuffer.ts"
 import { getRangeBytesMax } from "../../server/transfer/offers.ts"
 
@@ -155,7 +155,7 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
     ["tracked remote addresses", l.addressesMax, 2 * ENTRY_BYTES],
     ["events of traced calls", l.tracesMax * l.traceEventsMax, ENTRY_BYTES],
     ["equivocations kept as evidence", EVIDENCE_MAX, 2 * l.bodyBytesMax],
-    ["announced epoch configurations, per member", group.members * EPOCHS_MAX, l.bodyBytesMax]
+    ["membership statuses, one per member", group.members, 2 * CHAIN_MAX.bytes]
   ]
   return rows.map(toRow)
 }

@@ -1,82 +1,42 @@
-/**
- * The lifecycle of an epoch. epochStatus.ts defines its states.
- *
- * If a protocol has a state machine, all members must leave the epoch in the same state. They
- * therefore agree on a stop sign, which also identifies the next epoch.
- */
+/** An epoch's configuration, and an engine's progress through it. */
 
-import { bytesEqual, NO_BYTES } from "../../base/bytes.ts"
+import { NO_BYTES } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import { RankSet } from "../../base/rankSet.ts"
 import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
-import { type EpochState, type EpochStatus, hasReached } from "./epochStatus.ts"
+import { EPOCH_STATES, type EpochState, type EpochStatus } from "./epochStatus.ts"
 import type { LaneKey } from "./laneKey.ts"
 import type { MethodId } from "./message.ts"
 
-/**
- * Returns the members that have reported `description` as the configuration of an epoch.
- *
- * @param reported each member's report, indexed by rank
- */
-export const findMatchingRanks = (
-  reported: ReadonlyArray<Uint8Array | undefined>,
-  description: Uint8Array
-): RankSet => {
-  const ranks = [...reported.keys()]
-  return RankSet.of(
-    reported.length,
-    ranks.filter((rank) => reported[rank] !== undefined && bytesEqual(reported[rank], description))
-  )
-}
-
-/** Tracks one node's progress through an epoch. */
+/** Tracks one engine's progress through its epoch. */
 export class EpochProgress {
   /** The epoch number, starting at 1. */
   readonly number: number
-  state: EpochState
+  status: EpochStatus = { kind: "epoch", state: "active", chain: NO_BYTES }
   /** The protocols whose stop sign, the epoch's last call, is pending or has been applied. */
   readonly stopSigns = new Set<MethodId>()
-  /** The stop sign that each member has most recently signed. */
-  readonly endorsements = new Map<NodeId, SignedStopSign>()
   /** The first authorized stop sign that this node has learned of. */
   authorized: SignedStopSign | undefined
-  /**
-   * The index of the next `Table` page to encode. A node encodes its state gradually before the
-   * epoch ends, so that the final snapshot causes only a short pause.
-   */
-  nextPage = 0
-  /** The encoded configuration of the next epoch. It is empty until the epoch is closing. */
-  next: Uint8Array = NO_BYTES
-  /** The latest transition, if any. */
-  lastStatus: EpochStatus | undefined
 
   constructor(number: number) {
     this.number = number
-    this.state = number > 1 ? "announced" : "active"
   }
 
-  get acceptsCalls(): boolean {
-    return this.state === "active" || this.state === "closing"
+  get state(): EpochState {
+    return this.status.state
   }
 
   /** Applies a transition. Returns false, and changes nothing, if the transition is stale. */
   advance(to: EpochStatus): boolean {
-    const changesSuccessor = to.state === "closing" && !bytesEqual(to.next, this.next)
-    const wasEstablished = this.lastStatus?.isEstablished === true
-    const isStale = hasReached(this.state, changesSuccessor ? "over" : to.state)
-    if (isStale && (wasEstablished || to.isEstablished !== true)) return false
-    const { state, next } = isStale ? this : to
-    this.state = state
-    this.next = next
-    const isEstablished = wasEstablished || to.isEstablished === true
-    this.lastStatus = { kind: "epoch", state, next, ...(isEstablished && { isEstablished }) }
+    if (EPOCH_STATES.indexOf(to.state) <= EPOCH_STATES.indexOf(this.state)) return false
+    this.status = to
     return true
   }
 }
 
-/** A stop sign's session, with one member's signature or with the whole proof. */
+/** A stop sign, with the signatures of the members that have endorsed it. */
 export interface SignedStopSign {
   readonly session: LaneKey
+  readonly body: Uint8Array
   readonly signature: Uint8Array
 }
 
@@ -87,4 +47,9 @@ export interface EpochPlan {
   readonly system: QuorumSystem
   /** The canonical encoding of the epoch's group file, as sent to members and clients. */
   readonly encodedConfig: Uint8Array
+  /** The digest of the settings that all members must share, to which signatures are bound. */
+  readonly digest: Uint8Array
+  readonly addresses: ReadonlyMap<NodeId, string>
+  /** The members' public keys. The map is empty if the group has no keys. */
+  readonly keys: ReadonlyMap<NodeId, Uint8Array>
 }

@@ -217,7 +217,7 @@ export type ClientMessage = Request | OneWay | Cancel
 
 /**
  * A node's reply to a request. Without a `code`, the body is the result. With `epoch_closing` or
- * `epoch_ended`, the group's membership is changing, and the body is its next configuration.
+ * `epoch_ended`, the group's membership is changing, and the body is an encoded chain.
  */
 export interface Reply {
   readonly kind: "reply"

@@ -24,7 +24,7 @@ export const suite = defineSuite(
       summary: "A node applies a stop sign that no member has signed",
       source: "Lamport, Malkhi and Zhou, 2010, section 3",
       edits: {
-        "src/wire/signedBytes.ts": [["if (!signers) return undefined", "if (!signers) return []"]],
+        "src/wire/signedBytes.ts": [['!isSignedBy(system, "oneCorrect", signatures)', "false"]],
         "src/server/engine/voting/validation.ts": [["spec.reconfigurable === true", "spec"]]
       },
       violation: /liveness/,

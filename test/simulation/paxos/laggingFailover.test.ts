@@ -16,7 +16,6 @@ class TransferGroup extends PaxosGroup {
   private readonly transfers = this.ids.map(
     (id) =>
       new StateTransfer({
-        protocols: [],
         limits: LIMITS,
         clock: { nowMs: () => this.atMs },
         request: (request) => void this.requests.push([id, request]),

@@ -27,7 +27,10 @@ import { scaleSeeds } from "../../support/seeds.ts"
 const withTtlTicker = <A, E, R>(client: Effect.Effect<A, E, R>) =>
   Effect.raceFirst(
     client,
-    runTtlTicker(() => true)
+    runTtlTicker(
+      () => true,
+      (poll) => poll
+    )
   )
 
 const pause = (mostMs: number) =>

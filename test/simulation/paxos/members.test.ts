@@ -45,12 +45,17 @@ it.each([1, 2])("a group of %i draws only changes that keep its state", (nodes) 
 /** An injected bug: the node starts the next epoch without waiting for the stop sign. */
 const hasty: ReplicaDecorator = {
   engine: (engine, node) => {
-    const begins = wrapStep((step) => (input) => {
-      if (input.kind !== "epoch" || input.status.state !== "closing") return step(input)
-      return [...step(input), ...step({ ...input, status: { ...input.status, state: "over" } })]
-    })(engine, node)
-    const all = () => [...engine.state.machines.values()]
-    return Object.create(begins, { stoppedMachines: { get: all } })
+    let next: Uint8Array | undefined
+    const status = Object.create(engine.status, {
+      nextConfig: { get: () => next },
+      isStopped: { get: () => next !== undefined }
+    })
+    const skips = wrapStep((step) => (input) => {
+      if (input.kind !== "stopSign") return step(input)
+      next = input.next
+      return []
+    })
+    return Object.create(skips(engine, node), { status: { value: status } })
   }
 }
 it("the simulator detects a member that does not wait for the stop sign", () => {

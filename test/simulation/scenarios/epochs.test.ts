@@ -113,7 +113,6 @@ const executesRejectedCalls: ReplicaDecorator = {
         const others = SEVEN.filter((to) => to !== node)
         return [
           { kind: "store", record: { entries: [status] } },
-          { kind: "epoch", of: node, status },
           ...others.map((to) => ({ kind: "send", to, message: status }) as const)
         ]
       }

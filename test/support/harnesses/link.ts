@@ -27,7 +27,6 @@ export const makeHello = (node: number, more: Partial<Hello> = {}): Hello => ({
   expiryWatermarkMs: 0,
   receivedSequence: 0,
   clockMs: 0,
-  applied: 0,
   ...more
 })
 export const SMALL_LIMITS: Limits = {

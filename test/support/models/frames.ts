@@ -102,7 +102,6 @@ export const encodeFrameProtobuf = ({ sequence, credit, content }: Frame): Uint8
             goodbye: create(GoodbyeSchema, {
               code: toWireCode(content.goodbye.code),
               detail: content.goodbye.detail,
-              recovered: content.goodbye.recovered === true,
               groupFileDiffers: content.goodbye.groupFileDiffers === true
             })
           }
@@ -114,8 +113,7 @@ export const encodeFrameProtobuf = ({ sequence, credit, content }: Frame): Uint8
               ...content.hello,
               expiryWatermarkMs: BigInt(content.hello.expiryWatermarkMs),
               receivedSequence: BigInt(content.hello.receivedSequence),
-              clockMs: BigInt(content.hello.clockMs),
-              applied: BigInt(content.hello.applied ?? 0)
+              clockMs: BigInt(content.hello.clockMs)
             })
           }
         : {})

@@ -90,7 +90,7 @@ const reply = fc
 const epoch = fc.record({
   kind: fc.constant("epoch" as const),
   state: fc.constantFrom(...EPOCH_STATES),
-  next: body
+  chain: fc.constant(new Uint8Array(0))
 })
 export const arbMessage: fc.Arbitrary<Message> = fc.oneof(
   arbEnvelope,
@@ -148,8 +148,7 @@ const common = {
   incarnation: arbBytes(16),
   expiryWatermarkMs: arbCounter(0),
   receivedSequence: arbCounter(0),
-  clockMs: arbCounter(0),
-  applied: arbCounter(0)
+  clockMs: arbCounter(0)
 }
 export const arbHello: fc.Arbitrary<Hello> = fc.oneof(
   fc.record({ ...common, node, clientKey: arbEmpty, storeId: arbBytes(16) }),
@@ -172,7 +171,6 @@ export const arbGoodbye: fc.Arbitrary<Goodbye> = fc.record(
   {
     code,
     detail: fc.oneof(detail, fc.constant("")),
-    recovered: fc.constant(true),
     groupFileDiffers: fc.constant(true)
   },
   { requiredKeys: ["code", "detail"] }
@@ -214,7 +212,7 @@ const arbCheckpointEntry: fc.Arbitrary<WalEntry> = fc.oneof(
 const logged = arbEnvelope.map(({ trace: _, ...rest }) => rest)
 export const arbEntry: fc.Arbitrary<WalEntry> = fc.oneof(
   logged,
-  epoch,
+  fc.tuple(epoch, body).map(([status, chain]): WalEntry => ({ ...status, chain })),
   fc
     .tuple(logged, fc.array(node, { maxLength: 5 }))
     .map(([message, to]): WalEntry => ({ ...message, to })),
@@ -313,8 +311,7 @@ export const toProtobuf = (m: Message): Envelope => {
     case "epoch":
       return create(EnvelopeSchema, {
         kind: Envelope_Kind.EPOCH,
-        sequence: BigInt(EPOCH_STATES.indexOf(m.state) + 1),
-        body: m.next
+        sequence: BigInt(EPOCH_STATES.indexOf(m.state) + 1)
       })
     case "oneWay":
       return create(EnvelopeSchema, {

@@ -116,7 +116,7 @@ export class ProcessGroup extends GroupFiles {
     const { epoch = 1, nodes } = this.config
     const staying = nodes.filter(({ id }) => !removed.includes(id))
     this.update({ epoch: epoch + 1, nodes: [...staying, ...added] })
-    return new RegExp(`epoch state changed: epoch ${epoch + 1} is active`)
+    return new RegExp(`membership changed: epoch ${epoch + 1} is active`)
   }
 
   /** Deletes the data directory of a node that is not running. */

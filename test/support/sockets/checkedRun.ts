@@ -227,19 +227,19 @@ class Run {
 
   /** Adds a running node's counters to the run's totals. */
   private count(id: NodeId): void {
-    const binding = this.group.running.get(id)?.binding
-    if (binding === undefined) return
-    for (const [reason, count] of Object.entries(binding.node.engine.status.counters)) {
+    const runtime = this.group.running.get(id)?.runtime
+    if (runtime === undefined) return
+    for (const [reason, count] of Object.entries(runtime.node.engine.status.counters)) {
       this.dropped[reason] = (this.dropped[reason] ?? 0) + count
     }
-    const { linksRejected, linksDropped, protocolErrors } = binding.counters
+    const { linksRejected, linksDropped, protocolErrors } = runtime.counters
     this.tally.refused += linksRejected + linksDropped + protocolErrors
   }
 
   private checkSizes(): void {
-    for (const [id, { binding }] of this.group.running) {
+    for (const [id, { runtime }] of this.group.running) {
       this.tally.sizeChecks++
-      this.checkers.checkSizes(id, binding.node.engine.status.size(), this.group.network.limits)
+      this.checkers.checkSizes(id, runtime.node.engine.status.size(), this.group.network.limits)
     }
   }
 

@@ -26,12 +26,12 @@ import { nodeVerifier, parseSigner } from "../../../src/platform-node/keys/nodeK
 import * as NodeGroup from "../../../src/platform-node/NodeGroup.ts"
 import type { Protocol } from "../../../src/protocol/protocol.ts"
 import { GroupClient } from "../../../src/runtime/client/groupClient.ts"
+import type { EpochRuntime } from "../../../src/runtime/host/epochRuntime.ts"
 import type { Gateway } from "../../../src/runtime/host/gateway.ts"
-import type { HostBinding } from "../../../src/runtime/host/hostBinding.ts"
+import type { GroupNode } from "../../../src/runtime/host/groupNode.ts"
 import { Member } from "../../../src/runtime/host/Member.ts"
 import type { Reconfigurator } from "../../../src/runtime/host/Reconfigurator.ts"
 import * as Replica from "../../../src/runtime/host/Replica.ts"
-import type { ReplicaEpochs } from "../../../src/runtime/host/replicaEpochs.ts"
 import { makeSharedHost, SharedHost } from "../../../src/runtime/host/SharedHost.ts"
 import { Transport } from "../../../src/runtime/transport/Transport.ts"
 import { STOPPING } from "../../../src/server/endpoint.ts"
@@ -60,7 +60,7 @@ export interface DeployOptions extends NodeGroup.MemberOptions {
 
 /** The internals of a node that `start` started. */
 export interface RunningNode {
-  readonly binding: HostBinding
+  readonly runtime: EpochRuntime
   readonly gateway: Gateway
   /** The lines that the node's host has logged. */
   readonly printed: ReadonlyArray<string>
@@ -169,7 +169,7 @@ export class SocketGroup extends GroupFiles {
     )
     const ports = Layer.provideMerge(host, this.member(id, { ...defaults, ...overrides }))
     await this.run(id, Layer.provide(replicaLayer(protocol), ports))
-    const epochs = (await promise) as ReplicaEpochs
+    const epochs = (await promise) as GroupNode
     const runtime = epochs.runtimes.get(1)!
     const crash = async (): Promise<void> => {
       for (const proxy of this.network.around(id, true)) proxy.cut()
@@ -179,7 +179,7 @@ export class SocketGroup extends GroupFiles {
         await new Promise(setImmediate)
       }
     }
-    const node = { binding: runtime["binding"], gateway: runtime.gateway, printed, crash }
+    const node = { runtime, gateway: runtime.gateway, printed, crash }
     this.running.set(id, node)
     return node
   }

@@ -31,8 +31,6 @@ import {
 import { makeSession } from "./jsonProtocol.ts"
 
 export interface SteppedGroupOptions {
-  /** The nodes whose epoch is announced but not yet active. */
-  readonly announced?: ReadonlyArray<NodeId>
   /** Whether the constructor boots and links all nodes. Defaults to true. */
   readonly start?: boolean
 }
@@ -110,7 +108,6 @@ export class SteppedGroup {
   protocol: ProtocolSpec
   protected readonly system: QuorumSystem
   protected readonly limits: Limits
-  private readonly announced: ReadonlyArray<NodeId>
   /** The last sequence number that `send` used on each link. */
   private readonly sequences = new Map<string, number>()
 
@@ -119,13 +116,12 @@ export class SteppedGroup {
     size: number,
     faults: "crash" | "byzantine",
     limits: Partial<Limits> = {},
-    { announced = [], start = true }: SteppedGroupOptions = {}
+    { start = true }: SteppedGroupOptions = {}
   ) {
     this.protocol = protocol
     this.ids = Array.from({ length: size }, (_, i) => i + 1)
     this.system = makeQuorumSystem(this.ids, faults)
     this.limits = { ...LIMITS, ...limits }
-    this.announced = announced
     if (!start) return
     for (const id of this.ids) this.boot(id)
     this.linkAll()
@@ -145,7 +141,6 @@ export class SteppedGroup {
       protocols: [this.protocol],
       limits: this.limits,
       isEffect: (value: any) => value?.effect !== undefined,
-      epoch: this.announced.includes(node) ? 2 : 1,
       sign: (message) => new Uint8Array(64).fill(message.index),
       verifier: () => true,
       reportsWork: this.system.model === "byzantine"

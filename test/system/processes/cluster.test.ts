@@ -1,5 +1,6 @@
 /** Follows docs/operations/clusters.md with real processes. */
-import { assert, it } from "vitest"
+import { createServer } from "node:net"
+import { assert, it, onTestFinished } from "vitest"
 import { parseCodeBlocks } from "../../docs/pages.ts"
 import { readSource } from "../../repository/sources.ts"
 import { eventually } from "../../support/eventually.ts"
@@ -56,8 +57,25 @@ it("quorate-kv bootstraps, replaces a disk, and adds and removes a node", async 
   run(SERVE!.replace("data-1", "data-new"))
   await eventually(async () => assert.lengthOf((await succeed(STATUS!)).match(/ ready/g)!, 4))
   await succeed(REMOVE!)
-  assert.strictEqual((await fourth.stop("SIGTERM")).code, 0)
+  assert.strictEqual((await fourth.ended).code, 0)
   assert.strictEqual(await succeed("quorate-kv get greeting"), "hello\n")
+})
+
+it("a member whose listed address does not answer keeps running, and expires keys", async () => {
+  const [listed, actual, metrics] = await findFreePorts(3)
+  const run = await makeShell(`127.0.0.1:${listed}`)
+  const first = run(SERVE!)
+  await run(BOOTSTRAP!).ended
+  await run(`${PUT} --ttl 1h`).ended
+  await first.stop("SIGKILL")
+  const silent = createServer((socket) => socket.on("error", () => {})).listen(listed, "127.0.0.1")
+  onTestFinished(() => void silent.close())
+  run(`QUORATE_LISTEN=127.0.0.1:${actual} QUORATE_METRICS=127.0.0.1:${metrics} ${SERVE}`)
+  // The store's clock advances by one command per second, so this outlasts any startup timeout.
+  await eventually(async () => {
+    const text = await (await fetch(`http://127.0.0.1:${metrics}/metrics`)).text()
+    assert.isAbove(Number(/applied_index.*"slots".* (\d+)/.exec(text)![1]), 15)
+  })
 })
 
 it.each(["pbft", "broadcast"])("%s runs with the same variables and commands", async (program) => {

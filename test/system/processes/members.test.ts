@@ -60,25 +60,26 @@ const check = async (cluster: PaxosCluster, counters: ReadonlyArray<Counter>): P
 }
 
 it("quorate-kv replaces, adds and removes nodes without disrupting commands", async () => {
-  const cluster = await PaxosCluster.make({ limits: { epochLingerMs: 2_000 } })
+  const cluster = await PaxosCluster.make()
   await cluster.startAll()
   const counters = ["a", "b", "c"].map((key) => new Counter(cluster, key))
   await add(cluster, 4, 3)
   await cluster.program(3).stop("SIGTERM")
 
-  // The next change supersedes this mistaken one.
+  // A mistake changes nothing, so its correction has the same epoch.
   cluster.changeMembers([], { id: 5, address: "127.0.0.1:1" })
-  await cluster.program(2).prints(/change blocked: epoch 3 has no link to node 5 at 127.0.0.1:1;/)
+  await cluster.program(2).prints(/epoch 3 is waiting: cannot reach node 5 \(127.0.0.1:1\)/)
+  cluster.update({ epoch: 2 })
   await add(cluster, 5, 5)
-  await cluster.program(2).prints(/membership change canceled: epoch 3/)
 
   await cluster.program(2).prints(cluster.changeMembers([1]))
+  await cluster.program(1).prints(/no longer a member and can be stopped/)
   await cluster.program(1).stop("SIGTERM")
   await check(cluster, counters)
 })
 
 it("a member that was down during a change catches up from an outdated group file", async () => {
-  const cluster = await PaxosCluster.make({ limits: { epochLingerMs: 1_600 } })
+  const cluster = await PaxosCluster.make()
   const old = join(cluster.folder, "old.json")
   copyFileSync(cluster.groupFile, old)
   await cluster.startAll()
@@ -138,10 +139,10 @@ it("a membership change takes effect only after the new member has the state", a
   // This limit prevents node 4 from completing a state transfer.
   cluster.limits = { fetchBytesMax: 0 }
   await cluster.start(4, "--metrics", `${metrics}`)
-  for (const id of [1, 2]) await cluster.program(id).prints(/epoch 2 is waiting for the state/)
+  for (const id of [1, 2]) await cluster.program(id).prints(/is waiting: node 4 .* is downloading/)
   assert.strictEqual(await old.execute("put a 2"), "ok")
   assert.isFalse(await isReady())
-  for (const id of cluster.ids) assert.notMatch(cluster.program(id).stdout, /epoch 1 is closing/)
+  for (const id of cluster.ids) assert.notMatch(cluster.program(id).stdout, /membership changed/)
 
   await cluster.kill(4)
   cluster.limits = undefined

@@ -58,7 +58,7 @@ it("quorate recover rebuilds a store from one replica, losing only writes it mis
   assert.strictEqual(made.code, 0, made.stderr)
   assert.match(
     made.stdout,
-    /^Recovered group "paxos-kv" with node 2 as its only.*slots 1 to \d+\n\nCommands that never /s
+    /^Recovered group "paxos-kv" with node 2 as its only.*slots 1 to \d+\n\nIf other members /s
   )
   assert.deepStrictEqual(contents(data), before)
   assert.deepStrictEqual(findExposedPaths(out), [])

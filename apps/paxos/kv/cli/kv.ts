@@ -1,7 +1,7 @@
 /** Assembles the `quorate-kv` command from its subcommands. */
 
 import * as Command from "effect/cli/Command"
-import { ACCESS_FLAGS, layerClient } from "../../../../cli/shared/connect.ts"
+import { ACCESS_FLAGS, layerClient, layerGroup } from "../../../../cli/shared/connect.ts"
 import { makeDebugCommand } from "../../../../cli/shared/debug.ts"
 import { withHelp } from "../../../../cli/shared/help.ts"
 import { EXIT_CODES_HELP, runCli } from "../../../../cli/shared/run.ts"
@@ -18,7 +18,7 @@ import { STATUS } from "./status.ts"
 import { MOVE_LEADER } from "./transferLeadership.ts"
 import { CAS, DEL, PUT, TXN } from "./writeCommands.ts"
 
-const Client = layerClient(Paxos.layer)
+const Client = layerClient(Paxos.layer, layerGroup({ faults: "crash" }))
 
 export const KV = Command.make("quorate-kv").pipe(
   withHelp({

@@ -1,13 +1,11 @@
 /** `quorate-kv serve`, which runs one node as a process. */
-import * as ConfigProvider from "effect/ConfigProvider"
+import type * as Context from "effect/Context"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import { Group } from "quorate"
 import { Cluster } from "quorate/platform-node"
-import { Member, Replica } from "quorate/runtime"
-import { layerGroup } from "../../../../cli/shared/connect.ts"
+import { Member, type Reconfigurator, Replica } from "quorate/runtime"
 import { booleanFlag } from "../../../../cli/shared/flags.ts"
 import {
   CLUSTER_SERVE_FLAGS,
@@ -16,8 +14,7 @@ import {
   runNode,
   withServeHelp
 } from "../../../../cli/shared/serve.ts"
-import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
-import { findMemberKey } from "../../../../src/platform-node/dataDirectory.ts"
+import type { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
 import { replicate } from "../replicatedStore.ts"
 import { observeTtlKeys, runTtlTicker } from "../ttlTicker.ts"
 import { layerTraceToParent } from "./trace.ts"
@@ -29,43 +26,42 @@ const TRACE = booleanFlag("trace-to-parent", "Send message events to the demo's 
 
 const { store, hasTtl } = observeTtlKeys()
 
-/** Runs the TTL ticker beside a node, and transfers the node's leadership before it stops. */
-const layerBackground = Layer.effectDiscard(
-  Effect.gen(function* () {
-    const { id } = yield* Member
+/**
+ * Runs the store's node with the TTL ticker, and transfers its leadership before it stops. Both use
+ * the node's own client, which needs no connection to the node's listed address.
+ */
+const layerStore = Effect.gen(function* () {
+  const member = yield* Member
+  let node: Reconfigurator | undefined
+  const onStart = (started: Reconfigurator): void => {
+    node = started
+    member.onStart?.(started)
+  }
+  const withClient = <E>(effect: Effect.Effect<void, E, Paxos>) =>
+    Effect.suspend(() => {
+      const clients = node?.clients() as Context.Context<Paxos> | undefined
+      return clients === undefined ? Effect.void : Effect.provideContext(effect, clients)
+    })
+  const background = Effect.gen(function* () {
     // The demo, which runs nodes as child processes, stops them all at once: none could take over.
     const stopping = process.connected
       ? Effect.void
-      : stepDown(id).pipe(
+      : withClient(stepDown(member.id)).pipe(
           Effect.catch(({ message }) =>
             Effect.logWarning(`leadership transfer failed during shutdown: ${message}`)
           )
         )
-    // The transfer reuses the node's own store client, so it need not connect during shutdown.
     yield* Effect.addFinalizer(() => stopping)
-    yield* Effect.forkScoped(runTtlTicker(hasTtl))
+    yield* Effect.forkScoped(runTtlTicker(hasTtl, withClient))
   })
-).pipe(Layer.provide(Paxos.layer))
+  return Layer.effectDiscard(background).pipe(
+    Layer.provide(Replica.layer(replicate(store))),
+    Layer.provide(Layer.succeed(Member, { ...member, onStart }))
+  )
+}).pipe(Layer.unwrap)
 
-/** A member's ID differs from its position in the cluster once its disk has been replaced. */
-const layerStore = Layer.mergeAll(
-  Replica.layer(replicate(store)),
-  Layer.effect(Member, Member),
-  Layer.effect(Group, Group)
-)
-
-/** The node's client asks only that node, because another address may hold another cluster. */
-const layerOwnAddress = Layer.unwrap(
-  Effect.gen(function* () {
-    const variables = { QUORATE_NODES: (yield* Group).addresses.get((yield* Member).id) }
-    return ConfigProvider.layerAdd(ConfigProvider.fromUnknown(variables), { asPrimary: true })
-  })
-)
-
-const serveInCluster = layerBackground.pipe(
-  Layer.provide(Layer.provide(Cluster.layerClient(), layerOwnAddress)),
-  Layer.provide(Cluster.layer(layerStore, { name: "kv", faults: "crash", durable: true })),
-  Layer.launch
+const serveInCluster = Layer.launch(
+  Cluster.layer(layerStore, { name: "kv", faults: "crash", durable: true })
 )
 
 export const SERVE = Command.make(
@@ -78,7 +74,6 @@ export const SERVE = Command.make(
       Layer.provide(layerMember(flags)),
       Layer.provide(trace ? layerTraceToParent : Layer.empty)
     )
-    const client = layerGroup({ key: findMemberKey(flags.dataDir) })
-    return yield* runNode(flags, layerBackground.pipe(Layer.provide(client), Layer.provide(server)))
+    return yield* runNode(flags, server)
   })
 ).pipe(withServeHelp("quorate-kv", { hasCluster: true }))

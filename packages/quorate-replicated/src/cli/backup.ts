@@ -188,7 +188,7 @@ const initDataDir = (
     }
   }
   const installed = { service: Paxos.descriptor.typeName, lane: "slots", index: 1 }
-  const epoch = { id: 1, plan, previous: [parsePlan(first)], nameBytes: randomBytes(32) }
+  const epoch = { id: 1, plan, nameBytes: randomBytes(32) }
   writeRestoredEpoch(join(directory, "1"), epoch, installed, pieces())
   const identity = { cluster: makeClusterId(Date.now(), first), id: 1, seed, hasJoined: true }
   saveIdentity(openDirectory(directory), { ...identity, group: toGroupConfig(plan) })

@@ -202,10 +202,7 @@ export class PaxosGroupPort implements GroupPort {
   /** Transfers leadership to a peer, which avoids a failover delay of about half a second. */
   async stepDown(): Promise<void> {
     const untilMs = performance.now() + CONTROL_TIMEOUT_MS
-    const starting = this.activeEpoch?.starting ?? []
     for (const peer of this.peers) {
-      // A new replica cannot become the leader before it has the state.
-      if (starting.includes(peer)) continue
       if (this.leaderId !== this.self) return
       const isAcknowledged = await this.transferLeadership(peer).then(
         () => true,
@@ -232,7 +229,7 @@ export class PaxosGroupPort implements GroupPort {
     return this.activeEpoch?.group
   }
   private get activeEpoch(): EpochInfo | undefined {
-    return this.reconfigurator?.epochs().findLast(({ state }) => state === "active")
+    return this.reconfigurator?.epoch()
   }
 
   /**

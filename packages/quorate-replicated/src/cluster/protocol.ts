@@ -77,17 +77,14 @@ export const makeProtocols = <State>(port: ReplicaPort<State>) => {
     gauges: (machine) => port.gauges(machine as Machine<State>)
   })
   // Each epoch runs its own copy of Paxos, and an ended epoch keeps running for a while. Only the
-  // newest epoch may report the leader. Epochs are compared by number, because a canceled epoch
-  // can reopen after its successor.
+  // newest epoch may report the leader.
   let newest = 0
   const volatile = ({ epoch }: InEpoch) => ({ ...declarations.volatile(), epoch })
   const onTurnEnd = (
     context: Parameters<typeof declarations.onTurnEnd>[0] & { readonly state: InEpoch }
   ) => {
     const { epoch } = context.state
-    // An epoch that lacks its predecessor's final state may still be canceled.
-    const hasState = epoch === 1 || context.lanes.slots.applied > 0
-    if (epoch > newest && hasState) {
+    if (epoch > newest) {
       newest = epoch
       port.onEpochStart()
     }

@@ -160,7 +160,9 @@ export class Cluster {
     const disk = files.inspect(logDirectory, this.scheduler.driver)
     const store = EpochStore.open(disk, this.groupName)
     if (!(store instanceof EpochStore)) return `(${store.reason})`
-    return store.live.map(({ group }) => formatAddresses(group.addresses.values())).join(" ")
+    return store.manifest.live
+      .map(({ group }) => formatAddresses(group.addresses.values()))
+      .join(" ")
   }
 
   private optionsFor(replica: SimReplica): StartOptions {

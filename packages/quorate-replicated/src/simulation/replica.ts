@@ -168,7 +168,8 @@ export class SimReplica {
         (node) => {
           if (!process.isAlive) return
           scheduler.trace(`${name} is ready`)
-          node.stopped.catch(halt)
+          // A removed replica stops by itself, and its supervisor restarts it.
+          node.stopped.then(() => this.holds === 0 && halt("it has left the cluster"), halt)
           this.running = { service, process, node, exited, halt }
           onStarted(this.running)
         },

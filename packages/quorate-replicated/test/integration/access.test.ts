@@ -71,7 +71,7 @@ const listAllowed = async (transport: Transport, headers = {}): Promise<string> 
     administer: async () => {
       const client = createClient(Cluster, transport)
       const { cluster } = await client.getStatus({}, { headers })
-      const step = { case: "announce", value: "{}" } as const
+      const step = { case: "change", value: "{}" } as const
       assert.match((await client.change({ cluster, step }, { headers })).error, /^invalid step/)
     }
   }

@@ -319,6 +319,30 @@ describe("a remote client", () => {
   })
 })
 
+it("feeds that are open or opening continue while the cluster grows", async () => {
+  const group = await SocketGroup.make()
+  const start = async (id: number) => {
+    const nodes = group.addresses.slice(0, id)
+    const node = await seats.start({ nodes, id, dataDir: group.dataDir(id), logger: SILENT })
+    onTestFinished(() => node.stop())
+  }
+  await start(1)
+  const client = closing(seats.connect({ nodes: group.address(1) }))
+  const following = take(client.changes({ after: "" }), 3)
+  let isGrowing = true
+  const reopen = async () => {
+    while (isGrowing) await take(client.changes({ after: "" }), 1)
+  }
+  const reopening = reopen()
+  for (const id of [2, 3]) {
+    await start(id)
+    await client.commands.add(null, LONG_TIMEOUT)
+  }
+  isGrowing = false
+  await reopening
+  expect((await following).slice(1)).toEqual([1, 2])
+})
+
 it("a client receives only the results of the versions that its types describe", async () => {
   const group = await SocketGroup.make({ size: 1 })
   const access = { nodes: group.addresses }

@@ -21,7 +21,7 @@ import {
 } from "../../src/index.ts"
 import { ServiceReplica } from "../../src/replica.ts"
 import { runCommand } from "../support/cli.ts"
-import { fetchGroup, sendStep, toAnnouncement } from "../support/cluster.ts"
+import { fetchGroup } from "../support/cluster.ts"
 
 const Seat = Schema.String.check(Schema.isPattern(/^\d+[A-F]$/))
 const seats = replicated({
@@ -284,26 +284,6 @@ describe("a replicated service", () => {
     assert.strictEqual((await again.commands.book({ seat: "1D", user: "dan" })).number, 4)
   })
 
-  it("admits a joining replica whose announcement was superseded", async () => {
-    const addresses = (await findFreePorts(5)).map((port) => `127.0.0.1:${port}`)
-    const three = addresses.slice(0, 3)
-    const start = async (nodes: ReadonlyArray<string>, id: number) => {
-      const node = await seats.start({ nodes, id, dataDir: makeTempDir() })
-      onTestFinished(() => node.stop())
-      return node
-    }
-    await Promise.all([1, 2, 3].map((self) => start(three, self)))
-    const fourth = start(addresses, 4)
-    await eventually(async () => {
-      const group = await fetchGroup(three[0]!)
-      if (group.epoch === 1) return false
-      // Supersede the fourth replica's announcement with one for a fifth replica that never starts.
-      const nodes = [...group.nodes.slice(0, 3), { id: 5, address: addresses[4]! }]
-      return sendStep(three, toAnnouncement(group, nodes, 3))
-    })
-    assert.strictEqual((await (await fourth).commands.book({ seat: "1A", user: "ann" })).number, 1)
-  })
-
   it("bootstraps on one machine once all replicas have started", async () => {
     const ports = await findFreePorts(3)
     const nodes = ports.map((port) => `127.0.0.1:${port}`).join(",")
@@ -312,7 +292,7 @@ describe("a replicated service", () => {
     const start = (i: number) => seats.start({ nodes, id: i + 1, dataDir: makeTempDir(), logger })
     const first = start(0)
     await eventually(() => reported.length === 1)
-    assert.match(reported[0]!, /will bootstrap once all nodes are running: start the other nodes$/)
+    assert.match(reported[0]!, /will bootstrap once all respond \(missing: 127.0.0.1:\d+, /)
     const third = start(2)
     await eventually(() => reported.length === 2)
     const started = await Promise.all([first, third, start(1)])

@@ -55,7 +55,7 @@ const ORDER = { requests: [{ call: "1", name: "book", input, version: 1, oldestV
 /** The requests that an attacker with network access to a replica could send. */
 const REQUESTS = [
   ["runs a command", "/replicated.v1.Replicas/Execute", "application/json", ORDER],
-  ["joins", "/quorate.v1.Cluster/Change", "application/json", { announce: "{}" }],
+  ["joins", "/quorate.v1.Cluster/Change", "application/json", { change: "{}" }],
   ["poses as an instance", LINK_PATH, LINK_CONTENT_TYPE, {}],
   ["forwards a command", "/replicated.v1.Replicas/Forward", "application/json", ORDER]
 ] as const

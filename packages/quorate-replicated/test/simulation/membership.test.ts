@@ -2,7 +2,6 @@
 
 import { assert, describe, it } from "vitest"
 import type { NodeStatus } from "../../../../gen/quorate/v1/cluster_pb.ts"
-import { JOIN_JITTER_MS_MAX } from "../../../../src/platform-node/cluster/changes.ts"
 import type { CallNode, Change } from "../../../../src/platform-node/cluster/service.ts"
 import { replicated } from "../../src/index.ts"
 import { removeMembers } from "../../src/internal/simulator.ts"
@@ -11,7 +10,7 @@ import { withSimulatedGlobals } from "../../src/simulation/globals.ts"
 import type { AnyService, SimReplica } from "../../src/simulation/replica.ts"
 import { currentProcess, Scheduler } from "../../src/simulation/scheduler.ts"
 import type { InternalStartOptions } from "../../src/startOptions.ts"
-import { fetchGroup, sendStep, toAnnouncement } from "../support/cluster.ts"
+import { fetchGroup, sendStep, toChange } from "../support/cluster.ts"
 
 /** A run lasts until the old epochs have ended, so a longer `epochLingerMs` costs time. */
 const LINGER_MS = { short: 1_600, long: 4_000 }
@@ -158,7 +157,7 @@ describe("a joining replica", () => {
     assert.notInclude(trace, "failed to withdraw")
   })
 
-  it("wins over a rival that announced the same epoch number to a minority", async () => {
+  it("wins over a rival that has died after its request", async () => {
     await simulate(async (cluster) => {
       const { scheduler, network } = cluster
       const [winner, rival] = cluster.spares
@@ -166,19 +165,23 @@ describe("a joining replica", () => {
       const call = network.caller({ process: scheduler.driver, address: rival!.address })
       const group = await fetchGroup(misled, call)
       const nodes = [...group.nodes, { id: 4, address: rival!.address }]
-      await sendStep([misled], toAnnouncement(group, nodes, 2), call)
+      await sendStep(
+        cluster.members.map(({ address }) => address),
+        toChange(group, nodes, 2),
+        call
+      )
       const heal = network.partition((from, to) => from === winner!.address && to === misled)
       await cluster.add(winner!)
       heal()
     })
   })
 
-  it("joins although the first attempt of each announcement times out", async () => {
+  it("joins although the first attempt of each request times out", async () => {
     await simulate(async (cluster) => {
       const replica = cluster.spares[0]!
       const delivered = new Set<string>()
       intercept(replica, async (step, send) => {
-        if (step.case !== "announce" || delivered.has(step.value)) return send()
+        if (step.case !== "change" || delivered.has(step.value)) return send()
         await send()
         delivered.add(step.value)
         throw new Error("timed out")
@@ -187,58 +190,17 @@ describe("a joining replica", () => {
     })
   })
 
-  it("does not preempt a slow rival that connects during the backoff", async () => {
-    await simulate(async (cluster) => {
-      const [slow, eager] = cluster.spares
-      const [announced, activation] = [makeGate(), makeGate()]
-      intercept(slow!, async (step, send) => {
-        if (step.case === "activate") await activation.pass()
-        const response = await send()
-        if (step.case === "announce") await announced.pass()
-        return response
-      })
-      const polled = Promise.withResolvers<void>()
-      let hasAnnounced = false
-      intercept(eager!, async (step, send) => {
-        hasAnnounced ||= step.case === "announce"
-        const response = await send()
-        polled.resolve()
-        return response
-      })
-
-      const first = cluster.add(slow!)
-      await announced.reached
-      const second = cluster.add(eager!)
-      await polled.promise
-      announced.open()
-      // biome-ignore lint/nursery/noJsRestrictedProperties: this sleep uses virtual time
-      await cluster.scheduler.sleep(JOIN_JITTER_MS_MAX + 1_000)
-      assert.isFalse(hasAnnounced)
-      activation.open()
-      await Promise.all([first, second])
-    })
-  })
-
-  it("does not evict a rival that joins while its own announcement is in flight", async () => {
+  it("does not evict a rival that joins while its own request is in flight", async () => {
     await simulate(async (cluster) => {
       const [winner, late] = cluster.spares
-      const [announced, inFlight] = [makeGate(), makeGate()]
-      intercept(winner!, async (step, send) => {
-        const response = await send()
-        if (step.case === "announce") await announced.pass()
-        return response
-      })
+      const inFlight = makeGate()
       intercept(late!, async (step, send) => {
-        if (step.case === "announce") await inFlight.pass()
+        if (step.case === "change") await inFlight.pass()
         return send()
       })
-
-      const first = cluster.add(winner!)
-      await announced.reached
       const second = cluster.add(late!)
       await inFlight.reached
-      announced.open()
-      await first
+      await cluster.add(winner!)
       inFlight.open()
       await second
     })
@@ -246,22 +208,6 @@ describe("a joining replica", () => {
 })
 
 describe("a replica that restarts with its old data", () => {
-  it("cancels the join that it had abandoned, even at a peer that was down", async () => {
-    await simulate(async (cluster) => {
-      const [replica, absent, present] = cluster.members as [SimReplica, SimReplica, SimReplica]
-      const call = cluster.network.caller({ process: cluster.scheduler.driver, address: "test" })
-      const restart = replica.kill()
-      const group = await fetchGroup(present.address, call)
-      const nodes = group.nodes.with(0, { id: 4, address: replica.address })
-      await sendStep([absent.address, present.address], toAnnouncement(group, nodes, 2), call)
-      const restartAbsent = absent.kill()
-      restart()
-      await cluster.ready([replica])
-      restartAbsent()
-      await cluster.ready()
-    })
-  })
-
   it.each([
     ["while the other replicas are still in its epoch", false],
     ["after the other replicas have ended its epoch", true]
@@ -282,7 +228,7 @@ describe("a replica that restarts with its old data", () => {
     assert.match(trace, /is no longer a member of the cluster .*readmit/)
   })
 
-  it("rejoins and keeps its data if all other members were replaced meanwhile", async () => {
+  it("catches up if all other members were replaced meanwhile", async () => {
     const trace = await simulate(async (cluster) => {
       await growToFive(cluster)
       const [absent, ...others] = cluster.members
@@ -291,6 +237,6 @@ describe("a replica that restarts with its old data", () => {
       release()
       await cluster.ready()
     })
-    assert.include(trace, "data quarantined: every other member was replaced")
+    assert.notInclude(trace, "quarantined")
   })
 })

@@ -1,7 +1,6 @@
 /** Sends steps of membership changes to replicas, as a joining replica would. */
 
 import type { GroupConfig } from "../../../../src/group/Group.ts"
-import { mergeEpochs } from "../../../../src/platform-node/cluster/epochViews.ts"
 import {
   type CallNode,
   type Change,
@@ -23,15 +22,11 @@ export const sendStep = (addresses: ReadonlyArray<string>, step?: Change["step"]
 
 /** Returns the group of the newest epoch that a replica knows. */
 export const fetchGroup = async (address: string, call?: CallNode): Promise<GroupConfig> =>
-  mergeEpochs(await sendStep([address], undefined, call)).at(-1)!.group
+  JSON.parse((await sendStep([address], undefined, call))[0]!.epoch!.group)
 
-/** Returns the announcement of an epoch. A node without a key gets a new one. */
-export const toAnnouncement = (
-  group: GroupConfig,
-  members: GroupConfig["nodes"],
-  epoch: number
-) => {
+/** Returns the request for an epoch. A node without a key gets a new one. */
+export const toChange = (group: GroupConfig, members: GroupConfig["nodes"], epoch: number) => {
   const nodes = members.map((node) => ({ key: generateKey().publicKey, ...node }))
   const next = { ...group, nodes, f: getFaultsMax("crash", nodes.length), epoch }
-  return { case: "announce", value: JSON.stringify(next) } as const
+  return { case: "change", value: JSON.stringify(next) } as const
 }

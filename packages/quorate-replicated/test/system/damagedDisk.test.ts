@@ -4,14 +4,12 @@ import { appendFileSync, existsSync, readFileSync, rmSync, writeFileSync } from 
 import { join } from "node:path"
 import { assert, describe, it, onTestFinished } from "vitest"
 import type { MemberIdentity } from "../../../../src/platform-node/cluster/identity.ts"
-import type { Change } from "../../../../src/platform-node/cluster/service.ts"
 import { eventually } from "../../../../test/support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../../../../test/support/processes/program.ts"
 import { removePreallocated } from "../../../../test/support/storage/preallocated.ts"
 import { logTo } from "../../../../test/support/telemetry/logLines.ts"
 import { replicated } from "../../src/index.ts"
 import { runRecover } from "../support/cli.ts"
-import { sendStep } from "../support/cluster.ts"
 
 const shop = replicated({
   name: "shop",
@@ -66,17 +64,6 @@ class Cluster {
   /** The id is 4 unless an announcement timed out, in which case the replica takes a higher id. */
   assertIsNewMember(self: number): void {
     assert.isAbove(this.place(self).id, this.nodes.length)
-  }
-  /** Sends a step of a membership change to some replicas, until each of them has accepted it. */
-  async order(selves: ReadonlyArray<number>, step: Change["step"]): Promise<void> {
-    const addresses = selves.map((self) => this.nodes[self - 1]!)
-    await eventually(async () => {
-      const answers = await sendStep(addresses, step)
-      assert.deepEqual(
-        answers.map(({ error }) => error),
-        selves.map(() => "")
-      )
-    })
   }
 
   async start(id: number, dataDir = this.path(id), signal?: AbortSignal) {
@@ -141,18 +128,6 @@ describe("a replica with a damaged disk", () => {
     await cluster.warns(/^data quarantined: .* has received message/, 2)
     cluster.assertIsNewMember(2)
     assert.deepEqual(damaged.state.seats, SEATS)
-  })
-
-  it("is quarantined if the group activates a canceled epoch whose log is corrupt", async () => {
-    const cluster = await Cluster.create()
-    const [, damaged] = await cluster.startAll()
-    const next = JSON.stringify({ ...cluster.place(2).group, epoch: 2 })
-    await cluster.order([1, 2, 3], { case: "announce", value: next })
-    await cluster.order([2], { case: "cancel", value: 2 })
-    writeFileSync(cluster.path(2, "2", "epoch-2", "wal-0000000001"), "corrupt".repeat(100))
-    await cluster.order([1, 3], { case: "activate", value: 2 })
-    assert.match(await damaged!.stopped.then(() => "stopped", String), /write-ahead log is corrupt/)
-    assert.match(cluster.place(2).dataLoss!, /epoch-2.*write-ahead log is corrupt/)
   })
 
   it("logs a truncated tail and keeps its identity after a torn write", async () => {

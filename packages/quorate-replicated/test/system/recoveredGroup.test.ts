@@ -68,7 +68,7 @@ class SplitCluster {
     for (const self of this.others) {
       const aside = join(this.data(self), `${self}`, "quarantined-epochs")
       const wasLogged = (pattern: RegExp) => this.lines.some((line) => pattern.test(line))
-      const back = `reconnected: node ${self} .* reached index \\d+, .* resumed from index \\d+`
+      const back = `reconnected: node ${self} .* reached index \\d+, .* recovered from index \\d+`
       await eventually(() => assert.isTrue(wasLogged(new RegExp(back)), this.lines.join("\n")))
       const gone = `from index \\d+\\) .* was at index \\d+; its data was moved to ${aside}`
       assert.isTrue(wasLogged(new RegExp(gone)), this.lines.join("\n"))

@@ -96,7 +96,7 @@ export interface RegistryOptions {
   readonly system: QuorumSystem
   readonly protocols: ReadonlyArray<ProtocolSpec>
   readonly limits: Limits
-  /** The epoch number. Defaults to 1. Later epochs start in the `announced` state. */
+  /** The epoch number. Defaults to 1. */
   readonly epoch?: number
   /** Signs a message of this node for a proof. Absent if no phase is signed. */
   readonly sign?: Sign | undefined

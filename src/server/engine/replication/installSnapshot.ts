@@ -20,7 +20,7 @@ import type { Input } from "../types/input.ts"
 import type { SnapshotMetadata } from "../types/snapshot.ts"
 import type { InstalledEntry } from "../types/walRecord.ts"
 import { runLaneHook } from "../voting/steps.ts"
-import { execute } from "./execution.ts"
+import { execute, raiseLowWatermark } from "./execution.ts"
 import { serveReads } from "./reads.ts"
 import type { StateMachineRunner } from "./stateMachine.ts"
 
@@ -124,6 +124,19 @@ const installState = (
   }
   state.outbox.log(machine.toInstalledEntry(machine.snapshot()))
   return true
+}
+
+/** Starts a new log with the previous epoch's final state, so that a restart needs no other. */
+export const inheritState = (
+  state: EngineState,
+  { protocol, index, bytes }: Extract<Input, { kind: "inherit" }>
+): void => {
+  const machine = state.machines.get(protocol)
+  assert(!state.booted && machine !== undefined, "a state must be inherited before the boot")
+  if (!installState(state, machine, index, machine.decoder.decode(bytes)))
+    return state.outbox.halt("failed to decode the state of the previous epoch")
+  // This epoch's members must not vote again on indexes that the previous epoch decided.
+  raiseLowWatermark(state, { kind: "lowWatermark", lane: machine.lane.key, index: index + 1 })
 }
 
 /** Installs a snapshot from the WAL during replay. */

@@ -60,7 +60,7 @@ describe("ReplyCache", () => {
     for (let at = 1; at <= 2 * sessionsMax; at++)
       cache.add(callId(1, 1, 1e12 + at), undefined, true)
     const restored = new ReplyCache(decodeState(encodeState(cache.data)))
-    for (const it of [cache, cache.copy(), restored]) {
+    for (const it of [cache, restored]) {
       it.add(callId(1, 3), makeReply("b"), true)
       expect([2, 3].map((client) => it.getReply(callId(1, client)))).toEqual(
         ["a", "b"].map(makeReply)
@@ -91,7 +91,7 @@ describe("ReplyCache", () => {
     expect(cache.getReply(callId(3))).toBe(large)
   })
 
-  it("evolves identically after it is copied or restored from a snapshot", () => {
+  it("evolves identically after it is restored from a snapshot", () => {
     const cache = new ReplyCache()
     const add = (to: ReplyCache, from: number, end: number): void => {
       for (let at = from; at < end; at++)
@@ -99,7 +99,7 @@ describe("ReplyCache", () => {
     }
     let at = 0
     for (const count of [77, 3_000, 9_000, 9_000]) {
-      const others = [new ReplyCache(decodeState(encodeState(cache.data))), cache.copy()]
+      const others = [new ReplyCache(decodeState(encodeState(cache.data)))]
       const before = encodeState(cache.data)
       const last = callId(1 + Math.floor((at + count - 1) / 50), 1 + ((at + count - 1) % 50))
       for (const other of others) {

@@ -135,22 +135,6 @@ export class ReplyCache {
       this.addReply(session, index, answer)
   }
 
-  /** Returns an independent copy. This is cheap, because the immutable full pages are shared. */
-  copy(): ReplyCache {
-    const copy = new ReplyCache()
-    for (const [session, { below, above }] of this.sessions)
-      copy.sessions.set(session, { below, above: new Set(above) })
-    for (const [name, owner] of this.owners) copy.owners.set(name, { ...owner })
-    for (const page of this.pages) {
-      if (page.isFull) copy.pages.push(page)
-      else for (const entry of page.entries) copy.addReply(...entry)
-    }
-    copy.bytes = this.bytes
-    copy.expiredMs = this.expiredMs
-    copy.lastStopSign = this.lastStopSign
-    return copy
-  }
-
   /** Plain data, for snapshots. */
   get data(): object {
     const { sessions, pages, expiredMs } = this
@@ -183,11 +167,9 @@ export class ReplyCache {
     return FORGOTTEN
   }
 
-  /** Returns the session of the epoch's stop sign, if the stop sign has been applied. */
-  getStopSign(epoch: number): LaneKey | undefined {
-    return this.lastStopSign !== undefined && this.lastStopSign.index >= epoch
-      ? this.lastStopSign.session
-      : undefined
+  /** The configuration that the last stop sign selected. Later replies may evict it. */
+  get nextConfig(): Uint8Array | undefined {
+    return this.lastStopSign && this.getReply(this.lastStopSign)?.body
   }
 
   /**

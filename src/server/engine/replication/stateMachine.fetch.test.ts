@@ -1,13 +1,10 @@
 /** Tests state transfer, which offers, fetches and installs snapshots too large for a message. */
 import { describe, expect, it } from "vitest"
 import { ask, makeLedger, put, readable } from "../../../../test/support/protocols/ledger.ts"
-import { latin1Bytes } from "../../../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
 import { parseChunkEnds } from "../../../state/blob.ts"
 import { decodeState, encodeState } from "../../../state/stateCodec.ts"
 import { Table } from "../../../state/Table.ts"
-import { makeStopSignSession } from "../../../wire/messages/laneKey.ts"
-import { getMethodId } from "../../../wire/messages/message.ts"
 import type { Output } from "../types/output.ts"
 import type { Snapshot } from "../types/snapshot.ts"
 
@@ -216,18 +213,6 @@ describe("state transfer", () => {
     nodes.outputs.length = 0
     nodes.boot(1)
     expect(outputs(nodes, 1, "offer").map(({ blob }) => blob.digest)).toContainEqual(digest)
-  })
-
-  it("lets a restarted node end its epoch from the WAL alone, without a quorum", () => {
-    const nodes = group()
-    offers(nodes, 1)
-    const next = latin1Bytes("the next epoch")
-    const call = { session: makeStopSignSession(next), index: 1, method: "put" }
-    const items = [{ command: latin1Bytes("{}"), call }]
-    const at = { protocol: getMethodId("ledger"), lane: "slots", index: 4 }
-    nodes.logs.get(1)!.push({ entries: [{ kind: "decided", ...at, items }] })
-    nodes.logs.get(1)!.push({ entries: [{ kind: "epoch", state: "over", next }] })
-    expect(nodes.replay(1).stoppedMachines).toHaveLength(1)
   })
 
   it("makes clients retry open calls, because the snapshot may include them", () => {

@@ -100,6 +100,21 @@ export type Input =
   | { readonly kind: "logFull"; readonly atMs: number; readonly full: boolean }
   /** Starts the pending Effects that are due. It replaces `tick` before `started`. */
   | { readonly kind: "resumeEffects"; readonly atMs: number }
+  /** Has the state machines order a stop sign, which the members in `signatures` have endorsed. */
+  | {
+      readonly kind: "stopSign"
+      readonly atMs: number
+      readonly next: Uint8Array
+      readonly signatures: Uint8Array
+    }
+  /** Gives a state machine the encoded final state of the previous epoch, before `started`. */
+  | {
+      readonly kind: "inherit"
+      readonly atMs: number
+      readonly protocol: MethodId
+      readonly index: number
+      readonly bytes: Uint8Array
+    }
   /** Adds the gaps of an earlier epoch, whose WAL is about to be deleted. */
   | {
       readonly kind: "inheritGaps"

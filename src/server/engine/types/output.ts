@@ -6,7 +6,6 @@
 
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Blob } from "../../../state/blob.ts"
-import type { EpochStatus } from "../../../wire/messages/epochStatus.ts"
 import { formatLane, type LaneKey } from "../../../wire/messages/laneKey.ts"
 import type { MethodId, PeerMessage, PhaseMessage, Reply } from "../../../wire/messages/message.ts"
 import type { Evidence } from "../../../wire/messages/signedMessage.ts"
@@ -58,8 +57,6 @@ export type Output =
   | { readonly kind: "expiryWatermark"; readonly expiryWatermarkMs: number }
   /** Confirms the input `inheritGaps`. */
   | { readonly kind: "gapsInherited"; readonly epoch: number }
-  /** A member's epoch status: either this node's own, or a status that a peer has reported. */
-  | { readonly kind: "epoch"; readonly of: NodeId; readonly status: EpochStatus }
   /**
    * What a member's or client's input has cost, for the sender's work budget. The engine emits it
    * last, and only if the option `reportsWork` is set.

@@ -11,6 +11,7 @@ import type { QuorumSize, Requirements } from "../../../quorum/requirements.ts"
 import type { VoteValue } from "../../../quorum/tally.ts"
 import { toLaneKey } from "../../../wire/messages/laneKey.ts"
 import type { CallKind } from "../../../wire/messages/message.ts"
+import { getMethodId, type MethodId } from "../../../wire/messages/message.ts"
 import type { Proof, SignedMessage } from "../../../wire/messages/signedMessage.ts"
 import type { StateDigest } from "../replication/stateDigests.ts"
 import type { CallView } from "./batch.ts"
@@ -769,9 +770,16 @@ export interface ProtocolSpec {
   readonly isForClients?: boolean
 }
 
-/** Returns true if some protocol carries its state machine's state over to the next epoch. */
-export const inheritsState = (protocols: ReadonlyArray<Pick<ProtocolSpec, "stateful">>): boolean =>
-  protocols.some(({ stateful }) => stateful?.stateMachine?.reconfigurable === true)
+/** Returns the IDs of the protocols whose state machines carry over to the next epoch. */
+export const listInherited = (
+  protocols: ReadonlyArray<Pick<ProtocolSpec, "name" | "stateful">>
+): ReadonlyArray<MethodId> =>
+  protocols
+    .filter(({ stateful }) => stateful?.stateMachine?.reconfigurable === true)
+    .map(({ name }) => getMethodId(name))
+
+export const inheritsState = (protocols: Parameters<typeof listInherited>[0]): boolean =>
+  listInherited(protocols).length > 0
 
 /** The type of `Effect.isEffect`, which is injected because the engine does not import Effect. */
 export type IsEffect = (value: unknown) => boolean

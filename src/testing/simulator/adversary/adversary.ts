@@ -21,6 +21,7 @@ import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import { toCallKey } from "../../invariants/callKey.ts"
 import type { SimClient } from "../client/simClient.ts"
 import type { Endpoint } from "../network/endpoints.ts"
+import type { Network } from "../network/simNetwork.ts"
 import type { SimEpoch, SimHost } from "../replica/simHost.ts"
 import type { SimProofs } from "../replica/simProofs.ts"
 import type { SimulateOptions } from "../run/simulateOptions.ts"
@@ -39,6 +40,8 @@ export interface AdversaryOptions {
   readonly options: SimulateOptions
   readonly strategies: Strategies
   readonly epochs: ReadonlyArray<SimEpoch>
+  /** The network for membership changes, if the run has any. */
+  readonly membership: Network | undefined
   readonly limits: Limits
   readonly proofs: SimProofs | undefined
   readonly byzantine: ReadonlySet<NodeId>
@@ -145,7 +148,7 @@ export class Adversary {
     const { time } = epochs[0]!.world
     const random = strategies.random.fork()
     const nodes = [...new Set(hosts.map(({ node }) => node))]
-    const networks = epochs.map(({ world }) => world.network)
+    const networks = epochs.map(({ world }) => world.network).concat(this.parts.membership ?? [])
     const endpoints = clients.map(({ endpoint }) => endpoint)
     // Without disks, a crash loses the node's state, so only nodes that count as faulty may crash.
     const crashing = !crash ? [] : durable ? nodes : [...byzantine, ...losingDisk]

@@ -216,8 +216,7 @@ export class Corrupter {
       case "epoch":
         return {
           ...message,
-          state: this.random.pick(EPOCH_STATES),
-          isEstablished: !message.isEstablished
+          state: this.random.pick(EPOCH_STATES)
         }
       default:
         return { ...message, sequence: this.mutateNumber(message.sequence) }

@@ -14,6 +14,7 @@ import {
   makeStopSignSession
 } from "../../../wire/messages/laneKey.ts"
 import type { PeerMessage, PhaseMessage } from "../../../wire/messages/message.ts"
+import { encodeStopSign } from "../../../wire/statement.ts"
 import { START_MS } from "../network/world.ts"
 
 /** The maximum number of observed messages that are kept for reuse. */
@@ -104,21 +105,25 @@ export class MessageForger {
   }
 }
 
-/** Describes an epoch that no operator has announced. */
+/** Describes an epoch that no operator has asked for. */
 const UNKNOWN_EPOCH = Uint8Array.of(0xff)
 
 /** Returns a claim that the current epoch is ending or has ended. */
 export const forgeEpochStatus = (random: Prng): EpochStatus => ({
   kind: "epoch",
   state: random.pick(["closing", "over"]),
-  next: UNKNOWN_EPOCH,
-  ...(random.chance(300) && { signature: random.bytes(64) })
+  chain: NO_BYTES
 })
 
 /** Adds an unsigned stop sign to every list of client requests in a message. */
 export const addStopSign = (codec: Codec, body: Uint8Array, epoch: number): Uint8Array => {
   const session = encodeLane(makeStopSignSession(UNKNOWN_EPOCH))
-  const unsigned = { body: NO_BYTES, clientKey: NO_BYTES, nonce: NO_BYTES, signature: NO_BYTES }
+  const unsigned = {
+    body: encodeStopSign(UNKNOWN_EPOCH),
+    clientKey: NO_BYTES,
+    nonce: NO_BYTES,
+    signature: NO_BYTES
+  }
   const visit = (value: unknown): void => {
     if (typeof value !== "object" || value === null || ArrayBuffer.isView(value)) return
     if (Array.isArray(value) && value[0]?.$typeName === "quorate.v1.SignedRequest")

@@ -30,9 +30,11 @@ import { withRoundCheck } from "../../invariants/checkTentative.ts"
 import type { SimCall } from "../../invariants/simCall.ts"
 import type { Outcome } from "../../linearizability/operation.ts"
 import { type Endpoint, makeClientChannels } from "../network/endpoints.ts"
+import { SimKeys } from "../network/simKeys.ts"
+import { parsePlan } from "../network/simPlans.ts"
 import { START_MS } from "../network/world.ts"
 import { observeClient } from "../replica/simEvents.ts"
-import { findPlan, type SimEpoch } from "../replica/simHost.ts"
+import type { SimEpoch } from "../replica/simHost.ts"
 import type { SimProofs } from "../replica/simProofs.ts"
 
 /** The source of a client's calls. */
@@ -99,12 +101,15 @@ export class SimClient {
     this.events = observeClient(epochs[0]!.world, endpoint)
     this.clientEpochs = new ClientEpochs(options.firstEpoch ?? epochs[0]!.plan, {
       clock: { nowMs: () => this.nowMs() },
-      read: (description) => findPlan(epochs, description),
-      open: (plan) => this.makeTable(epochs[plan.number - 1]!),
-      close: (number) => {
-        this.tables.delete(number)
-        epochs[number - 1]!.world.network.detach(endpoint)
-      }
+      verify: new SimKeys().verifySync,
+      parsePlan: (config) => parsePlan(epochs, config),
+      open: ({ number }) => ({
+        core: this.makeTable(epochs[number - 1]!),
+        close: () => {
+          this.tables.delete(number)
+          epochs[number - 1]!.world.network.detach(endpoint)
+        }
+      })
     })
   }
 
@@ -168,9 +173,9 @@ export class SimClient {
     }
   }
 
-  /** Handles a node's refusal to connect in an epoch that has ended. `next` is the newest epoch. */
-  onEpochRejected(epoch: number, node: NodeId, next?: Uint8Array): void {
-    this.clientEpochs.handleEpochEnded(epoch, node, next)
+  /** Handles a node's refusal to connect in an epoch that has ended. */
+  onEpochRejected(epoch: number, node: NodeId, chain: Uint8Array): void {
+    this.clientEpochs.handleEpochEnded(epoch, node, chain)
   }
 
   /**

@@ -1,6 +1,5 @@
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
-import type { FetchResult, PeerFetch } from "../../../server/transfer/download.ts"
 import type { FetchRange, RangeReply } from "../../../server/transfer/offers.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
 import type { Network } from "./simNetwork.ts"
@@ -17,11 +16,11 @@ const SLOW_MS_MAX = 3_000
  * Simulates the requests with which a lagging node downloads a snapshot from a peer. These requests
  * bypass the simulated network, but they fail while the two nodes are disconnected.
  */
-export class SimFetches {
+export class SimFetches<Server = ServeFetch> {
   private readonly time: VirtualTime
   private readonly network: Pick<Network, "isUp">
   /** The servers of each node. A Byzantine node that runs as two copies (twins.ts) has two. */
-  private readonly servers = new Map<NodeId, Map<object, ServeFetch>>()
+  private readonly servers = new Map<NodeId, Map<object, Server>>()
   private delayLimitMs: number | undefined
 
   constructor(time: VirtualTime, network: Pick<Network, "isUp">) {
@@ -29,13 +28,16 @@ export class SimFetches {
     this.network = network
   }
 
-  attach(node: NodeId, server: object, serve: ServeFetch): void {
-    const servers = this.servers.get(node) ?? new Map<object, ServeFetch>()
-    this.servers.set(node, servers.set(server, serve))
+  /** Returns the number of the node's servers afterward, as does {@link detach}. */
+  attach(node: NodeId, owner: object, server: Server): number {
+    const servers = this.servers.get(node) ?? new Map<object, Server>()
+    this.servers.set(node, servers.set(owner, server))
+    return servers.size
   }
 
-  detach(node: NodeId, server: object): void {
-    this.servers.get(node)?.delete(server)
+  detach(node: NodeId, owner: object): number {
+    this.servers.get(node)?.delete(owner)
+    return this.servers.get(node)?.size ?? 0
   }
 
   /** Limits the delay of all later requests and responses. */
@@ -43,19 +45,27 @@ export class SimFetches {
     this.delayLimitMs = ms
   }
 
-  /** @param done called at most once, and never synchronously */
-  request(from: NodeId, fetch: PeerFetch, random: Prng, done: (result: FetchResult) => void): void {
-    const { peer } = fetch
+  /**
+   * @param serve returns the response, or `undefined` to leave the request unanswered
+   * @param done called at most once and never synchronously, with `undefined` after a failure
+   */
+  exchange<A>(
+    from: NodeId,
+    peer: NodeId,
+    random: Prng,
+    serve: (server: Server) => A | undefined,
+    done: (result: A | undefined) => void
+  ): void {
     const broken = (): boolean => {
       if (this.network.isUp(from, peer)) return false
       // Half of the failures are reported. In the other half, the requester must time out.
-      if (random.chance(500)) this.time.after(random.below(100), () => done(UNREACHABLE))
+      if (random.chance(500)) this.time.after(random.below(100), () => done(undefined))
       return true
     }
     this.after(random, () => {
       const servers = [...(this.servers.get(peer)?.values() ?? [])]
       if (broken() || servers.length === 0) return
-      const answer = random.pick(servers)(from, fetch)
+      const answer = serve(random.pick(servers))
       if (answer === undefined) return
       this.after(random, () => {
         if (!broken()) done(answer)
@@ -69,5 +79,3 @@ export class SimFetches {
     this.time.after(1 + random.below(delayMsMax), then)
   }
 }
-
-const UNREACHABLE: FetchResult = { kind: "unreachable" }

@@ -11,10 +11,11 @@ import {
   withDeterminismCheck,
   withMutationCheck
 } from "../../../server/engine/handlers/wrapHandlers.ts"
-import { inheritsState } from "../../../server/engine/types/protocol.ts"
+import { listInherited } from "../../../server/engine/types/protocol.ts"
 import type { Adversary } from "../adversary/adversary.ts"
 import { Corrupter } from "../adversary/corrupter.ts"
 import { Twins } from "../adversary/twins.ts"
+import type { SimMembership } from "../network/simMembership.ts"
 import type { ReplicaNetwork } from "../network/simNetwork.ts"
 import { skipAhead } from "../run/highIndexes.ts"
 import type { SimulateOptions } from "../run/simulateOptions.ts"
@@ -22,7 +23,7 @@ import { drawDiskTiming, drawSkewMs } from "../time/randomTimings.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
 import { SimDisk } from "./simDisk.ts"
 import type { EffectEnvironment } from "./simEffects.ts"
-import { type SimEpoch, SimHost, type SimHostPorts } from "./simHost.ts"
+import { type SimEpoch, SimHost } from "./simHost.ts"
 import type { SimProofs } from "./simProofs.ts"
 import { SimReplica } from "./simReplica.ts"
 import { recordSteps } from "./stepLog.ts"
@@ -35,6 +36,7 @@ interface HostContext {
   readonly limits: Limits
   /** The run's successive memberships, with the quorums that this node uses in each. */
   readonly epochs: ReadonlyArray<SimEpoch>
+  readonly membership: SimMembership | undefined
   readonly signs: SimProofs | undefined
   readonly byzantine: ReadonlySet<NodeId>
   readonly adversary: Adversary
@@ -107,13 +109,14 @@ const makeHost = (
     random,
     limits,
     epochs,
-    inheritsState: inheritsState([options.spec]),
-    makeNode: (epoch, ports) =>
+    network: parts.membership,
+    protocols: listInherited([options.spec]),
+    makeNode: (epoch, onHalt) =>
       makeNode(
         node,
         parts,
         epoch,
-        ports,
+        onHalt,
         {
           network: networkOf(epoch),
           corrupter,
@@ -131,7 +134,7 @@ const makeNode = (
   node: NodeId,
   { options, time, limits, signs, byzantine, skipped, adversary }: HostContext,
   { plan, world, checkers }: SimEpoch,
-  host: SimHostPorts,
+  onHalt: () => void,
   replicaOptions: Pick<
     ConstructorParameters<typeof SimReplica>[0],
     "network" | "corrupter" | "skewMs" | "environment" | "random"
@@ -164,9 +167,9 @@ const makeNode = (
     const ports = decorate.ports?.(original, node) ?? original
     const halt = (reason: string): void => {
       ports.halt(reason)
-      host.halt(reason)
+      onHalt()
     }
-    const epochPorts = epochs > 1 ? { ...ports, epoch: host.epoch, halt } : ports
+    const epochPorts = epochs > 1 ? { ...ports, halt } : ports
     return upgrade?.wrapPorts(epochPorts) ?? epochPorts
   }
   const engine: typeof decorate.engine = (original) => {

@@ -1,45 +1,46 @@
-import { bytesEqual } from "../../../base/bytes.ts"
 import type { Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
-import { type EpochPorts, Epochs } from "../../../server/membership/epochs.ts"
-import type { ReplicaPorts } from "../../../server/ports.ts"
+import type { State } from "../../../server/membership/handover.ts"
+import {
+  EMPTY_MANIFEST,
+  type Manifest,
+  Membership,
+  type MembershipPorts
+} from "../../../server/membership/membership.ts"
 import type { EpochPlan } from "../../../wire/messages/epochState.ts"
-import type { EpochState } from "../../../wire/messages/epochStatus.ts"
+import type { MethodId } from "../../../wire/messages/message.ts"
 import type { Checkers } from "../../invariants/checkers.ts"
+import { SimKeys } from "../network/simKeys.ts"
+import type { SimMembership } from "../network/simMembership.ts"
+import { getSigner, parsePlan } from "../network/simPlans.ts"
 import { START_MS, type World } from "../network/world.ts"
+import { runUntilKilled } from "../time/processKilled.ts"
 import type { SimReplica } from "./simReplica.ts"
 
 /** One epoch, with its own network and checkers. */
 export interface SimEpoch {
-  /** True if the operator abandons the membership change that leads to this epoch. */
-  readonly abandoned: boolean
   readonly plan: EpochPlan
   readonly world: World
   readonly checkers: Checkers
 }
 
-/** Finds an epoch by its description, the bytes with which nodes announce it to each other. */
-export const findPlan = (
-  epochs: ReadonlyArray<SimEpoch>,
-  description: Uint8Array
-): EpochPlan | undefined =>
-  epochs.find(({ plan }) => bytesEqual(plan.encodedConfig, description))?.plan
-
-/** The callbacks through which a node notifies its host. */
-export type SimHostPorts = Required<Pick<ReplicaPorts, "epoch">> & Pick<ReplicaPorts, "halt">
-
 export interface SimHostOptions {
   readonly node: NodeId
   readonly limits: Limits
-  /** Whether each epoch starts from the final state of its predecessor. */
-  readonly inheritsState: boolean
+  /** The protocols whose states carry over to the next epoch. */
+  readonly protocols: ReadonlyArray<MethodId>
   readonly random: Prng
   /** All epochs of the run, in order. */
   readonly epochs: ReadonlyArray<SimEpoch>
-  /** Creates the node for one epoch. The node calls `ports` in addition to its own ports. */
-  readonly makeNode: (epoch: SimEpoch, ports: SimHostPorts) => SimReplica
+  /** The network for membership changes. It is absent if the run has only one epoch. */
+  readonly network: SimMembership | undefined
+  /** Creates the node for one epoch, which calls `onHalt` in addition to its own ports. */
+  readonly makeNode: (epoch: SimEpoch, onHalt: () => void) => SimReplica
 }
+
+/** The longest time that a host takes to store an epoch's initial state. */
+const STORE_MS_MAX = 100
 
 /** The timing of a disk rollback, in milliseconds. See {@link SimHost.rollBackDisk}. */
 export interface DiskRollback {
@@ -50,7 +51,7 @@ export interface DiskRollback {
 
 /**
  * A simulated machine, and the target of crashes and disk faults. It runs one node for each epoch
- * of which it is a member, and manages those nodes with the production `Epochs` class.
+ * of which it is a member, and manages those nodes with the production `Membership` class.
  */
 export class SimHost {
   readonly node: NodeId
@@ -58,12 +59,15 @@ export class SimHost {
   readonly nodes = new Map<number, SimReplica>()
   crashes = 0
   private readonly options: SimHostOptions
-  private readonly ended = new Set<number>()
-  /** The nodes of canceled epochs. They are stopped, but keep their disks in case they resume. */
-  private readonly suspended = new Map<number, SimReplica | undefined>()
-  /** The oldest canceled epochs. They keep their disks, but a restarted host does not list them. */
-  private readonly forgotten = new Set<number>()
-  private epochs: Epochs | undefined
+  /** What the disk holds besides the logs. */
+  manifest: Manifest<EpochPlan>
+  private readonly states = new Map<number, ReadonlyArray<State>>()
+  /** Absent while the host is down. */
+  membership: Membership<EpochPlan> | undefined
+  /** The node of an epoch that is being opened. A crash discards it. */
+  private opening: { readonly number: number; readonly node: SimReplica } | undefined
+  /** The functions that withdraw the operator's requests. */
+  private requests: ReadonlyArray<(() => void) | undefined> = []
   /** Counts starts and crashes, so that timers of an earlier process do nothing. */
   private incarnation = 0
   private failedDownMs = 0
@@ -73,46 +77,50 @@ export class SimHost {
     this.options = options
     this.node = options.node
     const first = options.epochs[0]!
-    if (first.plan.system.rank(this.node) >= 0) this.makeNode(first)
+    const isFounder = first.plan.system.rank(this.node) >= 0
+    const founded = { root: first.plan, opened: 1, live: [first.plan] }
+    this.manifest = isFounder ? { ...EMPTY_MANIFEST, ...founded } : EMPTY_MANIFEST
+    if (isFounder) this.nodes.set(1, this.makeNode(1))
   }
 
-  /** Returns true if the host is running and the epoch has ended on it. */
+  /** Returns true if the host is running, and will never run the epoch again. */
   hasEnded(epoch: number): boolean {
-    return this.epochs !== undefined && this.ended.has(epoch)
-  }
-  /** See {@link Epochs.current}. */
-  get current(): Uint8Array | undefined {
-    return this.epochs?.current
-  }
-  getEpochState(epoch: number): EpochState | undefined {
-    return this.epochs?.getState(epoch)
-  }
-
-  /** The epochs that this host is tracking, including any of which it is not a member. */
-  get liveEpochs(): ReadonlyArray<number> {
-    return this.epochs?.plans.map(({ number }) => number) ?? [...this.nodes.keys()]
+    const { opened } = this.manifest
+    return this.membership !== undefined && epoch <= opened && !this.nodes.has(epoch)
   }
 
   boot(): void {
     if (this.isDecommissioned) return
-    // The host is already running, but a test may have crashed one of its nodes.
-    if (this.epochs !== undefined) return this.forEachNode((node) => node.boot())
-    const { random, limits, epochs } = this.options
+    // The host may already be running, but a test may have crashed one of its nodes.
+    if (this.membership === undefined) this.startMembership()
+    else return this.forEachNode((node) => node.boot())
+    if (this.isGone) this.crash()
+  }
+
+  private startMembership(): void {
+    const { node: self, manifest } = this
+    const { random, limits, epochs, protocols, network } = this.options
     const { time } = epochs[0]!.world
     const incarnation = ++this.incarnation
-    const canceled = [...this.suspended.keys()].filter((number) => !this.forgotten.has(number))
-    const suspendedPlans = canceled.map((number) => epochs[number - 1]!.plan)
-    const first = Math.min(...this.nodes.keys())
-    const ended = Math.max(0, ...[...this.ended].filter((number) => number < first))
-    this.epochs = new Epochs(this.node, limits, this.makePorts(), ended, suspendedPlans)
-    for (const number of this.nodes.keys()) this.epochs.add(epochs[number - 1]!.plan)
+    const ports = this.makePorts((delayMs, then) =>
+      time.after(delayMs, () => void (incarnation === this.incarnation && then()))
+    )
+    const signer = network && getSigner(self)
+    const membership = new Membership({ self, signer, protocols, limits, manifest, ports })
+    this.membership = membership
+    this.forEachNode((node) => node.boot())
+    if (network === undefined || incarnation !== this.incarnation) return
+    network.attach(self, membership)
     const tick = (): void => {
       if (incarnation !== this.incarnation) return
-      this.epochs!.tick()
+      // A node that was killed on its own has lost the state that it was about to log.
+      if (this.opening?.node.alive === false) return this.restart(0)
+      runUntilKilled(() => membership.tick())
+      for (const node of this.nodes.values())
+        node.hasEnded ||= node.running?.engine.status.epoch.state === "over"
       time.after(limits.tickMs, tick)
     }
-    if (epochs.length > 1) time.after(random.below(limits.tickMs), tick)
-    if (this.isGone) this.crash()
+    time.after(random.below(limits.tickMs), tick)
   }
 
   /** True if the host is decommissioned, or refuses to start because it has lost its WAL. */
@@ -130,7 +138,11 @@ export class SimHost {
 
   crash(): void {
     this.incarnation++
-    this.epochs = undefined
+    if (this.membership !== undefined) this.options.network?.detach(this.node, this.membership)
+    this.membership = undefined
+    this.requests = []
+    this.opening?.node.crash()
+    this.opening = undefined
     this.forEachNode((node) => node.crash())
   }
 
@@ -140,7 +152,7 @@ export class SimHost {
 
   /** Kills the host and restarts it after `downMs`. */
   restart(downMs: number): void {
-    if (this.epochs === undefined) return
+    if (this.membership === undefined) return
     this.crash()
     this.crashes++
     this.options.epochs[0]!.world.time.after(downMs, () => this.boot())
@@ -160,7 +172,7 @@ export class SimHost {
   loseDisk(downMs: number, reinitialize: boolean): void {
     const { time } = this.options.epochs[0]!.world
     this.restart(downMs)
-    for (const node of [...this.nodes.values(), ...this.suspended.values()]) node?.loseDisk()
+    this.forEachNode((node) => node.loseDisk())
     this.markFaulty()
     if (!reinitialize) return
     time.after(downMs, () => {
@@ -202,82 +214,67 @@ export class SimHost {
     })
   }
 
-  /** Applies an operator's command, unless the host is down or the command is not applicable. */
-  operate(step: "announce" | "activate" | "cancel", plan: EpochPlan): void {
-    const { number } = plan
-    if (this.epochs === undefined || this.ended.has(number)) return
-    const { plans, canceled } = this.epochs
-    const isKnown = plans.some((it) => it.number === number)
-    const isLate = [...plans, ...canceled].some((it) => it.number >= number)
-    if (step === "announce" && !isLate) this.epochs.announce(plan)
-    if (step === "activate" && isKnown) this.epochs.activate(number)
-    if (step === "cancel" && isKnown) this.epochs.cancel(number)
+  /** Replaces the changes that the operator is asking this host for. A restart forgets them. */
+  request(plans: ReadonlyArray<EpochPlan>): void {
+    const earlier = this.requests
+    this.requests = plans.map((plan) => this.membership?.request(plan))
+    for (const withdraw of earlier) withdraw?.()
   }
 
-  /** Handles a member's refusal to connect in an epoch that has ended. `next` is the newest one. */
-  onEpochRejected(epoch: number, member: NodeId, next?: Uint8Array): void {
-    this.nodes.get(epoch)?.onEpochEnded(member)
-    this.epochs?.handleEnded(epoch, member, next)
+  private makeNode(number: number): SimReplica {
+    const onHalt = () => this.restart(this.failedDownMs)
+    return this.options.makeNode(this.options.epochs[number - 1]!, onHalt)
   }
 
-  private makeNode(epoch: SimEpoch): SimReplica {
-    const { number } = epoch.plan
-    const node = this.options.makeNode(epoch, {
-      epoch: (member, status) => {
-        if (member === this.node) {
-          epoch.world.record(`epoch ${status.state}`, member, number)
-          this.nodes.get(number)!.hasEnded = status.state === "over"
-        }
-        this.epochs?.handleStatus(number, member, status)
-      },
-      halt: () => this.restart(this.failedDownMs)
-    })
-    this.nodes.set(number, node)
-    return node
-  }
-
-  private makePorts(): EpochPorts {
-    const { epochs, inheritsState } = this.options
+  private makePorts(
+    later: (delayMs: number, then: () => void) => void
+  ): MembershipPorts<EpochPlan> {
+    const { epochs, network, random } = this.options
     const { time, record } = epochs[0]!.world
+    const from = this.node
     return {
-      inheritsState,
-      // This is `undefined` while a node that was killed on its own is waiting to restart.
-      getNode: (number) => this.nodes.get(number)?.running,
       clock: { nowMs: () => START_MS + time.nowMs },
-      parsePlan: (description) => findPlan(epochs, description),
-      open: ({ number }) => {
-        const node = this.nodes.get(number) ?? this.suspended.get(number)
-        this.suspended.delete(number)
-        this.forgotten.delete(number)
-        if (node !== undefined) this.nodes.set(number, node)
-        ;(node ?? this.makeNode(epochs[number - 1]!)).boot()
+      verify: new SimKeys().verifySync,
+      parsePlan: (config) => parsePlan(epochs, config),
+      requestStatus: (peer, request, done) =>
+        network!.requestStatus(from, peer, request, (result) => later(0, () => done(result))),
+      requestRange: (peer, range, done) =>
+        network!.requestRange(from, peer, range, (result) => later(0, () => done(result))),
+      save: (manifest) => {
+        for (const { plan } of manifest.chain) network!.onCertified(from, plan)
+        this.manifest = manifest
       },
-      suspend: ({ number }) => {
-        record("epoch canceled", this.node, number)
-        this.suspended.set(number, this.nodes.get(number))
-        this.nodes.get(number)?.crash()
-        this.nodes.delete(number)
+      create: ({ number }) => {
+        this.opening = { number, node: this.makeNode(number) }
+        this.opening.node.create()
       },
-      // A simulated run has only one configuration for each epoch number.
-      hasForgottenRival: () => false,
-      forget: (number) => this.forgotten.add(number),
-      drop: (number) => this.drop(number),
-      quarantine: (number) => this.drop(number),
-      report: (what) => record(what, this.node, 0)
+      // This is `undefined` while a node that was killed on its own is waiting to restart.
+      getNode: (number) =>
+        (this.opening?.number === number ? this.opening.node : this.nodes.get(number))?.running,
+      storeState: (number, states, done) =>
+        later(random.below(STORE_MS_MAX), () => {
+          this.states.set(number, states)
+          done()
+        }),
+      loadState: (number, { protocol }) =>
+        this.states.get(number)!.find(({ info }) => info.protocol === protocol)!.blob,
+      start: ({ number }, isFirstTime) => {
+        const { node } = this.opening!
+        record("epoch opened", from, number)
+        this.opening = undefined
+        this.nodes.set(number, node)
+        node.start(isFirstTime)
+      },
+      stop: ({ number }) => this.drop(number),
+      report: (what) => record(what, from, 0)
     }
   }
 
   private drop(number: number): void {
-    const { epochs, inheritsState } = this.options
-    const { time, record } = epochs[0]!.world
-    record("epoch dropped", this.node, number)
-    const { checkers } = epochs[number - 1]!
-    const node = this.nodes.get(number)
-    checkers.epochEndedMs.set(this.node, time.nowMs)
-    if (inheritsState && node?.hasEnded === false) checkers.absent.add(this.node)
-    node?.crash()
+    const { world, checkers } = this.options.epochs[number - 1]!
+    world.record("epoch ended", this.node, number)
+    checkers.epochEndedMs.set(this.node, world.time.nowMs)
+    this.nodes.get(number)!.crash()
     this.nodes.delete(number)
-    this.suspended.delete(number)
-    if (epochs[number - 1]!.plan.system.rank(this.node) >= 0) this.ended.add(number)
   }
 }

@@ -10,6 +10,7 @@
  */
 import { idleTickMs } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
+import { runToEnd } from "../../../base/runToEnd.ts"
 import type { ChannelPort, LinkEnd } from "../../../link/channel.ts"
 import { isGraceful } from "../../../link/linkPool.ts"
 import type { EndpointChannel } from "../../../server/endpoint.ts"
@@ -89,8 +90,25 @@ export class SimReplica {
     if (!this.isAlive) runUntilKilled(() => this.bootUp())
   }
 
-  private bootUp(): void {
-    const { world, network, checkers, random, limits, disk, isByzantine } = this.options
+  /** Creates the node of a new epoch, which stays disconnected until {@link start}. */
+  create(): void {
+    this.bootUp(false)
+  }
+
+  /** See `ReplicaEndpoint.start`. */
+  start(isNew = false): void {
+    const { world, network } = this.options
+    const { endpoint, transfer } = this.running!
+    endpoint.start(isNew)
+    network.attach(this.node, (node) => {
+      const port = endpoint.makePort(node === undefined ? node : { node, address: `node ${node}` })
+      return this.withChannelChecks(port)
+    })
+    world.fetches.attach(this.node, this, serveFetches(transfer, this.options))
+  }
+
+  private bootUp(starts = true): void {
+    const { world, checkers, random, limits, disk, isByzantine } = this.options
     this.isAlive = true
     const incarnation = ++this.incarnation
     this.bootCount++
@@ -102,8 +120,8 @@ export class SimReplica {
     if (this.lostWal) return this.crash()
     checkers.onStart(this.node)
     const running = this.assemble(incarnation, log)
-    const { endpoint, core, transfer } = running
-    const invalid = endpoint.boot()
+    const { endpoint, core } = running
+    const invalid = runToEnd(endpoint.bootSteps())
     // The process may have been killed while it was truncating a torn write.
     disk?.throwIfKilled()
     if (invalid !== undefined) {
@@ -112,11 +130,7 @@ export class SimReplica {
       )
     }
     this.running = running
-    network.attach(this.node, (node) => {
-      const port = endpoint.makePort(node === undefined ? node : { node, address: `node ${node}` })
-      return this.withChannelChecks(port)
-    })
-    world.fetches.attach(this.node, this, serveFetches(transfer, this.options))
+    if (starts) this.start()
     let skippedMs = 0
     const tick = (): void => {
       if (incarnation !== this.incarnation) return
@@ -193,10 +207,6 @@ export class SimReplica {
       else if (wasOver || !checkers.messages.hasArrived(this.node, sent + 1)) return
       this.restoreNewestDisk = this.storage?.rollBack(copy)
     }
-  }
-
-  onEpochEnded(member: NodeId): void {
-    this.running?.endpoint.handleEpochEnded(member, { code: "epoch_gone", detail: "" })
   }
 
   restoreDisk(): void {
@@ -307,8 +317,15 @@ export class SimReplica {
       },
       interrupt: (token) => this.effects?.interrupt(token),
       requestRange: (ask) =>
-        world.fetches.request(this.node, ask, random, (result) =>
-          later(0, () => this.running?.transfer.handleResult(ask.id, result))
+        world.fetches.exchange(
+          this.node,
+          ask.peer,
+          random,
+          (serve) => serve(this.node, ask),
+          (result) =>
+            later(0, () =>
+              this.running?.transfer.handleResult(ask.id, result ?? { kind: "unreachable" })
+            )
         ),
       report: (type, detail, about) => {
         world.record(`${type} ${detail}`, this.node, 0)

@@ -16,7 +16,6 @@ import {
   deriveGroup,
   requiresDisk,
   validateGroup,
-  validateHandover,
   validateReconfigurable
 } from "../../../group/requirements.ts"
 import {
@@ -100,9 +99,7 @@ export const checkOptions = (options: SimulateOptions): void => {
       `invalid epochs ${epochs}: a group file fixes the members; use "nodes" instead of "group"`
     )
   if (options.recovery !== undefined) checkRecovery(options.recovery, choices)
-  const system = buildInitialSystem(options, nodes)
-  const unsafe = epochs > 1 && inheritsState([spec]) && validateHandover([spec], system, system)
-  if (unsafe) throw new RangeError(`invalid epochs ${epochs}: ${unsafe.reason}; ${unsafe.hint}`)
+  buildInitialSystem(options, nodes)
 }
 
 const checkRecovery = (bound: RecoveryBound, choices: SimulateOptions["choices"]): void => {
@@ -139,7 +136,7 @@ export const buildInitialSystem = (options: QuorumOptions, nodes: number): Quoru
  * Draws the members of each epoch. The first epoch has the members 1 to `nodes`, and later epochs
  * alternate between a larger group and a random subset of the original size. If the protocol
  * carries its state from one epoch to the next, half of the runs change one member at a time. With
- * weights or a tiny group, all runs do, because the new members could otherwise form a quorum.
+ * weights or a tiny group, all runs do, because too few members might otherwise stay.
  */
 export const drawMembers = (
   random: Prng,
@@ -157,32 +154,6 @@ export const drawMembers = (
     return subset.sort((a, b) => a - b)
   })
 }
-
-/** The lowest ID of a ghost: a member that is listed in an epoch but has no process. */
-const GHOSTS_FROM = 900
-
-/**
- * Inserts abandoned membership changes before some of the real ones. An abandoned change lists the
- * same members as the real change, except that a ghost may replace one of the new members.
- *
- * @param allowsGhosts whether the group can tolerate one more faulty member
- */
-export const drawAbandoned = (
-  random: Prng,
-  epochs: ReadonlyArray<ReadonlyArray<NodeId>>,
-  allowsGhosts: boolean
-): ReadonlyArray<{ readonly members: ReadonlyArray<NodeId>; readonly isAbandoned: boolean }> =>
-  epochs.flatMap((members, i) => {
-    const change = { members, isAbandoned: false }
-    if (i === 0 || random.chance(300)) return change
-    const added = members.filter((node) => !epochs[i - 1]!.includes(node))
-    const replaced = allowsGhosts && added.length > 0 ? random.pick(added) : 0
-    const others = members.filter((node) => node !== replaced)
-    const ghost = replaced > 0 ? [GHOSTS_FROM + i] : []
-    return [{ members: [...others, ...ghost], isAbandoned: true }, change]
-  })
-export const isGhost = ({ abandonsChanges }: SimulateOptions, node: NodeId): boolean =>
-  abandonsChanges === true && node >= GHOSTS_FROM
 
 /** Decides whether the operator of this run shuts down removed members. */
 export const drawDecommissions = ({ decommissions, faults, seed }: SimulateOptions): boolean =>

@@ -48,7 +48,6 @@ import { getBlockingSize } from "../../../quorum/FaultModel.ts"
 import { type QuorumSystem, sumWeights } from "../../../quorum/QuorumSystem.ts"
 import { resolveQuorums } from "../../../quorum/requirements.ts"
 import { inheritsState, type LaneSpec } from "../../../server/engine/types/protocol.ts"
-import { EPOCHS_MAX } from "../../../server/membership/epochs.ts"
 import { History } from "../../History.ts"
 import type { EpochOptions } from "../../invariants/checkEpochs.ts"
 import { Checkers } from "../../invariants/checkers.ts"
@@ -65,7 +64,9 @@ import { SimClient } from "../client/simClient.ts"
 import { type Endpoint, isNode } from "../network/endpoints.ts"
 import { drawLinkPlan } from "../network/linkFaults.ts"
 import { SimLinks } from "../network/simLinks.ts"
+import { SimMembership } from "../network/simMembership.ts"
 import { type Network, type NetworkTiming, SimNetwork } from "../network/simNetwork.ts"
+import { makePlan } from "../network/simPlans.ts"
 import { makeUplinks, type Uplinks } from "../network/sites.ts"
 import { makeWorld } from "../network/world.ts"
 import { makeHosts } from "../replica/makeHosts.ts"
@@ -84,13 +85,11 @@ import { LongRun } from "./longRun.ts"
 import {
   buildQuorumSystem,
   checkOptions,
-  drawAbandoned,
   drawDecommissions,
   drawFaulty,
   drawLimits,
   drawMembers,
-  drawSizes,
-  isGhost
+  drawSizes
 } from "./randomGroup.ts"
 import { SimOperator } from "./reconfiguration.ts"
 import { RecoveryCheck } from "./recovery.ts"
@@ -192,33 +191,33 @@ class Simulator {
     this.losingDisk = losingDisk
     this.trust = this.getTrust(buildQuorumSystem(options, members[0]!), this.faulty)
     const shared = { sessions: new Map<string, number>(), decisions: [] }
-    const faultBudget = Math.min(
-      ...members.map((epochMembers) => buildQuorumSystem(options, epochMembers).faults)
-    )
-    const changes = options.abandonsChanges
-      ? drawAbandoned(random, members, !options.weights && faultBudget > this.faulty.size)
-      : members.map((epochMembers) => ({ members: epochMembers, isAbandoned: false }))
-    this.epochs = changes.map(({ members, isAbandoned }, i) => {
-      const { epochLingerMs } = this.limits
-      // Once `EPOCHS_MAX` is reached, the oldest epochs end early to make room for new ones.
-      const makesRoom = inheritsState([spec]) && changes.length >= EPOCHS_MAX
-      const mayBeCutShort =
-        isAbandoned || makesRoom || decommissions || epochLingerMs < strategies.endMsMax
-      const epoch = {
+    // Without a state machine, an epoch that lingers beyond the faults can finish every call.
+    const finishesCalls =
+      !inheritsState([spec]) && !decommissions && this.limits.epochLingerMs >= strategies.endMsMax
+    this.epochs = members.map((epochMembers, i) =>
+      this.makeEpoch(epochMembers, {
         number: i + 1,
         ...shared,
-        hasGhostMember: members.some((node) => isGhost(options, node)),
-        mayEndEarly: i + 1 < changes.length && mayBeCutShort,
+        mayEndEarly: i + 1 < members.length && !finishesCalls,
         continuesWithoutGap: (node: NodeId): boolean => {
           const later = this.epochs.slice(i + 1)
           return (
-            later.some(({ abandoned, plan }) => !abandoned && plan.system.rank(node) >= 0) &&
+            later.some(({ plan }) => plan.system.rank(node) >= 0) &&
             later.every(({ checkers }) => !checkers.effects.withGaps.has(node))
           )
         }
-      }
-      return { abandoned: isAbandoned, ...this.makeEpoch(members, epoch) }
-    })
+      })
+    )
+    const membership =
+      members.length === 1
+        ? undefined
+        : new SimMembership({
+            random: random.fork(),
+            timing: drawNetworkTiming(random),
+            time: this.time,
+            epochs: this.epochs,
+            byzantine: byzantineNodes
+          })
     this.adversary = new Adversary({
       options,
       strategies,
@@ -226,6 +225,7 @@ class Simulator {
       decommissions,
       byzantine: byzantineNodes,
       epochs: this.epochs,
+      membership: membership?.network,
       limits: this.limits,
       proofs: this.proofs
     })
@@ -238,6 +238,7 @@ class Simulator {
         byzantine: byzantineNodes,
         strategies: this.strategies,
         adversary: this.adversary,
+        membership,
         epochs: this.getEpochViews(node),
         makeEnvironment: () => this.makeEnvironment(node)
       })
@@ -262,6 +263,8 @@ class Simulator {
       epochs: this.epochs,
       getFaultsEndMs: () => this.faultsEndMs,
       decommissions,
+      abandonsChanges: options.abandonsChanges === true,
+      waitsForOldEpoch: finishesCalls,
       faulty: this.faulty,
       lingerMs: this.limits.epochLingerMs,
       random: random.fork()
@@ -347,10 +350,7 @@ class Simulator {
     }
   }
 
-  private makeEpoch(
-    members: ReadonlyArray<NodeId>,
-    epoch: EpochOptions
-  ): Omit<SimEpoch, "abandoned"> {
+  private makeEpoch(members: ReadonlyArray<NodeId>, epoch: EpochOptions): SimEpoch {
     const { spec, model, guarantees, trace, events, durable = true, epochs = 1 } = this.options
     const { windowCalls, sentLogBytesMax } = this.limits
     const system = buildQuorumSystem(this.options, members)
@@ -371,10 +371,7 @@ class Simulator {
       system,
       totalWeight: system.totalWeight,
       weightOf: system.weightOf,
-      correct: members.filter(
-        (node) =>
-          !this.byzantine.has(node) && !isGhost(this.options, node) && trust.getClass(node) >= 0
-      ),
+      correct: members.filter((node) => !this.byzantine.has(node) && trust.getClass(node) >= 0),
       nowMs: () => this.time.nowMs,
       resolveEffect: this.makeResolver(members[0]!),
       // The quorum check only counts voters, so it is valid only for the default threshold quorums.
@@ -386,9 +383,7 @@ class Simulator {
     })
     const network = this.makeNetwork(checkers)
     const world = makeWorld(this.time, network, this.hash, trace, events)
-    const { number } = epoch
-    const encodedConfig = Uint8Array.of(number, ...members)
-    return { plan: { number, system, encodedConfig }, world, checkers }
+    return { plan: makePlan(epoch.number, system), world, checkers }
   }
 
   private makeNetwork(checkers: Checkers): Network {
@@ -591,19 +586,16 @@ class Simulator {
   }
 
   /**
-   * In production, a host refuses connections for an epoch that has ended, which tells the peer
-   * about the newest epoch. The simulated networks do not model that, so notify the peers directly.
+   * In production, a host refuses connections for an epoch that has ended, and sends its chain. The
+   * simulated networks do not model that, so notify the clients directly.
    */
   private rejectEndedEpochs(): void {
-    const ended = this.hosts.flatMap((host) =>
-      this.epochs.flatMap(({ plan: { number } }) =>
-        host.hasEnded(number) ? [{ number, node: host.node, next: host.current }] : []
-      )
-    )
-    for (const { number, node, next } of ended) {
-      for (const host of this.hosts) host.onEpochRejected(number, node, next)
-      for (const client of [...this.clients, ...this.handlerClients])
-        client.onEpochRejected(number, node, next)
+    for (const host of this.hosts) {
+      for (const { plan } of this.epochs.filter(({ plan }) => host.hasEnded(plan.number))) {
+        const chain = host.membership!.getChain(plan.number)
+        for (const client of [...this.clients, ...this.handlerClients])
+          client.onEpochRejected(plan.number, host.node, chain)
+      }
     }
   }
 

@@ -92,8 +92,8 @@ export interface SimulateOptions extends LearnerOptions {
   /** The number of epochs. Defaults to 1. */
   readonly epochs?: number
   /**
-   * Makes the simulated operator also start membership changes that it abandons at an arbitrary
-   * step. Each abandoned change adds an epoch to the run, and may list a nonexistent member.
+   * Makes the simulated operator also ask for rival changes, which it abandons at an arbitrary
+   * time. Half of them list a member at a wrong address.
    */
   readonly abandonsChanges?: boolean | undefined
   /**

@@ -1,10 +1,9 @@
 /**
- * Prefetching, by which a new member downloads the group's state before its first epoch begins.
+ * Prefetching, by which a candidate downloads the group's state before it becomes a member.
  *
- * A new member counts toward quorums as soon as its epoch is active, so the existing members delay
- * activation while it prefetches. Afterward, it needs to download only the chunks that have changed
- * in the meantime. The prefetcher asks the members in rotation which snapshots they offer, and
- * downloads from one member at a time.
+ * The members endorse a candidate only once it has a recent state. Afterward, it needs to download
+ * only the chunks that have changed in the meantime. The prefetcher asks the members in rotation
+ * which snapshots they offer, and downloads from one member at a time.
  *
  * Members take their snapshots at different moments, so no quorum can vouch for a digest. Correct
  * members' snapshots share most of their chunks, however. Once correct members have supplied most
@@ -17,8 +16,13 @@ import type { NodeId } from "../../base/NodeId.ts"
 import { sha256 } from "../../base/sha256.ts"
 import { getChunkDigest, parseChunkEnds } from "../../state/blob.ts"
 import type { MethodId } from "../../wire/messages/message.ts"
-import type { FetchResult, FetchTarget, PeerFetch } from "./download.ts"
-import { decodeOffers, type FetchRange, getRangeBytesMax, type OfferInfo } from "./offers.ts"
+import type { FetchResult, FetchTarget, PeerFetch } from "../transfer/download.ts"
+import {
+  decodeOffers,
+  type FetchRange,
+  getRangeBytesMax,
+  type OfferInfo
+} from "../transfer/offers.ts"
 
 export interface PrefetcherPorts {
   /** The protocols whose state is needed. A faulty member could offer any number of others. */
@@ -37,7 +41,6 @@ const POLL_MS = 200
  */
 const SOURCE_TIMEOUT_MS = 10_000
 
-const KEEP_ALIVE_MS = 5_000
 /** The special request that lists a member's newest offers. */
 const LIST_OFFERS: FetchRange = { digest: NO_BYTES, manifest: true, offset: 0, length: 0 }
 
@@ -62,7 +65,6 @@ export class Prefetcher {
   private readonly tried = new Set<string>()
   private members: ReadonlyArray<NodeId> = []
   private nextPollMs = 0
-  private lastKeepAliveMs = 0
   private sourceTimeoutMs = SOURCE_TIMEOUT_MS
   private sourceDeadlineMs = 0
   /** The prefetcher's request IDs are negative, to distinguish them from the downloader's. */
@@ -84,8 +86,7 @@ export class Prefetcher {
    */
   tick(members: ReadonlyArray<NodeId>, nowMs: number): void {
     this.members = members
-    if (this.remainingOffers.length > 0 && nowMs < this.sourceDeadlineMs)
-      return this.sendKeepAlives(members, nowMs)
+    if (this.remainingOffers.length > 0 && nowMs < this.sourceDeadlineMs) return
     if (nowMs < this.nextPollMs || members.length === 0) return
     if (this.remainingOffers.length > 0) this.sourceTimeoutMs *= 2
     this.stop()
@@ -95,14 +96,8 @@ export class Prefetcher {
     this.pollId = this.sendRequest(LIST_OFFERS)
   }
 
-  /**
-   * Sends a request to each member other than the current source. A member that receives no
-   * requests would conclude that this node has stopped prefetching, and would activate the epoch.
-   */
-  private sendKeepAlives(members: ReadonlyArray<NodeId>, nowMs: number): void {
-    if (nowMs < this.lastKeepAliveMs + KEEP_ALIVE_MS) return
-    this.lastKeepAliveMs = nowMs
-    for (const peer of members) if (peer !== this.source) this.sendRequest(LIST_OFFERS, peer)
+  get hasState(): boolean {
+    return this.fetched.size === this.ports.protocols.length
   }
 
   handleResult(id: number, result: FetchResult): void {
@@ -188,9 +183,9 @@ export class Prefetcher {
     return manifests
   }
 
-  private sendRequest(range: FetchRange, peer = this.source): number {
+  private sendRequest(range: FetchRange): number {
     const id = --this.lastId
-    this.ports.request({ id, peer, ...range })
+    this.ports.request({ id, peer: this.source, ...range })
     return id
   }
 }
