@@ -1,5 +1,6 @@
 # The image, with a tag. Its program must run `Cluster.layer` or a replicated service's `start`.
 image: ""
+imagePullPolicy: ""
 imagePullSecrets: []
 # The command that runs a node. By default, it is the image's.
 command: []
@@ -13,6 +14,9 @@ replicas: 3
 durable: true
 # Whether `helm install` bootstraps a cluster if all volumes are empty.
 bootstrap: true
+# Runs the pods without their program, for disaster recovery.
+maintenance: false
+# These cannot change after the installation.
 storage:
   size: 10Gi
   # By default, the cluster's default storage class.
@@ -36,6 +40,24 @@ podMonitor:
 resources:
   requests: { memory: 256Mi }
 podAnnotations: {}
+podLabels: {}
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 1000
+  fsGroup: 1000
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: { type: RuntimeDefault }
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: { drop: [ALL] }
+# An existing service account. Its token is not mounted.
+serviceAccountName: ""
+priorityClassName: ""
+# These three apply to the nodes' pods, and not to the jobs.
+affinity: {}
+volumes: []
+volumeMounts: []
 nodeSelector: {}
 tolerations: []
 topologyKeys: [kubernetes.io/hostname, topology.kubernetes.io/zone]

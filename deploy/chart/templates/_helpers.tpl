@@ -17,8 +17,21 @@ app.kubernetes.io/component: node
 {{- end }}
 {{- end }}
 
+{{/* The settings that Kubernetes cannot change in an existing StatefulSet. */}}
+{{- define "quorate.storage" -}}
+size={{ .Values.storage.size }},className={{ .Values.storage.className }}
+{{- end }}
+
+{{- define "quorate.podLabels" -}}
+{{- range $name, $value := .Values.podLabels }}
+{{ $name }}: {{ quote $value }}
+{{- end }}
+{{- end }}
+
 {{- define "quorate.pod" -}}
 automountServiceAccountToken: false
+serviceAccountName: {{ .Values.serviceAccountName | quote }}
+priorityClassName: {{ .Values.priorityClassName | quote }}
 # A Service named "quorate" would otherwise inject QUORATE_* variables.
 enableServiceLinks: false
 # Process 1 ignores SIGTERM until it has installed a handler, so the program must not be process 1.
@@ -28,27 +41,23 @@ dnsConfig: { options: [{ name: ndots, value: "2" }] }
 imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
 nodeSelector: {{ toJson .Values.nodeSelector }}
 tolerations: {{ toJson .Values.tolerations }}
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 1000
-  fsGroup: 1000
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile: { type: RuntimeDefault }
+securityContext: {{ toJson .Values.podSecurityContext }}
 {{- end }}
 
 {{- define "quorate.container" -}}
 image: {{ .Values.image | quote }}
-securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities: { drop: [ALL] }
+{{- with .Values.imagePullPolicy }}
+imagePullPolicy: {{ . }}
+{{- end }}
+securityContext: {{ toJson .Values.securityContext }}
 envFrom:
   # The list of nodes is not in the pod template, so that scaling does not restart the other pods.
-  - configMapRef: { name: {{ .Release.Name | quote }} }
+  # Argo CD runs the hook before its first sync too, when the ConfigMap does not exist yet.
+  - configMapRef: { name: {{ .Release.Name | quote }}, optional: true }
   - secretRef: { name: {{ .Values.existingSecret | default .Release.Name | quote }} }
 {{- end }}
 
-{{/* A pod that runs commands in order. It takes a list: the root context, then each one's arguments. */}}
+{{/* A pod that runs commands in order. It takes a list: the root context, then the arguments of each, for the CLI or `sh`. */}}
 {{- define "quorate.cliPod" -}}
 {{- $root := first . -}}
 restartPolicy: Never
@@ -58,7 +67,7 @@ restartPolicy: Never
   {{- range $commands }}
   - name: {{ first . }}
     {{- include "quorate.container" $root | nindent 4 }}
-    command: {{ toJson (concat $root.Values.cli .) }}
+    command: {{ toJson (ternary . (concat $root.Values.cli .) (eq (first .) "sh")) }}
     terminationMessagePolicy: FallbackToLogsOnError
   {{- end }}
 {{- end }}
@@ -73,5 +82,6 @@ podFailurePolicy:
 template:
   metadata:
     labels: {{- include "quorate.releaseLabels" (first .) | nindent 6 }}
+      {{- include "quorate.podLabels" (first .) | indent 6 }}
   spec: {{- include "quorate.cliPod" . | nindent 4 }}
 {{- end }}

@@ -5,6 +5,7 @@ metadata:
 data:
   QUORATE_NODES: {{ include "quorate.nodes" . | quote }}
   QUORATE_DATA_DIR: /var/lib/quorate/data
+  QUORATE_STORAGE: {{ include "quorate.storage" . | quote }}
   QUORATE_LISTEN: 0.0.0.0:7100
   QUORATE_METRICS: 0.0.0.0:9464
 {{- if not .Values.existingSecret }}

@@ -1,19 +1,24 @@
-{{- if .Values.durable }}
+{{- if and .Values.durable (not .Values.maintenance) }}
 {{- $remove := list "remove" "--keep" (include "quorate.nodes" .) "--timeout" "4m" }}
 {{- $steps := list (list "readmit" "--timeout" "1h") $remove }}
 {{- if and .Release.IsInstall .Values.bootstrap }}
 {{- $steps = prepend $steps (list "bootstrap" "--timeout" "1h") }}
 {{- end }}
+{{- $members := include "quorate.job" (prepend $steps .) }}
 # Makes the members equal to the pods, whichever members the retained volumes hold. This is not a
 # hook, because `helm --wait` runs hooks only once the pods are ready, and the pods wait for it.
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ .Release.Name | trunc 48 | trimSuffix "-" }}-members-{{ .Release.Revision }}
-spec: {{- include "quorate.job" (prepend $steps .) | nindent 2 }}
+  # A Job is immutable, and rendered manifests always have revision 1.
+  name: {{ .Release.Name | trunc 46 | trimSuffix "-" }}-members-{{ print .Release.Revision $members | sha256sum | trunc 8 }}
+spec: {{- $members | nindent 2 }}
 ---
 # This runs before the ConfigMap changes, so QUORATE_NODES is still the old list. If the cluster
-# refuses the removal, the upgrade fails and no pod is stopped.
+# refuses the removal, the upgrade fails and no pod is stopped. The first step rejects an upgrade
+# that Kubernetes would reject only after the removal.
+{{- $script := `[ "${QUORATE_STORAGE:-$0}" = "$0" ] || { echo "storage cannot change from $QUORATE_STORAGE"; exit 1; }` }}
+{{- $check := list "sh" "-c" $script (include "quorate.storage" .) }}
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -22,7 +27,7 @@ metadata:
     helm.sh/hook: pre-upgrade,pre-rollback
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-failed
-spec: {{- include "quorate.job" (list . $remove) | nindent 2 }}
+spec: {{- include "quorate.job" (list . $check $remove) | nindent 2 }}
 ---
 {{- end }}
 apiVersion: v1

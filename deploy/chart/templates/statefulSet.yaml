@@ -18,9 +18,17 @@ spec:
   template:
     metadata:
       labels: {{- include "quorate.nodeLabels" . | nindent 8 }}
+        {{- include "quorate.podLabels" . | indent 8 }}
       annotations: {{ toJson .Values.podAnnotations }}
     spec:
       {{- include "quorate.pod" . | nindent 6 }}
+      affinity: {{ toJson .Values.affinity }}
+      volumes:
+        # The root file system is read-only, and a backup needs room for its spool.
+        - { name: tmp, emptyDir: {} }
+        {{- range .Values.volumes }}
+        - {{ toJson . }}
+        {{- end }}
       topologySpreadConstraints:
         {{- range .Values.topologyKeys }}
         - topologyKey: {{ . }}
@@ -32,8 +40,10 @@ spec:
       containers:
         - name: node
           {{- include "quorate.container" . | nindent 10 }}
-          {{- with .Values.command }}
-          command: {{ toJson . }}
+          {{- if .Values.maintenance }}
+          command: [sleep, infinity]
+          {{- else if .Values.command }}
+          command: {{ toJson .Values.command }}
           {{- end }}
           terminationMessagePolicy: FallbackToLogsOnError
           env:
@@ -51,17 +61,24 @@ spec:
             {{- end }}
           # /healthz answers during the replay of the log, so no startup probe is needed. A restart
           # repairs neither a partition nor a failed peer, so liveness ignores the quorum.
+          {{- if not .Values.maintenance }}
           livenessProbe:
             httpGet: { path: /healthz, port: metrics }
             timeoutSeconds: 10
             failureThreshold: 12
+          {{- end }}
           readinessProbe:
             httpGet: { path: /readyz, port: metrics }
             periodSeconds: 2
             timeoutSeconds: 10
           resources: {{ toJson .Values.resources }}
+          volumeMounts:
+            - { name: tmp, mountPath: /tmp }
+            {{- range .Values.volumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
           {{- if .Values.durable }}
-          volumeMounts: [{ name: data, mountPath: /var/lib/quorate }]
+            - { name: data, mountPath: /var/lib/quorate }
   # Kubernetes retains these claims, so that `kubectl scale` cannot destroy a member's data.
   volumeClaimTemplates:
     - metadata: { name: data }
@@ -79,7 +96,8 @@ kind: PodDisruptionBudget
 metadata:
   name: {{ .Release.Name | quote }}
 spec:
-  maxUnavailable: 1
+  # Fewer than three members tolerate no failure.
+  maxUnavailable: {{ ternary 0 1 (lt (int .Values.replicas) 3) }}
   # A node that is waiting, for example with another cluster's volume, must not block a drain.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:

@@ -106,23 +106,65 @@ it("quorate bench runs on pods, and leaves none behind", async () => {
   expect(await listLeftovers()).toBe("")
 })
 
-it("a project from create-quorate runs on four pods, as its README says", async () => {
+it.concurrent("a project from create-quorate runs on four pods, as its README says", async () => {
   const run = await enterNamespace("protocol")
   const project = join(kubernetes.folder, "protocol")
   const commands = readFileSync(join(project, "README.md"), "utf8").match(/^helm .*/gm)!
   await run(commands.join("\n").replace("IMAGE", images["protocol"]!), project)
-  expect(await run("kubectl exec my-protocol-1 -- quorate status")).toMatch(/( {2}ready\n.*){4}/s)
+  expect(await run("kubectl exec my-protocol-1 -- quorate status")).toMatch(/( {2}ready .*){4}/s)
   const scale =
     "helm upgrade my-protocol node_modules/quorate/dist/chart --reuse-values --set replicas=5"
   await expect(run(scale, project)).rejects.toThrow("has a fixed size")
   await run("helm uninstall my-protocol")
 })
 
-it("the chart renders a PodMonitor on request, and rejects an unknown value", async () => {
+it.concurrent("the chart renders the optional settings, and rejects an unknown value", async () => {
   const render = (value: string) =>
     kubernetes.run(`helm template deploy/chart --set image=a,${value}`)
   expect(await render("podMonitor.enabled=true")).toContain("kind: PodMonitor")
+  expect(await render("replicas=2")).toContain("maxUnavailable: 0")
+  const settings = ["serviceAccountName", "priorityClassName", "podLabels.a", "affinity.a"]
+  for (const name of [...settings, "podSecurityContext.a", "securityContext.a", "volumes[0].name"])
+    expect(await render(`${name}=chosen`), name).toContain('"chosen"')
   await expect(render("replica=5")).rejects.toThrow("replica")
+})
+
+it.concurrent("rendered manifests can be synced repeatedly, as Argo CD does", async () => {
+  const run = await enterNamespace("rendered")
+  await run(`kubectl create secret generic s --from-literal QUORATE_SECRET=${"s".repeat(32)}`)
+  const values = `image=${images["apps"]},existingSecret=s`
+  const render = `helm template q deploy/chart --skip-tests --set ${values}`
+  for (const replicas of [2, 1]) {
+    const [job, manifests] = ["job/q-remove", `${render},replicas=${replicas}`]
+    await run(`${manifests} | awk -v RS=--- -v ORS=--- '/hook: pre/' | kubectl create -f -
+      kubectl wait --for condition=complete ${job} --timeout 5m
+      kubectl delete ${job}
+      ${manifests} --no-hooks | kubectl apply -f -
+      kubectl wait --for condition=complete jobs --all --timeout 5m`)
+    const { nodes } = JSON.parse(await run("kubectl exec q-1 -- quorate status --json || true"))
+    expect(nodes.filter(({ id }: { id?: number }) => id !== undefined)).toHaveLength(replicas)
+  }
+  await kubernetes.run("kubectl delete namespace rendered --wait=false")
+})
+
+it.concurrent("the documented commands back up a release, and recover it", async () => {
+  const run = await enterNamespace("disaster")
+  const page = readFileSync(`${ROOT}docs/operations/kubernetes.md`, "utf8")
+  const blocks = Array.from(page.matchAll(/```sh\n(.*?)```/gs), ([, block]) => block!)
+  const [backup, stop, recover, replace, start] = blocks.slice(-5)
+  const retry = (command: string) => eventually(() => run(command).then(() => true), POLL_MS)
+  await run(`helm install q deploy/chart --set image=${images["apps"]},replicas=2 ${WAIT}
+    kubectl exec q-1 -- quorate-kv put greeting hello`)
+  await run(`cd ${kubernetes.folder}\n${backup}\ntest -s store.backup`)
+  const invalid = "helm upgrade q deploy/chart --reuse-values --set replicas=1,storage.size=1Gi"
+  await expect(run(invalid)).rejects.toThrow("pre-upgrade")
+  expect(await run("kubectl exec q-1 -- quorate status")).toMatch(/epoch 1\n/)
+  await run(`kubectl delete pvc data-q-2 --wait=false\n${stop}`)
+  await retry(recover!)
+  await run(`${replace}\n${start}`)
+  await retry("kubectl exec q-2 -- quorate status | grep 'epoch 3'")
+  expect(await run("kubectl exec q-2 -- quorate-kv get greeting")).toContain("hello")
+  await kubernetes.run("kubectl delete namespace disaster --wait=false")
 })
 
 /** A release of the chart, in a namespace of the same name. */
@@ -171,7 +213,8 @@ const makeRelease = (name: string, image: string, size: number, values: string) 
 
     /**
      * Deletes pods and waits until they are gone. kubectl 1.34 would sometimes wait for the pods
-     * that replace them, and so never return: https://github.com/kubernetes/kubernetes/issues/135562.
+     * that replace them, and so never return:
+     * https://github.com/kubernetes/kubernetes/issues/135562.
      */
     deletePods: async (pods: string) => {
       const uids = "--output custom-columns=:metadata.uid --no-headers"
