@@ -23,12 +23,7 @@ spec:
     spec:
       {{- include "quorate.pod" . | nindent 6 }}
       affinity: {{ toJson .Values.affinity }}
-      volumes:
-        # The root file system is read-only, and a backup needs room for its spool.
-        - { name: tmp, emptyDir: {} }
-        {{- range .Values.volumes }}
-        - {{ toJson . }}
-        {{- end }}
+      volumes: {{ toJson .Values.volumes }}
       topologySpreadConstraints:
         {{- range .Values.topologyKeys }}
         - topologyKey: {{ . }}
@@ -47,6 +42,10 @@ spec:
           {{- end }}
           terminationMessagePolicy: FallbackToLogsOnError
           env:
+            {{- if .Values.durable }}
+            # A backup needs a temporary file. /tmp is read-only, and an emptyDir would block drains.
+            - { name: TMPDIR, value: /var/lib/quorate }
+            {{- end }}
             - name: QUORATE_ID
               valueFrom:
                 fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
@@ -73,7 +72,6 @@ spec:
             timeoutSeconds: 10
           resources: {{ toJson .Values.resources }}
           volumeMounts:
-            - { name: tmp, mountPath: /tmp }
             {{- range .Values.volumeMounts }}
             - {{ toJson . }}
             {{- end }}
