@@ -77,6 +77,8 @@ export const decodeOffers = (bytes: Uint8Array): ReadonlyArray<OfferInfo> | unde
 
 const NOT_OFFERED: RangeReply = { kind: "not_offered" }
 
+type FindBlob = (digest: Uint8Array) => Blob | undefined
+
 export class Offers {
   readonly counters = { served: 0, servedBytes: 0, throttled: 0 }
   private readonly limits: Limits
@@ -88,10 +90,10 @@ export class Offers {
    */
   private readonly newest = new Map<MethodId, string>()
   private readonly rates = new Map<NodeId, RateLimiter>()
-  private readonly findStored: (digest: Uint8Array) => Blob | undefined
+  private readonly findStored: FindBlob
 
   /** @param findStored returns a blob that can be fetched without having been offered */
-  constructor(limits: Limits, findStored: Offers["findStored"] = () => undefined) {
+  constructor(limits: Limits, findStored: FindBlob = () => undefined) {
     this.findStored = findStored
     this.limits = limits
   }
