@@ -25,7 +25,12 @@ import * as Layer from "effect/Layer"
 import * as Scope from "effect/Scope"
 import { toHex } from "../base/bytes.ts"
 import { getErrorMessage } from "../base/errorMessage.ts"
-import { GroupConfigError, makeConfigError, ReplicaError } from "../group/errors.ts"
+import {
+  GroupConfigError,
+  makeConfigError,
+  ReplicaError,
+  type StorageError
+} from "../group/errors.ts"
 import { Group, type GroupConfig, parseGroup } from "../group/Group.ts"
 import { isLocalGroup } from "../group/linkPolicy.ts"
 import type { Member } from "../runtime/host/Member.ts"
@@ -120,7 +125,9 @@ export const layer = <A, E, R>(
 
 type StartError =
   | ReplicaError
-  | Layer.Error<ReturnType<ClusterMember["layer"]> | ReturnType<typeof layerPrometheus>>
+  | GroupConfigError
+  | StorageError
+  | Layer.Error<ReturnType<typeof layerPrometheus>>
 
 const layerMetrics = Layer.unwrap(
   Effect.map(readVariable("QUORATE_METRICS"), (listen) =>

@@ -33,8 +33,8 @@ import { type Endpoint, makeClientChannels } from "../network/endpoints.ts"
 import { SimKeys } from "../network/simKeys.ts"
 import { parsePlan } from "../network/simPlans.ts"
 import { START_MS } from "../network/world.ts"
+import type { SimEpoch } from "../replica/simEpoch.ts"
 import { observeClient } from "../replica/simEvents.ts"
-import type { SimEpoch } from "../replica/simHost.ts"
 import type { SimProofs } from "../replica/simProofs.ts"
 
 /** The source of a client's calls. */

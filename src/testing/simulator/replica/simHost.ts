@@ -10,20 +10,13 @@ import {
 } from "../../../server/membership/membership.ts"
 import type { EpochPlan } from "../../../wire/messages/epochState.ts"
 import type { MethodId } from "../../../wire/messages/message.ts"
-import type { Checkers } from "../../invariants/checkers.ts"
 import { SimKeys } from "../network/simKeys.ts"
 import type { SimMembership } from "../network/simMembership.ts"
 import { getSigner, parsePlan } from "../network/simPlans.ts"
-import { START_MS, type World } from "../network/world.ts"
+import { START_MS } from "../network/world.ts"
 import { runUntilKilled } from "../time/processKilled.ts"
+import type { SimEpoch } from "./simEpoch.ts"
 import type { SimReplica } from "./simReplica.ts"
-
-/** One epoch, with its own network and checkers. */
-export interface SimEpoch {
-  readonly plan: EpochPlan
-  readonly world: World
-  readonly checkers: Checkers
-}
 
 export interface SimHostOptions {
   readonly node: NodeId

@@ -9,12 +9,17 @@ import type { Prng } from "../../../base/prng.ts"
 import type { FaultLog } from "../adversary/faultLog.ts"
 import type { Strategy } from "../adversary/strategies.ts"
 import type { Endpoint } from "../network/endpoints.ts"
-import type { SimEpoch, SimHost } from "../replica/simHost.ts"
+import type { SimEpoch } from "../replica/simEpoch.ts"
+import type { SimHost } from "../replica/simHost.ts"
 
 export interface EpilogueOptions {
   readonly random: Prng
-  /** The run's final membership, and the hosts of its members. */
+  /** The run's final membership. */
   readonly epoch: SimEpoch
+  /**
+   * The hosts of its members.
+   * @internal
+   */
   readonly hosts: ReadonlyArray<SimHost>
   /** Members that are Byzantine or have lost their disk. */
   readonly faulty: ReadonlyArray<NodeId>

@@ -8,7 +8,8 @@ import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
 import type { EpochPlan } from "../../../wire/messages/epochState.ts"
 import { makePlan } from "../network/simPlans.ts"
-import type { SimEpoch, SimHost } from "../replica/simHost.ts"
+import type { SimEpoch } from "../replica/simEpoch.ts"
+import type { SimHost } from "../replica/simHost.ts"
 
 /** The interval at which the operator repeats its requests. */
 const OPERATE_MS = 250
