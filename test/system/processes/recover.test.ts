@@ -85,7 +85,7 @@ it("quorate recover rebuilds a store from one replica, losing only writes it mis
   await newcomer.prints(/epoch 3 is active/)
   const old = cluster.run(1)
   await old.prints(/data quarantined: epoch 1 has ended .* was recovered from index .* moved to /)
-  await survivor.prints(/excluded member reconnected: node 1 was removed by disaster recovery/)
+  await survivor.prints(/excluded member reconnected: node 1 \(\S+\) was removed by disaster/)
   // The lost writes can be recovered from the quarantined data while both nodes are running.
   const [free] = await findFreePorts(1)
   const inspectionDir = join(cluster.folder, "look")
