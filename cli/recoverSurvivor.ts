@@ -79,15 +79,15 @@ export const recoverSurvivor = (survivor: Survivor, out: string): Recovered => {
     const store = unwrapStorage(EpochStore.open(withoutRepairs(disk), name))
     const { root = configuredPlan, chain, live } = store.manifest
     const [last, quarantine] = [live.at(-1), join(directory, QUARANTINED_EPOCHS_DIR)]
+    const plans = [root, ...chain.map(({ plan }) => plan)]
+    const newest = plans.at(-1)!
+    const plan = planSoloEpoch(last ?? configuredPlan, newest.number + 1, survivor)
     if (last === undefined)
       throw new CommandError(
         disk.list().includes(QUARANTINED_EPOCHS_DIR)
           ? `${directory} has been quarantined; pass --data-dir ${quarantine}`
           : `${directory} contains no state; use another member's data directory`
       )
-    const plans = [root, ...chain.map(({ plan }) => plan)]
-    const newest = plans.at(-1)!
-    const plan = planSoloEpoch(last, newest.number + 1, survivor)
     const source = new SurvivorWal(withoutRepairs(store.getDisk(last.number)), id, name)
     let applied: ReadonlyArray<AppliedIndex> = []
     const recoveryName = toHex(randomBytes(RECOVERY_NAME_BYTES))

@@ -41,19 +41,10 @@ it("quorate recover reports invalid input without creating any files", () => {
   const { data, out, write, run } = folder()
   assert.match(run()!, /data: data directory is empty or missing/)
   mkdirSync(data)
-  writeFileSync(
-    join(data, "epochs"),
-    encodeMetadataFile({
-      ended: 0,
-      digests: [],
-      formerKeys: [],
-      live: [],
-      canceled: [],
-      forgotten: [],
-      requesters: {}
-    })
-  )
-  assert.match(run()!, /data: data directory is empty or missing/)
+  const manifest = { chain: [], opened: 0, live: [], initial: [], ballot: {} }
+  const unused = encodeMetadataFile({ ...manifest, requesters: {}, access: {} })
+  writeFileSync(join(data, "epochs"), unused)
+  assert.match(run()!, /data contains no state; use another member/)
   assert.match(run("7")!, /group "g": unknown node 7; expected one of 1, 2, 3, 4/)
   write({ faults: "byzantine" })
   assert.match(run()!, /not allow trusting a single member; use --backup to start a new group/)
