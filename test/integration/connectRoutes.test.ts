@@ -400,16 +400,19 @@ describe("ConnectRoutes", () => {
 
   it("returns unavailable on a removed member, and keeps serving on the others", async () => {
     const group = await SocketGroup.make({ ...MOUNTED, size: 2, f: 0, durable: true })
+    // The removed member serves calls until its epoch ends, which takes a minute by default.
+    const limits: object = { epochLingerMs: 1_600 }
     const routes = group.ids.map(() => ConnectRoutes.make(Kv, { identify }))
     const nodes = await Promise.all(
       group.ids.map((id) =>
         start(group, id, [routes[id - 1]!], {
-          dataDir: group.dataDir(id)
+          dataDir: group.dataDir(id),
+          limits
         })
       )
     )
     const next = { ...group.config, epoch: 2, nodes: group.config.nodes.slice(0, 1) }
-    await Effect.runPromise(nodes[0]!.change(next))
+    await Promise.all(nodes.map((node) => Effect.runPromise(node.change(next))))
     const put = (id: number) => getError(connect(KvService, routes[id - 1]!).put({}, as("ann")))
     await eventually(async () => expect(await put(2)).toMatch(/^\[unavailable\]/))
     await eventually(async () => expect(await put(1)).toBe("no error"))
