@@ -114,10 +114,9 @@ it.effect("ModelChecker stops at cpuSecondsMax, even under a frozen test clock",
       options,
       checkAgreement
     )
-    expect({ isComplete, boundsReached }).toEqual({
-      isComplete: false,
-      boundsReached: expect.arrayContaining(["cpuSecondsMax"])
-    })
+    // Only a fast machine reaches the bound on timers in that time.
+    expect([["cpuSecondsMax"], ["cpuSecondsMax", "timers"]]).toContainEqual(boundsReached)
+    expect(isComplete).toBe(false)
   })
 )
 
