@@ -108,15 +108,17 @@ it.effect("ModelChecker uses named quorums, and rejects quorums that do not inte
 
 it.effect("ModelChecker stops at cpuSecondsMax, even under a frozen test clock", () =>
   Effect.gen(function* () {
-    const options = { ...TWO_PROPOSERS, crashes: 1, cpuSecondsMax: 0.1 }
+    // The whole search takes minutes. Even a slow machine completes a call within this budget.
+    const options = { ...TWO_PROPOSERS, crashes: 1, cpuSecondsMax: 3 }
     const { isComplete, boundsReached } = yield* ModelChecker.check(
       DecreeNode,
       options,
       checkAgreement
     )
-    // Only a fast machine reaches the bound on timers in that time.
-    expect([["cpuSecondsMax"], ["cpuSecondsMax", "timers"]]).toContainEqual(boundsReached)
-    expect(isComplete).toBe(false)
+    expect({ isComplete, boundsReached }).toEqual({
+      isComplete: false,
+      boundsReached: ["cpuSecondsMax", "timers"]
+    })
   })
 )
 
