@@ -237,20 +237,22 @@ export const raiseBallot: When = (context) => {
 }
 
 interface PrepareContext
-  extends Pick<HookContext, "state" | "self" | "system" | "lanes" | "update"> {
+  extends Pick<HookContext, "state" | "self" | "system" | "lanes" | "persist" | "update"> {
   readonly forward: Pick<HookContext["forward"], "prepare">
 }
 /**
  * Starts phase 1 of Paxos with a ballot higher than `promised`. The ballot also exceeds this node's
- * previous attempt, because a peer never reconsiders a `Prepare` that it has rejected.
+ * previous attempt, even across a restart, because no node reconsiders a `Prepare` that it has
+ * rejected.
  *
  * @param transferBallot the ballot that the old leader promised when it stepped down, or 0 if its
  * lease must be honored
  */
 export const prepareAbove = (promised: number, context: PrepareContext, transferBallot = 0) => {
-  const { state, self, system, lanes, update, forward } = context
-  const ballot = Ballot.next(Math.max(promised, state.preparing), self, system)
+  const { state, self, system, lanes, persist, update, forward } = context
+  const ballot = Ballot.next(Math.max(promised, state.lastTried), self, system)
   return [
+    persist.lastTried(ballot),
     update.pendingPreVote(0),
     update.transferBallot(0),
     update.preparing(ballot),

@@ -1,7 +1,9 @@
 import { describe, expect, it } from "vitest"
 import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
 import { ELECTION_TIMEOUT_MS, PaxosGroup } from "../../test/support/stepped/paxosGroup.ts"
+import { prepareAbove } from "./election.ts"
 import { getVoteRecipients } from "./paxos.ts"
+import { initialState, initialVolatile } from "./state.ts"
 
 describe("Paxos phase 1", () => {
   it("promises although the acceptor holds more proposals than one message could list", () => {
@@ -31,6 +33,22 @@ describe("Paxos phase 1", () => {
     expect(getPhases(2)).not.toContain("accept")
     expect(group.reports(2)).toEqual([])
   })
+})
+
+it("a candidate does not reuse a ballot after a restart, although it has not promised it", () => {
+  const [durable, ballots] = [initialState(), [] as number[]]
+  const ignoring = new Proxy({}, { get: () => () => [] })
+  for (let starts = 0; starts < 2; starts++)
+    prepareAbove(0, {
+      state: { ...durable, ...initialVolatile() },
+      self: 2,
+      system: makeQuorumSystem([1, 2, 3], "crash"),
+      lanes: { slots: { applied: 0 } },
+      update: ignoring,
+      persist: { lastTried: (lastTried: number) => Object.assign(durable, { lastTried }) },
+      forward: { prepare: ({ ballot }: { ballot: number }) => ballots.push(ballot) }
+    } as never)
+  expect(ballots[1]).toBeGreaterThan(ballots[0]!)
 })
 
 describe("Paxos phase 2", () => {

@@ -21,6 +21,8 @@ export interface Durable {
   acceptedBytes: number
   /** The highest slot in which the node has accepted a proposal. */
   lastAccepted: number
+  /** The highest ballot for which the node has ever sent `Prepare`. */
+  lastTried: number
   /** The number of the node's last pre-vote. */
   lastPreVote: number
   /** How many times the node has restarted. It announces its known fields after each restart. */
@@ -100,6 +102,7 @@ export const initialState = (): Durable => ({
   accepted: new Map(),
   acceptedBytes: 0,
   lastAccepted: 0,
+  lastTried: 0,
   lastPreVote: 0,
   restarts: 0
 })
