@@ -5,6 +5,8 @@ import { runToEnd } from "../base/runToEnd.ts"
 import {
   decodeState,
   decodeSteps,
+  decodeTrusted,
+  encodePieces,
   encodeState,
   encodeSteps,
   NotSerializableError,
@@ -231,4 +233,20 @@ describe("decodeState on untrusted bytes", () => {
     const deep = new Uint8Array(400).map((_, i) => (i % 2 === 0 ? 12 : 1))
     expect(decoded(deep)).toBe(NotSerializableError)
   })
+})
+
+it("decodeTrusted yields independent tables, whether or not their values contain tables", () => {
+  const large = new Table<unknown>()
+  for (let i = 0; i < PACKED_SIZE_MIN; i++)
+    large.set(`${i}`, i % 1_000 === 7 ? new Table().set("inner", i) : { text: "v".repeat(i % 99) })
+  const state = { large, small: new Table().set("a", [1]), rest: new Map([[1n, "b"]]) }
+  const bytes = encodeState(state)
+  for (const pieces of [encodePieces(state), [bytes]]) {
+    const copy = decodeTrusted(pieces) as typeof state
+    expect([...copy.large.entries()]).toEqual([...(decodeState(bytes) as any).large.entries()])
+    expect(Buffer.compare(encodeState(copy), bytes)).toBe(0)
+    for (const [key] of copy.large.entries()) copy.large.set(key, 0)
+    encodeState(copy)
+    expect(Buffer.compare(Buffer.concat(pieces), bytes)).toBe(0)
+  }
 })

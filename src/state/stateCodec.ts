@@ -547,36 +547,21 @@ const skipEntry = (from: Reader): undefined => {
   skipValue(from)
 }
 
-/** Advances the reader past one value without decoding it. */
-const skipValue = (from: Reader, depth = 0): void => {
+/** Advances the reader past one value without decoding it. Returns true if it contains a table. */
+const skipValue = (from: Reader, depth = 0): boolean => {
   const tag = from.byte()
-  if (depth > DEPTH_MAX) {
-    from.fail()
-    return
+  if (depth > DEPTH_MAX) from.fail()
+  else if (tag === TAG.uint || tag === TAG.negative) from.uint()
+  else if (tag === TAG.float || tag === TAG.date) from.advance(8)
+  else if (tag === TAG.units) from.advance(2 * from.uint())
+  else if (tag >= TAG.bigint && tag <= TAG.bytes) from.advance(from.uint())
+  else if (tag > TAG.bytes) {
+    let hasTable = tag === TAG.table
+    for (let left = (PAIRS.has(tag) ? 2 : 1) * from.uint(); left > 0 && from.ok; left--)
+      hasTable = skipValue(from, depth + 1) || hasTable
+    return hasTable
   }
-  switch (tag) {
-    case TAG.undefined:
-    case TAG.null:
-    case TAG.false:
-    case TAG.true:
-      return
-    case TAG.uint:
-    case TAG.negative:
-      from.uint()
-      return
-    case TAG.float:
-    case TAG.date:
-      return from.advance(8)
-    case TAG.units:
-      return from.advance(2 * from.uint())
-    case TAG.bigint:
-    case TAG.negativeBigint:
-    case TAG.string:
-    case TAG.bytes:
-      return from.advance(from.uint())
-  }
-  for (let left = (PAIRS.has(tag) ? 2 : 1) * from.uint(); left > 0 && from.ok; left--)
-    skipValue(from, depth + 1)
+  return false
 }
 
 const writePart = (to: Writer, part: CapturedPart, sink: CaptureSink): void => {
@@ -674,6 +659,17 @@ const decodeWith = (reader: Reader, bytes: Uint8Array): unknown => {
 export function* decodeSteps(pieces: Array<Uint8Array>): Generator<number, unknown> {
   const reader = new PiecesReader(pieces.reverse())
   return requireEnd(reader, yield* readSteps(reader, 0))
+}
+
+/**
+ * Decodes pieces that a correct node has encoded. The entries of large tables stay in the pieces,
+ * and are not validated, which is about ten times as fast as {@link decodeSteps}.
+ *
+ * @throws NotSerializableError
+ */
+export const decodeTrusted = (pieces: ReadonlyArray<Uint8Array>): unknown => {
+  const reader = new TrustingReader(pieces.toReversed())
+  return requireEnd(reader, readValue(reader, 0))
 }
 
 /**
@@ -812,7 +808,7 @@ const skipValueOrHeader = (
   from: Reader
 ): { left: number; readonly isTable: boolean } | undefined => {
   const tag = from.bytes[from.at]
-  if (tag === undefined || tag < TAG.array || tag > TAG.table) return skipValue(from) as undefined
+  if (tag === undefined || tag < TAG.array || tag > TAG.table) return void skipValue(from)
   from.byte()
   const count = from.uint()
   const isTable = tag === TAG.table
@@ -848,6 +844,8 @@ class PiecesReader extends Reader {
     return super.byte()
   }
 }
+
+class TrustingReader extends PiecesReader {}
 
 /**
  * The largest array or object that is searched for tables to decode incrementally. A larger array
@@ -953,33 +951,47 @@ const readString = (from: Reader, tag: number): string => {
 /** The maximum size of a decoded page. Half-full pages leave space for later insertions. */
 const DECODED_PAGE_ENTRIES = 64
 
+/** A page is copied out of a larger piece than this, which it would otherwise keep in memory. */
+const SHARED_PIECE_BYTES_MAX = 4 * PIECE_BYTES
+
 /** Decodes a table page by page. Fails unless the keys are strictly ascending. */
 function* readTable(from: Reader, count: number, depth: number): Generator<number, unknown> {
   const table = new Table<unknown>()
+  const isPacked = count >= PACKED_SIZE_MIN && !(from instanceof UnpackedReader)
+  // Packed bytes are trusted when they are read later, so other input is decoded to validate it.
+  const isTrusted = isPacked && from instanceof TrustingReader
   while (table.size < count && from.ok) {
-    const entries: Array<{ readonly key: string; value: unknown }> = []
-    let tag = from.byte()
+    const tag = from.byte()
     const { bytes, at } = from
-    const start = at - 1
-    for (;;) {
-      const key = readString(from, tag)
-      // Decode the value even if the page will be packed. Packed bytes are trusted when they are
-      // read later, so malformed input must be rejected here.
-      entries.push({ key, value: readValue(from, depth + 1) })
-      const isFull = entries.length === DECODED_PAGE_ENTRIES || from.at - start >= PIECE_BYTES
-      if (isFull || from.at === from.end || table.size + entries.length === count) break
-      tag = from.byte()
-    }
+    const left = count - table.size
+    const keys = isTrusted ? readEntries(from, tag, left, () => skipValue(from)) : undefined
+    const isSkipped = keys?.every(({ value: hasTable }) => !hasTable) === true
+    if (!isSkipped) from.at = at
+    const entries = isSkipped
+      ? keys
+      : readEntries(from, tag, left, () => readValue(from, depth + 1))
     const page = table.appendPage(entries)
     if (page === undefined) return from.fail()
-    if (count < PACKED_SIZE_MIN || from instanceof UnpackedReader) continue
+    if (!isPacked) continue
     // In valid input, a piece never ends inside an entry of a large table.
     if (from.bytes !== bytes) return from.fail()
-    page.bytes = [bytes.slice(start, from.at)]
+    const encoded = bytes.subarray(at - 1, from.at)
+    page.bytes = [isTrusted && bytes.length <= SHARED_PIECE_BYTES_MAX ? encoded : encoded.slice()]
     if (!page.hasDecoded(containsTable)) repackPage(page)
-    yield from.at - start
+    yield encoded.length
   }
   return table
+}
+
+/** Reads the entries of one page. The tag of the first key has already been read. */
+const readEntries = (from: Reader, firstTag: number, countMax: number, next: () => unknown) => {
+  const entries: Array<{ readonly key: string; value: unknown }> = []
+  const start = from.at - 1
+  for (let tag = firstTag; ; tag = from.byte()) {
+    entries.push({ key: readString(from, tag), value: next() })
+    const isFull = entries.length === DECODED_PAGE_ENTRIES || from.at - start >= PIECE_BYTES
+    if (isFull || from.at === from.end || entries.length === countMax) return entries
+  }
 }
 
 const readCollection = (from: Reader, tag: number, count: number, depth: number): unknown => {
