@@ -83,7 +83,8 @@ describe.each(KINDS)("reliable broadcast over %s", (kind) => {
     Effect.gen(function* () {
       const { node, client } = yield* socketGroup
       for (const id of [1, 2, 4]) yield* Layer.build(node(id, Bracha))
-      const isKnown = ({ isUp, detail }: PeerStatus) => isUp || detail !== "not connected yet"
+      const isKnown = ({ isUp, detail }: PeerStatus) =>
+        isUp || !detail!.endsWith("not connected yet")
       const nodes = yield* ReliableBroadcast.nodeChanges.pipe(
         Stream.filter((all) => all.every(isKnown) && all.filter(({ isUp }) => isUp).length === 3),
         Stream.runHead,

@@ -176,7 +176,7 @@ export class EpochClient {
       this.deps.wake()
       if (goodbye?.code === "epoch_gone") this.onEnded(node, goodbye.chain)
       else if (goodbye === undefined || !PERMANENT_CODES.has(goodbye.code))
-        core.linkDown(node, reason)
+        core.linkDown(node, `${address}: ${reason}`)
       else core.linkRejected(node, goodbye.code, goodbye.detail)
     }
     const onReply = (reply: Reply): void => {
@@ -184,6 +184,7 @@ export class EpochClient {
       this.onReply(node, reply)
     }
     const { limits, open } = this.deps
+    core.linkDown(node, `${address}: not connected yet`)
     return open(group, node, { hello, limits, check, onUp, onDown, onReply })
   }
 

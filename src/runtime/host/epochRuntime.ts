@@ -199,7 +199,7 @@ export class EpochRuntime {
     const { member, limits } = deps
     const { host } = deps.sharedHost
     const annotations = { group: group.name, node: member.id }
-    const getName = (id: NodeId): string => `node ${id} (${group.addresses.get(id)})`
+    const getName = (id: NodeId): string => withAddresses(`node ${id}`, group.addresses)
     const peers = group.system.members
       .filter((id) => id !== member.id)
       .map((id) => [id, getName(id)] as const)
@@ -412,7 +412,8 @@ export class EpochRuntime {
           this.node.core.handleEffectResult(token, outcome)
         ),
       interrupt: (token) => this.fibers.interrupt(token),
-      report: (type, detail, subject = {}, thrown) => {
+      report: (type, text, subject = {}, thrown) => {
+        const detail = withAddresses(text, group.addresses)
         const event = type === "equivocation" ? type : subject.event
         const about = { ...subject, group: group.name, node: deps.member.id, thrown }
         if (event !== undefined)
@@ -449,6 +450,12 @@ const withAnonymousPolicy = (
     allowAnonymous: member.allowAnonymous ?? group.allowAnonymous ?? defaultPolicy
   }
 }
+
+/** The engine and its protocols name members by ID, but an operator may know only their addresses. */
+const withAddresses = (text: string, addresses: ReadonlyMap<NodeId, string>): string =>
+  text.replaceAll(/\bnode (\d+)\b/g, (name, id) =>
+    addresses.has(Number(id)) ? `${name} (${addresses.get(Number(id))})` : name
+  )
 
 /** Adds clients of the node's own services to a context. Clients already in it take precedence. */
 const makeHandlerContext = (
