@@ -50,6 +50,8 @@ export interface Holder<Plan extends EpochPlan> {
 
 /** The age at which the snapshot for candidates is replaced. */
 const RECENT_MS = 10_000
+/** How often the state is hashed while a change is waiting. Only modified chunks take time. */
+const HASH_MS = 500
 /**
  * The share of a tick for encoding: small while calls execute, and large once they have stopped.
  */
@@ -65,6 +67,9 @@ export class Handover<Plan extends EpochPlan> {
   readonly held = new Map<number, ReadonlyArray<State>>()
   /** The snapshots that are being encoded. */
   private preparing: { isFinal: boolean; snapshots: ReadonlyMap<MethodId, Snapshot> } | undefined
+  /** When the last snapshots were taken, and how many have been encoded for this change. */
+  private takenMs = Number.NEGATIVE_INFINITY
+  private rounds = 0
   /** When recent snapshots were last offered, or `undefined` if none is on offer. */
   private offeredMs: number | undefined
   /** The peers that the downloader knows by their IDs. */
@@ -107,11 +112,13 @@ export class Handover<Plan extends EpochPlan> {
   ) {
     const isFinal = engine.status.isStopped
     if (!isFinal && !isWanted) return this.stopOffering()
-    const isRecent = this.offeredMs !== undefined && this.nowMs < this.offeredMs + RECENT_MS
-    if (isFinal ? this.held.has(epoch + 1) : isRecent) return
-    if (this.preparing?.isFinal !== isFinal)
+    if (this.preparing === undefined) {
+      if (isFinal ? this.held.has(epoch + 1) : this.nowMs < this.takenMs + HASH_MS) return
       this.preparing = { isFinal, snapshots: engine.getHandoffSnapshots() }
-    const { snapshots } = this.preparing
+      this.takenMs = this.nowMs
+    }
+    // A recent snapshot is finished even after the stop sign, as the final one reuses its hashes.
+    const { snapshots, isFinal: wasFinal } = this.preparing
     const untilMs = this.nowMs + this.limits.tickMs * TICK_SHARE[isFinal ? "final" : "recent"]
     for (const snapshot of snapshots.values()) {
       do snapshot.prepare(this.limits.logPartBytes)
@@ -119,14 +126,23 @@ export class Handover<Plan extends EpochPlan> {
       if (!snapshot.isReady) return
     }
     this.preparing = undefined
-    if (isFinal) this.held.set(epoch + 1, [...snapshots].map(toState))
-    else for (const [protocol, it] of snapshots) this.offers.offer(protocol, it, this.nowMs)
+    if (wasFinal) this.held.set(epoch + 1, [...snapshots].map(toState))
+    else this.offer(snapshots)
+  }
+
+  private offer(snapshots: ReadonlyMap<MethodId, Snapshot>): void {
+    // Much of a large state can change during the first round, which hashes all of it.
+    const isOutdated = this.rounds++ === 0 && this.nowMs > this.takenMs + HASH_MS
+    if (isOutdated || (this.offeredMs !== undefined && this.nowMs < this.offeredMs + RECENT_MS))
+      return
+    for (const [protocol, snapshot] of snapshots) this.offers.offer(protocol, snapshot, this.nowMs)
     this.offeredMs = this.nowMs
   }
 
   stopOffering(): void {
     this.offers.clear()
     this.preparing = undefined
+    this.rounds = 0
     this.offeredMs = undefined
   }
 
