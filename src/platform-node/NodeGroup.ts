@@ -43,7 +43,7 @@ import { validatePenalties } from "../runtime/host/penaltyOptions.ts"
 import { makeSharedHost, SharedHost } from "../runtime/host/SharedHost.ts"
 import { makeLogPrinter } from "../runtime/telemetry/operatorLog.ts"
 import { Transport } from "../runtime/transport/Transport.ts"
-import { findMemberKey, hasStore, openDisk } from "./dataDirectory.ts"
+import { findMemberKey, hasStore, openDisk, readOwnEpoch } from "./dataDirectory.ts"
 import { type Discovery, withDiscovery } from "./discovery/discovery.ts"
 import { exitOnHalt } from "./exitOnHalt.ts"
 import { readJson, readKeyFile, tryConfig } from "./files/readText.ts"
@@ -502,10 +502,32 @@ export const layerMember = (
     Layer.provideMerge(
       Layer.effect(
         Group,
-        Effect.map(loaded, (it) => withMemberView(it, { id, learner: options?.learner }))
+        Effect.map(loaded, (file) =>
+          withMemberView(resolveLeaving(file, id, options), { id, learner: options?.learner })
+        )
       )
     )
   )
+}
+
+/**
+ * The group may need a member's vote and state for the change that removes it. If the file no longer
+ * lists the member, it therefore resumes its stored epoch, and asks for the file's.
+ */
+const resolveLeaving = (
+  file: Group["Service"],
+  id: NodeId,
+  { dataDir }: MemberOptions = {}
+): Group["Service"] => {
+  if (file.system.rank(id) >= 0 || dataDir === undefined) return file
+  const own = readOwnEpoch(dataDir, file.name)
+  if (own === undefined || own.epoch >= file.epoch || own.system.rank(id) < 0) return file
+  const watch: Group["Service"]["watch"] = (changed) =>
+    Effect.andThen(
+      Effect.sync(() => changed(file)),
+      file.watch?.(changed) ?? Effect.never
+    )
+  return { ...own, watch }
 }
 
 /** Selects a durable member's key. A key that outlived the log could vote again without it. */
@@ -529,8 +551,6 @@ const findDefaultShare = (key: string | undefined, group: Group["Service"]): str
   return existsSync(file) ? file : undefined
 }
 
-const LEAVING_HINT = "; a member that is being removed restarts with its previous group file"
-
 const makeMember = Effect.fnUntraced(function* (
   path: string,
   id: NodeId,
@@ -544,7 +564,7 @@ const makeMember = Effect.fnUntraced(function* (
       ? makeConfigError(
           path,
           `unknown node ${id} in group "${group.name}"`,
-          `expected one of ${members}${group.epoch > 1 ? LEAVING_HINT : ""}`
+          `expected one of ${members}`
         )
       : makeConfigError(path, `missing or invalid node ID (${id})`, `expected one of ${members}`)
   }

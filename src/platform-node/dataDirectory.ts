@@ -9,7 +9,14 @@ import { join } from "node:path"
 import * as Effect from "effect/Effect"
 import { LIMITS } from "../base/limits.ts"
 import { StorageError } from "../group/errors.ts"
-import { EpochStore, MANIFEST_FILE } from "../runtime/host/epochStore.ts"
+import type { ParsedGroup } from "../group/Group.ts"
+import {
+  EpochStore,
+  type EpochsFile,
+  MANIFEST_FILE,
+  parseManifest
+} from "../runtime/host/epochStore.ts"
+import { readMetadataFile } from "../server/wal/metadataFile.ts"
 import { describeDiskError, describeForeignFile, KEY_FILE } from "../server/wal/scan.ts"
 import { openDirectory } from "./files/fileDisk.ts"
 import { HostPorts } from "./hostPorts.ts"
@@ -57,6 +64,14 @@ export const findMemberKey = (dataDir: string): string | undefined =>
 
 /** Returns true if the directory belongs to a durable node. */
 export const hasStore = (directory: string): boolean => existsSync(join(directory, MANIFEST_FILE))
+
+/** Returns the newest epoch that has a log in the directory, unless its manifest is unreadable. */
+export const readOwnEpoch = (directory: string, group: string): ParsedGroup | undefined => {
+  if (!hasStore(directory)) return undefined
+  const file = readMetadataFile<EpochsFile>(openDirectory(directory), MANIFEST_FILE)
+  const stored = "value" in file ? file.value : undefined
+  return stored && parseManifest(stored, group)?.live.at(-1)?.group
+}
 
 /** Opens and locks the directory until the scope closes. */
 export const openDisk = (directory: string) =>
