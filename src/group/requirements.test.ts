@@ -22,8 +22,14 @@ it.each<[string, "crash" | "byzantine", Weights, Weights, RegExp]>([
   ["add a heavy member", "byzantine", [1, 1, 1, 1], [1, 1, 1, 1, 3], /vouch/],
   ["replace two of four", "byzantine", [1, 1, 1, 1], [1, 1, 0, 0, 1, 1], /vouch/]
 ])("validateHandover: %s (%s)", (_, model, previous, next, expected) => {
-  const problem = validateHandover(toSystem(model, previous), toSystem(model, next))
+  const problem = validateHandover(toSystem(model, previous), toSystem(model, next), () => true)
   expect(problem?.reason ?? "accepted").toMatch(expected)
+})
+
+it("validateHandover does not count an ID that gets another key as staying", () => {
+  const system = toSystem("byzantine", [1, 1, 1, 1])
+  expect(validateHandover(system, system, (member) => member !== 4)).toBeUndefined()
+  expect(validateHandover(system, system, (member) => member < 3)?.reason).toMatch(/vouch/)
 })
 
 const toSpec = (stateful: StatefulSpec) => ({ name: "P", methods: [], stateful })

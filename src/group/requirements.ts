@@ -3,7 +3,9 @@
  * Nodes, membership changes, the simulator, the model checker, `quorate keygen` and the benchmarks
  * all use this module, so they accept the same groups.
  */
+
 import { LIMITS } from "../base/limits.ts"
+import type { NodeId } from "../base/NodeId.ts"
 import { type FaultModel, getMembersMin } from "../quorum/FaultModel.ts"
 import { checkIntersection, type QuorumSystem } from "../quorum/QuorumSystem.ts"
 import { computeSizes, getFaultsTolerated } from "../quorum/requirements.ts"
@@ -176,12 +178,15 @@ export const validateReconfigurable = (
 /**
  * Rejects a change whose new members could not join. They know only their own configuration, so
  * the members that stay must vouch for the group's history.
+ *
+ * @param hasSameKey returns false for an ID that the change gives to another node
  */
 export const validateHandover = (
   previous: QuorumSystem,
-  next: QuorumSystem
+  next: QuorumSystem,
+  hasSameKey: (member: NodeId) => boolean
 ): GroupProblem | undefined => {
-  const staying = next.members.filter((member) => previous.rank(member) >= 0)
+  const staying = next.members.filter((member) => previous.rank(member) >= 0 && hasSameKey(member))
   const weights = staying.map(next.weightOf)
   const mayFail = sum(weights.filter((weight) => weight <= next.faults))
   const faults = previous.isWeighted || next.isWeighted ? next.faults : previous.faults

@@ -49,6 +49,8 @@ import { WorkBudget } from "./workBudget.ts"
 export interface CoreParts {
   readonly engine: Engine
   readonly core: ReplicaCore
+  /** Absent in a group without durability. */
+  readonly wal: Wal | undefined
   readonly transfer: StateTransfer
   readonly penalties: Penalties
   /** Absent in a crash-tolerant group, and if the operator has turned throttling off. */
@@ -195,7 +197,7 @@ export const makeCore = (options: CoreOptions): CoreParts => {
     thresholdSigner,
     observers
   })
-  return { engine, core, transfer, penalties, budget }
+  return { engine, core, wal, transfer, penalties, budget }
 }
 
 const getProtocolId = ({ name }: ProtocolSpec): MethodId => getMethodId(name)

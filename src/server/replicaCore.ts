@@ -23,6 +23,7 @@ import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import { runToEnd } from "../base/runToEnd.ts"
 import { isControl } from "../link/sendQueue.ts"
+import { splitAtValues } from "../state/stateCodec.ts"
 import type { ClientMessage, MethodId, PeerMessage } from "../wire/messages/message.ts"
 import { DuplicateFilter } from "./duplicateFilter.ts"
 import { getClientIdentity } from "./engine/calls/sessions.ts"
@@ -30,7 +31,9 @@ import type { Engine } from "./engine/engine.ts"
 import { hasSender, type IncomingInput, type Input, type Route } from "./engine/types/input.ts"
 import type { Output, ThresholdVote } from "./engine/types/output.ts"
 import type { EffectOutcome } from "./engine/types/protocol.ts"
+import { Snapshot } from "./engine/types/snapshot.ts"
 import type { WalRecord } from "./engine/types/walRecord.ts"
+import type { State } from "./membership/handover.ts"
 import type { ReplicaObservers } from "./observers.ts"
 import { getMeteredBytes, type Penalties } from "./penalties.ts"
 import type { ReplicaPorts } from "./ports.ts"
@@ -39,8 +42,9 @@ import { type BatchVerifier, toIncomingInput } from "./signing/batchVerifier.ts"
 import type { ThresholdSigner } from "./signing/thresholdSigner.ts"
 import type { StateTransfer } from "./transfer/stateTransfer.ts"
 import { Dedup } from "./wal/dedup.ts"
+import { encodeStateFile, formatStateFile, readStateFile } from "./wal/inheritedState.ts"
 import { decodeRecord, encodeParts, encodeRecord } from "./wal/recordCodec.ts"
-import { describeBadRecord } from "./wal/scan.ts"
+import { describeBadRecord, describeReadError } from "./wal/scan.ts"
 import type { StorageProblem, Wal } from "./wal/wal.ts"
 import { type Sender, WORK, type WorkBudget } from "./workBudget.ts"
 
@@ -199,9 +203,19 @@ export class ReplicaCore {
     return undefined
   }
 
-  /** Logs the state from which a new epoch starts. Call it before {@link begin}. */
-  inherit(protocol: MethodId, index: number, bytes: Uint8Array): void {
-    this.pushEarly({ kind: "inherit", atMs: this.ports.clock.nowMs(), protocol, index, bytes })
+  /** Stores and installs the states from which a new epoch starts. Call it before `begin`. */
+  inherit(states: ReadonlyArray<State>): void {
+    const all = states.map(({ info, blob }) => {
+      // A snapshot would copy its pieces to join them.
+      const pieces = blob instanceof Snapshot ? [...blob.encode()] : [blob.bytes]
+      const chunks = encodeStateFile(blob.manifest, pieces)
+      return { info, pieces, name: formatStateFile(info.protocol), chunks }
+    })
+    // Start the write first, so that the disk works while the engine decodes.
+    this.wal?.writeStateFiles(all)
+    const atMs = this.ports.clock.nowMs()
+    for (const { info, pieces } of all)
+      this.pushEarly({ kind: "inherit", atMs, protocol: info.protocol, snapshot: info, pieces })
   }
 
   /** Whether the node is running, and everything that it has logged is on disk. */
@@ -771,8 +785,29 @@ export function* replayWal(
   const unreadable = yield* log.replaySteps((bytes) => {
     count++
     const record = invalid === undefined ? decodeRecord(bytes, dedup) : undefined
-    if (record !== undefined) each(record)
-    else invalid ??= describeBadRecord(count)
+    if (record === undefined) invalid ??= describeBadRecord(count)
+    else if (record.entries[0]?.kind === "inherited") invalid = replayInherited(log, record, each)
+    else each(record)
   })
   return unreadable ?? invalid
+}
+
+/** Replays an epoch's initial state as if the log itself contained it. */
+const replayInherited = (
+  log: Wal,
+  { entries: [first, ...rest] }: WalRecord,
+  each: (record: WalRecord) => void
+): StorageProblem | undefined => {
+  assert(first?.kind === "inherited", "the record must begin with the inherited state")
+  const { protocol, lane, index } = first
+  let bodies: ReadonlyArray<Uint8Array>
+  try {
+    bodies = [...splitAtValues(readStateFile(log.readFile, first))]
+  } catch (thrown) {
+    return describeReadError(`${log.path}/${formatStateFile(protocol)}`, thrown)
+  }
+  for (const [partNumber, body] of bodies.entries())
+    each({ entries: [{ kind: "part", protocol, partNumber, body }] })
+  each({ entries: [{ kind: "installed", protocol, lane, index, body: NO_BYTES }, ...rest] })
+  return undefined
 }

@@ -130,3 +130,25 @@ it("a configuration that is too large to reach the clients is rejected", async (
   const clients = Array.from({ length: 1_000 }, (_, i) => group.makeKey(`client-${i}`))
   await expect(change([node], { ...makeFile(2, 1), clients })).rejects.toThrow(/too large/)
 })
+
+it("a member that restarts with the file that removes it still hands over", async () => {
+  const { group, makeFile } = await setUp(2)
+  const [first, next] = [makeFile(1, 1, 2), makeFile(2, 2)]
+  for (const id of [1, 2]) await group.deploy(id, paxos(store), { groupFile: first })
+  for (const id of [1, 2]) await group.stop(id)
+  const staying = await group.deploy(2, paxos(store), { groupFile: next })
+  const leaving = await group.deploy(1, paxos(store), { groupFile: next })
+  await eventually(() => expect(staying.epoch()).toMatchObject({ number: 2, role: "member" }))
+  await eventually(() => expect(leaving.epoch()).toMatchObject({ role: "released" }))
+})
+
+it("a node that claims a member's ID with another key is told nothing", async () => {
+  const { group, makeFile } = await setUp(3)
+  const member = await group.deploy(1, paxos(store), { groupFile: makeFile(1, 1, 2) })
+  const [own, , other] = group.config.nodes
+  const forged = { ...makeFile(2, 1, 2), nodes: [own!, { ...other!, id: 2 }] }
+  const options = { groupFile: forged, dataDir: group.dataDir(3) }
+  const impostor = await group.deploy(2, paxos(store), options)
+  await explains(impostor, forged, /node 1 .* has not been given a configuration that lists this/)
+  expect([impostor.epoch(), member.epoch()?.number]).toEqual([undefined, 1])
+})

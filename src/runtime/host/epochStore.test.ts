@@ -9,8 +9,6 @@ import { type Group, type GroupConfig, parseGroup } from "../../group/Group.ts"
 import { decodePlan, type GroupPlan, toEpochPlan } from "../../group/groupPlan.ts"
 import { FileDisk, openFileDisk } from "../../platform-node/files/fileDisk.ts"
 import { EMPTY_MANIFEST } from "../../server/membership/membership.ts"
-import { makeBlob } from "../../state/blob.ts"
-import { makeStateInfo } from "../../wire/membershipStatus.ts"
 import { HANDOVER, makeStatement } from "../../wire/statement.ts"
 import { EpochStore } from "./epochStore.ts"
 
@@ -151,19 +149,6 @@ describe("EpochStore", () => {
     assert.equal(readFileSync(join(aside, `${LOG}.later`), "utf8"), "late")
     const copy = storeAt(disk.openDirectory("quarantined-epochs"))
     assert.equal(text(copy.getDisk(copy.manifest.live[0]!.number).read(LOG)), "one")
-    disk.close()
-  })
-
-  it("keeps an initial state for as long as the manifest lists it", async () => {
-    const disk = diskAt(join(makeTempDir(), "data"))
-    const blob = makeBlob(bytes("a state".repeat(100)), 64)
-    const info = makeStateInfo({ protocol: 7, digest: blob.digest, length: blob.length })
-    await new Promise((done) => storeAt(disk).storeState(2, [{ info, blob }], done))
-    storeAt(disk).save({ ...withLogs(TWO), initial: [info] })
-    const loaded = storeAt(disk).loadState(2, info)
-    assert.deepEqual([loaded.manifest, loaded.bytes], [blob.manifest, blob.bytes])
-    storeAt(disk).save(withLogs(TWO))
-    await eventually(() => assert.deepEqual(disk.list(), ["epochs"]))
     disk.close()
   })
 

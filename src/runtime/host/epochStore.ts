@@ -2,7 +2,7 @@
  * Manages the layout of a node's data directory across membership changes.
  *
  * The first epoch's log is in the data directory itself, and each later one is in a subdirectory
- * `epoch-N`. That epoch's initial state is in `state-N` for as long as a member may need it.
+ * `epoch-N`.
  *
  * The manifest file `epochs` holds the chain of certificates and lists the logs, and is replaced
  * atomically. A log is listed before its node sends anything, and unlisted before it is deleted, so
@@ -12,24 +12,17 @@
  * moved to `quarantined-epochs`, which is laid out so that `quorate recover` can read it.
  */
 import { fromJson, type JsonValue, toJson } from "@bufbuild/protobuf"
-import {
-  type StateInfo,
-  StateInfoSchema,
-  StatementSchema
-} from "../../../gen/quorate/v1/membership_pb.ts"
-import { toBigEndian, toHex } from "../../base/bytes.ts"
+import { StateInfoSchema, StatementSchema } from "../../../gen/quorate/v1/membership_pb.ts"
+import { toHex } from "../../base/bytes.ts"
 import { getErrorHint, getErrorMessage, isDataLoss } from "../../base/errorMessage.ts"
 import type { Disk, DiskFailure } from "../../base/ports.ts"
 import { sha256 } from "../../base/sha256.ts"
-import { tryOrUndefined } from "../../base/tryOrUndefined.ts"
 import type { GroupConfig } from "../../group/Group.ts"
 import { decodePlan, type GroupPlan } from "../../group/groupPlan.ts"
 import { listRequesters, type Requesters } from "../../group/linkPolicy.ts"
-import type { State } from "../../server/membership/handover.ts"
 import { CHAIN_MAX, EMPTY_MANIFEST, type Manifest } from "../../server/membership/membership.ts"
 import { encodeMetadataFile, readMetadataFile } from "../../server/wal/metadataFile.ts"
 import type { StorageProblem } from "../../server/wal/wal.ts"
-import type { Blob } from "../../state/blob.ts"
 import type { Statement } from "../../wire/statement.ts"
 
 /** The third argument of {@link decodePlan}. */
@@ -41,8 +34,6 @@ export const MANIFEST_FILE = "epochs"
 export const QUARANTINED_EPOCHS_DIR = "quarantined-epochs"
 /** The name prefix of a directory that is being deleted. */
 const DISCARDED_PREFIX = "discarded-"
-/** A state file holds the length of its list of chunks, that list, and then the snapshot. */
-const PREFIX_BYTES = 4
 
 /** What the manifest file records about the clients, by epoch number. */
 interface Access {
@@ -142,55 +133,17 @@ export class EpochStore {
 
   /** Deletes what an interrupted attempt to open an epoch has written. It has sent nothing. */
   discard(number: number, done: DiskCallback): void {
-    const names = this.disk
-      .list()
-      .filter((it) => [`epoch-${number}`, `state-${number}`].includes(it))
-    if (names.length === 0) return
-    // Deletion is asynchronous, but the caller immediately reuses the names.
+    const name = `epoch-${number}`
+    if (!this.disk.list().includes(name)) return
+    // Deletion is asynchronous, but the caller immediately reuses the name.
     const discarded = `${DISCARDED_PREFIX}${number}`
     this.disk.openDirectory!(discarded)
-    this.disk.moveInto!(discarded, names)
+    this.disk.moveInto!(discarded, [name])
     this.disk.removeDirectory!(discarded, done)
   }
 
-  /** Writes an epoch's initial state, and calls `done` once. */
-  storeState(number: number, [first, ...rest]: ReadonlyArray<State>, done: DiskCallback): void {
-    if (first === undefined) return done(undefined)
-    const { manifest, bytes } = first.blob
-    const disk = this.disk.openDirectory!(`state-${number}`)
-    const chunks = [toBigEndian(manifest.length, PREFIX_BYTES), manifest, bytes]
-    disk.append(`${first.info.protocol}`, chunks, (failure) => {
-      disk.close()
-      if (failure === undefined) this.storeState(number, rest, done)
-      else done(failure)
-    })
-  }
-
-  /** Returns a stored state, which is read on demand. Its receiver detects any corruption. */
-  loadState(number: number, { protocol, digest, length }: StateInfo): Blob {
-    const disk = this.disk.openDirectory!(`state-${number}`)
-    const read = (from: number, size: number): Uint8Array => {
-      const into = new Uint8Array(size)
-      tryOrUndefined(() => disk.readInto(`${protocol}`, from, into))
-      return into
-    }
-    const manifestBytes = new DataView(read(0, PREFIX_BYTES).buffer).getUint32(0)
-    const manifest = read(PREFIX_BYTES, Math.min(manifestBytes, length + 1_024))
-    const slice = (offset: number, size: number) =>
-      read(PREFIX_BYTES + manifest.length + offset, Math.min(size, length - offset))
-    return {
-      digest,
-      length,
-      manifest,
-      slice,
-      get bytes() {
-        return slice(0, length)
-      }
-    }
-  }
-
   /**
-   * Durably replaces the manifest, and then deletes the logs and states that it no longer lists.
+   * Durably replaces the manifest, and then deletes the logs that it no longer lists.
    * @param done called once for each deleted file or directory
    */
   save(manifest: Manifest<GroupPlan>, done: DiskCallback = () => {}): void {
@@ -240,17 +193,15 @@ export class EpochStore {
   }
 
   private removeUnlisted(done: DiskCallback): void {
-    const { root, opened, live, initial } = this.manifest
+    const { root, opened, live } = this.manifest
     const names = this.disk.list()
     const hasQuarantine = root !== undefined && names.includes(QUARANTINED_EPOCHS_DIR)
     const quarantined = hasQuarantine ? this.openQuarantine(root.group.name).manifest.live : []
     for (const name of names) {
-      const [, kind, digits] = /^(epoch|state|wal)-(\d+)$/.exec(name) ?? []
+      const [, kind, digits] = /^(epoch|wal)-(\d+)$/.exec(name) ?? []
       const number = kind === "wal" ? 1 : Number(digits)
-      const isOf = (plan: GroupPlan) => kind !== "state" && plan.number === number
-      const isListed =
-        live.some(isOf) || (kind === "state" && number === opened && initial.length > 0)
-      if (kind === undefined || number > opened || isListed) continue
+      const isOf = (plan: GroupPlan) => plan.number === number
+      if (kind === undefined || number > opened || live.some(isOf)) continue
       if (quarantined.some(isOf)) this.disk.moveInto!(QUARANTINED_EPOCHS_DIR, [name])
       else if (kind === "wal") this.disk.remove(name, done)
       else this.disk.removeDirectory!(name, done)

@@ -44,6 +44,7 @@ import { describeMissingStore } from "../../server/wal/wal.ts"
 import type { Hello } from "../../wire/channelHello.ts"
 import { GOODBYE_CHAIN_BYTES_MAX, type Goodbye } from "../../wire/goodbye.ts"
 import { getOverheadBytesMax } from "../../wire/statement.ts"
+import { toSingleLine } from "../telemetry/rateLimitedLog.ts"
 import { makeClock } from "../transport/clocks.ts"
 import { makeUnaryError } from "../transport/Transport.ts"
 import { EpochRuntime, type ReplicaDeps } from "./epochRuntime.ts"
@@ -303,7 +304,7 @@ export class GroupNode implements Reconfigurator, HostedReplica {
   readonly explain = (config: GroupConfig): string => {
     const plan = this.parse(config)
     if (isError(plan)) return plan.message
-    return this.findOutcome(plan)?.message ?? this.membership.explain(plan)
+    return this.findOutcome(plan)?.message ?? toSingleLine(this.membership.explain(plan))
   }
 
   /** Asks for the group file's configuration, in place of that of its previous version. */
@@ -377,7 +378,7 @@ export class GroupNode implements Reconfigurator, HostedReplica {
     if (rejection !== undefined) return done(rejection)
     if (plan.number <= (membership.newest?.number ?? 0))
       return void (membership.isEstablished && this.role !== "candidate" && done())
-    const [reason, nowMs] = [membership.explain(plan), this.clock.nowMs()]
+    const [reason, nowMs] = [toSingleLine(membership.explain(plan)), this.clock.nowMs()]
     if (reason !== wait.reason) request.wait = { reason, sinceMs: nowMs }
     const level = nowMs < wait.sinceMs + WAIT_MS.warn ? "Info" : "Warn"
     if (reason !== wait.reason || nowMs < wait.sinceMs + WAIT_MS.explain) return
@@ -419,10 +420,15 @@ export class GroupNode implements Reconfigurator, HostedReplica {
       return fail('transport "unary" does not support membership changes', 'use transport "http2"')
     if (!group.durable || !this.canChange)
       return fail(NOT_DURABLE, 'bootstrap the group with "durable": true')
+    const previous = newest?.number === number - 1 ? newest : undefined
+    const hasSameKey = (id: NodeId): boolean => {
+      const [before, after] = [previous?.keys.get(id), group.keys.get(id)]
+      return before === undefined || after === undefined || bytesEqual(before, after)
+    }
     const blocked =
       validateReconfigurable(specs) ??
       validateGroup(specs, group.system) ??
-      (newest?.number === number - 1 ? validateHandover(newest.system, group.system) : undefined)
+      (previous && validateHandover(previous.system, group.system, hasSameKey))
     if (blocked !== undefined) return fail(blocked.reason, blocked.hint)
     // A stop sign must fit in a batch, and its certificate in the messages that lead clients on.
     const room = GOODBYE_CHAIN_BYTES_MAX - getOverheadBytesMax((newest ?? this.file).system)
@@ -462,6 +468,7 @@ export class GroupNode implements Reconfigurator, HostedReplica {
       clock,
       verify: transport.crypto?.verifySync,
       parsePlan: (config) => decodePlan(config, this.file.group.name, this.view),
+      getLinkSettings: ({ group }) => `${group.transport} ${group.security}`,
       requestStatus: links.requestStatus,
       requestRange: links.requestRange,
       save: (manifest) => void (store?.supportsEpochs && store.save(manifest, report)),
@@ -470,11 +477,6 @@ export class GroupNode implements Reconfigurator, HostedReplica {
         runToEnd(this.openRuntime(plan, true))
       },
       getNode: (number) => this.runtimes.get(number)?.node,
-      storeState: (number, states, done) =>
-        store!.storeState(number, states, (failure) =>
-          failure === undefined ? done() : this.halt(`failed to store the state: ${failure}`)
-        ),
-      loadState: (number, info) => store!.loadState(number, info),
       start: (plan, isFirstTime) => {
         Effect.runSync(this.runtimes.get(plan.number)!.listen(isFirstTime))
         const members = listPeers(plan).map(formatPeer).join(", ")

@@ -8,6 +8,7 @@
  * because their authors retransmit them.
  */
 
+import { assert } from "../../base/assert.ts"
 import { mark } from "../../base/coverageMark.ts"
 import { formatThrown } from "../../base/errorMessage.ts"
 import { decodeState, encodeState } from "../../state/stateCodec.ts"
@@ -136,6 +137,8 @@ const replayEntry = (state: EngineState, entry: WalEntry): void => {
       return state.machines.get(entry.protocol)?.decoder.addPart(entry)
     case "installed":
       return replayInstalled(state, entry)
+    case "inherited":
+      return assert(false, "replay must load the inherited state from its file")
     case "snapshotDue":
       state.machines.get(entry.protocol)?.snapshotsAt.add(entry.index)
       return

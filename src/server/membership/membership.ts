@@ -36,7 +36,7 @@ import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Signer } from "../../base/ports.ts"
 import { sha256 } from "../../base/sha256.ts"
-import { type Blob, toBlob } from "../../state/blob.ts"
+import { tryOrUndefined } from "../../base/tryOrUndefined.ts"
 import { GOODBYE_CHAIN_BYTES_MAX } from "../../wire/goodbye.ts"
 import {
   isSameState,
@@ -66,6 +66,7 @@ import {
   signStatement
 } from "../../wire/statement.ts"
 import type { FetchRange, RangeReply } from "../transfer/offers.ts"
+import { openStateFile, type ReadFile } from "../wal/inheritedState.ts"
 import { advanceBallot, type Ballot, listVotes } from "./ballot.ts"
 import { Handover, type HandoverPorts, type Holder, type State } from "./handover.ts"
 import { type EpochNode, OldEpoch } from "./oldEpoch.ts"
@@ -106,17 +107,14 @@ export interface MembershipPorts<Plan extends EpochPlan>
   extends ChainPorts<Plan>,
     SurveyPorts<Plan>,
     HandoverPorts<Plan> {
-  /**
-   * Durably replaces the manifest, and then deletes the logs and states that it no longer lists.
-   */
+  /** Durably replaces the manifest, and then deletes the logs that it no longer lists. */
   readonly save: (manifest: Manifest<Plan>) => void
+  /** Describes how an epoch's members are dialed and authenticated, which its digest omits. */
+  readonly getLinkSettings?: (plan: Plan) => string
   /** Creates an epoch's node with an empty log. It sends nothing until {@link start}. */
   readonly create: (plan: Plan) => void
   /** Returns the node of an epoch that has been created or is live. */
   readonly getNode: (epoch: number) => EpochNode | undefined
-  /** Writes an epoch's initial state to disk, and calls `done` once it is durable. */
-  readonly storeState: (epoch: number, states: ReadonlyArray<State>, done: () => void) => void
-  readonly loadState: (epoch: number, info: StateInfo) => Blob
   /** @param isFirstTime whether the node cannot have opened the epoch before, from another disk */
   readonly start: (plan: Plan, isFirstTime: boolean) => void
   /** @param isQuarantined whether the log must be kept, because no later epoch has inherited it */
@@ -155,7 +153,6 @@ const ALERT_MS = 3_000
 const FETCH_AFTER_MS = 1_000
 /** The time for the first round of a ballot. Later rounds take longer. */
 const ROUND_MS = 1_000
-const OBSTACLE_LENGTH_MAX = 512
 const NO_QUORUM = "this node is catching up, or has no links to a quorum"
 const FINISHING = "has yet to finish the calls and Effects of the previous epoch"
 /** The start of the obstacle that a wrong address or ID causes. */
@@ -183,7 +180,7 @@ export class Membership<Plan extends EpochPlan> {
   /** The members of the newest epoch that are known to have opened it. */
   private readonly openedBy = new Set<NodeId>()
   /** The epoch whose initial state is being written to disk. */
-  private opening: { plan: Plan; initial: ReadonlyArray<StateInfo>; isStored: boolean } | undefined
+  private opening: { plan: Plan; initial: ReadonlyArray<StateInfo> } | undefined
   private old: OldEpoch | undefined
   /** The newest epoch in which this process has seen its engine serve. */
   private servedEpoch = 0
@@ -259,7 +256,7 @@ export class Membership<Plan extends EpochPlan> {
     return () => void (--change.askers === 0 && this.changes.delete(key))
   }
 
-  /** Explains why a requested change has not been decided, as well as this node can tell. */
+  /** Explains why a requested change has not been decided. It may quote a faulty peer. */
   explain(plan: Plan): string {
     const id = sha256(plan.encodedConfig)
     const { newest } = this
@@ -273,8 +270,7 @@ export class Membership<Plan extends EpochPlan> {
     for (const peer of [newest, plan].flatMap(listPeers)) {
       if (newest.system.rank(peer.id) < 0) continue
       const change = this.survey.getStatus(peer)?.changes.find((it) => bytesEqual(it.id, id))
-      const obstacle = change?.obstacle.slice(0, OBSTACLE_LENGTH_MAX)
-      if (obstacle) return `${formatPeer(peer)} reports: ${obstacle}`
+      if (change?.obstacle) return `${formatPeer(peer)} reports: ${change.obstacle}`
     }
     if (this.current !== undefined) return NO_QUORUM
     return "too few members have been asked for this change; give them the same configuration"
@@ -402,8 +398,8 @@ export class Membership<Plan extends EpochPlan> {
       this.ports.onPeerOpened?.(peer.id)
     }
     const { initial, opened } = this.stored
-    if (initial.length === 0 || opened !== newest.number || this.openedBy.size < newest.system.size)
-      return
+    if (initial.length === 0) return this.current?.wal?.dropStateFiles()
+    if (opened !== newest.number || this.openedBy.size < newest.system.size) return
     this.handover.held.delete(opened)
     this.save({ initial: [] })
   }
@@ -428,9 +424,8 @@ export class Membership<Plan extends EpochPlan> {
         if (root === undefined) return []
         // Several rounds of a ballot can certify the same successor.
         const said = certificates.map((it) => encodeStatementPreimage({ ...it, round: 0 }))
-        return [
-          { id: peer.id, root, certificates, history: [root.digest, ...said].map(toHex).join() }
-        ]
+        const history = [this.ports.getLinkSettings?.(root), ...[root.digest, ...said].map(toHex)]
+        return [{ id: peer.id, root, certificates, history: history.join() }]
       })
       for (const { root, certificates, history } of claims) {
         const witnesses = claims.filter((it) => it.history === history).map(({ id }) => id)
@@ -613,14 +608,10 @@ export class Membership<Plan extends EpochPlan> {
   }
 
   private beginOpening(plan: Plan, states: ReadonlyArray<State>): void {
-    const opening = { plan, initial: states.map(({ info }) => info), isStored: false }
-    this.opening = opening
+    this.opening = { plan, initial: states.map(({ info }) => info) }
     this.ports.create(plan)
     const { core, engine } = this.ports.getNode(plan.number)!
-    // A snapshot joins its pages on each access.
-    const joined = states.map(({ info, blob }) => ({ info, blob: toBlob(blob.bytes, blob) }))
-    this.ports.storeState(plan.number, joined, () => (opening.isStored = true))
-    for (const { info, blob } of joined) core.inherit(info.protocol, info.index, blob.bytes)
+    core.inherit(states)
     const isSkipped = (it: Plan) => it.number > this.stored.opened && it.number < plan.number
     const hasSkipped = this.plans.some((it) => isSkipped(it) && this.isMember(it))
     const gaps = engine.status.countFinalGaps(!hasSkipped)
@@ -628,8 +619,8 @@ export class Membership<Plan extends EpochPlan> {
   }
 
   private finishOpening(): void {
-    const { plan, initial, isStored } = this.opening!
-    if (!isStored || this.ports.getNode(plan.number)?.core.isDurable !== true) return
+    const { plan, initial } = this.opening!
+    if (this.ports.getNode(plan.number)?.core.isDurable !== true) return
     const { opened, live } = this.stored
     assert(plan.number > opened && live.length < 2, "epochs must open in order, one at a time")
     this.opening = undefined
@@ -643,7 +634,11 @@ export class Membership<Plan extends EpochPlan> {
 
   private holdInitialState(): void {
     const { opened, initial } = this.stored
-    const states = initial.map((info) => ({ info, blob: this.ports.loadState(opened, info) }))
+    // The receiver detects a file that is corrupt or unreadable, and asks another member.
+    const read: ReadFile = (name, from, length) =>
+      tryOrUndefined(() => this.ports.getNode(opened)?.wal?.readFile(name, from, length)) ??
+      new Uint8Array(length)
+    const states = initial.map((info) => ({ info, blob: openStateFile(read, info) }))
     this.handover.held.clear()
     if (states.length > 0) this.handover.held.set(opened, states)
   }

@@ -17,7 +17,7 @@ import type { ReplicaEndpoint } from "../endpoint.ts"
 import type { CoreParts } from "../node.ts"
 
 /** The parts of an epoch's node that a membership change uses. */
-export interface EpochNode extends Pick<CoreParts, "engine" | "core"> {
+export interface EpochNode extends Pick<CoreParts, "engine" | "core" | "wal"> {
   readonly endpoint: Pick<ReplicaEndpoint, "isParticipating"> & {
     channelTo(member: NodeId): unknown
   }

@@ -259,7 +259,8 @@ const ENTRIES: Entries = {
     }
   ],
   effectEnded: [25, { session, index, step: text }],
-  gaps: [26, { count: uint }]
+  gaps: [26, { count: uint }],
+  inherited: [27, { protocol, lane, index: uint, digest: block, length: uint }]
 }
 
 interface Layout {

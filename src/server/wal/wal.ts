@@ -17,7 +17,7 @@
  *
  * format.ts defines the file format, and recordCodec.ts and dedup.ts encode the records. scan.ts
  * verifies the log at startup, scrubber.ts verifies it in the background, and salvage.ts recovers
- * the intact prefix of a corrupt log.
+ * the intact prefix of a corrupt log. The log of a later epoch starts from inheritedState.ts.
  */
 import { assert } from "../../base/assert.ts"
 import { acquireBytes, LARGE_BYTES_MIN, releaseBytes } from "../../base/buffers.ts"
@@ -38,6 +38,7 @@ import {
   type SplitRecord,
   splitRecord
 } from "./format.ts"
+import { isStateFile, type ReadFile } from "./inheritedState.ts"
 import {
   describeDiskError,
   describeForeignFile,
@@ -87,6 +88,11 @@ class PartIterator {
   }
 }
 
+interface StateFile {
+  readonly name: string
+  readonly chunks: ReadonlyArray<Uint8Array>
+}
+
 /** A checkpoint that is in progress. */
 interface Checkpoint {
   readonly parts: PartIterator
@@ -129,6 +135,8 @@ export class Wal {
   private truncationWarning: string | undefined
   /** The segments that a durable checkpoint has replaced and that await deletion, oldest first. */
   private readonly obsoleteSegments: Array<{ readonly name: string; readonly bytes: number }> = []
+  /** The files that hold the epoch's initial state. */
+  private stateFiles: ReadonlyArray<string> = []
   private listener: WalListener | undefined
   private failed: DiskFailure | undefined
 
@@ -245,6 +253,7 @@ export class Wal {
         `${scan.lastWritten - end} incomplete or corrupt bytes at byte ${end}; this ` +
         "is expected after a crash, otherwise check the disk"
     }
+    this.stateFiles = disk.list().filter(isStateFile)
     this.resumeFromScan(found, scan)
     return undefined
   }
@@ -276,6 +285,38 @@ export class Wal {
   listen(listener: WalListener): void {
     assert(this.listener === undefined, "log already has a listener")
     this.listener = listener
+  }
+
+  /** Writes the files of the epoch's initial state, ahead of all records. */
+  writeStateFiles([file, ...rest]: ReadonlyArray<StateFile>): void {
+    assert(this.lastDurable === 0, "the initial state must precede all records")
+    this.writing = file !== undefined
+    if (file === undefined) return this.listener?.onDurable()
+    this.stateFiles = [...this.stateFiles, file.name]
+    this.disk.append(file.name, file.chunks, (failure) =>
+      failure === undefined ? this.writeStateFiles(rest) : this.fail(failure)
+    )
+  }
+
+  /** @throws Error like `Disk.read` */
+  readonly readFile: ReadFile = (name, from, length) => {
+    const into = new Uint8Array(length)
+    this.disk.readInto(name, from, into)
+    return into
+  }
+  get path(): string {
+    return this.disk.path
+  }
+
+  /** Deletes the initial state, unless a restart would still read it. */
+  dropStateFiles(): void {
+    if (this.stateFiles.length === 0 || this.needsStateFiles) return
+    for (const name of this.stateFiles) this.obsoleteSegments.push({ name, bytes: 0 })
+    this.stateFiles = []
+    this.deleteOld()
+  }
+  private get needsStateFiles(): boolean {
+    return this.stateFiles.length > 0 && this.sizes.has(1)
   }
 
   /** Calls {@link queue}, then {@link flush}. */
@@ -385,7 +426,9 @@ export class Wal {
     )
     const busy = this.checkpointing || this.obsoleteSegments.length > 0
     const isCorrupt = this.corruptSegment >= this.start
-    const isDue = this.checkpointWanted || isCorrupt || this.newBytes >= thresholdBytes
+    // The scrubber reads only segments, so the log must not depend on other files for long.
+    const isWanted = this.checkpointWanted || isCorrupt || this.needsStateFiles
+    const isDue = isWanted || this.newBytes >= thresholdBytes
     return !busy && this.failed === undefined && isDue
   }
   /** Whether a checkpoint is queued or being written. */

@@ -226,6 +226,14 @@ export const arbEntry: fc.Arbitrary<WalEntry> = fc.oneof(
   fc.record({ kind: fc.constant("gaps" as const), count: arbCounter(1) }),
   arbCheckpointEntry,
   fc.record({
+    kind: fc.constant("inherited" as const),
+    protocol: arbUint32,
+    lane,
+    index: arbCounter(1),
+    digest: body,
+    length: arbCounter(0)
+  }),
+  fc.record({
     kind: fc.constant("decided" as const),
     protocol: arbUint32,
     lane,

@@ -13,6 +13,8 @@
 import { assert } from "../../../base/assert.ts"
 import { bytesEqual } from "../../../base/bytes.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
+import { tryOrUndefined } from "../../../base/tryOrUndefined.ts"
+import { decodeTrusted } from "../../../state/stateCodec.ts"
 import { rejectPendingAttempts } from "../calls/replies.ts"
 import type { EngineState } from "../engineState.ts"
 import { resumeLane } from "../peers/voteRouting.ts"
@@ -96,7 +98,10 @@ export const installSnapshot = (
   index: number,
   parts: unknown
 ): void => {
-  if (!installState(state, machine, index, parts)) return
+  if (index <= machine.lane.applied) return state.outbox.count("install_old")
+  if (!machine.install(index, parts))
+    return state.outbox.report("ignored", "failed to decode a snapshot")
+  state.outbox.log(machine.toInstalledEntry(machine.snapshot()))
   // Run the hook before applying later decisions, because the protocol may need to vote on the
   // state at exactly this index.
   runLaneHook(state, "onSnapshotInstalled", machine.lane.key, { index })
@@ -104,39 +109,20 @@ export const installSnapshot = (
   rejectPendingAttempts(state, machine.protocol)
 }
 
-/**
- * Installs and logs a decoded snapshot. On success, call {@link resumeStateMachine} afterward.
- * @returns false if the snapshot is invalid or is not newer than the current state
- */
-const installState = (
-  state: EngineState,
-  machine: StateMachineRunner,
-  index: number,
-  parts: unknown
-): boolean => {
-  if (index <= machine.lane.applied) {
-    state.outbox.count("install_old")
-    return false
-  }
-  if (!machine.install(index, parts)) {
-    state.outbox.report("ignored", "failed to decode a snapshot")
-    return false
-  }
-  state.outbox.log(machine.toInstalledEntry(machine.snapshot()))
-  return true
-}
-
 /** Starts a new log with the previous epoch's final state, so that a restart needs no other. */
 export const inheritState = (
   state: EngineState,
-  { protocol, index, bytes }: Extract<Input, { kind: "inherit" }>
+  { protocol, snapshot, pieces }: Extract<Input, { kind: "inherit" }>
 ): void => {
   const machine = state.machines.get(protocol)
   assert(!state.booted && machine !== undefined, "a state must be inherited before the boot")
-  if (!installState(state, machine, index, machine.decoder.decode(bytes)))
+  const [{ index, digest, length }, lane] = [snapshot, machine.lane.key]
+  const parts = tryOrUndefined(() => decodeTrusted(pieces))
+  if (!machine.install(index, parts))
     return state.outbox.halt("failed to decode the state of the previous epoch")
+  state.outbox.log({ kind: "inherited", protocol, lane, index, digest, length })
   // This epoch's members must not vote again on indexes that the previous epoch decided.
-  raiseLowWatermark(state, { kind: "lowWatermark", lane: machine.lane.key, index: index + 1 })
+  raiseLowWatermark(state, { kind: "lowWatermark", lane, index: index + 1 })
 }
 
 /** Installs a snapshot from the WAL during replay. */

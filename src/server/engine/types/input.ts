@@ -11,6 +11,7 @@ import {
   type Request
 } from "../../../wire/messages/message.ts"
 import type { EffectOutcome } from "./protocol.ts"
+import type { SnapshotMetadata } from "./snapshot.ts"
 import type { WalRecord } from "./walRecord.ts"
 
 /** Identifies the client link on which replies are sent. A process never reuses a route. */
@@ -112,8 +113,8 @@ export type Input =
       readonly kind: "inherit"
       readonly atMs: number
       readonly protocol: MethodId
-      readonly index: number
-      readonly bytes: Uint8Array
+      readonly snapshot: SnapshotMetadata
+      readonly pieces: ReadonlyArray<Uint8Array>
     }
   /** Adds the gaps of an earlier epoch, whose WAL is about to be deleted. */
   | {

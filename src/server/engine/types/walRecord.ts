@@ -5,7 +5,7 @@ import type { EpochStatus } from "../../../wire/messages/epochStatus.ts"
 import type { LaneKey } from "../../../wire/messages/laneKey.ts"
 import type { MethodId, PhaseMessage } from "../../../wire/messages/message.ts"
 import type { Batch } from "./batch.ts"
-import type { Snapshot } from "./snapshot.ts"
+import type { Snapshot, SnapshotMetadata } from "./snapshot.ts"
 
 /** A call's final reply or failure at this node. */
 export interface FinalEntry {
@@ -74,6 +74,12 @@ export interface InstalledEntry {
   readonly body: Uint8Array
   /** The same snapshot, which lets the WAL write it in parts. Absent during replay. */
   readonly snapshot?: Snapshot
+}
+/** The previous epoch's final state, which is in a file. Replay turns it into `installed`. */
+export interface InheritedEntry extends SnapshotMetadata {
+  readonly kind: "inherited"
+  readonly protocol: MethodId
+  readonly lane: LaneKey
 }
 /** One part of a snapshot that is too large for one record. `installed` follows the last part. */
 export interface SnapshotPartEntry {
@@ -189,6 +195,7 @@ export type WalEntry =
   | DecidedEntry
   | SnapshotDueEntry
   | InstalledEntry
+  | InheritedEntry
   | SnapshotPartEntry
   | OfferedEntry
   | WatermarkEntry

@@ -1,7 +1,6 @@
 import type { Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
-import type { State } from "../../../server/membership/handover.ts"
 import {
   EMPTY_MANIFEST,
   type Manifest,
@@ -32,9 +31,6 @@ export interface SimHostOptions {
   readonly makeNode: (epoch: SimEpoch, onHalt: () => void) => SimReplica
 }
 
-/** The longest time that a host takes to store an epoch's initial state. */
-const STORE_MS_MAX = 100
-
 /** The timing of a disk rollback, in milliseconds. See {@link SimHost.rollBackDisk}. */
 export interface DiskRollback {
   readonly ageMs: number
@@ -54,7 +50,6 @@ export class SimHost {
   private readonly options: SimHostOptions
   /** What the disk holds besides the logs. */
   manifest: Manifest<EpochPlan>
-  private readonly states = new Map<number, ReadonlyArray<State>>()
   /** Absent while the host is down. */
   membership: Membership<EpochPlan> | undefined
   /** The node of an epoch that is being opened. A crash discards it. */
@@ -222,7 +217,7 @@ export class SimHost {
   private makePorts(
     later: (delayMs: number, then: () => void) => void
   ): MembershipPorts<EpochPlan> {
-    const { epochs, network, random } = this.options
+    const { epochs, network } = this.options
     const { time, record } = epochs[0]!.world
     const from = this.node
     return {
@@ -244,13 +239,6 @@ export class SimHost {
       // This is `undefined` while a node that was killed on its own is waiting to restart.
       getNode: (number) =>
         (this.opening?.number === number ? this.opening.node : this.nodes.get(number))?.running,
-      storeState: (number, states, done) =>
-        later(random.below(STORE_MS_MAX), () => {
-          this.states.set(number, states)
-          done()
-        }),
-      loadState: (number, { protocol }) =>
-        this.states.get(number)!.find(({ info }) => info.protocol === protocol)!.blob,
       start: ({ number }, isFirstTime) => {
         const { node } = this.opening!
         record("epoch opened", from, number)

@@ -1,7 +1,9 @@
 import type { Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
+import type { WalEntry } from "../../../server/engine/types/walRecord.ts"
 import { Dedup } from "../../../server/wal/dedup.ts"
+import { openStateFile } from "../../../server/wal/inheritedState.ts"
 import { Wal } from "../../../server/wal/wal.ts"
 import type { Checkers } from "../../invariants/checkers.ts"
 import { decodeParts, WalChecker } from "../../invariants/checkWal.ts"
@@ -112,11 +114,19 @@ export class SimStorage {
     this.wal.checkpointWanted = true
   }
 
+  private readonly loadInherited = (entry: WalEntry): WalEntry =>
+    entry.kind === "inherited"
+      ? { ...entry, kind: "installed", body: openStateFile(this.wal!.readFile, entry).bytes }
+      : entry
+
   private makeChecker(): WalChecker {
     const { checkers, node, world } = this.options
     const dedup = new Dedup()
     return new WalChecker({
-      onDurable: (parts) => checkers.onDurable(node, decodeParts(parts, dedup)),
+      onDurable: (parts) => {
+        const record = decodeParts(parts, dedup)
+        checkers.onDurable(node, record && { entries: record.entries.map(this.loadInherited) })
+      },
       onCheckpoint: () => {
         this.hasCheckpoint = true
         world.record("checkpoint", node, 0)
