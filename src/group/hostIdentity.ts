@@ -56,17 +56,18 @@ export const getLinkTarget = (
 /**
  * Creates the handshake for incoming links, which serves all groups on the host.
  *
- * @param admits whether a host with this key may connect; by default, whether any group admits it
+ * @param allow returns the reason to reject a host; by default, any group may admit it
  */
 export const makeAcceptHandshake = (
   groups: ReadonlyArray<AccessConfig>,
   identity: Identity,
-  admits = (key: Uint8Array): boolean => groups.some((group) => canConnect(group, key))
+  allow = (key: Uint8Array): Goodbye | undefined =>
+    groups.some((group) => canConnect(group, key)) ? undefined : rejectUnlistedKey(key)
 ): Handshake =>
   makeAcceptorHandshake({
     ...toKeyOptions(identity),
     securityLevels: [...new Set(groups.map(({ security }) => security))],
-    allow: (key) => (admits(key) ? undefined : rejectUnlistedKey(key))
+    allow
   })
 
 /** Creates the handshake for an outgoing link, which expects the member's listed key. */

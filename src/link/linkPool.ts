@@ -61,6 +61,8 @@ interface OfferedGroup extends GroupName {
   readonly checkHost: HostCheck
 }
 
+const NO_GROUP: Goodbye = { code: "not_ready", detail: "this host runs no group yet" }
+
 export class LinkPool {
   private isFlushing = false
   private readonly options: LinkPoolOptions
@@ -100,9 +102,10 @@ export class LinkPool {
     return () => void this.groups.delete(group)
   }
 
-  /** Returns true if at least one offered group admits the host with this key. */
-  admits(peerKey: Uint8Array): boolean {
-    return [...this.groups].some(({ checkHost }) => checkHost(peerKey) === undefined)
+  /** Returns the first offered group's reason to reject a host, unless some group admits it. */
+  checkHost(peerKey: Uint8Array): Goodbye | undefined {
+    const goodbyes = Array.from(this.groups, ({ checkHost }) => checkHost(peerKey))
+    return goodbyes.includes(undefined) ? undefined : (goodbyes[0] ?? NO_GROUP)
   }
 
   openPersistentChannel(target: LinkTarget, port: PersistentChannelPort): PersistentChannel {

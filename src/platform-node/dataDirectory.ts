@@ -65,12 +65,14 @@ export const findMemberKey = (dataDir: string): string | undefined =>
 /** Returns true if the directory belongs to a durable node. */
 export const hasStore = (directory: string): boolean => existsSync(join(directory, MANIFEST_FILE))
 
-/** Returns the newest epoch that has a log in the directory, unless its manifest is unreadable. */
+/** Returns the last epoch that has run in the directory, unless its manifest is unreadable. */
 export const readOwnEpoch = (directory: string, group: string): ParsedGroup | undefined => {
   if (!hasStore(directory)) return undefined
   const file = readMetadataFile<EpochsFile>(openDirectory(directory), MANIFEST_FILE)
   const stored = "value" in file ? file.value : undefined
-  return stored && parseManifest(stored, group)?.live.at(-1)?.group
+  const { live = [], chain = [], root, opened } = (stored && parseManifest(stored, group)) ?? {}
+  const plans = [...live, ...chain.map(({ plan }) => plan), root]
+  return plans.find((plan) => plan?.number === opened)?.group
 }
 
 /** Opens and locks the directory until the scope closes. */

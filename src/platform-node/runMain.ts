@@ -111,7 +111,8 @@ const reportFailure = (cause: Cause.Cause<unknown>, signalled: string | undefine
   const error = Cause.squash(cause)
   const text = isExpectedError(error) ? error.message : Cause.pretty(cause)
   process.stderr.write(`${formatFatalError(text, process.env)}\n`)
-  return EXIT_FAILED
+  // A supervisor would restart a removed member forever if it failed.
+  return Object(error).removed === true && isExpectedError(error) ? getExitCode() : EXIT_FAILED
 }
 
 const getExitCode = (): number => Number(process.exitCode ?? 0)

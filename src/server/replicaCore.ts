@@ -18,6 +18,7 @@
 import { assert } from "../base/assert.ts"
 import { NO_BYTES } from "../base/bytes.ts"
 import { mark } from "../base/coverageMark.ts"
+import { isDataLoss } from "../base/errorMessage.ts"
 import { Fifo } from "../base/fifo.ts"
 import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
@@ -44,7 +45,7 @@ import type { StateTransfer } from "./transfer/stateTransfer.ts"
 import { Dedup } from "./wal/dedup.ts"
 import { encodeStateFile, formatStateFile, readStateFile } from "./wal/inheritedState.ts"
 import { decodeRecord, encodeParts, encodeRecord } from "./wal/recordCodec.ts"
-import { describeBadRecord, describeReadError } from "./wal/scan.ts"
+import { describeBadRecord, describeLostState, describeReadError } from "./wal/scan.ts"
 import type { StorageProblem, Wal } from "./wal/wal.ts"
 import { type Sender, WORK, type WorkBudget } from "./workBudget.ts"
 
@@ -782,14 +783,21 @@ export function* replayWal(
   let count = 0
   let invalid: StorageProblem | undefined
   const dedup = new Dedup()
+  const inherited: Array<string> = []
   const unreadable = yield* log.replaySteps((bytes) => {
     count++
     const record = invalid === undefined ? decodeRecord(bytes, dedup) : undefined
     if (record === undefined) invalid ??= describeBadRecord(count)
-    else if (record.entries[0]?.kind === "inherited") invalid = replayInherited(log, record, each)
-    else each(record)
+    else if (record.entries[0]?.kind !== "inherited") each(record)
+    else {
+      inherited.push(formatStateFile(record.entries[0].protocol))
+      invalid = replayInherited(log, record, each)
+    }
   })
-  return unreadable ?? invalid
+  // An epoch opens only once these records are durable, so a missing one was not a torn write.
+  const orphan = log.neededStateFiles.find((name) => !inherited.includes(name))
+  const lost = orphan === undefined ? undefined : describeLostState(`${log.path}/${orphan}`)
+  return unreadable ?? invalid ?? lost
 }
 
 /** Replays an epoch's initial state as if the log itself contained it. */
@@ -804,7 +812,8 @@ const replayInherited = (
   try {
     bodies = [...splitAtValues(readStateFile(log.readFile, first))]
   } catch (thrown) {
-    return describeReadError(`${log.path}/${formatStateFile(protocol)}`, thrown)
+    const location = `${log.path}/${formatStateFile(protocol)}`
+    return isDataLoss(thrown) ? describeLostState(location) : describeReadError(location, thrown)
   }
   for (const [partNumber, body] of bodies.entries())
     each({ entries: [{ kind: "part", protocol, partNumber, body }] })

@@ -162,7 +162,7 @@ describe("reconfiguration", () => {
       yield* until(() => nodes[0]!.reconfigurator.epoch()!.role === "released")
       yield* nodes[0]!.stop
       const left = yield* Effect.flip(node(at, 1, 1))
-      assert.include(String(left), "epoch 1 has ended, and the data directory contains no later")
+      assert.include(String(left), "this node is no longer a member")
       yield* nodes[3]!.stop
       const { reconfigurator } = yield* node(at, 4, 1)
       assert.include(reconfigurator.epoch(), { number: 2, role: "member" })

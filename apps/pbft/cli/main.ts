@@ -1,5 +1,4 @@
 #!/usr/bin/env node
-/** The `pbft` command, which runs nodes, clients and Byzantine attackers. */
 import * as Console from "effect/Console"
 import * as Command from "effect/cli/Command"
 import * as Effect from "effect/Effect"
@@ -9,6 +8,8 @@ import { failIfInterrupted } from "../../../cli/shared/errors.ts"
 import { stringFlag } from "../../../cli/shared/flags.ts"
 import { withHelp } from "../../../cli/shared/help.ts"
 import { EXIT_CODES_HELP, runCli } from "../../../cli/shared/run.ts"
+/** The `pbft` command, which runs nodes, clients and Byzantine attackers. */
+import { withAddresses } from "../../../src/base/withAddresses.ts"
 import { pbftBackup } from "../backup/index.ts"
 import { Pbft } from "../protocol.ts"
 import { ATTACK, SERVE } from "./serve.ts"
@@ -18,10 +19,10 @@ const PbftClient = layerClient(Pbft.layer)
 
 const STATUS = Command.make("status", {}, () =>
   Effect.gen(function* () {
-    const { members } = (yield* Group).system
+    const { system, addresses } = yield* Group
     const pbft = yield* Pbft
     const lines = yield* Effect.forEach(
-      members,
+      system.members,
       (node) =>
         pbft.status(node, {}, { timeout: 2_000 }).pipe(
           Effect.map(({ view, primary, active, applied, stable }) => {
@@ -32,7 +33,7 @@ const STATUS = Command.make("status", {}, () =>
         ),
       { concurrency: "unbounded" }
     )
-    yield* Console.log(lines.join("\n"))
+    yield* Console.log(withAddresses(lines.join("\n"), addresses))
   })
 ).pipe(
   withHelp({

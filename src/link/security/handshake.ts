@@ -169,7 +169,7 @@ export const makeDialerHandshake = (options: DialerOptions): Handshake => {
     if (expectedKey !== undefined && !bytesEqual(peerHello.hostKey, expectedKey)) {
       const [actual, expected] = [toShortHex(peerHello.hostKey), toShortHex(expectedKey)]
       const reason = `host key mismatch: this address has key ${actual}, expected ${expected}`
-      const detail = `${reason}; check the node's address and key in the group file`
+      const detail = `${reason}; check the node's address and key`
       throw new HandshakeRejection({ code: "unauthenticated", detail, groupFileDiffers: true })
     }
     const agreement = agreeOnKeys(options, local, peerHello, parts.hello!)

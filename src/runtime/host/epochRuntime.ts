@@ -20,6 +20,7 @@ import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Disk } from "../../base/ports.ts"
 import { isError } from "../../base/realm.ts"
+import { withAddresses } from "../../base/withAddresses.ts"
 import { ReplicaError } from "../../group/errors.ts"
 import type { Group } from "../../group/Group.ts"
 import { applyGroupLimits } from "../../group/groupLimits.ts"
@@ -450,12 +451,6 @@ const withAnonymousPolicy = (
     allowAnonymous: member.allowAnonymous ?? group.allowAnonymous ?? defaultPolicy
   }
 }
-
-/** The engine and its protocols name members by ID, but an operator may know only their addresses. */
-const withAddresses = (text: string, addresses: ReadonlyMap<NodeId, string>): string =>
-  text.replaceAll(/\bnode (\d+)\b/g, (name, id) =>
-    addresses.has(Number(id)) ? `${name} (${addresses.get(Number(id))})` : name
-  )
 
 /** Adds clients of the node's own services to a context. Clients already in it take precedence. */
 const makeHandlerContext = (

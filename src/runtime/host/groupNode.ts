@@ -43,7 +43,7 @@ import { formatPeer, listPeers, type Peer } from "../../server/membership/survey
 import { describeMissingStore } from "../../server/wal/wal.ts"
 import type { Hello } from "../../wire/channelHello.ts"
 import { GOODBYE_CHAIN_BYTES_MAX, type Goodbye } from "../../wire/goodbye.ts"
-import { getOverheadBytesMax } from "../../wire/statement.ts"
+import { getOverheadBytesMax, RECOVERY } from "../../wire/statement.ts"
 import { toSingleLine } from "../telemetry/rateLimitedLog.ts"
 import { makeClock } from "../transport/clocks.ts"
 import { makeUnaryError } from "../transport/Transport.ts"
@@ -56,8 +56,12 @@ import { validateMember } from "./validateMember.ts"
 
 /** How long a change waits before the node explains why, and before that becomes a warning. */
 const WAIT_MS = { explain: 3_000, warn: 60_000 }
+const REMOVED = {
+  reason: "this node is no longer a member and can be stopped",
+  hint: "to rejoin the group, keep the data directory and restart the node"
+}
 const NOT_DURABLE = "membership changes require a durable group"
-const NOT_A_MEMBER = "this node is not a member of the group's current epoch"
+const NOT_RUNNING = "this node is not running the group's current epoch"
 
 /** A change that this node is asking for. */
 interface Request {
@@ -156,6 +160,11 @@ export class GroupNode implements Reconfigurator, HostedReplica {
       )
     }
     const isWanted = opened === 0 || file.number > opened
+    const wasExcluded = chain.some(
+      (it) => it.certificate.kind === RECOVERY && it.plan.number > opened
+    )
+    if (live.length === 0 && !isWanted && !wasExcluded && newest!.system.rank(deps.member.id) < 0)
+      throw new ReplicaError({ location: this.location, ...REMOVED, removed: true })
     if (live.length === 0 && !isWanted)
       throw new ReplicaError({
         location: this.location,
@@ -183,13 +192,13 @@ export class GroupNode implements Reconfigurator, HostedReplica {
   /** Keeps the host listening, and rejects calls while the node has no running epoch. */
   private listenWithoutEpoch(): Effect.Effect<() => void, ReplicaError> {
     const { sharedHost, protocols } = this.deps
-    const error = makeUnaryError("not_ready", NOT_A_MEMBER)
+    const error = makeUnaryError("not_ready", NOT_RUNNING)
     const opened = sharedHost.open({
       group: { ...this.file.group, epoch: 0 },
       services: protocols.map(({ descriptor }) => descriptor),
       allowsReflection: false,
       isReady: () => false,
-      peer: () => ({ code: "not_ready", detail: NOT_A_MEMBER }),
+      peer: () => ({ code: "not_ready", detail: NOT_RUNNING }),
       checkUnary: () => error,
       unary: (_, done) => {
         done(error)
@@ -265,7 +274,7 @@ export class GroupNode implements Reconfigurator, HostedReplica {
     if (key && [...plans, ...requested].some(({ keys }) => isMember(keys, key))) return undefined
     if (groups.some((it) => !checkAdmitted(it, key))) return undefined
     // A new candidate does not know the members that are leaving yet.
-    if (plans.length === 0) return { code: "not_ready", detail: NOT_A_MEMBER }
+    if (plans.length === 0) return { code: "not_ready", detail: NOT_RUNNING }
     return checkAdmitted(groups[0]!, key)
   }
 
@@ -282,7 +291,7 @@ export class GroupNode implements Reconfigurator, HostedReplica {
     }
     const isOutdated = plan === undefined && !membership.isBusy
     const own = { ...hello, node: id, groupDigest: newest.digest }
-    return (isOutdated && checkHello(own, hello)) || { code: "not_ready", detail: NOT_A_MEMBER }
+    return (isOutdated && checkHello(own, hello)) || { code: "not_ready", detail: NOT_RUNNING }
   }
 
   /** Returns true if the node will never take part in the epoch again. */
@@ -539,13 +548,10 @@ export class GroupNode implements Reconfigurator, HostedReplica {
 
   private leave(): void {
     const { location, quarantineNotice } = this
-    const removal = "this node is no longer a member and can be stopped"
     const removed = quarantineNotice === undefined
-    if (removed) this.log("Info", removal)
-    const hint = "to rejoin the group, keep the data directory and restart the node"
-    this.deps.member.onLeave?.(
-      new ReplicaError({ location, reason: quarantineNotice ?? removal, hint, removed })
-    )
+    if (removed) this.log("Info", REMOVED.reason)
+    const reason = quarantineNotice ?? REMOVED.reason
+    this.deps.member.onLeave?.(new ReplicaError({ location, ...REMOVED, reason, removed }))
   }
 
   private halt(reason: string, hint = "fix the cause", dataLoss = false, thrown?: unknown): void {

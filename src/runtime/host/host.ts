@@ -87,7 +87,7 @@ export class Host {
           ? transport.dial(address, events, key)
           : this.getGroupDialer(unary)(address, events, unary),
       makeAcceptHandshake: () =>
-        makeAcceptHandshake(this.groups, this.identity, (key) => this.links.admits(key)),
+        makeAcceptHandshake(this.groups, this.identity, (key) => this.links.checkHost(key)),
       scheduleFlush: this.turn.wake,
       onLinkEnd: (remote, end, wasOpen) => this.onLinkEnd(remote, end, wasOpen)
     })

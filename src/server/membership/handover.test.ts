@@ -11,7 +11,7 @@ import { Offers } from "../transfer/offers.ts"
 import { Handover } from "./handover.ts"
 
 const [PROTOCOL, CANDIDATE] = [7, 9]
-const plan = {} as EpochPlan
+const plan = { addresses: new Map([[1, "one:1"]]) } as unknown as EpochPlan
 
 /** Creates one member per blob, and a candidate that downloads from them. */
 const among = (...blobs: ReadonlyArray<Blob>) => {
@@ -23,8 +23,10 @@ const among = (...blobs: ReadonlyArray<Blob>) => {
   /** Members that advertise their blob but never send it. */
   const silent = new Set<NodeId>()
   const replies: Array<() => void> = []
+  const warnings: Array<string> = []
   const candidate = new Handover([PROTOCOL], LIMITS, {
     clock: { nowMs: () => nowMs },
+    report: (warning) => void warnings.push(warning),
     requestRange: ({ id }, range, done) => {
       if (silent.has(id) && range.digest.length > 0) return
       replies.push(() => done(members[id - 1]!.serve(CANDIDATE, range, nowMs)))
@@ -52,8 +54,16 @@ const among = (...blobs: ReadonlyArray<Blob>) => {
     deliver()
     return { bytes: fetch()![0]!.blob.bytes, sent: members[0]!.counters.servedBytes - before }
   }
+  /** Tries to download a final state that member 1 has on a corrupt disk, and returns warnings. */
+  const failFor = (seconds: number, { digest, length, ...rest }: Blob) => {
+    const states = [makeStateInfo({ protocol: PROTOCOL, digest, length })]
+    offer(1, { ...rest, digest, length, slice: (_, size) => new Uint8Array(size).fill(1) })
+    for (let i = 0; i < seconds; i++, nowMs += 1_000, deliver())
+      candidate.fetch([{ peer: { plan, id: 1 }, states }])
+    return warnings
+  }
   const listFetched = () => members.map((it) => it.hasFetched(CANDIDATE))
-  return { members, offer, silent, ask, poll, finish, listFetched }
+  return { members, offer, silent, ask, poll, finish, failFor, listFetched }
 }
 const makeJunk = (seed: number) => makeBlob(new Prng(seed).bytes(200_000), 32_768)
 const large = (last: number) =>
@@ -121,6 +131,11 @@ describe("a candidate", () => {
     const { poll, finish } = among(genuine, forged)
     poll()
     expect(finish(genuine).bytes).toEqual(genuine.bytes)
+  })
+
+  it("warns every ten seconds while no member can supply the initial state", () => {
+    const warning = expect.stringMatching(/node 1 \(one:1\) sent data .* replace this member$/)
+    expect(among(large(1)).failFor(25, large(2))).toEqual([warning, warning])
   })
 
   it("does not fetch the snapshot of a protocol that it does not run", () => {

@@ -15,6 +15,7 @@ import { bytesEqual } from "../../base/bytes.ts"
 import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Clock } from "../../base/ports.ts"
+import { withAddresses } from "../../base/withAddresses.ts"
 import { type Blob, toBlob } from "../../state/blob.ts"
 import { makeStateInfo, type StateInfo } from "../../wire/membershipStatus.ts"
 import type { EpochPlan } from "../../wire/messages/epochState.ts"
@@ -34,6 +35,8 @@ export interface State {
 
 export interface HandoverPorts<Plan extends EpochPlan> {
   readonly clock: Clock
+  /** Logs a warning. */
+  readonly report: (message: string) => void
   /** Calls `done` at most once, and never synchronously. */
   readonly requestRange: (
     peer: Peer<Plan>,
@@ -52,6 +55,8 @@ export interface Holder<Plan extends EpochPlan> {
 const RECENT_MS = 10_000
 /** How often the state is hashed while a change is waiting. Only modified chunks take time. */
 const HASH_MS = 500
+/** The interval between warnings while an initial state cannot be fetched. */
+const FAILING_MS = 10_000
 /**
  * The share of a tick for encoding: small while calls execute, and large once they have stopped.
  */
@@ -76,6 +81,8 @@ export class Handover<Plan extends EpochPlan> {
   private readonly sources = new Map<NodeId, Peer<Plan>>()
   /** The snapshots of an initial state that are being fetched, by protocol. */
   private readonly wanted = new Map<MethodId, { readonly info: StateInfo; blob?: Blob }>()
+  /** Since when those fetches have been failing without a warning. */
+  private failingMs: number | undefined
 
   /** @param protocols the protocols whose states carry over */
   constructor(protocols: ReadonlyArray<MethodId>, limits: Limits, ports: HandoverPorts<Plan>) {
@@ -191,6 +198,7 @@ export class Handover<Plan extends EpochPlan> {
     })
     if (!states.every((it) => it !== undefined)) return undefined
     this.wanted.clear()
+    this.failingMs = undefined
     return states
   }
 
@@ -209,8 +217,21 @@ export class Handover<Plan extends EpochPlan> {
   ): void => {
     const wanted = this.wanted.get(Number(key))
     if (wanted === undefined) return this.prefetcher.onFetchEnd(digest, bytes)
-    if (typeof bytes === "string" || !bytesEqual(wanted.info.digest, digest)) return
-    wanted.blob = toBlob(bytes, { manifest: manifest!, digest })
+    if (typeof bytes === "string") this.reportFailure(bytes)
+    else if (bytesEqual(wanted.info.digest, digest))
+      wanted.blob = toBlob(bytes, { manifest: manifest!, digest })
+  }
+
+  /** One failure is normal, because a holder may have just restarted or moved on. */
+  private reportFailure(reason: string): void {
+    this.failingMs ??= this.nowMs
+    if (this.nowMs < this.failingMs + FAILING_MS) return
+    this.failingMs = this.nowMs
+    const addresses = new Map(
+      Array.from(this.sources, ([id, { plan }]) => [id, `${plan.addresses.get(id)}`])
+    )
+    const problem = `failed to fetch the epoch's initial state: ${withAddresses(reason, addresses)}`
+    this.ports.report(`${problem}; check those members' disks, or replace this member`)
   }
 
   private get nowMs(): number {

@@ -121,7 +121,6 @@ export interface MembershipPorts<Plan extends EpochPlan>
   readonly stop: (plan: Plan, isQuarantined: boolean) => void
   /** Called when a member is first known to run the newest epoch, so that it can be dialed. */
   readonly onPeerOpened?: (member: NodeId) => void
-  readonly report: (message: string) => void
 }
 
 export interface MembershipOptions<Plan extends EpochPlan> {

@@ -76,6 +76,14 @@ it("a log whose state file is missing is rejected", () => {
   expect(replay(disk).problem?.location).toMatch(/state-7$/)
 })
 
+it("a log whose first record is corrupt is rejected, although that looks like a torn write", () => {
+  const { disk, log } = inherit()
+  finishWrites(disk, log)
+  disk.truncate("wal-0000000001", disk.read("wal-0000000001").length - 1)
+  for (let starts = 0; starts < 2; starts++)
+    expect(replay(disk).problem).toMatchObject({ dataLoss: true })
+})
+
 it("a log keeps the state file until a checkpoint has replaced it, also after a restart", () => {
   const { disk, log: first } = inherit()
   finishWrites(disk, first)

@@ -71,7 +71,4 @@ export function* readStateFile(read: ReadFile, identity: Identity): Generator<Ui
 }
 
 const makeCorruptionError = (): Error =>
-  Object.assign(new Error("the epoch's initial state is corrupt"), {
-    hint: "replace this node with a member that has a new ID",
-    dataLoss: true
-  })
+  Object.assign(new Error("checksum mismatch"), { dataLoss: true })

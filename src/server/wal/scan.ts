@@ -143,6 +143,13 @@ export const describeBadRecord = (recordNumber: number): StorageProblem => ({
   hint: "start the node with the Quorate version that wrote this log"
 })
 
+export const describeLostState = (location: string): StorageProblem => ({
+  location,
+  reason: "the epoch's initial state, or the log's first record, is missing or corrupt",
+  hint: "replace this node; if the group has no quorum, recover another member or a backup",
+  dataLoss: true
+})
+
 const makeCorruptionError = (disk: Disk, name: string, offset: number, reason: string): ScanError =>
   new ScanError({
     location: `${disk.path}/${name} at byte ${offset}`,

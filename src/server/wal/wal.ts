@@ -310,13 +310,14 @@ export class Wal {
 
   /** Deletes the initial state, unless a restart would still read it. */
   dropStateFiles(): void {
-    if (this.stateFiles.length === 0 || this.needsStateFiles) return
+    if (this.stateFiles.length === 0 || this.neededStateFiles.length > 0) return
     for (const name of this.stateFiles) this.obsoleteSegments.push({ name, bytes: 0 })
     this.stateFiles = []
     this.deleteOld()
   }
-  private get needsStateFiles(): boolean {
-    return this.stateFiles.length > 0 && this.sizes.has(1)
+  /** The state files that a restart would read, because no checkpoint has replaced them. */
+  get neededStateFiles(): ReadonlyArray<string> {
+    return this.sizes.has(1) || this.stateFiles.length === 0 ? this.stateFiles : []
   }
 
   /** Calls {@link queue}, then {@link flush}. */
@@ -427,7 +428,7 @@ export class Wal {
     const busy = this.checkpointing || this.obsoleteSegments.length > 0
     const isCorrupt = this.corruptSegment >= this.start
     // The scrubber reads only segments, so the log must not depend on other files for long.
-    const isWanted = this.checkpointWanted || isCorrupt || this.needsStateFiles
+    const isWanted = this.checkpointWanted || isCorrupt || this.neededStateFiles.length > 0
     const isDue = isWanted || this.newBytes >= thresholdBytes
     return !busy && this.failed === undefined && isDue
   }

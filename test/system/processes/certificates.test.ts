@@ -155,7 +155,7 @@ it("the pbft CLI accepts the same TLS flags as quorate-kv", async () => {
   const { stdout, stderr } = await pbft(["shell"], "open ann\n").ended
   assert.strictEqual(stdout, "100 tokens\n", stderr)
   const status = await pbft(["status"]).ended
-  assert.match(status.stdout, /^node 1: view /m)
+  assert.match(status.stdout, /^node 1 \(\S+\): view /m)
 })
 
 it("a node without TLS ignores SIGHUP unless its terminal was closed", async () => {

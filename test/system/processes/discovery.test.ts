@@ -69,7 +69,7 @@ describe.runIf(isAllowed)("quorate-kv --discover", () => {
 
     const three = kv(3, serve(3))
     await three.prints(/member discovered: node 1 at 10\.0\.0\.1:7001/)
-    await client(["status", "--discover"], /node 3: (follower|leader)/)
+    await client(["status", "--discover"], /node 3 \S+: (follower|leader)/)
 
     // The machine is unplugged first, so that the peers' connections are never reset.
     await execute("ip", ["link", "set", "port1", "down"], { within: inside })

@@ -47,8 +47,8 @@ it("quorate-kv reports each command's outcome in its output and exit code", asyn
   await cluster.kill(3)
   const [incomplete, status] = await run("status")
   assert.strictEqual(incomplete, 1)
-  assert.match(status, /^node 1: .*; revision 3, 3 keys, 103 bytes; version \d+\.\d+\.\d+$/m)
-  assert.match(status, /^node 3: unknown \(unreachable/m)
+  assert.match(status, /^node 1 \S+: .*; revision 3, 3 keys, 103 bytes; version \d+\.\d+\.\d+$/m)
+  assert.match(status, /^node 3 \(\S+\): unknown \(unreachable/m)
 
   // Without a quorum, the remaining node may be stale.
   const file = join(cluster.folder, "backup")

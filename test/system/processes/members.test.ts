@@ -75,6 +75,8 @@ it("quorate-kv replaces, adds and removes nodes without disrupting commands", as
   await cluster.program(2).prints(cluster.changeMembers([1]))
   await cluster.program(1).prints(/no longer a member and can be stopped/)
   await cluster.program(1).stop("SIGTERM")
+  const restarted = await cluster.run(1).ended
+  assert.deepEqual([restarted.code, /no longer a member/.test(restarted.stderr)], [0, true])
   await check(cluster, counters)
 })
 

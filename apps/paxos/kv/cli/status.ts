@@ -3,12 +3,13 @@ import * as Console from "effect/Console"
 import * as Command from "effect/cli/Command"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
-import { type CallError, StateMachine } from "quorate"
+import { type CallError, Group, StateMachine } from "quorate"
 import { ReportedError } from "../../../../cli/shared/errors.ts"
 import { withHelp } from "../../../../cli/shared/help.ts"
 import { type NodeStatus, Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
 import { type Result, Result_Outcome } from "../../../../gen/paxos/v1/store_pb.ts"
 import { formatCount } from "../../../../src/base/formatCount.ts"
+import { withAddresses } from "../../../../src/base/withAddresses.ts"
 import { SIZE_QUERY } from "../client.ts"
 import { store } from "../store.ts"
 import { Json } from "./encoding.ts"
@@ -32,8 +33,9 @@ export const STATUS = Command.make("status", {}, () =>
         // The status call below reports the nodes that do not reply.
         Effect.ignore
       )
+    const { addresses } = yield* Group
     const print = (node: number, reply: NodeStatus) =>
-      Console.log(formatStatus(node, reply, stores.get(node), json))
+      Console.log(withAddresses(formatStatus(node, reply, stores.get(node), json), addresses))
     yield* status.replies({}, { timeout: REPLY_TIMEOUT_MS }).pipe(
       Stream.runForEach(({ from, message }) => print(from, message)),
       Effect.catchTag("CallError", reportMissingReplies)
@@ -47,8 +49,11 @@ export const STATUS = Command.make("status", {}, () =>
 )
 
 const reportMissingReplies = Effect.fnUntraced(function* ({ outcomes }: CallError) {
-  for (const { node, outcome, detail = "no reply" } of outcomes)
-    if (outcome !== "replied") yield* Console.error(`node ${node}: ${UNKNOWN} (${detail})`)
+  const { addresses } = yield* Group
+  for (const { node, outcome, detail = "no reply" } of outcomes) {
+    const name = withAddresses(`node ${node}`, addresses)
+    if (outcome !== "replied") yield* Console.error(`${name}: ${UNKNOWN} (${detail})`)
+  }
   const problem = yield* findNoQuorum
   if (problem !== undefined) yield* Console.error(problem)
   return yield* new ReportedError()
