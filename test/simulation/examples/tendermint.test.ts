@@ -1,6 +1,9 @@
 import { create, toBinary } from "@bufbuild/protobuf"
 import { expect, it } from "@effect/vitest"
+import { Effect } from "effect"
+import { Simulation } from "quorate/testing"
 import { CommandSchema } from "../../../examples/tendermint/gen/tendermint/v1/tendermint_pb.ts"
+import { Tendermint } from "../../../examples/tendermint/gen/tendermint/v1/tendermint_quorate.ts"
 import { TendermintNode } from "../../../examples/tendermint/tendermint.ts"
 import { concatBytes } from "../../../src/base/bytes.ts"
 import { encodeCalls, simulate } from "../../../src/testing/internal.ts"
@@ -33,3 +36,27 @@ it("a Tendermint node casts both votes before it leaves a round, for its peers t
   group.later(1_100, () => false)
   expect(group.sent(1).map(({ phase }) => phase)).toEqual(["prevote", "precommit"])
 })
+
+it.effect.each([
+  [4, [2]],
+  [7, [2, 3]]
+] as const)(
+  "Tendermint on %i nodes stops waiting for the crashed proposers %j",
+  ([nodes, crashed]) =>
+    Effect.gen(function* () {
+      const call = Tendermint.use((tendermint) =>
+        tendermint.submit({ amount: 1 }, { timeout: 9_000 })
+      )
+      const result = yield* Simulation.measure(TendermintNode, call, {
+        nodes,
+        inflight: 1,
+        costUs: { message: 0 },
+        sites: { names: ["all"], roundTripMs: [[50]] },
+        faults: crashed.map((node) => ({ node, afterSeconds: -7 })),
+        warmupSeconds: 7,
+        seconds: 2
+      })
+      // Five message delays
+      expect(result).toMatchObject({ errors: 0, maxUs: 125_000 })
+    })
+)
