@@ -6,11 +6,10 @@
  */
 import { copyFileSync, readFileSync, writeFileSync } from "node:fs"
 import { basename, join } from "node:path"
-import { drawChart } from "./harness/report/drawChart.ts"
+import { drawPlots } from "./harness/report/drawPlots.ts"
 import { computeInterval } from "./harness/report/statistics.ts"
 import {
   describeIntervals,
-  formatNumber,
   groupByPoint,
   listRatios,
   listResults
@@ -37,32 +36,41 @@ const readResults = (name: string): ReadonlyArray<Result> => {
   ) as never
 }
 
-/** Compares the medians of real processes with their prediction in virtual time. */
+/** The quantities that a report shows in virtual time. */
+const PREDICTED = {
+  Throughput: "opsPerSec",
+  "p50 latency": "p50Us",
+  "p99 latency": "p99Us",
+  "Max latency": "maxUs",
+  Messages: "messagesPerOp",
+  Bytes: "bytesPerOp",
+  "Busiest node's bytes": "busiestBytesPerOp"
+} as const
+
+/** Lists the relative error of virtual time, against the medians of real processes. */
 const formatPrediction = (): string => {
   const predicted = readResults("scaling-virtual")
   const rows = groupByPoint(readResults("scaling-local")).map((runs) => {
     const [{ system, nodes }] = runs as [Result]
     const virtual = predicted.find((it) => it.system === system && it.nodes === nodes)!
-    const compare = (field: "meanUs" | "opsPerSec", scale: number) => {
+    const errors = Object.values(PREDICTED).map((field) => {
       const real = computeInterval(runs.map((it) => it[field])).median
       const error = Math.round(100 * (virtual[field] / real - 1))
-      return [
-        formatNumber(scale * real),
-        `${formatNumber(scale * virtual[field])} (${error > 0 ? "+" : ""}${error}%)`
-      ]
-    }
-    return [system, nodes, ...compare("meanUs", 1e-3), ...compare("opsPerSec", 1)]
+      return Number.isNaN(error) ? "" : `${error > 0 ? "+" : ""}${error}%`
+    })
+    return [system, nodes, ...errors]
   })
-  const titles = ["Real mean latency (ms)", "Predicted", "Real throughput (ops/s)", "Predicted"]
   return formatMarkdownTable([
-    ["System", "Nodes", ...titles],
+    ["System", "Nodes", ...Object.keys(PREDICTED)],
     ...rows.sort((a, b) => `${a[0]}`.localeCompare(`${b[0]}`))
   ])
 }
 
-/** Returns the Markdown of a section, and its chart if it sweeps the size of the group. */
-const formatSection = (name: string): { readonly text: string; readonly svg?: string } => {
-  if (name === "prediction") return { text: formatPrediction() }
+const PLOTTED = { opsPerSec: "Throughput", p50Us: "Latency", busiestBytesPerOp: "Bytes sent" }
+
+/** Returns the Markdown of a section, and adds its plots if it sweeps the size of the group. */
+const formatSection = (name: string, files: Map<string, string>): string => {
+  if (name === "prediction") return formatPrediction()
   const runs = readResults(name)
   const [{ target, machines, bundle }] = runs as [Result]
   const experiment = `bench/experiments/${name.replace(/-\w+$/, "")}.ts`
@@ -76,29 +84,29 @@ const formatSection = (name: string): { readonly text: string; readonly svg?: st
   const intervals = target === "virtual" ? [] : [describeIntervals(runs)]
   const ratios = formatMarkdownTable(listRatios(runs, runs[0]!.system))
   const isComparison = sizes === 1 && runs.some(({ system }) => system !== runs[0]!.system)
-  if (isComparison) return { text: [ratios, ...intervals, ...details].join("\n\n") }
+  if (isComparison) return [ratios, ...intervals, ...details].join("\n\n")
   // Two sizes make no curve.
-  if (sizes <= 2) return { text: [table, ...intervals, source].join("\n\n") }
-  const panels = (["opsPerSec", "p50Us", "busiestBytesPerOp"] as const).map((y) => ({
-    runs: runs.filter((it) => it[y] > 0),
-    x: "nodes",
-    y,
-    curves: "system"
-  }))
-  const image = `![Throughput, latency and bytes sent by group size](figures/${name}.svg)`
-  return { text: [image, ...details].join("\n\n"), svg: drawChart(panels) }
+  if (sizes <= 2) return [table, ...intervals, source].join("\n\n")
+  const plots = drawPlots(
+    Object.keys(PLOTTED).map((y) => ({ runs, x: "nodes", y, curves: "system" }))
+  )
+  const images = Object.entries(PLOTTED).map(([field, title], i) => {
+    const file = `figures/${name}-${field}.svg`
+    // ECharts numbers its IDs across all the charts that a process draws.
+    files.set(file, plots[i]!.replaceAll(/zr\d+-/g, "zr-"))
+    return `![${title} by group size](${file})`
+  })
+  return [images.join("\n"), ...details].join("\n\n")
 }
 
 /** Returns the page and its charts, by their paths in docs/project. */
 export const renderFigures = (): ReadonlyMap<string, string> => {
   const files = new Map<string, string>()
   const page = readFileSync(locate("benchmarks.md"), "utf8")
-  const filled = page.replaceAll(/<!-- ([\w-]+) -->\n.*?<!-- \/ -->/gs, (_, name: string) => {
-    const { text, svg } = formatSection(name)
-    // ECharts numbers its IDs across all the charts that a process draws.
-    if (svg !== undefined) files.set(`figures/${name}.svg`, svg.replaceAll(/zr\d+-/g, "zr-"))
-    return `<!-- ${name} -->\n${text}\n<!-- / -->`
-  })
+  const filled = page.replaceAll(
+    /<!-- ([\w-]+) -->\n.*?<!-- \/ -->/gs,
+    (_, name: string) => `<!-- ${name} -->\n${formatSection(name, files)}\n<!-- / -->`
+  )
   return files.set("benchmarks.md", filled)
 }
 

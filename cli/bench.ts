@@ -41,10 +41,10 @@ const FLAGS = {
     inflight: numbersFlag("inflight", "The numbers of calls in flight, in closed loops"),
     ratePerSec: numbersFlag("rate", "The calls per second, in open loops"),
     payloadBytes: numbersFlag("payload", "The payload sizes in bytes"),
-    fault: listFlag("fault", "NAME", "The faults of node 1: none, crash, pause or byzantine"),
+    fault: listFlag("fault", "FAULT", "The faults: none, or KIND[:NODES][@start]"),
     site: listFlag("site", "NAME", "The clients' sites"),
     repetitions: optional(integerFlag("repetitions", 1, 1_000, "The number of runs of each point")),
-    warmupSeconds: secondsFlag("warmup", "The minimum duration of the warm-up"),
+    warmupSeconds: secondsFlag("warmup", "The duration of the warm-up"),
     seconds: secondsFlag("seconds", "The duration of each measurement")
   },
   hosts: stringFlag("host", "DESTINATION[=ADDRESS]", "An SSH host; repeat for each machine").pipe(
@@ -109,15 +109,21 @@ export const BENCH = Command.make("bench", FLAGS, runBench).pipe(
 order. Flags such as --nodes replace the file's values. Writes these files to the output directory:
 
   report.html    charts and tables with confidence intervals
+  plots/         each chart as an SVG file for one column of a paper
   results.csv    one row for each run
+  timeline.csv   the throughput over time in each run
   processes.csv  the CPU, memory and bytes of each process in each run
   runs/          each run's result with its settings and machines, its logs and its profiles
+
+A fault's KIND is crash, pause or byzantine. NODES joins IDs and "leader" with "+", or is "f"
+(default: 1). The fault strikes when the measurement begins, or with @start before the warm-up.
 
 To resume an interrupted experiment, repeat the command. A machine needs only Node.js. This one also
 needs the packages rolldown and echarts.`,
     examples: [
       "quorate bench bench.ts",
       "quorate bench bench.ts --target virtual --nodes 4,16,64",
+      "quorate bench bench.ts --fault none,crash:leader,crash:f@start",
       "quorate bench bench.ts --target ssh --host ann@one --host ann@two=10.0.0.2",
       "quorate bench bench.ts --target slurm --option=--partition=short",
       "quorate bench bench.ts --target kubernetes --option=--namespace=ann"

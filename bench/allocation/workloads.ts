@@ -32,7 +32,7 @@ const startSystem =
         startNode(
           system,
           { ...placement, id: i + 1, listen: addresses[i]!, peerListen: "" },
-          { config, secrets }
+          { config, secrets, mayAttack: false }
         )
       )
     )

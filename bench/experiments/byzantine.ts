@@ -1,9 +1,9 @@
 /** Six Byzantine consensus protocols on four nodes. */
 import { defineExperiment } from "quorate/bench"
-import { hetpaxos, honeyBadger, hotstuff, mysticeti, simplex } from "../workloads/byzantine.ts"
-import { makePbft } from "../workloads/pbft.ts"
+import { baselines } from "quorate/bench/baselines"
+import { hetpaxos } from "../workloads/hetpaxos.ts"
 
 export default defineExperiment({
-  systems: { pbft: makePbft(), hotstuff, simplex, mysticeti, honeyBadger, hetpaxos },
+  systems: { ...baselines, hetpaxos },
   inflight: [1, 16, 256]
 })

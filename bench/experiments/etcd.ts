@@ -6,7 +6,5 @@ import { paxos } from "../workloads/paxos.ts"
 export default defineExperiment({
   systems: { paxos, etcd: makeEtcd() },
   inflight: [1, 64],
-  repetitions: 6,
-  warmupSeconds: 6,
-  seconds: 2
+  repetitions: 6
 })

@@ -6,7 +6,5 @@ import { quorumCall } from "../workloads/quorumCall.ts"
 export default defineExperiment({
   systems: { quorate: quorumCall, gorums },
   inflight: [1, 64],
-  repetitions: 6,
-  warmupSeconds: 6,
-  seconds: 2
+  repetitions: 6
 })

@@ -15,7 +15,5 @@ export default defineExperiment({
   systems: { quorate, gorums: gorumsPaxos },
   inflight: [1, 64],
   payloadBytes: [0],
-  repetitions: 6,
-  warmupSeconds: 6,
-  seconds: 2
+  repetitions: 6
 })

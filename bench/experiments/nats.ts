@@ -15,7 +15,5 @@ const bus = defineSystem({
 export default defineExperiment({
   systems: { bus, nats },
   inflight: [1, 64],
-  repetitions: 6,
-  warmupSeconds: 6,
-  seconds: 2
+  repetitions: 6
 })

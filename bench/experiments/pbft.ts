@@ -5,7 +5,5 @@ import { makePbft } from "../workloads/pbft.ts"
 export default defineExperiment({
   systems: { pbft: makePbft() },
   inflight: [1, 200],
-  repetitions: 6,
-  warmupSeconds: 6,
-  seconds: 2
+  repetitions: 6
 })

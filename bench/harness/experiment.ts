@@ -10,11 +10,13 @@ import type { Costs } from "../../src/testing/measure.ts"
 import type { Sites } from "../../src/testing/simulator/network/sites.ts"
 
 /**
- * What happens to node 1 after a third of the measurement. `"pause"` stops its process without
- * closing its connections, and `"byzantine"` starts the system's `attack`.
+ * `KIND[:NODES][@start]`, such as `"crash:leader"` or `"pause:2+3@start"`. `pause` stops a process
+ * without closing its connections, and `byzantine` starts the system's `attack`. `NODES` is node 1
+ * by default. It joins IDs and `leader` with `+`, or is `f` for the f nodes with the highest IDs.
+ * The fault strikes when the measurement begins, or with `@start` before the warm-up.
  * @inline
  */
-export type Fault = "none" | "crash" | "pause" | "byzantine"
+export type Fault = "none" | `${"crash" | "pause" | "byzantine"}${"" | `${":" | "@"}${string}`}`
 
 /**
  * One combination of an experiment's settings.
@@ -31,7 +33,7 @@ export interface Point {
   readonly ratePerSec?: number | undefined
   /** The size that a call's payload should have. */
   readonly payloadBytes: number
-  /** The fault of node 1. */
+  /** The fault under which the system is measured. */
   readonly fault: Fault
   /** The clients' site, if the experiment has `sites`. */
   readonly site?: string | undefined
@@ -68,7 +70,7 @@ export interface ProtocolSystem<Self = any, R = any> {
    */
   readonly layer?: Layer.Layer<NoInfer<R>>
   /**
-   * The behavior of node 1 under the fault `"byzantine"`.
+   * The behavior of the faulty nodes under the fault `"byzantine"`.
    * @defaultValue the system skips that fault
    */
   readonly attack?: Attack
@@ -157,7 +159,7 @@ export interface Experiment {
    */
   readonly payloadBytes?: ReadonlyArray<number>
   /**
-   * The faults of node 1.
+   * The faults, each of which affects at most f nodes.
    * @defaultValue `["none"]`
    */
   readonly fault?: ReadonlyArray<Fault>
@@ -178,14 +180,13 @@ export interface Experiment {
    */
   readonly repetitions?: number
   /**
-   * The minimum duration of the warm-up. Until the throughput of real processes is steady, it
-   * lasts up to six times as long.
-   * @defaultValue 10, or 1 in virtual time
+   * The duration of the warm-up, which is the same for every system.
+   * @defaultValue 30, or 1 in virtual time
    */
   readonly warmupSeconds?: number
   /**
    * The duration of each measurement.
-   * @defaultValue 5
+   * @defaultValue 10, or 5 in virtual time
    */
   readonly seconds?: number
   /**

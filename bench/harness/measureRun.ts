@@ -1,17 +1,23 @@
 /** Performs one run with new processes, on machines whose agents are connected. */
 
 import { setTimeout as sleep } from "node:timers/promises"
-import { INFLIGHT_MAX, type Load, summarize } from "../../src/telemetry/loadGenerator.ts"
+import {
+  INFLIGHT_MAX,
+  type Load,
+  type LoadResult,
+  summarize
+} from "../../src/telemetry/loadGenerator.ts"
 import type { Connection } from "./connection.ts"
 import type { Point } from "./experiment.ts"
+import type { FaultPlan } from "./faults.ts"
 import type { GroupKeys } from "./host/protocolSystem.ts"
 import type { Call } from "./host/rpc.ts"
 import type { Usage } from "./host/usage.ts"
 import type { WorkerMethods } from "./host/worker.ts"
 import { checkRoutes, type Dialer, openRoute, placeNodes } from "./network.ts"
 import type { Settings } from "./plan.ts"
-import type { Measured, ProcessResult } from "./results.ts"
-import { warmUp } from "./warmUp.ts"
+import type { Measured } from "./results.ts"
+import { analyzeTimeline, isWarmingUp, type Timeline } from "./timeline.ts"
 
 /** How long a worker may take to respond, in addition to any time that it was told to measure. */
 const RESPONSE_MS_MAX = 120_000
@@ -25,10 +31,13 @@ export interface RunContext {
   readonly settings: Settings
   /** Absent for an external system. */
   readonly group: GroupKeys | undefined
+  readonly fault: FaultPlan
   readonly isProfiling: boolean
   /** Saves a log or a profile. */
   readonly save: (name: string, text: string) => void
 }
+
+type Observed = Omit<Measured, keyof Timeline> & Pick<LoadResult, "completions">
 
 interface Worker {
   readonly name: string
@@ -66,14 +75,17 @@ const startWorker = async (
 export const measureRun = async (point: Point, context: RunContext): Promise<Measured> => {
   const { settings } = context
   try {
-    const measured = await ("costUs" in settings ? simulateRun : measureProcesses)(point, context)
-    const warnings = new Set(measured.warnings)
+    const run = "costUs" in settings ? simulateRun : measureProcesses
+    const { completions, ...measured } = await run(point, context)
+    const timeline = analyzeTimeline(completions, settings, context.fault)
+    const warnings = new Set([...measured.warnings, ...timeline.warnings])
     if (isBehind(measured.opsPerSec, point, context) && !warnings.has("generator saturated")) {
       warnings.add("overloaded")
       warnings.delete("not warm")
     }
-    if (measured.meanUs > (settings.seconds * 1e6) / 10) warnings.add("short window")
-    return { ...measured, warnings: [...warnings] }
+    const isSlow = measured.meanUs > (settings.seconds * 1e6) / 10
+    if (isSlow && !warnings.has("not recovered")) warnings.add("short window")
+    return { ...measured, ...timeline, warnings: [...warnings] }
   } finally {
     await stopRun(context)
   }
@@ -100,43 +112,67 @@ const stopProfile = async ({ name, call }: Worker, { save }: RunContext): Promis
   if (profile !== undefined) save(`${name}.cpuprofile`, JSON.stringify(profile))
 }
 
-const simulateRun = async (point: Point, context: RunContext): Promise<Measured> => {
-  const worker = await startWorker(context.connections[0]!, "simulator", context)
+const simulateRun = async (point: Point, context: RunContext): Promise<Observed> => {
+  const { connections, settings, fault } = context
+  const worker = await startWorker(connections[0]!, "simulator", context)
   if (context.isProfiling) await worker.call("startProfile")
-  const { perNode, ...measured } = await worker.call("simulate", point, context.settings as never)
+  const simulated = await worker.call("simulate", point, settings as never, fault)
   await stopProfile(worker, context)
-  const processes = perNode.map((it, i) => ({ process: `node-${i + 1}`, ...it }))
-  return { ...measured, cpuUsPerOp: measured.nodesUsPerOp, processes, warnings: [] }
+  const { bytesPerOpByNode, chargedUsPerOp: _, ...measured } = simulated
+  const processes = bytesPerOpByNode.map((bytesPerOp, i) => ({
+    process: `node-${i + 1}`,
+    bytesPerOp
+  }))
+  return { ...measured, processes, warnings: [] }
 }
 
-const measureProcesses = async (point: Point, context: RunContext): Promise<Measured> => {
-  const { seconds, warmupSeconds } = context.settings
-  const { nodes, generators } = await startProcesses(point, context)
-  const workers = [...nodes, ...generators]
-  const isWarm = await warmUp(point, warmupSeconds, async (afterMs) => {
-    await sleep(afterMs)
-    const counts = await Promise.all(generators.map(({ call }) => call("count")))
-    const atMs = performance.now()
+/** Returns the leader that most nodes name. */
+const findLeader = async (nodes: ReadonlyArray<Worker>): Promise<number> => {
+  const named = (await Promise.all(nodes.map(({ call }) => call("leader")))).filter((it) => it > 0)
+  const count = (leader: number) => named.filter((it) => it === leader).length
+  if (named.length === 0) throw new Error("no node has a leader after the warm-up")
+  return named.reduce((best, it) => (count(it) > count(best) ? it : best))
+}
+
+/** Returns the nodes that the fault leaves running, and a function that injects it. */
+const prepareFault = async (nodes: ReadonlyArray<Worker>, { kind, nodes: chosen }: FaultPlan) => {
+  const ids = await Promise.all(chosen.map((it) => (it === "leader" ? findLeader(nodes) : it)))
+  const faulty = nodes.filter((_, i) => ids.includes(i + 1))
+  const signal = kind === "crash" ? "SIGKILL" : "SIGSTOP"
+  const strike = ({ name, call, connection }: Worker) =>
+    kind === "byzantine" ? call("attack") : connection.call("signal", name, signal)
+  return {
+    running: nodes.filter((it) => kind === "byzantine" || !faulty.includes(it)),
+    inject: () => Promise.all(faulty.map(strike))
+  }
+}
+
+const measureProcesses = async (point: Point, context: RunContext): Promise<Observed> => {
+  const { settings, fault } = context
+  const { seconds, warmupSeconds } = settings
+  const { nodes: all, generators, startLoad } = await startProcesses(point, context)
+  const early = fault.isFromStart ? await prepareFault(all, fault) : undefined
+  await early?.inject()
+  await startLoad()
+  for (const endMs = performance.now() + 1000 * warmupSeconds; performance.now() < endMs; ) {
+    await sleep(Math.min(1000, endMs - performance.now()))
     // This fails as soon as a node has exited.
-    await Promise.all(nodes.map(({ call }) => call("usage")))
-    return [sum(counts), atMs]
-  })
+    await Promise.all((early?.running ?? all).map(({ call }) => call("usage")))
+  }
+  const { running: nodes, inject } = early ?? (await prepareFault(all, fault))
+  const workers = [...nodes, ...generators]
   if (context.isProfiling) await Promise.all(workers.map(({ call }) => call("startProfile")))
   const before = await Promise.all(workers.map(({ call }) => call("usage")))
   const finish = async (worker: Worker): Promise<Usage> => {
-    const fault = worker === nodes[0] ? point.fault : "none"
-    if (fault !== "none") await sleep((1000 * seconds) / 3)
-    if (fault === "byzantine") await worker.call("attack")
-    const isStopping = fault === "crash" || fault === "pause"
-    if (!isStopping) await sleep(1000 * seconds * (fault === "none" ? 1 : 2 / 3))
+    await sleep(1000 * seconds)
     const usage = await worker.call("usage")
     await stopProfile(worker, context)
-    if (isStopping)
-      await worker.connection.call("signal", worker.name, fault === "crash" ? "SIGKILL" : "SIGSTOP")
     return usage
   }
-  const [tallies, after, utilization] = await Promise.all([
-    Promise.all(generators.map(({ call }) => call("measure", seconds))),
+  const isStriking = fault.kind !== "none" && !fault.isFromStart
+  const [, tallies, after, utilization] = await Promise.all([
+    isStriking && inject(),
+    Promise.all(generators.map(({ call }) => call("measure", seconds, isStriking))),
     Promise.all(workers.map(finish)),
     measureMachines(context)
   ])
@@ -144,7 +180,7 @@ const measureProcesses = async (point: Point, context: RunContext): Promise<Meas
   const processes = workers.map(({ name, connection }, i) => ({
     process: name,
     machine: connection.machine.name,
-    ...diffUsage(before[i]!, after[i]!, seconds, load.opsPerSec)
+    ...diffUsage(before[i]!, after[i]!, load.opsPerSec)
   }))
   // A container may be limited to fewer cores than the machine's counters cover.
   const shares = await Promise.all(
@@ -159,7 +195,7 @@ const measureProcesses = async (point: Point, context: RunContext): Promise<Meas
       tallies.some(({ utilization = 0 }) => utilization > UTILIZATION_MAX) ||
       (isBehind(load.offeredPerSec, point, context) && !isAtLimit),
     "machine saturated": Math.max(utilization, ...shares) > UTILIZATION_MAX,
-    "not warm": !isWarm
+    "not warm": isWarmingUp(load.completions, warmupSeconds, point.inflight ?? 1)
   }
   const ofNodes = processes.slice(0, nodes.length)
   const usPerOp = (percents: ReadonlyArray<number>) => (1e4 * sum(percents)) / load.opsPerSec
@@ -170,6 +206,7 @@ const measureProcesses = async (point: Point, context: RunContext): Promise<Meas
     nodesUsPerOp: usPerOp(ofNodes.map((it) => it.cpuPercent)),
     rssMiB: sum(ofNodes.map((it) => it.rssMiB)) / nodes.length,
     bytesPerOp: sum(ofNodes.map((it) => it.bytesPerOp)),
+    messagesPerOp: sum(ofNodes.map((it) => it.messagesPerOp)),
     busiestBytesPerOp: Math.max(...ofNodes.map((it) => it.bytesPerOp)),
     processes,
     warnings: Object.entries(warnings).flatMap(([warning, holds]) => (holds ? warning : []))
@@ -191,16 +228,16 @@ const measureMachines = async ({ connections, settings }: RunContext): Promise<n
 
 const sum = (values: ReadonlyArray<number>): number => values.reduce((a, b) => a + b, 0)
 
-/** Averages over the whole window, even for a node that a fault has stopped earlier. */
-const diffUsage = (before: Usage, after: Usage, windowSeconds: number, opsPerSec: number) => {
-  const seconds = Math.max(windowSeconds, (after.atMs - before.atMs) / 1000)
+const diffUsage = (before: Usage, after: Usage, opsPerSec: number) => {
+  const seconds = (after.atMs - before.atMs) / 1000
   const perSec = (field: keyof Usage) => ((after[field] ?? Number.NaN) - before[field]!) / seconds
   return {
     cpuPercent: (perSec("userUs") + perSec("systemUs")) / 1e4,
     userPercent: perSec("userUs") / 1e4,
     rssMiB: (after.rssBytes ?? Number.NaN) / 2 ** 20,
-    bytesPerOp: perSec("sentBytes") / opsPerSec
-  } satisfies Partial<ProcessResult>
+    bytesPerOp: perSec("sentBytes") / opsPerSec,
+    messagesPerOp: perSec("sentMessages") / opsPerSec
+  }
 }
 
 // ---------------------------------------------------------------- starting
@@ -214,7 +251,7 @@ const splitLoad = ({ inflight, ratePerSec }: Load, count: number): ReadonlyArray
   )
 
 const startProcesses = async (point: Point, context: RunContext) => {
-  const { connections, settings, group } = context
+  const { connections, settings, group, fault } = context
   const endpoints = await placeNodes(connections, point.nodes)
   const place = async (dialer: Dialer) => ({
     ...point,
@@ -237,15 +274,19 @@ const startProcesses = async (point: Point, context: RunContext) => {
   await Promise.all(
     endpoints.map(async (endpoint, i) => {
       const { id, listen, peerListen } = endpoint
-      const own = group && { config: group.config, secrets: group.secrets[i]! }
+      const mayAttack =
+        fault.kind === "byzantine" && fault.nodes.some((it) => it === id || it === "leader")
+      const own = group && { config: group.config, secrets: group.secrets[i]!, mayAttack }
       await nodes[i]!.call("serve", { ...(await place(endpoint)), id, listen, peerListen }, own)
     })
   )
   await checkRoutes([...nodes, ...generators], endpoints)
   const generate = async (worker: Worker, i: number) =>
     worker.call("generate", { ...(await place(worker)), ...loads[i] }, i === 0, group?.config)
-  // The first generator runs the system's setup.
-  await generate(generators[0]!, 0)
-  await Promise.all(generators.slice(1).map((worker, i) => generate(worker, i + 1)))
-  return { nodes, generators }
+  const startLoad = async (): Promise<void> => {
+    // The first generator runs the system's setup.
+    await generate(generators[0]!, 0)
+    await Promise.all(generators.slice(1).map((worker, i) => generate(worker, i + 1)))
+  }
+  return { nodes, generators, startLoad }
 }

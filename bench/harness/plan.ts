@@ -5,6 +5,7 @@ import { deriveGroup } from "../../src/group/requirements.ts"
 import { INFLIGHT_MAX } from "../../src/telemetry/loadGenerator.ts"
 import { checkSites, findSiteIndex } from "../../src/testing/simulator/network/sites.ts"
 import { type Experiment, type Point, resolveAt, type System } from "./experiment.ts"
+import { FAULT_PATTERN } from "./faults.ts"
 
 const integer = (minimum: number, maximum: number) =>
   Schema.Int.check(Schema.isBetween({ minimum, maximum }))
@@ -20,7 +21,11 @@ const ExperimentSchema = Schema.Struct({
   inflight: sweep(integer(1, INFLIGHT_MAX)),
   ratePerSec: sweep(positive(1e7)),
   payloadBytes: sweep(integer(0, 2 ** 30)),
-  fault: sweep(Schema.Literals(["none", "crash", "pause", "byzantine"])),
+  fault: sweep(
+    Schema.String.check(
+      Schema.isPattern(FAULT_PATTERN, { expected: "none, or a fault such as crash:leader" })
+    )
+  ),
   sites: Schema.optional(Schema.ObjectKeyword),
   site: sweep(Schema.String),
   repetitions: Schema.optional(integer(1, 1_000)),
@@ -57,7 +62,8 @@ export const checkExperiment = (experiment: Experiment): void => {
 
 /** The settings that all runs share, with their defaults. */
 export const getSettings = (experiment: Experiment, isVirtual: boolean) => {
-  const { seconds = 5, warmupSeconds = isVirtual ? 1 : 10, generators, sites, costUs } = experiment
+  const { seconds = isVirtual ? 5 : 10, warmupSeconds = isVirtual ? 1 : 30 } = experiment
+  const { generators, sites, costUs } = experiment
   return {
     seconds,
     warmupSeconds,

@@ -16,29 +16,30 @@ import { join } from "node:path"
 import type { LoadResult } from "../../src/telemetry/loadGenerator.ts"
 import type { MachineInfo } from "./connection.ts"
 import { formatPoint, type Run } from "./plan.ts"
+import type { Timeline } from "./timeline.ts"
 
-/** A number is absent or NaN if it is unknown, such as memory in virtual time. */
+/** A number is absent or NaN if it is unknown, such as CPU time in virtual time. */
 export interface ProcessResult {
   readonly process: string
   readonly machine?: string
   /** The share of one core, in user and system mode. */
-  readonly cpuPercent: number
+  readonly cpuPercent?: number
   readonly userPercent?: number
   /** The resident set size at the end of the measurement. */
   readonly rssMiB?: number
   readonly bytesPerOp: number
 }
 
-export interface Measured extends LoadResult {
+export interface Measured extends Omit<LoadResult, "completions">, Timeline {
   /** The CPU time of the nodes and the generators. */
-  readonly cpuUsPerOp: number
+  readonly cpuUsPerOp?: number
   readonly userUsPerOp?: number
-  readonly nodesUsPerOp: number
+  readonly nodesUsPerOp?: number
   /** The mean over the nodes. */
   readonly rssMiB?: number
   readonly bytesPerOp: number
   readonly busiestBytesPerOp: number
-  readonly messagesPerOp?: number
+  readonly messagesPerOp: number
   readonly processes: ReadonlyArray<ProcessResult>
   /** The reasons to distrust this result. */
   readonly warnings: ReadonlyArray<string>
@@ -118,6 +119,7 @@ const RUN_COLUMNS = [
 ]
 const RESULT_COLUMNS = [
   ...["offeredPerSec", "opsPerSec", "operations", "errors", "unfinished"],
+  ...["longestGapMs", "recoveryMs"],
   ...["meanUs", "p50Us", "p99Us", "p999Us", "maxUs", "cpuUsPerOp", "userUsPerOp", "nodesUsPerOp"],
   ...["rssMiB", "bytesPerOp", "busiestBytesPerOp", "messagesPerOp", "warnings"],
   ...["group", "target", "seconds", "warmupSeconds", "bundle", "machines", "time"]
@@ -155,4 +157,12 @@ export const formatProcessesCsv = (results: ReadonlyArray<Result>): string =>
       const run = Object.fromEntries(RUN_COLUMNS.map((it) => [it, Reflect.get(result, it)]))
       return result.processes.map((process) => ({ ...run, ...process }))
     })
+  )
+
+export const formatTimelineCsv = (results: ReadonlyArray<Result>): string =>
+  formatCsv(
+    [...RUN_COLUMNS, "second", "opsPerSec"],
+    results.flatMap((run) =>
+      run.timeline.map(([second, opsPerSec]) => ({ ...run, second, opsPerSec }))
+    )
   )

@@ -1,6 +1,6 @@
 /** Runs an experiment from start to finish. */
 
-import { writeFileSync } from "node:fs"
+import { mkdirSync, rmSync, writeFileSync } from "node:fs"
 import { basename, dirname, extname, join, resolve } from "node:path"
 import { pathToFileURL } from "node:url"
 import * as Console from "effect/Console"
@@ -10,16 +10,19 @@ import { describeGroup } from "../../cli/shared/keygen.ts"
 import { getErrorMessage } from "../../src/base/errorMessage.ts"
 import { makeBundle } from "./bundle.ts"
 import { Connection } from "./connection.ts"
-import type { Experiment, Point } from "./experiment.ts"
+import { type Experiment, type Point, resolveAt } from "./experiment.ts"
+import { planFault } from "./faults.ts"
 import { buildGroup } from "./group.ts"
 import type { GroupKeys } from "./host/protocolSystem.ts"
-import { measureRun, stopRun } from "./measureRun.ts"
+import { measureRun, type RunContext, stopRun } from "./measureRun.ts"
 import { checkExperiment, formatPoint, getSettings, listPoints, listRuns } from "./plan.ts"
+import { drawCharts } from "./report/charts.ts"
 import { formatReport } from "./report/page.ts"
 import { formatProgress, formatSummary } from "./report/tables.ts"
 import {
   formatProcessesCsv,
   formatResultsCsv,
+  formatTimelineCsv,
   getDefaultDirectory,
   ResultStore
 } from "./results.ts"
@@ -62,17 +65,23 @@ const loadExperiment = async ({ file, only, overrides }: BenchOptions): Promise<
 
 /** Builds each point's group, or finds the reason why the point cannot be measured. */
 const preparePoints = async (experiment: Experiment, isVirtual: boolean) => {
-  const points = new Map<Point, GroupKeys | undefined>()
+  const points = new Map<Point, Pick<RunContext, "group" | "fault">>()
   const skipped = new Set<string>()
   const rejections = new Map<string, string>()
   for (const point of listPoints(experiment)) {
     const system = experiment.systems[point.system]!
     const skip = (what: string, reason: string) => skipped.add(`${point.system} ${what}: ${reason}`)
-    if (point.fault === "byzantine" && !("attack" in system))
+    const add = (group?: GroupKeys, hasLeader = false): void => {
+      const fault = planFault(point.fault, { nodes: point.nodes, f: group?.config.f, hasLeader })
+      if (typeof fault === "string") skip(`with ${point.fault} on ${point.nodes} nodes`, fault)
+      else points.set(point, { group, fault })
+    }
+    if (point.fault.startsWith("byzantine") && !("attack" in system))
       skip("with a Byzantine node", "the system has no attack")
     else if (!("serve" in system))
       try {
-        points.set(point, await buildGroup(system, point))
+        const { stateful } = resolveAt(system.protocol, point).spec
+        add(await buildGroup(system, point), stateful?.leader !== undefined)
       } catch (error) {
         if (!(error instanceof CommandError)) throw error
         skip(`on ${point.nodes} nodes`, error.message)
@@ -81,7 +90,7 @@ const preparePoints = async (experiment: Experiment, isVirtual: boolean) => {
     else if (isVirtual) skip("in virtual time", "the system is not a Quorate protocol")
     else if (experiment.sites !== undefined)
       skip("with sites", "the system is not a Quorate protocol")
-    else points.set(point, undefined)
+    else add()
   }
   for (const { system } of points.keys()) rejections.delete(system)
   for (const [system, reason] of rejections) throw new Error(`no group suits ${system}: ${reason}`)
@@ -101,14 +110,14 @@ export const runExperiment = Effect.fnUntraced(function* (options: BenchOptions)
   const experiment = yield* attempt(`invalid experiment ${file}: `, () => loadExperiment(options))
   const { points, skipped } = yield* attempt("", () => preparePoints(experiment, isVirtual))
   for (const reason of skipped) yield* Console.error(`skipping ${reason}`)
-  const groups = new Map(Array.from(points, ([point, group]) => [formatPoint(point), group]))
+  const prepared = new Map(Array.from(points, ([point, it]) => [formatPoint(point), it]))
   const systems = [
     ...new Set(Array.from(points.keys(), ({ system }) => experiment.systems[system]!))
   ]
   const bundle = yield* attempt(`failed to bundle ${file}: `, () =>
     makeBundle(resolve(file), {
       isVirtual,
-      hasThresholdKeys: [...points.values()].some((it) => it?.config.thresholdKeys !== undefined),
+      hasThresholdKeys: [...points.values()].some(({ group }) => group?.config.thresholdKeys),
       programs: [...new Set(systems.flatMap((it) => ("build" in it ? it.build() : [])))]
     })
   )
@@ -138,8 +147,9 @@ export const runExperiment = Effect.fnUntraced(function* (options: BenchOptions)
       const { repetition: _, ...point } = run
       const label = formatPoint(point)
       if (failures.has(label)) continue
-      const group = groups.get(label)
-      const context = { connections, settings, group, isProfiling: profile, save: store.begin(run) }
+      const { group, fault } = prepared.get(label)!
+      const save = store.begin(run)
+      const context = { connections, settings, group, fault, isProfiling: profile, save }
       const saveLogs = Effect.timeoutOption(
         Effect.promise(() => stopRun(context)),
         "3 seconds"
@@ -176,12 +186,20 @@ export const runExperiment = Effect.fnUntraced(function* (options: BenchOptions)
     const report = join(out, "report.html")
     writeFileSync(join(out, "results.csv"), formatResultsCsv(results))
     writeFileSync(join(out, "processes.csv"), formatProcessesCsv(results))
+    writeFileSync(join(out, "timeline.csv"), formatTimelineCsv(results))
+    const plots = drawCharts(results)
+    rmSync(join(out, "plots"), { recursive: true, force: true })
+    mkdirSync(join(out, "plots"))
+    for (const plot of plots) writeFileSync(join(out, "plots", plot.file), plot.svg)
     const omitted = [
       ...skipped.map((it) => `Skipped ${it}`),
       ...Array.from(failures.values(), (it) => `Failed: ${it}`)
     ]
     const baseline = Object.keys(experiment.systems)[0]!
-    writeFileSync(report, formatReport({ name, results, baseline, omitted, planned: runs.length }))
+    writeFileSync(
+      report,
+      formatReport({ name, results, plots, baseline, omitted, planned: runs.length })
+    )
     const rest =
       results.length < runs.length
         ? `${results.length} of ${runs.length} runs are finished; repeat the command to resume\n`

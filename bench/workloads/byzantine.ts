@@ -1,10 +1,6 @@
 /** Byzantine consensus with a payload. The replies are small, so only the ordering is measured. */
 import { StateMachine } from "quorate"
 import { defineSystem } from "quorate/bench"
-import { Attack } from "quorate/testing"
-import { makeClient } from "../../apps/hetpaxos/client.ts"
-import { log } from "../../apps/hetpaxos/log.ts"
-import { HetPaxos, hetpaxos as makeHetpaxos } from "../../apps/hetpaxos/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
 import { HoneyBadger } from "../../examples/honey-badger/gen/honeybadger/v1/honeybadger_quorate.ts"
 import { honeyBadger as makeHoneyBadger } from "../../examples/honey-badger/honeyBadger.ts"
@@ -54,20 +50,4 @@ export const honeyBadger = defineSystem({
     const put = encodePut(payloadBytes)
     return HoneyBadger.use((client) => client.submit(put))
   }
-})
-
-export const hetpaxos = defineSystem({
-  service: HetPaxos,
-  protocol: makeHetpaxos(log),
-  group: { faults: "byzantine" },
-  call: ({ payloadBytes }) =>
-    makeClient(log).submit({ operation: { case: "append", value: "a".repeat(payloadBytes) } }),
-  // The Byzantine leader equivocates: half of the nodes receive a batch without its first request.
-  attack: Attack.equivocate(HetPaxos, {
-    propose: ({ value }) => {
-      if (value.case !== "batch") return undefined
-      const batch = { ...value.value, requests: value.value.requests.slice(1) }
-      return { value: { case: "batch" as const, value: batch } }
-    }
-  })
 })

@@ -7,7 +7,7 @@ import { Paxos } from "../../apps/paxos/protocol.ts"
 
 const KEYS = 1000
 
-/** Latency depends on the leader's site, and faults strike node 1. */
+/** Latency depends on the leader's site. */
 const electFirstNode = Paxos.use(({ transferLeadership, status }) =>
   transferLeadership(1, {}).pipe(
     Effect.andThen(Effect.sleep(100)),

@@ -27,6 +27,7 @@ const TEMPLATES = {
       "bracha.ts",
       "bracha.test.ts",
       "bench.ts",
+      "compare.ts",
       "server.ts",
       "cluster.ts",
       "client.ts",
@@ -36,6 +37,7 @@ const TEMPLATES = {
     scripts: {
       generate: GENERATE,
       bench: `${GENERATE} && quorate bench bench.ts`,
+      compare: `${GENERATE} && quorate bench compare.ts`,
       start: `${GENERATE} && node start.ts`,
       test: `${GENERATE} && tsc && vitest run`
     },

@@ -27,11 +27,12 @@ const makeServer = (clock: Clock): Operation => {
 }
 
 /** Measures from second 1 to second 3. */
-const count = (load: Load, serve = makeServer): Tally => {
+const count = (load: Load, serve = makeServer, hasFault = false): Tally => {
   const clock = new Clock()
   const generator = new LoadGenerator(serve(clock), clock)
   const tallies: Array<Tally> = []
   clock.at(1_000, () => generator.measure(2, (tally) => tallies.push(tally)))
+  if (hasFault) clock.at(1_000, () => generator.includePending())
   generator.start(load)
   while (tallies.length === 0) clock.next()
   return tallies[0]!
@@ -62,6 +63,17 @@ it("reports calls that hang or fail, even if they started before the window", ()
   expect(measure({ inflight: 3 }, failAt(5_000))).toMatchObject({ ...nothing, errors: 3 })
   expect(measure({ inflight: 3 }, failAt(60_000))).toMatchObject({ ...nothing, unfinished: 3 })
   expect(measure({ inflight: 1 }, () => (done) => done(true)).errors).toBe(2_000)
+})
+
+it("includes the latency of a call that a fault delays at the start of the window", () => {
+  const stalling = (clock: Clock) => (done: (failed: boolean) => void) =>
+    clock.at(clock.nowMs + (clock.nowMs === 950 ? 700 : 50), () => done(false))
+  const { maxUs, completions } = measure({ inflight: 1 }, stalling, true)
+  expect(maxUs).toBe(700_000)
+  expect(completions.slice(18, 20)).toEqual([
+    [-50, 1],
+    [650, 1]
+  ])
 })
 
 it("charges a stall of the generator to the calls that it delays", () => {

@@ -5,7 +5,8 @@
  * calls of the window have ended:
  * - Throughput counts the calls that succeed in the window, whenever they started.
  * - Latency covers the calls that start in the window, whenever they end, so that it includes the
- *   slowest ones. A call that outlasts the drain counts with its age.
+ *   slowest ones. A call that outlasts the drain counts with its age. If a fault strikes as the
+ *   window opens, it delays the pending calls most, so they count too.
  * - Errors and unfinished calls cover every call that was in flight during the window.
  */
 import { LIMITS } from "../base/limits.ts"
@@ -19,6 +20,8 @@ const BURST_MAX = 1_024
 /** A timer can be this late on an idle machine, which says nothing about the measured system. */
 const TIMER_SLACK_MS = 2
 const DRAIN_MS_MIN = 10_000
+/** The resolution of `completions`. */
+const SLOT_MS = 10
 
 /** A closed loop keeps `inflight` calls pending. With `ratePerSec`, the loop is open instead. */
 export interface Load {
@@ -38,7 +41,7 @@ export interface LoadClock {
 }
 
 /** What one generator has counted. It can be sent as JSON. */
-export interface Tally {
+export interface Tally extends Pick<LoadResult, "completions"> {
   readonly seconds: number
   readonly started: number
   readonly operations: number
@@ -75,6 +78,11 @@ export interface LoadResult {
   readonly p999Us: number
   /** The maximum latency, in microseconds. */
   readonly maxUs: number
+  /**
+   * When calls succeeded, in ascending order and to within 10 ms. The measurement starts at 0, so
+   * the warm-up has negative times.
+   */
+  readonly completions: ReadonlyArray<readonly [ms: number, calls: number]>
 }
 
 /** Merges the tallies of generators that ran at the same time. */
@@ -96,14 +104,15 @@ export const summarize = (tallies: ReadonlyArray<Tally>): LoadResult => {
     p50Us: percentile(0.5),
     p99Us: percentile(0.99),
     p999Us: percentile(0.999),
-    maxUs: percentile(1)
+    maxUs: percentile(1),
+    completions: tallies.flatMap((it) => it.completions).sort(([a], [b]) => a - b)
   }
 }
 
 type Stage = "warmup" | "window" | "drain"
 
 interface Call {
-  readonly stage: Stage
+  stage: Stage
   readonly sinceMs: number
 }
 
@@ -116,6 +125,7 @@ export class LoadGenerator {
   private readonly pendingByClient: Array<number> = []
   private readonly counts = { started: 0, operations: 0, errors: 0, unfinished: 0 }
   private readonly latencies = new Map<number, number>()
+  private readonly completions: Array<[ms: number, calls: number]> = []
   private stage: Stage = "warmup"
   private isStopped = false
   private onDrained: (() => void) | undefined
@@ -147,13 +157,20 @@ export class LoadGenerator {
         if (this.isStopped) return
         this.isStopped = true
         for (const call of this.pending) if (call.stage === "window") this.record(call)
-        done({ ...counts, inflight, seconds: windowMs / 1000, latencies: [...this.latencies] })
+        const [seconds, latencies] = [windowMs / 1000, [...this.latencies]]
+        const completions = this.completions.map(([ms, calls]) => [ms - fromMs, calls] as const)
+        done({ ...counts, inflight, seconds, latencies, completions })
       }
       this.stage = "drain"
       counts.unfinished = inflight
       this.onDrained = finish
       clock.at(clock.nowMs + (inflight && Math.max(DRAIN_MS_MIN, windowMs)), finish)
     })
+  }
+
+  /** Makes the latency of the pending calls count. Call it when the window opens with a fault. */
+  includePending(): void {
+    for (const call of this.pending) call.stage = "window"
   }
 
   private runClosedLoop(): void {
@@ -191,10 +208,19 @@ export class LoadGenerator {
     this.operation((failed) => {
       pendingByClient[client]!--
       this.pending.delete(call)
-      if (!failed) this.succeeded++
+      if (!failed) this.succeed()
       if (this.stage !== "warmup" && call.stage !== "drain") this.count(call, failed)
       then(failed)
     }, client)
+  }
+
+  private succeed(): void {
+    this.succeeded++
+    if (this.stage === "drain") return
+    const last = this.completions.at(-1)
+    const { nowMs } = this.clock
+    if (last !== undefined && nowMs < last[0] + SLOT_MS) last[1]++
+    else this.completions.push([nowMs, 1])
   }
 
   private count(call: Call, failed: boolean): void {

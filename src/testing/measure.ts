@@ -144,7 +144,7 @@ export interface MeasureOptions extends Pick<Options<never>, "f" | "quorums" | "
    */
   readonly seconds?: number
   /**
-   * The node failures to inject during the measurement, at most one per node.
+   * The node failures to inject, at most one per node.
    * @defaultValue none
    */
   readonly faults?: ReadonlyArray<Fault>
@@ -155,9 +155,9 @@ export interface MeasureOptions extends Pick<Options<never>, "f" | "quorums" | "
  * @inline
  */
 export interface Fault {
-  /** The ID of the node that fails. */
-  readonly node: NodeId
-  /** The time of the failure, in seconds after the warm-up. */
+  /** The ID of the node that fails, or the node that most nodes follow at that time. */
+  readonly node: NodeId | "leader"
+  /** The time of the failure, in seconds after the warm-up. It is negative during the warm-up. */
   readonly afterSeconds: number
   /**
    * Makes the node Byzantine from that time on.
@@ -171,29 +171,29 @@ export interface Fault {
   readonly isSilent?: boolean
 }
 
-/** The result of {@link measure}. A value per call is not finite if no call succeeded. */
+/**
+ * The result of {@link measure}. A value per call is not finite if no call succeeded. Messages and
+ * bytes are counted from the last fault, or else from the start of the warm-up.
+ */
 export interface Measurement extends LoadResult {
-  /** The number of phase messages and replies that the nodes sent per call in the whole run. */
+  /** The number of phase messages and replies that the nodes sent per call. */
   readonly messagesPerOp: number
   /** The number of other messages per second, such as the nodes' periodic progress reports. */
   readonly controlMessagesPerSec: number
   /**
-   * The bytes that all nodes together sent per successful call, over the whole run including the
-   * warm-up. This counts every encoded message, including replies and control messages, but neither
-   * the client's requests nor the framing of links.
+   * The bytes that all nodes together sent per successful call. This counts every encoded message,
+   * including replies and control messages, but neither the client's requests nor link framing.
    */
   readonly bytesPerOp: number
   /** The part of `bytesPerOp` that the node with the most outgoing bytes sent. */
   readonly busiestBytesPerOp: number
-  /** The CPU time per call, summed over all nodes, in microseconds. */
-  readonly nodesUsPerOp: number
-  /** Each node's part of the work, in the order of their IDs. */
-  readonly perNode: ReadonlyArray<{
-    /** The share of the measurement for which the node was busy. */
-    readonly cpuPercent: number
-    /** The node's part of `bytesPerOp`. */
-    readonly bytesPerOp: number
-  }>
+  /** Each node's part of `bytesPerOp`, in the order of their IDs. */
+  readonly bytesPerOpByNode: ReadonlyArray<number>
+  /**
+   * The time that `costUs` charged all nodes per call, in microseconds. It serves to calibrate those
+   * costs, and does not predict CPU time.
+   */
+  readonly chargedUsPerOp: number
 }
 
 /**
@@ -369,7 +369,7 @@ class MeasuredGroup {
 
   private *workUntil(ms: number) {
     yield* this.runWhile(() => this.time.nowMs < ms)
-    return { ...this.work, busyMs: this.nodes.map((node) => node.getBusyMs(ms)) }
+    return { ...this.work, busyMs: this.nodes.reduce((sum, node) => sum + node.getBusyMs(ms), 0) }
   }
 
   *measure(operation: Operation): Steps<Measurement> {
@@ -379,37 +379,51 @@ class MeasuredGroup {
     const load = new LoadGenerator(operation, time)
     const tallies: Array<Tally> = []
     time.at(fromMs, () => load.measure(seconds, (tally) => tallies.push(tally)))
+    if (faults.some((it) => it.afterSeconds === 0)) time.at(fromMs, () => load.includePending())
     time.at(0, () => load.start({ inflight, ratePerSec }))
-    for (const fault of faults) time.at(fromMs + fault.afterSeconds * 1000, () => this.fail(fault))
+    let uncounted = 0
+    for (const fault of faults)
+      time.at(Math.max(0, fromMs + fault.afterSeconds * 1000), () => {
+        this.fail(fault)
+        uncounted = load.succeeded
+        this.work.messages = 0
+        for (const node of nodes) node.sentBytes = 0
+      })
     const before = yield* this.workUntil(fromMs)
     const after = yield* this.workUntil(fromMs + seconds * 1000)
     yield* this.runWhile(() => tallies.length === 0)
     // Large batches are sent in bursts, so any period would include the bytes of calls that it
-    // does not count. Traffic is therefore counted over the whole run, until all calls have ended.
+    // does not count. Traffic is therefore counted until all calls have ended.
     const endMs = time.nowMs + STOP_MS_MAX
     yield* this.runWhile(() => load.pending.size > 0 && time.nowMs < endMs)
     if (load.succeeded === 0 && this.handlerError !== undefined)
       throw new Error(`no call succeeded: ${this.handlerError}`)
     const result = summarize(tallies)
-    const busyMs = after.busyMs.map((ms, i) => ms - before.busyMs[i]!)
-    const bytesPerOp = nodes.map(({ sentBytes }) => sentBytes / load.succeeded)
+    const calls = load.succeeded - uncounted
+    const bytesPerOpByNode = nodes.map(({ sentBytes }) => sentBytes / calls)
     return {
       ...result,
-      messagesPerOp: this.work.messages / load.succeeded,
+      messagesPerOp: this.work.messages / calls,
       controlMessagesPerSec: (after.timedMessages - before.timedMessages) / seconds,
-      bytesPerOp: bytesPerOp.reduce((sum, bytes) => sum + bytes),
-      busiestBytesPerOp: Math.max(...bytesPerOp),
-      nodesUsPerOp: (1000 * busyMs.reduce((sum, ms) => sum + ms)) / result.operations,
-      perNode: busyMs.map((ms, i) => ({
-        cpuPercent: ms / seconds / 10,
-        bytesPerOp: bytesPerOp[i]!
-      }))
+      bytesPerOp: bytesPerOpByNode.reduce((sum, bytes) => sum + bytes),
+      busiestBytesPerOp: Math.max(...bytesPerOpByNode),
+      bytesPerOpByNode,
+      chargedUsPerOp: (1000 * (after.busyMs - before.busyMs)) / result.operations
     }
   }
 
-  private fail({ node, attack, isSilent }: Fault): void {
-    const faulty = this.nodes[node - 1]!
-    faulty.hasFailed = true
+  private findLeader(): MeasuredReplica | undefined {
+    const countFollowers = ({ id }: MeasuredReplica) =>
+      this.nodes.filter(({ engine }) => engine.status.leader === id).length
+    const [leader] = this.nodes.toSorted((a, b) => countFollowers(b) - countFollowers(a))
+    return countFollowers(leader!) > 0 ? leader : undefined
+  }
+
+  private fail(fault: Fault): void {
+    const faulty = fault.node === "leader" ? this.findLeader() : this.nodes[fault.node - 1]
+    if (faulty === undefined) return this.abort("no node has a leader at the time of the fault")
+    const [{ id: node }, { attack, isSilent }] = [faulty, fault]
+    faulty.fault = fault
     if (attack !== undefined) return
     faulty.core.stop()
     if (isSilent === true) return
@@ -430,7 +444,7 @@ class MeasuredGroup {
 /** @throws RangeError unless each fault names a different member */
 const checkFaults = (faults: ReadonlyArray<Fault>, nodes: number): void => {
   for (const [i, { node }] of faults.entries()) {
-    if (!(Number.isInteger(node) && node >= 1 && node <= nodes))
+    if (node !== "leader" && !(Number.isInteger(node) && node >= 1 && node <= nodes))
       throw new RangeError(`invalid faults[${i}].node ${node}: expected a node from 1 to ${nodes}`)
     if (faults.findIndex((other) => other.node === node) < i)
       throw new RangeError(`invalid faults[${i}].node ${node}: expected one fault per node`)
@@ -450,6 +464,7 @@ const getFrameSize = (frame: Frame): number =>
 class MeasuredReplica {
   readonly id: NodeId
   readonly core: ReplicaCore
+  readonly engine: CoreParts["engine"]
   private readonly group: MeasuredGroup
   /** The outgoing frames of the current turn, by recipient. */
   private readonly frames = new Map<NodeId, Frame>()
@@ -458,7 +473,8 @@ class MeasuredReplica {
   /** The time at which the node's last turn ends. */
   busyUntilMs = 0
   sentBytes = 0
-  hasFailed = false
+  /** The fault that has struck this node. */
+  fault: Fault | undefined
   hasExited = false
   private busyMs = 0
 
@@ -519,6 +535,7 @@ class MeasuredReplica {
     }
     const { core, engine }: CoreParts = makeCore({ ...options, ports: this.makePorts(options) })
     this.core = core
+    this.engine = engine
     const tick = (): void => {
       this.core.tick()
       time.at(time.nowMs + limits.tickMs, tick)
@@ -527,18 +544,21 @@ class MeasuredReplica {
   }
 
   private makePorts(options: CoreOptions): CoreOptions["ports"] {
-    const { time } = this.group
-    const attack = this.group.options.faults?.find(({ node }) => node === this.id)?.attack
-    if (attack === undefined) return options.ports
-    return makeAttackPorts(
-      { ...attack, isActive: () => this.hasFailed },
-      options,
-      (delayMs, send) =>
-        time.at(time.nowMs + delayMs, () => {
-          send()
-          this.turn()
-        })
-    )
+    const {
+      time,
+      options: { faults = [] }
+    } = this.group
+    const later = (delayMs: number, send: () => void): void =>
+      time.at(time.nowMs + delayMs, () => {
+        send()
+        this.turn()
+      })
+    return faults.reduce((ports, fault) => {
+      const { node, attack } = fault
+      if (attack === undefined || (node !== this.id && node !== "leader")) return ports
+      const isActive = () => this.fault === fault
+      return makeAttackPorts({ ...attack, isActive }, { ...options, ports }, later)
+    }, options.ports)
   }
 
   /** Wraps a keyring so that creating or verifying a signature costs CPU time. */

@@ -38,7 +38,7 @@ it.effect("Simulation.measure batches messages into frames when many calls are i
   Effect.gen(function* () {
     const alone = yield* measure({ inflight: 1, costUs: { message: 0, frame: 100 } })
     const busy = yield* measure({ inflight: 8, costUs: { message: 0, frame: 100 } })
-    expect(busy.nodesUsPerOp).toBeLessThan(alone.nodesUsPerOp / 4)
+    expect(busy.chargedUsPerOp).toBeLessThan(alone.chargedUsPerOp / 4)
   })
 )
 
@@ -113,8 +113,8 @@ it.effect("Simulation.measure sends a large reply in full from one node only", (
 
 it.effect("Simulation.measure charges costUs.byte to the sender and to the receiver", () =>
   Effect.gen(function* () {
-    const { nodesUsPerOp, bytesPerOp } = yield* sendLarge({ costUs: { message: 0, byte: 0.01 } })
-    expect(nodesUsPerOp / (2 * 0.01 * bytesPerOp)).toBeCloseTo(1, 1)
+    const { chargedUsPerOp, bytesPerOp } = yield* sendLarge({ costUs: { message: 0, byte: 0.01 } })
+    expect(chargedUsPerOp / (2 * 0.01 * bytesPerOp)).toBeCloseTo(1, 1)
   })
 )
 

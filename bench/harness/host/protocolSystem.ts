@@ -12,6 +12,7 @@ import type { GroupConfig } from "../../../src/group/Group.ts"
 import { writeDataDir } from "../../../src/platform-node/dataDirectory.ts"
 import { limitHeap } from "../../../src/platform-node/limitHeap.ts"
 import * as NodeGroup from "../../../src/platform-node/NodeGroup.ts"
+import { Member } from "../../../src/runtime/host/Member.ts"
 import * as Replica from "../../../src/runtime/host/Replica.ts"
 import type { Operation } from "../../../src/telemetry/loadGenerator.ts"
 import * as Attack from "../../../src/testing/Attack.ts"
@@ -22,7 +23,7 @@ import {
   resolveAt
 } from "../experiment.ts"
 
-export interface Secrets {
+interface Secrets {
   readonly key: string
   readonly share?: string
 }
@@ -40,17 +41,44 @@ const withAddresses = (config: GroupConfig, { addresses }: Placement): GroupConf
 export interface NodeOptions {
   readonly config: GroupConfig
   readonly secrets: Secrets
-  readonly bls?: Layer.Layer<any> | undefined
-  /** Present if the node is the Byzantine one. */
-  readonly isAttacking?: (() => boolean) | undefined
+  readonly mayAttack: boolean
 }
+
+/** What the harness observes and controls in a running node. */
+export interface NodeState {
+  /** The node's leader, or 0 if it has none. */
+  leader: number
+  sentMessages: number
+  isAttacking: boolean
+}
+
+/** Counts messages as `Simulation.measure` does, so that the two can be compared. */
+const observe = (member: Member["Service"], state: NodeState): Member["Service"] => ({
+  ...member,
+  onStatus: ({ leader = 0 }) => void (state.leader = leader),
+  decorateCore: ({ ports: inner, ...options }) => {
+    const ports: typeof inner = {
+      ...inner,
+      sendToPeer: (peer, message) => {
+        if (message.kind === "phase") state.sentMessages++
+        inner.sendToPeer(peer, message)
+      },
+      sendToClient: (route, reply) => {
+        state.sentMessages++
+        inner.sendToClient(route, reply)
+      }
+    }
+    return member.decorateCore?.({ ...options, ports }) ?? { ...options, ports }
+  }
+})
 
 /** Resolves once the node listens. If the node fails, an unhandled rejection ends the process. */
 export const startNode = (
   { protocol, attack, layer }: ProtocolSystem,
   placement: NodePlacement,
-  { config, secrets, bls, isAttacking }: NodeOptions
-): Promise<void> => {
+  { config, secrets, mayAttack }: NodeOptions,
+  bls?: Layer.Layer<any>
+): Promise<NodeState> => {
   limitHeap()
   const { id, listen } = placement
   const write = (name: string, text: string): string => {
@@ -65,14 +93,19 @@ export const startNode = (
     listen,
     keyShare: secrets.share && write("share", secrets.share)
   })
-  const node = isAttacking
-    ? Layer.provideMerge(Attack.layer({ ...attack, isActive: isAttacking }), member)
+  const state = { leader: 0, sentMessages: 0, isAttacking: false }
+  const attacking = mayAttack
+    ? Layer.provideMerge(Attack.layer({ ...attack, isActive: () => state.isAttacking }), member)
     : member
+  const observed = Effect.map(Member, (it) => observe(it, state))
+  const node = Layer.provideMerge(Layer.effect(Member, observed), attacking)
   const replica = Replica.layer(resolveAt(protocol, placement)).pipe(
     Layer.provide([node, bls ?? Layer.empty, layer ?? Layer.empty])
   ) as Layer.Layer<unknown, unknown>
   return new Promise((resolve) => {
-    void Effect.runPromise(Layer.launch(Layer.tap(replica, () => Effect.sync(resolve))))
+    void Effect.runPromise(
+      Layer.launch(Layer.tap(replica, () => Effect.sync(() => resolve(state))))
+    )
   })
 }
 

@@ -5,6 +5,7 @@ import * as Exit from "effect/Exit"
 import * as Layer from "effect/Layer"
 import { type MeasureOptions, measure } from "../../../src/testing/measure.ts"
 import { type Point, type ProtocolSystem, resolveAt } from "../experiment.ts"
+import type { FaultPlan } from "../faults.ts"
 
 export type SimulatedSettings = Required<
   Pick<MeasureOptions, "seconds" | "warmupSeconds" | "costUs">
@@ -15,10 +16,11 @@ export type SimulatedSettings = Required<
 export const simulate = (
   { protocol, call, setup, layer, attack, group = {} }: ProtocolSystem,
   point: Point,
-  settings: SimulatedSettings
+  settings: SimulatedSettings,
+  fault: FaultPlan
 ) =>
   Effect.gen(function* () {
-    const { nodes, inflight, ratePerSec, site, fault } = point
+    const { nodes, inflight, ratePerSec, site } = point
     const { faults: model, f, quorums } = group
     const repeated = resolveAt(call, point)
     let hasSucceeded = false
@@ -31,13 +33,12 @@ export const simulate = (
           else firstCause ??= exit.cause
         })
     )
-    const failure = {
-      node: 1,
-      afterSeconds: settings.seconds / 3,
-      isSilent: fault === "pause",
-      attack: fault === "byzantine" ? attack : undefined
-    }
-    const faults = fault === "none" ? [] : [failure]
+    const faults = fault.nodes.map((node) => ({
+      node,
+      afterSeconds: fault.isFromStart ? -settings.warmupSeconds : 0,
+      isSilent: fault.kind === "pause",
+      attack: fault.kind === "byzantine" ? attack : undefined
+    }))
     const options = { ...settings, nodes, inflight, ratePerSec, site, model, f, quorums, faults }
     const measured = yield* measure(
       resolveAt(protocol, point),

@@ -11,6 +11,8 @@ export interface Usage {
   readonly rssBytes: number | null
   /** The bytes written to sockets, including framing and encryption. */
   readonly sentBytes: number | null
+  /** The phase messages and replies of a Quorate node. */
+  readonly sentMessages?: number
 }
 
 /** Returns a sampler for this process. It adds no work to the path of a message. */

@@ -15,7 +15,8 @@ import {
   type Tally
 } from "../../../src/telemetry/loadGenerator.ts"
 import type { Experiment, NodePlacement, Placement, Point, ProtocolSystem } from "../experiment.ts"
-import { connectClients, type Secrets, startNode } from "./protocolSystem.ts"
+import type { FaultPlan } from "../faults.ts"
+import { connectClients, type NodeOptions, type NodeState, startNode } from "./protocolSystem.ts"
 import { type Request, respond } from "./rpc.ts"
 import type { SimulatedSettings, simulate } from "./simulate.ts"
 import { readProcessUsage, watchOwnUsage } from "./usage.ts"
@@ -28,8 +29,10 @@ export interface Extensions {
 
 /** A load generator in this process, or in another program. */
 interface Generator {
-  readonly count: () => number | Promise<number>
-  readonly measure: (seconds: number) => Promise<Tally & { readonly utilization?: number }>
+  readonly measure: (
+    seconds: number,
+    hasFault: boolean
+  ) => Promise<Tally & { readonly utilization?: number }>
 }
 
 const REAL_CLOCK: LoadClock = {
@@ -43,8 +46,8 @@ const generateHere = (operation: Operation, load: Load): Generator => {
   const generator = new LoadGenerator(operation, REAL_CLOCK)
   generator.start(load)
   return {
-    count: () => generator.succeeded,
-    measure: async (seconds) => {
+    measure: async (seconds, hasFault) => {
+      if (hasFault) generator.includePending()
       const before = performance.eventLoopUtilization()
       const [tally, { utilization }] = await Promise.all([
         new Promise<Tally>((resolve) => generator.measure(seconds, resolve)),
@@ -73,7 +76,7 @@ const makeMethods = ({ systems }: Experiment, extensions: Extensions) => {
   let readUsage = watchOwnUsage()
   let generator: Generator
   let profiler: Session | undefined
-  let isAttacking = false
+  let node: NodeState | undefined
   let hasProgram = false
 
   /** Starts a program, which replaces this process in the measurements. */
@@ -90,7 +93,7 @@ const makeMethods = ({ systems }: Experiment, extensions: Extensions) => {
     return child
   }
 
-  const generateIn = (command: ReadonlyArray<string>): Generator => {
+  const generateIn = async (command: ReadonlyArray<string>): Promise<Generator> => {
     const { stdin, stdout } = startProgram(command, "pipe")
     const lines = createInterface(stdout!)[Symbol.asyncIterator]()
     const ask = async (line: string) => {
@@ -99,7 +102,8 @@ const makeMethods = ({ systems }: Experiment, extensions: Extensions) => {
       // If the program has exited, its exit handler reports why.
       return value === undefined ? new Promise<never>(() => {}) : JSON.parse(value)
     }
-    return { count: () => ask("count"), measure: (seconds) => ask(`measure ${seconds}`) }
+    await ask("ready")
+    return { measure: (seconds, hasFault) => ask(`${hasFault ? "fault" : "measure"} ${seconds}`) }
   }
 
   const place = <P>(it: P) => ({ ...it, directory: process.cwd() })
@@ -107,15 +111,13 @@ const makeMethods = ({ systems }: Experiment, extensions: Extensions) => {
   return {
     serve: async (
       at: Omit<NodePlacement, "directory">,
-      group?: { readonly config: GroupConfig; readonly secrets: Secrets } | null
+      group?: NodeOptions | null
     ): Promise<void> => {
       const system = systems[at.system]!
-      if (!("serve" in system))
-        return startNode(system, place(at), {
-          ...group!,
-          bls: extensions.bls,
-          isAttacking: at.fault === "byzantine" && at.id === 1 ? () => isAttacking : undefined
-        })
+      if (!("serve" in system)) {
+        node = await startNode(system, place(at), group!, extensions.bls)
+        return
+      }
       const command = await system.serve(place(at))
       if (command === undefined) return
       startProgram(command, "inherit")
@@ -132,17 +134,16 @@ const makeMethods = ({ systems }: Experiment, extensions: Extensions) => {
       const client = await ("serve" in system
         ? system.connect(place(at))
         : connectClients(system, place(at), config!, isFirst))
-      generator = typeof client === "function" ? generateHere(client, at) : generateIn(client)
-      await generator.count()
+      generator = typeof client === "function" ? generateHere(client, at) : await generateIn(client)
     },
 
-    count: () => generator.count(),
-    measure: (seconds: number) => generator.measure(seconds),
-    usage: () => readUsage(),
-    attack: () => void (isAttacking = true),
+    measure: (seconds: number, hasFault: boolean) => generator.measure(seconds, hasFault),
+    usage: () => ({ ...readUsage(), ...(node && { sentMessages: node.sentMessages }) }),
+    leader: () => node!.leader,
+    attack: () => void (node!.isAttacking = true),
 
-    simulate: (point: Point, settings: SimulatedSettings) =>
-      extensions.simulate!(systems[point.system] as ProtocolSystem, point, settings),
+    simulate: (point: Point, settings: SimulatedSettings, fault: FaultPlan) =>
+      extensions.simulate!(systems[point.system] as ProtocolSystem, point, settings, fault),
 
     startProfile: async (): Promise<void> => {
       if (hasProgram) return

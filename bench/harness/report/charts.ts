@@ -1,15 +1,15 @@
-/** Chooses the charts for an experiment, according to the settings that it sweeps. */
+/** Chooses the plots for an experiment, according to the settings that it sweeps. */
 import { formatConditions, formatLoad } from "../plan.ts"
 import type { Result } from "../results.ts"
 import type { Panel } from "./curves.ts"
-import { drawChart } from "./drawChart.ts"
+import { drawPlots } from "./drawPlots.ts"
 
-export interface Chart {
-  readonly title: string
+export interface Plot {
+  /** The heading under which the report shows the plot. */
+  readonly section: string
+  readonly file: string
   readonly svg: string
 }
-
-const PANELS_PER_ROW = 3
 
 const toRow = (result: Result) => {
   const nodes = result.processes.filter(({ process }) => process.startsWith("node-"))
@@ -19,75 +19,78 @@ const toRow = (result: Result) => {
     loop: result.ratePerSec === undefined ? "closed loop" : "open loop",
     size: `${result.nodes} nodes`,
     conditions: formatConditions(result),
-    cpuPercent: Math.max(...nodes.map(({ cpuPercent }) => cpuPercent))
+    cpuPercent: Math.max(...nodes.map(({ cpuPercent = Number.NaN }) => cpuPercent))
   }
 }
-type Row = ReturnType<typeof toRow>
+type Row = ReturnType<typeof toRow> & { readonly second?: number; readonly currentPerSec?: number }
 type Label = "system" | "size" | "load" | "loop" | "conditions"
 
 const listVarying = (rows: ReadonlyArray<Row>, ...labels: ReadonlyArray<Label>) =>
   labels.filter((label) => rows.some((row) => row[label] !== rows[0]![label]))
 
-const formatLabels = (row: Row, labels: ReadonlyArray<Label>) =>
-  labels.map((label) => row[label]).join(", ")
-
 /**
- * Draws one curve for each value of the first label that varies, and a panel for each measure and
- * each combination of the other labels. A chart by system has bars instead of curves.
- * Returns nothing if no run has the measures.
+ * Plans one curve for each value of the first label that varies, and a panel for each measure and
+ * each combination of the other labels. Omits a panel if none of its runs has the measure.
  */
-const draw = (
-  title: string,
+const plan = (
+  section: string,
   rows: ReadonlyArray<Row>,
   labels: ReadonlyArray<Label>,
-  { x, points }: Pick<Panel, "points"> & { readonly x: keyof Row },
+  axis: Pick<Panel, "points"> & { readonly x: keyof Row },
   measures: ReadonlyArray<keyof Row>
-): ReadonlyArray<Chart> => {
-  const varying = listVarying(rows, ...labels)
-  const [curves, ...others] = x === "system" ? [undefined, ...varying] : varying
-  const groups = [...Map.groupBy(rows, (row) => formatLabels(row, others as Array<Label>))]
-  const panels = measures.flatMap((y) =>
-    groups.flatMap(([title, all]): ReadonlyArray<Panel> => {
+): ReadonlyArray<Panel & Pick<Plot, "section">> => {
+  const [curves, ...others] = listVarying(rows, ...labels)
+  const groups = [...Map.groupBy(rows, (row) => others.map((label) => row[label]).join(", "))]
+  return measures.flatMap((y) =>
+    groups.flatMap(([title, all]) => {
       const runs = all.filter((row) => Number.isFinite(row[y]))
-      return runs.length === 0
-        ? []
-        : [{ runs, x, y, title, ...(points && { points }), ...(curves && { curves }) }]
+      return runs.length === 0 ? [] : { section, runs, ...axis, y, title, curves }
     })
   )
-  if (panels.length === 0) return []
-  const columns = Math.min(PANELS_PER_ROW, groups.length > 1 ? groups.length : panels.length)
-  return [{ title, svg: drawChart(panels, columns) }]
 }
 
 const RESOURCES = ["cpuPercent", "rssMiB", "busiestBytesPerOp"] as const
 
-export const drawCharts = (results: ReadonlyArray<Result>): ReadonlyArray<Chart> => {
-  const rows = results
-    .map(toRow)
-    .sort(
-      (a, b) => a.nodes - b.nodes || (a.inflight ?? a.ratePerSec!) - (b.inflight ?? b.ratePerSec!)
-    )
+const planPanels = (rows: ReadonlyArray<Row>) => {
   const hasLoads = listVarying(rows, "load").length > 0
   // Systems may differ in size without sweeping it, because each has its own default.
   const hasSizes = [...Map.groupBy(rows, ({ system }) => system).values()].some(
     (own) => listVarying(own, "size").length > 0
   )
-  const charts: Array<Chart> = []
-  if (hasLoads) {
-    const labels = ["system", ...(hasSizes ? ["size" as const] : []), "loop", "conditions"] as const
+  const size = hasSizes ? (["size"] as const) : []
+  const byLoad = (section: string, measures: ReadonlyArray<keyof Row>) => {
     const axis = { x: "opsPerSec", points: "load" } as const
-    charts.push(...draw("Latency and throughput", rows, labels, axis, ["p50Us", "p99Us"]))
-    charts.push(...draw("Resources by throughput", rows, labels, axis, RESOURCES))
+    return plan(section, rows, ["system", ...size, "loop", "conditions"], axis, measures)
   }
-  if (hasSizes) {
-    const labels = ["system", "load", "conditions"] as const
-    charts.push(...draw("Scaling", rows, labels, { x: "nodes" }, ["opsPerSec", "p50Us"]))
-    charts.push(...draw("Resources by group size", rows, labels, { x: "nodes" }, RESOURCES))
-  }
-  if (charts.length > 0) return charts
-  const axis = { x: "system" } as const
+  const bySize = (section: string, measures: ReadonlyArray<keyof Row>) =>
+    hasSizes ? plan(section, rows, ["system", "load", "conditions"], { x: "nodes" }, measures) : []
+  const bySystem = (section: string, measures: ReadonlyArray<keyof Row>) =>
+    plan(section, rows, ["conditions", ...size, "load"], { x: "system" }, measures)
+  const samples = rows.flatMap((row) =>
+    row.timeline.map(([second, currentPerSec]) => ({ ...row, second, currentPerSec }))
+  )
+  const runLabels = ["system", "conditions", ...size, "load"] as const
+  const hasFaults = rows.some(({ fault }) => fault !== "none")
+  const hasCurves = hasLoads || hasSizes
   return [
-    ...draw("Throughput and latency", rows, ["conditions"], axis, ["opsPerSec", "p50Us", "maxUs"]),
-    ...draw("Resources", rows, ["conditions"], axis, RESOURCES)
-  ]
+    hasCurves && !hasFaults ? [] : bySystem("Comparison", ["opsPerSec", "p50Us", "longestGapMs"]),
+    byLoad("Latency and throughput", ["p50Us", "p99Us"]),
+    bySize("Scaling", ["opsPerSec", "p50Us", "messagesPerOp", "bytesPerOp"]),
+    hasLoads ? byLoad("Resources by throughput", RESOURCES) : [],
+    bySize("Resources by group size", RESOURCES),
+    hasCurves ? [] : bySystem("Resources", RESOURCES),
+    plan("Warm-up and faults", samples, runLabels, { x: "second" }, ["currentPerSec"])
+  ].flat()
+}
+
+export const drawCharts = (results: ReadonlyArray<Result>): ReadonlyArray<Plot> => {
+  const getLoad = ({ inflight, ratePerSec }: Result) => inflight ?? ratePerSec!
+  const rows = results.map(toRow).sort((a, b) => a.nodes - b.nodes || getLoad(a) - getLoad(b))
+  const panels = planPanels(rows)
+  return drawPlots(panels).map((svg, i) => {
+    const { section, x, y, title } = panels[i]!
+    // The number keeps the names distinct, and sorts the files as the report does.
+    const name = `${`${i + 1}`.padStart(2, "0")} ${y} by ${x} ${title}`.trim()
+    return { section, file: `${name.replaceAll(/\W+/g, "-")}.svg`, svg }
+  })
 }

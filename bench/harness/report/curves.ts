@@ -10,15 +10,15 @@ interface Axis {
   readonly scale?: number
 }
 
-/** A subplot with its own axes. */
+/** The contents of one plot. */
 export interface Panel {
   /** Flat records, such as results with any additional fields. */
   readonly runs: ReadonlyArray<object>
-  /** A numeric field produces a line chart, and a categorical field produces a bar chart. */
+  /** A numeric field produces a line chart, and a categorical field produces a dot plot. */
   readonly x: string
   readonly y: string
   /** The field that assigns each run to a curve. By default, all runs belong to one curve. */
-  readonly curves?: string
+  readonly curves?: string | undefined
   /**
    * The field that groups a curve's runs into points, each with a median and a confidence interval.
    * Defaults to `x`. To plot latency against throughput, use `"inflight"`.
@@ -32,12 +32,15 @@ const KNOWN_AXES: { readonly [field: string]: Omit<Axis, "field"> } = {
   opsPerSec: { label: "Throughput (ops/s)" },
   p50Us: { label: "Median latency (ms)", scale: MS },
   p99Us: { label: "p99 latency (ms)", scale: MS },
-  maxUs: { label: "Maximum latency (ms)", scale: MS },
-  cpuPercent: { label: "Busiest node: CPU (% of a core)" },
-  rssMiB: { label: "Memory per node (MiB)" },
-  busiestBytesPerOp: { label: "Busiest node: bytes sent per op" },
+  longestGapMs: { label: "Longest gap (ms)" },
+  currentPerSec: { label: "Throughput (ops/s)" },
+  cpuPercent: { label: "Busiest node: CPU (%)" },
+  rssMiB: { label: "Node memory (MiB)" },
+  messagesPerOp: { label: "Messages per op" },
+  bytesPerOp: { label: "Bytes per op" },
+  busiestBytesPerOp: { label: "Busiest node: bytes/op" },
   nodes: { label: "Nodes" },
-  system: { label: "" }
+  second: { label: "Time since the end of the warm-up (s)" }
 }
 
 /** A field that is not in `KNOWN_AXES` is labeled with its name. */

@@ -2,7 +2,7 @@
 
 import { expect, it } from "vitest"
 import { computeCurves } from "./curves.ts"
-import { drawChart } from "./drawChart.ts"
+import { drawPlots } from "./drawPlots.ts"
 
 const listTexts = (svg: string) =>
   Array.from(svg.matchAll(/>([^<>]+)<\/text>/g), ([, text]) => text)
@@ -27,9 +27,11 @@ it("computeCurves groups runs by the points field when x is itself measured", ()
   expect(curves.get("")).toMatchObject([{ x: 100 }])
 })
 
-it("drawChart spaces numeric ticks to scale and labels a logarithmic axis", () => {
+it("drawPlots spaces numeric ticks to scale and labels a logarithmic axis", () => {
   const draw = (...nodes: ReadonlyArray<number>) =>
-    drawChart([{ runs: nodes.map((it) => ({ nodes: it, p50Us: 500 })), x: "nodes", y: "p50Us" }])
+    drawPlots([
+      { runs: nodes.map((it) => ({ nodes: it, p50Us: 500 })), x: "nodes", y: "p50Us" }
+    ])[0]!
   const steps = (svg: string, ...[a, b, c]: readonly [string, string, string]) =>
     (getLabelX(svg, c) - getLabelX(svg, b)) / (getLabelX(svg, b) - getLabelX(svg, a))
   const [linear, wide] = [draw(4, 7, 16), draw(4, 40, 400)]
@@ -39,8 +41,30 @@ it("drawChart spaces numeric ticks to scale and labels a logarithmic axis", () =
   expect(steps(wide, "4", "40", "400")).toBeCloseTo(1)
 })
 
-it("drawChart rejects an unknown field and lists the available fields", () => {
-  expect(() => drawChart([{ runs: [{ nodes: 4, p50Us: 1 }], x: "nodes", y: "p50" }])).toThrow(
+it("drawPlots rejects an unknown field and lists the available fields", () => {
+  expect(() => drawPlots([{ runs: [{ nodes: 4, p50Us: 1 }], x: "nodes", y: "p50" }])).toThrow(
     'unknown field "p50" in a run: expected one of nodes, p50Us'
   )
+})
+
+it("drawPlots gives a field one scale in all panels, and on both axes", () => {
+  const byNodes = (opsPerSec: number) => ({
+    runs: [{ nodes: 4, opsPerSec }],
+    x: "nodes",
+    y: "opsPerSec"
+  })
+  const runs = [{ load: 1, opsPerSec: 300, p50Us: 7_000 }]
+  const latency = { runs, x: "opsPerSec", y: "p50Us", points: "load" }
+  for (const svg of drawPlots([byNodes(10), byNodes(20_000), byNodes(0), latency]))
+    expect(listTexts(svg)).toEqual(
+      expect.arrayContaining(["Throughput (ops/s), log scale", "0", "10", "100", "1K", "10K"])
+    )
+})
+
+it("drawPlots fits a column at 8 points, and distinguishes curves without color", () => {
+  const runs = ["a", "b", "c", "d"].flatMap((name) => [4, 7].map((nodes) => ({ name, nodes })))
+  const [svg] = drawPlots([{ runs, x: "nodes", y: "nodes", curves: "name" }])
+  expect(svg).toMatch(/^<svg width="3.33in" [^>]*viewBox="0 0 360 /)
+  expect(new Set(svg!.match(/\d+(?=px)/g))).toEqual(new Set(["12"]))
+  expect(new Set(svg!.match(/stroke-dasharray="[^"]+"/g)).size).toBe(3)
 })

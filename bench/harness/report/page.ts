@@ -1,11 +1,12 @@
 /** Formats the report: one HTML file without scripts or links to other files. */
 import { formatMachine, type Result } from "../results.ts"
-import { drawCharts } from "./charts.ts"
+import type { Plot } from "./charts.ts"
 import { describeIntervals, listProcesses, listRatios, listResults, type Table } from "./tables.ts"
 
 interface Report {
   readonly name: string
   readonly results: ReadonlyArray<Result>
+  readonly plots: ReadonlyArray<Plot>
   /** The system that the ratios divide by each of the others. */
   readonly baseline: string
   /** Why some points have no results. */
@@ -20,7 +21,9 @@ const WARNINGS: { readonly [warning: string]: string } = {
   "machine saturated":
     "Processes competed for cores, so the results reflect their total CPU time. Add machines.",
   overloaded: "Calls queued up or failed. To find the system's capacity, use a closed loop.",
-  "not warm": "The throughput did not become steady. Lengthen the warm-up, or stop other programs.",
+  "not warm": "The throughput was still rising. Lengthen the warm-up, or stop other programs.",
+  "not recovered":
+    "Calls still stalled in the last third of the measurement, and may never resume for good.",
   "short window":
     "The measurement lasted less than ten mean latencies, so its edges distort the throughput."
 }
@@ -28,7 +31,9 @@ const WARNINGS: { readonly [warning: string]: string } = {
 const STYLE = `
 body { font: 15px/1.5 system-ui, sans-serif; color: #111; max-width: 1280px; margin: 2em auto }
 body { padding: 0 1em }
-svg { max-width: 100%; height: auto }
+figure { display: inline-block; margin: 0.5em 1em 0.5em 0; vertical-align: top }
+figcaption { font-size: 11px; color: #555; max-width: 380px }
+svg { width: 380px; max-width: 100%; height: auto }
 .table { overflow-x: auto }
 table { border-collapse: collapse; font-size: 13px; font-variant-numeric: tabular-nums }
 th, td { padding: 0.25em 0.6em; border-bottom: 1px solid #ddd; text-align: left }
@@ -47,14 +52,24 @@ const formatTable = (table: Table): string => {
   return `<div class="table"><table>\n${body}</table></div>`
 }
 
-export const formatReport = ({ name, results, baseline, omitted, planned }: Report): string => {
+const formatFigure = ({ section, file, svg }: Plot): string => {
+  const image = svg.replace("<svg", `<svg role="img" aria-label="${section}"`)
+  return `<figure>${image}${element("figcaption", `plots/${file}`)}</figure>`
+}
+
+const VIRTUAL_NOTE =
+  "Virtual time charges less CPU time than real nodes use, and nothing for disks and clients. " +
+  "Rely on its throughput and latency only where the network limits them."
+
+export const formatReport = (report: Report): string => {
+  const { name, results, plots, baseline, omitted, planned } = report
   const [{ target, bundle, settings }] = results as [Result]
   const count = (has: (result: Result) => boolean) => results.filter(has).length
   const failing = count(({ errors, unfinished }) => errors + unfinished > 0)
   const notes = [
     results.length < planned ? `Only ${results.length} of ${planned} runs are finished.` : [],
     omitted,
-    target === "virtual" ? "Virtual time charges nothing for disks and clients." : [],
+    target === "virtual" ? VIRTUAL_NOTE : [],
     failing > 0 ? `In ${failing} of ${results.length} runs, calls failed or did not finish.` : [],
     Object.entries(WARNINGS).flatMap(([warning, advice]) => {
       const runs = count(({ warnings }) => warnings.includes(warning))
@@ -68,9 +83,9 @@ export const formatReport = ({ name, results, baseline, omitted, planned }: Repo
     element("h1", name),
     element("p", `Target: ${target}. ${describeIntervals(results)}`),
     notes.map((note) => element("p", note, ' class="warning"')),
-    drawCharts(results).flatMap(({ title, svg }) => [
-      element("h2", title),
-      svg.replace("<svg", `<svg role="img" aria-label="${title}"`)
+    [...Map.groupBy(plots, ({ section }) => section)].flatMap(([section, own]) => [
+      element("h2", section),
+      ...own.map(formatFigure)
     ]),
     element("h2", "Results"),
     formatTable(listResults(results)),

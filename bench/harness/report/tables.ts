@@ -55,6 +55,15 @@ const POINT_COLUMNS: ReadonlyArray<Column> = [
 const SYSTEM_COLUMN: Column = ["System", ([it]) => it!.system]
 const total = (values: ReadonlyArray<number>) => `${values.reduce((a, b) => a + b)}`
 
+/** A run that did not recover counts as longer than any other. */
+const formatRecovery = (runs: ReadonlyArray<Result>): string => {
+  const times = runs.flatMap(({ warnings, recoveryMs }) =>
+    warnings.includes("not recovered") ? Number.POSITIVE_INFINITY : (recoveryMs ?? [])
+  )
+  const { median } = computeInterval(times)
+  return median === Number.POSITIVE_INFINITY ? "never" : formatNumber(median)
+}
+
 const RESULT_COLUMNS: ReadonlyArray<Column> = [
   SYSTEM_COLUMN,
   ["Group", ([it]) => it!.group ?? ""],
@@ -64,6 +73,8 @@ const RESULT_COLUMNS: ReadonlyArray<Column> = [
   ["p50 (ms)", (runs) => formatInterval(runs.map((it) => it.p50Us / 1000))],
   ["p99 (ms)", (runs) => formatMedian(runs.map((it) => it.p99Us / 1000))],
   ["Max (ms)", (runs) => formatMedian(runs.map((it) => it.maxUs / 1000))],
+  ["Longest gap (ms)", (runs) => formatInterval(runs.map((it) => it.longestGapMs))],
+  ["Recovery (ms)", formatRecovery],
   ["CPU (µs/op)", (runs) => formatMedian(runs.map((it) => it.cpuUsPerOp))],
   ["Node memory (MiB)", (runs) => formatMedian(runs.map((it) => it.rssMiB))],
   ["Errors", (runs) => total(runs.map((it) => it.errors))],
@@ -159,6 +170,7 @@ export const formatProgress = (result: Result, done: number, all: number, leftMs
   const { opsPerSec, p50Us, errors, unfinished, warnings } = result
   const outcome = [
     `${formatNumber(opsPerSec)} ops/s`,
+    result.recoveryMs ? `recovered after ${formatNumber(result.recoveryMs)} ms` : [],
     Number.isFinite(p50Us) ? `p50 ${formatNumber(p50Us / 1000)} ms` : [],
     errors > 0 ? `${errors} errors` : [],
     unfinished > 0 ? `${unfinished} unfinished` : [],

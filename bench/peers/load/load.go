@@ -18,6 +18,7 @@ const (
 	inflightMax = 50000
 	timerSlack  = 2 * time.Millisecond
 	drainMin    = 10 * time.Second
+	slotMs      = 10
 )
 
 // Options holds a client's arguments: ADDRESSES BYTES INFLIGHT RATE. One of the last two is 0.
@@ -57,23 +58,26 @@ type call struct {
 }
 
 type tally struct {
-	Seconds    float64    `json:"seconds"`
-	Started    int        `json:"started"`
-	Operations int        `json:"operations"`
-	Errors     int        `json:"errors"`
-	Unfinished int        `json:"unfinished"`
-	Inflight   int        `json:"inflight"`
-	Latencies  [][2]int64 `json:"latencies"`
+	Seconds     float64    `json:"seconds"`
+	Started     int        `json:"started"`
+	Operations  int        `json:"operations"`
+	Errors      int        `json:"errors"`
+	Unfinished  int        `json:"unfinished"`
+	Inflight    int        `json:"inflight"`
+	Latencies   [][2]int64 `json:"latencies"`
+	Completions [][2]int64 `json:"completions"`
 }
 
 type generator struct {
 	sync.Mutex
 	tally
-	operation      func(number int) error
-	stage          stage
-	last, finished int
-	pending        map[int]call
-	latencies      map[int64]int64
+	operation func(number int) error
+	stage     stage
+	last      int
+	hasFault  bool
+	origin    time.Time
+	pending   map[int]call
+	latencies map[int64]int64
 }
 
 func (g *generator) run(since time.Time) error {
@@ -89,8 +93,8 @@ func (g *generator) run(since time.Time) error {
 	g.Lock()
 	defer g.Unlock()
 	delete(g.pending, number)
-	if err == nil {
-		g.finished++
+	if err == nil && g.stage != drain {
+		g.succeed(time.Since(g.origin).Milliseconds())
 	}
 	if g.stage == warmup || own.stage == drain {
 		return err
@@ -100,13 +104,21 @@ func (g *generator) run(since time.Time) error {
 	} else if g.stage == window {
 		g.Operations++
 	}
-	if err == nil && own.stage == window {
+	if err == nil && (own.stage == window || g.hasFault) {
 		g.latencies[time.Since(since).Microseconds()]++
 	}
 	if g.stage == drain {
 		g.Unfinished--
 	}
 	return err
+}
+
+func (g *generator) succeed(ms int64) {
+	if last := len(g.Completions) - 1; last >= 0 && ms < g.Completions[last][0]+slotMs {
+		g.Completions[last][1]++
+	} else {
+		g.Completions = append(g.Completions, [2]int64{ms, 1})
+	}
 }
 
 func (g *generator) closedLoop() {
@@ -147,9 +159,12 @@ func (g *generator) measure(length time.Duration) tally {
 		wait(10 * time.Millisecond)
 	}
 	for _, it := range g.pending {
-		if it.stage == window {
+		if it.stage == window || it.stage == warmup && g.hasFault {
 			g.latencies[time.Since(it.since).Microseconds()]++
 		}
+	}
+	for i := range g.Completions {
+		g.Completions[i][0] -= from.Sub(g.origin).Milliseconds()
 	}
 	g.Latencies = [][2]int64{}
 	for us, count := range g.latencies {
@@ -162,6 +177,7 @@ func (g *generator) measure(length time.Duration) tally {
 // standard input until that closes.
 func Measure(options Options, operation func(number int) error) {
 	g := &generator{operation: operation, pending: map[int]call{}, latencies: map[int64]int64{}}
+	g.origin, g.Completions = time.Now(), [][2]int64{}
 	for range options.Inflight {
 		go g.closedLoop()
 	}
@@ -171,8 +187,9 @@ func Measure(options Options, operation func(number int) error) {
 	output := json.NewEncoder(os.Stdout)
 	for input := bufio.NewScanner(os.Stdin); input.Scan(); {
 		g.Lock()
-		var response any = g.finished
-		if seconds, ok := strings.CutPrefix(input.Text(), "measure "); ok {
+		var response any = true
+		if request, seconds, ok := strings.Cut(input.Text(), " "); ok {
+			g.hasFault = request == "fault"
 			response = g.measure(time.Duration(number(seconds) * float64(time.Second)))
 		}
 		g.Unlock()

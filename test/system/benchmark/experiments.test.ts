@@ -74,8 +74,37 @@ it.each(["local", "virtual"])(
       ["crash", "pause", "byzantine"].map((fault) => ({ fault, unfinished: 0 }))
     )
     const profiles = globSync(join(out, "runs/*/*.cpuprofile"))
-    expect(profiles).toHaveLength(target === "local" ? 3 * 5 : 3)
+    expect(profiles).toHaveLength(target === "local" ? 4 + 4 + 5 : 3)
     expect(JSON.parse(readFileSync(profiles[0]!, "utf8")).samples.length).toBeGreaterThan(0)
+  }
+)
+
+it.each(["local", "virtual"])(
+  "reports a group that never recovers, with --target %s",
+  async (target) => {
+    const args = ["test/system/benchmark/fragile.ts", `--target=${target}`, ...SHORT]
+    const { results, stdout } = await runBench(args)
+    expect(results[0]!.warnings).toContain("not recovered")
+    expect(results[0]!.timeline.at(-1)![1]).toBe(0)
+    expect(results[0]!.longestGapMs).toBeGreaterThan(300)
+    if (target === "virtual") expect(results[0]!.operations).toBeLessThan(2)
+    expect(stdout).toMatch(/Recovery.*\n.* never /)
+  }
+)
+
+it.each(["local", "virtual"])(
+  "times the failover from a leader, with --target %s",
+  async (target) => {
+    const args = ["bench/experiments/failover.ts", "--system=paxos", "--fault=pause:leader"]
+    const load = ["--inflight=1", "--repetitions=1", "--warmup=0.5", "--seconds=3"]
+    const { results, read, out } = await runBench([...args, ...load, `--target=${target}`])
+    // The election timeout is half a second.
+    expect(results[0]!.longestGapMs).toBeGreaterThan(400)
+    expect(results[0]!.maxUs).toBeGreaterThan(400_000)
+    expect(results[0]!.messagesPerOp).toBeGreaterThan(3)
+    expect(results[0]!.cpuUsPerOp === undefined).toBe(target === "virtual")
+    expect(read("timeline.csv")).toMatch(/^paxos,.*,pause:leader,.*,0\.\d+,0$/m)
+    expect(globSync(join(out, "plots/*-by-second.svg"))).toHaveLength(1)
   }
 )
 

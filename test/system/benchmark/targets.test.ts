@@ -51,7 +51,9 @@ it("runs in virtual time", async () => {
   const { results, read, stderr } = await runBench([...args, "--seconds=0.05"])
   expect(stderr).toContain("skipping bracha on 3 nodes: ")
   expect(results.map(({ nodes }) => nodes)).toEqual([4, 4, 7, 7])
-  expect(read("report.html")).toMatch(/Skipped bracha.*Latency and throughput.*7 nodes.*Scaling/s)
+  expect(read("report.html")).toMatch(
+    /Skipped bracha.*Latency and throughput.*7 nodes.*Scaling.*Messages per op/s
+  )
 })
 
 it("runs as local processes", () => checkTarget({ args: [], machines: 1, ...withDataDir() }))

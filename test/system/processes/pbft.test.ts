@@ -94,7 +94,7 @@ it("the PBFT demo reports both view changes and writes its trace viewer page", a
   assert.strictEqual(code, 0, stdout + stderr)
   const [attack, crash] = stdout.split(/Killing node \d, the primary/) as [string, string]
   assert.match(attack, /View change: node 2 replaced node 1 as the primary in view 1\.$/m)
-  assert.match(attack, /Evidence: node 1 proposed different batches for slot \d+ in view 0 \(rep/)
+  assert.match(attack, /Evidence: node 1 \S+ proposed different batches for slot \d+ in view 0 /)
   const [, killed] = /Killing node (\d)/.exec(stdout)!
   assert.match(crash, new RegExp(`View change: node \\d replaced node ${killed} as the primary`))
   for (const part of [attack, crash])

@@ -75,6 +75,14 @@ it("a generated protocol project runs the benchmarking guide's first look", asyn
   expect(readFileSync(join(project, report!), "utf8")).toContain("Latency and throughput")
 })
 
+it("a generated protocol project plots its protocol beside two baselines", async () => {
+  const blocks = parseCodeBlocks(readSource("docs/guides/benchmarking.md").text)
+  const { code } = blocks.find(({ code }) => code.includes("quorate bench compare.ts"))!
+  const [, directory] = /^Report: (.*)report.html/m.exec(await inProject(code))!
+  const plot = readFileSync(join(project, directory!, "plots/01-opsPerSec-by-system.svg"), "utf8")
+  for (const text of ["bracha", "pbft", "hotstuff", "crash:f"]) expect(plot).toContain(text)
+})
+
 it("a new project tests and runs the state machine replication guide's PBFT group", async () => {
   const blocks = parseCodeBlocks(readSource("docs/guides/state-machine-replication.md").text)
   const shown = (language: string) =>

@@ -1,0 +1,22 @@
+/** Appends to a log that Heterogeneous Paxos replicates. */
+import { defineSystem } from "quorate/bench"
+import { Attack } from "quorate/testing"
+import { makeClient } from "../../apps/hetpaxos/client.ts"
+import { log } from "../../apps/hetpaxos/log.ts"
+import { HetPaxos, hetpaxos as makeHetpaxos } from "../../apps/hetpaxos/protocol.ts"
+
+export const hetpaxos = defineSystem({
+  service: HetPaxos,
+  protocol: makeHetpaxos(log),
+  group: { faults: "byzantine" },
+  call: ({ payloadBytes }) =>
+    makeClient(log).submit({ operation: { case: "append", value: "a".repeat(payloadBytes) } }),
+  // The Byzantine leader equivocates: half of the nodes receive a batch without its first request.
+  attack: Attack.equivocate(HetPaxos, {
+    propose: ({ value }) => {
+      if (value.case !== "batch") return undefined
+      const batch = { ...value.value, requests: value.value.requests.slice(1) }
+      return { value: { case: "batch" as const, value: batch } }
+    }
+  })
+})
