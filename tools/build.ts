@@ -67,6 +67,9 @@ const CLASS = /^(?:export )?declare (?:abstract )?class .*?^}/gms
 const PRIVATE_MEMBER =
   /^(?: *\/\*\*(?:(?!\*\/).)*\*\/\n)? *private (?!static|constructor)[^\n]*\n/gms
 
+/** This line of a generated doc comment only repeats the declaration. */
+const GENERATED_TAG = /^(?: *\*\n)? *\* @generated .*\n/gm
+
 /** Users cannot access private members. One suffices to keep a class from matching other types. */
 const omitPrivateMembers = (declaration: string): string => {
   let count = 0
@@ -82,6 +85,7 @@ for (const path of globSync("dist/**/*.d.ts")) {
     const text = readFileSync(path, "utf8")
       .replaceAll(/^( {4})+/gm, (it) => it.slice(it.length / 2))
       .replaceAll(CLASS, omitPrivateMembers)
+      .replaceAll(GENERATED_TAG, "")
     // The compiler spells out this default type argument, which TypeScript 5.6 rejects.
     writeFileSync(path, text.replaceAll("Uint8Array<ArrayBufferLike>", "Uint8Array"))
   }

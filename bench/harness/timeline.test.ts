@@ -25,7 +25,7 @@ it.each([
 })
 
 it.each([
-  ["stops for good", (ms: number) => ms > 20, 5_980],
+  ["stops permanently", (ms: number) => ms > 20, 5_980],
   ["stalls again and again", (ms: number) => ms > 0 && ms % 1_000 > 100, 900],
   ["never completes a call", () => true, 6_000]
 ])("analyzeTimeline warns of a group that %s", (_, isStalled, longestGapMs) => {

@@ -511,8 +511,8 @@ export const layerMember = (
 }
 
 /**
- * The group may need a member's vote and state for the change that removes it. If the file no longer
- * lists the member, it therefore resumes its stored epoch, and asks for the file's.
+ * The group may need a member's vote and state for the change that removes it. If the file no
+ * longer lists the member, it therefore resumes its stored epoch, and asks for the file's.
  */
 const resolveLeaving = (
   file: Group["Service"],

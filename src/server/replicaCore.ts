@@ -34,7 +34,6 @@ import type { Output, ThresholdVote } from "./engine/types/output.ts"
 import type { EffectOutcome } from "./engine/types/protocol.ts"
 import { Snapshot } from "./engine/types/snapshot.ts"
 import type { WalRecord } from "./engine/types/walRecord.ts"
-import type { State } from "./membership/handover.ts"
 import type { ReplicaObservers } from "./observers.ts"
 import { getMeteredBytes, type Penalties } from "./penalties.ts"
 import type { ReplicaPorts } from "./ports.ts"
@@ -43,7 +42,12 @@ import { type BatchVerifier, toIncomingInput } from "./signing/batchVerifier.ts"
 import type { ThresholdSigner } from "./signing/thresholdSigner.ts"
 import type { StateTransfer } from "./transfer/stateTransfer.ts"
 import { Dedup } from "./wal/dedup.ts"
-import { encodeStateFile, formatStateFile, readStateFile } from "./wal/inheritedState.ts"
+import {
+  encodeStateFile,
+  formatStateFile,
+  type InitialState,
+  readStateFile
+} from "./wal/inheritedState.ts"
 import { decodeRecord, encodeParts, encodeRecord } from "./wal/recordCodec.ts"
 import { describeBadRecord, describeLostState, describeReadError } from "./wal/scan.ts"
 import type { StorageProblem, Wal } from "./wal/wal.ts"
@@ -205,7 +209,7 @@ export class ReplicaCore {
   }
 
   /** Stores and installs the states from which a new epoch starts. Call it before `begin`. */
-  inherit(states: ReadonlyArray<State>): void {
+  inherit(states: ReadonlyArray<InitialState>): void {
     const all = states.map(({ info, blob }) => {
       // A snapshot would copy its pieces to join them.
       const pieces = blob instanceof Snapshot ? [...blob.encode()] : [blob.bytes]

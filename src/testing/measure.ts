@@ -190,8 +190,8 @@ export interface Measurement extends LoadResult {
   /** Each node's part of `bytesPerOp`, in the order of their IDs. */
   readonly bytesPerOpByNode: ReadonlyArray<number>
   /**
-   * The time that `costUs` charged all nodes per call, in microseconds. It serves to calibrate those
-   * costs, and does not predict CPU time.
+   * The time that `costUs` charged all nodes per call, in microseconds. It serves to calibrate
+   * those costs, and does not predict CPU time.
    */
   readonly chargedUsPerOp: number
 }

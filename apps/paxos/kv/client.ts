@@ -14,7 +14,7 @@ import {
   type Result,
   Result_Outcome
 } from "../../../gen/paxos/v1/store_pb.ts"
-import { makeClient } from "../client.ts"
+import { makeClient, type CallOptions as PaxosCallOptions } from "../client.ts"
 import {
   type Data as Bytes,
   type CommandInit,
@@ -27,9 +27,10 @@ import { store } from "./store.ts"
 
 const client = makeClient(store)
 /** The `timeout`, `hedge` and `to` options of a call. */
-export type CallOptions = NonNullable<Parameters<typeof client.submit>[1]>
+export type CallOptions = PaxosCallOptions
 
-export const readEach = client.readEach
+export const readEach = (command: CommandInit, options?: CallOptions) =>
+  client.readEach(command, options)
 
 /** The client has no role that permits the command. The message explains how to obtain one. */
 export class AccessDeniedError extends Data.TaggedError("AccessDeniedError")<{

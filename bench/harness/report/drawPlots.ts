@@ -1,4 +1,4 @@
-/** Renders benchmark runs as SVG plots for one column of a paper, using ECharts without a browser. */
+/** Renders runs as SVG plots for a column of a paper, using ECharts without a browser. */
 import { createRequire } from "node:module"
 import type { SeriesOption } from "echarts"
 import { computeCurves, type Panel, type Point, resolveAxis } from "./curves.ts"
@@ -175,7 +175,7 @@ interface Scale {
   readonly place: (value: number) => number
 }
 
-/** Covers `values`. A linear scale starts at 0, and a logarithmic one has a tick for 0 if needed. */
+/** Covers `values`. A linear scale starts at 0, and a logarithmic one can have a tick for 0. */
 const makeScale = (label: string, all: ReadonlyArray<number>): Scale => {
   const values = [...new Set(all)]
   const isLogarithmic = needsLogScale(values)

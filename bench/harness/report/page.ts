@@ -23,7 +23,7 @@ const WARNINGS: { readonly [warning: string]: string } = {
   overloaded: "Calls queued up or failed. To find the system's capacity, use a closed loop.",
   "not warm": "The throughput was still rising. Lengthen the warm-up, or stop other programs.",
   "not recovered":
-    "Calls still stalled in the last third of the measurement, and may never resume for good.",
+    "Calls still stalled in the last third of the measurement, and may never recover.",
   "short window":
     "The measurement lasted less than ten mean latencies, so its edges distort the throughput."
 }

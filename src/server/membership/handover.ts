@@ -24,13 +24,12 @@ import type { Engine } from "../engine/engine.ts"
 import type { Snapshot } from "../engine/types/snapshot.ts"
 import { Downloader, type FetchResult, type PeerFetch } from "../transfer/download.ts"
 import { type FetchRange, Offers, type RangeReply } from "../transfer/offers.ts"
+import type { InitialState } from "../wal/inheritedState.ts"
 import { Prefetcher } from "./prefetch.ts"
 import type { Peer } from "./survey.ts"
 
-/** The snapshot of one state machine. */
-export interface State {
+export interface State extends InitialState {
   readonly info: StateInfo
-  readonly blob: Blob
 }
 
 export interface HandoverPorts<Plan extends EpochPlan> {

@@ -84,7 +84,7 @@ it("a log whose first record is corrupt is rejected, although that looks like a 
     expect(replay(disk).problem).toMatchObject({ dataLoss: true })
 })
 
-it("a log keeps the state file until a checkpoint has replaced it, also after a restart", () => {
+it("a log keeps the state file until a checkpoint has replaced it, even after a restart", () => {
   const { disk, log: first } = inherit()
   finishWrites(disk, first)
   const { log } = replay(disk)

@@ -20,6 +20,12 @@ import type { InheritedEntry } from "../engine/types/walRecord.ts"
 export type ReadFile = (name: string, from: number, length: number) => Uint8Array
 type Identity = Pick<InheritedEntry, "protocol" | "digest" | "length">
 
+/** The snapshot of one state machine, from which an epoch starts. */
+export interface InitialState {
+  readonly info: Omit<InheritedEntry, "kind" | "lane">
+  readonly blob: Blob
+}
+
 const PREFIX_BYTES = 4
 /** Exceeds the size of a manifest's header and first entry. */
 const MANIFEST_SLACK_BYTES = 1_024
@@ -55,7 +61,7 @@ export const openStateFile = (readFile: ReadFile, { protocol, digest, length }: 
 
 /**
  * Yields the state in chunks, each of which has been verified.
- * @throws Error like `Disk.read`, also if the file is corrupt
+ * @throws Error like `Disk.read`, or if the file is corrupt
  */
 export function* readStateFile(read: ReadFile, identity: Identity): Generator<Uint8Array, void> {
   const { manifest, digest, length } = openStateFile(read, identity)

@@ -1,4 +1,4 @@
-/** An experiment whose protocol waits for every node, so that one crash stops it for good. */
+/** An experiment whose protocol waits for every node, so that one crash stops it. */
 import { defineExperiment, defineSystem } from "quorate/bench"
 import { ReliableBroadcast } from "quorate/blocks"
 
