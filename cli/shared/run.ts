@@ -1,4 +1,5 @@
 /** The runner that all command-line programs share: parsing, errors, exit codes and signals. */
+
 import * as Console from "effect/Console"
 import * as CliConfig from "effect/cli/CliConfig"
 import * as CliError from "effect/cli/CliError"
@@ -15,6 +16,7 @@ import * as Terminal from "effect/Terminal"
 import { VERSION } from "quorate"
 import { runMain } from "quorate/platform-node"
 import { isError } from "../../src/base/realm.ts"
+import { isRemoval } from "../../src/group/errors.ts"
 import { formatFatalError } from "../../src/runtime/telemetry/environment.ts"
 import { ReportedError, UsageError } from "./errors.ts"
 import { findInvalidUtf8 } from "./quoting.ts"
@@ -56,7 +58,8 @@ export const toExitCode = <E>(program: Effect.Effect<void, E>): Effect.Effect<nu
       if (!isError(error) || error.message === "") return Effect.die(error)
       const isUsage = error instanceof UsageError || CliError.isCliError(error)
       const line = formatFatalError(error.message, process.env)
-      return Effect.as(Console.error(line), isUsage ? EXIT_USAGE : EXIT_FAILED)
+      const failed = isUsage ? EXIT_USAGE : EXIT_FAILED
+      return Effect.as(Console.error(line), isRemoval(error) ? 0 : failed)
     }
   })
 

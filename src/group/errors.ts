@@ -104,3 +104,7 @@ export const formatValue = (value: unknown): string => {
   }
   return text.length <= 60 ? text : `${text.slice(0, 60)}…`
 }
+
+/** Returns true if a node has stopped because the group removed it, which is not a failure. */
+export const isRemoval = (error: unknown): boolean =>
+  error instanceof ReplicaError && error.removed === true

@@ -27,6 +27,7 @@ import { toHex } from "../base/bytes.ts"
 import { getErrorMessage } from "../base/errorMessage.ts"
 import {
   GroupConfigError,
+  isRemoval,
   makeConfigError,
   ReplicaError,
   type StorageError
@@ -150,7 +151,7 @@ const startNode = Effect.fnUntraced(function* <A, E, R>(
     failure.promise.catch(() => {})
     const onHalt = (error: Error): void => {
       if (member.isStarting) failure.reject(error)
-      else if (error instanceof ReplicaError && error.removed === true) stopMain()
+      else if (isRemoval(error)) stopMain()
       // After a restart, a halted node rejoins, or else waits and reports why it must not.
       else exitOnHalt()
     }

@@ -5,7 +5,13 @@ import * as Exit from "effect/Exit"
 import * as Runtime from "effect/Runtime"
 import { LIMITS } from "../base/limits.ts"
 import { CallError } from "../client/effect/CallError.ts"
-import { GroupConfigError, MetricsError, ReplicaError, StorageError } from "../group/errors.ts"
+import {
+  GroupConfigError,
+  isRemoval,
+  MetricsError,
+  ReplicaError,
+  StorageError
+} from "../group/errors.ts"
 import { formatFatalError, layerEnvironment } from "../runtime/telemetry/environment.ts"
 import { flushStdio, ignoreStdioErrors } from "../runtime/telemetry/stdio.ts"
 import { ProtocolDefinitionError } from "../server/engine/types/protocol.ts"
@@ -112,7 +118,7 @@ const reportFailure = (cause: Cause.Cause<unknown>, signalled: string | undefine
   const text = isExpectedError(error) ? error.message : Cause.pretty(cause)
   process.stderr.write(`${formatFatalError(text, process.env)}\n`)
   // A supervisor would restart a removed member forever if it failed.
-  return Object(error).removed === true && isExpectedError(error) ? getExitCode() : EXIT_FAILED
+  return isRemoval(error) ? getExitCode() : EXIT_FAILED
 }
 
 const getExitCode = (): number => Number(process.exitCode ?? 0)

@@ -16,7 +16,13 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { getErrorMessage } from "../../base/errorMessage.ts"
 import type { Disk } from "../../base/ports.ts"
-import { formatCause, isDataLossError, ReplicaError, StorageError } from "../../group/errors.ts"
+import {
+  formatCause,
+  isDataLossError,
+  isRemoval,
+  ReplicaError,
+  StorageError
+} from "../../group/errors.ts"
 import type { GroupConfig } from "../../group/Group.ts"
 import { Member } from "../../runtime/host/Member.ts"
 import type { Reconfigurator } from "../../runtime/host/Reconfigurator.ts"
@@ -97,7 +103,7 @@ const needsNewIdentity = (error: unknown): boolean =>
   isDataLossError(error) ||
   error instanceof JoinPreemptedError ||
   error instanceof RivalError ||
-  (error instanceof ReplicaError && error.removed === true)
+  isRemoval(error)
 
 export interface MemberHooks extends Pick<Member["Service"], "onStart" | "onStatus"> {
   /** Called when the node cannot continue, or has left the cluster. The caller must stop it. */
