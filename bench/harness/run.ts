@@ -8,6 +8,7 @@ import * as Effect from "effect/Effect"
 import { CommandError } from "../../cli/shared/errors.ts"
 import { describeGroup } from "../../cli/shared/keygen.ts"
 import { getErrorMessage } from "../../src/base/errorMessage.ts"
+import { type ParsedGroup, parseGroup } from "../../src/group/Group.ts"
 import { makeBundle } from "./bundle.ts"
 import { Connection } from "./connection.ts"
 import { type Experiment, type Point, resolveAt } from "./experiment.ts"
@@ -72,7 +73,8 @@ const preparePoints = async (experiment: Experiment, isVirtual: boolean) => {
     const system = experiment.systems[point.system]!
     const skip = (what: string, reason: string) => skipped.add(`${point.system} ${what}: ${reason}`)
     const add = (group?: GroupKeys, hasLeader = false): void => {
-      const fault = planFault(point.fault, { nodes: point.nodes, f: group?.config.f, hasLeader })
+      const f = group && (parseGroup(group.config, "group") as ParsedGroup).system.faults
+      const fault = planFault(point.fault, { nodes: point.nodes, f, hasLeader })
       if (typeof fault === "string") skip(`with ${point.fault} on ${point.nodes} nodes`, fault)
       else points.set(point, { group, fault })
     }
