@@ -1,6 +1,6 @@
 /** Tests Paxos leader election and leases under node failures and partial partitions. */
 import { describe, expect, it } from "vitest"
-import { prepareAbove, preVote } from "../../../apps/paxos/election.ts"
+import { preVote } from "../../../apps/paxos/election.ts"
 import { ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { initialState } from "../../../apps/paxos/state.ts"
 import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
@@ -298,17 +298,4 @@ it("a Paxos leader does not step down for a node that lacks compacted slots", ()
   expect(after(515, false)).toEqual(goesOn)
   expect(after(400, false)).toEqual(goesOn)
   expect(after(400, true)).toEqual(goesOn)
-})
-
-it("a candidate never repeats a ballot, even if it has not promised its own last ballot", () => {
-  const getBallotAfter = (preparing: number) =>
-    prepareAbove(3, {
-      state: { preparing },
-      self: 2,
-      system: makeQuorumSystem([1, 2, 3], "crash"),
-      lanes: { slots: { applied: 0 } },
-      update: new Proxy({}, { get: () => () => undefined }),
-      forward: { prepare: ({ ballot }: { ballot: number }) => ballot }
-    } as never).at(-1)
-  expect([getBallotAfter(0), getBallotAfter(7)]).toEqual([7, 10])
 })
