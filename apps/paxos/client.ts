@@ -13,7 +13,7 @@ const WITH_EXTENSIONS = { registry: createRegistry(), unknown: true }
  * The options of one call to a Multi-Paxos group.
  * @inline
  */
-export type CallOptions = {
+type CallOptions = {
   /**
    * The time after which the call fails with `deadline_exceeded`.
    * @defaultValue `"5 seconds"`

@@ -1,6 +1,6 @@
 /**
- * Analyzes when a run's calls succeeded. Times are relative to the start of the measurement, at which
- * a fault strikes.
+ * Analyzes when a run's calls succeeded. Times are relative to the start of the measurement,
+ * at which a fault strikes.
  */
 import type { LoadResult } from "../../src/telemetry/loadGenerator.ts"
 import type { FaultPlan } from "./faults.ts"

@@ -37,7 +37,6 @@ const TEMPLATES = {
     scripts: {
       generate: GENERATE,
       bench: `${GENERATE} && quorate bench bench.ts`,
-      compare: `${GENERATE} && quorate bench compare.ts`,
       start: `${GENERATE} && node start.ts`,
       test: `${GENERATE} && tsc && vitest run`
     },

@@ -14,7 +14,7 @@ import {
   type Result,
   Result_Outcome
 } from "../../../gen/paxos/v1/store_pb.ts"
-import { makeClient, type CallOptions as PaxosCallOptions } from "../client.ts"
+import { makeClient } from "../client.ts"
 import {
   type Data as Bytes,
   type CommandInit,
@@ -27,7 +27,7 @@ import { store } from "./store.ts"
 
 const client = makeClient(store)
 /** The `timeout`, `hedge` and `to` options of a call. */
-export type CallOptions = PaxosCallOptions
+export type CallOptions = NonNullable<Parameters<ReturnType<typeof makeClient>["submit"]>[1]>
 
 export const readEach = (command: CommandInit, options?: CallOptions) =>
   client.readEach(command, options)
