@@ -4,8 +4,9 @@ import { Effect } from "effect"
 import { Simulation } from "quorate/testing"
 import { CommandSchema } from "../../../examples/tendermint/gen/tendermint/v1/tendermint_pb.ts"
 import { Tendermint } from "../../../examples/tendermint/gen/tendermint/v1/tendermint_quorate.ts"
-import { TendermintNode } from "../../../examples/tendermint/tendermint.ts"
+import { getNextSchedule, TendermintNode } from "../../../examples/tendermint/tendermint.ts"
 import { concatBytes } from "../../../src/base/bytes.ts"
+import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
 import { encodeCalls, simulate } from "../../../src/testing/internal.ts"
 import { RUNS } from "../../sim/protocols.ts"
 import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
@@ -60,3 +61,15 @@ it.effect.each([
       expect(result).toMatchObject({ errors: 0, maxUs: 125_000 })
     })
 )
+
+it("Tendermint gives the other proposers equal turns while it skips one", () => {
+  const system = makeQuorumSystem([1, 2, 3, 4], "byzantine")
+  let schedule = getNextSchedule({ suspects: [], firstRound: 0 }, { height: 3, round: 1 }, system)
+  const proposers = []
+  for (let height = 4; height < 16; height++) {
+    const round = schedule.firstRound
+    proposers.push(system.member((height + round) % system.size))
+    schedule = getNextSchedule(schedule, { height, round }, system)
+  }
+  expect(proposers.join("")).toBe("231231231231")
+})
