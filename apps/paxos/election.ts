@@ -161,7 +161,8 @@ export const tick: When = (context) => {
   // flight, so on a slow network, retrying on every tick would never collect a quorum.
   const isRetry =
     state.progress.isPreVoteRejected === true && period < stalledTicks && stalledTicks < 2 * period
-  const isPatient = isPreVoteLate && state.pendingPreVote !== 0
+  // Peers answer only a node's latest request, so waiting for an earlier one would be in vain.
+  const isPatient = isPreVoteLate && state.pendingPreVote === state.lastPreVote
   const isDue = stalledTicks > 0 && stalledTicks % (isPatient ? PATIENCE * period : period) === 0
   return isDue || isRetry ? [...bookkeeping, ...startPreVote(context)] : bookkeeping
 }

@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest"
 import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
 import { ELECTION_TIMEOUT_MS, PaxosGroup } from "../../test/support/stepped/paxosGroup.ts"
-import { prepareAbove } from "./election.ts"
+import { prepareAbove, tick } from "./election.ts"
 import { getVoteRecipients } from "./paxos.ts"
 import { initialState, initialVolatile } from "./state.ts"
 
@@ -49,6 +49,28 @@ it("a candidate does not reuse a ballot after a restart, although it has not pro
       forward: { prepare: ({ ballot }: { ballot: number }) => ballots.push(ballot) }
     } as never)
   expect(ballots[1]).toBeGreaterThan(ballots[0]!)
+})
+
+it.each([
+  ["waits for the late replies to its pre-vote", 26, []],
+  ["retries a pre-vote that its catch-up request has replaced", 27, [28]]
+])("a candidate on a slow network %s", (_, lastPreVote, expected) => {
+  const numbers: Array<number> = []
+  const ignoring = new Proxy({}, { get: () => () => [] })
+  const progress = { applied: 0, stalledTicks: 11, isPreVoteLate: true }
+  tick({
+    state: { ...initialState(), ...initialVolatile(), progress, pendingPreVote: 26, lastPreVote },
+    self: 1,
+    system: makeQuorumSystem([1, 2, 3], "crash"),
+    lanes: { slots: { applied: 0, fetching: 0 } },
+    calls: { count: 1 },
+    clock: { uptimeMs: 0 },
+    update: ignoring,
+    persist: ignoring,
+    setTimer: () => [],
+    forward: { preVote: ({ number }: { number: number }) => [numbers.push(number)] }
+  } as never)
+  expect(numbers).toEqual(expected)
 })
 
 describe("Paxos phase 2", () => {
