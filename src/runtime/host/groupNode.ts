@@ -56,10 +56,7 @@ import { validateMember } from "./validateMember.ts"
 
 /** How long a change waits before the node explains why, and before that becomes a warning. */
 const WAIT_MS = { explain: 3_000, warn: 60_000 }
-const REMOVED = {
-  reason: "this node is no longer a member and can be stopped",
-  hint: "to rejoin the group, keep the data directory and restart the node"
-}
+const REMOVED = "this node is no longer a member and can be stopped"
 const NOT_DURABLE = "membership changes require a durable group"
 const NOT_RUNNING = "this node is not running the group's current epoch"
 
@@ -164,7 +161,12 @@ export class GroupNode implements Reconfigurator, HostedReplica {
       (it) => it.certificate.kind === RECOVERY && it.plan.number > opened
     )
     if (live.length === 0 && !isWanted && !wasExcluded && newest!.system.rank(deps.member.id) < 0)
-      throw new ReplicaError({ location: this.location, ...REMOVED, removed: true })
+      throw new ReplicaError({
+        location: this.location,
+        reason: REMOVED,
+        hint: "to rejoin the group, start the node with a later group file that lists it",
+        removed: true
+      })
     if (live.length === 0 && !isWanted)
       throw new ReplicaError({
         location: this.location,
@@ -549,9 +551,10 @@ export class GroupNode implements Reconfigurator, HostedReplica {
   private leave(): void {
     const { location, quarantineNotice } = this
     const removed = quarantineNotice === undefined
-    if (removed) this.log("Info", REMOVED.reason)
-    const reason = quarantineNotice ?? REMOVED.reason
-    this.deps.member.onLeave?.(new ReplicaError({ location, ...REMOVED, reason, removed }))
+    if (removed) this.log("Info", REMOVED)
+    const reason = quarantineNotice ?? REMOVED
+    const hint = "to rejoin the group, keep the data directory and restart the node"
+    this.deps.member.onLeave?.(new ReplicaError({ location, reason, hint, removed }))
   }
 
   private halt(reason: string, hint = "fix the cause", dataLoss = false, thrown?: unknown): void {
