@@ -36,7 +36,7 @@ const readResults = (name: string): ReadonlyArray<Result> => {
   ) as never
 }
 
-/** The quantities that a report shows in virtual time. */
+/** The columns of the table that compares virtual time with real processes, and their fields. */
 const PREDICTED = {
   Throughput: "opsPerSec",
   "p50 latency": "p50Us",

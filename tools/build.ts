@@ -67,7 +67,7 @@ const CLASS = /^(?:export )?declare (?:abstract )?class .*?^}/gms
 const PRIVATE_MEMBER =
   /^(?: *\/\*\*(?:(?!\*\/).)*\*\/\n)? *private (?!static|constructor)[^\n]*\n/gms
 
-/** This line of a generated doc comment only repeats the declaration. */
+/** Matches the `@generated` lines of protoc-gen-es, which only enlarge the package. */
 const GENERATED_TAG = /^(?: *\*\n)? *\* @generated .*\n/gm
 
 /** Users cannot access private members. One suffices to keep a class from matching other types. */

@@ -1,4 +1,4 @@
-/** Appends to a log that Heterogeneous Paxos replicates. */
+/** The benchmark of Heterogeneous Paxos, in which each call appends to a replicated log. */
 import { defineSystem } from "quorate/bench"
 import { Attack } from "quorate/testing"
 import { makeClient } from "../../apps/hetpaxos/client.ts"

@@ -243,7 +243,8 @@ it("decodeTrusted yields independent tables, whether or not their values contain
   const bytes = encodeState(state)
   for (const pieces of [encodePieces(state), [bytes]]) {
     const copy = decodeTrusted(pieces) as typeof state
-    expect([...copy.large.entries()]).toEqual([...(decodeState(bytes) as any).large.entries()])
+    const validated = decodeState(bytes) as typeof state
+    expect([...copy.large.entries()]).toEqual([...validated.large.entries()])
     expect(Buffer.compare(encodeState(copy), bytes)).toBe(0)
     for (const [key] of copy.large.entries()) copy.large.set(key, 0)
     encodeState(copy)

@@ -6,7 +6,7 @@ import { computeCurves, type Panel, type Point, resolveAxis } from "./curves.ts"
 // The CommonJS build is one file, and loads a second faster than the hundreds of ES modules.
 const { init }: typeof import("echarts") = createRequire(import.meta.url)("echarts")
 
-/** A column of an ACM or USENIX paper. At this size, the 12-pixel font is printed at 8 points. */
+/** A plot is as wide as a column of an ACM paper, where its 12-pixel font prints at 8 points. */
 const WIDTH = { inches: 3.33, pixels: 360 }
 const LINE_HEIGHT = 20
 /** The estimated width of a character in pixels, since there is no browser to measure text. */

@@ -11,7 +11,8 @@ import { Offers } from "../transfer/offers.ts"
 import { Handover } from "./handover.ts"
 
 const [PROTOCOL, CANDIDATE] = [7, 9]
-const plan = { addresses: new Map([[1, "one:1"]]) } as unknown as EpochPlan
+const addresses: EpochPlan["addresses"] = new Map([[1, "one:1"]])
+const plan = { addresses } as EpochPlan
 
 /** Creates one member per blob, and a candidate that downloads from them. */
 const among = (...blobs: ReadonlyArray<Blob>) => {

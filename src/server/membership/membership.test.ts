@@ -25,7 +25,7 @@ const makePlan = (
   keys: new Map()
 })
 
-/** Returns the first epoch that candidate 5 adopts, given what members 1 to 4 claim. */
+/** Asks members 1 to 4 for the group's first epoch. Returns the claim that node 5 believes. */
 const findRoot = (...claims: ReadonlyArray<Plan | undefined>): Plan | undefined => {
   const replies: Array<() => void> = []
   const ports: Partial<MembershipPorts<Plan>> = {
