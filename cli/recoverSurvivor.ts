@@ -10,6 +10,7 @@
 
 import { join } from "node:path"
 import { toHex } from "../src/base/bytes.ts"
+import { formatCause, StorageError } from "../src/group/errors.ts"
 import type { GroupConfig } from "../src/group/Group.ts"
 import { type GroupPlan, toGroupConfig } from "../src/group/groupPlan.ts"
 import { EpochStore, QUARANTINED_EPOCHS_DIR } from "../src/runtime/host/epochStore.ts"
@@ -78,7 +79,12 @@ export const recoverSurvivor = (survivor: Survivor, out: string): Recovered => {
     const { name } = configuredPlan.group
     const store = unwrapStorage(EpochStore.open(withoutRepairs(disk), name))
     const { root = configuredPlan, chain, live } = store.manifest
-    const [last, quarantine] = [live.at(-1), join(directory, QUARANTINED_EPOCHS_DIR)]
+    const open = ({ number }: GroupPlan) =>
+      new SurvivorWal(withoutRepairs(store.getDisk(number)), id, name)
+    // Soon after a membership change, the previous epoch's log is a second copy of the state.
+    const problem = live.length > 1 ? findProblem(() => open(live[1]!)) : undefined
+    const last = live.at(problem === undefined ? -1 : 0)
+    const quarantine = join(directory, QUARANTINED_EPOCHS_DIR)
     const plans = [root, ...chain.map(({ plan }) => plan)]
     const newest = plans.at(-1)!
     const plan = planSoloEpoch(last ?? configuredPlan, newest.number + 1, survivor)
@@ -88,7 +94,7 @@ export const recoverSurvivor = (survivor: Survivor, out: string): Recovered => {
           ? `${directory} has been quarantined; pass --data-dir ${quarantine}`
           : `${directory} contains no state; use another member's data directory`
       )
-    const source = new SurvivorWal(withoutRepairs(store.getDisk(last.number)), id, name)
+    const source = open(last)
     let applied: ReadonlyArray<AppliedIndex> = []
     const recoveryName = toHex(randomBytes(RECOVERY_NAME_BYTES))
     writeEpoch(out, { id, plan, recoveryName }, (append) => {
@@ -107,6 +113,8 @@ export const recoverSurvivor = (survivor: Survivor, out: string): Recovered => {
     const ranges = applied.map(({ lane, index }) => `${lane} 1 to ${index}`).join(", ")
     const highestId = Math.max(...plans.flatMap(({ system }) => system.members))
     const losses = [...source.describeLosses(applied)]
+    if (problem !== undefined)
+      losses.unshift(`Warning: the writes of epoch ${live[1]!.number} are lost: ${problem}.`)
     if (warning !== undefined) losses.unshift(`Warning: ${warning}.`)
     const report = `Recovered group "${name}" with node ${id} as its only member.
 Progress: epoch ${last.number}, ${ranges || "nothing applied"}
@@ -123,6 +131,17 @@ node at its old address would continue to serve the old state (split brain).
     return { group: toGroupConfig(plan), highestId, report }
   } finally {
     disk.close()
+  }
+}
+
+/** Returns the reason why a log yields no state, or `undefined` if it yields one. */
+const findProblem = (open: () => SurvivorWal): string | undefined => {
+  try {
+    const source = open()
+    return buildRecoveryWal(source.replay, () => {}).length > 0 ? undefined : source.corruption
+  } catch (error) {
+    if (error instanceof StorageError) return formatCause(error)
+    throw error
   }
 }
 

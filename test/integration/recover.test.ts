@@ -3,19 +3,24 @@
  * test/system/processes/recover.test.ts.
  */
 import {
+  cpSync,
   existsSync,
   lstatSync,
   mkdirSync,
   readdirSync,
   readFileSync,
+  rmSync,
   statSync,
   symlinkSync,
   writeFileSync
 } from "node:fs"
 import { dirname, join } from "node:path"
 import { assert, it } from "vitest"
+import { unwrapStorage } from "../../cli/epochDirectory.ts"
 import { concatAll } from "../../src/base/bytes.ts"
 import * as Backup from "../../src/platform-node/Backup.ts"
+import { openDirectory } from "../../src/platform-node/files/fileDisk.ts"
+import { EpochStore } from "../../src/runtime/host/epochStore.ts"
 import { ReplyCache } from "../../src/server/engine/replication/replyCache.ts"
 import { encodeMetadataFile } from "../../src/server/wal/metadataFile.ts"
 import { encodeState } from "../../src/state/stateCodec.ts"
@@ -76,6 +81,29 @@ it("quorate recover restores a backup into an empty volume with a trailing slash
   ])
   assert.include(stdout, `--data-dir ${out} --group ${out}.json`)
   assert.includeMembers(readdirSync(out), ["epoch-2", "epochs", "lost+found"])
+})
+
+it("quorate recover uses the previous epoch's log if the newest one has no state", async () => {
+  const { data, out, group } = folder()
+  const [file, older] = [`${out}.backup`, `${out}.older`]
+  const state = encodeState([0, new ReplyCache().data, {}])
+  await Backup.writeStream(file, { service: "a.v1.B", lane: "slots", index: 7 }, [state])
+  const recover = (...args: Array<string>) => runRecover([...args, "--group", group, "--id", "1"])
+  recover("--backup", file, "--out", older)
+  recover("--data-dir", older, "--out", data)
+  // A node has two logs between opening an epoch and finishing the previous one.
+  cpSync(join(older, "epoch-2"), join(data, "epoch-2"), { recursive: true })
+  const store = unwrapStorage(EpochStore.open(openDirectory(data), "g"))
+  store.save({ ...store.manifest, live: [store.manifest.root!, ...store.manifest.live] })
+  const run = (name: string) => recover("--data-dir", data, "--out", `${out}.${name}`).stdout
+  assert.include(run("intact"), "Progress: epoch 3, slots 1 to 7")
+
+  const segment = join(data, "epoch-3", "wal-0000000001")
+  const expected = /Progress: epoch 2, slots 1 to 7\n\nWarning: the writes of epoch 3 are lost: /
+  writeFileSync(segment, readFileSync(segment).fill(1, 0, 8))
+  assert.match(run("corrupt")!, expected)
+  rmSync(segment)
+  assert.match(run("missing")!, expected)
 })
 
 it("quorate recover reports a corrupt byte anywhere in a backup as corruption", async () => {
