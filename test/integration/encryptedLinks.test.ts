@@ -187,6 +187,8 @@ describe("a host that impersonates a member", () => {
     const group = await makeGroup("--clients", "any")
     await startAll(group)
     const call = caller(moved(group, group.addresses.toReversed()))
-    expect(await call(TEXT)).toMatch(/\[unauthenticated\].*host key mismatch: this address has key/)
+    expect(await call(TEXT)).toMatch(
+      /\[unauthenticated\].*host key mismatch: .* address and key(?! in)/
+    )
   })
 })

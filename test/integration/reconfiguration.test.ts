@@ -213,6 +213,21 @@ describe("reconfiguration", () => {
       }).pipe(Effect.scoped)
   )
 
+  it.live("tells a leaving member that a new candidate is not ready, and blames no key", () =>
+    Effect.gen(function* () {
+      const open = yield* place
+      const at = { ...open, files: open.files.map((it) => ({ ...it, clients: [] })) }
+      writeFileSync(getEpochFile(at.folder, 1), JSON.stringify(at.files[0]))
+      const [leaving] = yield* Effect.all(EPOCHS[0]!.map((id) => node(at, id, 1)))
+      const next = replaceFirst(at)
+      yield* node(at, 5, 2)
+      yield* Effect.forkScoped(change([leaving!], next))
+      const expected = /^cannot reach node 5 .* is not running the group's current epoch/
+      const explain = () => leaving!.reconfigurator.explain(next)
+      yield* Effect.promise(() => eventually(() => assert.match(explain(), expected)))
+    }).pipe(Effect.scoped)
+  )
+
   it.live("rejects an invalid next epoch", () =>
     Effect.gen(function* () {
       const at = yield* place

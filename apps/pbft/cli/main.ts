@@ -1,4 +1,5 @@
 #!/usr/bin/env node
+/** The `pbft` command, which runs nodes, clients and Byzantine attackers. */
 import * as Console from "effect/Console"
 import * as Command from "effect/cli/Command"
 import * as Effect from "effect/Effect"
@@ -8,7 +9,6 @@ import { failIfInterrupted } from "../../../cli/shared/errors.ts"
 import { stringFlag } from "../../../cli/shared/flags.ts"
 import { withHelp } from "../../../cli/shared/help.ts"
 import { EXIT_CODES_HELP, runCli } from "../../../cli/shared/run.ts"
-/** The `pbft` command, which runs nodes, clients and Byzantine attackers. */
 import { withAddresses } from "../../../src/base/withAddresses.ts"
 import { pbftBackup } from "../backup/index.ts"
 import { Pbft } from "../protocol.ts"
