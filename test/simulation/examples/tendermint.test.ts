@@ -73,3 +73,11 @@ it("Tendermint gives the other proposers equal turns while it skips one", () => 
   }
   expect(proposers.join("")).toBe("231231231231")
 })
+
+it("Tendermint skips as many proposers as the weights allow to be faulty", () => {
+  const getWeight = (node: number) => [3, 1, 1, 2][node - 1]!
+  const system = makeQuorumSystem([1, 2, 3, 4], "byzantine", undefined, {}, undefined, getWeight)
+  const start = { suspects: [], firstRound: 0 }
+  expect(getNextSchedule(start, { height: 1, round: 2 }, system).suspects).toEqual([3, 2])
+  expect(getNextSchedule(start, { height: 4, round: 1 }, system).suspects).toEqual([])
+})
