@@ -73,3 +73,13 @@ export const nats = defineSystem({
   },
   connect: generateWith("nats")
 })
+
+/** Durable puts to four or more validators. cometbft/server.go has their settings. */
+export const cometbft = defineSystem({
+  build: () => [build("cometbft")],
+  serve: ({ id, listen, peerListen, peerAddresses, directory }) => {
+    const peers = peerAddresses.with(id - 1, peerListen).join()
+    return ["cometbft", "serve", `${id - 1}`, directory, listen, peers]
+  },
+  connect: generateWith("cometbft")
+})
