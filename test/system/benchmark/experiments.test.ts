@@ -63,16 +63,16 @@ it("interleaves the runs, and refuses to mix in those of other settings", async 
 it.each(["local", "virtual"])(
   "injects each fault, and profiles, with --target %s",
   async (target) => {
-    const faults = ["--fault=crash,pause,byzantine", "--inflight=4", `--target=${target}`]
+    const faults = ["crash:f@start", "pause", "byzantine"]
     const { results, out } = await runBench([
       "examples/hotstuff/bench.ts",
-      ...faults,
+      `--fault=${faults}`,
+      "--inflight=4",
+      `--target=${target}`,
       ...SHORT,
       "--profile"
     ])
-    expect(results).toMatchObject(
-      ["crash", "pause", "byzantine"].map((fault) => ({ fault, unfinished: 0 }))
-    )
+    expect(results).toMatchObject(faults.map((fault) => ({ fault, unfinished: 0 })))
     const profiles = globSync(join(out, "runs/*/*.cpuprofile"))
     expect(profiles).toHaveLength(target === "local" ? 4 + 4 + 5 : 3)
     expect(JSON.parse(readFileSync(profiles[0]!, "utf8")).samples.length).toBeGreaterThan(0)
@@ -130,7 +130,7 @@ it("keeps the engine out of the modules that a bundle initializes lazily", async
 
 const SHIPPED = ["examples/*/bench.ts", "bench/micro/link.ts", "bench/experiments/*.ts"]
 /**
- * Compiling etcd, NATS and Gorums takes far longer than these runs, so it skips optimization. The
+ * Compiling the other systems takes far longer than these runs, so it skips optimization. The
  * Connect conformance runner uses the same flags, so Go compiles its standard library only once.
  */
 const env = { ...process.env, GOFLAGS: "'-gcflags=all=-N -l -dwarf=false'", GOGC: "800" }
