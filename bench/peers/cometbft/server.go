@@ -26,7 +26,8 @@ func tune(c *config.Config) {
 	c.Consensus.CreateEmptyBlocks = false
 	// The gossip routines poll at this interval, so each message delay includes a part of it.
 	c.Consensus.PeerGossipSleepDuration = 2 * time.Millisecond
-	c.P2P.FlushThrottleTimeout = 0
+	// Under load, this doubles the throughput compared with no delay. Longer delays only add latency.
+	c.P2P.FlushThrottleTimeout = 200 * time.Microsecond
 	c.P2P.SendRate, c.P2P.RecvRate = 1<<30, 1<<30
 	c.P2P.MaxPacketMsgPayloadSize = 1 << 16
 	// The application accepts every transaction, and nobody queries old ones.
