@@ -114,6 +114,19 @@ describe("EpochStore", () => {
     disk.close()
   })
 
+  it.each([1, 2])(
+    "reports data loss if it finds the log of epoch %i without a manifest",
+    (epoch) => {
+      const disk = diskAt(join(makeTempDir(), "data"))
+      storeAt(disk).getDisk(epoch).create(LOG, bytes("words"))
+      assert.include(EpochStore.open(disk, "demo"), {
+        reason: "the file is missing",
+        dataLoss: true
+      })
+      disk.close()
+    }
+  )
+
   it("unlists a log before it deletes it, and finishes the deletion after a crash", async () => {
     const folder = join(makeTempDir(), "data")
     const disk = diskAt(folder)

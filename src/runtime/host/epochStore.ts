@@ -34,6 +34,11 @@ export const MANIFEST_FILE = "epochs"
 export const QUARANTINED_EPOCHS_DIR = "quarantined-epochs"
 /** The name prefix of a directory that is being deleted. */
 const DISCARDED_PREFIX = "discarded-"
+/** Matches a segment of the first epoch's log, or the directory of a later log. */
+const LOG_NAME = /^(epoch|wal)-(\d+)$/
+
+/** Returns true if a node has run in the directory. */
+export const hasLogs = (disk: Disk): boolean => disk.list().some((name) => LOG_NAME.test(name))
 
 /** What the manifest file records about the clients, by epoch number. */
 interface Access {
@@ -81,7 +86,14 @@ export class EpochStore {
     const location = `${disk.path}/${MANIFEST_FILE}`
     const file = readMetadataFile<EpochsFile>(disk, MANIFEST_FILE)
     if ("reason" in file) return file
-    if (file.value === undefined) return new EpochStore(disk)
+    if (file.value === undefined) {
+      // Without the manifest, the node would resume an ended epoch and open the next one again.
+      const isLost = disk.openDirectory !== undefined && hasLogs(disk)
+      const hint = "restore the file; otherwise, replace this member"
+      return isLost
+        ? { location, reason: "the file is missing", hint, dataLoss: true }
+        : new EpochStore(disk)
+    }
     try {
       const manifest = parseManifest(file.value, group, view)
       if (manifest === undefined) {
@@ -198,7 +210,7 @@ export class EpochStore {
     const hasQuarantine = root !== undefined && names.includes(QUARANTINED_EPOCHS_DIR)
     const quarantined = hasQuarantine ? this.openQuarantine(root.group.name).manifest.live : []
     for (const name of names) {
-      const [, kind, digits] = /^(epoch|wal)-(\d+)$/.exec(name) ?? []
+      const [, kind, digits] = LOG_NAME.exec(name) ?? []
       const number = kind === "wal" ? 1 : Number(digits)
       const isOf = (plan: GroupPlan) => plan.number === number
       if (kind === undefined || number > opened || live.some(isOf)) continue
