@@ -1,6 +1,6 @@
 /**
  * Builds a new data directory from one surviving member's WAL. The recovered state starts a new
- * epoch, numbered above every known epoch so that members and clients of the old group learn on
+ * epoch, numbered far above every known one so that members and clients of the old group learn on
  * contact that their epoch has ended.
  *
  * Invariant: the survivor's WAL is never modified, so recovery can be attempted again.
@@ -17,7 +17,7 @@ import { EpochStore, QUARANTINED_EPOCHS_DIR } from "../src/runtime/host/epochSto
 import { randomBytes } from "../src/runtime/transport/clocks.ts"
 import { type AppliedIndex, buildRecoveryWal } from "../src/server/membership/recovery.ts"
 import { makeStateInfo } from "../src/wire/membershipStatus.ts"
-import { makeStatement, RECOVERY } from "../src/wire/statement.ts"
+import { makeStatement, RECOVERY, RECOVERY_GAP } from "../src/wire/statement.ts"
 import {
   openDiskOrThrow,
   parsePlan,
@@ -87,7 +87,7 @@ export const recoverSurvivor = (survivor: Survivor, out: string): Recovered => {
     const quarantine = join(directory, QUARANTINED_EPOCHS_DIR)
     const plans = [root, ...chain.map(({ plan }) => plan)]
     const newest = plans.at(-1)!
-    const plan = planSoloEpoch(last ?? configuredPlan, newest.number + 1, survivor)
+    const plan = planSoloEpoch(last ?? configuredPlan, newest.number + RECOVERY_GAP, survivor)
     if (last === undefined)
       throw new CommandError(
         disk.list().includes(QUARANTINED_EPOCHS_DIR)

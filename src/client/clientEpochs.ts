@@ -125,7 +125,8 @@ export class ClientEpochs<Calls extends EpochCalls = EpochCalls> {
     }
   }
 
-  private follow(chain: Uint8Array): void {
+  /** Moves to the newest epoch that an encoded chain proves. */
+  follow(chain: Uint8Array): void {
     const newest = followChain(this.current.plan, decodeChain(chain), this.ports).at(-1)
     if (newest !== undefined) this.moveTo(newest.plan)
   }

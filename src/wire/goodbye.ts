@@ -15,7 +15,8 @@ export interface Goodbye {
   readonly detail: string
   /**
    * The code `epoch_gone` means that the channel was for an epoch that has ended. This field then
-   * holds the encoded chain of certificates that starts at that epoch.
+   * holds the encoded chain of certificates that starts at that epoch. With `wrong_group`, it holds
+   * the whole chain of a group that has been recovered, which may have missed the channel's epoch.
    */
   readonly chain?: Uint8Array
   /**

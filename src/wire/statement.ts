@@ -28,6 +28,12 @@ import type { EpochPlan } from "./messages/epochState.ts"
 export type { Statement }
 export const { ENDORSEMENT, HANDOVER, RECOVERY } = Statement_Kind
 
+/**
+ * The amount by which a disaster recovery raises the epoch number. The survivor may have missed
+ * changes, and its new epoch must supersede those too.
+ */
+export const RECOVERY_GAP = 1_000
+
 const ID_BYTES = 2
 const ENTRY_BYTES = ID_BYTES + SIGNATURE_BYTES
 const DOMAIN = /* @__PURE__ */ encodeAscii("quorate-statement/1")
@@ -124,6 +130,10 @@ export interface Link<Plan extends EpochPlan = EpochPlan> {
   readonly plan: Plan
 }
 
+/** Returns the number of the epoch to which a certificate leads. */
+const getNextEpoch = ({ kind, epoch }: Statement): number =>
+  epoch + (kind === RECOVERY ? RECOVERY_GAP : 1)
+
 /** Returns the epochs after `from` that the certificates prove, oldest first. */
 export const followChain = <Plan extends EpochPlan>(
   from: EpochPlan,
@@ -131,11 +141,15 @@ export const followChain = <Plan extends EpochPlan>(
   ports: ChainPorts<Plan>
 ): ReadonlyArray<Link<Plan>> => {
   const links: Array<Link<Plan>> = []
-  for (const certificate of certificates.filter(({ epoch }) => epoch >= from.number)) {
+  for (const certificate of certificates.filter((it) => getNextEpoch(it) > from.number)) {
     const last = links.at(-1)?.plan ?? from
-    if (!isCertificate(certificate, last.system) || !isAuthentic(certificate, last, ports)) break
+    const number = getNextEpoch(certificate)
+    // A recovery cannot name an epoch that the survivor has missed.
+    const wasMissed = certificate.epoch < last.number && last.number < number
+    if (!isCertificate(certificate, last.system)) break
+    if (!wasMissed && !isAuthentic(certificate, last, ports)) break
     const plan = ports.parsePlan(certificate.next)
-    if (plan?.number !== last.number + 1) break
+    if (plan?.number !== number) break
     links.push({ certificate, plan })
   }
   return links

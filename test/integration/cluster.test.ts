@@ -1,4 +1,5 @@
 /** `Cluster.layer` and the commands that manage a cluster, for each kind of group. */
+import { globSync, rmSync } from "node:fs"
 import { join } from "node:path"
 import { ConfigProvider, type Effect, Layer, Logger, ManagedRuntime } from "effect"
 import type { Protocol } from "quorate"
@@ -14,8 +15,10 @@ import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
 import type { GroupConfig } from "../../src/group/Group.ts"
+import { readIdentity, saveIdentity } from "../../src/platform-node/cluster/identity.ts"
 import { makeHttpCaller } from "../../src/platform-node/cluster/service.ts"
 import { deriveKeys } from "../../src/platform-node/cluster/sharedSecret.ts"
+import { openDirectory } from "../../src/platform-node/files/fileDisk.ts"
 import { generateKey } from "../../src/platform-node/keys/nodeKeys.ts"
 import { runQuorate } from "../support/cli.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
@@ -313,4 +316,48 @@ it("quorate recover finds the most advanced survivor, which the others then join
   expect((await cluster.quorate(5, "status")).stdout).toMatch(/ ready/)
   for (const id of [1, 3]) await cluster.start(id, 3, "c").started
   expect(await client.runPromise(submit(GET, LONG_TIMEOUT))).toMatchObject({ value: VALUE })
+})
+
+it("a recovery supersedes a change that the survivor has missed", async () => {
+  const cluster = await setUp(paxos(store), STORE, 4)
+  const old = cluster.startAll(3)
+  await cluster.quorate(3, "bootstrap")
+  await Promise.all(old.map(({ started }) => started))
+  await old[1]!.stop()
+  old.push(cluster.start(4, 4))
+  await old[3]!.started
+  const { submit } = makePaxosClient(store)
+  const client = await cluster.connect(Paxos.layer, 3)
+  await client.runPromise(submit(PUT, LONG_TIMEOUT))
+  await Promise.all(old.map(({ stop }) => stop()))
+  const [from, to] = [join(cluster.root, "a-2"), join(cluster.root, "b-2")]
+  await runQuorate(["recover", "--data-dir", from, "--out", to])
+  await cluster.start(2, 4, "b").started
+  await eventually(() => client.runPromise(submit(GET, { timeout: 1_000 })))
+
+  // The survivor has never heard of node 4.
+  await cluster.start(4, 4).started
+  await expect(cluster.start(1, 4).started).rejects.toThrow("data quarantined: epoch 2 has ended")
+  await cluster.start(1, 4).started
+  expect(globSync("a-[14]/**/epoch-2", { cwd: cluster.root }).sort()).toEqual([
+    "a-1/1/quarantined-epochs/epoch-2",
+    "a-4/quarantine/4/epoch-2"
+  ])
+  await client.runPromise(submit(PUT, LONG_TIMEOUT))
+})
+
+it.each([
+  ["its manifest", "epochs"],
+  ["its directory", ""]
+])("a member that has yet to start gives up its key if its log loses %s", async (_, name) => {
+  const cluster = await setUp(paxos(store), STORE, 3)
+  const nodes = cluster.startAll(3)
+  await cluster.quorate(3, "bootstrap")
+  await Promise.all(nodes.map(({ started }) => started))
+  await nodes[0]!.stop()
+  const data = openDirectory(join(cluster.root, "a-1"))
+  saveIdentity(data, { ...readIdentity(data).member!, hasJoined: false })
+  rmSync(join(data.path, "1", name), { recursive: true })
+  await cluster.start(1, 3).started
+  expect(readIdentity(data).member).toMatchObject({ id: 4, hasJoined: true })
 })

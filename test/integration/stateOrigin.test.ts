@@ -43,7 +43,7 @@ it.each([false, true])("a second recovery preserves the first (new epoch: %s)", 
   for (const amount of [3, 0]) await add(group.config, amount)
   const { node, out, groupFile } = await recover(group.dataDir(1), group.groupFile)
   assert.strictEqual(await add(groupFile, 2), 32)
-  if (moves) await Effect.runPromise(node.change({ ...groupFile, epoch: 3 }))
+  if (moves) await Effect.runPromise(node.change({ ...groupFile, epoch: groupFile.epoch! + 1 }))
   await add(groupFile, 0)
   assert.strictEqual(await add((await recover(out, `${out}.json`)).groupFile, 0), 320)
 })

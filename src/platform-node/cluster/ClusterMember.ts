@@ -11,6 +11,7 @@
  *
  * See docs/decisions/0090-cluster-lifecycle.md.
  */
+import { join } from "node:path"
 import { setTimeout as sleep } from "node:timers/promises"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -42,9 +43,9 @@ import {
   getOwnNode,
   isJoining,
   type MemberIdentity,
-  prepareLog,
   removeFormerMembers,
-  saveIdentity
+  saveIdentity,
+  saveNewIdentity
 } from "./identity.ts"
 import { checkPeers, monitor } from "./monitor.ts"
 import {
@@ -92,7 +93,7 @@ const admit = async (settings: ClusterSettings, data: Disk, dataLoss: string | u
   if (typeof unlock !== "function") throw new StorageError(unlock)
   try {
     const identity = await new Admission(settings, data, dataLoss).resolve()
-    if (!identity.hasJoined) saveIdentity(data, identity)
+    if (!identity.hasJoined) saveNewIdentity(data, identity)
     return identity
   } finally {
     unlock()
@@ -155,7 +156,7 @@ export class ClusterMember {
   layer(hooks: MemberHooks): ReturnType<typeof layerMember> {
     const { id, group, seed } = this.identity
     const { listen, ports, operators } = this.settings
-    const store = this.data && { dataDir: prepareLog(this.data, this.identity) }
+    const store = this.data && { dataDir: join(this.data.path, `${id}`) }
     const onHalt = (failure: Error): void => {
       if (this.stopping.signal.aborted) return
       this.recordDataLoss(failure)
@@ -297,7 +298,7 @@ export class ClusterMember {
           isOpen: epoch.role === "member",
           seen: [...epoch.seen],
           idMax: epoch.idMax,
-          oldest: epoch.oldest
+          history: [...epoch.history]
         }
       }),
       isReady: this.isReady && !this.isStarting,

@@ -114,7 +114,8 @@ export class Admission {
     if (dataLoss === undefined) return identity
     // Until now, the data has stayed where `recover` can salvage it if no quorum is left.
     const path = quarantineMembers(data, this.stored)
-    settings.report(`quarantined data moved: delete ${path} once member ${identity.id} is ready`)
+    const when = `once member ${identity.id} is ready, unless it has writes that a recovery lost`
+    if (path !== undefined) settings.report(`quarantined data moved: delete ${path} ${when}`)
     return identity
   }
 

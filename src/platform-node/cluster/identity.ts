@@ -4,7 +4,6 @@
  * Invariant: a member's private key exists only next to its write-ahead log (WAL). A node that has
  * lost its disk has forgotten its votes, but it has also lost the key, so it cannot vote again.
  */
-import { join } from "node:path"
 import { toHex } from "../../base/bytes.ts"
 import { formatIsoDate, makeDate } from "../../base/dates.ts"
 import { getErrorMessage } from "../../base/errorMessage.ts"
@@ -16,6 +15,7 @@ import type { GroupConfig } from "../../group/Group.ts"
 import {
   EpochStore,
   type EpochsFile,
+  hasLogs,
   MANIFEST_FILE,
   QUARANTINED_EPOCHS_DIR
 } from "../../runtime/host/epochStore.ts"
@@ -109,8 +109,8 @@ export const readIdentity = (data: Disk): StoredIdentity => {
       `data directory ${data.path} belongs to a node with a group file: ` +
         "start it with that file, or use an empty directory"
     )
-  const hasLogs = listMembers(data).length > 0
-  return hasLogs ? { dataLoss: `${data.path}/${IDENTITY_FILE} is missing` } : { founder: value }
+  const hasRun = listMembers(data).some((name) => hasLogs(data.openDirectory!(name)))
+  return hasRun ? { dataLoss: `${data.path}/${IDENTITY_FILE} is missing` } : { founder: value }
 }
 
 /** Lists the WAL directories, each of which is named after a member ID. */
@@ -130,19 +130,26 @@ export const readNewestGroup = (
   return file.value.live.at(-1)
 }
 
-/** Returns the path of a member's WAL directory, which it creates if the member has never run. */
-export const prepareLog = (data: Disk, { id, hasJoined }: MemberIdentity): string => {
-  const disk = hasJoined ? undefined : data.openDirectory!(`${id}`)
-  if (disk !== undefined && !disk.list().includes(MANIFEST_FILE)) EpochStore.format(disk)
-  return join(data.path, `${id}`)
+/**
+ * Persists the identity of a member that has yet to join. Only a new key gets an empty log, so a
+ * key whose log is lost never votes again.
+ */
+export const saveNewIdentity = (data: Disk, identity: MemberIdentity): void => {
+  if (readIdentity(data).member?.seed !== identity.seed)
+    EpochStore.format(data.openDirectory!(`${identity.id}`))
+  saveIdentity(data, identity)
 }
+
+/** Quarantined epochs may be the only copy of some data. See docs/decisions/0038-recovery.md. */
+const listDisposable = (data: Disk): ReadonlyArray<string> =>
+  listMembers(data).filter(
+    (name) => !data.openDirectory!(name).list().includes(QUARANTINED_EPOCHS_DIR)
+  )
 
 /** Deletes the WALs of the member IDs that this node had before `id`. */
 export const removeFormerMembers = async (data: Disk, id: NodeId): Promise<void> => {
-  for (const name of listMembers(data)) {
+  for (const name of listDisposable(data)) {
     if (name === `${id}`) continue
-    // Quarantined epochs may be the only copy of some data. See docs/decisions/0038-recovery.md.
-    if (data.openDirectory!(name).list().includes(QUARANTINED_EPOCHS_DIR)) continue
     const failure = await new Promise<string | undefined>((done) =>
       data.removeDirectory!(name, done)
     )
@@ -150,8 +157,13 @@ export const removeFormerMembers = async (data: Disk, id: NodeId): Promise<void>
   }
 }
 
-/** Moves corrupt or stale data aside, and returns the path of its new directory. */
-export const quarantineMembers = (data: Disk, { member, dataLoss }: StoredIdentity): string => {
+/** Moves corrupt or stale data aside, and returns its new path if there is any such data. */
+export const quarantineMembers = (
+  data: Disk,
+  { member, dataLoss }: StoredIdentity
+): string | undefined => {
+  const names = listDisposable(data)
+  if (names.length === 0) return undefined
   const quarantine = data.openDirectory!(QUARANTINE)
   if (member !== undefined) {
     // After a crash during the move, the old member must not restart with an empty log.
@@ -159,6 +171,6 @@ export const quarantineMembers = (data: Disk, { member, dataLoss }: StoredIdenti
     // With its own copy of the old identity, the directory is valid input for `recover`.
     saveIdentity(quarantine, member)
   }
-  data.moveInto!(QUARANTINE, listMembers(data))
+  data.moveInto!(QUARANTINE, names)
   return quarantine.path
 }

@@ -63,8 +63,10 @@ export const checkPeers = async (member: MonitoredMember): Promise<boolean> => {
   const { active } = view
   const number = group.epoch ?? 1
   if (active === undefined || active.number <= number) return false
-  if (active.oldest > number) {
-    const reason = `too many membership changes were missed: this node is in epoch ${number}`
+  const first = Math.min(number, identity.group.epoch ?? 1)
+  if (!active.history.some((it) => it >= first && it <= number)) {
+    const cause = "this node has missed too many changes, or a recovery has missed that epoch"
+    const reason = `the cluster does not know this node's epoch ${number}: ${cause}`
     const hint = "restart the node, so that it joins as a new member"
     throw new ReplicaError({ location: `node ${settings.address}`, reason, hint, dataLoss: true })
   }

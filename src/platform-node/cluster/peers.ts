@@ -13,13 +13,14 @@ import type { Epoch, NodeStatus } from "../../../gen/quorate/v1/cluster_pb.ts"
 import { GroupConfigError } from "../../group/errors.ts"
 import { type GroupConfig, parseGroup } from "../../group/Group.ts"
 import { type FaultModel, getFaultsMax } from "../../quorum/FaultModel.ts"
+import { CHAIN_MAX } from "../../server/membership/membership.ts"
 import { mayRequireTls } from "../http2/controlTransport.ts"
 import type { CallNode, Change } from "./service.ts"
 
 export type MemberConfig = GroupConfig["nodes"][number]
 
 /** An epoch, as merged from the reports of several nodes. */
-export interface EpochView extends Pick<Epoch, "seen" | "idMax" | "oldest"> {
+export interface EpochView extends Pick<Epoch, "seen" | "idMax" | "history"> {
   readonly number: number
   readonly group: GroupConfig
   /** Whether a quorum of the members runs the epoch, and therefore holds its state. */
@@ -82,10 +83,12 @@ const findNewest = (
     .map(([json, reporters]): EpochView => {
       const group: GroupConfig = JSON.parse(json)
       const epochs = reporters.map(({ epoch }) => epoch!)
-      const getHighest = (field: "idMax" | "oldest") =>
-        epochs.map((it) => it[field]).sort((a, b) => b - a)[untrusted]!
       const isSeen = (id: number) =>
         epochs.filter(({ seen }) => seen.includes(id)).length > untrusted
+      // A node gives up its key if its epoch is unknown, so faulty nodes must not hide an epoch.
+      const histories = epochs.map(({ history }) => history.slice(-CHAIN_MAX.links - 1))
+      const isKnown = (epoch: number) =>
+        histories.filter((it) => !it.includes(epoch)).length <= untrusted
       return {
         number: group.epoch ?? 1,
         group,
@@ -94,8 +97,8 @@ const findNewest = (
           reporters.filter(({ epoch }) => epoch!.isOpen)
         ),
         seen: group.nodes.map(({ id }) => id).filter(isSeen),
-        idMax: getHighest("idMax"),
-        oldest: getHighest("oldest")
+        idMax: epochs.map(({ idMax }) => idMax).sort((a, b) => b - a)[untrusted]!,
+        history: [...new Set(histories.flat())].filter(isKnown)
       }
     })
   return views.sort((a, b) => b.number - a.number)[0]

@@ -61,7 +61,7 @@ export class EpochClient {
   private readonly deps: ClientDeps
   private group: Group["Service"]
   private readonly onReply: (node: NodeId, reply: Reply) => void
-  private readonly onEnded: (node: NodeId, chain?: Uint8Array) => void
+  private readonly onGoodbye: (node: NodeId, goodbye: Goodbye) => void
   private readonly hello: Hello
   private readonly key: ClientKey
   private readonly observed: ObservedClient
@@ -73,18 +73,18 @@ export class EpochClient {
 
   /**
    * @param onReply receives every reply, including those that only report the node's epoch status
-   * @param onEnded called when a node reports that the epoch has ended, with the certificates since
+   * @param onGoodbye receives every goodbye, which may show that the epoch has ended
    */
   constructor(
     group: Group["Service"],
     deps: ClientDeps,
     onReply: (node: NodeId, reply: Reply) => void,
-    onEnded: (node: NodeId, chain?: Uint8Array) => void = () => {}
+    onGoodbye: (node: NodeId, goodbye: Goodbye) => void = () => {}
   ) {
     this.group = group
     this.deps = deps
     this.onReply = onReply
-    this.onEnded = onEnded
+    this.onGoodbye = onGoodbye
     const { limits, clock, observers, publicKey, signer } = deps
     const scope = { digest: group.digest, epoch: 0 }
     const members = group.system.size
@@ -174,8 +174,9 @@ export class EpochClient {
       // Reconnection attempts happen on ticks, which are infrequent while the client is idle.
       // Running a turn restores the normal tick rate.
       this.deps.wake()
-      if (goodbye?.code === "epoch_gone") this.onEnded(node, goodbye.chain)
-      else if (goodbye === undefined || !PERMANENT_CODES.has(goodbye.code))
+      if (goodbye !== undefined) this.onGoodbye(node, goodbye)
+      if (goodbye?.code === "epoch_gone") return
+      if (goodbye === undefined || !PERMANENT_CODES.has(goodbye.code))
         core.linkDown(node, `${address}: ${reason}`)
       else core.linkRejected(node, goodbye.code, goodbye.detail)
     }

@@ -168,7 +168,10 @@ export class GroupClient implements CallPort {
       group,
       this.deps,
       (node, reply) => this.epochs.onReply(number, node, reply),
-      (node, chain) => this.epochs.handleEpochEnded(number, node, chain)
+      (node, { code, chain }) =>
+        code === "epoch_gone"
+          ? this.epochs.handleEpochEnded(number, node, chain)
+          : chain && this.epochs.follow(chain)
     )
   }
 

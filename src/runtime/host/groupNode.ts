@@ -293,7 +293,10 @@ export class GroupNode implements Reconfigurator, HostedReplica {
     }
     const isOutdated = plan === undefined && !membership.isBusy
     const own = { ...hello, node: id, groupDigest: newest.digest }
-    return (isOutdated && checkHello(own, hello)) || { code: "not_ready", detail: NOT_RUNNING }
+    const mismatch = isOutdated ? checkHello(own, hello) : undefined
+    if (mismatch === undefined) return { code: "not_ready", detail: NOT_RUNNING }
+    // The peer may be in an epoch that this node missed before it was recovered.
+    return membership.recovered === 0 ? mismatch : { ...mismatch, chain: membership.getChain(0) }
   }
 
   /** Returns true if the node will never take part in the epoch again. */
@@ -351,7 +354,7 @@ export class GroupNode implements Reconfigurator, HostedReplica {
       connected: system.members.filter((member) => endpoint?.channelTo(member) !== undefined),
       seen: endpoint?.knownMembers ?? [],
       idMax: Math.max(...plans.map((it) => it.system.members.at(-1)!)),
-      oldest: plans[0]!.number
+      history: plans.map((it) => it.number)
     }
   }
 

@@ -406,8 +406,8 @@ export class Membership<Plan extends EpochPlan> {
   // ---------------------------------------------------------------- the chain
 
   private getCertificates(from: number): Array<Statement> {
-    return this.stored.chain.flatMap(({ certificate }) =>
-      certificate.epoch >= from ? certificate : []
+    return this.stored.chain.flatMap(({ certificate, plan }) =>
+      plan.number > from ? certificate : []
     )
   }
 
