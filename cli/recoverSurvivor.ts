@@ -17,7 +17,7 @@ import { EpochStore, QUARANTINED_EPOCHS_DIR } from "../src/runtime/host/epochSto
 import { randomBytes } from "../src/runtime/transport/clocks.ts"
 import { type AppliedIndex, buildRecoveryWal } from "../src/server/membership/recovery.ts"
 import { makeStateInfo } from "../src/wire/membershipStatus.ts"
-import { makeStatement, RECOVERY, RECOVERY_GAP } from "../src/wire/statement.ts"
+import { getRecoveredEpoch, makeStatement, RECOVERY } from "../src/wire/statement.ts"
 import {
   openDiskOrThrow,
   parsePlan,
@@ -44,7 +44,7 @@ the most progress. A corrupt log is salvaged up to the corruption, and the outpu
 missing.
 
 An old member that restarts contacts the survivor at its old address, quarantines its own data and
-exits. Old members cannot find the survivor at a new address. To read quarantined data, pass the
+stops. Old members cannot find the survivor at a new address. To read quarantined data, pass the
 "${QUARANTINED_EPOCHS_DIR}" directory to --data-dir, together with an unused --address.`
 
 /** The surviving member from which the group is recovered. */
@@ -87,7 +87,7 @@ export const recoverSurvivor = (survivor: Survivor, out: string): Recovered => {
     const quarantine = join(directory, QUARANTINED_EPOCHS_DIR)
     const plans = [root, ...chain.map(({ plan }) => plan)]
     const newest = plans.at(-1)!
-    const plan = planSoloEpoch(last ?? configuredPlan, newest.number + RECOVERY_GAP, survivor)
+    const plan = planSoloEpoch(last ?? configuredPlan, getRecoveredEpoch(newest.number), survivor)
     if (last === undefined)
       throw new CommandError(
         disk.list().includes(QUARANTINED_EPOCHS_DIR)
@@ -111,7 +111,9 @@ export const recoverSurvivor = (survivor: Survivor, out: string): Recovered => {
       )
     }
     const ranges = applied.map(({ lane, index }) => `${lane} 1 to ${index}`).join(", ")
-    const highestId = Math.max(...plans.flatMap(({ system }) => system.members))
+    const highestId = Math.max(
+      ...[...plans, configuredPlan].flatMap(({ system }) => system.members)
+    )
     const losses = [...source.describeLosses(applied)]
     if (problem !== undefined)
       losses.unshift(`Warning: the writes of epoch ${live[1]!.number} are lost: ${problem}.`)
@@ -125,8 +127,8 @@ Commands that this node received but had not committed are now applied, even if 
 acknowledged.
 
 Warning: do not restart the old members with their old data directories. An old member that reaches
-this node quarantines its data and exits. However, a majority of old members that cannot reach this
-node at its old address would continue to serve the old state (split brain).
+this node quarantines its data and stops. However, a majority of old members that cannot reach this
+node at its old address, or that it does not know, would serve the old state (split brain).
 `
     return { group: toGroupConfig(plan), highestId, report }
   } finally {

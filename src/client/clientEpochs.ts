@@ -13,6 +13,7 @@ import type { NodeId } from "../base/NodeId.ts"
 import type { Clock } from "../base/ports.ts"
 import { RankSet } from "../base/rankSet.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
+import type { Goodbye } from "../wire/goodbye.ts"
 import type { EpochPlan } from "../wire/messages/epochState.ts"
 import type { Reply } from "../wire/messages/message.ts"
 import { type ChainPorts, decodeChain, followChain } from "../wire/statement.ts"
@@ -95,19 +96,18 @@ export class ClientEpochs<Calls extends EpochCalls = EpochCalls> {
     if (code !== "epoch_closing") live.calls.core.onReply(node, reply)
   }
 
-  /**
-   * Handles a node that refused a connection for epoch `number` because it has ended that epoch.
-   *
-   * @param chain the encoded certificates that follow that epoch
-   */
-  handleEpochEnded(number: number, node: NodeId, chain?: Uint8Array): void {
+  /** Handles a node's refusal of a connection. Returns true if epoch `number` has ended there. */
+  onGoodbye(number: number, node: NodeId, { code, chain }: Pick<Goodbye, "code" | "chain">) {
     const live = this.live.get(number)
-    if (live === undefined) return
+    if (live === undefined) return false
     if (chain !== undefined) this.follow(chain)
+    // The survivor of a disaster recovery cannot recognize an epoch that it has missed.
+    if (code !== "epoch_gone" && (chain === undefined || live === this.current)) return false
     live.calls.core.linkRejected(node, "epoch_gone", `epoch ${number} has ended on this node`)
     const { system } = live.plan
     if (system.rank(node) >= 0) live.ended.add(system.rank(node))
     if (live !== this.current) live.calls.core.epochEnded(live.ended)
+    return true
   }
 
   /** Starts future calls in `next`, provided that it is newer than the current epoch. */
@@ -125,9 +125,8 @@ export class ClientEpochs<Calls extends EpochCalls = EpochCalls> {
     }
   }
 
-  /** Moves to the newest epoch that an encoded chain proves. */
-  follow(chain: Uint8Array): void {
-    const newest = followChain(this.current.plan, decodeChain(chain), this.ports).at(-1)
+  private follow(chain: Uint8Array): void {
+    const newest = followChain([this.current.plan], decodeChain(chain), this.ports).at(-1)
     if (newest !== undefined) this.moveTo(newest.plan)
   }
 

@@ -28,12 +28,7 @@ import type { EpochPlan } from "./messages/epochState.ts"
 export type { Statement }
 export const { ENDORSEMENT, HANDOVER, RECOVERY } = Statement_Kind
 
-/**
- * The amount by which a disaster recovery raises the epoch number. The survivor may have missed
- * changes, and its new epoch must supersede those too.
- */
-export const RECOVERY_GAP = 1_000
-
+const RECOVERY_STEP = 1_000
 const ID_BYTES = 2
 const ENTRY_BYTES = ID_BYTES + SIGNATURE_BYTES
 const DOMAIN = /* @__PURE__ */ encodeAscii("quorate-statement/1")
@@ -130,26 +125,46 @@ export interface Link<Plan extends EpochPlan = EpochPlan> {
   readonly plan: Plan
 }
 
-/** Returns the number of the epoch to which a certificate leads. */
-const getNextEpoch = ({ kind, epoch }: Statement): number =>
-  epoch + (kind === RECOVERY ? RECOVERY_GAP : 1)
+/**
+ * Returns the number of the epoch that a disaster recovery creates: 1,000, then 2,000, and so on.
+ * It exceeds the epochs that the survivor may have missed. Two recoveries of the same group get the
+ * same number, so that neither supersedes the other.
+ */
+export const getRecoveredEpoch = (epoch: number): number =>
+  RECOVERY_STEP * (Math.round(epoch / RECOVERY_STEP) + 1)
 
-/** Returns the epochs after `from` that the certificates prove, oldest first. */
+const getNextEpoch = ({ kind, epoch }: Statement): number =>
+  kind === RECOVERY ? getRecoveredEpoch(epoch) : epoch + 1
+
+/** Without keys, only an address identifies a node. */
+const hasMember = (plan: EpochPlan, id: NodeId, { keys, addresses }: EpochPlan): boolean =>
+  keys.has(id)
+    ? bytesEqual(keys.get(id)!, plan.keys.get(id) ?? NONE)
+    : addresses.get(id) === plan.addresses.get(id)
+
+/**
+ * Returns the later epochs that the certificates prove, oldest first.
+ *
+ * @param known the caller's epochs, oldest first, of which there must be at least one
+ */
 export const followChain = <Plan extends EpochPlan>(
-  from: EpochPlan,
+  known: ReadonlyArray<EpochPlan>,
   certificates: ReadonlyArray<Statement>,
   ports: ChainPorts<Plan>
 ): ReadonlyArray<Link<Plan>> => {
+  const plans = [...known]
   const links: Array<Link<Plan>> = []
-  for (const certificate of certificates.filter((it) => getNextEpoch(it) > from.number)) {
-    const last = links.at(-1)?.plan ?? from
+  for (const certificate of certificates.filter((it) => getNextEpoch(it) > known.at(-1)!.number)) {
+    const last = plans.at(-1)!
     const number = getNextEpoch(certificate)
-    // A recovery cannot name an epoch that the survivor has missed.
     const wasMissed = certificate.epoch < last.number && last.number < number
     if (!isCertificate(certificate, last.system)) break
     if (!wasMissed && !isAuthentic(certificate, last, ports)) break
     const plan = ports.parsePlan(certificate.next)
     if (plan?.number !== number) break
+    // A recovery cannot name an epoch that it has missed, so only its survivor ties it to the group.
+    if (wasMissed && !plans.some((it) => hasMember(it, plan.system.member(0), plan))) break
+    plans.push(plan)
     links.push({ certificate, plan })
   }
   return links

@@ -333,9 +333,11 @@ it("a recovery supersedes a change that the survivor has missed", async () => {
   const [from, to] = [join(cluster.root, "a-2"), join(cluster.root, "b-2")]
   await runQuorate(["recover", "--data-dir", from, "--out", to])
   await cluster.start(2, 4, "b").started
-  await eventually(() => client.runPromise(submit(GET, { timeout: 1_000 })))
+  await client.runPromise(submit(GET, LONG_TIMEOUT))
 
-  // The survivor has never heard of node 4.
+  // The survivor has never heard of node 4, which here has yet to record that it has joined.
+  const data = openDirectory(join(cluster.root, "a-4"))
+  saveIdentity(data, { ...readIdentity(data).member!, hasJoined: false })
   await cluster.start(4, 4).started
   await expect(cluster.start(1, 4).started).rejects.toThrow("data quarantined: epoch 2 has ended")
   await cluster.start(1, 4).started

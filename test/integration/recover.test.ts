@@ -96,10 +96,10 @@ it("quorate recover uses the previous epoch's log if the newest one has no state
   const store = unwrapStorage(EpochStore.open(openDirectory(data), "g"))
   store.save({ ...store.manifest, live: [store.manifest.root!, ...store.manifest.live] })
   const run = (name: string) => recover("--data-dir", data, "--out", `${out}.${name}`).stdout
-  assert.include(run("intact"), "Progress: epoch 1002, slots 1 to 7")
+  assert.include(run("intact"), "Progress: epoch 1000, slots 1 to 7")
 
-  const segment = join(data, "epoch-1002", "wal-0000000001")
-  const expected = /Progress: epoch 2, slots 1 to 7\n\nWarning: the writes of epoch 1002 are lost: /
+  const segment = join(data, "epoch-1000", "wal-0000000001")
+  const expected = /Progress: epoch 2, slots 1 to 7\n\nWarning: the writes of epoch 1000 are lost: /
   writeFileSync(segment, readFileSync(segment).fill(1, 0, 8))
   assert.match(run("corrupt")!, expected)
   rmSync(segment)

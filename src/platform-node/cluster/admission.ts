@@ -33,7 +33,7 @@ import {
   makeSeed,
   quarantineMembers,
   readIdentity,
-  readNewestGroup,
+  readLiveGroups,
   type StoredIdentity,
   saveIdentity
 } from "./identity.ts"
@@ -72,6 +72,8 @@ export class Admission {
   private readonly group: GroupConfig | undefined
   /** Whether the stored member can run again. */
   private readonly isIntact: boolean
+  /** Whether the stored member has run an epoch. Only the node itself may then give up its log. */
+  private readonly hasOpened: boolean
   private readonly addresses: ReadonlyArray<string>
   private readonly peers: Peers
   private founderKey: FounderKey | undefined
@@ -93,7 +95,9 @@ export class Admission {
     this.settings = settings
     this.data = data
     this.stored = { member, dataLoss }
-    this.group = member && readNewestGroup(data, member)
+    const live = member && readLiveGroups(data, member.id)
+    this.group = live === undefined ? member?.group : live.at(-1)
+    this.hasOpened = live !== undefined
     this.isIntact = this.group !== undefined && dataLoss === undefined
     this.addresses = listAddresses(settings.template.nodes)
     this.peers = makePeers(settings, this.answer)
@@ -200,7 +204,8 @@ export class Admission {
     if (contest !== undefined) return `data directory ${data.path} ${contest}`
     const view = peers.view(member.cluster, statuses, group.nodes.length)
     const isListed = view.active?.group.nodes.some(({ key }) => key === this.getKey()) === true
-    if (isIntact && (!isJoining || isListed)) return checkAddress(member, this.settings, data.path)
+    if (isIntact && (!isJoining || isListed || this.hasOpened))
+      return checkAddress(member, this.settings, data.path)
     if (view.hasQuorum) return this.describeRemoval(view) ?? this.join(view)
     // The quorum may need the vote of a candidate whose change has been decided.
     if (isIntact && getOwnNode(member).address === this.settings.address) return member

@@ -117,17 +117,14 @@ export const readIdentity = (data: Disk): StoredIdentity => {
 const listMembers = (data: Disk): ReadonlyArray<string> =>
   data.list().filter((name) => /^\d+$/.test(name))
 
-/** Returns the newest membership in a member's log, or `undefined` if its last epoch ended. */
-export const readNewestGroup = (
-  data: Disk,
-  { id, group }: MemberIdentity
-): GroupConfig | undefined => {
-  if (!data.list().includes(`${id}`)) return group
-  const disk = data.openDirectory!(`${id}`)
-  const file = readMetadataFile<EpochsFile>(disk, MANIFEST_FILE)
+/**
+ * Returns the epochs that have a log, oldest first, or `undefined` if the member has opened none.
+ */
+export const readLiveGroups = (data: Disk, id: NodeId): ReadonlyArray<GroupConfig> | undefined => {
+  if (!data.list().includes(`${id}`)) return undefined
+  const file = readMetadataFile<EpochsFile>(data.openDirectory!(`${id}`), MANIFEST_FILE)
   // The node reports a corrupt file when it starts.
-  if (!("value" in file) || !file.value?.opened) return group
-  return file.value.live.at(-1)
+  return "value" in file && file.value?.opened ? file.value.live : undefined
 }
 
 /**

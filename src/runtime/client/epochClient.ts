@@ -61,7 +61,7 @@ export class EpochClient {
   private readonly deps: ClientDeps
   private group: Group["Service"]
   private readonly onReply: (node: NodeId, reply: Reply) => void
-  private readonly onGoodbye: (node: NodeId, goodbye: Goodbye) => void
+  private readonly onGoodbye: (node: NodeId, goodbye: Goodbye) => boolean
   private readonly hello: Hello
   private readonly key: ClientKey
   private readonly observed: ObservedClient
@@ -73,13 +73,13 @@ export class EpochClient {
 
   /**
    * @param onReply receives every reply, including those that only report the node's epoch status
-   * @param onGoodbye receives every goodbye, which may show that the epoch has ended
+   * @param onGoodbye returns true if it has handled a goodbye, which shows that the epoch has ended
    */
   constructor(
     group: Group["Service"],
     deps: ClientDeps,
     onReply: (node: NodeId, reply: Reply) => void,
-    onGoodbye: (node: NodeId, goodbye: Goodbye) => void = () => {}
+    onGoodbye: (node: NodeId, goodbye: Goodbye) => boolean
   ) {
     this.group = group
     this.deps = deps
@@ -174,8 +174,7 @@ export class EpochClient {
       // Reconnection attempts happen on ticks, which are infrequent while the client is idle.
       // Running a turn restores the normal tick rate.
       this.deps.wake()
-      if (goodbye !== undefined) this.onGoodbye(node, goodbye)
-      if (goodbye?.code === "epoch_gone") return
+      if (goodbye !== undefined && this.onGoodbye(node, goodbye)) return
       if (goodbye === undefined || !PERMANENT_CODES.has(goodbye.code))
         core.linkDown(node, `${address}: ${reason}`)
       else core.linkRejected(node, goodbye.code, goodbye.detail)

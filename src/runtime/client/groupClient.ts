@@ -168,10 +168,7 @@ export class GroupClient implements CallPort {
       group,
       this.deps,
       (node, reply) => this.epochs.onReply(number, node, reply),
-      (node, { code, chain }) =>
-        code === "epoch_gone"
-          ? this.epochs.handleEpochEnded(number, node, chain)
-          : chain && this.epochs.follow(chain)
+      (node, goodbye) => this.epochs.onGoodbye(number, node, goodbye)
     )
   }
 

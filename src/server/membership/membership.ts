@@ -429,7 +429,7 @@ export class Membership<Plan extends EpochPlan> {
       for (const { root, certificates, history } of claims) {
         const witnesses = claims.filter((it) => it.history === history).map(({ id }) => id)
         if (!plan.system.isQuorum(witnesses, plan.system.oneCorrect)) continue
-        const chain = followChain(root, certificates, this.ports)
+        const chain = followChain([root], certificates, this.ports)
         if (chain.length < certificates.length) continue
         return this.append(chain, root)
       }
@@ -437,8 +437,8 @@ export class Membership<Plan extends EpochPlan> {
   }
 
   private extend(certificates: ReadonlyArray<Statement>): void {
-    const { newest } = this
-    const links = newest === undefined ? [] : followChain(newest, certificates, this.ports)
+    const { plans } = this
+    const links = plans.length === 0 ? [] : followChain(plans, certificates, this.ports)
     if (links.length > 0) this.append(links)
   }
 

@@ -162,7 +162,7 @@ it.concurrent("the documented commands back up a release, and recover it", async
   await run(`kubectl delete pvc data-q-2 --wait=false\n${stop}`)
   await retry(recover!)
   await run(`${replace}\n${start}`)
-  await retry("kubectl exec q-2 -- quorate status | grep 'epoch 1002'")
+  await retry("kubectl exec q-2 -- quorate status | grep 'epoch 1001'")
   expect(await run("kubectl exec q-2 -- quorate-kv get greeting")).toContain("hello")
   await kubernetes.run("kubectl delete namespace disaster --wait=false")
 })

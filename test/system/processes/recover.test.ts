@@ -82,7 +82,7 @@ it("quorate recover rebuilds a store from one replica, losing only writes it mis
   const nodes = [...solo.nodes, added]
   writeFileSync(group, JSON.stringify({ ...solo, epoch: solo.epoch + 1, nodes }))
   const newcomer = serve("--group", group, "--id", "4", "--data-dir", cluster.dataDir(4))
-  await newcomer.prints(/epoch 1002 is active/)
+  await newcomer.prints(/epoch 1001 is active/)
   const old = cluster.run(1)
   await old.prints(/data quarantined: epoch 1 has ended .* was recovered from index .* moved to /)
   await survivor.prints(/excluded member reconnected: node 1 \(\S+\) was removed by disaster/)

@@ -175,7 +175,7 @@ export class SimClient {
 
   /** Handles a node's refusal to connect in an epoch that has ended. */
   onEpochRejected(epoch: number, node: NodeId, chain: Uint8Array): void {
-    this.clientEpochs.handleEpochEnded(epoch, node, chain)
+    this.clientEpochs.onGoodbye(epoch, node, { code: "epoch_gone", chain })
   }
 
   /**
