@@ -8,7 +8,7 @@
  * See docs/decisions/0038-recovery.md.
  */
 
-import { join } from "node:path"
+import { basename, join } from "node:path"
 import { toHex } from "../src/base/bytes.ts"
 import { formatCause, StorageError } from "../src/group/errors.ts"
 import type { GroupConfig } from "../src/group/Group.ts"
@@ -73,6 +73,9 @@ interface Recovered {
 /** Writes the next epoch's files into the directory `out`. */
 export const recoverSurvivor = (survivor: Survivor, out: string): Recovered => {
   const { id, group, directory, warning } = survivor
+  // At its old address, the result would receive the calls of the recovered group's clients.
+  if (basename(directory) === QUARANTINED_EPOCHS_DIR && survivor.address === undefined)
+    throw new CommandError("quarantined data requires --address: choose an unused one")
   const disk = openDiskOrThrow(directory)
   try {
     const configuredPlan = parsePlan(group)

@@ -96,6 +96,7 @@ it("quorate recover rebuilds a store from one replica, losing only writes it mis
     inspectionDir
   ]
   const member = ["--group", cluster.groupFile, "--id=1", "--address", `127.0.0.1:${free}`]
+  assert.include((await recover(...aside, ...member.slice(0, 3))).stderr, "requires --address")
   const read = await recover(...aside, ...member)
   assert.strictEqual(read.code, 0, read.stderr)
   serve("--group", `${inspectionDir}.json`, "--id", "1", "--data-dir", inspectionDir)
