@@ -8,11 +8,12 @@
  * See docs/decisions/0038-recovery.md.
  */
 
-import { basename, join } from "node:path"
+import { basename, dirname, join } from "node:path"
 import { toHex } from "../src/base/bytes.ts"
 import { formatCause, StorageError } from "../src/group/errors.ts"
 import type { GroupConfig } from "../src/group/Group.ts"
 import { type GroupPlan, toGroupConfig } from "../src/group/groupPlan.ts"
+import { QUARANTINE } from "../src/platform-node/cluster/identity.ts"
 import { EpochStore, QUARANTINED_EPOCHS_DIR } from "../src/runtime/host/epochStore.ts"
 import { randomBytes } from "../src/runtime/transport/clocks.ts"
 import { type AppliedIndex, buildRecoveryWal } from "../src/server/membership/recovery.ts"
@@ -74,7 +75,9 @@ interface Recovered {
 export const recoverSurvivor = (survivor: Survivor, out: string): Recovered => {
   const { id, group, directory, warning } = survivor
   // At its old address, the result would receive the calls of the recovered group's clients.
-  if (basename(directory) === QUARANTINED_EPOCHS_DIR && survivor.address === undefined)
+  const isQuarantined =
+    basename(directory) === QUARANTINED_EPOCHS_DIR || basename(dirname(directory)) === QUARANTINE
+  if (isQuarantined && survivor.address === undefined)
     throw new CommandError("quarantined data requires --address: choose an unused one")
   const disk = openDiskOrThrow(directory)
   try {

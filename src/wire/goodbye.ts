@@ -16,7 +16,7 @@ export interface Goodbye {
   /**
    * The code `epoch_gone` means that the channel was for an epoch that has ended. This field then
    * holds the encoded chain of certificates that starts at that epoch. With `wrong_group`, it holds
-   * the whole chain of a group that has been recovered, which may have missed the channel's epoch.
+   * the certificates of the group's recoveries, which may have missed the channel's epoch.
    */
   readonly chain?: Uint8Array
   /**

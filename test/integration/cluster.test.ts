@@ -13,6 +13,7 @@ import { pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+import { unwrapStorage, withoutRepairs } from "../../cli/epochDirectory.ts"
 import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
 import type { GroupConfig } from "../../src/group/Group.ts"
 import { readIdentity, saveIdentity } from "../../src/platform-node/cluster/identity.ts"
@@ -20,6 +21,7 @@ import { makeHttpCaller } from "../../src/platform-node/cluster/service.ts"
 import { deriveKeys } from "../../src/platform-node/cluster/sharedSecret.ts"
 import { openDirectory } from "../../src/platform-node/files/fileDisk.ts"
 import { generateKey } from "../../src/platform-node/keys/nodeKeys.ts"
+import { EpochStore } from "../../src/runtime/host/epochStore.ts"
 import { runQuorate } from "../support/cli.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
@@ -75,7 +77,7 @@ const setUp = async (protocol: Protocol<any, never>, definition: Definition, mac
   }
   const logs = (pattern: RegExp) =>
     eventually(() => expect(lines).toContainEqual(expect.stringMatching(pattern)))
-  return { root, addresses, start, startAll, quorate, connect, logs }
+  return { root, addresses, start, startAll, quorate, connect, logs, lines }
 }
 
 const STORE = { name: "store", faults: "crash", durable: true } as const
@@ -345,6 +347,8 @@ it("a recovery supersedes a change that the survivor has missed", async () => {
     "a-1/1/quarantined-epochs/epoch-2",
     "a-4/quarantine/4/epoch-2"
   ])
+  const lost = ["--data-dir", join(data.path, "quarantine"), "--out", join(cluster.root, "lost")]
+  expect((await runQuorate(["recover", ...lost])).stderr).toContain("requires --address")
   await client.runPromise(submit(PUT, LONG_TIMEOUT))
 })
 
@@ -362,4 +366,26 @@ it.each([
   rmSync(join(data.path, "1", name), { recursive: true })
   await cluster.start(1, 3).started
   expect(readIdentity(data).member).toMatchObject({ id: 4, hasJoined: true })
+})
+
+it("a node that was removed during its first start learns of that once, and joins again", async () => {
+  const cluster = await setUp(paxos(store), STORE, 4)
+  const founders = cluster.startAll(2)
+  await cluster.quorate(2, "bootstrap")
+  await Promise.all(founders.map(({ started }) => started))
+  const joiner = cluster.start(3, 3)
+  await joiner.started
+  await joiner.stop()
+  await cluster.start(4, 4).started
+  // The joiner has learned of epoch 3 without opening it.
+  const data = openDirectory(join(cluster.root, "a-3"))
+  saveIdentity(data, { ...readIdentity(data).member!, hasJoined: false })
+  const [own, other] = ["a-3/3", "a-4/4"].map((path) =>
+    unwrapStorage(EpochStore.open(withoutRepairs(openDirectory(join(cluster.root, path))), "store"))
+  )
+  own!.save({ ...own!.manifest, chain: other!.manifest.chain })
+  await cluster.quorate(4, "remove", cluster.addresses[2]!)
+  cluster.lines.length = 0
+  await cluster.start(3, 4).started
+  expect(cluster.lines.filter((line) => /node 3: group store, epoch/.test(line))).toHaveLength(1)
 })

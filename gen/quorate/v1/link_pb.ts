@@ -252,7 +252,7 @@ export type Goodbye = Message<"quorate.v1.Goodbye"> & {
 
   /**
    * With EPOCH_GONE, an encoded `Chain` that starts at the channel's epoch (at most 64 KiB).
-   * With WRONG_GROUP, the whole chain of a group that has been recovered.
+   * With WRONG_GROUP, the group's `RECOVERY` certificates.
    *
    * @generated from field: bytes chain = 3;
    */

@@ -43,6 +43,7 @@ import {
   getOwnNode,
   isJoining,
   type MemberIdentity,
+  readLiveGroups,
   removeFormerMembers,
   saveIdentity,
   saveNewIdentity
@@ -200,8 +201,9 @@ export class ClusterMember {
    * @throws JoinPreemptedError
    */
   async join(): Promise<void> {
-    const { peers, identity, settings, signal } = this
-    if (!isJoining(identity)) return
+    const { peers, identity, settings, signal, data } = this
+    // A node that has opened an epoch was added, even if it has been removed since.
+    if (!isJoining(identity) || (data && readLiveGroups(data, identity.id))) return
     const { cluster, group } = identity
     const own = getOwnNode(identity)
     const others = listAddresses([...group.nodes, ...settings.template.nodes]).filter(

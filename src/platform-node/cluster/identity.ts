@@ -56,7 +56,7 @@ export interface FounderKey {
 
 export const IDENTITY_FILE = "identity.json"
 /** The subdirectory that receives corrupt data. No node ever reads it. */
-const QUARANTINE = "quarantine"
+export const QUARANTINE = "quarantine"
 const SEED_BYTES = 32
 
 export const makeSeed = (): string => toHex(randomBytes(SEED_BYTES))

@@ -296,7 +296,7 @@ export class GroupNode implements Reconfigurator, HostedReplica {
     const mismatch = isOutdated ? checkHello(own, hello) : undefined
     if (mismatch === undefined) return { code: "not_ready", detail: NOT_RUNNING }
     // The peer may be in an epoch that this node missed before it was recovered.
-    return membership.recovered === 0 ? mismatch : { ...mismatch, chain: membership.getChain(0) }
+    return { ...mismatch, chain: membership.getRecoveries() }
   }
 
   /** Returns true if the node will never take part in the epoch again. */

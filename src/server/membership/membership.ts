@@ -239,6 +239,12 @@ export class Membership<Plan extends EpochPlan> {
     return encodeChain(this.getCertificates(from), GOODBYE_CHAIN_BYTES_MAX)
   }
 
+  /** Returns only the certificates of disaster recoveries, encoded like a chain. */
+  getRecoveries(): Uint8Array {
+    const recoveries = this.getCertificates(0).filter(({ kind }) => kind === RECOVERY)
+    return encodeChain(recoveries, GOODBYE_CHAIN_BYTES_MAX)
+  }
+
   /**
    * Asks for a change until the returned function is called. A configuration that is not the next
    * one is never endorsed, but shows a node that is behind whom to ask for the chain.
