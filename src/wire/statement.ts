@@ -162,7 +162,7 @@ export const followChain = <Plan extends EpochPlan>(
     if (!wasMissed && !isAuthentic(certificate, last, ports)) break
     const plan = ports.parsePlan(certificate.next)
     if (plan?.number !== number) break
-    // A recovery cannot name an epoch that it has missed, so only its survivor ties it to the group.
+    // A recovery cannot name an epoch that it has missed, so its survivor must be a member.
     if (wasMissed && !plans.some((it) => hasMember(it, plan.system.member(0), plan))) break
     plans.push(plan)
     links.push({ certificate, plan })

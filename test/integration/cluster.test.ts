@@ -368,7 +368,7 @@ it.each([
   expect(readIdentity(data).member).toMatchObject({ id: 4, hasJoined: true })
 })
 
-it("a node that was removed during its first start learns of that once, and joins again", async () => {
+it("a node that was removed during its first start joins again, without a loop", async () => {
   const cluster = await setUp(paxos(store), STORE, 4)
   const founders = cluster.startAll(2)
   await cluster.quorate(2, "bootstrap")
