@@ -136,7 +136,7 @@ export const getRecoveredEpoch = (epoch: number): number =>
 const getNextEpoch = ({ kind, epoch }: Statement): number =>
   kind === RECOVERY ? getRecoveredEpoch(epoch) : epoch + 1
 
-/** Without keys, only an address identifies a node. */
+/** Whether both plans list node `id` with the same key, or without keys the same address. */
 const hasMember = (plan: EpochPlan, id: NodeId, { keys, addresses }: EpochPlan): boolean =>
   keys.has(id)
     ? bytesEqual(keys.get(id)!, plan.keys.get(id) ?? NONE)

@@ -202,7 +202,7 @@ export class ClusterMember {
    */
   async join(): Promise<void> {
     const { peers, identity, settings, signal, data } = this
-    // A node that has opened an epoch was added, even if it has been removed since.
+    // A node that has run an epoch has already joined. If it was removed, the chain will tell it.
     if (!isJoining(identity) || (data && readLiveGroups(data, identity.id))) return
     const { cluster, group } = identity
     const own = getOwnNode(identity)

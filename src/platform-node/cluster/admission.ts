@@ -72,7 +72,7 @@ export class Admission {
   private readonly group: GroupConfig | undefined
   /** Whether the stored member can run again. */
   private readonly isIntact: boolean
-  /** Whether the stored member has run an epoch. Only the node itself may then give up its log. */
+  /** Whether the stored member has run an epoch, so that its log may hold acknowledged writes. */
   private readonly hasOpened: boolean
   private readonly addresses: ReadonlyArray<string>
   private readonly peers: Peers

@@ -75,6 +75,6 @@ export interface EpochInfo {
   readonly seen: ReadonlyArray<number>
   /** The highest ID that a member has had, in this epoch or an earlier one. */
   readonly idMax: number
-  /** The numbers of the epochs whose members this node can bring up to date, oldest first. */
+  /** The numbers of the epochs in this node's chain of certificates, oldest first. */
   readonly history: ReadonlyArray<number>
 }

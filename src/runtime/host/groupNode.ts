@@ -295,7 +295,7 @@ export class GroupNode implements Reconfigurator, HostedReplica {
     const own = { ...hello, node: id, groupDigest: newest.digest }
     const mismatch = isOutdated ? checkHello(own, hello) : undefined
     if (mismatch === undefined) return { code: "not_ready", detail: NOT_RUNNING }
-    // The peer may be in an epoch that this node missed before it was recovered.
+    // After a disaster recovery, an unknown digest may belong to an epoch the survivor missed.
     return { ...mismatch, chain: membership.getRecoveries() }
   }
 
