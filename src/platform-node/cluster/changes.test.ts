@@ -1,6 +1,8 @@
 /** Membership changes against scripted members, which can lie or race with the caller. */
-import { describe, expect, it } from "vitest"
+import { ConnectError } from "@connectrpc/connect"
+import { describe, expect, it, vi } from "vitest"
 import type { GroupConfig } from "../../group/Group.ts"
+import { describeEarlyClose } from "../http2/tls.ts"
 import { generateKey } from "../keys/nodeKeys.ts"
 import { ChangeRefusedError, stepRemoval } from "./changes.ts"
 import { discover } from "./operator.ts"
@@ -66,6 +68,26 @@ describe("a view of a cluster", () => {
       expect(running).toMatchObject([{ cluster: "ours" }])
     }
   })
+
+  it("has the epochs that a Byzantine member hides", async () => {
+    const real = makeGroup(3, 4, "byzantine")
+    const call: CallNode = async (at) => {
+      const status = toStatus(at, at < "n3" ? real : undefined)
+      if (status.epoch) status.epoch.history = at === "n1:1" ? [3] : [1, 2, 3]
+      return status
+    }
+    expect((await query(call, real)).view.active?.history.toSorted()).toEqual([1, 2, 3])
+  })
+})
+
+it("a peer may require TLS only if it closes one connection after another", async () => {
+  const call = () => Promise.reject(new ConnectError(describeEarlyClose(false)))
+  const report = vi.fn()
+  const peers = new Peers({ call, name: "demo", faults: "crash", size: 1, report })
+  await Promise.all([peers.survey(["n1:1"]), peers.survey(["n1:1"])])
+  expect(report).not.toHaveBeenCalled()
+  await peers.survey(["n1:1"])
+  expect(report).toHaveBeenCalledWith(expect.stringContaining("peer may require TLS"))
 })
 
 it("discover does not count a Byzantine member twice if it claims another address", async () => {

@@ -167,14 +167,14 @@ export class Peers {
   }
 
   private async call(address: string, change?: Change): Promise<NodeStatus | undefined> {
+    const previous = this.problems.get(address)
     let status: NodeStatus
     try {
       status = await this.options.call(address, change)
     } catch (error) {
       const problem = describeFailure(address, error)
-      // A node closes one connection when it stops waiting, so only a repetition is a sign of TLS.
-      if (mayRequireTls(error) && this.problems.get(address) === problem)
-        this.report(address, problem)
+      // A node closes its connections when it stops waiting, so only a repetition is a sign of TLS.
+      if (mayRequireTls(error) && previous === problem) this.report(address, problem)
       this.problems.set(address, problem)
       return
     }
