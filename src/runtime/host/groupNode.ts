@@ -8,11 +8,11 @@
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import { bytesEqual, toHex } from "../../base/bytes.ts"
-import { getErrorHint, getErrorMessage } from "../../base/errorMessage.ts"
+import { getErrorHint, getErrorMessage, isDataLoss } from "../../base/errorMessage.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import { isError } from "../../base/realm.ts"
 import { runToEnd } from "../../base/runToEnd.ts"
-import { GroupConfigError, isDataLossError, ReplicaError } from "../../group/errors.ts"
+import { GroupConfigError, ReplicaError } from "../../group/errors.ts"
 import { type Group, type GroupConfig, parseGroup } from "../../group/Group.ts"
 import {
   decodePlan,
@@ -259,7 +259,7 @@ export class GroupNode implements Reconfigurator, HostedReplica {
       this.membership.tick()
     } catch (error) {
       const hint = getErrorHint(error, "fix the cause")
-      return this.halt(getErrorMessage(error), hint, isDataLossError(error), error)
+      return this.halt(getErrorMessage(error), hint, isDataLoss(error), error)
     }
     for (const request of this.requests) this.review(request)
     if (hadLog && this.runtimes.size === 0) this.leave()

@@ -303,7 +303,10 @@ export class Membership<Plan extends EpochPlan> {
     return this.handover.serve(peer, range)
   }
 
-  /** Call this every `tickMs`, or less often while the node is not {@link isBusy}. */
+  /**
+   * Call this every `tickMs`, or less often while the node is not {@link isBusy}.
+   * @throws Error if the disk fails, or if its data turns out to be stale
+   */
   tick(): void {
     if (this.stored.root === undefined) this.findRoot()
     for (const { certificates } of this.survey.statuses) this.extend(certificates)
@@ -574,12 +577,29 @@ export class Membership<Plan extends EpochPlan> {
       const own = this.inheritsState ? this.handover.held.get(plan.number) : []
       if (own !== undefined) return this.beginOpening(plan, own)
       const holders = this.findHolders(plan, certificate)
-      if (holders.length === 0) continue
+      if (holders.length === 0) {
+        this.checkNotOpened(plan)
+        continue
+      }
       const mayStop = opened + 1 === plan.number && live.length > 0
       if (mayStop && this.nowMs < this.certifiedMs + FETCH_AFTER_MS) return
       const fetched = this.handover.fetch(holders)
       return fetched && this.beginOpening(plan, fetched)
     }
+  }
+
+  /** The members keep an epoch's initial state until all of them have opened that epoch. */
+  private checkNotOpened(plan: Plan): void {
+    const { number, digest, system } = plan
+    const witnesses = listPeers(plan).flatMap((peer) => {
+      const status = this.survey.getStatus(peer)
+      const isRunning = status?.opened === number && bytesEqual(status.digest, digest)
+      return isRunning && status.initialStates.every((it) => it.epoch !== number) ? peer.id : []
+    })
+    if (!system.isQuorum(witnesses, system.oneCorrect)) return
+    const reason = `data directory is stale: this node has already run epoch ${number}`
+    const hint = "put its latest data directory back, or replace this member"
+    throw Object.assign(new Error(reason), { hint, dataLoss: true })
   }
 
   private prefetch(): void {
