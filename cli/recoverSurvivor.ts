@@ -13,7 +13,7 @@ import { toHex } from "../src/base/bytes.ts"
 import { formatCause, StorageError } from "../src/group/errors.ts"
 import type { GroupConfig } from "../src/group/Group.ts"
 import { type GroupPlan, toGroupConfig } from "../src/group/groupPlan.ts"
-import { QUARANTINE } from "../src/platform-node/cluster/identity.ts"
+import { isQuarantine } from "../src/platform-node/cluster/identity.ts"
 import { EpochStore, QUARANTINED_EPOCHS_DIR } from "../src/runtime/host/epochStore.ts"
 import { randomBytes } from "../src/runtime/transport/clocks.ts"
 import { type AppliedIndex, buildRecoveryWal } from "../src/server/membership/recovery.ts"
@@ -76,7 +76,7 @@ export const recoverSurvivor = (survivor: Survivor, out: string): Recovered => {
   const { id, group, directory, warning } = survivor
   // At its old address, the result would receive the calls of the recovered group's clients.
   const isQuarantined =
-    basename(directory) === QUARANTINED_EPOCHS_DIR || basename(dirname(directory)) === QUARANTINE
+    basename(directory) === QUARANTINED_EPOCHS_DIR || isQuarantine(basename(dirname(directory)))
   if (isQuarantined && survivor.address === undefined)
     throw new CommandError("quarantined data requires --address: choose an unused one")
   const disk = openDiskOrThrow(directory)

@@ -1,5 +1,5 @@
 /** `Cluster.layer` and the commands that manage a cluster, for each kind of group. */
-import { globSync, rmSync } from "node:fs"
+import { cpSync, globSync, renameSync, rmSync } from "node:fs"
 import { join } from "node:path"
 import { ConfigProvider, type Effect, Layer, Logger, ManagedRuntime } from "effect"
 import type { Protocol } from "quorate"
@@ -79,6 +79,9 @@ const setUp = async (protocol: Protocol<any, never>, definition: Definition, mac
     eventually(() => expect(lines).toContainEqual(expect.stringMatching(pattern)))
   return { root, addresses, start, startAll, quorate, connect, logs, lines }
 }
+
+const openStore = (path: string) =>
+  unwrapStorage(EpochStore.open(withoutRepairs(openDirectory(path)), "store"))
 
 const STORE = { name: "store", faults: "crash", durable: true } as const
 const VALUE = "seven"
@@ -368,7 +371,7 @@ it.each([
   expect(readIdentity(data).member).toMatchObject({ id: 4, hasJoined: true })
 })
 
-it("a node that was removed during its first start joins again, without a loop", async () => {
+it("a node that was removed during its first start waits until it is readmitted", async () => {
   const cluster = await setUp(paxos(store), STORE, 4)
   const founders = cluster.startAll(2)
   await cluster.quorate(2, "bootstrap")
@@ -380,12 +383,56 @@ it("a node that was removed during its first start joins again, without a loop",
   // The joiner has learned of epoch 3 without opening it.
   const data = openDirectory(join(cluster.root, "a-3"))
   saveIdentity(data, { ...readIdentity(data).member!, hasJoined: false })
-  const [own, other] = ["a-3/3", "a-4/4"].map((path) =>
-    unwrapStorage(EpochStore.open(withoutRepairs(openDirectory(join(cluster.root, path))), "store"))
-  )
+  const [own, other] = ["a-3/3", "a-4/4"].map((path) => openStore(join(cluster.root, path)))
   own!.save({ ...own!.manifest, chain: other!.manifest.chain })
   await cluster.quorate(4, "remove", cluster.addresses[2]!)
   cluster.lines.length = 0
-  await cluster.start(3, 4).started
+  const removed = cluster.start(3, 4)
+  await cluster.logs(/is no longer a member of the cluster/)
+  await cluster.quorate(4, "readmit")
+  await removed.started
   expect(cluster.lines.filter((line) => /node 3: group store, epoch/.test(line))).toHaveLength(1)
+})
+
+it("a copy of a member from before a change is quarantined, each time on its own", async () => {
+  const cluster = await setUp(paxos(store), STORE, 5)
+  const nodes = cluster.startAll(3)
+  await cluster.quorate(3, "bootstrap")
+  await Promise.all(nodes.map(({ started }) => started))
+  const [own, copy] = [join(cluster.root, "a-1"), join(cluster.root, "copy")]
+  for (const size of [4, 5]) {
+    await nodes[0]!.stop()
+    cpSync(own, copy, { recursive: true })
+    const current = cluster.start(1, size - 1)
+    await current.started
+    await cluster.start(size, size).started
+    // The members of the old epoch would detect the copy by its missing messages.
+    for (const path of globSync("a-*/[0-9]", { cwd: cluster.root })) {
+      const getManifest = () => openStore(join(cluster.root, path)).manifest
+      await eventually(() => expect(getManifest()).toMatchObject({ initial: [], live: [{}] }))
+    }
+    await current.stop()
+    rmSync(own, { recursive: true })
+    renameSync(copy, own)
+    nodes[0] = cluster.start(1, size)
+    await nodes[0].started
+  }
+  await cluster.logs(
+    /data quarantined: .*data directory is stale: this node has already run epoch 2/
+  )
+  for (const name of ["quarantine", "quarantine-2"]) {
+    const flags = ["--data-dir", join(own, name), "--out", join(cluster.root, name)]
+    expect((await runQuorate(["recover", ...flags])).stderr).toContain("requires --address")
+    expect((await runQuorate(["recover", ...flags, "--address", "127.0.0.1:1"])).code).toBe(0)
+  }
+})
+
+it("a single node that has lost its manifest is not advised to recover", async () => {
+  const cluster = await setUp(paxos(store), STORE, 1)
+  const node = cluster.start(1, 1)
+  await cluster.quorate(1, "bootstrap")
+  await node.started
+  await node.stop()
+  rmSync(join(cluster.root, "a-1", "1", "epochs"))
+  await expect(cluster.start(1, 1).started).rejects.toThrow(/so restore a backup(?! or run)/)
 })

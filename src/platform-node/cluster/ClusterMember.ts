@@ -250,6 +250,7 @@ export class ClusterMember {
     const { peers, identity, settings } = this
     const { address, program, report, signal } = settings
     report(`withdrawing from the cluster after a failed start: ${getErrorMessage(error)}`)
+    this.record({ hasWithdrawn: true }, "record the withdrawal")
     const isOwn = ({ key }: MemberConfig) => key === getOwnNode(identity).key
     const startMs = performance.now()
     const limitMs = () => (signal?.aborted ? ABORTED_WITHDRAW_MS_MAX : WITHDRAW_TIMEOUT_MS)
@@ -272,15 +273,18 @@ export class ClusterMember {
    * stale or that `recover` has excluded the node, and that peer may be unreachable next time.
    */
   private recordDataLoss(failure: Error): void {
-    const { data, identity, isStarting } = this
-    if (data === undefined || !(failure instanceof ReplicaError)) return
+    if (!(failure instanceof ReplicaError)) return
     if (failure.dataLoss !== true && failure.removed !== false) return
+    const hasJoined = this.identity.hasJoined || !this.isStarting
+    this.record({ hasJoined, dataLoss: formatCause(failure) }, "quarantine stale data")
+  }
+
+  /** Updates the stored identity of a node that has already failed, and so must not throw. */
+  private record(update: Partial<MemberIdentity>, purpose: string): void {
     try {
-      const hasJoined = identity.hasJoined || !isStarting
-      saveIdentity(data, { ...identity, hasJoined, dataLoss: formatCause(failure) })
+      if (this.data !== undefined) saveIdentity(this.data, { ...this.identity, ...update })
     } catch (error) {
-      const problem = `failed to quarantine stale data: ${getErrorMessage(error)}`
-      this.settings.report(`${problem}; replace the disk`)
+      this.settings.report(`failed to ${purpose}: ${getErrorMessage(error)}; replace the disk`)
     }
   }
 

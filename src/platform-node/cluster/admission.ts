@@ -6,6 +6,7 @@
  * | nothing | founds a cluster during a bootstrap, or joins a running one with a new key |
  * | a member | resumes as that member |
  * | a candidate | keeps its key, and asks to join again with its current settings |
+ * | a member that has withdrawn after a failed start | joins again with a new key |
  * | corrupt or stale data | joins its cluster with a new key, and then moves that data aside |
  * | a member that was removed | waits to be readmitted, because its machine may be about to stop |
  * | a member of another cluster | waits while a rival runs at the node's addresses |
@@ -126,8 +127,10 @@ export class Admission {
   private reportDataLoss(dataLoss: string): void {
     const { program, report } = this.settings
     const salvage = `npx ${program} recover --data-dir ${this.data.path} --out NEW`
+    // Without the identity and the manifest, `recover` finds no log.
+    const advice = `restore a backup${this.hasOpened ? ` or run: ${salvage}` : ""}`
     if (this.addresses.length === 1)
-      throw new Error(`${dataLoss}; no other node exists, so restore a backup or run: ${salvage}`)
+      throw new Error(`${dataLoss}; no other node exists, so ${advice}`)
     report(
       `data quarantined: ${dataLoss}; rejoining as a new member once a quorum is running ` +
         `(if most disks are damaged, stop the nodes and run: ${salvage})`
@@ -219,7 +222,8 @@ export class Admission {
     // `recover` leaves a cluster of one node, which the nodes with unusable data then fill up.
     const fillsVacancy =
       this.stored.dataLoss !== undefined && members.length < this.addresses.length
-    const isWanted = this.isEmpty || this.isJoining || this.isReadmitted || fillsVacancy
+    const isNew = this.isJoining && (!this.hasOpened || this.stored.member!.hasWithdrawn)
+    const isWanted = this.isEmpty || isNew || this.isReadmitted || fillsVacancy
     if (isWanted || members.includes(address)) return undefined
     return (
       `${address} is no longer a member of the cluster (members: ${members.join(", ")}): ` +

@@ -34,6 +34,8 @@ export interface MemberIdentity {
   readonly group: GroupConfig
   /** Whether the group has accepted this member and the member has caught up. */
   readonly hasJoined: boolean
+  /** Whether it has asked for its own removal after a failed start, and may thus join again. */
+  readonly hasWithdrawn?: boolean
   /** Why this member must never run again, once its data is known to be corrupt or stale. */
   readonly dataLoss?: string
   /** The configured addresses at the last start, from which rivals.ts detects new addresses. */
@@ -55,9 +57,11 @@ export interface FounderKey {
 }
 
 export const IDENTITY_FILE = "identity.json"
-/** The subdirectory that receives corrupt data. No node ever reads it. */
-export const QUARANTINE = "quarantine"
+/** The subdirectory that receives corrupt data, numbered after the first. No node ever reads it. */
+const QUARANTINE = "quarantine"
 const SEED_BYTES = 32
+
+export const isQuarantine = (name: string): boolean => /^quarantine(-\d+)?$/.test(name)
 
 export const makeSeed = (): string => toHex(randomBytes(SEED_BYTES))
 
@@ -161,13 +165,15 @@ export const quarantineMembers = (
 ): string | undefined => {
   const names = listDisposable(data)
   if (names.length === 0) return undefined
-  const quarantine = data.openDirectory!(QUARANTINE)
+  let name = QUARANTINE
+  for (let number = 2; data.list().includes(name); number++) name = `${QUARANTINE}-${number}`
+  const quarantine = data.openDirectory!(name)
   if (member !== undefined) {
     // After a crash during the move, the old member must not restart with an empty log.
     saveIdentity(data, { ...member, dataLoss: dataLoss! })
     // With its own copy of the old identity, the directory is valid input for `recover`.
     saveIdentity(quarantine, member)
   }
-  data.moveInto!(QUARANTINE, names)
+  data.moveInto!(name, names)
   return quarantine.path
 }

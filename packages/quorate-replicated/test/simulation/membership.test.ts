@@ -142,20 +142,26 @@ describe("a joining replica", () => {
     ["its version is too old", counter(1), /upgrade this replica/],
     ["it lacks the active version", counter(3), /set "previous" and "migrate"/],
     ["it is aborted", abortedAfter(200), /the caller gave up/]
-  ])("leaves no voter behind when %s", async (_, service, reason) => {
-    const trace = await simulate(async (cluster) => {
-      const replica = cluster.spares[0]!
-      Object.assign(replica, { service, mayFail: true })
-      cluster.unpark(replica)
-      await cluster.eventually(
-        () => "the start has not failed",
-        () => replica.failures > 0
-      )
-      cluster.park(replica, replica.kill())
-    })
-    assert.match(trace, new RegExp(`withdrawing from the cluster .*${reason.source}`))
-    assert.notInclude(trace, "failed to withdraw")
-  })
+  ])(
+    "leaves no voter behind when %s, and joins once that is corrected",
+    async (_, service, reason) => {
+      const trace = await simulate(async (cluster) => {
+        const replica = cluster.spares[0]!
+        Object.assign(replica, { service, mayFail: true })
+        cluster.unpark(replica)
+        await cluster.eventually(
+          () => "the start has not failed",
+          () => replica.failures > 0
+        )
+        cluster.park(replica, replica.kill())
+        await cluster.waitUntilSettled()
+        replica.service = CURRENT
+        await cluster.add(replica)
+      })
+      assert.match(trace, new RegExp(`withdrawing from the cluster .*${reason.source}`))
+      assert.notInclude(trace, "failed to withdraw")
+    }
+  )
 
   it("wins over a rival that has died after its request", async () => {
     await simulate(async (cluster) => {
