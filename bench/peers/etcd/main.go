@@ -11,6 +11,7 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 	"quorate/bench/load"
 )
 
@@ -19,13 +20,36 @@ const (
 	start = 20 * time.Second
 )
 
-func main() {
-	log.SetFlags(0)
-	options := load.Read()
-	client, err := clientv3.New(clientv3.Config{Endpoints: options.Addresses, DialTimeout: start})
+func connect(endpoints []string, options ...grpc.DialOption) *clientv3.Client {
+	config := clientv3.Config{Endpoints: endpoints, DialTimeout: start, DialOptions: options}
+	client, err := clientv3.New(config)
 	if err != nil {
 		log.Fatal(err)
 	}
+	return client
+}
+
+// putLeaderFirst orders the endpoints for a client without etcd's round robin, which then uses the
+// first one that responds. A follower would add a round trip, which Quorate's client also avoids.
+func putLeaderFirst(ctx context.Context, client *clientv3.Client) []string {
+	endpoints := client.Endpoints()
+	for i, endpoint := range endpoints {
+		limited, cancel := context.WithTimeout(ctx, time.Second)
+		status, err := client.Status(limited, endpoint)
+		cancel()
+		if err == nil && status.Leader == status.Header.MemberId {
+			endpoints[0], endpoints[i] = endpoint, endpoints[0]
+			return endpoints
+		}
+	}
+	log.Fatal("no member of etcd is the leader")
+	return nil
+}
+
+func main() {
+	log.SetFlags(0)
+	options := load.Read()
+	client := connect(options.Addresses)
 	value := strings.Repeat("a", options.Bytes)
 	put := func(ctx context.Context, number int) error {
 		_, err := client.Put(ctx, fmt.Sprintf("key-%d", number%keys), value)
@@ -37,6 +61,7 @@ func main() {
 	if err := put(first, 0); err != nil {
 		log.Fatal(err)
 	}
+	client = connect(putLeaderFirst(first, client), grpc.WithDisableServiceConfig())
 	call := func(number int) error { return put(context.Background(), number) }
 	if len(os.Args) > 5 {
 		call = func(int) error {
