@@ -83,11 +83,17 @@ export const checkRollback = (
 ): { readonly reason: string; readonly hint: string } | undefined => {
   if (receivedSequence <= last) return undefined
   const missing = `node ${node} has received message ${receivedSequence} from node ${self}`
-  return {
-    reason: `data directory is empty or stale: ${missing}, whose log ends at ${last}`,
-    hint: "restore the latest data directory or replace this node with a member that has a new ID"
-  }
+  return describeStale(`${missing}, whose log ends at ${last}`)
 }
+
+/** Explains to a node why a peer has rejected it in {@link checkStoreId}. */
+export const describeOtherStore = (peer: NodeId) =>
+  describeStale(`node ${peer} has known this node with another write-ahead log`)
+
+const describeStale = (evidence: string) => ({
+  reason: `data directory is empty or stale: ${evidence}`,
+  hint: "restore the latest data directory or replace this node with a member that has a new ID"
+})
 
 /** Returns a goodbye if the peer is not the node that the group file lists at this address. */
 export const checkNodeId = (node: NodeId, address: string, peer: Hello): Goodbye | undefined => {

@@ -14,6 +14,7 @@ import { runToEnd } from "../base/runToEnd.ts"
 import { ClientKey } from "../client/clientKey.ts"
 import { nodeCrypto } from "../platform-node/keys/nodeCrypto.ts"
 import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
+import type { Goodbye } from "../wire/goodbye.ts"
 import type { LaneKey } from "../wire/messages/laneKey.ts"
 import type { Cancel, Message, Reply, Request } from "../wire/messages/message.ts"
 import type { DialTarget } from "./dialOrder.ts"
@@ -187,6 +188,9 @@ it("ReplicaEndpoint logs the store ID of a peer in a later epoch as soon as it c
   expect(port.check(replaced, channel)?.code).toBe("wrong_store")
 })
 
+const WRONG_KEY: Goodbye = { code: "unauthenticated", detail: "" }
+const WRONG_STORE: Goodbye = { code: "wrong_store", detail: "" }
+
 describe.each([
   ["crash", 3],
   ["byzantine", 4]
@@ -194,7 +198,7 @@ describe.each([
   const members = Array.from({ length: size }, (_, i) => i + 1)
 
   /** Boots node 1 from a WAL without messages, and queues a call on which the node will vote. */
-  const boot = (epoch = 1) => {
+  const boot = (epoch = 1, checkLink = (): Goodbye | undefined => undefined) => {
     const time = { nowMs: NOW_MS }
     const sent: Array<string> = []
     const disk = new MemoryDisk({ later: (run) => run() })
@@ -203,6 +207,7 @@ describe.each([
       group: { name: "g", digest, durable: true, keys: new Map() },
       system: makeQuorumSystem(members, model),
       epoch,
+      checkLink,
       wal: Wal.open({ disk, limits: LIMITS, init: true, storeId, owner: "node 1" }) as Wal
     })
     bootNode(node)
@@ -239,6 +244,24 @@ describe.each([
     for (const peer of members.slice(2)) connect(peer, 1)
     expect(drain()).toEqual([])
     expect(node.core.stopped).toBe(true)
+  })
+
+  it.each([
+    { how: "that it has dialed", isDialed: true, key: undefined, stopped: true },
+    { how: "whose link it has accepted", isDialed: false, key: undefined, stopped: true },
+    { how: "with the wrong keys", isDialed: true, key: WRONG_KEY, stopped: false }
+  ])("handles the refusal of its store ID by peers $how", ({ isDialed, key, stopped }) => {
+    const { node, drain } = boot(1, () => key)
+    const end = { scope: "channel", by: "peer", goodbye: WRONG_STORE, text: "" } as const
+    for (const peer of members.slice(2)) {
+      expect(node.core.stopped).toBe(false)
+      const port = node.endpoint.makePort(isDialed ? { node: peer, address: "" } : undefined)
+      const channel = { localHello: node.endpoint.makeHello(peer), client: "", send() {} } as never
+      if (!isDialed) port.onOpen(channel, { ...node.endpoint.makeHello(), node: peer })
+      port.onClose(channel, end)
+      drain()
+    }
+    expect(node.core.stopped).toBe(stopped)
   })
 
   it("does not vote in a later epoch until a quorum has confirmed the WAL", () => {

@@ -13,7 +13,7 @@
  * - A message with a caller's identity is accepted only on the *relay channel* of the member that
  *   it names, which is the channel on which that member makes calls for standard clients.
  * - In a durable group, a peer is rejected if its store ID has changed. That peer has lost its WAL
- *   and could equivocate.
+ *   and could equivocate. It halts once a correct member has rejected it.
  */
 
 import { assert } from "../base/assert.ts"
@@ -24,7 +24,13 @@ import type { NodeId } from "../base/NodeId.ts"
 import { RankSet } from "../base/rankSet.ts"
 import { sha256 } from "../base/sha256.ts"
 import { type Channel, type ChannelPort, isPeerViolation, type LinkEnd } from "../link/channel.ts"
-import { checkHello, checkNodeId, checkRollback, checkStoreId } from "../link/checkHello.ts"
+import {
+  checkHello,
+  checkNodeId,
+  checkRollback,
+  checkStoreId,
+  describeOtherStore
+} from "../link/checkHello.ts"
 import type { LinkSession } from "../link/security/handshake.ts"
 import { ClusterClock } from "../quorum/clusterClock.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
@@ -338,7 +344,10 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
         this.check(peerHello, dialed),
       onOpen: (channel, peerHello) => this.handleOpened(channel, peerHello),
       receive: (channel, message) => this.receive(channel, message),
-      onClose: (channel, end) => this.handleClosed(channel, end)
+      onClose: (channel, end) => {
+        this.checkRefusal(channel, end, dialed)
+        this.handleClosed(channel, end)
+      }
     }
   }
 
@@ -380,18 +389,31 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
    * Checks that the peer has kept its WAL, and that this node's WAL covers what the peer received.
    */
   private checkStores(peerHello: Hello): Goodbye | undefined {
-    const { group, self, system, ports } = this.options
+    const { group, self } = this.options
     const { node } = peerHello
     if (!group.durable) return undefined
     const changed = checkStoreId(this.storeIds.get(node), peerHello)
     if (changed !== undefined) return changed
     const rollback = checkRollback(self, peerHello, this.status.getHeard(node).by)
     if (rollback === undefined) return undefined
-    if (this.startupBarrier.dispute(system.rank(node))) {
-      this.staleWal = rollback
-      ports.wake()
-    }
-    return { code: "wrong_store", detail: `${rollback.reason}; ${rollback.hint}` }
+    this.dispute(node, rollback)
+    return { code: "stale_store", detail: `${rollback.reason}; ${rollback.hint}` }
+  }
+
+  /** A member that refuses this node's store ID has known it with another WAL. */
+  private checkRefusal(channel: C, { by, goodbye }: LinkEnd, dialed: DialTarget | undefined): void {
+    const { group, checkLink } = this.options
+    if (by !== "peer" || goodbye?.code !== "wrong_store" || !group.durable) return
+    const node = this.peers.get(channel.id) === channel ? channel.id : dialed?.node
+    // A dialed peer refuses without a hello, so nothing has checked its identity yet.
+    if (node === undefined || checkLink?.({ ...channel.localHello, node }, channel)) return
+    this.dispute(node, describeOtherStore(node))
+  }
+
+  private dispute(node: NodeId, problem: NonNullable<typeof this.staleWal>): void {
+    if (!this.startupBarrier.dispute(this.options.system.rank(node))) return
+    this.staleWal = problem
+    this.options.ports.wake()
   }
 
   private handleOpened(channel: C, peerHello: Hello): void {

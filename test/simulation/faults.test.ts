@@ -362,6 +362,6 @@ describe("a simulated group", () => {
     expect(lines).toContain("lost its disk")
     expect(lines).toContain("rejected its empty disk")
     expect(lines).toContain("halted")
-    expect(lines).toContain("refused: wrong_store")
+    expect(lines).toContain("refused: stale_store")
   })
 })
