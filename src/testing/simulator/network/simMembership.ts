@@ -96,8 +96,12 @@ export class SimMembership {
       fail(`accepted a wrong address in epoch ${number}`)
   }
 
+  isByzantine(node: NodeId): boolean {
+    return this.options.byzantine.has(node)
+  }
+
   private isLying(node: NodeId): boolean {
-    return this.options.byzantine.has(node) && this.options.random.chance(500)
+    return this.isByzantine(node) && this.options.random.chance(500)
   }
 
   /** Vouches for a wrong address and a wrong state, and claims to be ahead or to know nothing. */

@@ -1,3 +1,4 @@
+import { isDataLoss } from "../../../base/errorMessage.ts"
 import type { Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
@@ -103,7 +104,12 @@ export class SimHost {
       if (incarnation !== this.incarnation) return
       // A node that was killed on its own has lost the state that it was about to log.
       if (this.opening?.node.alive === false) return this.restart(0)
-      runUntilKilled(() => membership.tick())
+      try {
+        runUntilKilled(() => membership.tick())
+      } catch (error) {
+        // A Byzantine node that has claimed to run an epoch finds its own disk stale.
+        if (!isDataLoss(error) || !network.isByzantine(self)) throw error
+      }
       for (const node of this.nodes.values())
         node.hasEnded ||= node.running?.engine.status.epoch.state === "over"
       time.after(limits.tickMs, tick)
