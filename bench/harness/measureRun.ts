@@ -25,6 +25,9 @@ const RESPONSE_MS_MAX = 120_000
 const UTILIZATION_MAX = 0.9
 /** An open loop that starts or completes a smaller share of its calls has fallen behind. */
 const RATE_SHARE_MIN = 0.95
+const NO_LATENCY = Object.fromEntries(
+  ["meanUs", "p50Us", "p99Us", "p999Us", "maxUs"].map((field) => [field, Number.NaN])
+)
 
 export interface RunContext {
   readonly connections: ReadonlyArray<Connection>
@@ -77,15 +80,16 @@ export const measureRun = async (point: Point, context: RunContext): Promise<Mea
   try {
     const run = "costUs" in settings ? simulateRun : measureProcesses
     const { completions, ...measured } = await run(point, context)
-    const timeline = analyzeTimeline(completions, settings, context.fault)
+    const timeline = analyzeTimeline({ ...measured, completions }, settings, context.fault)
     const warnings = new Set([...measured.warnings, ...timeline.warnings])
     if (isBehind(measured.opsPerSec, point, context) && !warnings.has("generator saturated")) {
       warnings.add("overloaded")
       warnings.delete("not warm")
     }
-    const isSlow = measured.meanUs > (settings.seconds * 1e6) / 10
-    if (isSlow && !warnings.has("not recovered")) warnings.add("short window")
-    return { ...measured, ...timeline, warnings: [...warnings] }
+    // In a dead group, only the calls that the fault has spared have a latency.
+    const isDead = warnings.has("not recovered") && measured.errors + measured.unfinished > 0
+    if (!isDead && measured.meanUs > (settings.seconds * 1e6) / 10) warnings.add("short window")
+    return { ...measured, ...timeline, ...(isDead && NO_LATENCY), warnings: [...warnings] }
   } finally {
     await stopRun(context)
   }
@@ -138,6 +142,8 @@ const findLeader = async (nodes: ReadonlyArray<Worker>): Promise<number> => {
 const prepareFault = async (nodes: ReadonlyArray<Worker>, { kind, nodes: chosen }: FaultPlan) => {
   const ids = await Promise.all(chosen.map((it) => (it === "leader" ? findLeader(nodes) : it)))
   const faulty = nodes.filter((_, i) => ids.includes(i + 1))
+  if (faulty.length < ids.length)
+    throw new Error(`the fault names node ${ids[0]} twice, because it is the leader`)
   const signal = kind === "crash" ? "SIGKILL" : "SIGSTOP"
   const strike = ({ name, call, connection }: Worker) =>
     kind === "byzantine" ? call("attack") : connection.call("signal", name, signal)
@@ -190,12 +196,13 @@ const measureProcesses = async (point: Point, context: RunContext): Promise<Obse
     })
   )
   const isAtLimit = tallies.some(({ inflight }) => inflight > RATE_SHARE_MIN * INFLIGHT_MAX)
+  const steady = { fromMs: -1000 * warmupSeconds, toMs: isStriking ? 0 : 1000 * seconds }
   const warnings = {
     "generator saturated":
       tallies.some(({ utilization = 0 }) => utilization > UTILIZATION_MAX) ||
       (isBehind(load.offeredPerSec, point, context) && !isAtLimit),
     "machine saturated": Math.max(utilization, ...shares) > UTILIZATION_MAX,
-    "not warm": isWarmingUp(load.completions, warmupSeconds, point.inflight ?? 1)
+    "not warm": isWarmingUp(load.completions, steady, point.inflight ?? 1)
   }
   const ofNodes = processes.slice(0, nodes.length)
   const usPerOp = (percents: ReadonlyArray<number>) => (1e4 * sum(percents)) / load.opsPerSec

@@ -9,10 +9,20 @@ const complete = (getCalls: (ms: number) => number) =>
   Array.from({ length: 1_400 }, (_, i) => 10 * (i + 1) - 8_000)
     .map((ms) => [ms, getCalls(ms)] as const)
     .filter(([, calls]) => calls > 0)
-const except = (isStalled: (ms: number) => boolean) => complete((ms) => (isStalled(ms) ? 0 : 1))
+const except = (isStalled: (ms: number) => boolean, unfinished = 0) => ({
+  completions: complete((ms) => (isStalled(ms) ? 0 : 1)),
+  errors: 0,
+  unfinished
+})
 
 it.each([
   ["is not affected", () => false, { longestGapMs: 10, recoveryMs: 0 }],
+  ["is slow", (ms: number) => ms % 2_500 !== 0, { longestGapMs: 2_500, recoveryMs: 0 }],
+  [
+    "had a hiccup before",
+    (ms: number) => (ms > -1_000 && ms < -500) || (ms > 0 && ms < 900),
+    { longestGapMs: 900, recoveryMs: 900 }
+  ],
   ["fails over", (ms: number) => ms > 20 && ms < 900, { longestGapMs: 880, recoveryMs: 900 }],
   [
     "fails over twice",
@@ -30,10 +40,22 @@ it.each([
   ["never completes a call", () => true, 6_000]
 ])("analyzeTimeline warns of a group that %s", (_, isStalled, longestGapMs) => {
   for (const isFromStart of [false, true]) {
-    const result = analyzeTimeline(except(isStalled), DURATIONS, { ...CRASH, isFromStart })
+    const result = analyzeTimeline(except(isStalled, 1), DURATIONS, { ...CRASH, isFromStart })
     expect(result).toMatchObject({ longestGapMs, warnings: ["not recovered"] })
     expect(result.recoveryMs).toBeUndefined()
   }
+})
+
+it("analyzeTimeline warns if a failover from the start outlasts the warm-up", () => {
+  const late = except((ms) => ms < 900)
+  const { warnings } = analyzeTimeline(late, DURATIONS, { ...CRASH, isFromStart: true })
+  expect(warnings).toEqual(["not warm"])
+})
+
+it("analyzeTimeline plots regular bursts as a constant throughput", () => {
+  const bursts = except((ms) => ms % 250 !== 0)
+  for (const [, opsPerSec] of analyzeTimeline(bursts, DURATIONS, CRASH).timeline)
+    expect(opsPerSec).toBeCloseTo(4)
 })
 
 it("analyzeTimeline never averages over the moment of a fault", () => {
@@ -47,5 +69,5 @@ it.each([
   ["rises for four seconds", (ms: number) => Math.min(8_000 + ms, 4_000), false],
   ["rises throughout", (ms: number) => 8_000 + ms, true]
 ])("isWarmingUp judges a throughput that %s", (_, getCalls, expected) => {
-  expect(isWarmingUp(complete(getCalls), 8, 1)).toBe(expected)
+  expect(isWarmingUp(complete(getCalls), { fromMs: -8_000, toMs: 0 }, 1)).toBe(expected)
 })

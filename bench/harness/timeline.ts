@@ -9,9 +9,9 @@ type Completions = LoadResult["completions"]
 
 /** The number of intervals in a plot of the throughput. */
 const INTERVALS = 24
-/** A gap is a stall if it is this much longer than any before the fault, and than any hiccup. */
+/** A gap is a stall if it is this much longer than the usual gap, and longer than a hiccup. */
 const STALL = { factor: 3, msMin: 200 }
-/** The system is still warming up if its rate rises by this factor in a quarter of the warm-up. */
+/** The system is still warming up if its rate rises by this factor in a quarter of the run. */
 const WARMING_FACTOR = 1.15
 
 export interface Timeline {
@@ -28,6 +28,9 @@ interface Durations {
   readonly seconds: number
 }
 
+/** What a load generator has observed. */
+type Observed = Pick<LoadResult, "completions" | "errors" | "unfinished">
+
 const select = (completions: Completions, fromMs: number, toMs: number): Completions =>
   completions.filter(([ms]) => ms > fromMs && ms <= toMs)
 
@@ -39,49 +42,80 @@ const listGaps = (completions: Completions, fromMs: number, toMs: number) => {
   return ends.map((endMs, i) => ({ endMs, ms: endMs - (ends[i - 1] ?? fromMs) }))
 }
 
-const getLongest = (gaps: ReadonlyArray<{ readonly ms: number }>): number =>
-  gaps.reduce((longest, { ms }) => Math.max(longest, ms), 0)
+/** Returns the median gap, weighted by time: it reflects batching, but ignores a single hiccup. */
+const getUsualGapMs = (completions: Completions, fromMs: number, toMs: number): number => {
+  const gaps = listGaps(completions, fromMs, toMs).sort((a, b) => a.ms - b.ms)
+  let leftMs = (toMs - fromMs) / 2
+  return gaps.find(({ ms }) => (leftMs -= ms) <= 0)!.ms
+}
 
-/** Shows the whole warm-up, unless that would leave little room for the effect of a fault. */
-const plot = (completions: Completions, durations: Durations, isStruck: boolean) => {
-  const { warmupSeconds, seconds } = durations
+/**
+ * Shows the whole warm-up, unless that would leave little room for the effect of a fault. Calls
+ * succeed in bursts, which would make a steady rate oscillate. Each burst is therefore spread over
+ * the time until the next one, up to `spreadMsMax`.
+ */
+const plot = (
+  completions: Completions,
+  { warmupSeconds, seconds }: Durations,
+  isStruck: boolean,
+  spreadMsMax: number
+) => {
   const before = isStruck ? Math.min(warmupSeconds, seconds / 3) : warmupSeconds
   // One interval must begin exactly with the measurement.
   const after = Math.ceil((INTERVALS * seconds) / (before + seconds))
   const step = seconds / after
   const first = -Math.floor(before / step)
+  const countUntil = (second: number): number =>
+    completions.reduce((sum, [ms, calls], i) => {
+      const gapMs = (completions[i + 1]?.[0] ?? ms + spreadMsMax / 2) - ms
+      const share = (1000 * second - ms) / Math.max(Math.min(gapMs, spreadMsMax), 0.001)
+      return sum + calls * Math.min(Math.max(share, 0), 1)
+    }, 0)
   return Array.from({ length: after - first }, (_, i) => {
-    const from = (first + i) * step
-    return [from + step / 2, count(completions, 1000 * from, 1000 * (from + step)) / step] as const
+    const [from, to] = [(first + i) * step, (first + i + 1) * step]
+    return [from + step / 2, (countUntil(to) - countUntil(from)) / step] as const
   })
 }
 
 /** A group has not recovered if it still stalls in the last third of the measurement. */
 export const analyzeTimeline = (
-  completions: Completions,
+  { completions, errors, unfinished }: Observed,
   durations: Durations,
   { kind, isFromStart }: FaultPlan
 ): Timeline & { readonly warnings: ReadonlyArray<string> } => {
-  const timeline = plot(completions, durations, kind !== "none" && !isFromStart)
+  const [warmupMs, windowMs] = [1000 * durations.warmupSeconds, 1000 * durations.seconds]
+  const isStruck = kind !== "none" && !isFromStart
+  const beforeMs = getUsualGapMs(completions, -warmupMs, 0)
+  const duringMs = isStruck ? beforeMs : getUsualGapMs(completions, 0, windowMs)
+  // A warm-up may be too short to show the usual gap, or consist of a failover.
+  const usualMs = kind === "none" ? duringMs : Math.min(beforeMs, duringMs)
+  const timeline = plot(completions, durations, isStruck, 2 * usualMs)
   if (kind === "none") return { timeline, warnings: [] }
-  const windowMs = 1000 * durations.seconds
-  const usualMs = getLongest(listGaps(completions, -500 * durations.warmupSeconds, 0))
-  const stallMs = Math.min(Math.max(STALL.factor * usualMs, STALL.msMin), windowMs / 3)
+  // In a short window, only the calls that never succeed tell a dead group from a slow one.
+  const stallMsMax = errors + unfinished > 0 ? windowMs / 3 : Number.POSITIVE_INFINITY
+  const stallMs = Math.min(Math.max(STALL.factor * usualMs, STALL.msMin), stallMsMax)
   const gaps = listGaps(completions, 0, windowMs)
   const recoveryMs = gaps.findLast(({ ms }) => ms > stallMs)?.endMs ?? 0
-  const result = { timeline, longestGapMs: getLongest(gaps) }
+  const result = { timeline, longestGapMs: gaps.reduce((most, { ms }) => Math.max(most, ms), 0) }
   if (recoveryMs > (2 * windowMs) / 3) return { ...result, warnings: ["not recovered"] }
-  return { ...result, ...(!isFromStart && { recoveryMs }), warnings: [] }
+  if (isStruck) return { ...result, recoveryMs, warnings: [] }
+  // The failover has outlasted the warm-up.
+  return { ...result, warnings: recoveryMs > 0 ? ["not warm"] : [] }
 }
 
 /**
- * Compares the last two quarters of the warm-up, once. The answer never changes the duration of the
+ * Compares the last two quarters of a period, once. The answer never changes the duration of the
  * warm-up, because a noisy test that is repeated until it passes will pass by chance.
  *
+ * @param period the time during which the conditions do not change
  * @param slack the number of calls that can end together
  */
-export const isWarmingUp = (completions: Completions, warmupSeconds: number, slack: number) => {
-  const quarterMs = 250 * warmupSeconds
-  const earlier = count(completions, -2 * quarterMs, -quarterMs)
-  return count(completions, -quarterMs, 0) > WARMING_FACTOR * earlier + slack
+export const isWarmingUp = (
+  completions: Completions,
+  { fromMs, toMs }: { readonly fromMs: number; readonly toMs: number },
+  slack: number
+): boolean => {
+  const quarterMs = (toMs - fromMs) / 4
+  const earlier = count(completions, toMs - 2 * quarterMs, toMs - quarterMs)
+  return count(completions, toMs - quarterMs, toMs) > WARMING_FACTOR * earlier + slack
 }

@@ -423,6 +423,8 @@ class MeasuredGroup {
     const faulty = fault.node === "leader" ? this.findLeader() : this.nodes[fault.node - 1]
     if (faulty === undefined) return this.abort("no node has a leader at the time of the fault")
     const [{ id: node }, { attack, isSilent }] = [faulty, fault]
+    if (faulty.fault !== undefined)
+      return this.abort(`the fault names node ${node} twice, because it is the leader`)
     faulty.fault = fault
     if (attack !== undefined) return
     faulty.core.stop()

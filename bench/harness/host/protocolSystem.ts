@@ -111,6 +111,7 @@ export const startNode = (
 
 /** How long a new group may take to answer its first call. */
 const FIRST_CALL_MS_MAX = 60_000
+const NOT_SERVING = `the group is not serving: no call has succeeded in ${FIRST_CALL_MS_MAX} ms`
 const STARTING_CODES = ["unavailable", "deadline_exceeded"]
 /** A workload may fail some of its calls by design. */
 const OTHER_ERRORS_MAX = 10
@@ -134,7 +135,9 @@ export const connectClients = async (
       while: (error) =>
         STARTING_CODES.includes(Object(error).code) || ++otherErrors < OTHER_ERRORS_MAX
     })
-    await Effect.runPromiseWith(context)(Effect.timeout(retried, FIRST_CALL_MS_MAX))
+    const orElse = () => Effect.die(new Error(NOT_SERVING))
+    const limited = Effect.timeoutOrElse(retried, { duration: FIRST_CALL_MS_MAX, orElse })
+    await Effect.runPromiseWith(context)(limited)
   }
   const runners = [Effect.runForkWith(context)]
   const connecting: Array<Promise<unknown>> = []

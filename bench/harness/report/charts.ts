@@ -28,6 +28,12 @@ type Label = "system" | "size" | "load" | "loop" | "conditions"
 const listVarying = (rows: ReadonlyArray<Row>, ...labels: ReadonlyArray<Label>) =>
   labels.filter((label) => rows.some((row) => row[label] !== rows[0]![label]))
 
+/** A plot is printed without the report's tables, so it must carry this warning itself. */
+const listUnrecovered = (rows: ReadonlyArray<Row>): ReadonlyArray<string> => {
+  const stalled = rows.filter(({ warnings }) => warnings.includes("not recovered"))
+  return [...new Set(stalled.map(({ system, fault }) => `Not recovered: ${system} after ${fault}`))]
+}
+
 /**
  * Plans one curve for each value of the first label that varies, and a panel for each measure and
  * each combination of the other labels. Omits a panel if none of its runs has the measure.
@@ -44,7 +50,8 @@ const plan = (
   return measures.flatMap((y) =>
     groups.flatMap(([title, all]) => {
       const runs = all.filter((row) => Number.isFinite(row[y]))
-      return runs.length === 0 ? [] : { section, runs, ...axis, y, title, curves }
+      const notes = listUnrecovered(all)
+      return runs.length === 0 ? [] : { section, runs, ...axis, y, title, notes, curves }
     })
   )
 }

@@ -25,6 +25,8 @@ export interface Panel {
    */
   readonly points?: string
   readonly title?: string
+  /** Lines of text below the title. */
+  readonly notes?: ReadonlyArray<string>
 }
 
 const MS = 1e-3

@@ -68,3 +68,10 @@ it("drawPlots fits a column at 8 points, and distinguishes curves without color"
   expect(new Set(svg!.match(/\d+(?=px)/g))).toEqual(new Set(["12"]))
   expect(new Set(svg!.match(/stroke-dasharray="[^"]+"/g)).size).toBe(3)
 })
+
+it("drawPlots gives the throughput over time the scale of the results", () => {
+  const result = { runs: [{ nodes: 4, opsPerSec: 100 }], x: "nodes", y: "opsPerSec" }
+  const runs = [0.1, 600].map((currentPerSec, second) => ({ second, currentPerSec }))
+  for (const svg of drawPlots([result, { runs, x: "second", y: "currentPerSec" }]))
+    expect(listTexts(svg)).toEqual(expect.arrayContaining(["Throughput (ops/s)", "0", "600"]))
+})

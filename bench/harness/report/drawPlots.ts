@@ -24,32 +24,39 @@ const STYLES = [
 ] as const
 /** A curve over time has a marker at only one in this many points. */
 const MARKER_SPACING = 5
+/** The distance between the curves in one row of a dot plot, in pixels. */
+const DOT_SPACING = 10
 
 type Curves = ReturnType<typeof computeCurves>
 const listPoints = (curves: Curves): ReadonlyArray<Point> => [...curves.values()].flat()
 
 /**
- * Returns an SVG document for each panel. A field has the same scale in all of them, and a curve
+ * Returns an SVG document for each panel. A metric has the same scale in all of them, and a curve
  * has the same style. A scale that spans more than a factor of 20 is logarithmic, and says so.
  *
  * @throws RangeError if a run lacks a field that a panel names
  */
 export const drawPlots = (panels: ReadonlyArray<Panel>): ReadonlyArray<string> => {
   const all = panels.map((panel) => ({ panel, curves: computeCurves(panel) }))
-  const getScale = (field: string): Scale =>
-    makeScale(
-      resolveAxis(field).label,
-      all.flatMap(({ panel, curves }) =>
-        listPoints(curves).flatMap(({ x, y }) => [
-          ...(panel.y === field ? [y.low, y.high] : []),
-          ...(panel.x === field ? [Number(x)] : [])
-        ])
-      )
-    )
+  const getScale = (field: string): Scale => {
+    const { label } = resolveAxis(field)
+    const listValues = (isTimeline: boolean) =>
+      all
+        .filter(({ panel }) => (panel.x === "second") === isTimeline)
+        .flatMap(({ panel, curves }) =>
+          listPoints(curves).flatMap(({ x, y }) => [
+            ...(resolveAxis(panel.y).label === label ? [y.low, y.high] : []),
+            ...(resolveAxis(panel.x).label === label ? [Number(x)] : [])
+          ])
+        )
+    // Any stall would make a scale logarithmic if the values over time had a say.
+    const results = listValues(false)
+    return makeScale(label, [...results, ...listValues(true)], needsLogScale(results))
+  }
   return all.map(({ panel, curves }) => {
     const alike = all.filter((other) => other.panel.curves === panel.curves)
     const names = [...new Set(alike.flatMap((other) => [...other.curves.keys()]))]
-    return render(panel.title ?? "", [...curves.keys()], buildPlot(panel, curves, getScale, names))
+    return render(panel, [...curves.keys()], buildPlot(panel, curves, getScale, names))
   })
 }
 
@@ -63,12 +70,13 @@ interface Plot {
   readonly height: number
 }
 
-const render = (title: string, names: ReadonlyArray<string>, plot: Plot): string => {
+const render = (panel: Panel, names: ReadonlyArray<string>, plot: Plot): string => {
+  const headings = [panel.title || [], panel.notes ?? []].flat()
   const legend = names.filter((name) => name !== "")
-  const itemWidth = 52 + CHAR_WIDTH * Math.max(0, ...legend.map(({ length }) => length))
+  const itemWidth = 56 + CHAR_WIDTH * Math.max(0, ...legend.map(({ length }) => length))
   const perRow = Math.max(1, Math.floor(WIDTH.pixels / itemWidth))
-  const titleHeight = title === "" ? 0 : LINE_HEIGHT
-  const top = titleHeight + LINE_HEIGHT * Math.ceil(legend.length / perRow) + 12
+  const rows = [...Map.groupBy(legend, (_, i) => Math.floor(i / perRow)).values()]
+  const top = LINE_HEIGHT * (headings.length + rows.length) + 12
   const size = { width: WIDTH.pixels, height: top + plot.height + 44 }
   const chart = init(null, null, { renderer: "svg", ssr: true, ...size })
   try {
@@ -76,16 +84,20 @@ const render = (title: string, names: ReadonlyArray<string>, plot: Plot): string
       animation: false,
       backgroundColor: "#fff",
       textStyle: { fontFamily: "Helvetica, Arial, sans-serif", color: "#000" },
-      title: { text: title, top: 0, padding: 3, textStyle: { fontSize: 12, color: "#000" } },
-      legend: {
-        // An empty name starts a new row.
-        data: legend.flatMap((name, i) => (i > 0 && i % perRow === 0 ? ["", name] : name)),
-        top: titleHeight,
+      title: headings.map((text, i) => ({
+        text,
+        top: LINE_HEIGHT * i,
+        padding: 3,
+        textStyle: { ...BLACK, fontSize: 12, fontWeight: text === panel.title ? "bold" : "normal" }
+      })),
+      legend: rows.map((data, i) => ({
+        data,
+        top: LINE_HEIGHT * (headings.length + i),
         itemWidth: plot.hasLines ? 34 : 10,
         itemHeight: 10,
-        itemGap: 8,
-        textStyle: { color: "#000" }
-      },
+        itemGap: 16,
+        textStyle: BLACK
+      })),
       grid: { left: plot.left, right: 24, top, height: plot.height, outerBoundsMode: "none" },
       xAxis: { nameLocation: "middle", nameGap: 26, ...plot.xAxis },
       yAxis: { nameLocation: "middle", nameGap: plot.left - 16, ...plot.yAxis },
@@ -93,7 +105,9 @@ const render = (title: string, names: ReadonlyArray<string>, plot: Plot): string
     })
     const inches = (pixels: number) => `${((pixels * WIDTH.inches) / WIDTH.pixels).toFixed(2)}in`
     const printed = `<svg width="${inches(size.width)}" height="${inches(size.height)}"`
-    return chart.renderToSVGString().replace(/^<svg width="\d+" height="\d+"/, printed)
+    const svg = chart.renderToSVGString().replace(/^<svg width="\d+" height="\d+"/, printed)
+    // Some converters to PDF ignore `dominant-baseline`.
+    return svg.replaceAll('dominant-baseline="central"', 'dy="0.35em"')
   } finally {
     chart.dispose()
   }
@@ -114,7 +128,9 @@ const buildPlot = (
   const [isDotPlot, isTimeline] = [numbers.length === 0, panel.x === "second"]
   const yScale = getScale(panel.y)
   const xScale = panel.points === undefined ? undefined : getScale(panel.x)
-  const series = [...curves].flatMap(([name, points]) => {
+  const series = [...curves].flatMap(([name, points], position) => {
+    // Equal results would hide each other in a row.
+    const offset = isDotPlot ? DOT_SPACING * (position - (curves.size - 1) / 2) : 0
     const index = names.indexOf(name)
     const { color, type } = STYLES[index % STYLES.length]!
     // When the colors repeat, they are paired with other shapes.
@@ -126,8 +142,9 @@ const buildPlot = (
     const [across, along] = isDotPlot ? ["y", "x"] : ["x", "y"]
     const symbolSize = (_: unknown, { dataIndex }: { readonly dataIndex: number }) =>
       isTimeline && (dataIndex + index) % MARKER_SPACING > 0 ? 0 : 8
-    const shape = { type: isDotPlot ? "scatter" : "line", symbol, symbolSize, lineStyle: { type } }
-    const whisker = { type: "custom", renderItem: drawWhisker(isDotPlot), z: 3 }
+    const marker = { symbol, symbolSize, symbolOffset: [0, offset] }
+    const shape = { type: isDotPlot ? "scatter" : "line", ...marker, lineStyle: { type } }
+    const whisker = { type: "custom", renderItem: drawWhisker(isDotPlot, offset), z: 3 }
     const curve = { name, color, data, ...shape, encode: { [across]: 0, [along]: 1 } }
     const interval = { name, color, data, ...whisker, encode: { [across]: 0, [along]: [1, 2, 3] } }
     return isTimeline ? [curve] : [curve, interval]
@@ -140,7 +157,8 @@ const buildPlot = (
       axisLabel: { ...BLACK, interval: 0 }
     }
     const left = 16 + CHAR_WIDTH * Math.max(...xs.map((name) => `${name}`.length))
-    return { xAxis: yScale.axis, yAxis, series, hasLines: false, left, height: 26 * xs.length }
+    const height = (16 + DOT_SPACING * curves.size) * xs.length
+    return { xAxis: yScale.axis, yAxis, series, hasLines: false, left, height }
   }
   const { label } = resolveAxis(panel.x)
   const xAxis = xScale?.axis ?? (isTimeline ? makeTimeAxis(label) : makeTickAxis(label, numbers))
@@ -176,9 +194,8 @@ interface Scale {
 }
 
 /** Covers `values`. A linear scale starts at 0, and a logarithmic one can have a tick for 0. */
-const makeScale = (label: string, all: ReadonlyArray<number>): Scale => {
+const makeScale = (label: string, all: ReadonlyArray<number>, isLogarithmic: boolean): Scale => {
   const values = [...new Set(all)]
-  const isLogarithmic = needsLogScale(values)
   const most = Math.max(...values) || 1
   const axis = { ...makeAxis(label, isLogarithmic), axisLine: { show: false } }
   if (!isLogarithmic) {
@@ -228,12 +245,13 @@ type RenderItem = NonNullable<Extract<SeriesOption, { type?: "custom" }>["render
 
 /** Returns a renderer for the error bar of a confidence interval. */
 const drawWhisker =
-  (isHorizontal: boolean): RenderItem =>
+  (isHorizontal: boolean, offset: number): RenderItem =>
   (_, api) => {
     const orient = ([across, along]: ReadonlyArray<number>) =>
       (isHorizontal ? [along, across] : [across, along]) as [number, number]
     const at = (end: number) => orient(api.coord(orient([0, end].map((i) => +api.value(i)))))
-    const [[across, low], [, high]] = [at(2), at(3)]
+    const [[center, low], [, high]] = [at(2), at(3)]
+    const across = center + offset
     const style = { stroke: api.visual("color") as string, lineWidth: 1.2 }
     const line = (from: ReadonlyArray<number>, to: ReadonlyArray<number>) => {
       const [[x1, y1], [x2, y2]] = [orient(from), orient(to)]

@@ -83,9 +83,12 @@ it.each(["local", "virtual"])(
   "reports a group that never recovers, with --target %s",
   async (target) => {
     const args = ["test/system/benchmark/fragile.ts", `--target=${target}`, ...SHORT]
-    const { results, stdout } = await runBench(args)
+    const { results, stdout, out } = await runBench(args)
     expect(results[0]!.warnings).toContain("not recovered")
     expect(results[0]!.timeline.at(-1)![1]).toBe(0)
+    expect(results[0]!.p50Us || undefined).toBeUndefined()
+    const plot = readFileSync(globSync(join(out, "plots/01-*.svg"))[0]!, "utf8")
+    expect(plot).toContain("Not recovered: ")
     expect(results[0]!.longestGapMs).toBeGreaterThan(300)
     if (target === "virtual") expect(results[0]!.operations).toBeLessThan(2)
     expect(stdout).toMatch(/Recovery.*\n.* never /)
