@@ -19,7 +19,12 @@ import {
   readmitMembers,
   removeMembers
 } from "../src/platform-node/cluster/operator.ts"
-import { type ClusterView, isStatusOf, listAddresses } from "../src/platform-node/cluster/peers.ts"
+import {
+  type ClusterView,
+  decodeGroup,
+  isStatusOf,
+  listAddresses
+} from "../src/platform-node/cluster/peers.ts"
 import { type CallNode, makeHttpCaller } from "../src/platform-node/cluster/service.ts"
 import { parseNodes } from "../src/platform-node/cluster/settings.ts"
 import { mayRequireTls } from "../src/platform-node/http2/controlTransport.ts"
@@ -133,6 +138,8 @@ const runChange = Effect.fnUntraced(function* (
 const summarize = ({ view, statuses, problems, problem }: Discovery) => {
   const { group } = view?.active ?? {}
   const findMember = (status: NodeStatus) => group?.nodes.find((node) => isStatusOf(node, status))
+  const isBehind = ({ epoch }: NodeStatus) =>
+    epoch !== undefined && (decodeGroup(epoch.group)?.epoch ?? 1) < (group?.epoch ?? 1)
   const describe = (status: NodeStatus) => {
     const { address, cluster, isReady, waitingFor } = status
     if (waitingFor !== "") return { address, state: "waiting", detail: waitingFor }
@@ -140,13 +147,15 @@ const summarize = ({ view, statuses, problems, problem }: Discovery) => {
       return { address, state: "foreign", detail: `it belongs to cluster ${cluster}` }
     const id = findMember(status)?.id
     if (id === undefined && view !== undefined) return { address, state: "not a member" }
+    if (isBehind(status))
+      return { address, id, state: "not ready", detail: "it is in an old epoch" }
     return { address, id, state: isReady ? "ready" : "not ready" }
   }
   const nodes = [
     ...statuses.map(describe),
     ...[...problems].map(([address, detail]) => ({ address, state: "unreachable", detail }))
   ]
-  const ready = statuses.filter((it) => it.isReady && findMember(it) !== undefined)
+  const ready = statuses.filter((it) => it.isReady && findMember(it) && !isBehind(it))
   return {
     cluster: view?.cluster,
     name: group?.group,

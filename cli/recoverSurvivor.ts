@@ -8,7 +8,7 @@
  * See docs/decisions/0038-recovery.md.
  */
 
-import { basename, dirname, join } from "node:path"
+import { basename, dirname, join, resolve } from "node:path"
 import { toHex } from "../src/base/bytes.ts"
 import { formatCause, StorageError } from "../src/group/errors.ts"
 import type { GroupConfig } from "../src/group/Group.ts"
@@ -75,8 +75,9 @@ interface Recovered {
 export const recoverSurvivor = (survivor: Survivor, out: string): Recovered => {
   const { id, group, directory, warning } = survivor
   // At its old address, the result would receive the calls of the recovered group's clients.
+  const path = resolve(directory)
   const isQuarantined =
-    basename(directory) === QUARANTINED_EPOCHS_DIR || isQuarantine(basename(dirname(directory)))
+    basename(path) === QUARANTINED_EPOCHS_DIR || isQuarantine(basename(dirname(path)))
   if (isQuarantined && survivor.address === undefined)
     throw new CommandError("quarantined data requires --address: choose an unused one")
   const disk = openDiskOrThrow(directory)

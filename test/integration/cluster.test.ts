@@ -427,6 +427,47 @@ it("a copy of a member from before a change is quarantined, each time on its own
   }
 })
 
+it("a copy from the time of a single member is not ready, and then replaces itself", async () => {
+  const cluster = await setUp(paxos(store), STORE, 3)
+  let first = cluster.start(1, 1)
+  const restart = async (size: number, replace: () => void) => {
+    await first.stop()
+    replace()
+    first = cluster.start(1, size)
+    await first.started
+  }
+  await cluster.quorate(1, "bootstrap")
+  await first.started
+  const [own, copy] = [join(cluster.root, "a-1"), join(cluster.root, "copy")]
+  await restart(1, () => cpSync(own, copy, { recursive: true }))
+  for (const id of [2, 3]) await cluster.start(id, 3).started
+  await restart(1, () => {
+    rmSync(own, { recursive: true })
+    renameSync(copy, own)
+  })
+  const status = await cluster.quorate(3, "status")
+  expect(status).toMatchObject({ code: 1, stdout: expect.stringContaining("in an old epoch") })
+  await restart(3, () => {})
+  expect(readIdentity(openDirectory(own)).member).toMatchObject({ id: 4 })
+})
+
+it("a node whose withdrawal reaches no member gains no right to join again", async () => {
+  const cluster = await setUp(paxos(store), STORE, 3)
+  const nodes = cluster.startAll(2)
+  await cluster.quorate(2, "bootstrap")
+  nodes.push(cluster.start(3, 3))
+  await Promise.all(nodes.map(({ started }) => started))
+  await Promise.all(nodes.map(({ stop }) => stop()))
+  const data = openDirectory(join(cluster.root, "a-3"))
+  saveIdentity(data, { ...readIdentity(data).member!, hasJoined: false })
+  cluster.lines.length = 0
+  const joiner = cluster.start(3, 3)
+  await cluster.logs(/node 3: group store, epoch/)
+  await joiner.stop()
+  await cluster.logs(/failed to withdraw/)
+  expect(readIdentity(data).member).not.toHaveProperty("hasWithdrawn")
+})
+
 it("a single node that has lost its manifest is not advised to recover", async () => {
   const cluster = await setUp(paxos(store), STORE, 1)
   const node = cluster.start(1, 1)

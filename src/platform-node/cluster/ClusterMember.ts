@@ -127,6 +127,8 @@ export class ClusterMember {
   /** The changes that this node is asking for, as JSON, and until when. */
   private readonly asked = new Map<string, number>()
   private host: HostServices | undefined
+  /** What {@link record} has added to the stored identity. */
+  private updates: Partial<MemberIdentity> = {}
 
   constructor(settings: ClusterSettings, identity: MemberIdentity, data?: Disk) {
     this.settings = settings
@@ -223,11 +225,13 @@ export class ClusterMember {
   }
 
   /**
-   * Resolves if no rival has started and the node is still a member. Call it when the node has
-   * caught up. Nodes that `recover` has excluded can form a quorum before their links halt them.
+   * Resolves if no rival has started and the node serves in the cluster's newest epoch. Call it when
+   * the node has caught up. Excluded or stale nodes can form a quorum before their links halt them.
    */
   async confirm(): Promise<void> {
-    while (await checkPeers(this)) await sleep(POLL_MS, undefined, { signal: this.signal })
+    const { signal } = this
+    const isCatchingUp = () => this.data !== undefined && !this.isReady
+    while ((await checkPeers(this)) || isCatchingUp()) await sleep(POLL_MS, undefined, { signal })
   }
 
   /** Completes the start. Call it after {@link confirm}. */
@@ -250,12 +254,14 @@ export class ClusterMember {
     const { peers, identity, settings } = this
     const { address, program, report, signal } = settings
     report(`withdrawing from the cluster after a failed start: ${getErrorMessage(error)}`)
-    this.record({ hasWithdrawn: true }, "record the withdrawal")
     const isOwn = ({ key }: MemberConfig) => key === getOwnNode(identity).key
     const startMs = performance.now()
     const limitMs = () => (signal?.aborted ? ABORTED_WITHDRAW_MS_MAX : WITHDRAW_TIMEOUT_MS)
     for (; performance.now() < startMs + limitMs(); await sleep(POLL_MS)) {
       const view = await peers.send(identity.cluster, listAddresses(identity.group.nodes))
+      // A node that an operator has already removed must not join again by itself.
+      if (!this.updates.hasWithdrawn && view.hasQuorum && view.active!.group.nodes.some(isOwn))
+        this.record({ hasWithdrawn: true }, "record the withdrawal")
       const pending = stepRemoval(peers, view, isOwn, this.mayBeEndorsed ? identity.group.epoch : 0)
       if ((await pending.catch(getErrorMessage)) === undefined) return
     }
@@ -281,8 +287,9 @@ export class ClusterMember {
 
   /** Updates the stored identity of a node that has already failed, and so must not throw. */
   private record(update: Partial<MemberIdentity>, purpose: string): void {
+    this.updates = { ...this.updates, ...update }
     try {
-      if (this.data !== undefined) saveIdentity(this.data, { ...this.identity, ...update })
+      if (this.data !== undefined) saveIdentity(this.data, { ...this.identity, ...this.updates })
     } catch (error) {
       this.settings.report(`failed to ${purpose}: ${getErrorMessage(error)}; replace the disk`)
     }

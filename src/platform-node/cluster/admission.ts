@@ -133,7 +133,7 @@ export class Admission {
       throw new Error(`${dataLoss}; no other node exists, so ${advice}`)
     report(
       `data quarantined: ${dataLoss}; rejoining as a new member once a quorum is running ` +
-        `(if most disks are damaged, stop the nodes and run: ${salvage})`
+        `(if most disks are damaged, stop the nodes and ${advice})`
     )
   }
 

@@ -9,7 +9,7 @@ import type { NodeStatus } from "../../../gen/quorate/v1/cluster_pb.ts"
 import { ReplicaError } from "../../group/errors.ts"
 import type { GroupConfig } from "../../group/Group.ts"
 import type { EpochInfo } from "../../runtime/host/Reconfigurator.ts"
-import { getOwnNode, type MemberIdentity } from "./identity.ts"
+import type { MemberIdentity } from "./identity.ts"
 import { getQuorumSize, isStatusOf, listAddresses, type Peers } from "./peers.ts"
 import { describeRival, findRival, RivalError } from "./rivals.ts"
 import type { ClusterSettings } from "./settings.ts"
@@ -32,7 +32,7 @@ export const monitor = async (member: MonitoredMember, signal: AbortSignal): Pro
 }
 
 /**
- * @returns whether the cluster runs a later epoch without the member
+ * @returns whether the cluster runs a later epoch than the member
  * @throws RivalError while the member is starting, and ReplicaError if it can never catch up
  */
 export const checkPeers = async (member: MonitoredMember): Promise<boolean> => {
@@ -72,7 +72,7 @@ export const checkPeers = async (member: MonitoredMember): Promise<boolean> => {
   }
   // The members that this node knows may all be gone. This tells it whom to ask for the chain.
   member.ask(active.group)
-  return active.group.nodes.every(({ key }) => key !== getOwnNode(identity).key)
+  return true
 }
 
 const examine = ({ settings, identity, peers, epoch }: MonitoredMember, status: NodeStatus) => {
