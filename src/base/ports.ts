@@ -216,7 +216,10 @@ export interface ThresholdScheme {
   readonly verify: (job: VerifyJob, done: (isValid: boolean) => void) => void
   /** Like {@link verify}, but on the calling thread. */
   readonly verifySync: (job: VerifyJob) => boolean
-  /** Interpolates the group's signature from a threshold of valid shares by distinct authors. */
+  /**
+   * Interpolates the group's signature from a threshold of shares by distinct authors. They may be
+   * invalid, so the caller must verify the result.
+   */
   readonly combine: (
     shares: ReadonlyArray<SignatureShare>,
     done: (signature: Uint8Array) => void

@@ -119,6 +119,15 @@ describe("verification", () => {
     expect(verifyNow(key, MESSAGE, candidate)).toBe(false)
   })
 
+  it.each([
+    ["is not on the curve", withX(1, 48)],
+    ["is the identity", identity(48)],
+    ["is negated", flip(signature, 0x20)]
+  ])("rejects the combination with a share that %s", async (_, forged) => {
+    const combined = await combine(shares.slice(0, 3).with(0, { author: 1, signature: forged }))
+    expect(await verify(dealing.publicKey, MESSAGE, combined)).toBe(false)
+  })
+
   it("accepts a signature only for its own message", () => {
     expect(verifyNow(publicShare, MESSAGE, signature)).toBe(true)
     expect(verifyNow(publicShare, MESSAGE.subarray(1), signature)).toBe(false)

@@ -14,7 +14,7 @@
  */
 import { randomBytes } from "node:crypto"
 import type * as Mcl from "mcl-wasm"
-import { bytesEqual } from "../base/bytes.ts"
+import { bytesEqual, NO_BYTES } from "../base/bytes.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { SignatureShare } from "../base/ports.ts"
 
@@ -38,7 +38,7 @@ const initialize = async (): Promise<Curve> => {
   await mcl.init(mcl.BLS12_381)
   mcl.setETHserialization(true)
   mcl.setMapToMode(mcl.IRTF)
-  // `decodePoint` checks subgroup membership, so that `combine` need not repeat that costly check.
+  // `decodePoint` checks subgroup membership, which `combine` leaves to the check of its result.
   mcl.verifyOrderG1(false)
   mcl.verifyOrderG2(false)
   return new Curve(mcl)
@@ -83,13 +83,10 @@ export class Curve {
     return mcl.finalExp(product).isOne()
   }
 
-  /** Interpolates the group's signature. The caller must have verified every share. */
+  /** Interpolates the group's signature. The caller must verify the result. It never throws. */
   combine(shares: ReadonlyArray<SignatureShare>): Uint8Array {
-    const points = shares.map(({ signature }) => {
-      const point = new this.mcl.G1()
-      point.deserialize(signature)
-      return point
-    })
+    const points = shares.flatMap(({ signature }) => parsePoint(new this.mcl.G1(), signature) ?? [])
+    if (points.length < shares.length) return NO_BYTES
     const ids = shares.map(({ author }) => this.toScalar(author))
     return this.mcl.recoverG1(ids, points).serialize()
   }
@@ -107,17 +104,22 @@ export class Curve {
   }
 }
 
+const parsePoint = <P extends Mcl.G1 | Mcl.G2>(point: P, bytes: Uint8Array): P | undefined => {
+  try {
+    point.deserialize(bytes)
+    return point
+  } catch {
+    return undefined
+  }
+}
+
 /**
  * Decodes untrusted bytes into `point`, or returns `undefined`. The coin is a hash of a signature,
  * so only one byte string may verify. Adding a point of small order to a signature does not change
  * its pairing, so without the subgroup check a Byzantine node could choose among many coins.
  */
 const decodePoint = <P extends Mcl.G1 | Mcl.G2>(point: P, bytes: Uint8Array): P | undefined => {
-  try {
-    point.deserialize(bytes)
-  } catch {
-    return undefined
-  }
+  if (parsePoint(point, bytes) === undefined) return undefined
   const isValid = !point.isZero() && point.isValidOrder() && bytesEqual(point.serialize(), bytes)
   return isValid ? point : undefined
 }

@@ -41,7 +41,7 @@ export interface TallyGroup<V> {
    * In a threshold-signed phase, the group's signature of this value, which the engine sets. It is
    * `"pending"` while the host is combining the votes' shares.
    */
-  thresholdSignature?: Uint8Array | "pending"
+  thresholdSignature?: Uint8Array | "pending" | undefined
   /** Returns the votes in rank order. */
   votes(): ReadonlyArray<RankedVote<V>>
 }

@@ -722,15 +722,15 @@ export class ReplicaCore {
       this.thresholdSigner !== undefined,
       "a node with a threshold-signed phase must have its keys"
     )
-    this.thresholdSigner.combine(votes, (signature) => {
-      if (signature === undefined) {
+    this.thresholdSigner.combine(votes, (outcome) => {
+      if ("invalid" in outcome && outcome.invalid.length === 0) {
         return this.halt(
           "failed to combine signature shares: the result does not match the group's public key",
           'use the "thresholdKeys" and the share files from a single run of quorate keygen'
         )
       }
       const { message } = votes[0]!
-      this.push({ kind: "combined", atMs: this.ports.clock.nowMs(), message, signature })
+      this.push({ kind: "combined", atMs: this.ports.clock.nowMs(), message, ...outcome })
     })
   }
 

@@ -19,7 +19,7 @@ export interface Attack {
   /**
    * Returns the encoded body that a member receives in place of a phase message, or `undefined` to
    * drop the message. The replacement is signed again, except in a threshold-signed phase, where it
-   * carries the original share and is therefore rejected.
+   * carries the original share, which is invalid for it.
    * @defaultValue messages are sent unchanged
    */
   readonly toMember?: (message: AttackedMessage) => Uint8Array | undefined

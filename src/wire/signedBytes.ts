@@ -276,8 +276,7 @@ export const makePhaseJob = (
   return makeJob(key, message.signature, () => encodePhasePreimage(scope, message))
 }
 
-/** @param key a member's public share, or the group's public key for a combined signature */
-export const makeThresholdJob = (
+const makeThresholdJob = (
   scope: SigningScope,
   key: Uint8Array | undefined,
   { signature, ...fields }: Omit<SignedFields, "author">

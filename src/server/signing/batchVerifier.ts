@@ -7,7 +7,7 @@
  * another. A message with an invalid signature is still delivered, but is marked `forged` so that
  * the engine can reject it.
  *
- * A threshold signature or share takes about 50 times as long to verify as an Ed25519 signature.
+ * A threshold certificate takes about 50 times as long to verify as an Ed25519 signature.
  * Each sender therefore has only one in flight, so that the senders take turns.
  *
  * Invariant: a member's message is never dropped while its link is open, because the member would
@@ -30,8 +30,7 @@ import {
   type Keyring,
   makePhaseJob,
   makeProofJobs,
-  makeRequestJobs,
-  makeThresholdJob
+  makeRequestJobs
 } from "../../wire/signedBytes.ts"
 import type { Position } from "../engine/types/directive.ts"
 import { getInputBytes, type IncomingInput, type Route } from "../engine/types/input.ts"
@@ -295,11 +294,9 @@ export class BatchVerifier {
     if (input.kind === "message" && input.message.kind === "phase") {
       const { author = input.from, signature } = input.message
       if (signature === undefined) return undefined
-      const signed = { ...input.message, author, signature }
-      const job =
-        method.isThreshold === true
-          ? makeThresholdJob(keys.scope, keys.thresholdKeys?.publicShares.get(author), signed)
-          : makePhaseJob(keys, signed)
+      // thresholdSigner.ts verifies a share only if it has spoiled a combination.
+      if (method.isThreshold === true) return isThresholdSignature(signature) ? NO_JOBS : undefined
+      const job = makePhaseJob(keys, { ...input.message, author, signature })
       return job && [job]
     }
     if (input.kind !== "request" || input.request.proof === undefined) return undefined

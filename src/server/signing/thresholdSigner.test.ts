@@ -1,5 +1,5 @@
 /** Tests how a node creates, verifies and combines the shares in a threshold-signed phase. */
-import { describe, expect, it } from "vitest"
+import { describe, expect, it, vi } from "vitest"
 import {
   MEMBERS,
   makeKeyring,
@@ -10,6 +10,7 @@ import { echo } from "../../../test/support/stepped/engineHelpers.ts"
 import { jsonCodec, makeProtocol } from "../../../test/support/stepped/jsonProtocol.ts"
 import { MemoryDisk } from "../../../test/support/storage/memoryDisk.ts"
 import { LIMITS } from "../../base/limits.ts"
+import type { ThresholdScheme } from "../../base/ports.ts"
 import { sha256 } from "../../base/sha256.ts"
 import { SimThreshold } from "../../testing/simulator/network/simKeys.ts"
 import { getMethodId, type PhaseMessage } from "../../wire/messages/message.ts"
@@ -27,11 +28,12 @@ const makeMessage = (phase: string, sequence = 1, message: object = {}): PhaseMe
     ackedBelow: 0
   })
 const toss = makeMessage("toss")
-const preimage = encodeThresholdPreimage(makeKeyring(1).scope, toss)
-const shareOf = (author: number): PhaseMessage => ({
-  ...toss,
-  signature: keys.sign(preimage, author)
-})
+const { scope } = makeKeyring(1)
+const preimage = encodeThresholdPreimage(scope, toss)
+const shareOf = (author: number, index = 1): PhaseMessage => {
+  const message = index === 1 ? toss : { ...makeMessage("toss", 3, { slot: index }), index }
+  return { ...message, signature: keys.sign(encodeThresholdPreimage(scope, message), author) }
+}
 
 interface Setup {
   readonly toss?: PhaseSpec
@@ -49,7 +51,7 @@ const start = ({
   wal
 }: Setup = {}) => {
   const coins: Array<Uint8Array> = []
-  const position = { lane: "slots", index: () => 1 }
+  const position = { lane: "slots", index: ({ slot = 1 }: { slot?: number }) => slot }
   const agreed: HandlerFunction = ({ votes, wait }) => {
     coins.push(votes.coin)
     return wait
@@ -65,15 +67,17 @@ const start = ({
   const methods = spec.methods.map((method) =>
     method.name === "toss" ? { ...method, signed: true, isThreshold: true } : method
   )
-  const node = makeSigningHost({ ...spec, methods }, (later) => ({
-    wal,
-    keyring: { ...makeKeyring(1, later), threshold: keys.makeKeyring(1, MEMBERS, threshold, later) }
-  }))
+  const verify = vi.fn<ThresholdScheme["verify"]>()
+  const node = makeSigningHost({ ...spec, methods }, (later) => {
+    const { scheme, ...rest } = keys.makeKeyring(1, MEMBERS, threshold, later)
+    const counting = { ...scheme, verify: verify.mockImplementation(scheme.verify) }
+    return { wal, keyring: { ...makeKeyring(1, later), threshold: { ...rest, scheme: counting } } }
+  })
   /** Runs turns and cryptographic jobs until no job is left. */
   const settle = (): void => {
     for (node.host.drain(); node.later.length > 0; node.host.drain()) node.work()
   }
-  return { ...node, coins, settle }
+  return { ...node, coins, settle, verify }
 }
 
 /** Opens a WAL on a disk that completes its writes when `sync` is called. */
@@ -157,13 +161,30 @@ describe("a threshold-signed phase", () => {
     expect(takeSignatures()).toEqual([shareOf(1).signature, undefined])
   })
 
-  it("verifies one share per sender at a time", () => {
-    const { host, later } = start()
-    for (const index of [1, 2, 3]) host.receive(2, { ...shareOf(2), sequence: index, index })
-    host.receive(3, shareOf(3))
-    host.drain()
-    expect(later).toHaveLength(2)
+  it("verifies only the combined signature if all shares are valid", () => {
+    const { host, settle, coins, verify } = start()
+    for (const author of [2, 3, 4]) host.receive(author, shareOf(author))
+    settle()
+    expect([coins.length, verify.mock.calls.length]).toEqual([1, 1])
   })
+
+  it.each(["before", "after"])(
+    "replaces an invalid share with one that arrives %s its detection, and distrusts its author",
+    (when) => {
+      const { host, settle, coins, verify } = start()
+      const forged = { ...shareOf(3), signature: shareOf(2).signature! }
+      for (const vote of [2, 3, 4]) host.receive(vote, vote === 3 ? forged : shareOf(vote))
+      if (when === "after") settle()
+      host.receive(4, makeMessage("begin", 2))
+      settle()
+      expect(coins).toEqual([sha256(keys.sign(preimage))])
+
+      verify.mockClear()
+      for (const author of [2, 3, 4]) host.receive(author, shareOf(author, 2))
+      settle()
+      expect(verify).not.toHaveBeenCalled()
+    }
+  )
 
   it.each([
     ["no share", toss, "bad_signature"],

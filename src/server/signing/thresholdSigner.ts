@@ -3,6 +3,8 @@
  * asynchronous, because they take milliseconds and run in another thread.
  */
 
+import type { NodeId } from "../../base/NodeId.ts"
+import type { SignatureShare } from "../../base/ports.ts"
 import type { PhaseMessage } from "../../wire/messages/message.ts"
 import {
   encodeThresholdPreimage,
@@ -10,6 +12,8 @@ import {
   type ThresholdKeyring
 } from "../../wire/signedBytes.ts"
 import type { ThresholdVote } from "../engine/types/output.ts"
+
+type Combination = { readonly signature: Uint8Array } | { readonly invalid: ReadonlyArray<NodeId> }
 
 export class ThresholdSigner {
   private readonly scope: SigningScope
@@ -42,14 +46,10 @@ export class ThresholdSigner {
   }
 
   /**
-   * Passes the group's signature to `done`. Valid shares always combine into a valid signature
-   * unless the keys do not belong together. Nodes would then derive different coins, so the result
-   * is verified, and `done` receives `undefined` if it is invalid.
+   * Passes the group's signature to `done`, or else the authors of the invalid shares. If there are
+   * none, the keys do not belong together. A valid result costs only one verification.
    */
-  combine(
-    votes: ReadonlyArray<ThresholdVote>,
-    done: (signature: Uint8Array | undefined) => void
-  ): void {
+  combine(votes: ReadonlyArray<ThresholdVote>, done: (outcome: Combination) => void): void {
     const own = votes.find(({ message }) => message.signature === undefined)
     if (own !== undefined) return this.sign(own.message, () => this.combine(votes, done))
     const { scheme, keys } = this.keyring
@@ -57,8 +57,23 @@ export class ThresholdSigner {
     const message = encodeThresholdPreimage(this.scope, votes[0]!.message)
     scheme.combine(shares, (signature) =>
       scheme.verify({ key: keys.publicKey, message, signature }, (isValid) =>
-        done(isValid ? signature : undefined)
+        isValid ? done({ signature }) : this.findInvalid(shares, message, done)
       )
     )
+  }
+
+  private findInvalid(
+    shares: ReadonlyArray<SignatureShare>,
+    message: Uint8Array,
+    done: (outcome: Combination) => void
+  ): void {
+    const { scheme, keys } = this.keyring
+    const invalid: Array<NodeId> = []
+    let remaining = shares.length
+    for (const { author, signature } of shares)
+      scheme.verify({ key: keys.publicShares.get(author)!, message, signature }, (isValid) => {
+        if (!isValid) invalid.push(author)
+        if (--remaining === 0) done({ invalid })
+      })
   }
 }

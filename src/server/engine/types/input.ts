@@ -90,12 +90,13 @@ export type Input =
       readonly digest: Uint8Array
       readonly result: Uint8Array | string
     }
-  /** The threshold signature of `message`, which a `combine` output requested. */
+  /** The threshold signature that a `combine` output requested, or who sent `invalid` shares. */
   | {
       readonly kind: "combined"
       readonly atMs: number
       readonly message: PhaseMessage
-      readonly signature: Uint8Array
+      readonly signature?: Uint8Array
+      readonly invalid?: ReadonlyArray<NodeId>
     }
   /** While the WAL is full, new multiparty calls are rejected with `resource_exhausted`. */
   | { readonly kind: "logFull"; readonly atMs: number; readonly full: boolean }
