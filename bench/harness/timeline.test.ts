@@ -18,6 +18,7 @@ const except = (isStalled: (ms: number) => boolean, unfinished = 0) => ({
 it.each([
   ["is not affected", () => false, { longestGapMs: 10, recoveryMs: 0 }],
   ["is slow", (ms: number) => ms % 2_500 !== 0, { longestGapMs: 2_500, recoveryMs: 0 }],
+  ["always pauses", (ms: number) => (ms + 8_000) % 1_000 > 750, { recoveryMs: 0 }],
   [
     "had a hiccup before",
     (ms: number) => (ms > -1_000 && ms < -500) || (ms > 0 && ms < 900),
@@ -47,7 +48,7 @@ it.each([
 })
 
 it("analyzeTimeline warns if a failover from the start outlasts the warm-up", () => {
-  const late = except((ms) => ms < 900)
+  const late = except((ms) => ms < 3_500)
   const { warnings } = analyzeTimeline(late, DURATIONS, { ...CRASH, isFromStart: true })
   expect(warnings).toEqual(["not warm"])
 })

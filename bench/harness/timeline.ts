@@ -9,7 +9,7 @@ type Completions = LoadResult["completions"]
 
 /** The number of intervals in a plot of the throughput. */
 const INTERVALS = 24
-/** A gap is a stall if it is this much longer than the usual gap, and longer than a hiccup. */
+/** A gap is a stall if it is this much longer than the normal gaps, and longer than a hiccup. */
 const STALL = { factor: 3, msMin: 200 }
 /** The system is still warming up if its rate rises by this factor in a quarter of the run. */
 const WARMING_FACTOR = 1.15
@@ -49,6 +49,10 @@ const getUsualGapMs = (completions: Completions, fromMs: number, toMs: number): 
   return gaps.find(({ ms }) => (leftMs -= ms) <= 0)!.ms
 }
 
+/** Returns the second longest gap, since a gap that recurs is normal for the system. */
+const getRecurringGapMs = (completions: Completions, fromMs: number, toMs: number): number =>
+  listGaps(completions, fromMs, toMs).sort((a, b) => b.ms - a.ms)[1]?.ms ?? 0
+
 /**
  * Shows the whole warm-up, unless that would leave little room for the effect of a fault. Calls
  * succeed in bursts, which would make a steady rate oscillate. Each burst is therefore spread over
@@ -86,14 +90,17 @@ export const analyzeTimeline = (
   const [warmupMs, windowMs] = [1000 * durations.warmupSeconds, 1000 * durations.seconds]
   const isStruck = kind !== "none" && !isFromStart
   const beforeMs = getUsualGapMs(completions, -warmupMs, 0)
-  const duringMs = isStruck ? beforeMs : getUsualGapMs(completions, 0, windowMs)
-  // A warm-up may be too short to show the usual gap, or consist of a failover.
-  const usualMs = kind === "none" ? duringMs : Math.min(beforeMs, duringMs)
+  const usualMs = isStruck ? beforeMs : getUsualGapMs(completions, 0, windowMs)
   const timeline = plot(completions, durations, isStruck, 2 * usualMs)
   if (kind === "none") return { timeline, warnings: [] }
+  const normalMs = Math.min(
+    Math.max(beforeMs, getRecurringGapMs(completions, -warmupMs / 2, 0)),
+    // The warm-up may consist of the failover.
+    isFromStart ? getRecurringGapMs(completions, 0, windowMs) : Number.POSITIVE_INFINITY
+  )
   // In a short window, only the calls that never succeed tell a dead group from a slow one.
   const stallMsMax = errors + unfinished > 0 ? windowMs / 3 : Number.POSITIVE_INFINITY
-  const stallMs = Math.min(Math.max(STALL.factor * usualMs, STALL.msMin), stallMsMax)
+  const stallMs = Math.min(Math.max(STALL.factor * normalMs, STALL.msMin), stallMsMax)
   const gaps = listGaps(completions, 0, windowMs)
   const recoveryMs = gaps.findLast(({ ms }) => ms > stallMs)?.endMs ?? 0
   const result = { timeline, longestGapMs: gaps.reduce((most, { ms }) => Math.max(most, ms), 0) }
