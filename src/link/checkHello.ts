@@ -83,16 +83,18 @@ export const checkRollback = (
 ): { readonly reason: string; readonly hint: string } | undefined => {
   if (receivedSequence <= last) return undefined
   const missing = `node ${node} has received message ${receivedSequence} from node ${self}`
-  return describeStale(`${missing}, whose log ends at ${last}`)
+  return {
+    reason: `data directory is empty or stale: ${missing}, whose log ends at ${last}`,
+    hint: "restore the latest data directory or replace this node with a member that has a new ID"
+  }
 }
 
 /** Explains to a node why a peer has rejected it in {@link checkStoreId}. */
-export const describeOtherStore = (peer: NodeId) =>
-  describeStale(`node ${peer} has known this node with another write-ahead log`)
-
-const describeStale = (evidence: string) => ({
-  reason: `data directory is empty or stale: ${evidence}`,
-  hint: "restore the latest data directory or replace this node with a member that has a new ID"
+export const describeOtherStore = (peer: NodeId, address: string) => ({
+  reason: `data directory is empty or stale: node ${peer} (${address}) expects another log`,
+  hint:
+    "check that address, and restore the latest data directory; if this is the latest, " +
+    "another copy has run, so replace this node with a member that has a new ID"
 })
 
 /** Returns a goodbye if the peer is not the node that the group file lists at this address. */

@@ -407,7 +407,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     const node = this.peers.get(channel.id) === channel ? channel.id : dialed?.node
     // A dialed peer refuses without a hello, so nothing has checked its identity yet.
     if (node === undefined || checkLink?.({ ...channel.localHello, node }, channel)) return
-    this.dispute(node, describeOtherStore(node))
+    this.dispute(node, describeOtherStore(node, dialed?.address ?? channel.remote))
   }
 
   private dispute(node: NodeId, problem: NonNullable<typeof this.staleWal>): void {
