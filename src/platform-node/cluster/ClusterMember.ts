@@ -225,8 +225,8 @@ export class ClusterMember {
   }
 
   /**
-   * Resolves if no rival has started and the node serves in the cluster's newest epoch. Call it when
-   * the node has caught up. Excluded or stale nodes can form a quorum before their links halt them.
+   * Resolves if no rival has started and the node serves in the cluster's newest epoch. Call it
+   * after the catch-up. Excluded or stale nodes can form a quorum before their links halt them.
    */
   async confirm(): Promise<void> {
     const { signal } = this
