@@ -192,13 +192,18 @@ it("a node with an empty or stale data directory halts until the latest is resto
   rmSync(empty, { recursive: true })
   // Without keys, only the peers can tell that this directory is not the original one.
   cluster.createDataDir(3)
-  for (const program of [cluster.run(1), cluster.run(3)]) {
+  const missing = "has received message \\d+ from node [13], whose log ends at \\d+; restore the"
+  const exits = [
+    { program: cluster.run(1), evidence: missing },
+    // The empty directory also has a new store ID, and either peer may be the first to object.
+    { program: cluster.run(3), evidence: `(${missing}|\\S+ expects another log; check that)` }
+  ]
+  for (const { program, evidence } of exits) {
     const { code, stderr } = await program.ended
     assert.strictEqual(code, 1)
-    assert.match(stderr, /halted: data directory is empty or stale: node \d has received message /)
     assert.match(
       stderr,
-      / \d+ from node [13], whose log ends at \d+; restore the latest data directory /
+      new RegExp(`halted: data directory is empty or stale: node \\d ${evidence}`)
     )
   }
 
