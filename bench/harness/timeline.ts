@@ -49,7 +49,7 @@ const getUsualGapMs = (completions: Completions, fromMs: number, toMs: number): 
   return gaps.find(({ ms }) => (leftMs -= ms) <= 0)!.ms
 }
 
-/** Returns the second longest gap, since a gap that recurs is normal for the system. */
+/** Returns the longest pause that occurs at least twice, which is the second longest gap. */
 const getRecurringGapMs = (completions: Completions, fromMs: number, toMs: number): number =>
   listGaps(completions, fromMs, toMs).sort((a, b) => b.ms - a.ms)[1]?.ms ?? 0
 

@@ -49,7 +49,7 @@ export const drawPlots = (panels: ReadonlyArray<Panel>): ReadonlyArray<string> =
             ...(resolveAxis(panel.x).label === label ? [Number(x)] : [])
           ])
         )
-    // Any stall would make a scale logarithmic if the values over time had a say.
+    // Timelines fall close to zero during a stall, so only the results choose the kind of scale.
     const results = listValues(false)
     return makeScale(label, [...results, ...listValues(true)], needsLogScale(results))
   }

@@ -34,7 +34,7 @@ export interface MemberIdentity {
   readonly group: GroupConfig
   /** Whether the group has accepted this member and the member has caught up. */
   readonly hasJoined: boolean
-  /** Whether it has asked for its own removal after a failed start, and may thus join again. */
+  /** Whether the member removed itself after a failed start. If so, it needs no `readmit`. */
   readonly hasWithdrawn?: boolean
   /** Why this member must never run again, once its data is known to be corrupt or stale. */
   readonly dataLoss?: string

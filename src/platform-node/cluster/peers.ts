@@ -173,7 +173,7 @@ export class Peers {
       status = await this.options.call(address, change)
     } catch (error) {
       const problem = describeFailure(address, error)
-      // A node closes its connections when it stops waiting, so only a repetition is a sign of TLS.
+      // A starting node replaces its listener once, so only a repeated close is a sign of TLS.
       if (mayRequireTls(error) && previous === problem) this.report(address, problem)
       this.problems.set(address, problem)
       return
