@@ -65,6 +65,8 @@ export class Observer {
   private readonly feeds = new Map<ReplicaProcess, Feed>()
   private readonly acknowledged: Array<Acknowledgment> = []
   private checkedIndex = -1
+  /** The index of the state that violates the invariant, if that is the run's failure. */
+  private violatedIndex = -1
 
   constructor(
     scheduler: Scheduler,
@@ -79,6 +81,17 @@ export class Observer {
     // A `whileLeader` job makes a new leader write its first log entry immediately, rather than at
     // its first command. Half of the runs have a job, so that both cases are covered.
     this.runsJobs = scheduler.random.chance(500)
+  }
+
+  /**
+   * The run's failure, if any. Read it once the run has ended, because a replica can publish a state
+   * before its feed has emitted the commands that led to it.
+   */
+  get failure(): string | undefined {
+    const { scheduler, violatedIndex: index } = this
+    if (!this.commands.has(index)) return scheduler.failure
+    const { text } = this.events.get(index)!
+    return `${scheduler.failure}\nLast command applied: ${text} (index ${index})`
   }
 
   /** Follows a replica until its process ends. */
@@ -205,10 +218,8 @@ export class Observer {
     if (!isCurrent || index <= this.checkedIndex) return
     this.checkedIndex = index
     const fail = (what: string): void => {
-      const command = this.commands.has(index) ? this.events.get(index)?.text : undefined
-      const last =
-        command === undefined ? "" : `\nLast command applied: ${command} (index ${index})`
-      this.scheduler.fail(`${what} in state ${formatValue(state)}${last}`)
+      if (this.scheduler.failure === undefined) this.violatedIndex = index
+      this.scheduler.fail(`${what} in state ${formatValue(state)}`)
     }
     try {
       if (this.invariant?.(state) === false) fail("invariant violated")

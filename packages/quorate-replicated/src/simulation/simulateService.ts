@@ -126,7 +126,7 @@ export const simulateService = async (options: ServiceSimulation): Promise<Servi
   }
   await withSimulatedGlobals(() => scheduler.run(main))
   return {
-    failure: scheduler.failure,
+    failure: observer.failure,
     schedule,
     planned: plan.length,
     reached,
