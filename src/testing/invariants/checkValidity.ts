@@ -68,5 +68,8 @@ const hasFieldsOf = (command: object, request: object): boolean =>
   Object.entries(command).every(([name, value]) => {
     const isOmitted = value instanceof Uint8Array && value.length === 0
     if (name.startsWith("$") || !(name in request) || isOmitted) return true
-    return stringify(value) === stringify(Reflect.get(request, name))
+    const sent: unknown = Reflect.get(request, name)
+    // Formatting a large request would take most of a simulation's time.
+    if (value instanceof Uint8Array && sent instanceof Uint8Array) return bytesEqual(value, sent)
+    return stringify(value) === stringify(sent)
   })
