@@ -694,6 +694,9 @@ const NO_PAGES: ReadonlyArray<never> = []
 type TreeNodes<Value> = ReadonlyArray<TreeNode<Value>>
 /** Replaces each branch with its children. `flatMap` would be several times slower. */
 const descend = <Value>(nodes: TreeNodes<Value>): TreeNodes<Value> => {
+  // One write changes one branch per level, whose children need no copy.
+  const [first] = nodes
+  if (nodes.length === 1 && !(first instanceof Page)) return first!.children
   const below: Array<TreeNode<Value>> = []
   for (const node of nodes) {
     if (node instanceof Page) below.push(node)
