@@ -163,6 +163,12 @@ export const LIMITS = {
    */
   peerVoteBytesMax: 268_435_456,
   /**
+   * In a Byzantine group, the maximum memory of one member's votes in lanes, beyond the size of the
+   * commands that the node has executed since its second-last checkpoint. At the limit, the node
+   * drops a vote, and requests it again once there is room. The limit grows while the node is stuck.
+   */
+  peerLaneBytesMax: 16_777_216,
+  /**
    * The maximum number of early votes that a node buffers from one member, up to
    * `peerInFlightBytesMax` in total. At the limit, the node drops the oldest message, and requests
    * that message again when its instance opens.

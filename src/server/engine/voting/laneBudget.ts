@@ -1,0 +1,123 @@
+/**
+ * Bounds the memory of each member's votes in lanes, as voteBudget.ts does in calls.
+ *
+ * A lane's window counts indexes, and a Byzantine member can fill every index with a message of the
+ * maximum size. A correct member's large votes, in contrast, carry commands that soon execute. A
+ * member may therefore exceed `peerLaneBytesMax` only by the commands that this node has executed
+ * since its second-last checkpoint. A vote that does not fit is dropped, and is requested again once
+ * there is room.
+ *
+ * The node may need a dropped vote to make room. A full budget therefore grows under the same
+ * conditions as a stuck lane does (docs/decisions/0089-growing-lanes.md).
+ *
+ * Invariants:
+ * - A member exceeds its budget by at most one vote.
+ * - A budget is k times `peerLaneBytesMax` only if the node was stuck for 2^(k - 2) seconds.
+ */
+
+import { RankSet } from "../../../base/rankSet.ts"
+import type { EngineState } from "../engineState.ts"
+import type { Method } from "../handlers/method.ts"
+import { resumeLane } from "../peers/voteRouting.ts"
+import { GROWTH_DELAY_MS, type Instance, type ProtocolLane } from "./lanes.ts"
+import { toPosition, type VoteCharge } from "./voteBudget.ts"
+
+interface Account {
+  /** The multiple of `peerLaneBytesMax` to which the budget has grown. */
+  factor: number
+  /** By lane, the range of indexes with dropped votes. */
+  readonly dropped: Map<ProtocolLane, { readonly low: number; readonly high: number }>
+}
+
+const sum = <T>(items: Iterable<T>, toNumber: (item: T) => number): number => {
+  let total = 0
+  for (const item of items) total += toNumber(item)
+  return total
+}
+
+const countApplied = ({ machines }: EngineState): number =>
+  sum(machines.values(), ({ appliedBytes }) => appliedBytes)
+
+export class LaneBudget {
+  /** By rank, for the members that have reached their budgets. */
+  private readonly accounts = new Map<number, Account>()
+  /** The applied bytes at the last two checkpoints, and the manual watermarks since the last. */
+  private checkpoints = { before: 0, last: 0, watermarks: 0 }
+  /** Set while the node may need a dropped vote. `progress` changes when a call or command ends. */
+  private stuck: { readonly progress: number; readonly sinceMs: number } | undefined
+
+  /** Charges a member's vote to its instance, once. Returns false if the vote must be dropped. */
+  charge(
+    state: EngineState,
+    lane: ProtocolLane,
+    instance: Instance,
+    { number: phase, latestKeys }: Method,
+    { rank, round, bytes }: Pick<VoteCharge, "rank" | "round" | "bytes">
+  ): boolean {
+    // A vote in a later round may replace its author's earlier vote, and then inherits the charge.
+    const position = toPosition({ rank, phase, round: latestKeys > 0 ? round % latestKeys : round })
+    const charged = instance.charges?.get(position)?.bytes ?? 0
+    if (charged >= bytes) return true
+    if (this.getRoom(state, rank) > 0) {
+      instance.charges ??= new Map()
+      instance.charges.set(position, { rank, phase, round, client: "", bytes })
+      lane.addVoteBytes(rank, bytes - charged)
+      return true
+    }
+    const account = this.accounts.get(rank) ?? { factor: 1, dropped: new Map() }
+    this.accounts.set(rank, account)
+    const { index } = instance
+    const { low = index, high = index } = account.dropped.get(lane) ?? {}
+    account.dropped.set(lane, { low: Math.min(low, index), high: Math.max(high, index) })
+    return false
+  }
+
+  /** Requests the dropped votes that the node would now accept. Runs on every tick. */
+  requestDropped(state: EngineState): void {
+    const watermarks = sum(state.lanes.values(), (lane) =>
+      lane.hasManualWatermark ? lane.lowWatermark : 0
+    )
+    if (watermarks !== this.checkpoints.watermarks)
+      this.checkpoints = { before: this.checkpoints.last, last: countApplied(state), watermarks }
+    this.growIfStuck(state)
+    for (const [rank, { factor, dropped }] of this.accounts) {
+      // With less room, most of the retransmitted votes would be dropped again.
+      const spare = this.getRoom(state, rank) / state.limits.peerLaneBytesMax - 0.5
+      if (spare < 0) continue
+      for (const [lane, { low, high }] of dropped) {
+        lane.dropIndex(rank, low)
+        lane.dropIndex(rank, high)
+        resumeLane(state, lane)
+      }
+      // A budget returns to its original size once that leaves enough room too.
+      if (dropped.size === 0 && spare >= factor - 1) this.accounts.delete(rank)
+      dropped.clear()
+    }
+  }
+
+  private growIfStuck(state: EngineState): void {
+    const { atMs, system } = state
+    const queues = Array.from(state.handlers.protocols.values(), ({ calls }) => calls)
+    const waiting = [...this.accounts].filter(([, { dropped }]) => dropped.size > 0)
+    const ranks = waiting.map(([rank]) => rank)
+    // One member may be Byzantine. It suffices only if a call shows that the protocol is stuck.
+    const needsRoom = queues.some(({ count }) => count > 0)
+      ? waiting.length > 0
+      : system.oneCorrect.has(RankSet.of(system.size, ranks))
+    if (!needsRoom) return void (this.stuck = undefined)
+    const progress = sum(queues, ({ endedCount }) => endedCount) + countApplied(state)
+    if (progress !== this.stuck?.progress) this.stuck = { progress, sinceMs: atMs }
+    const { sinceMs } = this.stuck
+    for (const [, account] of waiting) {
+      if (atMs < sinceMs + GROWTH_DELAY_MS * 2 ** (account.factor - 1)) continue
+      account.factor++
+      this.stuck = undefined
+    }
+  }
+
+  private getRoom(state: EngineState, rank: number): number {
+    const budget = (this.accounts.get(rank)?.factor ?? 1) * state.limits.peerLaneBytesMax
+    const held = sum(state.lanes.values(), (lane) => lane.getVoteBytes(rank))
+    return budget + countApplied(state) - this.checkpoints.before - held
+  }
+}
