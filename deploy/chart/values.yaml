@@ -7,6 +7,8 @@ command: []
 # The image's command for `bootstrap`, `status` and `remove`: quorate or quorate-replicated.
 cli: [quorate]
 env: []
+# Overrides of each node's limits. Example: { clientBytesMax: 8388608 }
+limits: {}
 
 # Change this with `helm upgrade`, which removes members before it stops them.
 replicas: 3

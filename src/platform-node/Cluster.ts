@@ -11,6 +11,7 @@
  * | `QUORATE_DATA_DIR` | This node's data directory, if the group is durable |
  * | `QUORATE_LISTEN` | The address to bind, if it differs from the node's listed address |
  * | `QUORATE_METRICS` | The `[host:]port` for `/metrics`, `/healthz` and `/readyz`, if any |
+ * | `QUORATE_LIMITS` | Overrides of this node's limits, such as `clientBytesMax=8388608` |
  *
  * They are read through Effect's `ConfigProvider`. See docs/operations/clusters.md.
  */
@@ -59,6 +60,7 @@ import { exitOnHalt } from "./exitOnHalt.ts"
 import { readKeyFile } from "./files/readText.ts"
 import { LINK_PATH } from "./http2/frameStream.ts"
 import { layerPrometheus } from "./Metrics.ts"
+import { parseLimits } from "./replicaLimits.ts"
 import { stopMain } from "./runMain.ts"
 
 /** The settings that a program fixes for all of its nodes and clients. */
@@ -213,6 +215,8 @@ const readSettings = Effect.fnUntraced(function* (
   const secret = yield* readVariable("QUORATE_SECRET")
   const dataDir = (yield* readVariable("QUORATE_DATA_DIR")) ?? ""
   const listen = yield* readVariable("QUORATE_LISTEN")
+  const overrides = yield* readVariable("QUORATE_LIMITS")
+  const limits = yield* tryEnvironment(() => parseLimits(overrides))
   const address = addresses[Number(id) - 1]
   if (address === undefined)
     return yield* fail(
@@ -248,7 +252,18 @@ const readSettings = Effect.fnUntraced(function* (
     services: [],
     ports: nodeClusterPorts
   }
-  return { ...constants, template, address, listen, dataDir, tls, operators, report, signal }
+  return {
+    ...constants,
+    template,
+    address,
+    listen,
+    dataDir,
+    limits,
+    tls,
+    operators,
+    report,
+    signal
+  }
 })
 
 const BYZANTINE_NOTICE =

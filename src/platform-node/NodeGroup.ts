@@ -30,8 +30,6 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import { toHex } from "../base/bytes.ts"
-import { findViolatedConstraint } from "../base/checkLimits.ts"
-import { LIMITS } from "../base/limits.ts"
 import { isNodeId, type NodeId } from "../base/NodeId.ts"
 import type { Signer } from "../base/ports.ts"
 import { GroupConfigError, makeConfigError, type StorageError } from "../group/errors.ts"
@@ -57,6 +55,7 @@ import { isTlsAddress } from "./http2/tls.ts"
 import { findInvalidProxy } from "./http2/trustedProxies.ts"
 import { getSharePath, readKeyShares } from "./keys/keyShares.ts"
 import { CLIENT_KEY_FILE, nodeVerifier } from "./keys/nodeKeys.ts"
+import { type ReplicaLimits, validateLimits } from "./replicaLimits.ts"
 
 export { createDataDir } from "./dataDirectory.ts"
 export type { Discovery } from "./discovery/discovery.ts"
@@ -328,69 +327,6 @@ export interface MemberOptions
   readonly limits?: ReplicaLimits
 }
 
-/**
- * The resource limits that an operator can set for each node.
- * @inline
- */
-interface ReplicaLimits {
-  /**
-   * The maximum number of connected clients, up to 1,024. Further connections are rejected.
-   * @defaultValue 1,024
-   */
-  readonly clientLinksMax?: number
-  /**
-   * The maximum number of pending calls of all clients. Further calls fail with
-   * `resource_exhausted`.
-   * @defaultValue 262,144
-   */
-  readonly callsMax?: number
-  /**
-   * The maximum number of pending calls of one client. Further calls fail with
-   * `resource_exhausted`.
-   * @defaultValue 32,768
-   */
-  readonly callsPerClientMax?: number
-  /**
-   * The maximum size of the pending requests and unacknowledged replies of all clients, in bytes.
-   * @defaultValue 256 MiB
-   */
-  readonly clientsBytesMax?: number
-  /**
-   * The maximum size of the pending requests and unacknowledged replies of one client, in bytes.
-   * @defaultValue 32 MiB
-   */
-  readonly clientBytesMax?: number
-  /**
-   * The maximum number of pending Effects of phase handlers, where an Effect counts once for every
-   * 4 KiB of its call's votes. The node stops voting in new calls before 75% of this is in use.
-   * @defaultValue 16,384
-   */
-  readonly pendingEffectsMax?: number
-  /**
-   * How far the node may fall behind a client without missing a decision, in multiples of 1,024
-   * calls, up to 64. Beyond it, the node reports a gap.
-   * @defaultValue 1
-   */
-  readonly lateWindowsMax?: number
-  /**
-   * The maximum size of the messages that the node keeps for unreachable peers, in bytes.
-   * @defaultValue 64 MiB
-   */
-  readonly sentLogBytesMax?: number
-  /**
-   * The maximum growth of the write-ahead log between checkpoints, in bytes. Beyond it, calls fail
-   * with `resource_exhausted` until the next checkpoint is persisted.
-   * @defaultValue 1 GiB
-   */
-  readonly logBytesMax?: number
-  /**
-   * In a Byzantine group, the work that each member or client may cause per 50 ms beyond its share
-   * of the load. One unit takes about a microsecond. Further messages from that sender wait.
-   * @defaultValue 5,000, which is also the minimum
-   */
-  readonly workPerTick?: number
-}
-
 /** The options of a shared host, which apply to all of its nodes; see {@link layerHost}. */
 interface HostOptions extends Pick<MemberOptions, "listenTls" | "trustedProxies" | "tls"> {
   /**
@@ -582,20 +518,7 @@ const makeMember = Effect.fnUntraced(function* (
   if (listenProblem !== undefined)
     return yield* new GroupConfigError({ location: path, ...listenProblem })
   const { allowAnonymous, learner, penalties, limits } = options ?? {}
-  // Check the constraints with the default `clientLinksMax`. A port may serve several nodes, so its
-  // connection limit is derived from the default, and one node's override does not change it.
-  const { clientLinksMax } = LIMITS
-  const violation = limits && findViolatedConstraint({ ...LIMITS, ...limits, clientLinksMax })
-  if (violation !== undefined) {
-    const reason = `the limits violate a constraint: ${violation}`
-    return yield* makeConfigError(path, reason, "adjust the related limits together")
-  }
-  // Protocols size their retransmissions for the default, so less could throttle a correct member.
-  if ((limits?.workPerTick ?? LIMITS.workPerTick) < LIMITS.workPerTick) {
-    const reason = `workPerTick is below ${LIMITS.workPerTick}`
-    return yield* makeConfigError(path, reason, "raise it, or omit it to use that default")
-  }
-  const problem = penalties && validatePenalties(penalties)
+  const problem = (limits && validateLimits(limits)) ?? (penalties && validatePenalties(penalties))
   if (problem !== undefined) return yield* new GroupConfigError({ location: path, ...problem })
   const ports = yield* HostPorts
   const sharePath = options?.keyShare ?? findDefaultShare(options?.key, group)

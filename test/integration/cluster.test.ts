@@ -220,6 +220,29 @@ it("an empty node reports that a cluster's protocol is not reconfigurable", asyn
   await cluster.logs(/cannot join cluster .*: .* has no "reconfigurable" state machine/)
 })
 
+it.each([
+  ["clientBytesMax=8M", /expected a name and a positive integer/],
+  ["tickMs=1", /expected one of clientLinksMax, .*, got "tickMs"/],
+  ["clientBytesMax=1", /clientBytesMax must fit the largest request/]
+])("a node with the limits %s does not wait to join", async (limits, message) => {
+  const cluster = await setUp(paxos(store), STORE, 1)
+  const { started } = cluster.start(1, 1, "a", "a-1", { QUORATE_LIMITS: limits })
+  await expect(started).rejects.toThrow(message)
+})
+
+it("a cluster's node runs with the limits of its environment", async () => {
+  const cluster = await setUp(paxos(store), STORE, 1)
+  const { started } = cluster.start(1, 1, "a", "a-1", { QUORATE_LIMITS: "clientLinksMax=1" })
+  await cluster.logs(/waiting to join a cluster/)
+  await Promise.all([started, cluster.quorate(1, "bootstrap")])
+  const put = async (timeout: number) =>
+    (await cluster.connect(Paxos.layer, 1)).runPromise(
+      makePaxosClient(store).submit(PUT, { timeout })
+    )
+  await put(60_000)
+  await eventually(() => expect(put(1_000)).rejects.toThrow(/too many connected clients/))
+})
+
 it("a waiting node locks its data directory", async () => {
   const cluster = await setUp(paxos(store), STORE, 2)
   cluster.start(1, 2)

@@ -49,6 +49,13 @@ spec:
             - name: QUORATE_ID
               valueFrom:
                 fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
+            {{- $limits := list }}
+            {{- range $name, $value := .Values.limits }}
+            {{- $limits = append $limits (printf "%s=%d" $name (int64 $value)) }}
+            {{- end }}
+            {{- with $limits }}
+            - { name: QUORATE_LIMITS, value: {{ join "," . | quote }} }
+            {{- end }}
             {{- range .Values.env }}
             - {{ toJson . }}
             {{- end }}

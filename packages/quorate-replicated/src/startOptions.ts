@@ -119,7 +119,8 @@ export const withEnvironment = (options: StartOptions, environment: NodeJS.Proce
   const read = (name: string) => environment[`QUORATE_${name}`] || undefined
   const { nodes = read("NODES"), id = read("ID"), dataDir = read("DATA_DIR") } = options
   const { listen = read("LISTEN"), metrics = read("METRICS") } = options
-  if (typeof dataDir === "string") return { ...options, nodes, id, dataDir, listen, metrics }
+  if (typeof dataDir === "string")
+    return { ...options, nodes, id, dataDir, listen, metrics, limits: read("LIMITS") }
   throw new TypeError(
     'missing "dataDir": set it or QUORATE_DATA_DIR to the directory for this replica\'s state'
   )

@@ -158,7 +158,7 @@ export class ClusterMember {
   /** Provides what `Replica.layer` requires. */
   layer(hooks: MemberHooks): ReturnType<typeof layerMember> {
     const { id, group, seed } = this.identity
-    const { listen, ports, operators } = this.settings
+    const { listen, limits, ports, operators } = this.settings
     const store = this.data && { dataDir: join(this.data.path, `${id}`) }
     const onHalt = (failure: Error): void => {
       if (this.stopping.signal.aborted) return
@@ -181,7 +181,7 @@ export class ClusterMember {
       Layer.effect(Member, member),
       Layer.sync(Transport, this.makeTransport)
     ).pipe(
-      Layer.provideMerge(layerMember(group, id, { listen, ...store })),
+      Layer.provideMerge(layerMember(group, id, { listen, limits, ...store })),
       Layer.provide(Layer.succeed(HostPorts, ports))
     )
   }

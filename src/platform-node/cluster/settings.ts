@@ -10,6 +10,7 @@ import type { LiveTls } from "../files/watchTls.ts"
 import { type HostPorts, nodeHostPorts } from "../hostPorts.ts"
 import type { DialTls } from "../http2/tls.ts"
 import { deriveSigner } from "../keys/nodeKeys.ts"
+import type { ReplicaLimits } from "../replicaLimits.ts"
 import { type CallNode, makeHttpCaller } from "./service.ts"
 
 export interface ClusterSettings {
@@ -20,6 +21,7 @@ export interface ClusterSettings {
   /** The address to listen on, if it differs. */
   readonly listen: string | undefined
   readonly dataDir: string
+  readonly limits: ReplicaLimits
   /** Admits peers and operators. It is absent only on loopback addresses or a trusted network. */
   readonly tls: Required<LiveTls> | undefined
   /** The public keys of the clients whose calls have `isOperator` set. */

@@ -28,6 +28,7 @@ export {
 } from "../../../../src/platform-node/http2/controlTransport.ts"
 export { splitHostPort } from "../../../../src/platform-node/http2/http2Sessions.ts"
 export { type DialTls, isCredentialFailure } from "../../../../src/platform-node/http2/tls.ts"
+export { parseLimits } from "../../../../src/platform-node/replicaLimits.ts"
 export { getCodec } from "../../../../src/protocol/codec.ts"
 export { getMethods } from "../../../../src/protocol/methodOptions.ts"
 export { getCallPort } from "../../../../src/runtime/client/callFunctions.ts"
