@@ -22,21 +22,14 @@
  *
  * @source Ongaro, Consensus: bridging theory and practice, 2014, section 9.6 (pre-vote)
  */
+
 import { Ballot, type NodeId, type QuorumSystem, type ReadOnly } from "quorate"
 import { Commands } from "quorate/consensus"
 import type { Proposal } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { getNextTickDelayMs } from "./idle.ts"
 import { isFollowing, LEASE_MS, renewLease } from "./lease.ts"
 import { slots } from "./paxos.ts"
-import {
-  canPropose,
-  isLeader,
-  NO_PROPOSAL,
-  type On,
-  type State,
-  type When,
-  WINDOW
-} from "./state.ts"
+import { canPropose, isLeader, type On, type State, type When, WINDOW } from "./state.ts"
 
 /** A pre-vote and its replies are in the candidate's sequence, where no other replaces them. */
 const preVotes = {
@@ -126,7 +119,7 @@ export const onSnapshotInstalled: When<{ readonly index: number }> = (context) =
     persist.lowWatermark(index + 1),
     setLowWatermark("slots", index + 1),
     update.next(Math.max(state.next, index + 1)),
-    update.proposed(NO_PROPOSAL),
+    update.pipeline(undefined),
     update.progress({ applied: index, stalledTicks: getElectionTicks(self, system) - 1 })
   ]
 }

@@ -11,11 +11,12 @@
  * @source Lamport, Paxos made simple, 2001, sections 2.2, 2.3 and 3
  * @source Howard, Malkhi and Spiegelman, Flexible Paxos, OPODIS 2016
  */
+
 import type { NodeId, QuorumSystem } from "quorate"
 import { Commands } from "quorate/consensus"
 import { compareFields } from "./knownFields.ts"
 import { grantLease, isFollowing } from "./lease.ts"
-import { isLeader, NO_PROPOSAL, type On } from "./state.ts"
+import { isLeader, type On } from "./state.ts"
 
 const ballots = {
   lane: "ballots",
@@ -106,7 +107,7 @@ export const promise: On<"promise"> = {
       return [
         update.leading(ballot),
         update.next(last + 1),
-        update.proposed(NO_PROPOSAL),
+        update.pipeline(undefined),
         update.reported(new Map()),
         ...proposals
       ]

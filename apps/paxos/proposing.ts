@@ -40,21 +40,21 @@ const propose = <Op extends DescMessage>(
 ) => {
   const { state, lanes, calls, clock, bodyBytesMax, update, forward } = context
   const { slots } = lanes
-  const { next: slot, proposed } = state
+  const { next: slot, pipeline } = state
   if (!canPropose(state, slots)) return []
-  const atMs = clock.nowMs
-  if (!Replication.shouldPropose(slot - 1 - slots.applied, proposed.atMs, atMs)) return []
+  const { nowMs } = clock
+  const plan = Replication.planBatch(pipeline, { slot, applied: slots.applied, nowMs }, calls)
+  if (plan === undefined) return []
   const limits = { bytes: bodyBytesMax - PROPOSAL_OVERHEAD_BYTES, countMax: BATCH_MAX }
-  const waiting = calls.after(proposed.lastCall)
-  const { batch, last: lastCall } = Commands.takeBatch(waiting, limits, atMs, (operation) =>
+  const { batch, taken } = Commands.takeBatch(plan.ready, limits, nowMs, (operation) =>
     Replication.checkPeerSupport(stateMachine.operation, operation.content, state.unknownFields)
   )
-  if (lastCall === 0) return []
+  if (taken.length === 0) return []
   return [
     renewLease(slot, context),
     forward.accept({ ballot: state.promised, slot, batch }),
     update.next(slot + 1),
-    update.proposed({ lastCall, atMs })
+    update.pipeline(plan.record(taken))
   ]
 }
 

@@ -1,4 +1,5 @@
 /** The durable and volatile state of a Paxos node. The engine stores the votes separately. */
+
 import { Ballot, type NodeId, type ReadOnly, type Service } from "quorate"
 import type { Replication } from "quorate/consensus"
 import type { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
@@ -43,8 +44,8 @@ export interface Volatile {
   leading: number
   /** The next slot that the node proposes while it leads. */
   next: number
-  /** The number of the last client call that this leader has proposed, and when it did so. */
-  proposed: { readonly lastCall: number; readonly atMs: number }
+  /** The calls that this leader has proposed. */
+  pipeline: Replication.Pipeline | undefined
   /** The uptime at which this node last granted the leader a lease by accepting a proposal. */
   followedMs: number
   /** The leader's recent proposals and their send times, from which its lease is measured. */
@@ -94,8 +95,6 @@ export type On<Method extends keyof Service.MethodsOf<Paxos>> = Service.HandlerO
 /** A hook or a timer. */
 export type When<Event = unknown> = Service.HookOf<Paxos, Declarations, Event>
 
-export const NO_PROPOSAL = { lastCall: 0, atMs: 0 }
-
 export const initialState = (): Durable => ({
   promised: 0,
   followed: 0,
@@ -114,7 +113,7 @@ export const initialVolatile = (): Volatile => ({
   reported: new Map(),
   leading: 0,
   next: 1,
-  proposed: NO_PROPOSAL,
+  pipeline: undefined,
   followedMs: 0,
   sent: [],
   transferBallot: 0,

@@ -76,12 +76,31 @@ type CheckpointContext = Context<"state" | "lanes" | "persist" | "update" | "set
   readonly forward: Pick<Context<"forward">["forward"], "stable">
 }
 
+/**
+ * The size of the batches after which a checkpoint is due, if their number has not caused one. Every
+ * replica counts the batches itself, so a Byzantine primary cannot postpone a checkpoint.
+ */
+export const CHECKPOINT_BYTES = 8_388_608
+
+/**
+ * Returns the size of the committed batches between the last checkpoint and `slot`, or `undefined`
+ * while an earlier slot has not committed.
+ */
+export const countBytesBefore = (
+  { state: { committed }, lanes: { slots } }: Context<"state" | "lanes">,
+  slot: number
+): number | undefined => {
+  if (slot === committed.slot + 1) return committed.bytes
+  // The replica has skipped the earlier slots by installing a checkpoint.
+  return slot === slots.applied + 1 ? 0 : undefined
+}
+
 /** Returns true if the replica may take a checkpoint after this slot, which replaces its last. */
 export const mayTakeCheckpoint = (
   { state, lanes: { slots }, offeredSnapshot }: Context<"state" | "lanes" | "offeredSnapshot">,
   slot: number
 ): boolean => {
-  // An earlier slot may still turn out to contain a backup, which also takes a checkpoint.
+  // An earlier slot's checkpoint may not have been taken yet.
   if (slot > slots.applied + 1) return false
   const last = offeredSnapshot()?.index ?? 0
   return last <= (state.stable?.round ?? 0) || last < (state.offered?.index ?? 0)

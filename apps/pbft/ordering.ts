@@ -17,14 +17,19 @@ import type { DescMessage } from "@bufbuild/protobuf"
 import { type NodeId, Proof, type QuorumSystem, type ReadOnly, type Vote } from "quorate"
 import { Batches, Replication } from "quorate/consensus"
 import { type Batch, Pbft, type Proposal as PrePrepare } from "../../gen/pbft/v1/pbft_quorate.ts"
-import { getLastProvableSlot, getWatermarks, mayTakeCheckpoint } from "./checkpoints.ts"
+import {
+  CHECKPOINT_BYTES,
+  countBytesBefore,
+  getLastProvableSlot,
+  getWatermarks,
+  mayTakeCheckpoint
+} from "./checkpoints.ts"
 import {
   cacheBatch,
   getBatch,
   getBatchKey,
   getPrimary,
   isFutureView,
-  NO_PROPOSAL,
   NULL_BATCH,
   type On,
   packBatch,
@@ -47,10 +52,10 @@ const slots = {
 } as const
 
 /** Returns the longest prefix of the calls that fits in one batch. */
-export const takeBatch = (
-  calls: Parameters<typeof Batches.takeBatch>[0],
+export const takeBatch = <Call extends { readonly proof: Proof.Verified<Proof.SignedRequest> }>(
+  calls: Iterable<Call>,
   bodyBytesMax: number
-): ReturnType<typeof Batches.takeBatch> => {
+) => {
   const bytes = Math.min(bodyBytesMax, BATCH_BYTES_MAX) - Batches.REQUEST_OVERHEAD_BYTES
   return Batches.takeBatch(calls, { bytes, countMax: BATCH_MAX })
 }
@@ -110,13 +115,12 @@ export const propose: When = (context) => {
     steps.push(forward.prePrepare({ view, slot, digest }))
   }
   // The primary of a new view proposes all pending calls again.
-  const { lastCall: previousCall, atMs: previousMs } =
-    state.proposed.view === view ? state.proposed : NO_PROPOSAL
-  if (slot > last || !Replication.shouldPropose(slot - 1 - applied, previousMs, clock.nowMs))
-    return steps
-  const { requests, last: lastCall } = takeBatch(calls.after(previousCall), bodyBytesMax)
+  const pipeline = state.proposed.view === view ? state.proposed.pipeline : undefined
+  const plan = Replication.planBatch(pipeline, { slot, applied, nowMs: clock.nowMs }, calls)
+  if (slot > last || plan === undefined) return steps
+  const { requests, taken } = takeBatch(plan.ready, bodyBytesMax)
   if (requests.length === 0) return steps
-  const proposed = { view, lastCall, atMs: clock.nowMs }
+  const proposed = { view, pipeline: plan.record(taken) }
   const sample = state.adoptedTime?.view === view ? state.adoptedTime : state.time
   const timeMs = Batches.estimateTime(sample, clock.nowMs)
   return [
@@ -325,12 +329,20 @@ export const commit: On<"commit"> = {
     const batch = getBatch(state, votes.value)
     if (batch === undefined) return wait
     releaseBatch(state, votes.value)
-    if (slot <= lanes.slots.applied) return []
+    if (slot <= Math.max(lanes.slots.applied, state.committed.slot)) return []
+    const before = countBytesBefore(context, slot)
+    if (before === undefined) return wait
+    const bytes = before + (state.batches.get(getBatchKey(votes.value))?.bytes.length ?? 0)
     const time = getNextClusterTime(state, view, batch, clock.nowMs)
     const { commands, isBackup } = decodeCached(batch)
-    const snapshot = isBackup || Batches.isCheckpoint(slot, getWatermarks(context))
+    const snapshot =
+      isBackup || bytes >= CHECKPOINT_BYTES || Batches.isCheckpoint(slot, getWatermarks(context))
     if (snapshot && !mayTakeCheckpoint(context, slot)) return wait
-    return [apply(commands, { snapshot }), time ? persist.time(time) : []]
+    return [
+      apply(commands, { snapshot }),
+      persist.committed({ slot, bytes: snapshot ? 0 : bytes }),
+      time ? persist.time(time) : []
+    ]
   }
 }
 

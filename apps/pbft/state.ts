@@ -38,6 +38,8 @@ export interface Durable {
   readonly prepared: Map<number, Proof.Verified<Certificate>>
   /** The certificate of the latest stable checkpoint. */
   stable: Proof.Verified<Certificate> | undefined
+  /** The size of the batches since the last checkpoint, up to the committed slot `slot`. */
+  committed: { readonly slot: number; readonly bytes: number }
   /** The number of this replica's last `Relay` message. */
   relayed: number
   /** The latest sample of cluster time; see ordering.ts. */
@@ -53,8 +55,8 @@ interface StoredBatch {
 
 /** The state that a restart resets. */
 export interface Volatile {
-  /** The primary's last proposal: its view, its last call, and when it was sent. */
-  proposed: { readonly view: number; readonly lastCall: number; readonly atMs: number }
+  /** The calls that this replica has proposed in the last view in which it was the primary. */
+  proposed: { readonly view: number; readonly pipeline: Replication.Pipeline | undefined }
   /**
    * The latest checkpoint that was ahead of this replica when a correct replica vouched for it,
    * with the replicas from which its snapshot can be fetched.
@@ -65,7 +67,7 @@ export interface Volatile {
   /** The applied index at the previous tick. */
   lastApplied: number
   /** The last call relayed to a primary that is suspected to be slow; see throughputMonitor.ts. */
-  lastRelayedCall: number
+  lastRelayedCall: Service.CallCursor
   timer: ViewTimer
   throughput: Throughput
 }
@@ -112,14 +114,13 @@ export const initialState = (): Durable => ({
   batches: new Map(),
   prepared: new Map(),
   stable: undefined,
+  committed: { slot: 0, bytes: 0 },
   relayed: 0,
   time: undefined
 })
 
-export const NO_PROPOSAL = { view: 0, lastCall: 0, atMs: 0 }
-
 export const initialVolatile = (): Volatile => ({
-  proposed: NO_PROPOSAL,
+  proposed: { view: 0, pipeline: undefined },
   offered: undefined,
   adoptedTime: undefined,
   lastApplied: 0,

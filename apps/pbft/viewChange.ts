@@ -52,6 +52,9 @@ const makeViewChange = (
   ...(stable && { stable: dropSurplusVotes(stable, system) })
 })
 
+/** The lowest rate at which a primary must order large requests: one megabyte per second. */
+const BYTES_PER_MS_MIN = 1_000
+
 /**
  * Runs every `tickMs`. A replica that is behind starts a state transfer. Any other replica relays
  * late calls to the primary, and suspects the primary when the timer of viewTimer.ts expires.
@@ -63,15 +66,16 @@ export const tick =
     const { applied } = slots
     // The timer waits for all calls that fit in the next batch. If it waited only for the oldest
     // call, a Byzantine primary could avoid a timeout by serving one call at a time.
-    const { requests, last } = takeBatch(calls.after(0), directives.bodyBytesMax)
+    const { requests, taken } = takeBatch(calls.after(0), directives.bodyBytesMax)
     const isBehind = offered !== undefined && offered.index > applied
     // A primary is not to blame while this replica is behind.
     const observation = {
       view,
       active,
       isLastPrimaryConnected: directives.isConnected(getPrimary(state.timer.view, system)),
-      oldestCall: calls.oldest?.number,
-      lastCall: isBehind ? 0 : last
+      nextBatch: isBehind ? [] : taken.map(({ number }) => number),
+      calls,
+      bytesPerTick: BYTES_PER_MS_MIN * tickMs
     }
     const timer = advanceTimer(state.timer, observation)
     const expected = view > state.timer.view ? lowerExpectation(state.throughput) : state.throughput
@@ -103,7 +107,9 @@ export const tick =
         directives.forward.suspect({ view: view + 1 })
       ]
     // Relays back off exponentially: they follow the first, second and fourth late tick, and so on.
-    if (!Number.isInteger(Math.log2(timer.waited)) || !active || primary === self) return steps
+    const isRelayDue =
+      timer.waited > state.timer.waited && Number.isInteger(Math.log2(timer.waited))
+    if (!isRelayDue || !active || primary === self) return steps
     // In a probation, another relay in this turn would supersede this one.
     if (throughput.probationTicks > 0) return [...steps, directives.update.lastRelayedCall(0)]
     return [...steps, ...sendRelay({ state, system, ...directives }, requests)]
@@ -121,7 +127,7 @@ const sendRelay = (
 }
 
 /**
- * A replica relays only its oldest pending calls, up to these limits. The primary holds a limited
+ * A replica relays only its first pending calls, up to these limits. The primary holds a limited
  * number of relayed calls per replica, and would evict the oldest ones to make room for more.
  */
 const RELAYED_MAX = { bytes: 2_097_152, countMax: 2_048 }
@@ -130,10 +136,10 @@ const RELAYED_MAX = { bytes: 2_097_152, countMax: 2_048 }
 export const relayNewCalls: When = (context) => {
   const { state, calls, bodyBytesMax, update } = context
   if (state.throughput.probationTicks === 0 || !state.active) return []
-  const limit = Batches.takeBatch(calls.after(0), RELAYED_MAX).last
-  if (state.lastRelayedCall >= limit) return []
-  const { requests, last } = takeBatch(calls.after(state.lastRelayedCall), bodyBytesMax)
-  return [update.lastRelayedCall(last), ...sendRelay(context, requests)]
+  const { requests, taken } = takeBatch(calls.after(state.lastRelayedCall), bodyBytesMax)
+  const first = Batches.takeBatch(calls.after(0), RELAYED_MAX).taken
+  if (!first.some(({ number }) => number === taken[0]?.number)) return []
+  return [update.lastRelayedCall(taken.at(-1)!.cursor), ...sendRelay(context, requests)]
 }
 
 export const suspect: On<"suspect"> = {

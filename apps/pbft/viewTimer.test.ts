@@ -1,12 +1,17 @@
 import { describe, expect, it } from "vitest"
 import { advanceTimer, hasExpired, STABLE_TICKS, startTimer, type ViewTimer } from "./viewTimer.ts"
 
-const IDLE = { active: true, isLastPrimaryConnected: true, oldestCall: undefined, lastCall: 0 }
+const MIB = 2 ** 20
+const pending = (call?: number, bytes = 0, endedBytes = 0) => ({
+  nextBatch: call === undefined ? [] : [call],
+  calls: { has: (number: number) => number === call, bytes, endedBytes }
+})
+const IDLE = { active: true, isLastPrimaryConnected: true, bytesPerTick: MIB / 4, ...pending() }
 
 /** Advances the timer by `ticks` in its current view, with `call` as the only open call. */
 const advanced = (timer: ViewTimer, ticks: number, call?: number): ViewTimer => {
   const { view, active } = timer
-  const seen = { ...IDLE, view, active, oldestCall: call, lastCall: call ?? 0 }
+  const seen = { ...IDLE, view, active, ...pending(call) }
   return Array.from({ length: ticks }).reduce<ViewTimer>((it) => advanceTimer(it, seen), timer)
 }
 const SLOWEST = startTimer(9, true, 6)
@@ -59,8 +64,22 @@ describe("the view-change timer", () => {
     expect(advanced(startTimer(9, false, 6), STABLE_TICKS).backoff).toBe(0)
   })
 
+  it.each([
+    ["small calls, however many it serves", 1_000, MIB, 2],
+    ["one large request that does not arrive", MIB, 0, 6],
+    ["32 MiB, of which it serves nothing", 32 * MIB, 0, 6],
+    ["32 MiB, of which it serves 1 MiB per tick", 32 * MIB, MIB, 37],
+    ["32 MiB, which it serves at once", 32 * MIB, 32 * MIB, 6]
+  ])("replaces a primary that censors a call beside %s", (_, bytes, perTick, expected) => {
+    // Other clients keep `bytes` pending.
+    let [timer, ticks] = [startTimer(0, true), -1]
+    while (!hasExpired(timer, true))
+      timer = advanceTimer(timer, { ...IDLE, view: 0, ...pending(1, bytes, ++ticks * perTick) })
+    expect(ticks).toBe(expected)
+  })
+
   it("stops counting while the primary is not to blame", () => {
-    const seen = { ...IDLE, view: 9, oldestCall: 1 }
+    const seen = { ...IDLE, view: 9, ...pending(1), nextBatch: [] }
     expect(advanceTimer(advanced(SLOWEST, 100, 1), seen).waited).toBe(0)
   })
 })

@@ -5,6 +5,10 @@
  * requires that it shrinks again. The timer counts ticks, which occur at a fixed interval, so the
  * other work of a tick (relaying calls, state transfer) does not slow down as the timeout grows.
  *
+ * Large requests take time to transmit, and each replica receives them in a different order. A tick
+ * therefore does not count while the primary serves enough bytes. This allowance ends once it has
+ * served as many bytes as were pending, so it cannot censor a call by serving other clients.
+ *
  * Invariants:
  * - The timeout doubles once per view change, however many views the replica skips.
  * - Within a view, the backoff never shrinks while the replica is waiting for a call.
@@ -23,13 +27,15 @@ export interface ViewTimer {
   readonly active: boolean
   /** How many times the base timeout is doubled. */
   readonly backoff: number
-  /**
-   * The timer waits for all pending calls up to this call number, or is stopped if it is 0. Calls
-   * are numbered in order of arrival.
-   */
-  readonly lastCall: number
-  /** The number of ticks for which those calls have been waiting. */
+  /** The numbers of the pending calls that the timer waits for. Without any, it is stopped. */
+  readonly awaited: ReadonlyArray<number>
+  /** The number of ticks for which those calls have been waiting, beyond the allowance. */
   readonly waited: number
+  /**
+   * The allowance, as positions in the stream of served bytes: the ticks so far have used it up to
+   * `used`, and it cannot grow once `limit` has been served.
+   */
+  readonly allowance: { readonly used: number; readonly limit: number }
   /** The ticks since `reviewBackoff` last reconsidered the backoff, and the longest wait since. */
   readonly stableTicks: number
   readonly longestWait: number
@@ -43,14 +49,22 @@ export interface Observation {
   readonly active: boolean
   /** Whether the node that was the primary at the last tick is connected. */
   readonly isLastPrimaryConnected: boolean
-  /** The number of the oldest open call, if there is one. */
-  readonly oldestCall: number | undefined
   /**
-   * The number of the last call that fits in the primary's next batch. It is 0 if no call is
+   * The numbers of the calls that the primary should propose next. There are none if no call is
    * pending, or if this replica is behind and so cannot blame the primary for a delay.
    */
-  readonly lastCall: number
+  readonly nextBatch: ReadonlyArray<number>
+  readonly calls: {
+    readonly has: (number: number) => boolean
+    readonly bytes: number
+    readonly endedBytes: number
+  }
+  /** The served bytes that excuse one tick. */
+  readonly bytesPerTick: number
 }
+
+/** The most allowance that a primary can have in hand: enough for one request in transit. */
+const ALLOWANCE_BYTES_MAX = 1_048_576
 
 /** The base timeout, in ticks. */
 const BASE_TICKS = 2
@@ -66,8 +80,9 @@ export const startTimer = (view: number, active: boolean, backoff = 0): ViewTime
   view,
   active,
   backoff,
-  lastCall: 0,
+  awaited: [],
   waited: 0,
+  allowance: { used: 0, limit: 0 },
   stableTicks: 0,
   longestWait: 0,
   isReviewed: false
@@ -76,11 +91,24 @@ export const startTimer = (view: number, active: boolean, backoff = 0): ViewTime
 /** Returns the timer after one more tick. */
 export const advanceTimer = (before: ViewTimer, observation: Observation): ViewTimer => {
   const timer = syncView(before, observation)
-  const { oldestCall = Number.POSITIVE_INFINITY, lastCall } = observation
-  const isLate = lastCall > 0 && oldestCall <= timer.lastCall
-  return reviewBackoff(
-    isLate ? { ...timer, waited: timer.waited + 1 } : { ...timer, lastCall, waited: 0 }
-  )
+  const { nextBatch, calls } = observation
+  const isLate = nextBatch.length > 0 && timer.awaited.some((number) => calls.has(number))
+  return reviewBackoff(isLate ? countTick(timer, observation) : startWaiting(timer, observation))
+}
+
+const startWaiting = (timer: ViewTimer, { nextBatch, calls }: Observation): ViewTimer => {
+  const { bytes, endedBytes } = calls
+  const used = endedBytes - Math.min(bytes, ALLOWANCE_BYTES_MAX)
+  return { ...timer, awaited: nextBatch, waited: 0, allowance: { used, limit: endedBytes + bytes } }
+}
+
+const countTick = (timer: ViewTimer, { calls, bytesPerTick }: Observation): ViewTimer => {
+  const { limit } = timer.allowance
+  const earned = Math.min(calls.endedBytes, limit)
+  const used = Math.max(timer.allowance.used, earned - ALLOWANCE_BYTES_MAX) + bytesPerTick
+  return used <= earned
+    ? { ...timer, allowance: { used, limit } }
+    : { ...timer, waited: timer.waited + 1 }
 }
 
 /**

@@ -66,9 +66,8 @@ export const alea = <App, Op extends DescMessage, Res extends DescMessage>(
     {
       subprotocols: { vcbc, aba },
       state: checkpoints.state,
-      // This node has proposed its share of the calls up to `proposed`, and must propose all of
-      // those up to `overdue`. Both are numbers of pending calls.
-      volatile: () => ({ ...checkpoints.volatile(), proposed: 0, overdue: 0 }),
+      // Besides its own share, this node must propose all calls whose number is at most `overdue`.
+      volatile: () => ({ ...checkpoints.volatile(), overdue: 0 }),
       lanes: {
         rounds: { window: 2 * checkpointInterval, manualWatermark: true },
         queues: { window: 2 * checkpointInterval, manualWatermark: true, perMember: true },
@@ -80,10 +79,10 @@ export const alea = <App, Op extends DescMessage, Res extends DescMessage>(
       timers: {
         catchUp: checkpoints.catchUp,
         // The paper's client sends a slow request to more nodes. Ours has already sent it to all.
-        overdue: ({ calls, update, setTimer }, before: number) => [
-          update.overdue(before),
-          setTimer("overdue", OVERDUE_MS, [...calls.after(before)].at(-1)?.number ?? before)
-        ]
+        overdue: ({ calls, update, setTimer }, before: number) => {
+          const newest = [...calls.after(0)].reduce((max, it) => Math.max(max, it.number), before)
+          return [update.overdue(before), setTimer("overdue", OVERDUE_MS, newest)]
+        }
       },
       onTurnEnd: (context) => {
         const { state, self, system, calls, lanes, outputs, isConnected, start, update } = context
@@ -95,14 +94,13 @@ export const alea = <App, Op extends DescMessage, Res extends DescMessage>(
           const peers = system.members.filter(isConnected)
           const own = [...calls.after(0)].filter(
             ({ number, call }) =>
-              number <= state.overdue ||
-              (number > state.proposed && peers[call.session.at(-1)! % peers.length] === self)
+              number <= state.overdue || peers[call.session.at(-1)! % peers.length] === self
           )
           const room = { bytes: getBatchBytesMax(context), countMax: batchMax }
-          const { requests, last } = Batches.takeBatch(own, room)
+          const { requests } = Batches.takeBatch(own, room)
           const { bytes: data } = Batches.pack(BatchSchema, create(BatchSchema, { requests }))
-          const proposed = [update.proposed(Math.max(state.proposed, last)), update.overdue(0)]
-          if (last > 0) steps.push(start.vcbc({ proposer: self, slot }, { data }), proposed)
+          if (requests.length > 0)
+            steps.push(start.vcbc({ proposer: self, slot }, { data }), update.overdue(0))
         }
         // Algorithm 3, the agreement component. Rounds run only while some queue has a batch.
         const has = (at: number) => outputs.vcbc(getHead(at, heads, system)) !== undefined

@@ -50,7 +50,7 @@ interface Volatile {
   /** The highest view that this node has requested. */
   requestedView: number
   /** The position of this node's last proposal, and the last proposed call and its height. */
-  proposed: { height: number; view: number; call: number; callHeight: number }
+  proposed: { height: number; view: number; call: Service.CallCursor; callHeight: number }
   /** The highest view in which a proposal from this node has committed a block of that view. */
   settledView: number
   /** The height of the last checkpoint whose QC this node has relayed. */
@@ -294,10 +294,10 @@ export const HotStuffNode = HotStuff.protocol(
       const isInFlight = view === proposed.view && proposed.callHeight > lanes.blocks.applied
       const before = isInFlight ? proposed.call : 0
       const room = { bytes: bodyBytesMax / 2, countMax: BATCH }
-      const { requests, last } = Batches.takeBatch(calls.after(before), room)
+      const { requests, taken } = Batches.takeBatch(calls.after(before), room)
       const callHeight = requests.length > 0 ? height : proposed.callHeight
       return [
-        update.proposed({ height, view, call: Math.max(before, last), callHeight }),
+        update.proposed({ height, view, call: taken.at(-1)?.cursor ?? before, callHeight }),
         high.chain.blocks[2]?.view === view ? update.settledView(view) : [],
         forward.propose({ height, view, justify: high.certificate, requests })
       ]

@@ -37,7 +37,6 @@ interface Timed {
   readonly clock: { readonly nowMs: number }
 }
 interface Call {
-  readonly number: number
   readonly proof: Proof.Verified<Proof.SignedRequest>
 }
 
@@ -46,7 +45,7 @@ interface Call {
  * batch may be empty, because finalizing it also finalizes the ancestors that contain the calls.
  */
 export const makeBatch = (
-  context: Timed & { calls: { after: (number: number) => Iterable<Call> }; bodyBytesMax: number },
+  context: Timed & { calls: { after: (cursor: 0) => Iterable<Call> }; bodyBytesMax: number },
   ancestors: Iterable<Batches.Batch>,
   countMax: number
 ) => {

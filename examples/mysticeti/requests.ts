@@ -53,9 +53,8 @@ export const selectRequests = (
     schedule.set(call.number, from)
     if (from <= round) due.push(call)
   }
-  const { requests } = Batches.takeBatch(due, { bytes, countMax: REQUESTS_MAX })
-  for (const { number } of due.slice(0, requests.length))
-    schedule.set(number, round + depth + TAKEOVER_ROUNDS)
+  const { requests, taken } = Batches.takeBatch(due, { bytes, countMax: REQUESTS_MAX })
+  for (const { number } of taken) schedule.set(number, round + depth + TAKEOVER_ROUNDS)
   return { requests, schedule }
 }
 
@@ -64,7 +63,7 @@ export const splitRequests = (
   requests: ReadonlyArray<Proof.Verified<Proof.SignedRequest>>,
   bytes: number
 ) => {
-  const rest = requests.map((proof) => ({ number: 0, proof }))
+  const rest = requests.map((proof) => ({ proof }))
   const batches: Array<ReadonlyArray<Proof.Verified<Proof.SignedRequest>>> = []
   do {
     const batch = Batches.takeBatch(rest, { bytes, countMax: REQUESTS_MAX }).requests

@@ -3,7 +3,7 @@
  * membership changes. Quotations are from figure 2 of the paper.
  * @source Ongaro and Ousterhout, In search of an understandable consensus algorithm, 2014
  */
-import type { Directive, NodeId, QuorumSystem, ReadOnly } from "quorate"
+import type { Directive, NodeId, QuorumSystem, ReadOnly, Service } from "quorate"
 import { CommandSchema, type Entry, Raft, RecordSchema } from "./gen/raft/v1/raft_quorate.ts"
 
 const [FOLLOWER, CANDIDATE, LEADER] = [0, 1, 2]
@@ -21,8 +21,8 @@ interface State {
 }
 interface Volatile {
   role: number
-  /** The number of the last pending call that this node appended as the leader. */
-  appended: number
+  /** The pending calls that this node has appended as the leader. */
+  appended: Service.CallCursor
 }
 const termAt = ({ log }: ReadOnly<State>, index: number): number => log.get(index)?.term ?? 0
 const hasEntry = (state: ReadOnly<State>, { index, term }: ReadOnly<Entry>): boolean =>
@@ -111,11 +111,11 @@ export const RaftNode = Raft.protocol(
       const entries = []
       let index = state.last
       let prevLogTerm = termAt(state, index)
-      for (const { number, call, message } of calls.after(state.appended)) {
+      for (const { cursor, call, message } of calls.after(state.appended)) {
         if (index > log.applied + log.window / 2) break
         const command = { call, amount: message.amount }
         const entry = { index: ++index, term, prevLogTerm, command }
-        entries.push(forward.appendEntries({ term, entry }), update.appended(number))
+        entries.push(forward.appendEntries({ term, entry }), update.appended(cursor))
         prevLogTerm = term
       }
       return [...done, ...entries]

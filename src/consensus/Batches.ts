@@ -21,7 +21,7 @@ export {
   isCheckpoint,
   makeCheckpoints
 } from "./checkpoints.ts"
-export { type MemberCheckpoints, makeMemberCheckpoints } from "./memberCheckpoints.ts"
+export { makeMemberCheckpoints } from "./memberCheckpoints.ts"
 
 /** The value that a leader proposes for one slot. */
 export interface Batch {
@@ -107,20 +107,20 @@ export const validateRequest = <Op extends DescMessage>(
  * Selects the longest prefix of the pending calls that fits in a batch. The first call is always
  * included, so reject oversized requests with {@link validateRequest}.
  *
- * @param calls the pending calls, in arrival order
+ * @param calls the pending calls, typically from `calls.after`
  * @param room the maximum size of the batch in bytes, and the maximum number of requests
  * @param undecided earlier batches that may still be decided, whose calls are skipped
- * @returns `{ requests, last }`, where `requests` are the signed requests and `last` is the
- * `number` of the last call in the batch, or 0 if the batch is empty
+ * @returns `{ requests, taken }`, where `taken` are the calls in the batch, and `requests` are their
+ * signed requests
  */
-export const takeBatch = (
-  calls: Iterable<{ readonly number: number; readonly proof: Verified<SignedRequest> }>,
+export const takeBatch = <Call extends { readonly proof: Verified<SignedRequest> }>(
+  calls: Iterable<Call>,
   room: { readonly bytes: number; readonly countMax: number },
   undecided?: Iterable<Batch>
 ) => {
   const fresh = undecided === undefined ? calls : excludeProposed(calls, undecided)
-  const prefix = takePrefix(fresh, room, ({ proof }) => getBatchedSize(proof))
-  return { requests: prefix.map(({ proof }) => proof), last: prefix.at(-1)?.number ?? 0 }
+  const taken = takePrefix(fresh, room, ({ proof }) => getBatchedSize(proof))
+  return { requests: taken.map(({ proof }) => proof), taken }
 }
 
 const toCallKey = ({ session, index }: SignedRequest): string => `${decodeLane(session)}${index}`

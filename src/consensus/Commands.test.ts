@@ -15,7 +15,7 @@ const id = { session: new Uint8Array(22), index: 1, method: "submit" }
 const caller = { clientKey: new Uint8Array(32).fill(3), isOperator: true }
 const makeBatch = (contents: ReadonlyArray<Uint8Array>): Uint8Array => {
   const call = { ...id, ...caller }
-  const calls = contents.map((content, at) => ({ number: at + 1, call, message: { content } }))
+  const calls = contents.map((content) => ({ call, message: { content } }))
   return takeBatch(calls, { bytes: 1e6, countMax: 99 }, 5).batch
 }
 

@@ -21,30 +21,30 @@ export const fitsBatch = (operation: Pick<Operation, "content">, bytes: number):
  * Encodes the longest prefix of the pending calls that fits in a batch. The first call is always
  * included, so check its size with {@link fitsBatch}.
  *
- * @param calls the pending calls, in arrival order
+ * @param calls the pending calls, typically from `Replication.planBatch`
  * @param room the maximum size of the batch in bytes, and the maximum number of operations
  * @param timeMs the timestamp of the commands, in milliseconds since the Unix epoch
  * @param reject returns a reason if the replicas should reject an operation instead of executing it
- * @returns `{ batch, last }`, where `batch` is an encoded `quorate.v1.Batch` and `last` is the
- * `number` of its last call, or 0 if the batch is empty. Do not modify `batch`, because messages
- * that contain it may share its memory.
+ * @returns `{ batch, taken }`, where `batch` is an encoded `quorate.v1.Batch` and `taken` are its
+ * calls. Do not modify `batch`, because messages that contain it may share its memory.
  */
-export const takeBatch = (
-  calls: Iterable<{
-    readonly number: number
+export const takeBatch = <
+  Call extends {
     readonly call: CallId & CallerFields
     readonly message: Pick<Operation, "content">
-  }>,
+  }
+>(
+  calls: Iterable<Call>,
   room: { readonly bytes: number; readonly countMax: number },
   timeMs: number,
   reject?: (operation: Pick<Operation, "content">) => string | undefined
 ) => {
-  const prefix = takePrefix(
+  const taken = takePrefix(
     calls,
     room,
     ({ message }) => getBatchedSize(message) + (reject?.(message)?.length ?? 0)
   )
-  const entries = prefix.map(({ call, message }) => {
+  const entries = taken.map(({ call, message }) => {
     const rejection = reject?.(message)
     const isKept = rejection === undefined || isStopSignSession(decodeLane(call.session))
     // Build a new command, so that a client cannot supply its own timestamp or identity.
@@ -52,7 +52,7 @@ export const takeBatch = (
     return { call, command }
   })
   const batch = getCodec(InlineBatchSchema).encode({ entries })
-  return { batch, last: prefix.at(-1)?.number ?? 0 }
+  return { batch, taken }
 }
 
 /**

@@ -9,6 +9,7 @@ import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { Quorum } from "../quorum/quorumPredicate.ts"
 import type { VoteValue } from "../quorum/tally.ts"
 import type { Vote } from "../quorum/Vote.ts"
+import type { CallCursor } from "../server/engine/calls/fairQueue.ts"
 import type { Directives } from "../server/engine/handlers/directives.ts"
 import type {
   ApplyOptions,
@@ -391,12 +392,14 @@ export interface CallerIdentity {
 }
 
 /**
- * The calls that this node has accepted but not yet replied to, in order of arrival. A leader
- * typically reads them in `onTurnEnd` to form a batch. Calls that a handler refused are excluded.
+ * The calls that this node has accepted but not yet replied to. A leader typically reads them in
+ * `onTurnEnd` to form a batch. Calls that a handler refused are excluded.
  */
 export interface PendingCalls<M> {
   /** The number of pending calls. */
   readonly count: number
+  /** The total size of the pending calls' encoded requests, in bytes. */
+  readonly bytes: number
   /** The number of pending calls that have been answered since the node started. */
   readonly endedCount: number
   /** The total size of those calls' encoded requests, in bytes. */
@@ -406,10 +409,17 @@ export interface PendingCalls<M> {
   /** The call that has been pending longest, or `undefined` if no call is pending. */
   readonly oldest: PendingCall<M> | undefined
   /**
-   * Returns the pending calls whose `number` is greater than the argument, oldest first. Pass 0 for
-   * all pending calls.
+   * Returns the pending calls in the order in which a leader should serve them. Each client gets an
+   * equal share of the bytes, so a small call overtakes other clients' large calls. A client's own
+   * calls stay in their order of arrival. The oldest call comes first once it has been overtaken.
+   *
+   * @param cursor 0 for all pending calls, or the `cursor` of the last call that this node has taken
+   * @throws TypeError if `cursor` is neither
+   * @source Demers, Keshav and Shenker, Analysis and simulation of a fair queueing algorithm, 1989
    */
-  readonly after: (number: number) => Iterable<PendingCall<M>>
+  readonly after: (cursor: CallCursor) => Iterable<PendingCall<M>>
+  /** Returns true if the call with this `number` is still pending. */
+  readonly has: (number: number) => boolean
   /**
    * Returns true if this node has received or admitted the call, even if it has since replied. In
    * an open group, a Byzantine member can generate client keys and propose validly signed calls. To
@@ -425,6 +435,13 @@ export interface PendingCall<M> {
    * state with `update`, and never with `persist`.
    */
   readonly number: number
+  /**
+   * Makes `calls.after` skip this call, the calls that it returned before this one, and those that
+   * it skipped. Like `number`, it belongs in volatile state.
+   */
+  readonly cursor: CallCursor
+  /** The size of the encoded request, in bytes. */
+  readonly bytes: number
   /** The call's identity and caller. */
   readonly call: IncomingCall
   /** The client's request. */

@@ -93,6 +93,7 @@ export type {
   HookContext,
   Stateful
 } from "../protocol/stateful.ts"
+export type { CallCursor } from "../server/engine/calls/fairQueue.ts"
 export type { StateDigest } from "../server/engine/replication/stateDigests.ts"
 export type { SnapshotMetadata } from "../server/engine/types/snapshot.ts"
 

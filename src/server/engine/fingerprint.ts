@@ -11,7 +11,9 @@ export const computeFingerprint = (state: EngineState): ReadonlyArray<unknown> =
   [...state.handlers.protocols.values()].map(({ state, calls, waits }) => [
     state,
     waits.fingerprint,
-    [...calls.after(0)].map(({ session, index, number }) => [session.key, index, number]),
+    [...calls.all()].map(({ session, index, number, tag }) => [session.key, index, number, tag]),
+    calls.queue.virtualTime,
+    calls.isOldestOvertaken,
     calls.endedCount,
     calls.endedBytes,
     calls.waitedMs

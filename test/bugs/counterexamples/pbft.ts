@@ -60,7 +60,7 @@ interface SmallGroup extends ModelChecker.Options<Pbft> {
 const impatient = withContext(({ state }) => ({
   state: {
     ...state,
-    timer: { ...startTimer(state.view, state.active), waited: 1, lastCall: 1_000 }
+    timer: { ...startTimer(state.view, state.active), waited: 1, awaited: [1, 2, 3] }
   }
 }))
 

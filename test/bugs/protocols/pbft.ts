@@ -45,7 +45,7 @@ export const suite = defineSuite(
           ["],\n    quorum: (context) => {", ", (context) => {"],
           ["true }) : []\n      ]\n    }", "true }) : []] }]"],
           ["agreed: (context) => {", "agreed: { oneCorrect: (context) => {"],
-          ["persist.time(time) : []]", "persist.time(time) : []] }"]
+          ["persist.time(time) : []\n    ]", "persist.time(time) : []] }"]
         ]
       },
       violation: UNSAFE,
@@ -279,7 +279,7 @@ export const suite = defineSuite(
       edits: {
         [STATE]: [
           ["  prepared: new Map(),\n", ""],
-          ["proposed: NO_PROPOSAL,", "proposed: NO_PROPOSAL, prepared: new Map(),"],
+          ["lastApplied: 0,", "lastApplied: 0, prepared: new Map(),"],
           ["for (const slot of prepared.keys()) if (slot <= stable) prepared.delete(slot)", ""]
         ],
         [ORDERING]: [

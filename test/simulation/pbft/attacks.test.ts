@@ -184,7 +184,7 @@ it("takeBatch fits a batch into a message, even with signatures of the maximum s
   const client = new ColludingClient()
   const signed = client.put(client.session(1), 2 ** 32 - 1, "x", "a".repeat(2_000))
   const proof = { ...signed, signature: new Uint8Array(SIGNATURE_BYTES_MAX) }
-  const calls = Array.from({ length: 1_000 }, (_, at) => ({ number: at + 1, proof }))
+  const calls = Array.from({ length: 1_000 }, () => ({ proof }))
   const { requests } = takeBatch(calls, 100_000)
   const [view, slot, timeMs] = [2 ** 52 - 1, 2 ** 52, START_MS]
   const proposal = create(ProposalSchema, { view, slot, batch: { requests, timeMs } })
@@ -196,7 +196,7 @@ it("takeBatch takes fewer calls if they are large, so that the primary stays tim
   const client = new ColludingClient()
   const batchOf = (bytes: number) => {
     const proof = client.put(client.session(1), 1, "x", "a".repeat(bytes))
-    const calls = Array.from({ length: 64 }, (_, at) => ({ number: at + 1, proof }))
+    const calls = Array.from({ length: 64 }, () => ({ proof }))
     return takeBatch(calls, bodyBytesMax).requests.length
   }
   assert.deepStrictEqual([16_384, 500_000].map(batchOf), [15, 1])

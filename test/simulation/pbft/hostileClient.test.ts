@@ -170,7 +170,9 @@ it("the throughput monitor replaces a primary that slows down but avoids timeout
   // With 1 s ticks, the primary can delay each batch by 900 ms without causing a timeout.
   const protocol = pbft(store, { tickMs: 1_000 })
   const onTurnEnd: Handler = ({ state, clock, wait }, correct) =>
-    clock.uptimeMs > 11_000 && clock.nowMs < state.proposed.atMs + 900 ? wait : correct()
+    clock.uptimeMs > 11_000 && clock.nowMs < state.proposed.pipeline?.proposals.at(-1).atMs + 900
+      ? wait
+      : correct()
   const faultyProtocol = overrideHandlers({ onTurnEnd }, protocol)
   const writes = Effect.replicateEffect(put("x", "a"), 800, { concurrency: 8 })
   const clients = [Effect.andThen(writes, expectView(1))]

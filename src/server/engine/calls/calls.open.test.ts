@@ -7,7 +7,7 @@ import {
 } from "../../../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
 
-/** `ask` accepts or rejects a call. `list` returns the open calls after a given call number. */
+/** `ask` accepts or rejects a call. `list` returns the open calls after the first `after` of them. */
 const queue = makeProtocol(
   "q",
   {
@@ -21,10 +21,9 @@ const queue = makeProtocol(
       ({ message, calls, reply }) =>
         reply({
           oldest: calls.oldest?.message.text,
-          after: [...calls.after(message.after)].map(({ number, message }) => [
-            number,
-            message.text
-          ])
+          after: [...calls.after([...calls.after(0)][message.after - 1]?.cursor ?? 0)].map(
+            ({ number, message }) => [number, message.text]
+          )
         })
     ]
   },

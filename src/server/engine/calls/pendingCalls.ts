@@ -1,29 +1,37 @@
 /**
  * The queue of calls that a protocol has yet to answer.
  *
- * A leader builds batches from these calls, and a backup watches the oldest call to detect a faulty
- * leader. Calls are numbered on arrival, so that a handler can resume from the last call that it
- * saw.
+ * A leader builds batches from these calls, in the order of fairQueue.ts. A backup watches them to
+ * detect a faulty leader, and identifies them by the numbers that they receive on arrival.
  *
  * Invariant: numbers only increase, so a call that is removed and added again gets a new number.
  */
 import { assert } from "../../../base/assert.ts"
 import { RingMap } from "../../../base/ringMap.ts"
 import type { CallState } from "../handlers/method.ts"
+import { type Bounds, type CallCursor, extendCursor, FairQueue, isCovered } from "./fairQueue.ts"
 
 /** The ring's capacity. More pending calls than this are supported, but are rare and slower. */
 const RING_CALLS = 4_096
 
+/** The client of a relayed call may be unknown. */
+const getClient = ({ client, session }: CallState): string => client || session.key
+
 /**
- * The calls that a protocol has accepted but not yet answered, in arrival order. A call whose
- * latest attempt was rejected is excluded, because its client will retry it.
+ * The calls that a protocol has accepted but not yet answered. A call whose latest attempt was
+ * rejected is excluded, because its client will retry it.
  */
 export class PendingCalls {
   private readonly byNumber = new RingMap<CallState>(RING_CALLS)
+  readonly queue = new FairQueue<CallState>()
   /** The number of the oldest pending call, or of the next call if none is pending. */
   private first = 1
   /** The number of the most recently added call. */
   newest = 0
+  /** The total size of the pending calls' requests. */
+  bytes = 0
+  /** Whether a later call has been answered since the oldest call became the oldest. */
+  isOldestOvertaken = false
   /** Omits the calls that were dropped, because a client can cause any number of those. */
   endedCount = 0
   /** The total size of those calls' requests. */
@@ -44,6 +52,8 @@ export class PendingCalls {
     if (call.number > 0) return
     call.number = ++this.newest
     this.byNumber.set(call.number, call)
+    this.queue.add(getClient(call), call)
+    this.bytes += call.body.length
   }
 
   delete(call: CallState, isAnswered = false): void {
@@ -56,6 +66,9 @@ export class PendingCalls {
       this.endedCount++
       this.endedBytes += call.body.length
     }
+    this.isOldestOvertaken = call.number > this.first && (isAnswered || this.isOldestOvertaken)
+    this.bytes -= call.body.length
+    this.queue.delete(getClient(call), call, isAnswered)
     this.byNumber.delete(call.number)
     call.number = 0
     while (this.first <= this.newest && !this.byNumber.has(this.first)) this.first++
@@ -75,11 +88,34 @@ export class PendingCalls {
     return this.byNumber.get(this.first)
   }
 
-  /** Yields the pending calls whose numbers are greater than `number`, oldest first. */
-  *after(number: number): Generator<CallState> {
-    for (let at = Math.max(number + 1, this.first); at <= this.newest; at++) {
+  has(number: number): boolean {
+    return this.byNumber.has(number)
+  }
+
+  /** Yields the pending calls, oldest first. */
+  *all(): Generator<CallState> {
+    for (let at = this.first; at <= this.newest; at++) {
       const call = this.byNumber.get(at)
       if (call !== undefined) yield call
     }
+  }
+
+  /**
+   * Yields a view of each call beyond the cursor, in the order in which a leader should serve them.
+   * @param toView also receives what it needs to derive the call's cursor with `extendCursor`
+   */
+  *after<View>(
+    cursor: CallCursor,
+    toView: (call: CallState, bounds: Bounds, newest: number) => View
+  ): Generator<View> {
+    const { oldest, newest, first } = this
+    if (oldest === undefined) return
+    let bounds: Bounds = cursor === 0 ? [] : cursor.filter((bound) => bound.newest >= first)
+    if (this.isOldestOvertaken && !isCovered(bounds, oldest)) {
+      yield toView(oldest, bounds, first)
+      bounds = extendCursor(bounds, { tag: oldest.tag, number: first, newest: first })
+    }
+    const next = this.queue.read(bounds)
+    for (let call = next(); call !== undefined; call = next()) yield toView(call, bounds, newest)
   }
 }

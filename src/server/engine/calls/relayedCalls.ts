@@ -124,6 +124,9 @@ export const makeDetachedCall = (
       hasTriedRead: false,
       token: 0,
       number: 0,
+      tag: 0,
+      previous: undefined,
+      next: undefined,
       holders: 0,
       dueMs: 0,
       response: undefined

@@ -31,6 +31,7 @@ import {
   toSignedMessage
 } from "../../../wire/messages/signedMessage.ts"
 import { ResponseBuilder } from "../../../wire/status.ts"
+import { type Bounds, type CallCursor, extendCursor } from "../calls/fairQueue.ts"
 import type { PendingCalls } from "../calls/pendingCalls.ts"
 import { getClientIdentity } from "../calls/sessions.ts"
 import { CallView, getCalledMethod } from "../types/batch.ts"
@@ -108,6 +109,9 @@ export class PendingCallsView {
   get count(): number {
     return this.calls.count
   }
+  get bytes(): number {
+    return this.calls.bytes
+  }
   get endedCount(): number {
     return this.calls.endedCount
   }
@@ -119,19 +123,48 @@ export class PendingCallsView {
   }
   get oldest(): object | undefined {
     const { oldest } = this.calls
-    return oldest && toPendingCall(oldest)
+    return oldest && toPendingCall(oldest, [], oldest.number)
   }
-  *after(number: number): Generator<object> {
-    for (const call of this.calls.after(number)) yield toPendingCall(call)
+  has(number: number): boolean {
+    return this.calls.has(number)
+  }
+  after(cursor: CallCursor): Generator<object> {
+    if (cursor !== 0 && !Array.isArray(cursor))
+      throw new TypeError(`calls.after expects 0 or a pending call's cursor, but got ${cursor}`)
+    return this.calls.after(cursor, toPendingCall)
   }
 }
 
-const toPendingCall = (call: CallState): object => ({
-  number: call.number,
-  call: new ClientCallView(call),
-  message: call.message,
-  proof: getSignedRequest(call)
-})
+/** Implements `Service.PendingCall`. */
+class PendingCallView {
+  readonly number: number
+  readonly bytes: number
+  readonly call: object
+  readonly message: object
+  readonly proof: unknown
+  readonly #tag: number
+  readonly #bounds: Bounds
+  readonly #newest: number
+
+  constructor(call: CallState, bounds: Bounds, newest: number) {
+    this.number = call.number
+    this.bytes = call.body.length
+    this.call = new ClientCallView(call)
+    this.message = call.message
+    this.proof = getSignedRequest(call)
+    this.#tag = call.tag
+    this.#bounds = bounds
+    this.#newest = newest
+  }
+
+  /** It is computed on demand, because a leader needs it only for the last call of a batch. */
+  get cursor(): CallCursor {
+    return extendCursor(this.#bounds, { tag: this.#tag, number: this.number, newest: this.#newest })
+  }
+}
+
+const toPendingCall = (call: CallState, bounds: Bounds, newest: number): object =>
+  new PendingCallView(call, bounds, newest)
 
 /** Creates the context for a one-way message's handler. */
 export const makeOneWayContext = (

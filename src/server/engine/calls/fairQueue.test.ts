@@ -1,0 +1,88 @@
+import { describe, expect, it } from "vitest"
+import { Prng } from "../../../base/prng.ts"
+import type { CallState } from "../handlers/method.ts"
+import { type CallCursor, extendCursor } from "./fairQueue.ts"
+import { PendingCalls } from "./pendingCalls.ts"
+
+const BODY = new Uint8Array(1_000_000)
+const LARGE = BODY.length
+
+const add = (calls: PendingCalls, client: string, bytes: number): CallState => {
+  const call = { client, body: BODY.subarray(0, bytes), number: 0, holders: 0 } as CallState
+  calls.add(call)
+  return call
+}
+const list = (calls: PendingCalls, after: CallCursor = 0) => [
+  ...calls.after(after, (call, bounds, newest) => ({
+    call,
+    cursor: extendCursor(bounds, { tag: call.tag, number: call.number, newest })
+  }))
+]
+const listClients = (calls: PendingCalls, after?: CallCursor): string =>
+  list(calls, after)
+    .map(({ call }) => call.client)
+    .join("")
+
+describe("the order of pending calls", () => {
+  it("gives each client the same number of bytes", () => {
+    const calls = new PendingCalls()
+    for (let i = 0; i < 3; i++) add(calls, "a", 20_000)
+    for (let i = 0; i < 4; i++) add(calls, "b", 9_000)
+    expect(listClients(calls)).toBe("bbabbaa")
+  })
+
+  it("lets a small call overtake large calls, also behind a cursor", () => {
+    const calls = new PendingCalls()
+    for (const client of "abab") add(calls, client, LARGE)
+    const { cursor } = list(calls)[0]!
+    add(calls, "s", 10)
+    expect(listClients(calls, cursor)).toBe("sbab")
+    expect(listClients(calls, list(calls, cursor)[0]!.cursor)).toBe("bab")
+  })
+
+  it("alternates between a stream of small calls and a backlog of large ones", () => {
+    const calls = new PendingCalls()
+    for (const client of "abab") add(calls, client, LARGE)
+    let served = ""
+    for (let i = 0; i < 8; i++) {
+      add(calls, "s", 10)
+      const { call } = list(calls)[0]!
+      served += call.client
+      calls.delete(call, true)
+    }
+    expect(served).toBe("sasbsasb")
+  })
+
+  it("gives a new client no credit for the time in which it was idle", () => {
+    const calls = new PendingCalls()
+    const backlog = Array.from({ length: 100 }, () => add(calls, "a", LARGE))
+    for (const call of backlog.slice(0, 97)) calls.delete(call, true)
+    for (let i = 0; i < 3; i++) add(calls, "b", LARGE)
+    expect(listClients(calls)).toBe("ababab")
+  })
+
+  it("hands out every call exactly once, in each client's order", () => {
+    for (let seed = 1; seed <= 20; seed++) {
+      const random = new Prng(seed)
+      const calls = new PendingCalls()
+      const waiting = new Set<CallState>()
+      let cursor: CallCursor = 0
+      for (let step = 0; step < 200; step++) {
+        if (random.chance(600))
+          waiting.add(add(calls, random.pick([..."abcd"]), random.pick([0, 500, 40_000, LARGE])))
+        const next = list(calls, cursor)
+        expect(next.map(({ call }) => call.number).sort((a, b) => a - b)).toEqual(
+          [...waiting].map(({ number }) => number)
+        )
+        for (const taken of next.slice(0, random.below(2) * random.below(3))) {
+          expect([...waiting].find(({ client }) => client === taken.call.client)).toBe(taken.call)
+          waiting.delete(taken.call)
+          cursor = taken.cursor
+        }
+        if (calls.count === 0 || random.chance(600)) continue
+        const ended = random.pick([...calls.all()])
+        calls.delete(ended, !waiting.delete(ended))
+      }
+    }
+  })
+})

@@ -1,0 +1,56 @@
+import { describe, expect, it } from "vitest"
+import { makeClient as makePaxosClient } from "../../apps/paxos/client.ts"
+import { paxos } from "../../apps/paxos/protocol.ts"
+import { makeClient as makePbftClient } from "../../apps/pbft/client.ts"
+import { pbft } from "../../apps/pbft/protocol.ts"
+import { store } from "../../apps/pbft/store.ts"
+import { mutateContext } from "../support/protocols/mutateHandlers.ts"
+import { BULK_BYTES, type BulkSystem, runBulkLoad } from "./bulkLoad.ts"
+
+/** The bulk clients' own calls wait for each other. */
+const PATIENT = { timeout: 60_000 }
+const toPut = (key: string, value: string) =>
+  ({ operation: { case: "put", value: { key, value } } }) as const
+
+const PAXOS: BulkSystem = {
+  protocol: paxos(store),
+  nodes: 3,
+  proposal: "accept",
+  put: (key, value) => makePaxosClient(store).submit(toPut(key, value), PATIENT)
+}
+const PBFT: BulkSystem = {
+  protocol: pbft(store),
+  nodes: 4,
+  byzantine: 0,
+  proposal: "prePrepare",
+  put: (key, value) => makePbftClient(store, PATIENT).submit(toPut(key, value))
+}
+const NETWORK = { mbitPerSec: 100, roundTripMs: 4, durationMs: 3_000 }
+
+describe("beside clients that write 1 MB values at 100 Mbit/s", () => {
+  it.each([
+    ["Multi-Paxos", PAXOS],
+    ["PBFT", PBFT]
+  ])("%s keeps its leader, and delays a small write by at most two of them", (_, system) => {
+    const alone = runBulkLoad(system, { ...NETWORK, bulkClients: 0 })
+    const loaded = runBulkLoad(system, { ...NETWORK, bulkClients: 8 })
+    const sendMs = ((system.nodes - 1) * 8 * BULK_BYTES) / (1_000 * NETWORK.mbitPerSec)
+    expect(loaded).toMatchObject({ failures: [], leaders: 1 })
+    expect(loaded.medianMs).toBeLessThanOrEqual(alone.medianMs + 2 * sendMs)
+    expect(loaded.longestMs).toBeLessThan(1_000)
+    expect(loaded.bulkPerSec).toBeGreaterThan((0.8 * 1_000) / sendMs)
+    // Over 40 large batches are ordered, so their size must have caused the log to be compacted.
+    expect(loaded.openSlotsMax).toBeLessThan(32)
+  })
+
+  it("PBFT replaces a primary that serves them but censors the small writes", () => {
+    const protocol = mutateContext(PBFT.protocol, ["onTurnEnd"], ({ self, calls, lanes }) => {
+      const after = (cursor: unknown) => [...calls.after(cursor)].filter((it) => it.bytes > 1_000)
+      return self === 1 && lanes.slots.applied > 0 ? { calls: { count: calls.count, after } } : {}
+    })
+    const load = { ...NETWORK, bulkClients: 1, durationMs: 5_000 }
+    const { failures, leaders, longestMs } = runBulkLoad({ ...PBFT, protocol }, load)
+    expect({ failures, leaders }).toEqual({ failures: [], leaders: 2 })
+    expect(longestMs).toBeLessThan(5_000)
+  })
+})
