@@ -77,8 +77,8 @@ type CheckpointContext = Context<"state" | "lanes" | "persist" | "update" | "set
 }
 
 /**
- * The size of the batches after which a checkpoint is due, if their number has not caused one. Every
- * replica counts the batches itself, so a Byzantine primary cannot postpone a checkpoint.
+ * The size of the batches after which a checkpoint is due, if their number has not caused one.
+ * Every replica counts the batches itself, so a Byzantine primary cannot postpone a checkpoint.
  */
 export const CHECKPOINT_BYTES = 8_388_608
 

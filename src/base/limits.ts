@@ -165,7 +165,8 @@ export const LIMITS = {
   /**
    * In a Byzantine group, the maximum memory of one member's votes in lanes, beyond the size of the
    * commands that the node has executed since its second-last checkpoint. At the limit, the node
-   * drops a vote, and requests it again once there is room. The limit grows while the node is stuck.
+   * drops a vote, and requests it again once there is room. The limit grows while the node is
+   * stuck.
    */
   peerLaneBytesMax: 16_777_216,
   /**

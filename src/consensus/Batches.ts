@@ -110,8 +110,8 @@ export const validateRequest = <Op extends DescMessage>(
  * @param calls the pending calls, typically from `calls.after`
  * @param room the maximum size of the batch in bytes, and the maximum number of requests
  * @param undecided earlier batches that may still be decided, whose calls are skipped
- * @returns `{ requests, taken }`, where `taken` are the calls in the batch, and `requests` are their
- * signed requests
+ * @returns `{ requests, taken }`, where `taken` are the calls in the batch, and `requests` are
+ * their signed requests
  */
 export const takeBatch = <Call extends { readonly proof: Verified<SignedRequest> }>(
   calls: Iterable<Call>,

@@ -5,9 +5,9 @@
  * large batch. When slots commit slowly, as over a WAN, that wait would add too much latency. The
  * leader may therefore propose another slot every 20 ms, up to eight in flight.
  *
- * A call that is in flight can no longer be overtaken, so the order of `calls` is fair only if large
- * calls wait at the leader and not in the network. A constant limit would be too high for a slow
- * network or too low for a distant one. The limit is instead what the group orders during its
+ * A call that is in flight can no longer be overtaken, so the order of `calls` is fair only if
+ * large calls wait at the leader and not in the network. A constant limit would be too high for a
+ * slow network or too low for a distant one. The limit is instead what the group orders during its
  * shortest commit, plus a little, as in delay-based congestion control.
  *
  * @source Wei, Jin, Low and Hegde, FAST TCP, IEEE/ACM Transactions on Networking, 2006
@@ -124,8 +124,8 @@ export const planBatch = <Call extends { readonly bytes: number; readonly cursor
 }
 
 /**
- * The last call may exceed `room`, so that a call of any size gets its turn. Small calls do not share
- * a batch with large ones, which would delay them.
+ * The last call may exceed `room`, so that a call of any size gets its turn. Small calls do not
+ * share a batch with large ones, which would delay them.
  */
 function* takeBytes<Call extends { readonly bytes: number }>(
   calls: Iterable<Call>,

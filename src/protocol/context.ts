@@ -413,7 +413,8 @@ export interface PendingCalls<M> {
    * equal share of the bytes, so a small call overtakes other clients' large calls. A client's own
    * calls stay in their order of arrival. The oldest call comes first once it has been overtaken.
    *
-   * @param cursor 0 for all pending calls, or the `cursor` of the last call that this node has taken
+   * @param cursor 0 for all pending calls, or the `cursor` of the last call that this node has
+   * taken
    * @throws TypeError if `cursor` is neither
    * @source Demers, Keshav and Shenker, Analysis and simulation of a fair queueing algorithm, 1989
    */

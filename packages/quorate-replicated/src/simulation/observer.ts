@@ -84,8 +84,8 @@ export class Observer {
   }
 
   /**
-   * The run's failure, if any. Read it once the run has ended, because a replica can publish a state
-   * before its feed has emitted the commands that led to it.
+   * The run's failure, if any. Read it once the run has ended, because a replica can publish a
+   * state before its feed has emitted the commands that led to it.
    */
   get failure(): string | undefined {
     const { scheduler, violatedIndex: index } = this

@@ -7,7 +7,9 @@ import {
 } from "../../../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
 
-/** `ask` accepts or rejects a call. `list` returns the open calls after the first `after` of them. */
+/**
+ * `ask` accepts or rejects a call. `list` returns the open calls after the first `after` of them.
+ */
 const queue = makeProtocol(
   "q",
   {

@@ -4,9 +4,9 @@
  * Each call receives a *tag* on arrival: the virtual time at which it would finish if all waiting
  * clients were served at the same rate in bytes. Calls are handed out in the order of their tags.
  *
- * Tags alone would starve a large call. It does not fit in a batch that begins with small calls, and
- * a stream of small calls advances virtual time very slowly. The oldest call therefore goes first
- * once another call has overtaken it, which gives it at least every second batch.
+ * Tags alone would starve a large call. It does not fit in a batch that begins with small calls,
+ * and a stream of small calls advances virtual time very slowly. The oldest call therefore goes
+ * first once another call has overtaken it, which gives it at least every second batch.
  *
  * Invariants:
  * - A client's calls are handed out in their order of arrival.

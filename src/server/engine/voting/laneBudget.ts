@@ -4,8 +4,8 @@
  * A lane's window counts indexes, and a Byzantine member can fill every index with a message of the
  * maximum size. A correct member's large votes, in contrast, carry commands that soon execute. A
  * member may therefore exceed `peerLaneBytesMax` only by the commands that this node has executed
- * since its second-last checkpoint. A vote that does not fit is dropped, and is requested again once
- * there is room.
+ * since its second-last checkpoint. A vote that does not fit is dropped, and is requested again
+ * once there is room.
  *
  * The node may need a dropped vote to make room. A full budget therefore grows under the same
  * conditions as a stuck lane does (docs/decisions/0089-growing-lanes.md).
