@@ -22,7 +22,7 @@ import { findTimeToAdopt, takeBatch } from "./ordering.ts"
 import { computeNewView, dropSurplusVotes, isValidViewChange, trimCertificate } from "./proofs.ts"
 import { getPrimary, isFutureView, type On, type State, type When } from "./state.ts"
 import { lowerExpectation, sampleThroughput } from "./throughputMonitor.ts"
-import { advanceTimer, hasExpired, startTimer } from "./viewTimer.ts"
+import { advanceTimer, hasExpired, startTimer, type ViewTimer } from "./viewTimer.ts"
 
 /**
  * Starts the timer. After a membership change, a replica starts from the final state of the
@@ -64,18 +64,16 @@ export const tick =
   ({ state, system, self, lanes: { slots }, calls, ...directives }) => {
     const { view, active, offered } = state
     const { applied } = slots
-    // The timer waits for all calls that fit in the next batch. If it waited only for the oldest
-    // call, a Byzantine primary could avoid a timeout by serving one call at a time.
-    const { requests, taken } = takeBatch(calls.after(0), directives.bodyBytesMax)
+    const bytesPerTick = BYTES_PER_MS_MIN * tickMs
     const isBehind = offered !== undefined && offered.index > applied
     // A primary is not to blame while this replica is behind.
     const observation = {
       view,
       active,
       isLastPrimaryConnected: directives.isConnected(getPrimary(state.timer.view, system)),
-      nextBatch: isBehind ? [] : taken.map(({ number }) => number),
+      nextBatch: isBehind ? [] : listCallsToAwait(state.timer, calls, directives.bodyBytesMax),
       calls,
-      bytesPerTick: BYTES_PER_MS_MIN * tickMs
+      bytesPerTick
     }
     const timer = advanceTimer(state.timer, observation)
     const expected = view > state.timer.view ? lowerExpectation(state.throughput) : state.throughput
@@ -107,13 +105,35 @@ export const tick =
         directives.forward.suspect({ view: view + 1 })
       ]
     // Relays back off exponentially: they follow the first, second and fourth late tick, and so on.
-    const isRelayDue =
-      timer.waited > state.timer.waited && Number.isInteger(Math.log2(timer.waited))
-    if (!isRelayDue || !active || primary === self) return steps
+    const isExcused = timer.waited === state.timer.waited
+    const ticks = isExcused ? timer.elapsed : timer.waited
+    if (!Number.isInteger(Math.log2(ticks)) || !active || primary === self) return steps
     // In a probation, another relay in this turn would supersede this one.
     if (throughput.probationTicks > 0) return [...steps, directives.update.lastRelayedCall(0)]
+    // A large request is probably just waiting its turn, and copies would slow the primary down.
+    const requests = timer.awaited
+      .flatMap((number) => calls.get(number) ?? [])
+      .filter(({ bytes }) => !isExcused || bytes < bytesPerTick)
+      .map(({ proof }) => proof)
+    if (requests.length === 0) return steps
     return [...steps, ...sendRelay({ state, system, ...directives }, requests)]
   }
+
+/**
+ * The timer waits for all calls that fit in the next batch. If it waited only for the oldest call,
+ * a Byzantine primary could avoid a timeout by serving one call at a time. Such a primary can also
+ * keep a large oldest call at the front of the queue, so every second wait looks past that call.
+ */
+const listCallsToAwait = (
+  { awaitsOldest }: ViewTimer,
+  calls: Parameters<When>[0]["calls"],
+  bodyBytesMax: number
+): ReadonlyArray<number> => {
+  let { taken } = takeBatch(calls.after(0), bodyBytesMax)
+  if (awaitsOldest && taken.length < calls.count)
+    taken = takeBatch(calls.after(calls.oldest!.cursor), bodyBytesMax).taken
+  return taken.map(({ number }) => number)
+}
 
 type RelayContext = Pick<Parameters<When>[0], "state" | "system" | "persist" | "forward">
 

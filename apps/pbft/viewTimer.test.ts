@@ -4,7 +4,12 @@ import { advanceTimer, hasExpired, STABLE_TICKS, startTimer, type ViewTimer } fr
 const MIB = 2 ** 20
 const pending = (call?: number, bytes = 0, endedBytes = 0) => ({
   nextBatch: call === undefined ? [] : [call],
-  calls: { has: (number: number) => number === call, bytes, endedBytes }
+  calls: {
+    get: (it: number) => (it === call ? {} : undefined),
+    oldest: undefined,
+    bytes,
+    endedBytes
+  }
 })
 const IDLE = { active: true, isLastPrimaryConnected: true, bytesPerTick: MIB / 4, ...pending() }
 

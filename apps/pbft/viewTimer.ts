@@ -29,7 +29,12 @@ export interface ViewTimer {
   readonly backoff: number
   /** The numbers of the pending calls that the timer waits for. Without any, it is stopped. */
   readonly awaited: ReadonlyArray<number>
-  /** The number of ticks for which those calls have been waiting, beyond the allowance. */
+  /** Whether they include the oldest pending call. */
+  readonly awaitsOldest: boolean
+  /**
+   * The number of ticks for which those calls have been waiting, and those beyond the allowance.
+   */
+  readonly elapsed: number
   readonly waited: number
   /**
    * The allowance, as positions in the stream of served bytes: the ticks so far have used it up to
@@ -55,7 +60,8 @@ export interface Observation {
    */
   readonly nextBatch: ReadonlyArray<number>
   readonly calls: {
-    readonly has: (number: number) => boolean
+    readonly oldest: { readonly number: number } | undefined
+    readonly get: (number: number) => object | undefined
     readonly bytes: number
     readonly endedBytes: number
   }
@@ -81,6 +87,8 @@ export const startTimer = (view: number, active: boolean, backoff = 0): ViewTime
   active,
   backoff,
   awaited: [],
+  awaitsOldest: false,
+  elapsed: 0,
   waited: 0,
   allowance: { used: 0, limit: 0 },
   stableTicks: 0,
@@ -92,23 +100,27 @@ export const startTimer = (view: number, active: boolean, backoff = 0): ViewTime
 export const advanceTimer = (before: ViewTimer, observation: Observation): ViewTimer => {
   const timer = syncView(before, observation)
   const { nextBatch, calls } = observation
-  const isLate = nextBatch.length > 0 && timer.awaited.some((number) => calls.has(number))
+  const isLate =
+    nextBatch.length > 0 && timer.awaited.some((number) => calls.get(number) !== undefined)
   return reviewBackoff(isLate ? countTick(timer, observation) : startWaiting(timer, observation))
 }
 
 const startWaiting = (timer: ViewTimer, { nextBatch, calls }: Observation): ViewTimer => {
   const { bytes, endedBytes } = calls
   const used = endedBytes - Math.min(bytes, ALLOWANCE_BYTES_MAX)
-  return { ...timer, awaited: nextBatch, waited: 0, allowance: { used, limit: endedBytes + bytes } }
+  const allowance = { used, limit: endedBytes + bytes }
+  const awaitsOldest = nextBatch.includes(calls.oldest?.number ?? 0)
+  return { ...timer, awaited: nextBatch, awaitsOldest, elapsed: 0, waited: 0, allowance }
 }
 
 const countTick = (timer: ViewTimer, { calls, bytesPerTick }: Observation): ViewTimer => {
   const { limit } = timer.allowance
   const earned = Math.min(calls.endedBytes, limit)
   const used = Math.max(timer.allowance.used, earned - ALLOWANCE_BYTES_MAX) + bytesPerTick
+  const elapsed = timer.elapsed + 1
   return used <= earned
-    ? { ...timer, allowance: { used, limit } }
-    : { ...timer, waited: timer.waited + 1 }
+    ? { ...timer, elapsed, allowance: { used, limit } }
+    : { ...timer, elapsed, waited: timer.waited + 1 }
 }
 
 /**

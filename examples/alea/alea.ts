@@ -66,8 +66,13 @@ export const alea = <App, Op extends DescMessage, Res extends DescMessage>(
     {
       subprotocols: { vcbc, aba },
       state: checkpoints.state,
-      // Besides its own share, this node must propose all calls whose number is at most `overdue`.
-      volatile: () => ({ ...checkpoints.volatile(), overdue: 0 }),
+      // This node has proposed its share of the calls up to `proposed`, and must propose all of
+      // those whose number is at most `overdue`.
+      volatile: () => ({
+        ...checkpoints.volatile(),
+        proposed: 0 as Service.CallCursor,
+        overdue: 0
+      }),
       lanes: {
         rounds: { window: 2 * checkpointInterval, manualWatermark: true },
         queues: { window: 2 * checkpointInterval, manualWatermark: true, perMember: true },
@@ -92,15 +97,18 @@ export const alea = <App, Op extends DescMessage, Res extends DescMessage>(
         const slot = lanes.queues.next
         if (slot === heads[system.rank(self)] && slot <= lanes.queues.last) {
           const peers = system.members.filter(isConnected)
-          const own = [...calls.after(0)].filter(
-            ({ number, call }) =>
-              number <= state.overdue || peers[call.session.at(-1)! % peers.length] === self
+          const overdue = [...calls.after(0)].filter(({ number }) => number <= state.overdue)
+          const own = [...calls.after(state.proposed)].filter(
+            ({ call }) => peers[call.session.at(-1)! % peers.length] === self
           )
           const room = { bytes: getBatchBytesMax(context), countMax: batchMax }
-          const { requests } = Batches.takeBatch(own, room)
+          const { requests, taken } = Batches.takeBatch(overdue.length > 0 ? overdue : own, room)
           const { bytes: data } = Batches.pack(BatchSchema, create(BatchSchema, { requests }))
-          if (requests.length > 0)
-            steps.push(start.vcbc({ proposer: self, slot }, { data }), update.overdue(0))
+          const last = taken.at(-1)
+          if (last !== undefined) {
+            const proposed = overdue.length > 0 ? update.overdue(0) : update.proposed(last.cursor)
+            steps.push(start.vcbc({ proposer: self, slot }, { data }), proposed)
+          }
         }
         // Algorithm 3, the agreement component. Rounds run only while some queue has a batch.
         const has = (at: number) => outputs.vcbc(getHead(at, heads, system)) !== undefined

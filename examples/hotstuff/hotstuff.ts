@@ -164,11 +164,11 @@ const requestView = (
 /** A client could otherwise depose a correct leader, by sending a call only to the other nodes. */
 const relay = ({ state, self, system, calls, bodyBytesMax, persist, forward }: RelayContext) => {
   const [number, to] = [state.relayed + 1, getLeader(state.view, system)]
-  const { requests } = Batches.takeBatch(calls.after(0), {
-    bytes: bodyBytesMax / 2,
-    countMax: BATCH
-  })
-  if (to === self || requests.length === 0) return []
+  const { oldest } = calls
+  if (to === self || oldest === undefined) return []
+  // The timer watches the oldest call, so that call must not be left out.
+  const pending = [oldest, ...calls.after(oldest.cursor)]
+  const { requests } = Batches.takeBatch(pending, { bytes: bodyBytesMax / 2, countMax: BATCH })
   return [persist.relayed(number), forward.relay({ number, requests }, { to })]
 }
 type RelayContext = Context<

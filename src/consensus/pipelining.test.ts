@@ -4,6 +4,7 @@ import { type Pipeline, planBatch } from "./pipelining.ts"
 const MB = 1_000_000
 const toCalls = (...sizes: Array<number>) => ({
   count: sizes.length,
+  bytes: sizes.reduce((sum, bytes) => sum + bytes),
   after: () => sizes.map((bytes) => ({ bytes, cursor: 0 as const }))
 })
 
@@ -19,8 +20,9 @@ const saturate = (sendMs: number, getDelayMs: (nowMs: number) => number, endMs: 
     while (applied < slots.length && slots[applied]!.commitMs <= nowMs) applied++
     const progress = { slot: slots.length + 1, applied, nowMs }
     const plan = planBatch(pipeline, progress, toCalls(MB))
-    if (plan === undefined) continue
-    pipeline = plan.record([...plan.ready])
+    const batch = [...(plan?.ready ?? [])]
+    if (batch.length === 0) continue
+    pipeline = plan!.record(batch)
     sentMs = Math.max(sentMs, nowMs) + sendMs
     slots.push({ atMs: nowMs, commitMs: sentMs + getDelayMs(nowMs) })
   }
@@ -44,6 +46,13 @@ describe("a leader's pipeline", () => {
       ...planBatch(undefined, { slot: 1, applied: 0, nowMs: 0 }, toCalls(...sizes))!.ready
     ]
     expect([select(9, 9, MB, 9).length, select(300_000, 9).length]).toEqual([2, 1])
+  })
+
+  it("proposes a large call even if small calls have used up their slots", () => {
+    const progress = { slot: 9, applied: 0, nowMs: 0 }
+    const count = (...sizes: Array<number>) =>
+      [...planBatch(undefined, progress, toCalls(...sizes))!.ready].length
+    expect([count(MB, 9), count(9, MB)]).toEqual([1, 0])
   })
 
   it("keeps a slow link busy with at most two calls in flight, however long it runs", () => {

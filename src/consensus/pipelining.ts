@@ -3,7 +3,8 @@
  *
  * Normally only two slots may be in flight, so calls that arrive in the meantime accumulate into a
  * large batch. When slots commit slowly, as over a WAN, that wait would add too much latency. The
- * leader may therefore propose another slot every 20 ms, up to eight in flight.
+ * leader may therefore propose another slot every 20 ms, up to eight in flight. Large calls have
+ * eight slots of their own, so that a stream of small calls cannot crowd them out.
  *
  * A call that is in flight can no longer be overtaken, so the order of `calls` is fair only if
  * large calls wait at the leader and not in the network. A constant limit would be too high for a
@@ -43,6 +44,7 @@ export interface Pipeline {
     readonly atMs: number
     readonly bytes: number
     readonly loadBytes: number
+    readonly isLarge: boolean
   }>
   /** The bytes in flight below which the leader may add a call. */
   readonly bytesMax: number
@@ -93,8 +95,8 @@ const countBytes = (items: ReadonlyArray<{ readonly bytes: number }>): number =>
   items.reduce((sum, { bytes }) => sum + bytes, 0)
 
 /**
- * Decides which pending calls a leader may propose now, in a new slot of the log. It keeps two to
- * eight slots in flight, and limits their bytes by the rate at which the group orders them.
+ * Decides which pending calls a leader may propose now, in a new slot of the log. It limits the
+ * slots in flight, and limits their bytes by the rate at which the group orders them.
  *
  * @param pipeline the last result of `record`, or `undefined` if this leader has not proposed yet
  * @param progress the slot to propose next, the applied index and the local time
@@ -105,19 +107,30 @@ const countBytes = (items: ReadonlyArray<{ readonly bytes: number }>): number =>
 export const planBatch = <Call extends { readonly bytes: number; readonly cursor: CallCursor }>(
   pipeline: Pipeline | undefined,
   progress: Progress,
-  calls: { readonly count: number; readonly after: (cursor: CallCursor) => Iterable<Call> }
+  calls: {
+    readonly count: number
+    readonly bytes: number
+    readonly after: (cursor: CallCursor) => Iterable<Call>
+  }
 ) => {
   const { slot, applied, nowMs } = progress
-  const isDue = nowMs >= (pipeline?.proposals.at(-1)?.atMs ?? 0) + SLOT_MS
-  if (calls.count === 0 || slot - 1 - applied >= (isDue ? DEPTH_MAX : DEPTH)) return undefined
+  if (calls.count === 0) return undefined
   const settled = settle(pipeline ?? EMPTY, progress)
   const { cursor, proposals, bytesMax } = settled
   const inFlightBytes = countBytes(proposals)
-  if (inFlightBytes >= bytesMax) return undefined
-  const ready: Iterable<Call> = takeBytes(calls.after(cursor), bytesMax - inFlightBytes)
+  const small = proposals.filter(({ isLarge }) => !isLarge)
+  const largeCount = proposals.length - small.length
+  const isDue = nowMs >= (small.at(-1)?.atMs ?? 0) + SLOT_MS
+  const allows = {
+    small: slot - 1 - applied - largeCount < (isDue ? DEPTH_MAX : DEPTH),
+    large: largeCount < DEPTH_MAX && calls.bytes >= LARGE_BYTES
+  }
+  if (inFlightBytes >= bytesMax || !(allows.small || allows.large)) return undefined
+  const ready: Iterable<Call> = takeBytes(calls.after(cursor), bytesMax - inFlightBytes, allows)
   const record = (batch: ReadonlyArray<Call>): Pipeline => {
     const bytes = countBytes(batch)
-    const proposal = { slot, atMs: nowMs, bytes, loadBytes: inFlightBytes + bytes }
+    const isLarge = batch[0]!.bytes >= LARGE_BYTES
+    const proposal = { slot, atMs: nowMs, bytes, loadBytes: inFlightBytes + bytes, isLarge }
     return { ...settled, cursor: batch.at(-1)!.cursor, proposals: [...proposals, proposal] }
   }
   return { ready, record }
@@ -129,13 +142,14 @@ export const planBatch = <Call extends { readonly bytes: number; readonly cursor
  */
 function* takeBytes<Call extends { readonly bytes: number }>(
   calls: Iterable<Call>,
-  room: number
+  room: number,
+  allows: { readonly small: boolean; readonly large: boolean }
 ): Generator<Call> {
   let bytes = 0
   let isLarge: boolean | undefined
   for (const call of calls) {
     isLarge ??= call.bytes >= LARGE_BYTES
-    if (isLarge !== call.bytes >= LARGE_BYTES) return
+    if (isLarge !== call.bytes >= LARGE_BYTES || !(isLarge ? allows.large : allows.small)) return
     yield call
     bytes += call.bytes
     if (bytes >= room) return

@@ -59,7 +59,7 @@ export interface ReplicaLimits {
   /**
    * In a Byzantine group, the maximum size of one member's votes in lanes beyond the commands that
    * they have recently ordered, in bytes.
-   * @defaultValue 16 MiB
+   * @defaultValue 16 MiB; the minimum is 8 MiB
    */
   readonly peerLaneBytesMax?: number
   /**
@@ -101,6 +101,11 @@ export const validateLimits = (limits: ReplicaLimits) => {
     const reason = `the limits violate a constraint: ${violation}`
     return { reason, hint: "adjust the related limits together" }
   }
+  if ((limits.peerLaneBytesMax ?? LIMITS.peerLaneBytesMax) < 8 * LIMITS.bodyBytesMax)
+    return {
+      reason: "peerLaneBytesMax must fit a leader's eight proposals",
+      hint: "use 8 MiB or more"
+    }
   // Protocols size their retransmissions for the default, so less could throttle a correct member.
   if ((limits.workPerTick ?? LIMITS.workPerTick) >= LIMITS.workPerTick) return undefined
   const reason = `workPerTick is below ${LIMITS.workPerTick}`

@@ -419,8 +419,8 @@ export interface PendingCalls<M> {
    * @source Demers, Keshav and Shenker, Analysis and simulation of a fair queueing algorithm, 1989
    */
   readonly after: (cursor: CallCursor) => Iterable<PendingCall<M>>
-  /** Returns true if the call with this `number` is still pending. */
-  readonly has: (number: number) => boolean
+  /** Returns the call with this `number`, or `undefined` if it is no longer pending. */
+  readonly get: (number: number) => PendingCall<M> | undefined
   /**
    * Returns true if this node has received or admitted the call, even if it has since replied. In
    * an open group, a Byzantine member can generate client keys and propose validly signed calls. To
@@ -438,7 +438,8 @@ export interface PendingCall<M> {
   readonly number: number
   /**
    * Makes `calls.after` skip this call, the calls that it returned before this one, and those that
-   * it skipped. Like `number`, it belongs in volatile state.
+   * it skipped. The cursor of `calls.oldest` skips only that call. Like `number`, it belongs in
+   * volatile state.
    */
   readonly cursor: CallCursor
   /** The size of the encoded request, in bytes. */

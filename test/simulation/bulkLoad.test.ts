@@ -46,7 +46,9 @@ describe("beside clients that write 1 MB values at 100 Mbit/s", () => {
   it("PBFT replaces a primary that serves them but censors the small writes", () => {
     const protocol = mutateContext(PBFT.protocol, ["onTurnEnd"], ({ self, calls, lanes }) => {
       const after = (cursor: unknown) => [...calls.after(cursor)].filter((it) => it.bytes > 1_000)
-      return self === 1 && lanes.slots.applied > 0 ? { calls: { count: calls.count, after } } : {}
+      return self === 1 && lanes.slots.applied > 0
+        ? { calls: { count: calls.count, bytes: calls.bytes, after } }
+        : {}
     })
     const load = { ...NETWORK, bulkClients: 1, durationMs: 5_000 }
     const { failures, leaders, longestMs } = runBulkLoad({ ...PBFT, protocol }, load)

@@ -61,6 +61,14 @@ describe("the order of pending calls", () => {
     expect(listClients(calls)).toBe("ababab")
   })
 
+  it("does not put a new call behind a backlog that a faulty leader has neglected", () => {
+    const calls = new PendingCalls()
+    for (let i = 0; i < 4; i++) add(calls, "a", LARGE)
+    for (let i = 0; i < 20; i++) calls.delete(add(calls, "b", LARGE), true)
+    add(calls, "s", 10)
+    expect(listClients(calls)).toBe("asaaa")
+  })
+
   it("hands out every call exactly once, in each client's order", () => {
     for (let seed = 1; seed <= 20; seed++) {
       const random = new Prng(seed)

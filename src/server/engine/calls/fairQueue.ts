@@ -72,9 +72,12 @@ export class FairQueue<Call extends Queued<Call>> {
   private readonly clients = new Map<string, { first: Call; last: Call }>()
   /** The bytes that each waiting client is owed since the queue was last empty. */
   virtualTime = 0
+  /** Whether a call has been served since `virtualTime` was last corrected. */
+  private hasAdvanced = false
 
   add(client: string, call: Call): void {
     const queue = this.clients.get(client)
+    if (this.hasAdvanced) this.correctTime()
     call.tag = Math.max(this.virtualTime, queue?.last.tag ?? 0) + getCost(call)
     if (queue === undefined) return void this.clients.set(client, { first: call, last: call })
     call.previous = queue.last
@@ -84,11 +87,9 @@ export class FairQueue<Call extends Queued<Call>> {
 
   /** @param isServed is false if the call is dropped, which a client can cause at will */
   delete(client: string, call: Call, isServed: boolean): void {
-    const { previous, next, tag } = call
-    if (isServed) {
-      const share = Math.ceil(getCost(call) / this.clients.size)
-      this.virtualTime = Math.max(this.virtualTime + share, tag - getCost(call))
-    }
+    const { previous, next } = call
+    if (isServed) this.virtualTime += Math.ceil(getCost(call) / this.clients.size)
+    this.hasAdvanced ||= isServed
     const queue = this.clients.get(client)!
     if (previous !== undefined) previous.next = next
     else if (next !== undefined) queue.first = next
@@ -96,7 +97,24 @@ export class FairQueue<Call extends Queued<Call>> {
     if (next !== undefined) next.previous = previous
     else if (previous !== undefined) queue.last = previous
     call.previous = call.next = undefined
-    if (this.clients.size === 0) this.virtualTime = 0
+    if (this.clients.size > 0) return
+    this.virtualTime = 0
+    this.hasAdvanced = false
+  }
+
+  /**
+   * Keeps virtual time level with the waiting client that is owed the most. If it lagged, a new
+   * client would take over. If it led, a Byzantine leader could put a new call behind a backlog by
+   * serving other calls first.
+   */
+  private correctTime(): void {
+    let [start, finish] = [Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY]
+    for (const { first } of this.clients.values()) {
+      start = Math.min(start, first.tag - getCost(first))
+      finish = Math.min(finish, first.tag)
+    }
+    this.virtualTime = Math.min(Math.max(this.virtualTime, start), finish)
+    this.hasAdvanced = false
   }
 
   /**

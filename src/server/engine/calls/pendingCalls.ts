@@ -88,8 +88,8 @@ export class PendingCalls {
     return this.byNumber.get(this.first)
   }
 
-  has(number: number): boolean {
-    return this.byNumber.has(number)
+  get(number: number): CallState | undefined {
+    return this.byNumber.get(number)
   }
 
   /** Yields the pending calls, oldest first. */

@@ -123,10 +123,11 @@ export class PendingCallsView {
   }
   get oldest(): object | undefined {
     const { oldest } = this.calls
-    return oldest && toPendingCall(oldest, [], oldest.number)
+    return oldest && this.get(oldest.number)
   }
-  has(number: number): boolean {
-    return this.calls.has(number)
+  get(number: number): object | undefined {
+    const call = this.calls.get(number)
+    return call && toPendingCall(call, [], number)
   }
   after(cursor: CallCursor): Generator<object> {
     if (cursor !== 0 && !Array.isArray(cursor))

@@ -11,16 +11,17 @@
  * conditions as a stuck lane does (docs/decisions/0089-growing-lanes.md).
  *
  * Invariants:
- * - A member exceeds its budget by at most one vote.
+ * - A member exceeds its budget by at most one vote, and by those that other members reference.
  * - A budget is k times `peerLaneBytesMax` only if the node was stuck for 2^(k - 2) seconds.
  */
 
 import { RankSet } from "../../../base/rankSet.ts"
 import type { EngineState } from "../engineState.ts"
-import type { Method } from "../handlers/method.ts"
+import type { ReceivedVote } from "../handlers/method.ts"
 import { resumeLane } from "../peers/voteRouting.ts"
-import { GROWTH_DELAY_MS, type Instance, type ProtocolLane } from "./lanes.ts"
-import { toPosition, type VoteCharge } from "./voteBudget.ts"
+import { isAwaitedByOther } from "./dependencies.ts"
+import { GROWTH_DELAY_MS, type ProtocolLane } from "./lanes.ts"
+import { toPosition } from "./voteBudget.ts"
 
 interface Account {
   /** The multiple of `peerLaneBytesMax` to which the budget has grown. */
@@ -41,7 +42,7 @@ const countApplied = ({ machines }: EngineState): number =>
 export class LaneBudget {
   /** By rank, for the members that have reached their budgets. */
   private readonly accounts = new Map<number, Account>()
-  /** The applied bytes at the last two checkpoints, and the manual watermarks since the last. */
+  /** The applied bytes at the last two checkpoints, and the low watermarks since the last. */
   private checkpoints = { before: 0, last: 0, watermarks: 0 }
   /** Set while the node may need a dropped vote. `progress` changes when a call or command ends. */
   private stuck: { readonly progress: number; readonly sinceMs: number } | undefined
@@ -50,10 +51,11 @@ export class LaneBudget {
   charge(
     state: EngineState,
     lane: ProtocolLane,
-    instance: Instance,
-    { number: phase, latestKeys }: Method,
-    { rank, round, bytes }: Pick<VoteCharge, "rank" | "round" | "bytes">
+    vote: Omit<ReceivedVote, "voteSet">,
+    bytes: number
   ): boolean {
+    const { instance, method, rank, round } = vote
+    const { number: phase, latestKeys } = method
     // A vote in a later round may replace its author's earlier vote, and then inherits the charge.
     const position = toPosition({ rank, phase, round: latestKeys > 0 ? round % latestKeys : round })
     const charged = instance.charges?.get(position)?.bytes ?? 0
@@ -64,6 +66,9 @@ export class LaneBudget {
       lane.addVoteBytes(rank, bytes - charged)
       return true
     }
+    // Another member has accepted the vote, and this node cannot use that member's messages without
+    // it.
+    if (method.isReferable && isAwaitedByOther(state, vote)) return true
     const account = this.accounts.get(rank) ?? { factor: 1, dropped: new Map() }
     this.accounts.set(rank, account)
     const { index } = instance
@@ -74,9 +79,9 @@ export class LaneBudget {
 
   /** Requests the dropped votes that the node would now accept. Runs on every tick. */
   requestDropped(state: EngineState): void {
-    const watermarks = sum(state.lanes.values(), (lane) =>
-      lane.hasManualWatermark ? lane.lowWatermark : 0
-    )
+    const lanes = [...state.lanes.values()]
+    const manual = lanes.filter(({ hasManualWatermark }) => hasManualWatermark)
+    const watermarks = sum(manual.length > 0 ? manual : lanes, (lane) => lane.lowWatermark)
     if (watermarks !== this.checkpoints.watermarks)
       this.checkpoints = { before: this.checkpoints.last, last: countApplied(state), watermarks }
     this.growIfStuck(state)
