@@ -138,9 +138,10 @@ const MUTANTS: { readonly [name: string]: Mutant } = {
   "backups that keep a primary that serves one call at a time": {
     expectedFailure: /AssertionError/,
     handlers: {
-      tick: withContext(({ calls: { oldest, endedCount, count } }) => ({
-        calls: { oldest, endedCount, count, after: () => (oldest === undefined ? [] : [oldest]) }
-      }))
+      tick: withContext(({ calls }) => {
+        const after = () => (calls.oldest === undefined ? [] : [calls.oldest])
+        return { calls: Object.create(calls, { after: { value: after } }) }
+      })
     },
     ...oneAtATime
   }
