@@ -33,12 +33,12 @@ const getRoom = ({ system, bodyBytesMax }: Context, batchMax: number) => ({
   countMax: Math.ceil(batchMax / system.size)
 })
 
-/** Step 1: selects a random share of the oldest calls, so that the batches rarely overlap. */
+/** Step 1: selects a random share of the first calls, so that the batches rarely overlap. */
 const makeBatch = (context: Context, calls: Calls, batchMax: number): Uint8Array => {
-  const oldest = []
-  for (const call of calls.after(0)) if (oldest.push(call) === batchMax) break
-  const first = Math.floor(context.random(0) * oldest.length)
-  const rotated = [...oldest.slice(first), ...oldest.slice(0, first)]
+  const head = []
+  for (const call of calls.after(0)) if (head.push(call) === batchMax) break
+  const first = Math.floor(context.random(0) * head.length)
+  const rotated = [...head.slice(first), ...head.slice(0, first)]
   const { requests } = Batches.takeBatch(rotated, getRoom(context, batchMax))
   const timeMs = context.clock.nowMs
   return Batches.pack(BatchSchema, create(BatchSchema, { requests, timeMs })).bytes

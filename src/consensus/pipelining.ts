@@ -22,6 +22,7 @@ const SLOT_MS = 20
 
 /** The bytes in flight below which a further call is always allowed. */
 const BYTES_MIN = 524_288
+/** The size from which a call counts as large. */
 const LARGE_BYTES = 262_144
 /** The delay that calls may cause each other in the network. It absorbs a slow write to a disk. */
 const QUEUE_MS = 25

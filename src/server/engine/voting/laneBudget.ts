@@ -66,8 +66,7 @@ export class LaneBudget {
       lane.addVoteBytes(rank, bytes - charged)
       return true
     }
-    // Another member has accepted the vote, and this node cannot use that member's messages without
-    // it.
+    // Without this vote, the node could not use the messages of a member that has accepted it.
     if (method.isReferable && isAwaitedByOther(state, vote)) return true
     const account = this.accounts.get(rank) ?? { factor: 1, dropped: new Map() }
     this.accounts.set(rank, account)
