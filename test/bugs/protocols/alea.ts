@@ -31,7 +31,7 @@ export const suite = defineSuite(
     "alea-no-overdue-calls": {
       summary: "Only one node ever proposes a client's requests",
       source: "Antunes et al., 2024: a client sends a slow request to more replicas",
-      edits: { [ALEA]: [["number <= state.overdue ||", ""]] },
+      edits: { [ALEA]: [["number <= state.overdue", "false"]] },
       violation: /liveness/
     }
   }
