@@ -69,6 +69,17 @@ describe("a member's budget for votes in lanes", () => {
     expect(counted).toEqual(slots(100))
   })
 
+  it("remembers the executed commands after a restart", () => {
+    const { group, flood } = start()
+    flood(4, 100, { executes: true })
+    group.compact(1)
+    group.restart(1)
+    group.reconnect(1)
+    group.later(500)
+    const lane = group.engines.get(1)!.state.lanes.get("slots")!
+    expect(lane.getVoteBytes(3)).toBeGreaterThan(100 * text.length)
+  })
+
   it("forgets the commands that executed before the second-last checkpoint", () => {
     const { group, counted, send, flood } = start()
     flood(2, 50, { executes: true })

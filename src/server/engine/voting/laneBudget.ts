@@ -36,8 +36,20 @@ const sum = <T>(items: Iterable<T>, toNumber: (item: T) => number): number => {
   return total
 }
 
+/** What a command's call, key and signature add to a decoded proposal, at most. */
+const COMMAND_OVERHEAD_BYTES = 1_024
+
 const countApplied = ({ machines }: EngineState): number =>
-  sum(machines.values(), ({ appliedBytes }) => appliedBytes)
+  sum(machines.values(), (it) => it.executedBytes + it.executedCommands * COMMAND_OVERHEAD_BYTES)
+
+/**
+ * Returns a number that changes at each checkpoint or, in a protocol without any, at each decision.
+ */
+const sumWatermarks = (state: EngineState): number => {
+  const lanes = [...state.lanes.values()]
+  const manual = lanes.filter(({ hasManualWatermark }) => hasManualWatermark)
+  return sum(manual.length > 0 ? manual : lanes, ({ lowWatermark }) => lowWatermark)
+}
 
 export class LaneBudget {
   /** By rank, for the members that have reached their budgets. */
@@ -46,6 +58,13 @@ export class LaneBudget {
   private checkpoints = { before: 0, last: 0, watermarks: 0 }
   /** Set while the node may need a dropped vote. `progress` changes when a call or command ends. */
   private stuck: { readonly progress: number; readonly sinceMs: number } | undefined
+
+  /** After a restart, peers retransmit the votes for commands that the node has already applied. */
+  boot(state: EngineState): void {
+    const commands = [...state.machines.values()].flatMap((it) => it.retainedCommands)
+    const before = -sum(commands, ({ command }) => command.length + COMMAND_OVERHEAD_BYTES)
+    this.checkpoints = { before, last: before, watermarks: sumWatermarks(state) }
+  }
 
   /** Charges a member's vote to its instance, once. Returns false if the vote must be dropped. */
   charge(
@@ -78,9 +97,7 @@ export class LaneBudget {
 
   /** Requests the dropped votes that the node would now accept. Runs on every tick. */
   requestDropped(state: EngineState): void {
-    const lanes = [...state.lanes.values()]
-    const manual = lanes.filter(({ hasManualWatermark }) => hasManualWatermark)
-    const watermarks = sum(manual.length > 0 ? manual : lanes, (lane) => lane.lowWatermark)
+    const watermarks = sumWatermarks(state)
     if (watermarks !== this.checkpoints.watermarks)
       this.checkpoints = { before: this.checkpoints.last, last: countApplied(state), watermarks }
     this.growIfStuck(state)
