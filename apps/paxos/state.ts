@@ -45,7 +45,7 @@ export interface Volatile {
   /** The next slot that the node proposes while it leads. */
   next: number
   /** The calls that this leader has proposed. */
-  pipeline: Replication.Pipeline | undefined
+  pipeline: Parameters<typeof Replication.planBatch>[0]
   /** The uptime at which this node last granted the leader a lease by accepting a proposal. */
   followedMs: number
   /** The leader's recent proposals and their send times, from which its lease is measured. */

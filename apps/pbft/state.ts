@@ -56,7 +56,10 @@ interface StoredBatch {
 /** The state that a restart resets. */
 export interface Volatile {
   /** The calls that this replica has proposed in the last view in which it was the primary. */
-  proposed: { readonly view: number; readonly pipeline: Replication.Pipeline | undefined }
+  proposed: {
+    readonly view: number
+    readonly pipeline: Parameters<typeof Replication.planBatch>[0]
+  }
   /**
    * The latest checkpoint that was ahead of this replica when a correct replica vouched for it,
    * with the replicas from which its snapshot can be fetched.

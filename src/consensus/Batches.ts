@@ -21,7 +21,7 @@ export {
   isCheckpoint,
   makeCheckpoints
 } from "./checkpoints.ts"
-export { makeMemberCheckpoints } from "./memberCheckpoints.ts"
+export { type MemberCheckpoints, makeMemberCheckpoints } from "./memberCheckpoints.ts"
 
 /** The value that a leader proposes for one slot. */
 export interface Batch {

@@ -1,7 +1,7 @@
 /** The batches of a crash-tolerant protocol, whose leader turns pending calls into commands. */
 import type { Operation } from "../../gen/quorate/v1/application_pb.ts"
 import { type Batch, BatchSchema, InlineBatchSchema } from "../../gen/quorate/v1/batch_pb.ts"
-import { type CallerFields, toCaller } from "../protocol/caller.ts"
+import { toCaller } from "../protocol/caller.ts"
 import { getCodec } from "../protocol/codec.ts"
 import type { CallId } from "../server/engine/types/directive.ts"
 import { decodeLane, isStopSignSession } from "../wire/messages/laneKey.ts"
@@ -30,7 +30,10 @@ export const fitsBatch = (operation: Pick<Operation, "content">, bytes: number):
  */
 export const takeBatch = <
   Call extends {
-    readonly call: CallId & CallerFields
+    readonly call: CallId & {
+      readonly clientKey: Uint8Array
+      readonly isOperator: boolean | undefined
+    }
     readonly message: Pick<Operation, "content">
   }
 >(

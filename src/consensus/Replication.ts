@@ -18,7 +18,7 @@ import { isMadeOfTables } from "../state/Table.ts"
 export { checkPeerSupport, listFieldIds } from "../protocol/knownFields.ts"
 export { toDownloadParts } from "../state/blobStream.ts"
 export { checkDivergence, formatDivergence } from "./divergence.ts"
-export { type Pipeline, planBatch } from "./pipelining.ts"
+export { planBatch } from "./pipelining.ts"
 
 /** The part of a `StateMachine` that decodes and validates operations. */
 export type OperationValidator<Op extends DescMessage> = Pick<

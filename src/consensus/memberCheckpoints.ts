@@ -51,7 +51,6 @@ type Context<Lane extends string, Members extends string> = BaseContext<Lane> & 
  *
  * @typeParam Lane the name of the state machine's lane
  * @typeParam Members the name of the `perMember` lane
- * @inline
  */
 export interface MemberCheckpoints<Lane extends string, Members extends string> {
   /** Returns the fields to include in the protocol's durable `state`. */

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import { type Pipeline, planBatch } from "./pipelining.ts"
+import { planBatch } from "./pipelining.ts"
 
 const MB = 1_000_000
 const toCalls = (...sizes: Array<number>) => ({
@@ -14,7 +14,7 @@ const toCalls = (...sizes: Array<number>) => ({
  */
 const saturate = (sendMs: number, getDelayMs: (nowMs: number) => number, endMs: number) => {
   const slots: Array<{ atMs: number; commitMs: number }> = []
-  let pipeline: Pipeline | undefined
+  let pipeline: Parameters<typeof planBatch>[0]
   let [applied, sentMs] = [0, 0]
   for (let nowMs = 0; nowMs < endMs; nowMs++) {
     while (applied < slots.length && slots[applied]!.commitMs <= nowMs) applied++

@@ -32,8 +32,11 @@ const QUEUE_MS = 25
  */
 const MEASUREMENT_MS = 10_000
 
-/** A leader's recent proposals, which it keeps in volatile state for {@link planBatch}. */
-export interface Pipeline {
+/**
+ * A leader's recent proposals, which it keeps in volatile state.
+ * @inline
+ */
+type Pipeline = {
   /** The pending calls that have been proposed. */
   readonly cursor: CallCursor
   /**

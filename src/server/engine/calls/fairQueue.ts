@@ -32,7 +32,7 @@ export interface Queued<Call> {
  * arrived. A later arrival can have a lower tag, so a cursor may need several bounds.
  * @inline
  */
-interface Bound {
+type Bound = {
   /** The call's virtual finish time. */
   readonly tag: number
   /** The call's number. */
