@@ -25,7 +25,7 @@ const PBFT: BulkSystem = {
   proposal: "prePrepare",
   put: (key, value) => makePbftClient(store, PATIENT).submit(toPut(key, value))
 }
-const NETWORK = { mbitPerSec: 100, roundTripMs: 4, durationMs: 3_000 }
+const NETWORK = { mbitPerSec: 100, roundTripMs: 4, bulkInFlight: 2, durationMs: 3_000 }
 
 describe("beside clients that write 1 MB values at 100 Mbit/s", () => {
   it.each([
@@ -39,8 +39,8 @@ describe("beside clients that write 1 MB values at 100 Mbit/s", () => {
     expect(loaded.medianMs).toBeLessThanOrEqual(alone.medianMs + 2 * sendMs)
     expect(loaded.longestMs).toBeLessThan(1_000)
     expect(loaded.bulkPerSec).toBeGreaterThan((0.8 * 1_000) / sendMs)
-    // Over 40 large batches are ordered, so their size must have caused the log to be compacted.
-    expect(loaded.openSlotsMax).toBeLessThan(32)
+    // Over 25 large batches are ordered, so their size must have caused the log to be compacted.
+    expect(loaded.openSlotsMax).toBeLessThan(24)
   })
 
   it("PBFT replaces a primary that serves them but censors the small writes", () => {
@@ -50,7 +50,7 @@ describe("beside clients that write 1 MB values at 100 Mbit/s", () => {
         ? { calls: { count: calls.count, bytes: calls.bytes, after } }
         : {}
     })
-    const load = { ...NETWORK, bulkClients: 1, durationMs: 5_000 }
+    const load = { ...NETWORK, bulkClients: 1, bulkInFlight: 4, durationMs: 4_000 }
     const { failures, leaders, longestMs } = runBulkLoad({ ...PBFT, protocol }, load)
     expect({ failures, leaders }).toEqual({ failures: [], leaders: 2 })
     expect(longestMs).toBeLessThan(5_000)

@@ -10,8 +10,6 @@ import { checkRun } from "../../src/testing/simulator/run/checkRun.ts"
 import { mutateHandlers } from "../support/protocols/mutateHandlers.ts"
 
 export const BULK_BYTES = 1_000_000
-/** The most that a client sends at once. */
-const BULK_IN_FLIGHT = 4
 const START_MS = 2_000
 /** The bulk clients start this much earlier, so that they have a backlog. */
 const WARM_UP_MS = 1_000
@@ -34,6 +32,8 @@ export interface BulkLoad {
   readonly mbitPerSec: number
   readonly roundTripMs: number
   readonly bulkClients: number
+  /** The writes that each of them keeps in flight. The client library sends at most four. */
+  readonly bulkInFlight: number
   readonly durationMs: number
 }
 
@@ -63,7 +63,7 @@ export const runBulkLoad = (system: BulkSystem, load: BulkLoad) => {
       yield* sleep(PAUSE_MS)
     }
   })
-  const bulk = Effect.replicateEffect(writeBulk, BULK_IN_FLIGHT, { concurrency: "unbounded" })
+  const bulk = Effect.replicateEffect(writeBulk, load.bulkInFlight, { concurrency: "unbounded" })
   const clients = [writeSmall, ...Array.from({ length: load.bulkClients }, () => bulk)]
   const sites = {
     names: ["here"],
