@@ -70,6 +70,12 @@ const PRIVATE_MEMBER =
 /** Matches the `@generated` lines of protoc-gen-es, which only enlarge the package. */
 const GENERATED_TAG = /^(?: *\*\n)? *\* @generated .*\n/gm
 
+/** Matches a module's own comment. Editors show it only for a module that users can import. */
+const MODULE_COMMENT = /^\/\*\*(?:(?!\*\/).)*\*\/\n(?=import )/s
+const importable = new Set(
+  [...indexes, ...namespaces].map((path) => resolve("dist", relative(".", path).slice(0, -3)))
+)
+
 /** Users cannot access private members. One suffices to keep a class from matching other types. */
 const omitPrivateMembers = (declaration: string): string => {
   let count = 0
@@ -82,7 +88,9 @@ for (const path of globSync("dist/**/*.d.ts")) {
   if (!reachable.has(resolve(path))) rmSync(path)
   else {
     // The compiler indents by four spaces, and the sources by two, which makes the package smaller.
+    const isImportable = importable.has(resolve(path.slice(0, -".d.ts".length)))
     const text = readFileSync(path, "utf8")
+      .replace(MODULE_COMMENT, (comment) => (isImportable ? comment : ""))
       .replaceAll(/^( {4})+/gm, (it) => it.slice(it.length / 2))
       .replaceAll(CLASS, omitPrivateMembers)
       .replaceAll(GENERATED_TAG, "")
