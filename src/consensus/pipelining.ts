@@ -79,7 +79,7 @@ interface Progress {
   readonly nowMs: number
 }
 
-/** Removes the applied proposals, and derives a new limit from the last of them. */
+/** Removes the applied proposals, and derives `bytesMax` from how fast the last one committed. */
 const settle = (pipeline: Pipeline, { applied, nowMs }: Progress): Pipeline => {
   const last = pipeline.proposals.findLast(({ slot }) => slot <= applied)
   if (last === undefined) return pipeline

@@ -32,7 +32,7 @@ export interface BulkLoad {
   readonly mbitPerSec: number
   readonly roundTripMs: number
   readonly bulkClients: number
-  /** The writes that each of them keeps in flight. The client library sends at most four. */
+  /** The writes that each bulk client keeps in flight, up to four. */
   readonly bulkInFlight: number
   readonly durationMs: number
 }

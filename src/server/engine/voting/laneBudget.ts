@@ -110,7 +110,7 @@ export class LaneBudget {
         lane.dropIndex(rank, high)
         resumeLane(state, lane)
       }
-      // A budget returns to its original size once that leaves enough room too.
+      // Undo the growth once the member's votes fit in half of the original budget.
       if (dropped.size === 0 && spare >= factor - 1) this.accounts.delete(rank)
       dropped.clear()
     }
