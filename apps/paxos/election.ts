@@ -22,7 +22,6 @@
  *
  * @source Ongaro, Consensus: bridging theory and practice, 2014, section 9.6 (pre-vote)
  */
-
 import { Ballot, type NodeId, type QuorumSystem, type ReadOnly } from "quorate"
 import { Commands } from "quorate/consensus"
 import type { Proposal } from "../../gen/paxos/v1/paxos_quorate.ts"

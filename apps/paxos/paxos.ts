@@ -11,7 +11,6 @@
  * @source Lamport, Paxos made simple, 2001, sections 2.2, 2.3 and 3
  * @source Howard, Malkhi and Spiegelman, Flexible Paxos, OPODIS 2016
  */
-
 import type { NodeId, QuorumSystem } from "quorate"
 import { Commands } from "quorate/consensus"
 import { compareFields } from "./knownFields.ts"

@@ -1,5 +1,4 @@
 /** The durable and volatile state of a Paxos node. The engine stores the votes separately. */
-
 import { Ballot, type NodeId, type ReadOnly, type Service } from "quorate"
 import type { Replication } from "quorate/consensus"
 import type { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
