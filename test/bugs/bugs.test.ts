@@ -1,6 +1,6 @@
 /** Searches for the bugs of the benchmark that the default simulation usually finds quickly. */
 import { expect, it } from "vitest"
-import { findSeed } from "../support/seeds.ts"
+import { findKnownSeed } from "../support/seeds.ts"
 import { USUAL_RUNS_MAX } from "./bug.ts"
 import { listBugs, loadSuite } from "./suites.ts"
 
@@ -17,7 +17,7 @@ const passed = new Set<string>()
 for (const { name, suite, edits, violation } of bugs.filter((bug) => !bug.isRare))
   it(`the default simulation finds ${name}`, async () => {
     const [correct, buggy] = [await loadSuite(suite), await loadSuite(suite, edits)]
-    const seed = findSeed(`a failure that matches ${violation}`, RUNS_MAX, (seed) =>
+    const seed = findKnownSeed(`the failure of ${name}`, RUNS_MAX, (seed) =>
       violation.test(buggy.simulate(seed) ?? "")
     )
     if (passed.has(`${suite} ${seed}`)) return

@@ -2,7 +2,7 @@
  * Runs the production link code in the simulator with all faults enabled, and checks that the
  * simulator detects bugs injected into it. For longer runs, use `npm run sim -- --network links`.
  */
-import { afterEach, describe, expect, it } from "vitest"
+import { afterEach, describe, expect, it, TestRunner } from "vitest"
 import { recordMarks } from "../../src/base/coverageMark.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import type { Cipher } from "../../src/base/ports.ts"
@@ -24,7 +24,7 @@ import { SimCrypto } from "../../src/testing/simulator/network/simCrypto.ts"
 import type { SimLinks } from "../../src/testing/simulator/network/simLinks.ts"
 import { decodeFrame } from "../../src/wire/frame.ts"
 import { PROTOCOLS } from "../sim/protocols.ts"
-import { scaleSeeds } from "../support/seeds.ts"
+import { findKnownSeed, scaleSeeds } from "../support/seeds.ts"
 import { findFirstFailure } from "./mutations.ts"
 
 const makeOptions = (name: string): Omit<SimulateOptions, "seed"> => {
@@ -49,16 +49,10 @@ describe("simulation over links", () => {
   })
 
   it("exercises tampering, sequence gaps, silent failures and link replacement", () => {
-    const missing = new Set([
-      "link: forged",
-      "link: gap",
-      "link: silent",
-      "links: channels migrated"
-    ])
-    for (let seed = 1; seed <= 60 && missing.size > 0; seed++) {
-      for (const name of recordMarks(() => simulate({ ...RB, seed })).keys()) missing.delete(name)
-    }
-    expect([...missing]).toEqual([])
+    for (const mark of ["link: forged", "link: gap", "link: silent", "links: channels migrated"])
+      findKnownSeed(`the mark "${mark}"`, 60, (seed) =>
+        recordMarks(() => simulate({ ...RB, seed })).has(mark)
+      )
   })
 
   it("keeps members connected when links are renewed every 300 ms", () => {
@@ -128,8 +122,14 @@ describe("the simulator with an injected link bug", () => {
     whole[name] = make(old)
     undo = [...undo, () => void (whole[name] = old)]
   }
-  const findFailure = (seeds: number, options: Partial<SimulateOptions> = {}): string =>
-    findFirstFailure({ ...RB, ...options }, seeds)?.failure ?? "nothing was found"
+  const findFailure = (seeds: number, options: Partial<SimulateOptions> = {}): string => {
+    let failure: string | undefined
+    findKnownSeed(`a failure in "${TestRunner.getCurrentTest()!.name}"`, seeds, (seed) => {
+      failure = simulate({ ...RB, ...options, seed }).failure
+      return failure !== undefined
+    })
+    return failure!
+  }
 
   it("detects a sender that ignores flow-control credit", () => {
     mutate(SendQueue.prototype, "hasCredit", () => () => true)

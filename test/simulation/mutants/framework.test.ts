@@ -19,7 +19,7 @@ import {
 } from "../../../src/testing/internal.ts"
 import type { PeerMessage } from "../../../src/wire/messages/message.ts"
 import { PROTOCOLS } from "../../sim/protocols.ts"
-import { findSeed } from "../../support/seeds.ts"
+import { findKnownSeed } from "../../support/seeds.ts"
 import {
   overrideEngine,
   reexecutesCalls,
@@ -408,8 +408,8 @@ const BUGS: ReadonlyArray<Bug> = [
 ]
 
 describe("the simulator", () => {
-  it.each(BUGS)("detects an injected bug: $bug", ({ options = RB, planted, breaks }) => {
-    findSeed(`a failure that matches ${breaks}`, SEEDS_MAX, (seed) => {
+  it.each(BUGS)("detects an injected bug: $bug", ({ bug, options = RB, planted, breaks }) => {
+    findKnownSeed(`a failure if ${bug}`, SEEDS_MAX, (seed) => {
       const { failure = "" } = simulate({ ...options, decorate: planted, seed })
       // The same seed must pass without the bug.
       return breaks.test(failure) && simulate({ ...options, seed }).failure === undefined
