@@ -11,6 +11,8 @@ export interface Step<State> {
 export interface Model<State> {
   readonly initial: State
   readonly steps: (state: State) => Iterable<Step<State>>
+  /** Returns a string that only equal states share. It defaults to the state as JSON. */
+  readonly toKey?: (state: State) => string
   /** If present, fair steps must lead from every state to one for which this holds. */
   readonly isGoal?: (state: State) => boolean
 }
@@ -18,7 +20,8 @@ export interface Model<State> {
 /** Returns the first violation with the steps that lead to it, or `undefined` if there is none. */
 export const findViolation = <State extends object>(model: Model<State>): string | undefined => {
   const states = [model.initial]
-  const ids = new Map([[JSON.stringify(model.initial), 0]])
+  const toKey = model.toKey ?? JSON.stringify
+  const ids = new Map([[toKey(model.initial), 0]])
   const parents: Array<readonly [id: number, label: string] | undefined> = [undefined]
   const fairSources: Array<Array<number>> = [[]]
   const trace = (id: number): string => {
@@ -28,13 +31,15 @@ export const findViolation = <State extends object>(model: Model<State>): string
   for (const [id, state] of states.entries()) {
     for (const { label, next, isFair } of model.steps(state)) {
       if (typeof next === "string") return `${next}:${trace(id)}\n${label}`
-      const key = JSON.stringify(next)
-      if (!ids.has(key)) {
-        ids.set(key, states.push(next) - 1)
+      const key = toKey(next)
+      let nextId = ids.get(key)
+      if (nextId === undefined) {
+        nextId = states.push(next) - 1
+        ids.set(key, nextId)
         parents.push([id, label])
         fairSources.push([])
       }
-      if (isFair === true) fairSources[ids.get(key)!]!.push(id)
+      if (isFair === true) fairSources[nextId]!.push(id)
     }
   }
   const live = new Set([...states.keys()].filter((id) => model.isGoal?.(states[id]!) !== false))

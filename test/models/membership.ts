@@ -31,6 +31,7 @@ export const MUTANTS = [
 
 /** Epochs are numbered from 0, and -1 means none. */
 interface Node {
+  readonly name: string
   /** The epoch in which the node votes. */
   readonly running: number
   /** The latest epoch whose initial state it holds. */
@@ -47,7 +48,10 @@ interface State {
   /** The decided configurations, each with the number of writes in its initial state. */
   readonly chain: ReadonlyArray<{ readonly config: string; readonly writes: number }>
   readonly acknowledged: number
-  readonly nodes: Readonly<Record<string, Node | "lost" | "stopped">>
+  /** The correct nodes that have neither been stopped nor lost their disks. */
+  readonly nodes: ReadonlyArray<Node>
+  /** The names of the nodes that have lost their disks, in alphabetical order. */
+  readonly lost: string
 }
 
 export class MembershipModel implements Model<State> {
@@ -62,11 +66,19 @@ export class MembershipModel implements Model<State> {
     const names = [...new Set(first + Object.values(next).flat().join(""))]
     const nodes = names.flatMap((name) => {
       const epoch = first.includes(name) ? 0 : -1
-      const node = { running: epoch, held: epoch, known: 0, signed: -1, writes: 0 }
-      return name === liar ? [] : [[name, node] as const]
+      const node = { name, running: epoch, held: epoch, known: 0, signed: -1, writes: 0 }
+      return name === liar ? [] : [node]
     })
     const chain = [{ config: first, writes: 0 }]
-    this.initial = { chain, acknowledged: 0, nodes: Object.fromEntries(nodes) }
+    this.initial = { chain, acknowledged: 0, nodes, lost: "" }
+  }
+
+  toKey({ chain, acknowledged, nodes, lost }: State): string {
+    const codes = [acknowledged]
+    for (const { name, running, held, known, signed, writes } of nodes)
+      codes.push(name.charCodeAt(0), running + 1, held + 1, known, signed + 1, writes)
+    const configs = chain.map(({ config, writes }) => config + writes)
+    return [lost, ...configs, String.fromCharCode(...codes)].join()
   }
 
   isGoal(state: State): boolean {
@@ -76,27 +88,27 @@ export class MembershipModel implements Model<State> {
 
   *steps(state: State): Generator<Step<State>> {
     yield* this.decide(state)
-    for (const [name, node] of listUp(state)) {
-      yield* this.certify(state, name, node)
-      yield* this.open(state, name, node)
-      yield* this.leave(state, name, node)
+    for (const node of state.nodes) {
+      yield* this.certify(state, node)
+      yield* this.open(state, node)
+      yield* this.leave(state, node)
     }
   }
 
   private *decide(state: State): Generator<Step<State>> {
-    const { chain, acknowledged, nodes } = state
+    const { chain, acknowledged, lost } = state
     const { config } = chain.at(-1)!
     const needed = this.getQuorum(config) - this.countLiars(config)
     for (const quorum of listSubsets(listVoters(state, chain.length - 1), needed)) {
-      const label = quorum.map(([name]) => name).join("")
-      const writes = Math.max(...quorum.map(([, node]) => node.writes))
+      const label = quorum.map(({ name }) => name).join("")
+      const writes = Math.max(...quorum.map((node) => node.writes))
       const append = (count: number) =>
-        quorum.reduce((next, [name]) => update(next, name, { writes: count }), state)
+        quorum.reduce((next, { name }) => update(next, name, { writes: count }), state)
       if (writes < acknowledged) yield { label: `${label} vote`, next: "a write is lost" }
       if (acknowledged === 0)
         yield { label: `${label} write`, next: { ...append(1), acknowledged: 1 } }
       for (const next of this.scenario.next[config] ?? []) {
-        const isEndorsed = [...next].every((it) => config.includes(it) || nodes[it] !== "lost")
+        const isEndorsed = [...next].every((it) => config.includes(it) || !lost.includes(it))
         if (!isEndorsed || !this.isTolerated(state, next)) continue
         const decided = { ...append(writes), chain: [...chain, { config: next, writes }] }
         yield { label: `${label} decide on ${next}`, next: decided }
@@ -104,9 +116,9 @@ export class MembershipModel implements Model<State> {
     }
   }
 
-  private *certify(state: State, name: string, node: Node): Generator<Step<State>> {
+  private *certify(state: State, node: Node): Generator<Step<State>> {
     const { mutant } = this
-    const { running, held, known } = node
+    const { name, running, held, known } = node
     const successor = state.chain[running + 1]
     if (running >= 0 && held === running && successor !== undefined) {
       const { config } = state.chain[running]!
@@ -129,23 +141,24 @@ export class MembershipModel implements Model<State> {
     const { config } = state.chain[known]!
     const liars = this.countLiars(config)
     const needed = this.getUntrusted(config) + (mutant === "accept f signatures" ? 0 : 1)
-    const signers = listUp(state).filter(([, { signed }]) => signed === known).length
+    const signers = state.nodes.filter(({ signed }) => signed === known).length
     if (liars > 0 && liars >= needed)
       yield { label: `${name} follows a forgery`, next: "an epoch has two configurations" }
     if (known < state.chain.length - 1 && signers + liars >= needed)
       yield { label: `${name} certifies`, next: learn(known + 1), isFair: signers >= needed }
-    for (const [peer, { known: epoch }] of listUp(state))
+    for (const { name: peer, known: epoch } of state.nodes)
       if (epoch > known) yield { label: `${name} asks ${peer}`, next: learn(epoch), isFair: true }
   }
 
-  private *open(state: State, name: string, node: Node): Generator<Step<State>> {
+  private *open(state: State, node: Node): Generator<Step<State>> {
     const { mutant } = this
+    const { name } = node
     const skips = mutant === "skip to the newest epoch" || mutant === "leave without the state"
     for (let epoch = Math.max(node.running + 1, node.held); epoch <= node.known; epoch++) {
       const { config, writes } = state.chain[epoch]!
       if (!config.includes(name) || (skips && epoch < node.known)) continue
       // The certificate names the digest of the state, so one correct holder is enough.
-      const isHeld = listUp(state).some(([, { held }]) => held === epoch)
+      const isHeld = state.nodes.some(({ held }) => held === epoch)
       const inherited = isHeld && { held: epoch, writes: Math.max(node.writes, writes) }
       const next = update(state, name, { running: epoch, ...inherited })
       if (isHeld || mutant === "vote without the state")
@@ -153,9 +166,9 @@ export class MembershipModel implements Model<State> {
     }
   }
 
-  private *leave(state: State, name: string, node: Node): Generator<Step<State>> {
+  private *leave(state: State, node: Node): Generator<Step<State>> {
     const { chain } = state
-    const { running, held, known } = node
+    const { name, running, held, known } = node
     if (running >= 0 && held > running && known >= held && !chain[held]!.config.includes(name))
       yield { label: `${name} retires`, next: update(state, name, { running: -1 }), isFair: true }
     const { config } = chain[known]!
@@ -163,10 +176,10 @@ export class MembershipModel implements Model<State> {
       this.countMissing(state, known) <= this.countLiars(config) ||
       this.mutant === "stop a removed member at once"
     if (held >= 0 && !config.includes(name) && isReleased)
-      yield { label: `${name} is stopped`, next: update(state, name, "stopped") }
+      yield { label: `${name} is stopped`, next: remove(state, name) }
     // Any node can lose its disk, within the fault budget of each epoch that is still needed.
     const established = chain.findLastIndex((_, epoch) => this.countMissing(state, epoch) <= 0)
-    const next = update(state, name, "lost")
+    const next = { ...remove(state, name), lost: [...state.lost, name].sort().join("") }
     if (chain.slice(Math.max(0, established)).every((it) => this.isTolerated(next, it.config)))
       yield { label: `${name} loses its disk`, next }
   }
@@ -174,13 +187,13 @@ export class MembershipModel implements Model<State> {
   /** Returns how many more members must hold the epoch's state before they are a quorum. */
   private countMissing(state: State, epoch: number): number {
     const { config } = state.chain[epoch]!
-    const holders = listUp(state).filter(
-      ([name, { held, known }]) => config.includes(name) && Math.min(held, known) >= epoch
+    const holders = state.nodes.filter(
+      ({ name, held, known }) => config.includes(name) && Math.min(held, known) >= epoch
     )
     return this.getQuorum(config) - holders.length
   }
-  private isTolerated({ nodes }: State, config: string): boolean {
-    const lost = [...config].filter((name) => nodes[name] === "lost").length
+  private isTolerated(state: State, config: string): boolean {
+    const lost = [...config].filter((name) => state.lost.includes(name)).length
     return lost + this.countLiars(config) <= (config.length - 1) / (this.scenario.liar ? 3 : 2)
   }
   private getUntrusted(config: string): number {
@@ -194,13 +207,15 @@ export class MembershipModel implements Model<State> {
   }
 }
 
-const listUp = ({ nodes }: State) =>
-  Object.entries(nodes).filter((entry): entry is [string, Node] => typeof entry[1] === "object")
+const listVoters = ({ nodes }: State, epoch: number) =>
+  nodes.filter(({ running }) => running === epoch)
 
-const listVoters = (state: State, epoch: number) =>
-  listUp(state).filter(([, { running }]) => running === epoch)
+const update = (state: State, name: string, change: Partial<Node>): State => ({
+  ...state,
+  nodes: state.nodes.map((node) => (node.name === name ? { ...node, ...change } : node))
+})
 
-const update = (state: State, name: string, change: Partial<Node> | "lost" | "stopped"): State => {
-  const node = typeof change === "string" ? change : { ...(state.nodes[name] as Node), ...change }
-  return { ...state, nodes: { ...state.nodes, [name]: node } }
-}
+const remove = (state: State, name: string): State => ({
+  ...state,
+  nodes: state.nodes.filter((node) => node.name !== name)
+})
