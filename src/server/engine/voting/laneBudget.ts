@@ -117,6 +117,7 @@ export class LaneBudget {
   }
 
   private growIfStuck(state: EngineState): void {
+    if (this.accounts.size === 0) return void (this.stuck = undefined)
     const { atMs, system } = state
     const queues = Array.from(state.handlers.protocols.values(), ({ calls }) => calls)
     const waiting = [...this.accounts].filter(([, { dropped }]) => dropped.size > 0)
