@@ -1,16 +1,13 @@
 /**
  * Calls a cluster from a pod, and prints each operation as a line of JSON. It reads the variables
- * of a cluster's client. Usage: node load.ts kv|pbft|seats
+ * of a cluster's client. Usage: node load.ts pbft|seats
  */
 
 import { setTimeout as sleep } from "node:timers/promises"
 import { Layer, ManagedRuntime } from "effect"
-import { layer as layerStore } from "quorate/paxos/kv"
 import { Cluster } from "quorate/platform-node"
 import type { Operation } from "quorate/testing"
 import { connect } from "quorate-replicated"
-import * as kv from "../../apps/paxos/kv/client.ts"
-import { put } from "../../apps/paxos/kv/commands.ts"
 import { makeClient } from "../../apps/pbft/client.ts"
 import { Pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
@@ -24,34 +21,19 @@ const PAUSE_MS = 400
 /** Returns the name, the input and the execution of a client's nth operation. */
 type Workload = (client: number, n: number) => readonly [string, unknown, () => Promise<unknown>]
 
-/** Reads each key before it overwrites it, so that a write cannot hide the loss of the others. */
-const onStore =
-  (
-    write: (key: string, value: string) => Promise<unknown>,
-    read: (key: string) => Promise<string | undefined>
-  ): Workload =>
-  (client, n) => {
-    const [key, value] = [`key-${Math.floor(n / 2) % KEYS}`, `${client}-${n}`]
-    return n % 2 === 0
-      ? ["read", key, async () => (await read(key)) ?? ""]
-      : ["write", { [key]: value }, () => write(key, value).then(() => "")]
-  }
-
 const WORKLOADS: Record<string, () => Workload> = {
-  kv: () => {
-    const { runPromise } = ManagedRuntime.make(layerStore())
-    return onStore(
-      (key, value) => runPromise(kv.submit(put(key, value))),
-      (key) => runPromise(kv.readText(key))
-    )
-  },
+  // Reads each key before it overwrites it, so that a write cannot hide the loss of the others.
   pbft: () => {
     const { runPromise } = ManagedRuntime.make(Layer.provide(Pbft.layer, Cluster.layerClient()))
     const { submit } = makeClient(store)
-    return onStore(
-      (key, value) => runPromise(submit({ operation: { case: "put", value: { key, value } } })),
-      async (key) => (await runPromise(submit({ operation: { case: "get", value: key } }))).value
-    )
+    return (client, n) => {
+      const [key, value] = [`key-${Math.floor(n / 2) % KEYS}`, `${client}-${n}`]
+      const read = () => runPromise(submit({ operation: { case: "get", value: key } }))
+      const write = () => runPromise(submit({ operation: { case: "put", value: { key, value } } }))
+      return n % 2 === 0
+        ? ["read", key, async () => (await read()).value ?? ""]
+        : ["write", { [key]: value }, () => write().then(() => "")]
+    }
   },
   seats: () => {
     const { commands } = connect<typeof seats>({
