@@ -61,14 +61,14 @@ export default defineConfig({
     testTimeout: 600_000,
     hookTimeout: 600_000,
     // Without isolation, a worker loads each module once rather than once per test file.
+    isolate: false,
     projects: [
       {
         extends: true,
         test: {
           name: "quick",
           include: QUICK,
-          exclude: [SLOW, TEMPLATE, ...NOT_SOURCES],
-          isolate: false
+          exclude: [SLOW, TEMPLATE, ...NOT_SOURCES]
         }
       },
       {
@@ -76,8 +76,7 @@ export default defineConfig({
         test: {
           name: "integration",
           include: INTEGRATION,
-          exclude: ["test/smoke/**", API_REPORT, SYSTEM, ...NOT_SOURCES],
-          isolate: false
+          exclude: ["test/smoke/**", API_REPORT, SYSTEM, ...NOT_SOURCES]
         }
       },
       {

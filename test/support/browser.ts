@@ -1,6 +1,6 @@
 /** Opens pages in the locally installed Chromium. */
 import { type Browser, type BrowserContextOptions, chromium, type Page } from "playwright-core"
-import { afterAll, onTestFinished } from "vitest"
+import { onTestFinished } from "vitest"
 import { execute } from "./processes/program.ts"
 
 /** Opens a local file. The test fails if the page makes a network request. */
@@ -12,11 +12,13 @@ export const openUrl = (url: string, options?: BrowserContextOptions): Promise<P
 
 /** The tests of a file share one browser, because a launch takes seconds of CPU time. */
 let launched: Promise<Browser> | undefined
-afterAll(async () => {
+
+/** A test file that opens pages must pass this to `afterAll`. */
+export const closeBrowser = async (): Promise<void> => {
   const browser = launched
   launched = undefined
   await (await browser)?.close()
-})
+}
 
 const launch = async (): Promise<Browser> => {
   const found = await execute("sh", ["-c", "command -v chromium"])

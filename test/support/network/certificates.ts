@@ -20,7 +20,6 @@ export interface Certificate {
 const { pki } = forge
 const DAY_MS = 86_400_000
 const LOOPBACK = ["127.0.0.1", "localhost"]
-let count = 0
 
 const newKeys = () => {
   const { privateKey, publicKey } = generateKeyPairSync("rsa", {
@@ -40,6 +39,7 @@ class Authority {
   readonly pem: string
   private readonly name = basename(this.folder)
   private readonly keys = newKeys()
+  private issued = 0
 
   constructor(issuer?: Authority) {
     process.once("exit", () => rmSync(this.folder, { recursive: true, force: true }))
@@ -51,7 +51,7 @@ class Authority {
 
   /** Issues a certificate for host names and IP addresses. It is expired if `days` is negative. */
   issue(names: ReadonlyArray<string> = LOOPBACK, days = 2): Certificate {
-    const id = `c${++count}`
+    const id = `c${++this.issued}`
     const keys = newKeys()
     const extensions = [{ name: "subjectAltName", altNames: names.map(altName) }]
     const pem = { cert: this.certify(id, keys.publicKey, days, extensions), key: keys.pem }
@@ -76,7 +76,7 @@ class Authority {
     extensions: Array<object>
   ): string {
     const certificate = pki.createCertificate()
-    certificate.serialNumber = count.toString(16).padStart(4, "0")
+    certificate.serialNumber = this.issued.toString(16).padStart(4, "0")
     certificate.publicKey = pki.publicKeyFromPem(publicKey)
     certificate.validity.notBefore = new Date(Date.now() - 2 * DAY_MS)
     certificate.validity.notAfter = new Date(Date.now() + days * DAY_MS)

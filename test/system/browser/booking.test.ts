@@ -1,8 +1,10 @@
 /** Tests the web page of examples/booking in a real browser while its replica is killed. */
-import { expect, it } from "vitest"
-import { openUrl } from "../../support/browser.ts"
+import { afterAll, expect, it } from "vitest"
+import { closeBrowser, openUrl } from "../../support/browser.ts"
 import { eventually } from "../../support/eventually.ts"
 import { BookingCluster } from "../../support/processes/bookingCluster.ts"
+
+afterAll(closeBrowser)
 
 it("the booking page shows live updates from other replicas, even after a restart", async () => {
   const cluster = await BookingCluster.make()

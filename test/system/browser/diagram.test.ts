@@ -4,17 +4,19 @@ import { join } from "node:path"
 import { Effect } from "effect"
 import type { Download, Page } from "playwright-core"
 import { Simulation } from "quorate/testing"
-import { describe, expect, it } from "vitest"
+import { afterAll, describe, expect, it } from "vitest"
 import { serializeRun } from "../../../src/telemetry/recordedRun.ts"
 import { Columns, HEADER_HEIGHT } from "../../../src/viewer/columns.ts"
 import { layOut } from "../../../src/viewer/layout.ts"
 import type { EventIndex } from "../../../src/viewer/records.ts"
 import { readRun } from "../../../src/viewer/run.ts"
-import { openFile } from "../../support/browser.ts"
+import { closeBrowser, openFile } from "../../support/browser.ts"
 import { runDiagram } from "../../support/cli.ts"
 import { makeTempDir } from "../../support/processes/program.ts"
 import { BROADCAST_OPTIONS, HastyBroadcast } from "../../support/protocols/buggyBroadcast.ts"
 import { makeBroadcastEvents } from "../../support/telemetry/recordedRuns.ts"
+
+afterAll(closeBrowser)
 
 const CALLS = 800
 const events = Array.from({ length: CALLS }, (_, i) =>

@@ -1,10 +1,12 @@
 /** Tests the interactive explorer, in which users choose the message order, in a real browser. */
-import { expect, it } from "@effect/vitest"
+import { afterAll, expect, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { ModelChecker } from "quorate/testing"
 import { Bracha } from "../../../apps/reliable-broadcast/bracha.ts"
-import { openUrl } from "../../support/browser.ts"
+import { closeBrowser, openUrl } from "../../support/browser.ts"
 import { runSource } from "../../support/processes/program.ts"
+
+afterAll(closeBrowser)
 
 it("the explorer delivers messages one at a time, and can step back", async () => {
   const program = runSource("apps/reliable-broadcast/explore.ts", [])

@@ -7,14 +7,16 @@ import { join } from "node:path"
 import { Layer } from "effect"
 import { Replica } from "quorate/runtime"
 import { rolldown } from "rolldown"
-import { expect, it, onTestFinished } from "vitest"
+import { afterAll, expect, it, onTestFinished } from "vitest"
 import { makeApp } from "../../../examples/fastify/app.ts"
 import { GuestbookNode } from "../../../examples/fastify/node.ts"
 import { ROOT, readSource } from "../../repository/sources.ts"
-import { openUrl } from "../../support/browser.ts"
+import { closeBrowser, openUrl } from "../../support/browser.ts"
 import { eventually } from "../../support/eventually.ts"
 import { execute, findFreePorts, makeTempDir, Program } from "../../support/processes/program.ts"
 import { SocketGroup } from "../../support/sockets/socketGroup.ts"
+
+afterAll(closeBrowser)
 
 const EXAMPLE = join(ROOT, "examples/fastify")
 

@@ -4,12 +4,14 @@ import { it } from "@effect/vitest"
 import { Context, Effect, Layer } from "effect"
 import { Transport } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
-import { expect } from "vitest"
+import { afterAll, expect } from "vitest"
 import { findFreeAddresses } from "../../../bench/harness/host/freePorts.ts"
 import { BYZANTINE_NODE, startNodes } from "../../../examples/browser/nodes.ts"
 import { serveSite } from "../../../examples/browser/site.ts"
-import { openUrl } from "../../support/browser.ts"
+import { closeBrowser, openUrl } from "../../support/browser.ts"
 import { eventually } from "../../support/eventually.ts"
+
+afterAll(closeBrowser)
 
 /** The limit in docs/reference/limits.md. */
 const BUNDLE_BYTES_MAX = 155_000

@@ -7,9 +7,11 @@ import { FROM_PAPERS, PROTOCOLS } from "../../../docs/site/playground/examples.t
 import { MINI_SEARCH } from "../../../docs/site/search.ts"
 import { sh } from "../../../tools/release/shell.ts"
 import { ENTRY_POINTS, ROOT, readSource } from "../../repository/sources.ts"
-import { openUrl } from "../../support/browser.ts"
+import { closeBrowser, openUrl } from "../../support/browser.ts"
 import { serveStatic } from "../../support/network/staticFileServer.ts"
 import { SEARCH_QUERIES } from "./searchQueries.ts"
+
+afterAll(closeBrowser)
 
 const DIST = join(ROOT, "docs/site/dist")
 /** The base path under which GitHub Pages serves the site. */
