@@ -11,7 +11,7 @@ export interface Step<State> {
 export interface Model<State> {
   readonly initial: State
   readonly steps: (state: State) => Iterable<Step<State>>
-  /** Returns a string that only equal states share. It defaults to the state as JSON. */
+  /** Identifies a state: different states must have different keys. Default: `JSON.stringify`. */
   readonly toKey?: (state: State) => string
   /** If present, fair steps must lead from every state to one for which this holds. */
   readonly isGoal?: (state: State) => boolean

@@ -231,7 +231,7 @@ const makeRelease = (name: string, image: string, size: number, values: string) 
 }
 type Release = ReturnType<typeof makeRelease>
 
-/** One release for each fault model. The tests above install the chart's default program. */
+/** One release tolerates Byzantine faults, and the other tolerates crashes. */
 const RELEASES = [
   makeRelease("pbft", "apps", 4, "--set 'command={pbft,serve,--app,store}'"),
   makeRelease("seats", "service", 3, "--values packages/create-quorate/files/service/values.yaml")
