@@ -125,8 +125,11 @@ export const runSource = (
 /** Like `runSource`, but the last line of standard error reports the peak memory usage in MiB. */
 export const runMeasured = (file: string, args: ReadonlyArray<string>): Program =>
   new Program(process.execPath, ["--import", REPORT_MEMORY, ...getProgramArgs(file), ...args])
+/** `maxRSS` would include the memory of the test's own process, which it inherits from the fork. */
 const REPORT_MEMORY = `data:text/javascript,${encodeURIComponent(
-  'process.on("exit", () => console.error(process.resourceUsage().maxRSS / 1024))'
+  `import { readFileSync } from "node:fs"
+  const readPeakKib = () => /VmHWM:\\s*(\\d+)/.exec(readFileSync("/proc/self/status", "utf8"))[1]
+  process.on("exit", () => console.error(readPeakKib() / 1024))`
 )}`
 
 /** Returns the Node.js arguments that run a program, from its bundle if there is one. */
