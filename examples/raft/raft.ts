@@ -23,6 +23,8 @@ interface Volatile {
   role: number
   /** The pending calls that this node has appended as the leader. */
   appended: Service.CallCursor
+  /** The highest index committed since the start. Applying it has to wait for the disk. */
+  commitIndex: number
 }
 const termAt = ({ log }: ReadOnly<State>, index: number): number => log.get(index)?.term ?? 0
 const hasEntry = (state: ReadOnly<State>, { index, term }: ReadOnly<Entry>): boolean =>
@@ -52,7 +54,7 @@ export const RaftNode = Raft.protocol(
     // Section 5.6: the election timeout is fixed, so a broadcast must take much less time.
     requires: { faults: "crash", delayMsMax: 50 },
     state: (): State => ({ currentTerm: 0, votedFor: 0, log: new Map(), last: 0 }),
-    volatile: (): Volatile => ({ role: FOLLOWER, appended: 0 }),
+    volatile: (): Volatile => ({ role: FOLLOWER, appended: 0, commitIndex: 0 }),
     record: RecordSchema,
     evolve: {
       currentTerm: (state, term) => void Object.assign(state, { currentTerm: term, votedFor: 0 }),
@@ -112,7 +114,7 @@ export const RaftNode = Raft.protocol(
       let index = state.last
       let prevLogTerm = termAt(state, index)
       for (const { cursor, call, message } of calls.after(state.appended)) {
-        if (index > log.applied + log.window / 2) break
+        if (index >= log.last || index > log.applied + log.window / 2) break
         const command = { call, amount: message.amount }
         const entry = { index: ++index, term, prevLogTerm, command }
         entries.push(forward.appendEntries({ term, entry }), update.appended(cursor))
@@ -192,7 +194,7 @@ export const RaftNode = Raft.protocol(
       round: (m) => m.term,
       agreed: {
         oneCorrect: ({ votes, index, state, lanes, persist, update, forward, apply, wait }) => {
-          if (index > lanes.log.applied + 1) return wait
+          if (index > Math.max(state.commitIndex, lanes.log.applied) + 1) return wait
           const entry = votes.value
           return [
             // Section 5.4: a leader that lacks a committed entry has been deposed. It must step
@@ -201,6 +203,7 @@ export const RaftNode = Raft.protocol(
             // Relay the committed entry before applying it, in case the leader has crashed.
             forward.committed(entry),
             persist.entry(entry),
+            update.commitIndex(index),
             apply(entry.command ?? [])
           ]
         }
