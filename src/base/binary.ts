@@ -200,6 +200,13 @@ export class Writer {
     return taken
   }
 
+  /** Removes and returns the bytes from offset `start`. */
+  takeFrom(start: number): Uint8Array {
+    const taken = this.view().slice(start)
+    this.at = start
+    return taken
+  }
+
   /** Returns the written bytes, which are valid only until the writer is used again. */
   protected view(): Uint8Array {
     assert(this.at <= this.bytes.length, "write exceeded the reserved capacity")

@@ -1,5 +1,6 @@
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
+import { concatAll, sumLengths } from "../base/bytes.ts"
 import { Prng } from "../base/prng.ts"
 import { runToEnd } from "../base/runToEnd.ts"
 import {
@@ -7,9 +8,11 @@ import {
   decodeSteps,
   decodeTrusted,
   encodePieces,
+  encodeSorted,
   encodeState,
   encodeSteps,
   NotSerializableError,
+  packPages,
   splitAtValues,
   TokenDecoder
 } from "./stateCodec.ts"
@@ -126,6 +129,29 @@ describe("the state codec", () => {
     const bytes = Buffer.concat([...encodeSteps(table)])
     expect(table.listPages().map((page) => page.bytes)).toEqual([undefined])
     expect(bytes).toEqual(Buffer.from(encodeState(table)))
+  })
+
+  it.each([
+    ["decoded", 0],
+    ["packed", PACKED_SIZE_MIN]
+  ])("does not encode the large %s entries of a modified page again", (_, smallEntries) => {
+    const table = new Table<string>()
+    for (let i = 0; i < smallEntries; i++) table.set(`small ${i}`, "")
+    for (let i = 0; i < 40; i++) table.set(`${i}`, "a".repeat(i % 2 === 0 ? 20_000 : 1))
+    packPages([table])
+    const before = new Set(encodePieces(table))
+    table.set("20", "b".repeat(20_000)).set("200", "").delete("30")
+    packPages([table])
+    const after = encodePieces(table)
+    expect(sumLengths(after.filter((piece) => !before.has(piece)))).toBeLessThan(25_000)
+    expect(concatAll(after)).toEqual(encodeSorted(table))
+  })
+
+  it("encodes a large entry again if its value has been replaced in place", () => {
+    const table = new Table<string>().set("large", "a".repeat(20_000))
+    encodePieces(table)
+    table.set("small", "").find("large")!.decoded!.value = "b"
+    expect(encodeState(table)).toEqual(encodeSorted(table))
   })
 
   it("re-splits arbitrary pieces at value boundaries for incremental decoding", () => {

@@ -433,17 +433,46 @@ function* encodePage(page: Page<unknown>, path: Path): Generator<Uint8Array, voi
   spareWriter = undefined
   const pieces: Array<Uint8Array> = []
   for (let at = 0; at < page.size; at++) {
-    writePageEntry(entries, page, at, path)
-    if (entries.length < PIECE_BYTES && at + 1 < page.size) continue
-    const piece = entries.take()
-    pieces.push(piece)
-    yield piece
+    const done = pieces.length
+    const large = writeUnlessLarge(entries, page, at, path)
+    const isEnd = large !== undefined || entries.length >= PIECE_BYTES || at + 1 === page.size
+    if (isEnd && entries.length > 0) pieces.push(entries.take())
+    if (large !== undefined) pieces.push(large)
+    if (isEnd) yield* pieces.slice(done)
   }
   page.bytes = pieces
   spareWriter = entries
   // A packed page already holds its entries as bytes. Replace those bytes with the new encoding, so
   // that the page does not keep two encodings in memory.
   if (page.packed !== undefined && !page.hasDecoded(containsTable)) repackPage(page)
+}
+
+/**
+ * An entry of this size is a piece by itself, which survives writes to the rest of its page. A page
+ * can hold 128 MB, all of which one write would otherwise make the next snapshot encode and hash.
+ */
+const LARGE_ENTRY_BYTES = 8_192
+/** The encodings of the large entries that are not packed. */
+const largeEntries = new WeakMap<object, { readonly value: unknown; readonly piece: Uint8Array }>()
+
+/** Returns the encoding of a large entry instead of writing it. */
+const writeUnlessLarge = (to: Writer, page: Page<unknown>, at: number, path: Path) => {
+  const entry = page.decodedAt(at)
+  if (entry === undefined) {
+    const bytes = page.bytesAt(at)!
+    if (bytes.length < LARGE_ENTRY_BYTES) return void writePart(to, bytes, undefined)
+    // A view would keep the obsolete entries around it in memory.
+    return bytes.length === bytes.buffer.byteLength ? bytes : bytes.slice()
+  }
+  const { key, value } = entry
+  const cached = largeEntries.get(entry)
+  if (cached !== undefined && cached.value === value) return cached.piece
+  const start = to.length
+  writeEntry(to, key, value, path)
+  if (to.length - start < LARGE_ENTRY_BYTES) return undefined
+  const piece = to.takeFrom(start)
+  largeEntries.set(entry, { value, piece })
+  return piece
 }
 
 /** Packs all entries of a page, using the page's cached encoding as their storage. */
@@ -529,7 +558,7 @@ class PackedEntryBuffer implements PackedEntries {
     this.seek(offset)
     const { at, bytes } = reader
     skipEntry(reader)
-    return bytes.subarray(at, reader.at)
+    return reader.at - at === bytes.length ? bytes : bytes.subarray(at, reader.at)
   }
   private seek(offset: number, from = reader): void {
     let at = offset
