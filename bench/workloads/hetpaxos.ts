@@ -4,13 +4,14 @@ import { Attack } from "quorate/testing"
 import { makeClient } from "../../apps/hetpaxos/client.ts"
 import { log } from "../../apps/hetpaxos/log.ts"
 import { HetPaxos, hetpaxos as makeHetpaxos } from "../../apps/hetpaxos/protocol.ts"
+import { makeValue } from "./makeValue.ts"
 
 export const hetpaxos = defineSystem({
   service: HetPaxos,
   protocol: makeHetpaxos(log),
   group: { faults: "byzantine" },
   call: ({ payloadBytes }) =>
-    makeClient(log).submit({ operation: { case: "append", value: "a".repeat(payloadBytes) } }),
+    makeClient(log).submit({ operation: { case: "append", value: makeValue(payloadBytes) } }),
   // The Byzantine leader equivocates: half of the nodes receive a batch without its first request.
   attack: Attack.equivocate(HetPaxos, {
     propose: ({ value }) => {

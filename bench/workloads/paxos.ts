@@ -4,6 +4,7 @@ import { defineSystem } from "quorate/bench"
 import { put } from "../../apps/paxos/kv/commands.ts"
 import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { Paxos } from "../../apps/paxos/protocol.ts"
+import { makeValue } from "./makeValue.ts"
 
 const KEYS = 1000
 
@@ -23,7 +24,7 @@ export const paxos = defineSystem({
   group: { security: "plaintext" },
   setup: electFirstNode,
   call: ({ payloadBytes }) => {
-    const value = "a".repeat(payloadBytes)
+    const value = makeValue(payloadBytes)
     let last = 0
     return Paxos.use((paxos) => paxos.submit(encodeCommand(put(`key-${++last % KEYS}`, value))))
   }

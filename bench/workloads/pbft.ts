@@ -5,6 +5,7 @@ import { ATTACKS } from "../../apps/pbft/cli/attacks.ts"
 import { makeClient } from "../../apps/pbft/client.ts"
 import { Pbft, pbft as protocol } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
+import { makeValue } from "./makeValue.ts"
 
 const KEYS = 1000
 /** Calls must outlast a view change. */
@@ -16,7 +17,7 @@ export const makePbft = (options: { readonly tickMs?: number } = {}) =>
     protocol: protocol(store, options),
     attack: ATTACKS["equivocate"]!,
     call: ({ payloadBytes }) => {
-      const value = "a".repeat(payloadBytes)
+      const value = makeValue(payloadBytes)
       const { submit } = makeClient(store, LONG_TIMEOUT)
       let last = 0
       return Effect.suspend(() =>
