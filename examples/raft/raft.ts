@@ -23,7 +23,7 @@ interface Volatile {
   role: number
   /** The pending calls that this node has appended as the leader. */
   appended: Service.CallCursor
-  /** The highest index committed since the start. Applying it has to wait for the disk. */
+  /** The highest committed index. It leads the applied index while entries are being synced. */
   commitIndex: number
 }
 const termAt = ({ log }: ReadOnly<State>, index: number): number => log.get(index)?.term ?? 0

@@ -452,16 +452,16 @@ function* encodePage(page: Page<unknown>, path: Path): Generator<Uint8Array, voi
  * can hold 128 MB, all of which one write would otherwise make the next snapshot encode and hash.
  */
 const LARGE_ENTRY_BYTES = 8_192
-/** The encodings of the large entries that are not packed. */
+/** Caches the encodings of large decoded entries. A packed entry is already stored as bytes. */
 const largeEntries = new WeakMap<object, { readonly value: unknown; readonly piece: Uint8Array }>()
 
-/** Returns the encoding of a large entry instead of writing it. */
+/** Appends a small entry to the writer. For a large entry, returns a separate piece instead. */
 const writeUnlessLarge = (to: Writer, page: Page<unknown>, at: number, path: Path) => {
   const entry = page.decodedAt(at)
   if (entry === undefined) {
     const bytes = page.bytesAt(at)!
     if (bytes.length < LARGE_ENTRY_BYTES) return void writePart(to, bytes, undefined)
-    // A view would keep the obsolete entries around it in memory.
+    // Copy a subarray, which would otherwise keep its whole buffer from being garbage collected.
     return bytes.length === bytes.buffer.byteLength ? bytes : bytes.slice()
   }
   const { key, value } = entry

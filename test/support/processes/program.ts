@@ -125,7 +125,7 @@ export const runSource = (
 /** Like `runSource`, but the last line of standard error reports the peak memory usage in MiB. */
 export const runMeasured = (file: string, args: ReadonlyArray<string>): Program =>
   new Program(process.execPath, ["--import", REPORT_MEMORY, ...getProgramArgs(file), ...args])
-/** `maxRSS` would include the memory of the test's own process, which it inherits from the fork. */
+/** Reads `VmHWM`, because on Linux a child's `maxRSS` starts at its parent's memory usage. */
 const REPORT_MEMORY = `data:text/javascript,${encodeURIComponent(
   `import { readFileSync } from "node:fs"
   const readPeakKib = () => /VmHWM:\\s*(\\d+)/.exec(readFileSync("/proc/self/status", "utf8"))[1]
