@@ -8,7 +8,6 @@ import { getPortConnectionsMax, LIMITS, type Limits, REPLY_CACHE_LIMITS } from "
 
 /** Returns whether each constraint holds, keyed by the message that reports its violation. */
 const evaluateConstraints = (l: Limits): { readonly [constraint: string]: boolean } => {
-  const burst = l.rateBurstMs / 1_000
   return {
     "each minimum retry, redial and penalty delay must be at most its maximum":
       l.retryMsMin <= l.retryMsMax &&
@@ -68,10 +67,7 @@ const evaluateConstraints = (l: Limits): { readonly [constraint: string]: boolea
       l.logSegmentBytes >= 4 * l.logPartBytes,
     "fetchRangeBytes must be at least fetchChunkBytes": l.fetchRangeBytes >= l.fetchChunkBytes,
     "fetchStallMs must exceed fetchTimeoutMs, so that a fetch tolerates an unresponsive node":
-      l.fetchStallMs > l.fetchTimeoutMs,
-    "the client rate limits must allow a burst that retries every pending call twice":
-      l.clientMessagesPerSecond * burst >= 2 * l.callsOpenMax &&
-      l.clientBytesPerSecond * burst >= 2 * l.clientBytesMax
+      l.fetchStallMs > l.fetchTimeoutMs
   }
 }
 

@@ -311,8 +311,8 @@ export const LIMITS = {
   handshakesOpenMax: 1024,
   /**
    * The maximum number of remote addresses that a node tracks. It evicts addresses without
-   * connections first. A node of a Byzantine group also keeps at most this many work budgets, and
-   * further clients receive `resource_exhausted`.
+   * connections first. A node also keeps accounts for at most this many clients, and further
+   * clients receive `resource_exhausted`.
    */
   addressesMax: 8192,
   /** The timeout for each step of connection setup: HTTP/2, the hello and the handshake. */
@@ -413,40 +413,21 @@ export const LIMITS = {
 
   // ---------------------------------------------------------------- Penalties
   /**
-   * The sustained message rate allowed for one member. The default exceeds what one core can
-   * process. Above this rate, the node withholds flow-control credit, so no message is lost.
-   */
-  memberMessagesPerSecond: 262_144,
-  /**
-   * The work that each member or client of a Byzantine group may cause per tick, beyond its share
-   * of the load (see src/server/workBudget.ts). One unit takes about a microsecond, so the default
+   * The work that each member or client may cause per tick, beyond its share
+   * of the load (see src/server/accounts.ts). One unit takes about a microsecond, so the default
    * is a tenth of a core. Further inputs wait, and the sender is granted no credit.
    */
   workPerTick: 5_000,
   /** The work by which a sender may exceed its budget, for example during a view change. */
   workBurst: 1_000_000,
-  /**
-   * The sustained message rate allowed for one client link, including retries. The default is about
-   * what one core can process. Above this rate, calls receive `resource_exhausted` and one-way
-   * messages are dropped.
-   */
-  clientMessagesPerSecond: 131_072,
-  /** The sustained byte rate allowed for one client, enforced like `clientMessagesPerSecond`. */
-  clientBytesPerSecond: 67_108_864,
-  /** The burst size of the rate limits, expressed as a duration at the sustained rate. */
+  /** The burst size of `resetsPerSecond`, expressed as a duration at the sustained rate. */
   rateBurstMs: 2_000,
   /**
-   * The number of malformed messages, invalid signatures and equivocations that a node tolerates
-   * from one member. The count drops by one each second. Beyond the limit, the `onFault` penalty
-   * applies.
+   * The number of malformed messages, invalid signatures, equivocations and duplicates that a node
+   * tolerates from one member. The count drops by one each second. Beyond the limit, duplicates are
+   * dropped, and the `onFault` penalty applies.
    */
   faultsMax: 64,
-  /**
-   * The number of duplicates that a node tolerates from one member. The count drops by one each
-   * second, and requested retransmissions do not count. Beyond the limit the member is throttled,
-   * and each duplicate is dropped and counts as a fault.
-   */
-  duplicatesMax: 64,
   /**
    * The bytes per second that a node retransmits to one member, after a burst. In addition, the
    * node may retransmit four bytes for each byte that it sends for the first time. Beyond the

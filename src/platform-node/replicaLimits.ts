@@ -69,8 +69,8 @@ export interface ReplicaLimits {
    */
   readonly logBytesMax?: number
   /**
-   * In a Byzantine group, the work that each member or client may cause per 50 ms beyond its share
-   * of the load. One unit takes about a microsecond. Further messages from that sender wait.
+   * The work that each member or client may cause per 50 ms beyond its share of the load. One unit
+   * takes about a microsecond. Further messages from that sender wait.
    * @defaultValue 5,000, which is also the minimum
    */
   readonly workPerTick?: number

@@ -41,28 +41,28 @@ import {
   STORE_ID_BYTES
 } from "../wire/channelHello.ts"
 import type { Goodbye } from "../wire/goodbye.ts"
-import type {
-  Cancel,
-  ClientMessage,
-  Message,
-  PeerMessage,
-  Reply,
-  Request
+import {
+  type Cancel,
+  type ClientMessage,
+  getPayloadBytes,
+  type Message,
+  type PeerMessage,
+  type Reply,
+  type Request
 } from "../wire/messages/message.ts"
 import type { SigningScope } from "../wire/signedBytes.ts"
+import type { Accounts } from "./accounts.ts"
 import { type DialTarget, shouldDial } from "./dialOrder.ts"
 import { ANONYMOUS_CLIENTS, getProxiedIdentity } from "./engine/calls/sessions.ts"
 import { digestProtocols } from "./engine/protocolsDigest.ts"
 import type { EngineStatus } from "./engine/status.ts"
 import type { Route } from "./engine/types/input.ts"
 import type { ProtocolSpec } from "./engine/types/protocol.ts"
-import { getMeteredBytes, type Penalties, type Penalty } from "./penalties.ts"
 import type { ReplicaPorts } from "./ports.ts"
 import type { ReplicaCore } from "./replicaCore.ts"
 import { SessionOwnerCache } from "./signing/verifiedCache.ts"
 import { StartupBarrier } from "./startupBarrier.ts"
 import type { StorageProblem } from "./wal/wal.ts"
-import type { WorkBudget } from "./workBudget.ts"
 
 export const STOPPING: Goodbye = { code: "not_ready", detail: "node is shutting down" }
 
@@ -87,8 +87,7 @@ export interface EndpointPorts extends Pick<ReplicaPorts, "clock" | "wake"> {
 export interface EndpointParts {
   readonly core: ReplicaCore
   readonly status: EngineStatus
-  readonly penalties: Penalties
-  readonly budget: WorkBudget | undefined
+  readonly accounts: Accounts
 }
 
 export interface EndpointOptions<C extends EndpointChannel> {
@@ -118,7 +117,6 @@ export interface EndpointOptions<C extends EndpointChannel> {
 /** Receives the replies of one client. */
 export interface ReplySink {
   readonly send: (reply: Reply) => void
-  readonly close?: (goodbye: Goodbye) => void
   readonly queuedBytes?: number
 }
 
@@ -128,6 +126,9 @@ export interface ReplySink {
  * two nodes unavailable at once.
  */
 const READY_DELAY_MS = 1_500
+
+/** An upper bound on the encoding of a reply without its payload. */
+const REPLY_HEADER_BYTES = 64
 
 const FOREIGN_SESSION = {
   code: "aborted",
@@ -146,8 +147,7 @@ const NOT_MOUNTED =
 export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   private readonly core: ReplicaCore
   private readonly status: EngineStatus
-  private readonly penalties: Penalties
-  private readonly budget: WorkBudget | undefined
+  private readonly accounts: Accounts
   private readonly options: EndpointOptions<C>
   private readonly protocolsDigest: Uint8Array
   /** The WAL's store ID, or a random ID if there is no WAL. */
@@ -163,8 +163,6 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   private readonly awaitingCredit = new Set<C>()
   /** The first store ID that each member presented. Only durable groups record them. */
   private readonly storeIds = new Map<NodeId, string>()
-  /** The time until which credit is withheld from each throttled member. */
-  private readonly throttled = new Map<NodeId, number>()
   /** This node's estimate of cluster time. */
   private readonly clusterClock: ClusterClock
   private readonly startupBarrier: StartupBarrier
@@ -184,8 +182,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   constructor(parts: EndpointParts, options: EndpointOptions<C>) {
     this.core = parts.core
     this.status = parts.status
-    this.penalties = parts.penalties
-    this.budget = parts.budget
+    this.accounts = parts.accounts
     this.options = options
     const { self, system, protocols, limits, ports } = options
     this.protocolsDigest = digestProtocols(protocols)
@@ -267,7 +264,6 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     this.core.drain()
     if (!this.core.isCaughtUp) return
     for (const channel of this.awaitingCredit) {
-      if (this.isThrottled(channel)) continue
       if (this.core.isBacklogged(channel.client || channel.id)) continue
       this.awaitingCredit.delete(channel)
       channel.release()
@@ -298,8 +294,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   }
   closeRoute(route: Route): void {
     this.routes.delete(route)
-    this.penalties.forgetClient(route)
-    this.budget?.forgetRoute(route)
+    this.accounts.forgetRoute(route)
   }
 
   /** The members whose store IDs this node has recorded. */
@@ -355,11 +350,8 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     const { group, self, limits, system } = this.options
     const { node } = peerHello
     if (this.stopping) return STOPPING
-    const banReason = this.penalties.getBanReason(node, this.options.ports.clock.nowMs())
-    if (banReason !== undefined) return { code: "resource_exhausted", detail: banReason }
-    // A new channel would give the member new credit.
-    if (this.budget?.isInDebt(node) === true)
-      return { code: "resource_exhausted", detail: `node ${node} is exceeding its work budget` }
+    const refusal = this.accounts.getRefusal(node)
+    if (refusal !== undefined) return { code: "resource_exhausted", detail: refusal }
     if (dialed !== undefined) {
       const mismatch = checkNodeId(dialed.node, dialed.address, peerHello)
       return mismatch ?? this.checkStores(peerHello)
@@ -524,9 +516,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     else if (wasOpen && this.peers.get(channel.id) === channel) {
       this.peers.delete(channel.id)
       this.core.peerDown(channel.id)
-      if (isPeerViolation(channel, end)) {
-        this.penalties.recordFault(channel.id, "bad_link", this.options.ports.clock.nowMs())
-      }
+      if (isPeerViolation(channel, end)) this.accounts.recordFault(channel.id, "bad_link")
     }
     // The link pool reports a closed link once, on behalf of all its channels.
     if (end.scope === "channel") this.options.ports.onChannelClosed?.(channel.remote, end, wasOpen)
@@ -541,9 +531,9 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     const reply = this.toDigestReply(fullReply)
     const { repliesUnreadBytesMax: max, creditBytes } = this.options.limits
     const sink = this.routes.get(route)
-    if ((sink?.queuedBytes ?? 0) > 2 * creditBytes) this.budget?.chargeUnread(route, reply)
+    if ((sink?.queuedBytes ?? 0) > 2 * creditBytes) this.accounts.chargeUnread(route, reply)
     sink?.send(reply)
-    this.unreadBytes += getMeteredBytes(reply)
+    this.unreadBytes += REPLY_HEADER_BYTES + getPayloadBytes(reply)
     if (this.unreadBytes <= max) return
     const getQueued = ({ client, queuedBytes = 0 }: C) => (client === "" ? 0 : queuedBytes)
     this.unreadBytes = 0
@@ -564,25 +554,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     return { ...reply, body: digest }
   }
 
-  penalize(penalty: Penalty): void {
-    if (penalty.kind === "throttle") {
-      this.throttled.set(penalty.member, penalty.untilMs)
-      return
-    }
-    const { detail } = penalty
-    if (penalty.kind === "disconnectClient") {
-      this.routes.get(penalty.route)?.close?.({ code: "resource_exhausted", detail })
-      return
-    }
-    this.peers.get(penalty.member)?.close({ code: "resource_exhausted", detail })
-  }
-
-  /** A throttled member may spend its remaining credit, but is granted no more. */
-  private isThrottled({ id, client }: C): boolean {
-    const untilMs = client === "" ? this.throttled.get(id) : undefined
-    if (untilMs === undefined) return false
-    if (this.options.ports.clock.nowMs() < untilMs) return true
-    this.throttled.delete(id)
-    return false
+  disconnect(member: NodeId, detail: string): void {
+    this.peers.get(member)?.close({ code: "resource_exhausted", detail })
   }
 }

@@ -5,8 +5,8 @@
  * them performs I/O except through ports.ts, so the production host and the simulator both call
  * {@link makeNode}. A message passes through the parts in this order:
  * 1. endpoint.ts receives it on a channel, and manages flow-control credit.
- * 2. penalties.ts and duplicateFilter.ts detect floods and protocol violations, and workBudget.ts
- *    delays a sender that causes too much work.
+ * 2. accounts.ts delays it if its sender causes too much work, and bans a member that keeps
+ *    violating the protocol, for example by failing sequenceCheck.ts.
  * 3. signing/batchVerifier.ts verifies its signatures.
  * 4. replicaCore.ts passes it to the engine, and observers.ts reports the step to telemetry.
  * 5. wal/ persists the resulting records with group commit.
@@ -24,6 +24,7 @@
 
 import { getMethodId, type MethodId } from "../wire/messages/message.ts"
 import type { Keyring } from "../wire/signedBytes.ts"
+import { Accounts, type PenaltyOptions } from "./accounts.ts"
 import {
   type EndpointChannel,
   type EndpointOptions,
@@ -35,7 +36,6 @@ import type { EngineOptions } from "./engine/engineState.ts"
 import type { Input } from "./engine/types/input.ts"
 import { type ProtocolSpec, sendsBeforeSync } from "./engine/types/protocol.ts"
 import type { ReplicaObservers } from "./observers.ts"
-import { Penalties, type PenaltyOptions } from "./penalties.ts"
 import type { ReplicaPorts } from "./ports.ts"
 import { ReplicaCore } from "./replicaCore.ts"
 import { BatchSigner, indexMethods, requireKeys } from "./signing/batchSigner.ts"
@@ -43,7 +43,6 @@ import { BatchVerifier } from "./signing/batchVerifier.ts"
 import { ThresholdSigner } from "./signing/thresholdSigner.ts"
 import { StateTransfer } from "./transfer/stateTransfer.ts"
 import type { Wal } from "./wal/wal.ts"
-import { WorkBudget } from "./workBudget.ts"
 
 /** The parts of a node that work without channels. */
 export interface CoreParts {
@@ -52,9 +51,7 @@ export interface CoreParts {
   /** Absent in a group without durability. */
   readonly wal: Wal | undefined
   readonly transfer: StateTransfer
-  readonly penalties: Penalties
-  /** Absent in a crash-tolerant group, and if the operator has turned throttling off. */
-  readonly budget: WorkBudget | undefined
+  readonly accounts: Accounts
 }
 
 export interface ReplicaNode<C extends EndpointChannel = EndpointChannel> extends CoreParts {
@@ -87,7 +84,7 @@ export interface NodeOptions<C extends EndpointChannel>
 
 /** The ports that a host implements. The endpoint implements the core's remaining ports. */
 export type NodePorts = EndpointPorts &
-  Omit<ReplicaPorts, "sendToPeer" | "sendToClient" | "penalize">
+  Omit<ReplicaPorts, "sendToPeer" | "sendToClient" | "disconnect">
 
 const COIN_SECRET_BYTES = 16
 
@@ -103,13 +100,13 @@ export const makeNode = <C extends EndpointChannel = EndpointChannel>(
       ...ports,
       sendToPeer: (peer, message) => endpoint.sendToPeer(peer, message),
       sendToClient: (route, reply) => endpoint.sendToClient(route, reply),
-      penalize: (penalty) => endpoint.penalize(penalty)
+      disconnect: (member, detail) => endpoint.disconnect(member, detail)
     }
   }
   const parts = makeCore(options.decorateCore?.(coreOptions) ?? coreOptions)
-  const { engine, core, penalties, budget } = parts
+  const { engine, core, accounts } = parts
   const endpoint = new ReplicaEndpoint<C>(
-    { core, status: engine.status, penalties, budget },
+    { core, status: engine.status, accounts },
     { self, system, protocols, limits, group, checkLink, storeId: wal?.storeId, ports }
   )
   return { ...parts, endpoint }
@@ -133,23 +130,16 @@ export const makeCore = (options: CoreOptions): CoreParts => {
     request: ports.requestRange,
     deliver
   })
-  const penalties = new Penalties({
+  const accounts = new Accounts({
+    ...options.penalties,
     system,
     limits,
-    options: options.penalties ?? {},
-    penalize: (penalty) => ports.penalize?.(penalty),
+    clock,
+    admit: (sender, input) => core.admit(sender, input),
+    disconnect: (member, detail) => ports.disconnect?.(member, detail),
     report: (detail, about) =>
       ports.report(about === undefined ? "penalty" : "event", detail, about)
   })
-  const budget =
-    system.model === "byzantine" && options.penalties?.onSpam !== "report"
-      ? new WorkBudget({
-          system,
-          limits,
-          admit: (sender, input) => core.admit(sender, input),
-          onDelay: (member) => penalties.recordDelay(member, clock.nowMs())
-        })
-      : undefined
 
   const verifier = keyring && new BatchVerifier({ limits, keyring, system, methods, deliver })
   const thresholdSigner =
@@ -176,7 +166,7 @@ export const makeCore = (options: CoreOptions): CoreParts => {
     getCaller: options.getCaller,
     secret: options.secret,
     hasWal: wal !== undefined,
-    reportsWork: budget !== undefined,
+    reportsWork: system.model === "byzantine",
     listsClients: keyring?.isListed !== undefined,
     sign: signer && ((message) => signer.signNow(message)),
     verifier: verifier?.verifySync
@@ -190,14 +180,13 @@ export const makeCore = (options: CoreOptions): CoreParts => {
     limits,
     sentBeforeSync: listSentBeforeSync(protocols),
     transfer,
-    penalties,
-    budget,
+    accounts,
     signer,
     verifier,
     thresholdSigner,
     observers
   })
-  return { engine, core, wal, transfer, penalties, budget }
+  return { engine, core, wal, transfer, accounts }
 }
 
 const getProtocolId = ({ name }: ProtocolSpec): MethodId => getMethodId(name)

@@ -4,7 +4,6 @@ import type { Clock } from "../base/ports.ts"
 import type { PeerMessage, Reply } from "../wire/messages/message.ts"
 import type { Route } from "./engine/types/input.ts"
 import type { ReportKind, ReportSubject } from "./engine/types/output.ts"
-import type { Penalty } from "./penalties.ts"
 import type { PeerFetch } from "./transfer/download.ts"
 
 export interface ReplicaPorts {
@@ -31,8 +30,8 @@ export interface ReplicaPorts {
     about?: ReportSubject,
     thrown?: unknown
   ) => void
-  /** Enforces a penalty. If this is absent, misbehavior is only reported. */
-  readonly penalize?: (penalty: Penalty) => void
+  /** Closes the channel of a member that has been banned. */
+  readonly disconnect?: (member: NodeId, detail: string) => void
   /**
    * Reports that the node has stopped and sends nothing more.
    * @param dataLoss true if the node's log lacks messages that the node has sent

@@ -54,7 +54,7 @@ const nodeOn = (
   const {
     core: node,
     engine,
-    budget
+    accounts
   } = makeCore({
     self: 1,
     system: makeQuorumSystem([1, 2, 3, 4], "byzantine"),
@@ -76,7 +76,7 @@ const nodeOn = (
     }
   })
   const take = () => out.splice(0)
-  return { node, engine, budget, take, wakes: () => wakes }
+  return { node, engine, accounts, take, wakes: () => wakes }
 }
 const broadcast = makeRequest("rb", "broadcast", { text: "a" })
 const up = (node: ReplicaCore, peer: number) => {
@@ -426,12 +426,13 @@ it("ReplicaCore fetches no parents from a member that has used up its work budge
     const step = (input: Input) => (input.kind === "oneWay" ? fetches : engine.step(input))
     return Object.create(engine, { step: { value: step } })
   }
-  const { node, budget, take } = nodeOn(undefined, { decorateEngine })
+  const { node, accounts, take } = nodeOn(undefined, { decorateEngine })
   node.boot()
   for (const peer of [2, 3]) up(node, peer)
   node.drain()
   take()
-  budget!.charge(2, LIMITS.workBurst)
+  accounts.charge(2, LIMITS.workBurst)
+  node.receive(2, { kind: "rewind", sequence: 1 })
   node.handleClientMessage(7, { kind: "oneWay", method: 1, body: new Uint8Array(0) })
   node.drain()
   expect(take().filter((it) => it.startsWith(message.kind))).toEqual(["retransmitByDigest to 3"])

@@ -25,9 +25,13 @@ import type { NodeId } from "../base/NodeId.ts"
 import { runToEnd } from "../base/runToEnd.ts"
 import { isControl } from "../link/sendQueue.ts"
 import { splitAtValues } from "../state/stateCodec.ts"
-import type { ClientMessage, MethodId, PeerMessage } from "../wire/messages/message.ts"
-import { DuplicateFilter } from "./duplicateFilter.ts"
-import { getClientIdentity } from "./engine/calls/sessions.ts"
+import {
+  type ClientMessage,
+  getPayloadBytes,
+  type MethodId,
+  type PeerMessage
+} from "../wire/messages/message.ts"
+import { type Accounts, type Sender, WORK } from "./accounts.ts"
 import type { Engine } from "./engine/engine.ts"
 import { hasSender, type IncomingInput, type Input, type Route } from "./engine/types/input.ts"
 import type { Output, ThresholdVote } from "./engine/types/output.ts"
@@ -35,8 +39,8 @@ import type { EffectOutcome } from "./engine/types/protocol.ts"
 import { Snapshot } from "./engine/types/snapshot.ts"
 import type { WalRecord } from "./engine/types/walRecord.ts"
 import type { ReplicaObservers } from "./observers.ts"
-import { getMeteredBytes, type Penalties } from "./penalties.ts"
 import type { ReplicaPorts } from "./ports.ts"
+import { SequenceCheck } from "./sequenceCheck.ts"
 import type { BatchSigner, OutgoingMessage } from "./signing/batchSigner.ts"
 import { type BatchVerifier, toIncomingInput } from "./signing/batchVerifier.ts"
 import type { ThresholdSigner } from "./signing/thresholdSigner.ts"
@@ -51,7 +55,6 @@ import {
 import { decodeRecord, encodeParts, encodeRecord } from "./wal/recordCodec.ts"
 import { describeBadRecord, describeLostState, describeReadError } from "./wal/scan.ts"
 import type { StorageProblem, Wal } from "./wal/wal.ts"
-import { type Sender, WORK, type WorkBudget } from "./workBudget.ts"
 
 export interface ReplicaCoreParts {
   readonly engine: Engine
@@ -62,9 +65,7 @@ export interface ReplicaCoreParts {
   /** The IDs of the phases, and of the protocols with state machines, that set `sendBeforeSync`. */
   readonly sentBeforeSync: ReadonlySet<MethodId>
   readonly transfer: StateTransfer
-  readonly penalties: Penalties
-  /** Absent in a crash-tolerant group, and if the operator has turned throttling off. */
-  readonly budget: WorkBudget | undefined
+  readonly accounts: Accounts
   /** Absent if no method is signed. */
   readonly signer: BatchSigner | undefined
   /** Absent if the node has no keyring. */
@@ -110,8 +111,7 @@ export class ReplicaCore {
   private readonly limits: Limits
   private readonly sentBeforeSync: ReadonlySet<MethodId>
   private readonly transfer: StateTransfer
-  private readonly penalties: Penalties
-  private readonly budget: WorkBudget | undefined
+  private readonly accounts: Accounts
   private readonly signer: BatchSigner | undefined
   private readonly verifier: BatchVerifier | undefined
   private readonly thresholdSigner: ThresholdSigner | undefined
@@ -135,16 +135,14 @@ export class ReplicaCore {
    * engine, which may then apply the decisions, once the WAL is durable up to record `needs`.
    */
   private readonly barriers = new Fifo<{ readonly needs: number; readonly token: number }>()
-  /** The number of each peer's open link. Every new link gets a higher number. */
-  private readonly links = new Map<NodeId, number>()
+  /** Each peer's open link. Every new link gets a higher number. */
+  private readonly links = new Map<NodeId, { number: number; sequences: SequenceCheck }>()
   /**
    * The number of each peer's newest link that the engine knows of. It differs from `links` while
    * the new link's `peerUp` input is waiting in the inbox.
    */
   private readonly engineLinks = new Map<NodeId, number>()
   private linkCount = 0
-  /** The filter of the open link to each peer. */
-  private readonly filters = new Map<NodeId, DuplicateFilter>()
   /** The numbers of the links whose `peerUp` input is still in the inbox. */
   private readonly linksUp = new Fifo<number>()
   private ticked = false
@@ -175,8 +173,7 @@ export class ReplicaCore {
     this.limits = parts.limits
     this.sentBeforeSync = parts.sentBeforeSync
     this.transfer = parts.transfer
-    this.penalties = parts.penalties
-    this.budget = parts.budget
+    this.accounts = parts.accounts
     this.signer = parts.signer
     this.verifier = parts.verifier
     this.thresholdSigner = parts.thresholdSigner
@@ -259,53 +256,42 @@ export class ReplicaCore {
     startMs?: number
   ): void {
     if (this.stopped) return
-    this.budget?.dropMember(peer)
+    this.accounts.dropMember(peer)
     this.verifier?.dropSender(peer)
-    this.links.set(peer, ++this.linkCount)
-    this.filters.set(peer, new DuplicateFilter())
+    this.links.set(peer, { number: ++this.linkCount, sequences: new SequenceCheck() })
     this.linksUp.push(this.linkCount)
     const corrected = startMs !== undefined && { expiryWatermarkMs: this.watermarkAt(startMs) }
     const atMs = this.ports.clock.nowMs()
     this.push({ kind: "peerUp", atMs, peer, storeId, clusterTimeMs, ...corrected })
-    this.penalties.recordReconnect(peer, atMs)
+    this.accounts.chargeLink(peer)
   }
 
   peerDown(peer: NodeId): void {
     this.links.delete(peer)
-    this.filters.delete(peer)
-    this.budget?.dropMember(peer)
+    this.accounts.dropMember(peer)
     this.verifier?.dropSender(peer)
     this.push({ kind: "peerDown", atMs: this.ports.clock.nowMs(), peer })
   }
 
   /** Accepts every message except excess duplicates. Flow control bounds the peer's backlog. */
   receive(from: NodeId, message: PeerMessage): void {
-    const atMs = this.ports.clock.nowMs()
-    this.penalties.recordMessage(from, atMs)
-    const isDuplicate = this.filters.get(from)?.isDuplicate(message) === true
-    if (isDuplicate && !this.penalties.admitDuplicate(from, atMs)) return
-    const input = { kind: "message", atMs, from, message } as const
+    const isDuplicate = this.links.get(from)?.sequences.isDuplicate(message) === true
+    if (isDuplicate && !this.accounts.recordFault(from, "duplicate")) return
+    const input = { kind: "message", atMs: this.ports.clock.nowMs(), from, message } as const
     // Flow control does not limit control messages, so queuing them could exhaust memory.
-    if (this.budget !== undefined && !isControl(message)) return this.budget.fromMember(from, input)
-    this.budget?.charge(from, WORK.message)
+    if (!isControl(message)) return this.accounts.fromMember(from, input)
+    this.accounts.charge(from, WORK.message)
     this.admit(from, input)
   }
 
   handleClientMessage(route: Route, message: ClientMessage, client = ""): void {
-    const atMs = this.ports.clock.nowMs()
-    // Anonymous callers all share the gateway's route, so they are rate limited by address.
-    const name = (message.kind === "request" && message.caller) || client
-    const sender = getClientIdentity(name) === "" ? name : route
-    if (!this.penalties.admitClient(sender, name, getMeteredBytes(message), atMs))
-      return this.rejectOverloaded(route, message)
     // Count held outputs too, so that a stalled disk cannot make the barrier grow without bound.
     // Ignore members' unverified messages, or one Byzantine member could lock out every client.
     const unverified = this.verifier?.clientsWaiting ?? 0
     const waiting = Math.max(this.inbox.length, this.held.length, unverified)
     if (waiting >= this.limits.inboxMax) return this.rejectOverloaded(route, message)
-    const input = toIncomingInput(atMs, route, message, client)
-    if (this.budget === undefined) this.admit(client, input)
-    else if (!this.budget.fromClient(client, input)) this.rejectOverloaded(route, message)
+    const input = toIncomingInput(this.ports.clock.nowMs(), route, message, client)
+    if (!this.accounts.fromClient(client, input)) this.rejectOverloaded(route, message)
   }
 
   /** Queues an input, after verifying any signatures. */
@@ -314,8 +300,7 @@ export class ReplicaCore {
     this.wake()
     const from = input.kind === "message" ? input.from : -input.route
     const isQueued = this.verifier.enqueue(from, input)
-    const work = this.verifier.takeWork()
-    this.budget?.charge(sender, work)
+    this.accounts.charge(sender, this.verifier.takeWork(), input)
     if (!isQueued && input.kind === "request") this.rejectOverloaded(input.route, input.request)
   }
 
@@ -327,8 +312,8 @@ export class ReplicaCore {
       assert(link !== undefined, "every queued peerUp input must have a link number")
       this.engineLinks.set(input.peer, link)
     }
-    if (input.kind === "request" && this.budget?.isOverrun(input.client ?? "") === true) {
-      this.budget.chargeRejected(input.client ?? "", input, 0)
+    if (input.kind === "request" && this.accounts.isOverrun(input.client ?? "")) {
+      this.accounts.chargeRejected(input.client ?? "", input, 0)
       this.rejectOverloaded(input.route, input.request)
     } else this.step(input)
   }
@@ -372,7 +357,7 @@ export class ReplicaCore {
 
   /** Whether so many of the sender's messages are waiting that it must get no more credit. */
   isBacklogged(sender: Sender): boolean {
-    if (this.budget?.isHolding(sender) === true) return true
+    if (this.accounts.isHolding(sender)) return true
     return typeof sender === "number" && this.verifier?.isBacklogged(sender) === true
   }
 
@@ -381,7 +366,7 @@ export class ReplicaCore {
    * because an idle leader's heartbeats would otherwise keep every node busy.
    */
   get isIdle(): boolean {
-    if ((this.budget?.held ?? 0) > 0) return false
+    if (this.accounts.held > 0) return false
     return this.ports.clock.nowMs() >= this.lastActiveMs + IDLE_AFTER_MS && this.engine.isIdle
   }
 
@@ -389,7 +374,7 @@ export class ReplicaCore {
   tick(): void {
     this.ticked = true
     if (!this.stopped) this.transfer.tick()
-    this.budget?.tick(this.engine.status.executed)
+    this.accounts.tick(this.engine.status.executed)
     this.wake()
   }
 
@@ -428,7 +413,7 @@ export class ReplicaCore {
       }
       const input = this.inbox.shift()
       if (input === undefined) break
-      bytesSinceClockRead += INPUT_BYTES + ("message" in input ? getMeteredBytes(input.message) : 0)
+      bytesSinceClockRead += INPUT_BYTES + ("message" in input ? getPayloadBytes(input.message) : 0)
       this.process(input)
       this.passBarriers(untilMs)
     }
@@ -513,7 +498,7 @@ export class ReplicaCore {
     return {
       inbox: inbox.length,
       durability_barrier: held.length,
-      verifying: (verifier?.waiting ?? 0) + (this.budget?.held ?? 0)
+      verifying: (verifier?.waiting ?? 0) + this.accounts.held
     }
   }
 
@@ -547,7 +532,7 @@ export class ReplicaCore {
     this.observers?.afterStep(outputs, this.engine.status.counters)
     this.handleOutputs(outputs)
     const verifying = this.verifier?.takeWork() ?? 0
-    if (hasSender(input)) this.budget?.chargeStep(input, outputs, verifying)
+    if (hasSender(input)) this.accounts.chargeStep(input, outputs, verifying)
   }
 
   /** Appends the engine's record to the WAL, and holds its other outputs at the barrier. */
@@ -563,17 +548,17 @@ export class ReplicaCore {
       } else if (output.kind !== "work" && !this.isUnaffordable(output)) {
         const link = output.kind === "send" ? (this.engineLinks.get(output.to) ?? 0) : 0
         const requiredRecord = this.getRequiredRecord(output)
-        if (output.kind === "reply") this.budget?.chargeReply(output.route, output.reply)
+        if (output.kind === "reply") this.accounts.chargeReply(output.route, output.reply)
         this.wal?.requestSync(requiredRecord)
         this.hold({ requiredRecord, link, output })
       }
     }
   }
 
-  /** Whether the output fetches parents from a member that is too busy. The engine will retry. */
+  /** Whether the output fetches parents from a member whose inputs wait. The engine will retry. */
   private isUnaffordable(output: Output): boolean {
     const isFetch = output.kind === "send" && output.message.kind === "retransmitByDigest"
-    return isFetch && this.budget?.canFetchFrom(output.to) === false
+    return isFetch && this.accounts.isHolding(output.to)
   }
 
   /** Holds an output. A message that needs no record skips the queue if its peer has none held. */
@@ -659,10 +644,9 @@ export class ReplicaCore {
   send({ to, link, message }: OutgoingMessage): void {
     // Drop a message that was produced for an earlier link. The peer requests what it is missing on
     // the new link.
-    if (this.links.get(to) !== link || this.stopped) return
-    const filter = this.filters.get(to)
-    assert(filter !== undefined, "an open link must have a duplicate filter")
-    filter.recordSent(message)
+    const open = this.links.get(to)
+    if (open?.number !== link || this.stopped) return
+    open.sequences.recordSent(message)
     this.ports.sendToPeer(to, this.observers?.onSend(to, message) ?? message)
   }
 
@@ -673,7 +657,7 @@ export class ReplicaCore {
       case "send": {
         const { to, message } = output
         assert(
-          link <= (this.links.get(to) ?? link),
+          link <= (this.links.get(to)?.number ?? link),
           "the engine must not know a newer link than the core"
         )
         if (this.signer === undefined) return this.send({ to, link, message })
@@ -704,10 +688,9 @@ export class ReplicaCore {
         return
       case "report":
         return ports.report(output.type, output.detail, output.about, output.thrown)
-      case "fault": {
-        const { of, fault, evidence } = output
-        return this.penalties.recordFault(of, fault, ports.clock.nowMs(), evidence)
-      }
+      case "fault":
+        this.accounts.recordFault(output.of, output.fault, output.evidence)
+        return
       case "halt":
         return this.halt(output.reason, undefined, false, output.thrown)
       case "store":

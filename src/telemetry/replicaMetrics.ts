@@ -291,7 +291,7 @@ export interface HostStats {
     }
     readonly core: { readonly queues: () => Counts }
     readonly engine: { readonly status: EngineStatus }
-    readonly penalties: { readonly counters: Counts }
+    readonly accounts: { readonly counters: Counts }
     readonly transfer: { readonly counters: Counts }
   }
 }
@@ -384,7 +384,7 @@ const validateGaugeName = (name: string): string => {
 }
 
 export const collectHostMetrics = (host: HostStats, labels: Labels): ReadonlyArray<Metric> => {
-  const { endpoint, core, engine, penalties, transfer } = host.node
+  const { endpoint, core, engine, accounts, transfer } = host.node
   const tables = toSamples(engine.status.size(), "table", labels)
   const isBytes = (sample: (typeof tables)[number]): boolean =>
     sample.labels["table"]!.endsWith("Bytes")
@@ -424,7 +424,7 @@ export const collectHostMetrics = (host: HostStats, labels: Labels): ReadonlyArr
       "quorate_node_penalties_total",
       "Total penalties imposed on members and clients for flooding or protocol violations, " +
         "by type.",
-      toSamples(penalties.counters, "type", labels)
+      toSamples(accounts.counters, "type", labels)
     ),
     makeCounter(
       "quorate_node_events_total",

@@ -62,13 +62,16 @@ const broadcast = async (hosts: ReadonlyArray<EpochRuntime>, count: number): Pro
   await until(() => missing === 0)
 }
 
-it("a node throttles members that exceed their rate without losing messages", async () => {
-  const slow = { memberMessagesPerSecond: 500, rateBurstMs: 20, creditBytes: 40_000 }
+it("a node throttles a member that exceeds its work budget without losing messages", async () => {
+  const slow = { workBurst: 10_000, creditBytes: 40_000 }
   const narrow = { batchBytesTarget: 1024, fragmentBytes: 4096 }
-  const { hosts } = await open({ onSpam: "throttle" }, { ...slow, ...narrow })
+  const { hosts } = await open({}, { ...slow, ...narrow })
+  await broadcast(hosts, 1)
+  const { accounts } = hosts[0]!.node
+  accounts.charge(2, 60 * LIMITS.workPerTick)
   await broadcast(hosts, 200)
-  const slowed = hosts.map(({ node }) => node.penalties.counters.throttled)
-  assert.isAbove(Math.max(...slowed), 0)
+  await until(() => hosts[0]!.node.core.isDrained)
+  assert.isAbove(accounts.counters.throttled, 0)
   assert.deepStrictEqual(
     hosts.map(({ counters }) => counters.linksDropped),
     [0, 0, 0, 0]
@@ -77,8 +80,8 @@ it("a node throttles members that exceed their rate without losing messages", as
 
 it("a node bans a member that violates the protocol, and the group continues", async () => {
   const { hosts, printed } = await open({}, { faultsMax: 3, penaltyMsMin: 60_000 })
-  const { penalties } = hosts[0]!.node
-  for (let i = 0; i <= 3; i++) penalties.recordFault(4, "malformed", Date.now())
+  const { accounts } = hosts[0]!.node
+  for (let i = 0; i <= 3; i++) accounts.recordFault(4, "malformed")
   await until(() =>
     printed.some((line) => line.includes("resource_exhausted: node 4 is temporarily banned"))
   )

@@ -209,8 +209,7 @@ describe("a coalition", () => {
     // Signed phases and certificates give every tactic something to work on.
     const runs = runUntilUsed({ ...makeOptions("hotstuff"), without, decorate }, TACTICS)
     expect(rejected).toEqual([])
-    for (const { nodes } of runs)
-      for (const it of nodes) expect(it.penalties.disconnected).toEqual([])
+    for (const { nodes } of runs) for (const it of nodes) expect(it.banned).toEqual([])
   })
 
   it("has all of its members repeat a vote", () => {

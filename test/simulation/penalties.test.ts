@@ -4,8 +4,8 @@
  */
 import { describe, expect, it } from "vitest"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
-import type { Limits } from "../../src/base/limits.ts"
-import type { PenaltyPolicy } from "../../src/server/penalties.ts"
+import { LIMITS, type Limits } from "../../src/base/limits.ts"
+import type { PenaltyPolicy } from "../../src/server/accounts.ts"
 import {
   encodeCalls,
   type ScriptContext,
@@ -25,24 +25,17 @@ import {
 import { PROTOCOLS } from "../sim/protocols.ts"
 import { scaleSeeds } from "../support/seeds.ts"
 
-const STRICT: PenaltyPolicy = { onSpam: "disconnect", onFault: "disconnect" }
+const STRICT: PenaltyPolicy = { onFault: "disconnect" }
 /** Penalizes a member for its first fault. */
 const NO_FAULT: Partial<Limits> = { faultsMax: 0, penaltyMsMin: 200, penaltyMsMax: 2_000 }
-/** Rate limits that a backlog or a few concurrent calls exceed. */
-const SLOWLY: Partial<Limits> = {
-  memberMessagesPerSecond: 300,
-  rateBurstMs: 100,
-  clientMessagesPerSecond: 640,
-  clientBytesPerSecond: 2 ** 30,
-  callsOpenMax: 32
-}
+/** A budget that a backlog or a few concurrent calls exceed. */
+const SLOWLY: Partial<Limits> = { workPerTick: 300, workBurst: 30_000, callsOpenMax: 32 }
 
-const disconnected = (run: SimulationRun): ReadonlyArray<string> =>
-  run.nodes.flatMap(({ node, penalties }) =>
-    penalties.disconnected.map((other) => `${node}>${other}`)
-  )
-const slowedMs = (run: SimulationRun): number =>
-  Math.max(0, ...run.nodes.flatMap(({ penalties }) => [...penalties.slowedMs.values()]))
+/** Sums a counter over the correct nodes. */
+const count = ({ nodes, correct }: SimulationRun, name: "throttled" | "refused"): number =>
+  nodes
+    .filter(({ node }) => correct.includes(node))
+    .reduce((sum, { running }) => sum + (running?.accounts.counters[name] ?? 0), 0)
 
 const makeOptions = (name: string): Omit<SimulateOptions, "seed"> => {
   const { spec, model, guarantees, nodes, calls } = PROTOCOLS[name]!
@@ -65,26 +58,17 @@ describe("the strictest penalty policy with all faults enabled", () => {
     for (let seed = 1; seed <= scaleSeeds(2); seed++) {
       const run = simulate({ ...makeOptions(name), seed, limits: NO_FAULT })
       expect(run.failure, `seed ${seed}`).toBeUndefined()
-      cut += disconnected(run).length
+      cut += run.nodes.flatMap(({ banned }) => banned).length
     }
     expect(cut > 0).toBe(PROTOCOLS[name]!.model === "byzantine")
   })
 
-  it.each(Object.keys(PROTOCOLS))(
-    "throttles members of %s for less than half of a run, and all calls complete",
-    (name) => {
-      let most = 0
-      for (let seed = 1; seed <= scaleSeeds(2); seed++) {
-        const run = simulate({ ...makeOptions(name), seed, limits: SLOWLY })
-        expect(run.failure, `seed ${seed}`).toBeUndefined()
-        most = Math.max(most, slowedMs(run) / run.virtualMs)
-      }
-      console.log(
-        `${name}: a member was slowed down for at most ${Math.round(most * 100)} % of a run`
-      )
-      expect(most).toBeLessThan(0.5)
+  it.each(Object.keys(PROTOCOLS))("completes all calls of %s within a small budget", (name) => {
+    for (let seed = 1; seed <= scaleSeeds(2); seed++) {
+      const run = simulate({ ...makeOptions(name), seed, limits: SLOWLY })
+      expect(run.failure, `seed ${seed}`).toBeUndefined()
     }
-  )
+  })
 })
 
 const SPAMMER = 120_000
@@ -129,9 +113,14 @@ const calls = (n: number): ClientMessage => ({
   method: getMethodId(Bracha.spec.methods.find(({ call }) => call === "multiparty")!.fullName)
 })
 
-describe("rate limiting", () => {
-  const rates = { ...SLOWLY, clientMessagesPerSecond: 1_000 }
-  const options = { ...makeOptions("reliable-broadcast"), crash: false, limits: rates }
+describe("the work budget", () => {
+  const limits = {
+    ...SLOWLY,
+    faultsMax: 2 ** 30,
+    bodyBytesMax: 2 ** 14,
+    unverifiedBytesMax: 2 ** 16
+  }
+  const options = { ...makeOptions("reliable-broadcast"), crash: false, limits }
   const byzantineOf = (seed: number): number | undefined => {
     const { correct, nodes } = simulate({ ...options, seed })
     return nodes.find(({ node }) => !correct.includes(node))?.node
@@ -144,25 +133,18 @@ describe("rate limiting", () => {
       if (spammer === undefined) continue
       const run = simulate({ ...options, seed, script: spam(spammer, 2, spamMessages) })
       expect(run.failure, `seed ${seed}`).toBeUndefined()
-      for (const { node, penalties } of run.nodes) {
-        if (node !== spammer) slowed += penalties.slowedMs.get(spammer) ?? 0
-      }
+      slowed += count(run, "throttled")
     }
-    expect(slowed).toBeGreaterThan(1_000)
+    expect(slowed * LIMITS.tickMs).toBeGreaterThan(1_000)
   })
 
-  it("rejects and disconnects a flooding client, while other calls complete", () => {
-    const total = { refused: 0, clientsDisconnected: 0 }
+  it("rejects a flooding client, while other calls complete", () => {
+    let refused = 0
     for (let seed = 1; seed <= scaleSeeds(2); seed++) {
       const run = simulate({ ...options, seed, script: spam(SPAMMER, 4, calls) })
       expect(run.failure, `seed ${seed}`).toBeUndefined()
-      for (const { running, node } of run.nodes) {
-        if (!run.correct.includes(node)) continue
-        total.refused += running!.penalties.counters.refused
-        total.clientsDisconnected += running!.penalties.counters.clientsDisconnected
-      }
+      refused += count(run, "refused")
     }
-    expect(total.refused).toBeGreaterThan(1_000)
-    expect(total.clientsDisconnected).toBeGreaterThan(0)
+    expect(refused).toBeGreaterThan(1_000)
   })
 })

@@ -19,11 +19,11 @@ import type { NodeId } from "../../base/NodeId.ts"
 import type { Channel, ChannelPort } from "../../link/channel.ts"
 import { checkHello } from "../../link/checkHello.ts"
 import { Reassembler } from "../../link/reassembler.ts"
+import { WORK } from "../../server/accounts.ts"
 import { STOPPING } from "../../server/endpoint.ts"
 import type { ReplicaNode } from "../../server/node.ts"
 import type { FetchResult, PeerFetch } from "../../server/transfer/download.ts"
 import { getRangeBytesMax } from "../../server/transfer/offers.ts"
-import { WORK } from "../../server/workBudget.ts"
 import type { Hello } from "../../wire/channelHello.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { Message, TransferPart } from "../../wire/messages/message.ts"
@@ -201,9 +201,9 @@ export class PeerFetcher {
 
   /** Charges one message to a member. The parts of the largest transfer fit in its burst. */
   private charge(member: NodeId): Goodbye | undefined {
-    const { budget } = this.getNode()
-    if (budget?.isInDebt(member) === true) return OVER_BUDGET
-    budget?.charge(member, WORK.message)
+    const { accounts } = this.getNode()
+    if (accounts.isInDebt(member)) return OVER_BUDGET
+    accounts.charge(member, WORK.message)
     return undefined
   }
 

@@ -1,23 +1,18 @@
-/** Tests the validation of the `penalties` option. */
-import { describe, expect, it } from "vitest"
-import { type PenaltyConfig, validatePenalties } from "./penaltyOptions.ts"
+/** Tests the `penalties` option. */
+import { expect, it } from "vitest"
+import { type PenaltyConfig, toPenaltyOptions, validatePenalties } from "./penaltyOptions.ts"
 
-const problem = (penalties: object): string | undefined => {
-  const found = validatePenalties(penalties as PenaltyConfig)
-  return found && `${found.reason}; ${found.hint}`
-}
-
-describe("validatePenalties", () => {
-  it("accepts every documented value", () => {
-    expect(problem({})).toBeUndefined()
-    expect(problem({ onSpam: "throttle", onFault: "disconnect" })).toBeUndefined()
-    expect(problem({ onSpam: "disconnect", onFault: "report" })).toBeUndefined()
+it("validatePenalties accepts every documented value, and lists them for any other", () => {
+  for (const valid of [{}, { onFault: "report" }, { onFault: "disconnect" }] as const)
+    expect(validatePenalties(valid)).toBeUndefined()
+  expect(validatePenalties({ onFault: true } as unknown as PenaltyConfig)).toEqual({
+    reason: "invalid penalties.onFault value true",
+    hint: 'expected "report" or "disconnect"'
   })
+})
 
-  it.each([
-    [{ onSpam: "ban" }, 'onSpam value "ban"; expected "report" or "throttle" or "disconnect"'],
-    [{ onFault: true }, 'onFault value true; expected "report" or "disconnect"']
-  ])("rejects %o and lists the valid values", (penalties, text) => {
-    expect(problem(penalties)).toBe(`invalid penalties.${text}`)
-  })
+it("faults are only reported on unauthenticated links", () => {
+  const getPolicy = (isAuthenticated: boolean) =>
+    toPenaltyOptions({ onFault: "disconnect" }, isAuthenticated).onFault
+  expect([getPolicy(true), getPolicy(false)]).toEqual(["disconnect", "report"])
 })

@@ -1,11 +1,11 @@
 /** Validates a member's `penalties` option and converts it to the form that the core uses. */
 
 import type { Evidence } from "../../protocol/Proof.ts"
-import type { PenaltyOptions, PenaltyPolicy } from "../../server/penalties.ts"
+import type { PenaltyOptions, PenaltyPolicy } from "../../server/accounts.ts"
 import type { Evidence as Kept } from "../../wire/messages/signedMessage.ts"
 import { toSignedMessage } from "../../wire/messages/signedMessage.ts"
 
-/** Configures rate limiting and peer banning. */
+/** Configures how a node responds to members that violate the protocol. */
 export interface PenaltyConfig extends Partial<PenaltyPolicy> {
   /**
    * Called with evidence of each new equivocation: two conflicting messages from one member for the
@@ -14,21 +14,13 @@ export interface PenaltyConfig extends Partial<PenaltyPolicy> {
   readonly onEvidence?: (evidence: Evidence) => void
 }
 
-/** Returns the problem with the first invalid option, if there is one. */
+/** Returns the problem with the options, if there is one. */
 export const validatePenalties = ({
-  onSpam,
-  onFault
+  onFault = "report"
 }: PenaltyConfig): { readonly reason: string; readonly hint: string } | undefined => {
-  const checks = [
-    ["onSpam", onSpam, ["report", "throttle", "disconnect"]],
-    ["onFault", onFault, ["report", "disconnect"]]
-  ] as const
-  for (const [name, value, allowed] of checks) {
-    if (value === undefined || (allowed as ReadonlyArray<string>).includes(value)) continue
-    const hint = `expected ${allowed.map((it) => `"${it}"`).join(" or ")}`
-    return { reason: `invalid penalties.${name} value ${JSON.stringify(value)}`, hint }
-  }
-  return undefined
+  if (onFault === "report" || onFault === "disconnect") return undefined
+  const reason = `invalid penalties.onFault value ${JSON.stringify(onFault)}`
+  return { reason, hint: 'expected "report" or "disconnect"' }
 }
 
 /** @param isAuthenticated whether the group's connections authenticate each peer's identity */
@@ -37,7 +29,8 @@ export const toPenaltyOptions = (
   isAuthenticated: boolean
 ): PenaltyOptions => ({
   ...policy,
-  unauthenticated: !isAuthenticated,
+  // An attacker could otherwise get a member banned by impersonating it.
+  ...(!isAuthenticated && { onFault: "report" }),
   ...(onEvidence && { onEvidence: (evidence) => onEvidence(toEvidence(evidence)) })
 })
 

@@ -35,8 +35,6 @@ export class Outbox {
   logged = false
   /** Whether this step has withdrawn a sent message. See `replacesSent` in {@link Output}. */
   replacesSent = false
-  /** Whether this step has accepted a relayed message. See `hasSupplied` in {@link Output}. */
-  hasSupplied = false
   private readonly ignoreReasons = new Set<string>()
   private token = 0
   private entries: Array<WalEntry> = []
@@ -62,7 +60,6 @@ export class Outbox {
     const { entries, outputs = NO_OUTPUTS, replacesSent } = this
     this.outputs = undefined
     this.replacesSent = false
-    this.hasSupplied = false
     if (entries.length === 0) return outputs
     this.entries = []
     const record = { entries }

@@ -32,11 +32,11 @@ import {
   makeProofJobs,
   makeRequestJobs
 } from "../../wire/signedBytes.ts"
+import { WORK } from "../accounts.ts"
 import type { Position } from "../engine/types/directive.ts"
 import { getInputBytes, type IncomingInput, type Route } from "../engine/types/input.ts"
 import { collectProofs, SIGNATURES_PER_MESSAGE_MAX } from "../engine/types/nestedProofs.ts"
 import { fitsMethod, type MethodSpec } from "../engine/types/protocol.ts"
-import { WORK } from "../workBudget.ts"
 import { isSameJob, SessionOwnerCache, VerifiedCache } from "./verifiedCache.ts"
 
 interface PendingMessage {
@@ -137,7 +137,7 @@ export class BatchVerifier {
     return true
   }
 
-  /** Returns the work that has been done since the last call, in the units of workBudget.ts. */
+  /** Returns the work that has been done since the last call, in the units of accounts.ts. */
   takeWork(): number {
     const { work } = this
     this.work = 0

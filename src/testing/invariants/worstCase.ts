@@ -59,7 +59,6 @@ type Row = readonly [string, number, number, string?]
 
 export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray<MemoryBound> => {
   const peers = group.members - 1
-  const links = peers + l.clientLinksMax
   const session =
     4 * ENTRY_BYTES + 8 * group.members + RING_BYTES * l.windowCalls * l.lateWindowsMax
   const cachedReplies = l.sessionsMax * l.windowCalls
@@ -148,7 +147,7 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
       VERIFY_OVERHEAD * (waiting + l.bodyBytesMax)
     ],
     ["bytes of client messages awaiting verification", l.unverifiedBytesMax, VERIFY_OVERHEAD],
-    ["rate limiters for peers and clients", links, 2 * ENTRY_BYTES],
+    ["accounts of peers and clients", peers + l.addressesMax, 2 * ENTRY_BYTES],
     ["bytes of partially received requests", l.requestsArrivingBytesMax, 1],
     ["bytes of requests awaiting decompression", l.requestsArrivingBytesMax, 1],
     ["bytes of replies that standard clients have not read", l.repliesUnreadBytesMax, 1],

@@ -97,7 +97,7 @@ const runAttack = ({ mayArrive, forge }: Strategy, seed: number): string | undef
     behavior: { cancels: 0, shortDeadlines: 0, equivocates: false },
     sites: { names: ["here"], roundTripMs: [[2]] },
     // The attacker's messages are reordered after they are numbered, so they look like duplicates.
-    limits: { duplicatesMax: 2 ** 30 },
+    limits: { faultsMax: 2 ** 30 },
     byzantine: [ATTACKER],
     byzantineSpec: makeAttacker(coins).spec,
     attack: {

@@ -25,10 +25,9 @@ describe("PBFT under attack", () => {
     expect(underAttack("forge", 4).events).toEqual([])
   })
 
-  it("names and throttles a backup that floods duplicates, at every correct replica", () => {
+  it("names and bans a backup that floods duplicates, at every correct replica", () => {
     const { events, run } = underAttack("flood", 4)
-    expect(events).toEqual(["peer throttled 4", "peer disconnected 4"])
-    const throttled = run.nodes.map(({ penalties }) => [...penalties.slowedMs.keys()])
-    expect(throttled).toEqual([[4], [4], [4], []])
+    expect(events).toEqual(["peer disconnected 4"])
+    expect(run.nodes.map(({ banned }) => [...new Set(banned)])).toEqual([[4], [4], [4], []])
   })
 })

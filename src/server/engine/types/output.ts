@@ -65,8 +65,6 @@ export type Output =
       readonly kind: "work"
       /** The number of varints that the engine and the handlers decoded. */
       readonly varints: number
-      /** Whether the sender relayed another author's message, which was new to this node. */
-      readonly hasSupplied: boolean
     }
   /** An event for the operator. */
   | {
@@ -104,10 +102,8 @@ export type Fault =
   | "equivocation"
   /** The member sent an invalid frame or exceeded its flow-control credit. */
   | "bad_link"
-  /** The member keeps resending messages that this node did not request. */
+  /** The member resent a message that this node did not request. */
   | "duplicate"
-  /** The member keeps sending without credit, or reconnects faster than a correct host can. */
-  | "spam"
 
 /** The member, lane and instance that a report concerns. */
 export interface ReportSubject {

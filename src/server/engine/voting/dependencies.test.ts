@@ -432,11 +432,6 @@ describe("a parent in an unsigned phase with a digest function", () => {
       receive(nodes, 1, 4, toMessage(block))
     advanceTicks(nodes, 2)
     expect(handled(nodes)).toEqual(["each other", "fetched a", "fetched b", "each c"])
-    // The work budget refunds these messages to the members that supplied them.
-    const work = nodes.outputs.filter(
-      ({ from, output }) => from === 1 && output.kind === "work" && output.hasSupplied
-    )
-    expect(work).toHaveLength(2)
   })
 
   it("is dropped unless an orphan references its digest", () => {

@@ -184,6 +184,7 @@ const makeNode = (
     checkers,
     allowHandlerThrows,
     policy,
+    punishesDuplicates: options.attack !== undefined || policy !== undefined,
     spec: (isByzantine ? byzantineSpec : undefined) ?? options.spec,
     system: plan.system,
     limits,

@@ -16,7 +16,6 @@ import { isGraceful } from "../../../link/linkPool.ts"
 import type { EndpointChannel } from "../../../server/endpoint.ts"
 import type { Engine } from "../../../server/engine/engine.ts"
 import { makeNode, type NodePorts, type ReplicaNode } from "../../../server/node.ts"
-import type { Penalty } from "../../../server/penalties.ts"
 import type { ReplicaPorts } from "../../../server/ports.ts"
 import type { Wal } from "../../../server/wal/wal.ts"
 import { encodeMessage } from "../../../wire/envelope.ts"
@@ -42,8 +41,8 @@ export class SimReplica {
   private readonly options: SimReplicaOptions
   /** `undefined` in a group without durability. */
   private readonly storage: SimStorage | undefined
-  /** The members that this node has disconnected, and the total time that it throttled each. */
-  readonly penalties = { disconnected: [] as NodeId[], slowedMs: new Map<NodeId, number>() }
+  /** The members that this node has banned, once for each ban. */
+  readonly banned: Array<NodeId> = []
   /** The running node, or `undefined` while the process is down. */
   running: ReplicaNode | undefined
   /** Created for the incarnation's first Effect. */
@@ -402,9 +401,9 @@ export class SimReplica {
         ports.sendToClient(route, sent)
         this.afterSend(isUnwritten)
       },
-      penalize: (penalty) => {
-        this.recordPenalty(penalty, ports.clock.nowMs())
-        ports.penalize?.(penalty)
+      disconnect: (member, detail) => {
+        this.banned.push(member)
+        ports.disconnect?.(member, detail)
       }
     }
   }
@@ -419,14 +418,6 @@ export class SimReplica {
     const { proofs, random, epoch } = this.options
     if (proofs === undefined || message.kind !== "phase" || message.sequence === 0) return message
     return proofs.signForged(this.node, message, random, epoch)
-  }
-
-  private recordPenalty(penalty: Penalty, atMs: number): void {
-    const { disconnected, slowedMs } = this.penalties
-    if (penalty.kind === "disconnect") disconnected.push(penalty.member)
-    if (penalty.kind !== "throttle") return
-    const { member, untilMs } = penalty
-    slowedMs.set(member, (slowedMs.get(member) ?? 0) + untilMs - atMs)
   }
 
   /** Wraps a port so that the checkers and the adversary observe all incoming messages. */
@@ -473,10 +464,11 @@ export class SimReplica {
   }
 
   /** Checks that a correct member's retransmissions are never penalized as duplicates. */
-  private checkDuplicate(peer: NodeId): void {
-    const { checkers } = this.options
+  private checkDuplicate(peer: NodeId): boolean {
+    const { checkers, punishesDuplicates } = this.options
     if (checkers.isCorrect(this.node) && checkers.isCorrect(peer))
       checkers.fail(`penalty: node ${this.node} penalized correct node ${peer} for a duplicate`)
+    return punishesDuplicates === true
   }
 
   /** Checks that a correct node never rejects or disconnects a correct member. */

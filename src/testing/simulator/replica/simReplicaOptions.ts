@@ -1,10 +1,10 @@
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
 import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
+import type { PenaltyPolicy } from "../../../server/accounts.ts"
 import type { Engine } from "../../../server/engine/engine.ts"
 import type { ProtocolSpec } from "../../../server/engine/types/protocol.ts"
 import type { CoreOptions } from "../../../server/node.ts"
-import type { PenaltyPolicy } from "../../../server/penalties.ts"
 import type { ReplicaPorts } from "../../../server/ports.ts"
 import type { RangeReply } from "../../../server/transfer/offers.ts"
 import type { Wal } from "../../../server/wal/wal.ts"
@@ -70,4 +70,9 @@ export interface SimReplicaOptions extends Pick<CoreOptions, "epoch" | "limits" 
   readonly proofs?: SimProofs | undefined
   /** How the node penalizes misbehaving peers. Defaults to the fault model's policy. */
   readonly policy?: PenaltyPolicy | undefined
+  /**
+   * Whether duplicates count as faults. The built-in adversary sends so many that its peers would
+   * soon ban it, and the rest of the run would not test Byzantine behavior.
+   */
+  readonly punishesDuplicates?: boolean
 }

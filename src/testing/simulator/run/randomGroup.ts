@@ -342,7 +342,7 @@ const drawShortLinger = (random: Prng): Partial<Limits> => ({
 
 export const drawLimits = (
   random: Prng,
-  { epochs = 1, network, group, attack, policy, limits: overrides }: SimulateOptions
+  { epochs = 1, network, group, limits: overrides }: SimulateOptions
 ): Limits => {
   const tight = random.chance(333)
   const bodyBytesMax = overrides?.bodyBytesMax ?? (tight ? TIGHT_BYTES : undefined)
@@ -350,9 +350,6 @@ export const drawLimits = (
     ...LIMITS,
     ...(tight && TIGHT_LIMITS),
     ...(bodyBytesMax !== undefined && scaleByteLimits(Math.max(bodyBytesMax, TIGHT_BYTES))),
-    // The built-in adversary sends many duplicates. Under the production limit, its peers would
-    // soon disconnect it, and the rest of the run would not test Byzantine behavior.
-    ...(attack === undefined && policy === undefined && { duplicatesMax: 2 ** 30 }),
     // A restarting node waits up to `startWaitMs` for unreachable peers. Most faults heal sooner
     // than the production value, so only a short wait tests starting without some of the peers.
     ...(random.chance(700) && { startWaitMs: random.below(200) }),
