@@ -45,13 +45,13 @@ import type { BatchSigner, OutgoingMessage } from "./signing/batchSigner.ts"
 import { type BatchVerifier, toIncomingInput } from "./signing/batchVerifier.ts"
 import type { ThresholdSigner } from "./signing/thresholdSigner.ts"
 import type { StateTransfer } from "./transfer/stateTransfer.ts"
-import { Dedup } from "./wal/dedup.ts"
 import {
   encodeStateFile,
   formatStateFile,
   type InitialState,
   readStateFile
 } from "./wal/inheritedState.ts"
+import { RecentBodies } from "./wal/recentBodies.ts"
 import { decodeRecord, encodeParts, encodeRecord } from "./wal/recordCodec.ts"
 import { describeBadRecord, describeLostState, describeReadError } from "./wal/scan.ts"
 import type { StorageProblem, Wal } from "./wal/wal.ts"
@@ -117,7 +117,7 @@ export class ReplicaCore {
   private readonly thresholdSigner: ThresholdSigner | undefined
   private readonly observers: ReplicaObservers | undefined
 
-  private readonly dedup = new Dedup()
+  private readonly recentBodies = new RecentBodies()
   /** The number of the last record that must be durable before a reply or decision takes effect. */
   private lastMustSync = 0
   /** The number of the last record with the result of an Effect. */
@@ -603,7 +603,7 @@ export class ReplicaCore {
     })
     const hasSnapshot = entries.some(({ kind }) => kind === "installed")
     if (hasSnapshot) wal.queueParts(this.encodeInParts(record, true))
-    else wal.queue(encodeRecord(record, this.dedup), canWait)
+    else wal.queue(encodeRecord(record, this.recentBodies), canWait)
     if (!canWait) this.lastMustSync = wal.appended
     if (entries.some(({ kind }) => kind === "effectEnded")) this.lastEffectEnd = wal.appended
   }
@@ -616,10 +616,10 @@ export class ReplicaCore {
 
   /**
    * Encodes a checkpoint or snapshot as several records. Later records must not refer back to bytes
-   * before this one, because replay may start here. Deduplication is therefore reset.
+   * before this one, because replay may start here.
    */
   private encodeInParts(record: WalRecord, isAtomic: boolean): Iterable<Uint8Array> {
-    this.dedup.clear()
+    this.recentBodies.clear()
     return encodeParts(record, this.limits.logPartBytes, isAtomic)
   }
 
@@ -769,11 +769,11 @@ export function* replayWal(
 ): Generator<number, StorageProblem | undefined> {
   let count = 0
   let invalid: StorageProblem | undefined
-  const dedup = new Dedup()
+  const recentBodies = new RecentBodies()
   const inherited: Array<string> = []
   const unreadable = yield* log.replaySteps((bytes) => {
     count++
-    const record = invalid === undefined ? decodeRecord(bytes, dedup) : undefined
+    const record = invalid === undefined ? decodeRecord(bytes, recentBodies) : undefined
     if (record === undefined) invalid ??= describeBadRecord(count)
     else if (record.entries[0]?.kind !== "inherited") each(record)
     else {

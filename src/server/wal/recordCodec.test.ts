@@ -2,7 +2,7 @@ import fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { arbEntry, arbEnvelope, mutate } from "../../../test/support/models/messages.ts"
 import { scaleSeeds } from "../../../test/support/seeds.ts"
-import { NO_BYTES } from "../../base/bytes.ts"
+import { bytesEqual, concatBytes, NO_BYTES } from "../../base/bytes.ts"
 import { Prng } from "../../base/prng.ts"
 import { encodeMessage } from "../../wire/envelope.ts"
 import { decodeLane, SESSION_BYTES } from "../../wire/messages/laneKey.ts"
@@ -10,7 +10,7 @@ import type { PhaseMessage } from "../../wire/messages/message.ts"
 import type { Batch } from "../engine/types/batch.ts"
 import type { Snapshot } from "../engine/types/snapshot.ts"
 import type { WalEntry, WalRecord } from "../engine/types/walRecord.ts"
-import { Dedup } from "./dedup.ts"
+import { RecentBodies } from "./recentBodies.ts"
 import {
   decodeDecisions,
   decodeRecord,
@@ -162,8 +162,10 @@ describe("encodeParts", () => {
   })
 })
 
-describe("WAL deduplication", () => {
-  const body = Uint8Array.from({ length: 3000 }, (_, i) => i)
+describe("references to earlier bodies", () => {
+  const prng = new Prng(7)
+  const random = (length: number) => Uint8Array.from({ length }, () => prng.below(256))
+  const body = random(3000)
   const call = { session: decodeLane(new Uint8Array(SESSION_BYTES)), index: 3, method: "put" }
   const stored: WalEntry = { kind: "stored", protocol: 1, body }
   const decided = (...commands: ReadonlyArray<Uint8Array>): WalEntry => {
@@ -172,9 +174,9 @@ describe("WAL deduplication", () => {
   }
   const batch = decided(body.subarray(10, 1500), body.subarray(1500, 2990))
   /** Encodes each entry as its own record, and then decodes all the records. */
-  const roundTrip = (entries: ReadonlyArray<WalEntry>, written = new Dedup()) => {
+  const roundTrip = (entries: ReadonlyArray<WalEntry>, written = new RecentBodies()) => {
     const records = entries.map((entry) => encodeRecord({ entries: [entry] }, written))
-    const read = new Dedup()
+    const read = new RecentBodies()
     return { records, entries: records.flatMap((one) => decodeRecord(one, read)?.entries) }
   }
 
@@ -185,18 +187,53 @@ describe("WAL deduplication", () => {
     expect(decodeRecord(records[1]!), "without that record").toBeUndefined()
   })
 
-  it("emits a back-reference only if the payload is among the last 16 records", () => {
+  it.each([
+    ["32 bodies", 3_000, 31],
+    ["16 MiB", 2 ** 20, 15]
+  ])("refers only to the last %s", (_, length, fitting) => {
     const between = (count: number): Array<WalEntry> =>
-      Array.from({ length: count }, () => ({ ...stored, body: body.slice() }))
-    for (const count of [15, 16]) {
+      Array.from({ length: count }, (_, i) => ({ ...stored, body: new Uint8Array(length).fill(i) }))
+    for (const count of [fitting, fitting + 1]) {
       const { records, entries } = roundTrip([stored, ...between(count), batch])
       expect(entries.at(-1)).toEqual(batch)
-      expect(records.at(-1)!.length < 120).toBe(count === 15)
+      expect(records.at(-1)!.length < 120).toBe(count === fitting)
+    }
+  })
+
+  it("logs values once although they are encoded anew for each entry", () => {
+    const values = [random(20_000), random(100), random(600), random(20_000)]
+    const wrap = (...parts: ReadonlyArray<Uint8Array>) =>
+      concatBytes(random(9), ...parts, random(40))
+    const requests = values.map((value) => wrap(value, random(400)))
+    const [sent] = withoutWire({ entries: [{ ...message, body: wrap(...requests) }] }).entries
+    const commands = values.map((value) => wrap(value))
+    const written = [sent!, { ...stored, body: wrap(...requests) }, decided(...commands)]
+    const { records, entries } = roundTrip(written)
+    expect(entries.slice(1)).toEqual(written.slice(1))
+    expect(records.map(({ length }) => length > 1_000)).toEqual([true, false, false])
+  })
+
+  it("round-trips any sequence of overlapping bodies, even when the writer forgets", () => {
+    const pool = concatBytes(random(4_000), new Uint8Array(3_000), random(4_000))
+    const draw = (): Uint8Array => {
+      const start = prng.below(pool.length)
+      const view = pool.subarray(start, start + prng.below(6_000))
+      return prng.chance(300) ? view : concatBytes(random(prng.below(200)), view, random(3))
+    }
+    const [writer, reader] = [new RecentBodies(), new RecentBodies()]
+    for (let i = 0; i < scaleSeeds(1_000); i++) {
+      const sent = withoutWire({ entries: [{ ...message, body: draw() }] }).entries[0]!
+      const entry = prng.pick([sent, { ...stored, body: draw() }, decided(draw(), draw())])
+      const isCheckpoint = prng.chance(20)
+      if (isCheckpoint) writer.clear()
+      const record = encodeRecord({ entries: [entry] }, isCheckpoint ? undefined : writer)
+      const literal = encodeRecord(decodeRecord(record, reader)!)
+      expect(bytesEqual(literal, encodeRecord({ entries: [entry] }))).toBe(true)
     }
   })
 
   it("forgets a payload once it is decided, and still references the others", () => {
-    const next = { ...stored, body: body.slice() }
+    const next = { ...stored, body: random(3000) }
     const written = [stored, next, decided(next.body), batch, batch, decided(NO_BYTES)]
     const { records, entries } = roundTrip(written)
     expect(entries).toEqual(written)
@@ -209,9 +246,9 @@ describe("WAL deduplication", () => {
     expect(roundTrip([stored, mixed, other]).entries).toEqual([stored, mixed, other])
   })
 
-  it("encodes a stored value as a reference to a sent message with the same trailing bytes", () => {
+  it("encodes a stored value as a reference to a sent message that has most of its bytes", () => {
     const [sent] = withoutWire({ entries: [{ ...message, body: body.slice(4) }] }).entries
-    const other = { ...stored, body: body.with(2999, 0) }
+    const other = { ...stored, body: random(3000) }
     const { records, entries } = roundTrip([sent!, stored, batch, other])
     expect(entries.slice(1)).toEqual([stored, batch, other])
     expect(records.map(({ length }) => length > 2000)).toEqual([true, false, false, true])
@@ -219,15 +256,18 @@ describe("WAL deduplication", () => {
   })
 
   it("lists a record's decisions without the earlier records that it references", () => {
-    const dedup = new Dedup()
-    encodeRecord(withoutWire({ entries: [{ ...message, body: body.slice(4) }] }), dedup)
-    const record = encodeRecord({ entries: [stored, batch] }, dedup)
+    const recent = new RecentBodies()
+    encodeRecord(withoutWire({ entries: [{ ...message, body: body.slice(4) }] }), recent)
+    const record = encodeRecord(
+      { entries: [withoutWire({ entries: [{ ...message, body }] }).entries[0]!, stored, batch] },
+      recent
+    )
     expect(decodeRecord(record)).toBeUndefined()
     expect(decodeDecisions(record)).toMatchObject([{ lane: "slots", index: 9 }])
   })
 
   it("does not reference records from before a checkpoint", () => {
-    const written = new Dedup()
+    const written = new RecentBodies()
     roundTrip([stored], written)
     written.clear()
     expect(roundTrip([batch], written).entries).toEqual([batch])

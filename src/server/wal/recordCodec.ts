@@ -21,7 +21,7 @@ import type {
   WalEntry,
   WalRecord
 } from "../engine/types/walRecord.ts"
-import { type BackReference, type CommandSlice, Dedup } from "./dedup.ts"
+import { RecentBodies } from "./recentBodies.ts"
 
 /** The first byte of every record. */
 export const RECORD_VERSION = 1
@@ -33,8 +33,8 @@ const SMALL_BYTES_MAX = 32
 
 /** The codec for one field. `read` reports an invalid value by marking the reader as failed. */
 interface Field<T> {
-  readonly write: (to: Writer, value: T) => void
-  readonly read: (from: Reader) => T
+  readonly write: (to: Writer, value: T, recent?: RecentBodies) => void
+  readonly read: (from: Reader, recent?: RecentBodies) => T
 }
 
 const uint: Field<number> = {
@@ -57,6 +57,31 @@ const block: Field<Uint8Array> = {
     to.block(value)
   },
   read: (from) => from.copy(from.blockLength(BLOCK_BYTES_MAX))
+}
+/**
+ * Bytes that may repeat those of an earlier entry: 0 and a block, or else a `Reference`. Without
+ * `recent`, a reference is read as empty.
+ */
+const shared: Field<Uint8Array> = {
+  write: (to, value, recent) => {
+    const reference = recent?.refer(value)
+    uint.write(to, reference?.distance ?? 0)
+    if (reference === undefined) return block.write(to, value)
+    uint.write(to, reference.start)
+    uint.write(to, reference.length)
+    block.write(to, reference.head)
+    block.write(to, reference.tail)
+  },
+  read: (from, recent) => {
+    const distance = from.uint()
+    if (distance === 0) return block.read(from)
+    const [start, length] = [from.uint(), from.uint()]
+    const [head, tail] = [block.read(from), block.read(from)]
+    if (recent === undefined) return NO_BYTES
+    const body = recent.resolve({ distance, start, length, head, tail })
+    if (body === undefined) from.fail()
+    return body ?? NO_BYTES
+  }
 }
 const text: Field<string> = {
   write: (to, value) => {
@@ -127,13 +152,13 @@ const failRead = (from: Reader): never => from.fail() as never
 
 /** The number of items, then the items. */
 const list = <T>({ write, read }: Field<T>): Field<ReadonlyArray<T>> => ({
-  write: (to, items) => {
+  write: (to, items, recent) => {
     uint.write(to, items.length)
-    for (const item of items) write(to, item)
+    for (const item of items) write(to, item, recent)
   },
-  read: (from) => {
+  read: (from, recent) => {
     const items: Array<T> = []
-    for (let left = from.uint(); left > 0 && from.ok; left--) items.push(read(from))
+    for (let left = from.uint(); left > 0 && from.ok; left--) items.push(read(from, recent))
     return items
   }
 })
@@ -172,19 +197,11 @@ const optionalCall: Field<{ readonly call?: ParsedCallId }> = {
   }
 }
 const items: Field<Batch> = list<EncodedCommand>({
-  write: (to, item) => {
-    block.write(to, item.command)
+  write: (to, item, recent) => {
+    shared.write(to, item.command, recent)
     optionalCall.write(to, item)
   },
-  read: (from) => ({ command: block.read(from), ...optionalCall.read(from) })
-})
-const commandSlices: Field<ReadonlyArray<CommandSlice>> = list<CommandSlice>({
-  write: (to, place) => {
-    uint.write(to, place.start)
-    uint.write(to, place.length)
-    optionalCall.write(to, place)
-  },
-  read: (from) => ({ start: from.uint(), length: from.uint(), ...optionalCall.read(from) })
+  read: (from, recent) => ({ command: shared.read(from, recent), ...optionalCall.read(from) })
 })
 const voters: Field<LoggedValue["voters"]> = list({
   write: (to, { author, signature }) => {
@@ -212,7 +229,7 @@ const values = list<LoggedValue>({
 
 type Unlogged = "snapshot" | "signature" | "forged"
 type Fields<E> = { readonly [K in Exclude<keyof E, "kind" | Unlogged>]-?: Field<E[K]> }
-type OtherEntry = Exclude<WalEntry, PhaseMessage> | BackReference
+type OtherEntry = Exclude<WalEntry, PhaseMessage>
 type Entries = {
   readonly [K in OtherEntry["kind"]]: readonly [
     number: number,
@@ -223,7 +240,7 @@ type Entries = {
 const PHASE = 1
 const ENTRIES: Entries = {
   final: [2, { session, index, code, detail, body: block, status }],
-  stored: [3, { protocol, body: block }],
+  stored: [3, { protocol, body: shared }],
   decided: [4, { protocol, lane, index: uint, items }],
   checkpoint: [5, { firstSent: uint, lastSent: uint }],
   session: [6, { session, ackedBelow: uint, unfinished: ascending, lastForgotten: uint }],
@@ -240,8 +257,6 @@ const ENTRIES: Entries = {
   part: [18, { protocol, partNumber: uint, body: block }],
   recovered: [19, { name: text }],
   snapshotDue: [20, { protocol, index }],
-  storedSent: [21, { protocol, head: block }],
-  decidedStored: [22, { protocol, lane, index: uint, distance: index, slices: commandSlices }],
   abstained: [23, { session, index, code, detail, body: block, status }],
   effectStarted: [
     24,
@@ -279,11 +294,11 @@ const scratch = new WrappingWriter(4096)
 /**
  * Encodes a record. The result may share memory with the body of one of its entries.
  *
- * @param dedup the WAL's deduplication state; without it, every entry is written in full
+ * @param recent the bodies of the preceding records; without it, every entry is written in full
  */
-export const encodeRecord = ({ entries }: WalRecord, dedup?: Dedup): Uint8Array => {
+export const encodeRecord = ({ entries }: WalRecord, recent?: RecentBodies): Uint8Array => {
   beginRecord(scratch)
-  for (const entry of entries) writeEntry(scratch, dedup?.compress(entry) ?? entry)
+  for (const entry of entries) writeEntry(scratch, entry, recent)
   return scratch.take()
 }
 
@@ -345,78 +360,85 @@ const beginRecord = (to: Writer): void => {
   to.byte(RECORD_VERSION)
 }
 
-const writeEntry = (to: Writer, entry: WalEntry | BackReference): void => {
-  if (entry.kind === "phase") return writePhaseMessage(to, entry)
+const writeEntry = (to: Writer, entry: WalEntry, recent?: RecentBodies): void => {
+  if (entry.kind === "phase") return writePhaseMessage(to, entry, recent)
   const { number, fields } = byKind.get(entry.kind)!
   uint.write(to, number)
   const values = entry as unknown as Record<string, unknown>
-  for (const [name, field] of fields) field.write(to, values[name])
+  for (const [name, field] of fields) field.write(to, values[name], recent)
+  recent?.endEntry(getStoredBody(entry))
 }
 
+const getStoredBody = (entry: WalEntry): Uint8Array | undefined =>
+  entry.kind === "stored" ? entry.body : undefined
+
 /** The WAL stores the message's wire envelope, so that the message is encoded only once. */
-const writePhaseMessage = (to: Writer, message: PhaseMessage): void => {
+const writePhaseMessage = (to: Writer, message: PhaseMessage, recent?: RecentBodies): void => {
   uint.write(to, PHASE)
   // Write 0 for a broadcast, and otherwise the number of receivers plus 1.
   uint.write(to, message.to === undefined ? 0 : message.to.length + 1)
   for (const receiver of message.to ?? []) node.write(to, receiver)
-  block.write(to, encodePhaseMessage(message))
+  const envelope = encodePhaseMessage(message)
+  shared.write(to, envelope, recent)
+  recent?.endEntry(envelope)
 }
 
 /**
  * Decodes a record, which shares no memory with `bytes`. Returns `undefined` if the record is
  * malformed or has a different version.
  *
- * @param dedup the deduplication state that results from decoding the preceding records
+ * @param recent the bodies that result from decoding the preceding records
  */
 export const decodeRecord = (
   bytes: Uint8Array,
-  dedup: Pick<Dedup, "restore"> = new Dedup()
+  recent = new RecentBodies()
 ): WalRecord | undefined => {
-  const reader = new Reader()
-  reader.set(bytes, 0, bytes.length)
-  if (reader.byte() !== RECORD_VERSION) return undefined
-  const entries: Array<WalEntry> = []
-  while (reader.hasMore) {
-    const number = reader.uint()
-    const read = number === PHASE ? readPhaseMessage(reader) : readEntry(reader, number)
-    const entry = read && dedup.restore(read)
-    if (entry === undefined || !reader.ok) return undefined
-    entries.push(entry)
-  }
-  return reader.ok ? { entries } : undefined
+  const entries = readEntries(bytes, recent)
+  return entries?.every((entry) => entry !== undefined) ? { entries } : undefined
 }
 
 /** Returns the positions that a record decides, without needing the records that it refers to. */
 export const decodeDecisions = (
   bytes: Uint8Array
-): ReadonlyArray<Pick<DecidedEntry, "lane" | "index">> => {
-  const restore = (read: WalEntry | BackReference): WalEntry => {
-    if (read.kind === "decidedStored") return { ...read, kind: "decided", items: [] }
-    return read.kind === "storedSent" ? { ...read, kind: "stored", body: read.head } : read
+): ReadonlyArray<Pick<DecidedEntry, "lane" | "index">> =>
+  readEntries(bytes)?.filter((entry) => entry?.kind === "decided") ?? []
+
+/** A phase message whose envelope is invalid or unknown becomes `undefined`. */
+const readEntries = (bytes: Uint8Array, recent?: RecentBodies) => {
+  const from = new Reader()
+  from.set(bytes, 0, bytes.length)
+  if (from.byte() !== RECORD_VERSION) return undefined
+  const entries: Array<WalEntry | undefined> = []
+  while (from.hasMore && from.ok) {
+    const number = from.uint()
+    entries.push(
+      number === PHASE ? readPhaseMessage(from, recent) : readEntry(from, number, recent)
+    )
   }
-  return decodeRecord(bytes, { restore })?.entries.filter((it) => it.kind === "decided") ?? []
+  return from.ok ? entries : undefined
 }
 
-const readEntry = (from: Reader, number: number): WalEntry | BackReference | undefined => {
+const readEntry = (from: Reader, number: number, recent?: RecentBodies): WalEntry => {
   const layout = byNumber.get(number)
-  if (layout === undefined) return undefined
-  const entry: Record<string, unknown> = { kind: layout.kind }
+  if (layout === undefined) return failRead(from)
+  const values: Record<string, unknown> = { kind: layout.kind }
   for (const [name, field] of layout.fields) {
-    const value = field.read(from)
-    if (value !== undefined) entry[name] = value
+    const value = field.read(from, recent)
+    if (value !== undefined) values[name] = value
   }
-  return entry as unknown as WalEntry | BackReference
+  const entry = values as unknown as WalEntry
+  recent?.endEntry(getStoredBody(entry))
+  return entry
 }
 
-const readPhaseMessage = (from: Reader): PhaseMessage | undefined => {
+const readPhaseMessage = (from: Reader, recent?: RecentBodies): PhaseMessage | undefined => {
   const receiverTag = from.uint()
   const to: Array<NodeId> = []
   for (let i = 1; i < receiverTag && from.ok; i++) to.push(node.read(from))
-  const length = from.blockLength(BLOCK_BYTES_MAX)
-  const start = from.at
-  from.at = start + length
-  const options = { bodyBytesMax: BLOCK_BYTES_MAX, copy: true }
-  const message = from.ok ? decodeMessage(from.bytes, start, start + length, options) : undefined
+  const envelope = shared.read(from, recent)
+  recent?.endEntry(envelope)
+  const options = { bodyBytesMax: BLOCK_BYTES_MAX, copy: false }
+  const message = decodeMessage(envelope, 0, envelope.length, options)
   if (message?.kind !== "phase") return undefined
   return receiverTag === 0 ? message : { ...message, to }
 }

@@ -15,7 +15,7 @@
  * - Old segments are deleted only after the checkpoint that replaces them is entirely durable.
  * - A failed write is never retried, and no record becomes durable after it.
  *
- * format.ts defines the file format, and recordCodec.ts and dedup.ts encode the records. scan.ts
+ * format.ts defines the file format, and recordCodec.ts encodes the records. scan.ts
  * verifies the log at startup, scrubber.ts verifies it in the background, and salvage.ts recovers
  * the intact prefix of a corrupt log. The log of a later epoch starts from inheritedState.ts.
  */

@@ -1,7 +1,7 @@
 import { bytesEqual, concatAll } from "../../base/bytes.ts"
 import { formatCount } from "../../base/formatCount.ts"
 import type { WalEntry, WalRecord } from "../../server/engine/types/walRecord.ts"
-import type { Dedup } from "../../server/wal/dedup.ts"
+import type { RecentBodies } from "../../server/wal/recentBodies.ts"
 import { decodeRecord } from "../../server/wal/recordCodec.ts"
 import type { Wal } from "../../server/wal/wal.ts"
 
@@ -176,13 +176,13 @@ function* recordParts(parts: Iterable<Uint8Array>, written: WrittenRecord): Gene
 
 /**
  * Reassembles a record from the parts that `encodeParts` produced.
- * @param dedup the decoder's state after the preceding records, to which this record may refer
+ * @param recent the decoder's state after the preceding records, to which this record may refer
  */
 export const decodeParts = (
   parts: ReadonlyArray<Uint8Array>,
-  dedup: Dedup
+  recent: RecentBodies
 ): WalRecord | undefined => {
-  const records = parts.map((part) => decodeRecord(part, dedup))
+  const records = parts.map((part) => decodeRecord(part, recent))
   const entries: Array<WalEntry> = []
   let bodies: Array<Uint8Array> = []
   for (const entry of records.flatMap((record) => record?.entries ?? [])) {

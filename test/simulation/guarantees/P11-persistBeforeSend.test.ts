@@ -7,7 +7,7 @@ import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
 import type { WalEntry } from "../../../src/server/engine/types/walRecord.ts"
 import { makeCore } from "../../../src/server/node.ts"
 import type { ReplicaCore } from "../../../src/server/replicaCore.ts"
-import { Dedup } from "../../../src/server/wal/dedup.ts"
+import { RecentBodies } from "../../../src/server/wal/recentBodies.ts"
 import { decodeRecord } from "../../../src/server/wal/recordCodec.ts"
 import { Wal } from "../../../src/server/wal/wal.ts"
 import { getMethodId, type PeerMessage, type Reply } from "../../../src/wire/messages/message.ts"
@@ -57,7 +57,7 @@ class ManualDiskNode {
     const log = Wal.open({ ...open, storeId: this.log.storeId })
     if (!(log instanceof Wal)) throw new Error(log.reason)
     let count = 0
-    const repeats = new Dedup()
+    const repeats = new RecentBodies()
     log.replay((record) => {
       if (++count <= this.log.durable) entries.push(...decodeRecord(record, repeats)!.entries)
     })

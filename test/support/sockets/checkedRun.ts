@@ -13,7 +13,7 @@ import type { GroupClient } from "../../../src/runtime/client/groupClient.ts"
 import type { Input } from "../../../src/server/engine/types/input.ts"
 import type { MethodSpec, ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
 import { ReplicaObservers } from "../../../src/server/observers.ts"
-import { Dedup } from "../../../src/server/wal/dedup.ts"
+import { RecentBodies } from "../../../src/server/wal/recentBodies.ts"
 import { toCallKey } from "../../../src/testing/invariants/callKey.ts"
 import type { Guarantees } from "../../../src/testing/invariants/checkerContext.ts"
 import { Checkers } from "../../../src/testing/invariants/checkers.ts"
@@ -188,7 +188,7 @@ class Run {
   private getWalChecker(id: NodeId): WalChecker {
     const known = this.walCheckers.get(id)
     if (known !== undefined) return known
-    const repeats = new Dedup()
+    const repeats = new RecentBodies()
     const checker = new WalChecker({
       onDurable: (parts) => this.checkers.onDurable(id, decodeParts(parts, repeats)),
       onCheckpoint: () => {},

@@ -2,8 +2,8 @@ import type { Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
 import type { WalEntry } from "../../../server/engine/types/walRecord.ts"
-import { Dedup } from "../../../server/wal/dedup.ts"
 import { openStateFile } from "../../../server/wal/inheritedState.ts"
+import { RecentBodies } from "../../../server/wal/recentBodies.ts"
 import { Wal } from "../../../server/wal/wal.ts"
 import type { Checkers } from "../../invariants/checkers.ts"
 import { decodeParts, WalChecker } from "../../invariants/checkWal.ts"
@@ -121,10 +121,10 @@ export class SimStorage {
 
   private makeChecker(): WalChecker {
     const { checkers, node, world } = this.options
-    const dedup = new Dedup()
+    const recent = new RecentBodies()
     return new WalChecker({
       onDurable: (parts) => {
-        const record = decodeParts(parts, dedup)
+        const record = decodeParts(parts, recent)
         checkers.onDurable(node, record && { entries: record.entries.map(this.loadInherited) })
       },
       onCheckpoint: () => {
