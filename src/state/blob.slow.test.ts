@@ -125,3 +125,29 @@ describe("a blob's manifest", () => {
       expect(parseChunkEnds(manifest.subarray(0, end), 10, 8)).toBeUndefined()
   })
 })
+
+it("a builder takes the hashes of a known blob only for the chunks that are equal", () => {
+  const prng = new Prng(3)
+  const bytes = Uint8Array.from({ length: 20_000 }, () => prng.below(256))
+  const known = makeBlob(bytes, 256)
+  const edits = [
+    bytes.slice(),
+    bytes.with(9_000, ~bytes[9_000]!),
+    bytes.slice(1),
+    bytes.slice(0, -300),
+    concatAll([bytes, bytes])
+  ]
+  const hashed = edits.map((edited) => {
+    let count = 0
+    const builder = new ManifestBuilder(256, (chunk) => {
+      count++
+      return sha256(chunk)
+    })
+    builder.withKnown(known, () =>
+      expect(builder.build([edited])).toEqual(makeBlob(edited, 256).manifest)
+    )
+    return count
+  })
+  expect(hashed[0]).toBe(1)
+  expect(hashed[1]).toBeLessThan(5)
+})

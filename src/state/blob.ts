@@ -11,7 +11,7 @@
  *
  * @source Muthitacharoen, Chen and Mazières, A low-bandwidth network file system, SOSP 2001
  */
-import { encodeAscii } from "../base/bytes.ts"
+import { bytesEqual, encodeAscii } from "../base/bytes.ts"
 import { runToEnd } from "../base/runToEnd.ts"
 import { sha256 } from "../base/sha256.ts"
 
@@ -79,6 +79,8 @@ export class ManifestBuilder {
   private readonly buffer: Uint8Array
   /** The chunks of the previous blob, keyed by the piece in which they start. */
   private chunksByPiece = new Map<Uint8Array, Array<Chunk>>()
+  /** See {@link withKnown}. The chunks are keyed by their offsets. */
+  private known = new Map<number, { readonly bytes: Uint8Array; readonly entry: Uint8Array }>()
 
   /** @param chunkBytes the maximum length of a chunk */
   constructor(chunkBytes: number, hash: Sha256 = sha256) {
@@ -90,6 +92,19 @@ export class ManifestBuilder {
   /** Returns true if a chunk of the previous blob started in this piece, and so may be reused. */
   hasPiece(piece: Uint8Array): boolean {
     return this.chunksByPiece.has(piece)
+  }
+
+  /** Runs a function whose builds take a verified blob's hashes wherever the bytes are equal. */
+  withKnown({ bytes, manifest }: Pick<Blob, "bytes" | "manifest">, run: () => void): void {
+    const ends = parseChunkEnds(manifest, bytes.length, this.chunkBytes) ?? []
+    // The last chunk need not end at a boundary.
+    for (const [chunk, end] of ends.slice(0, -1).entries()) {
+      const [start, at] = [ends[chunk - 1] ?? 0, MANIFEST_HEADER_BYTES + ENTRY_BYTES * chunk]
+      const entry = manifest.slice(at, at + ENTRY_BYTES)
+      this.known.set(start, { bytes: bytes.subarray(start, end), entry })
+    }
+    run()
+    this.known.clear()
   }
 
   build(pieces: ReadonlyArray<Uint8Array>): Uint8Array {
@@ -115,7 +130,7 @@ export class ManifestBuilder {
       const reused = this.chunksByPiece
         .get(piece)
         ?.find((c) => c.from === from && chunkStartsAt(c, pieces, at))
-      const chunk = reused ?? this.cutChunk(pieces, at, from)
+      const chunk = reused ?? this.cutChunk(pieces, at, from, length)
       chunks.push(chunk)
       const pieceChunks = nextChunksByPiece.get(piece)
       if (pieceChunks === undefined) nextChunksByPiece.set(piece, [chunk])
@@ -134,7 +149,12 @@ export class ManifestBuilder {
   }
 
   /** Creates and hashes the chunk that starts at offset `from` in `pieces[first]`. */
-  private cutChunk(pieces: ReadonlyArray<Uint8Array>, first: number, from: number): Chunk {
+  private cutChunk(
+    pieces: ReadonlyArray<Uint8Array>,
+    first: number,
+    from: number,
+    blobOffset: number
+  ): Chunk {
     const { buffer } = this
     let filled = 0
     for (let at = first; at < pieces.length && filled < buffer.length; at++) {
@@ -143,13 +163,21 @@ export class ManifestBuilder {
       buffer.set(part, filled)
       filled += part.length
     }
-    const length = findChunkEnd(buffer.subarray(0, filled), this.chunkBytes)
-    const entry = new Uint8Array(ENTRY_BYTES)
-    new DataView(entry.buffer).setUint32(0, length)
-    entry.set(this.hash(buffer.subarray(0, length)), 4)
+    const bytes = buffer.subarray(0, filled)
+    const known = this.known.get(blobOffset)
+    const isKnown = known && bytesEqual(bytes.subarray(0, known.bytes.length), known.bytes)
+    const length = isKnown ? known.bytes.length : findChunkEnd(bytes, this.chunkBytes)
+    const entry = isKnown ? known.entry : this.makeEntry(bytes.subarray(0, length))
     let [last, to] = [first, from + length]
     while (to > pieces[last]!.length) to -= pieces[last++]!.length
     return { pieces: pieces.slice(first, last + 1), from, to, length, entry }
+  }
+
+  private makeEntry(chunk: Uint8Array): Uint8Array {
+    const entry = new Uint8Array(ENTRY_BYTES)
+    new DataView(entry.buffer).setUint32(0, chunk.length)
+    entry.set(this.hash(chunk), 4)
+    return entry
   }
 }
 

@@ -32,7 +32,9 @@ it("StateTransfer retries a request after fetchTimeoutMs", () => {
   transfer.handleResult(asks[2]!.id, { kind: "ok", bytes: blob.bytes })
   const { protocol, digest } = wanted
   const { atMs } = time
-  expect(inputs).toEqual([{ kind: "fetched", atMs, protocol, digest, result: blob.bytes }])
+  expect(inputs).toEqual([
+    { kind: "fetched", atMs, protocol, digest, result: blob.bytes, manifest: blob.manifest }
+  ])
 })
 
 it.each([

@@ -35,7 +35,8 @@ export class StateTransfer {
     this.offers = new Offers(limits)
     this.downloader = new Downloader(limits, {
       request: (ask) => options.request?.(ask),
-      onEnd: (key, digest, result) => this.onFetchEnd(Number(key), digest, result)
+      onEnd: (key, digest, result, manifest) =>
+        this.onFetchEnd(Number(key), digest, result, manifest)
     })
   }
 
@@ -81,8 +82,13 @@ export class StateTransfer {
     return { ...this.downloader.counters, ...this.offers.counters }
   }
 
-  private onFetchEnd(protocol: MethodId, digest: Uint8Array, result: Uint8Array | string): void {
+  private onFetchEnd(
+    protocol: MethodId,
+    digest: Uint8Array,
+    result: Uint8Array | string,
+    manifest?: Uint8Array
+  ): void {
     const atMs = this.options.clock.nowMs()
-    this.options.deliver({ kind: "fetched", atMs, protocol, digest, result })
+    this.options.deliver({ kind: "fetched", atMs, protocol, digest, result, manifest })
   }
 }

@@ -238,16 +238,17 @@ describe("Wal group commit", () => {
   })
   it("reports a record in parts as durable only after its last part, before later records", () => {
     const disk = new SteppedDisk()
-    const log = openWal(disk, { init: true })
-    log.queueParts([makeRecord(1), makeRecord(2), makeRecord(3)])
-    log.queue(makeRecord(4))
+    const log = openWal(disk, { init: true, segment: 1_024 })
+    // Two parts fill an eighth of a segment, and so one write.
+    log.queueParts([1, 2, 3, 4, 5].map((byte) => new Uint8Array(60).fill(byte)))
+    log.queue(makeRecord(6))
     const durableAfterWrite = (): number => {
       log.flush()
       disk.finish()
       return log.durable
     }
     expect(Array.from({ length: 4 }, durableAfterWrite)).toEqual([0, 0, 1, 2])
-    expect(getReplayed(openWal(disk))).toEqual([[1], [2], [3], [4]])
+    expect(getReplayed(openWal(disk)).map(([byte]) => byte)).toEqual([1, 2, 3, 4, 5, 6])
   })
   it("reports full after logBytesMax of new records but still accepts appends", () => {
     const disk = new SteppedDisk()

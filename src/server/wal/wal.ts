@@ -119,6 +119,11 @@ export interface WalListener {
  * split, so a write can exceed this by up to one part.
  */
 const PACE_BYTES_MAX = 2 ** 20
+/**
+ * A node can neither vote nor apply commands until an installed snapshot is durable, and each write
+ * waits for a turn. Such a record is therefore written in few large blocks.
+ */
+const BLOCKING_WRITES_PER_SEGMENT = 8
 
 export class Wal {
   readonly storeId: Uint8Array
@@ -474,16 +479,15 @@ export class Wal {
     return this.activeCheckpoint.start === 0 || this.recordBytes > 0 || this.waiting.length === 0
   }
 
-  /** Writes the next batch of records, or the next part of a large record. */
+  /** Writes the next batch of records, or the next parts of a large record. */
   private write(): void {
     const [first] = this.waiting
     if (first instanceof PartIterator) {
-      const next = this.takePart(first)
-      if (next === undefined) return
-      this.totalBytes += next.split.bytes
-      this.newBytes += next.split.bytes
-      if (next.isLast) this.dequeue(1)
-      return this.appendBlock([next.split], next.isLast ? 1 : 0)
+      const taken = this.takeParts(first, this.limits.logSegmentBytes / BLOCKING_WRITES_PER_SEGMENT)
+      if (taken === undefined) return
+      this.newBytes += taken.bytes
+      if (taken.isLast) this.dequeue(1)
+      return this.appendBlock(taken.parts, taken.isLast ? 1 : 0)
     }
     const records = this.peekRecords()
     this.dequeue(records.length)
@@ -515,32 +519,32 @@ export class Wal {
     checkpoint.before -= count
   }
 
-  private takePart(
-    parts: PartIterator
-  ): { readonly split: SplitRecord; readonly isLast: boolean } | undefined {
+  /** Encodes at least one part, and further parts until they amount to `bytesMin`. */
+  private takeParts(from: PartIterator, bytesMin: number) {
+    const taken = { parts: [] as Array<SplitRecord>, bytes: 0, isLast: false }
     try {
-      const { part, isLast } = parts.take()
-      return { split: splitRecord(part), isLast }
+      do {
+        const { part, isLast } = from.take()
+        const split = splitRecord(part)
+        taken.parts.push(split)
+        taken.bytes += split.bytes
+        taken.isLast = isLast
+      } while (!taken.isLast && taken.bytes < bytesMin)
     } catch (thrown) {
       this.fail(`failed to encode a checkpoint: ${getErrorMessage(thrown)}`)
       return undefined
     }
+    this.totalBytes += taken.bytes
+    return taken
   }
 
   /** Writes about as many bytes as the last ordinary write, so that the checkpoint keeps pace. */
   private writePart(checkpoint: Checkpoint): void {
     const isFirst = checkpoint.start === 0
-    const parts: Array<SplitRecord> = []
-    let [bytes, isLast] = [0, false]
-    while (!isLast && (bytes === 0 || bytes < Math.min(this.recordBytes, PACE_BYTES_MAX))) {
-      const next = this.takePart(checkpoint.parts)
-      if (next === undefined) return
-      parts.push(next.split)
-      bytes += next.split.bytes
-      isLast = next.isLast
-    }
+    const taken = this.takeParts(checkpoint.parts, Math.min(this.recordBytes, PACE_BYTES_MAX))
+    if (taken === undefined) return
+    const { parts, bytes, isLast } = taken
     this.recordBytes = 0
-    this.totalBytes += bytes
     checkpoint.bytes += bytes
     if (isFirst || isLast) this.beginSegment()
     if (isFirst) checkpoint.start = this.segment

@@ -11,7 +11,7 @@
  */
 
 import { assert } from "../../../base/assert.ts"
-import { bytesEqual } from "../../../base/bytes.ts"
+import { bytesEqual, NO_BYTES } from "../../../base/bytes.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import { tryOrUndefined } from "../../../base/tryOrUndefined.ts"
 import { decodeTrusted } from "../../../state/stateCodec.ts"
@@ -24,6 +24,7 @@ import type { InstalledEntry } from "../types/walRecord.ts"
 import { runLaneHook } from "../voting/steps.ts"
 import { execute, raiseLowWatermark } from "./execution.ts"
 import { serveReads } from "./reads.ts"
+import type { DecodedSnapshot } from "./snapshotDecoder.ts"
 import type { StateMachineRunner } from "./stateMachine.ts"
 
 /** Starts a state transfer or adds sources to it, unless a different snapshot is being fetched. */
@@ -49,14 +50,14 @@ export const fetchState = (
 /** Handles the result of a state transfer: the snapshot's bytes, or the reason for the failure. */
 export const handleFetched = (
   state: EngineState,
-  { protocol, digest, result }: Extract<Input, { kind: "fetched" }>
+  { protocol, digest, result, manifest = NO_BYTES }: Extract<Input, { kind: "fetched" }>
 ): void => {
   const machine = state.machines.get(protocol)
   const wanted = machine?.lane.fetching
   if (machine === undefined || wanted === undefined) return
   if (!bytesEqual(wanted.digest, digest)) return
   if (typeof result !== "string") {
-    machine.decoder.begin(result)
+    machine.decoder.begin({ bytes: result, manifest })
     return installFetched(state, machine)
   }
   // A `fetch` that the host receives just after the download has ended starts a second download.
@@ -82,13 +83,17 @@ export const decodeFetched = (state: EngineState): void => {
 const endFetch = (
   state: EngineState,
   machine: StateMachineRunner,
-  decoded?: { readonly parts: unknown }
+  decoded?: DecodedSnapshot
 ): void => {
   const { lane } = machine
   assert(lane.fetching !== undefined, "a fetch must end only once")
   const { index } = lane.fetching
   lane.fetching = undefined
-  if (decoded !== undefined) installSnapshot(state, machine, index, decoded.parts)
+  // A Byzantine protocol announces the digest of the installed state in the same step.
+  if (decoded !== undefined)
+    machine.manifestBuilder.withKnown(decoded, () =>
+      installSnapshot(state, machine, index, decoded.parts)
+    )
   if (lane.applied < index) runLaneHook(state, "onLagging", lane.key, { lowWatermark: index + 1 })
 }
 

@@ -8,12 +8,18 @@
 
 import { assert } from "../../../base/assert.ts"
 import { runToEnd } from "../../../base/runToEnd.ts"
+import type { Blob } from "../../../state/blob.ts"
 import { decodeSteps } from "../../../state/stateCodec.ts"
 import type { SnapshotPartEntry } from "../types/walRecord.ts"
 
+type Fetched = Pick<Blob, "bytes" | "manifest">
+export type DecodedSnapshot = Fetched & { readonly parts: unknown }
+
 export class SnapshotDecoder {
   /** The incremental decoder for a fetched snapshot. */
-  private steps: Generator<number, unknown> | undefined
+  private current:
+    | { readonly fetched: Fetched; readonly steps: Generator<number, unknown> }
+    | undefined
   /** The parts of a snapshot that replay has read from the WAL so far. */
   private replayedParts: Array<Uint8Array> = []
 
@@ -38,23 +44,24 @@ export class SnapshotDecoder {
   }
 
   /** Starts decoding a fetched snapshot. {@link advance} does the work. */
-  begin(bytes: Uint8Array): void {
-    this.steps = this.decodeInSteps(bytes)
+  begin(fetched: Fetched): void {
+    this.current = { fetched, steps: this.decodeInSteps(fetched.bytes) }
   }
   get isActive(): boolean {
-    return this.steps !== undefined
+    return this.current !== undefined
   }
   /**
-   * Decodes the next part. After the last part, returns the result of {@link decode}.
+   * Decodes the next part. After the last part, its `parts` are the result of {@link decode}.
    * @param stepBytes the number of bytes that the node could encode in the same time
    */
-  advance(stepBytes: number): { readonly parts: unknown } | undefined {
-    assert(this.steps !== undefined, "decoding must have begun")
+  advance(stepBytes: number): DecodedSnapshot | undefined {
+    assert(this.current !== undefined, "decoding must have begun")
+    const { fetched, steps } = this.current
     for (let left = DECODE_SPEEDUP * stepBytes; left > 0; ) {
-      const { done, value } = this.steps.next()
+      const { done, value } = steps.next()
       if (done === true) {
-        this.steps = undefined
-        return { parts: value }
+        this.current = undefined
+        return { ...fetched, parts: value }
       }
       left -= value
     }

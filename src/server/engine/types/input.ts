@@ -89,6 +89,8 @@ export type Input =
       readonly protocol: MethodId
       readonly digest: Uint8Array
       readonly result: Uint8Array | string
+      /** The verified hashes of the snapshot's chunks, which the node need not compute again. */
+      readonly manifest?: Uint8Array | undefined
     }
   /** The threshold signature that a `combine` output requested, or who sent `invalid` shares. */
   | {
