@@ -15,17 +15,28 @@ import type { Context, On, Volatile, When } from "./state.ts"
 export const WINDOW = 32
 
 /** How often a node that is behind a checkpoint considers a state transfer. */
-const CATCH_UP_MS = 150
+const getCatchUpMs = (offered: Service.SnapshotMetadata) =>
+  150 + Batches.estimateTransferMs(offered)
 
-export const onSnapshotTaken: When<Service.SnapshotMetadata> = ({
-  index,
-  digest,
-  length,
-  forward
-}) => forward.checkpoint({ slot: index, digest, length })
+export const onSnapshotTaken: When<Service.SnapshotMetadata> = (context) => {
+  const { index: slot, digest, length, forward } = context
+  return [forward.checkpoint({ slot, digest, length }), discardIfStable(context, slot)]
+}
 
 /** Announces a fetched snapshot as this node's own checkpoint, and lets peers download it. */
-export const onSnapshotInstalled: When = Batches.announceCheckpoint
+export const onSnapshotInstalled: When = (context) => [
+  Batches.announceCheckpoint(context),
+  discardIfStable(context, context.lanes.slots.applied)
+]
+
+type Discarding = Pick<Context, "state" | "lanes" | "persist" | "setLowWatermark">
+
+const discard = ({ lanes, persist, setLowWatermark }: Discarding, slot: number) =>
+  slot < lanes.slots.lowWatermark ? [] : [persist.stable(slot), setLowWatermark("slots", slot + 1)]
+
+/** A lagging node reaches a checkpoint only after its peers have replaced their votes for it. */
+const discardIfStable = (context: Discarding, slot: number) =>
+  discard(context, Math.min(slot, context.state.stableAhead))
 
 /** Once a quorum agrees on a checkpoint, it is stable and the messages up to it are discarded. */
 export const checkpoint: On<"checkpoint"> = {
@@ -33,7 +44,7 @@ export const checkpoint: On<"checkpoint"> = {
   index: () => 1,
   round: (m) => m.slot,
   each: (context) => {
-    const { votes, round: slot, self, system, lanes, halt, persist, setLowWatermark } = context
+    const { votes, round: slot, self, system, state, lanes, halt, update } = context
     const diverged = Replication.checkDivergence(self, system, votes.all)
     if (diverged !== undefined) return halt(diverged)
     const progress = recordProgress(context, votes.author, slot)
@@ -41,10 +52,11 @@ export const checkpoint: On<"checkpoint"> = {
     if (slot > lanes.slots.applied) {
       const { digest, length } = votes.message
       const from = votes.matching.map((vote) => vote.from)
-      return [...progress, ...recordOffer(context, { index: slot, digest, length, from })]
+      const isStable = slot > state.stableAhead && votes.agreed(system.quorum)
+      const offer = recordOffer(context, { index: slot, digest, length, from })
+      return [...progress, ...offer, isStable ? update.stableAhead(slot) : []]
     }
-    if (!votes.agreed(system.quorum)) return progress
-    return [...progress, persist.stable(slot), setLowWatermark("slots", slot + 1)]
+    return votes.agreed(system.quorum) ? [...progress, ...discard(context, slot)] : progress
   }
 }
 
@@ -55,7 +67,13 @@ const recordOffer = (
   // Only the first offer starts the timer. If each offer restarted it, a steady stream of
   // checkpoints would keep the timer from ever firing.
   if (state.offered === undefined)
-    return [update.offered(offer), setTimer("catchUp", CATCH_UP_MS, lanes.slots.applied)]
+    return [
+      update.offered(offer),
+      setTimer("catchUp", getCatchUpMs(offer), {
+        applied: lanes.slots.applied,
+        offered: offer.index
+      })
+    ]
   return offer.index < state.offered.index ? [] : [update.offered(offer)]
 }
 
@@ -65,12 +83,12 @@ const recordOffer = (
  */
 export const catchUp = (
   { state, lanes, update, fetch, setTimer }: Context,
-  appliedBefore: number
+  before: Batches.Lag
 ) => {
   const { offered } = state
   const { applied } = lanes.slots
   if (offered === undefined || offered.index <= applied) return update.offered(undefined)
-  const rearm = setTimer("catchUp", CATCH_UP_MS, applied)
-  const isClosingIn = applied > appliedBefore && offered.index <= applied + WINDOW
-  return isClosingIn ? rearm : [fetch(offered), rearm]
+  const lag = { applied, offered: offered.index }
+  const rearm = setTimer("catchUp", getCatchUpMs(offered), lag)
+  return Batches.isClosingIn(before, lag, WINDOW) ? rearm : [fetch(offered), rearm]
 }

@@ -104,6 +104,8 @@ export interface Volatile {
   readonly offered:
     | (Service.SnapshotMetadata & { readonly from: ReadonlyArray<NodeId> })
     | undefined
+  /** The newest checkpoint that became stable before this node reached it, or 0. */
+  readonly stableAhead: number
 }
 
 /** The declarations of the protocol, for the types of its handlers. */
@@ -157,7 +159,8 @@ export const initialState = ({
 export const initialVolatile = ({ system }: { readonly system: QuorumSystem }): Volatile => ({
   progress: system.members.map(() => 0),
   waiting: undefined,
-  offered: undefined
+  offered: undefined,
+  stableAhead: 0
 })
 
 /** Applies WAL records. A record that has no function here overwrites the field of that name. */

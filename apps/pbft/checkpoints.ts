@@ -61,15 +61,22 @@ export const getLastProvableSlot = (
     (context.state.stable?.round ?? 0) + getWindow(context.system)
   )
 
-export const onSnapshotTaken: When<Service.SnapshotMetadata> = ({
-  index,
-  digest,
-  length,
-  forward
-}) => forward.checkpoint({ slot: index, digest, length })
+export const onSnapshotTaken: When<Service.SnapshotMetadata> = (context) => {
+  const { index: slot, digest, length, forward } = context
+  return [forward.checkpoint({ slot, digest, length }), acceptReached(context)]
+}
 
 /** Announces a fetched snapshot as this replica's own checkpoint, and lets peers download it. */
-export const onSnapshotInstalled: When = Batches.announceCheckpoint
+export const onSnapshotInstalled: When = (context) => {
+  const { state, lanes, persist } = context
+  const slot = lanes.slots.applied
+  const hasSkipped = state.counted.bytes > 0 && state.counted.slot <= slot
+  return [
+    Batches.announceCheckpoint(context),
+    hasSkipped ? persist.counted({ slot, bytes: 0 }) : [],
+    acceptReached(context)
+  ]
+}
 
 type Context<Part extends keyof Parameters<When>[0]> = Pick<Parameters<When>[0], Part>
 type CheckpointContext = Context<"state" | "lanes" | "persist" | "update" | "setLowWatermark"> & {
@@ -80,19 +87,29 @@ type CheckpointContext = Context<"state" | "lanes" | "persist" | "update" | "set
  * The size of the batches after which a checkpoint is due, if their number has not caused one.
  * Every replica counts the batches itself, so a Byzantine primary cannot postpone a checkpoint.
  */
-export const CHECKPOINT_BYTES = 8_388_608
+const CHECKPOINT_BYTES = 8_388_608
+/** Smaller batches do not count, so that their decisions need no sync of their own. */
+const COUNTED_BYTES_MIN = 32_768
+
+/** The last slot up to which every batch has committed and has been counted. */
+export const getLastCommitted = ({ state, lanes }: Context<"state" | "lanes">): number =>
+  Math.max(lanes.slots.applied, state.lastCommitted, state.counted.slot)
 
 /**
- * Returns the size of the committed batches between the last checkpoint and `slot`, or `undefined`
- * while an earlier slot has not committed.
+ * Counts the batch that follows {@link getLastCommitted}.
+ * @param isDue whether a checkpoint follows the slot, whatever the size of the batches
+ * @returns whether a checkpoint follows the slot, and the directives that record the count
  */
-export const countBytesBefore = (
-  { state: { committed }, lanes: { slots } }: Context<"state" | "lanes">,
-  slot: number
-): number | undefined => {
-  if (slot === committed.slot + 1) return committed.bytes
-  // The replica has skipped the earlier slots by installing a checkpoint.
-  return slot === slots.applied + 1 ? 0 : undefined
+export const countBatch = (
+  { state, persist, update }: Context<"state" | "persist" | "update">,
+  { slot, bytes: batchBytes }: { readonly slot: number; readonly bytes: number },
+  isDue: boolean
+) => {
+  const total = state.counted.bytes + (batchBytes < COUNTED_BYTES_MIN ? 0 : batchBytes)
+  const snapshot = isDue || total >= CHECKPOINT_BYTES
+  const bytes = snapshot ? 0 : total
+  const counted = bytes === state.counted.bytes ? [] : persist.counted({ slot, bytes })
+  return { snapshot, counting: [update.lastCommitted(slot), counted] }
 }
 
 /** Returns true if the replica may take a checkpoint after this slot, which replaces its last. */
@@ -118,19 +135,38 @@ const recordOffer = (
     : [update.offered({ index, digest, length, from })]
 }
 
-/** Advances the low water mark past a stable checkpoint, or records that the replica is behind. */
+/** The number of stable checkpoints that a lagging replica remembers. */
+const UPCOMING_MAX = 128
+
+/**
+ * Advances the low water mark past a stable checkpoint. A replica that is behind keeps the proof,
+ * because its peers will have replaced it by the time that the replica has fetched the snapshot.
+ */
 export const acceptStable = (
   stable: Proof.Verified<Proof.Certificate>,
   context: CheckpointContext
 ) => {
-  const { state, lanes, persist, forward, setLowWatermark } = context
+  const { state, lanes, persist, update, forward, setLowWatermark } = context
   if (stable.round <= (state.stable?.round ?? 0)) return []
-  if (stable.round > lanes.slots.applied) return recordOffer(stable, context)
+  if (stable.round > lanes.slots.applied) {
+    const others = state.upcoming.filter(({ round }) => round !== stable.round)
+    const upcoming = [...others, stable].sort((a, b) => a.round - b.round).slice(-UPCOMING_MAX)
+    return [update.upcoming(upcoming), ...recordOffer(stable, context)]
+  }
   return [
     persist.stable(stable),
     setLowWatermark("slots", stable.round + 1),
     forward.stable({ votes: stable }, { to: "others" })
   ]
+}
+
+/** Accepts the latest remembered checkpoint that the replica has now reached. */
+const acceptReached = (context: CheckpointContext) => {
+  const { state, lanes, update } = context
+  const reached = state.upcoming.findLastIndex(({ round }) => round <= lanes.slots.applied)
+  if (reached < 0) return []
+  const rest = state.upcoming.slice(reached + 1)
+  return [update.upcoming(rest), ...acceptStable(state.upcoming[reached]!, context)]
 }
 
 const checkpoints = { lane: "checkpoints", index: () => 1 } as const
@@ -141,10 +177,9 @@ export const checkpoint: On<"checkpoint"> = {
   each: ({ votes, round: slot, self, system, halt, ...context }) => {
     const diverged = Replication.checkDivergence(self, system, votes.all)
     if (diverged !== undefined) return halt(diverged)
-    if (!votes.agreed(system.oneCorrect)) return []
-    if (slot > context.lanes.slots.applied) return recordOffer(votes.certificate, context)
-    if (!votes.agreed(system.quorum)) return []
-    return acceptStable(votes.certificate, context)
+    if (votes.agreed(system.quorum)) return acceptStable(votes.certificate, context)
+    const isOffered = slot > context.lanes.slots.applied && votes.agreed(system.oneCorrect)
+    return isOffered ? recordOffer(votes.certificate, context) : []
   }
 }
 
@@ -154,12 +189,7 @@ export const stable: On<"stable"> = {
   isValid: ({ message: { votes }, system }) =>
     votes !== undefined &&
     Proof.agreed(Pbft, "checkpoint", votes, system, system.quorum) !== undefined,
-  each: [
-    ({ message, ...context }) => acceptStable(message.votes!, context),
-    // A replica that is behind needs the proof again once it has reached the checkpoint.
-    ({ message, round: slot, wait, ...context }) =>
-      slot > context.lanes.slots.applied ? wait : acceptStable(message.votes!, context)
-  ]
+  each: ({ message, ...context }) => acceptStable(message.votes!, context)
 }
 
 // ---------------------------------------------------------------- Backups (see backup/index.ts)

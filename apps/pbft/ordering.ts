@@ -18,8 +18,8 @@ import { type NodeId, Proof, type QuorumSystem, type ReadOnly, type Vote } from 
 import { Batches, Replication } from "quorate/consensus"
 import { type Batch, Pbft, type Proposal as PrePrepare } from "../../gen/pbft/v1/pbft_quorate.ts"
 import {
-  CHECKPOINT_BYTES,
-  countBytesBefore,
+  countBatch,
+  getLastCommitted,
   getLastProvableSlot,
   getWatermarks,
   mayTakeCheckpoint
@@ -325,24 +325,19 @@ export const prepare = <Op extends DescMessage>(
 export const commit: On<"commit"> = {
   ...slots,
   agreed: (context) => {
-    const { votes, round: view, index: slot, state, lanes, clock, apply, persist, wait } = context
+    const { votes, round: view, index: slot, state, clock, apply, persist, wait } = context
     const batch = getBatch(state, votes.value)
     if (batch === undefined) return wait
     releaseBatch(state, votes.value)
-    if (slot <= Math.max(lanes.slots.applied, state.committed.slot)) return []
-    const before = countBytesBefore(context, slot)
-    if (before === undefined) return wait
-    const bytes = before + (state.batches.get(getBatchKey(votes.value))?.bytes.length ?? 0)
+    const last = getLastCommitted(context)
+    if (slot !== last + 1) return slot <= last ? [] : wait
     const time = getNextClusterTime(state, view, batch, clock.nowMs)
     const { commands, isBackup } = decodeCached(batch)
-    const snapshot =
-      isBackup || bytes >= CHECKPOINT_BYTES || Batches.isCheckpoint(slot, getWatermarks(context))
+    const bytes = state.batches.get(getBatchKey(votes.value))?.bytes.length ?? 0
+    const isDue = isBackup || Batches.isCheckpoint(slot, getWatermarks(context))
+    const { snapshot, counting } = countBatch(context, { slot, bytes }, isDue)
     if (snapshot && !mayTakeCheckpoint(context, slot)) return wait
-    return [
-      apply(commands, { snapshot }),
-      persist.committed({ slot, bytes: snapshot ? 0 : bytes }),
-      time ? persist.time(time) : []
-    ]
+    return [apply(commands, { snapshot }), counting, time ? persist.time(time) : []]
   }
 }
 

@@ -197,17 +197,17 @@ it("4.4: a lagging replica schedules a state transfer to the new view's checkpoi
     const [rule] = getRules(newView as AnyHandler)
     const steps = rule!.run({
       message,
-      state: { ...initialState(), offered: { index: offered } },
+      state: { ...initialState(), offered: { index: offered }, upcoming: [] },
       system: makeQuorumSystem(all, "byzantine"),
       lanes: { slots: { applied } },
       persist: { viewInstalled: say("viewInstalled"), stable: say("stable") },
-      update: { offered: say("offered") },
+      update: { offered: say("offered"), upcoming: say("upcoming") },
       forward: { stable: say("relayed") },
       setLowWatermark: say("setLowWatermark")
     }) as ReadonlyArray<Array<unknown>>
     return steps.map(([kind]) => kind)
   }
-  expect(after(0)).toEqual(["offered", "viewInstalled"])
-  expect(after(0, 8)).toEqual(["viewInstalled"])
+  expect(after(0)).toEqual(["upcoming", "offered", "viewInstalled"])
+  expect(after(0, 8)).toEqual(["upcoming", "viewInstalled"])
   expect(after(4)).toEqual(["stable", "setLowWatermark", "relayed", "viewInstalled"])
 })

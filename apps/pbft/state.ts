@@ -38,8 +38,8 @@ export interface Durable {
   readonly prepared: Map<number, Proof.Verified<Certificate>>
   /** The certificate of the latest stable checkpoint. */
   stable: Proof.Verified<Certificate> | undefined
-  /** The size of the batches since the last checkpoint, up to the committed slot `slot`. */
-  committed: { readonly slot: number; readonly bytes: number }
+  /** The size of the large batches since the last checkpoint, and the slot that last changed it. */
+  counted: { readonly slot: number; readonly bytes: number }
   /** The number of this replica's last `Relay` message. */
   relayed: number
   /** The latest sample of cluster time; see ordering.ts. */
@@ -65,10 +65,14 @@ export interface Volatile {
    * with the replicas from which its snapshot can be fetched.
    */
   offered: (Service.SnapshotMetadata & { readonly from: ReadonlyArray<NodeId> }) | undefined
+  /** The proofs of the stable checkpoints that this replica has not reached, in ascending order. */
+  upcoming: ReadonlyArray<Proof.Verified<Proof.Certificate>>
+  /** The last slot that has committed, which may not have been applied yet. */
+  lastCommitted: number
   /** The sample that this primary uses in one view, because its peers would reject its own. */
   adoptedTime: Durable["time"]
-  /** The applied index at the previous tick. */
-  lastApplied: number
+  /** The lag with which the replica compares its progress, and the time since it had that lag. */
+  catchUp: { readonly lag: Batches.Lag; readonly waitedMs: number }
   /** The last call relayed to a primary that is suspected to be slow; see throughputMonitor.ts. */
   lastRelayedCall: Service.CallCursor
   timer: ViewTimer
@@ -117,7 +121,7 @@ export const initialState = (): Durable => ({
   batches: new Map(),
   prepared: new Map(),
   stable: undefined,
-  committed: { slot: 0, bytes: 0 },
+  counted: { slot: 0, bytes: 0 },
   relayed: 0,
   time: undefined
 })
@@ -125,8 +129,10 @@ export const initialState = (): Durable => ({
 export const initialVolatile = (): Volatile => ({
   proposed: { view: 0, pipeline: undefined },
   offered: undefined,
+  upcoming: [],
+  lastCommitted: 0,
   adoptedTime: undefined,
-  lastApplied: 0,
+  catchUp: { lag: { applied: 0, offered: 0 }, waitedMs: 0 },
   lastRelayedCall: 0,
   timer: startTimer(0, true),
   throughput: INITIAL_THROUGHPUT

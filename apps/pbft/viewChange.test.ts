@@ -66,7 +66,7 @@ it("4.4: a ViewChange message omits the votes that a certificate does not need",
 it("onStart checkpoints a state inherited from the previous epoch, but no later state", () => {
   const boot = (state: Durable) =>
     onStart(250)({
-      state,
+      state: { ...state, ...initialVolatile() },
       lanes: { slots: { applied: 17 } },
       update: { timer: () => "starts" },
       setTimer: () => "looks",
@@ -74,7 +74,11 @@ it("onStart checkpoints a state inherited from the previous epoch, but no later 
       offer: () => "offers",
       forward: { checkpoint: () => "vouches" }
     } as unknown as Parameters<ReturnType<typeof onStart>>[0])
-  assert.deepStrictEqual(boot(initialState()), ["starts", "looks", ["offers", "vouches"]] as never)
+  assert.deepStrictEqual(boot(initialState()), [
+    "starts",
+    "looks",
+    [["offers", "vouches"], [], []]
+  ] as never)
   // This replica has executed slots in this epoch, although the new view resets `next` to slot 1.
   const state = initialState()
   add(state, { record: { case: "accepted", value: { slot: 17 } } })
@@ -89,19 +93,29 @@ describe.each([4, 16])("tick of a replica that is behind a checkpoint (%d replic
   const applied = 10
 
   /** Returns the slots of the checkpoints that one tick fetches. */
-  const listFetches = (lag: number, appliedSinceLastTick: number): ReadonlyArray<number> => {
+  const listFetches = (
+    lag: number,
+    appliedSinceLastTick: number,
+    { length = 0, waitedMs = 0, lagBefore = lag } = {}
+  ): ReadonlyArray<number> => {
     const steps = tick(250)({
       state: {
         ...initialState(),
         ...initialVolatile(),
-        offered: { index: applied + lag },
-        lastApplied: applied - appliedSinceLastTick
+        offered: { index: applied + lag, length },
+        catchUp: {
+          lag: {
+            applied: applied - appliedSinceLastTick,
+            offered: applied - appliedSinceLastTick + lagBefore
+          },
+          waitedMs
+        }
       },
       system,
-      lanes: { slots: { applied } },
+      lanes: { slots: { applied, fetching: 0 } },
       calls: { after: () => [], count: 0, endedCount: 0 },
       bodyBytesMax: 1_024,
-      update: { timer: () => [], throughput: () => [], lastApplied: () => [] },
+      update: { timer: () => [], throughput: () => [], catchUp: () => [] },
       isConnected: () => true,
       setTimer: () => [],
       fetch: ({ index }: { index: number }) => index
@@ -113,12 +127,23 @@ describe.each([4, 16])("tick of a replica that is behind a checkpoint (%d replic
     assert.deepStrictEqual(listFetches(window + 1, 1), [applied + window + 1])
   })
 
+  it("does not fetch a distant checkpoint while it reduces its lag", () => {
+    assert.deepStrictEqual(listFetches(window + 1, 1, { lagBefore: window + 2 }), [])
+  })
+
   it("does not fetch a checkpoint within one window while it applies slots", () => {
     assert.deepStrictEqual(listFetches(window, 1), [])
   })
 
   it("fetches a checkpoint within one window if it applied no slot since the last tick", () => {
     assert.deepStrictEqual(listFetches(1, 0), [applied + 1])
+  })
+
+  it("fetches a large checkpoint only after a pause as long as its transfer", () => {
+    assert.deepStrictEqual(listFetches(1, 0, { length: 100 * 2 ** 20, waitedMs: 2_750 }), [])
+    assert.deepStrictEqual(listFetches(1, 0, { length: 100 * 2 ** 20, waitedMs: 3_000 }), [
+      applied + 1
+    ])
   })
 })
 

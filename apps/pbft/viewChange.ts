@@ -83,16 +83,20 @@ export const tick =
       { calls: calls.endedCount, bytes: calls.endedBytes, waitedMs: calls.waitedMs },
       isBehind || timer.backoff > 0 ? 0 : calls.count
     )
+    const lag = { applied, offered: offered?.index ?? 0 }
+    const waitedMs = state.catchUp.waitedMs + tickMs
+    const isPatient =
+      isBehind && slots.fetching === 0 && waitedMs <= Batches.estimateTransferMs(offered)
     const steps = [
       directives.update.timer(timer),
       directives.update.throughput(throughput),
-      directives.update.lastApplied(applied),
+      directives.update.catchUp(isPatient ? { ...state.catchUp, waitedMs } : { lag, waitedMs: 0 }),
       directives.setTimer("tick", tickMs)
     ]
     if (isBehind) {
       // A replica that is about to reach the checkpoint from messages in flight needs no transfer.
       const isClosingIn =
-        applied > state.lastApplied && offered.index <= applied + getWindow(system)
+        isPatient || Batches.isClosingIn(state.catchUp.lag, lag, getWindow(system))
       return isClosingIn ? steps : [...steps, directives.fetch(offered)]
     }
     const primary = getPrimary(view, system)

@@ -30,7 +30,7 @@ const BATCH = 256
 const WINDOW = 128
 /** The base interval at which a node checks that the leader is serving its calls. */
 const VIEW_TIMEOUT_MS = 1000
-/** A node that is behind a checkpoint fetches it after applying no blocks for this long. */
+/** A node that is behind a checkpoint fetches it unless it closes in during this time. */
 const CATCH_UP_MS = VIEW_TIMEOUT_MS / 2
 
 interface State {
@@ -57,6 +57,8 @@ interface Volatile {
   decidedCheckpoint: number
   /** A checkpoint that was ahead of this node when peers announced it, and those peers. */
   offered: { state: Snapshot; from: Array<number> } | undefined
+  /** The height of the newest checkpoint that became stable before this node reached it. */
+  stableAhead: number
 }
 interface Declared {
   readonly state: State
@@ -155,6 +157,11 @@ const update = (
 const prune = ({ lanes, persist }: Context<"lanes" | "persist">, checkpoint: number) =>
   persist.pruned(Math.max(0, checkpoint - Math.ceil(lanes.blocks.window / 2)))
 
+const discard = (context: Context<"lanes" | "persist" | "setLowWatermark">, checkpoint: number) => [
+  prune(context, checkpoint),
+  context.setLowWatermark("blocks", checkpoint + 1)
+]
+
 /** The paper's `onNextSyncView`: requests a view and sends `qc_high` with the request. */
 const requestView = (
   { state, update, forward }: Context<"state" | "update" | "forward">,
@@ -221,7 +228,8 @@ export const HotStuffNode = HotStuff.protocol(
       proposed: { height: 0, view: 0, call: 0, callHeight: 0 },
       settledView: 0,
       decidedCheckpoint: 0,
-      offered: undefined
+      offered: undefined,
+      stableAhead: 0
     }),
     record: RecordSchema,
     evolve: {
@@ -271,12 +279,15 @@ export const HotStuffNode = HotStuff.protocol(
       },
       // This timer never backs off. A node that a faulty leader excludes sees no QC that would end
       // its backoff, and the next leader may need its vote.
-      catchUp: ({ state, lanes, fetch, setTimer }, appliedBefore: number) => {
+      catchUp: ({ state, lanes, fetch, setTimer }, before: Batches.Lag) => {
         const { applied } = lanes.blocks
         if (!isBehind(state, applied)) return []
-        const next = setTimer("catchUp", CATCH_UP_MS, applied)
         const { state: snapshot, from } = state.offered!
-        return applied === appliedBefore ? [next, fetch({ ...snapshot, from })] : next
+        const lag = { applied, offered: snapshot.index }
+        const next = setTimer("catchUp", CATCH_UP_MS, lag)
+        return Batches.isClosingIn(before, lag, WINDOW)
+          ? next
+          : [next, fetch({ ...snapshot, from })]
       }
     },
     // onBeat: propose once the previous block has a QC. Empty blocks commit the blocks below them.
@@ -302,13 +313,17 @@ export const HotStuffNode = HotStuff.protocol(
         forward.propose({ height, view, justify: high.certificate, requests })
       ]
     },
-    onSnapshotTaken: ({ index, digest, length, forward }) =>
+    // A lagging node reaches a checkpoint only after its peers have replaced their votes for it.
+    onSnapshotTaken: ({ index, digest, length, forward, ...context }) => [
       forward.checkpoint({ index, digest, length }),
+      index <= context.state.stableAhead ? discard(context, index) : []
+    ],
     onSnapshotInstalled: ({ snapshot, offer, forward, ...context }) => {
       const installed = snapshot()
       const { index, digest, length } = installed
       return [
         prune(context, index),
+        discard(context, Math.min(index, context.state.stableAhead)),
         offer(installed),
         forward.checkpoint({ index, digest, length })
       ]
@@ -417,13 +432,15 @@ export const HotStuffNode = HotStuff.protocol(
           return [
             update.offered({ state: votes.value, from: votes.matching.map(({ from }) => from) }),
             // If this node was already behind, the timer is running and must not be postponed.
-            isBehind(state, applied) ? [] : setTimer("catchUp", CATCH_UP_MS, applied)
+            isBehind(state, applied)
+              ? []
+              : setTimer("catchUp", CATCH_UP_MS, { applied, offered: votes.value.index })
           ]
         },
-        quorum: ({ round: index, setLowWatermark, wait, ...context }) =>
+        quorum: ({ round: index, update, ...context }) =>
           index > context.lanes.blocks.applied
-            ? wait
-            : [prune(context, index), setLowWatermark("blocks", index + 1)]
+            ? update.stableAhead(Math.max(index, context.state.stableAhead))
+            : discard(context, index)
       }
     }
   }

@@ -10,7 +10,14 @@
  * @source Babel et al., Mysticeti: Reaching the Latency Limits with Uncertified DAGs, NDSS 2025
  */
 import { create, type DescMessage } from "@bufbuild/protobuf"
-import { type Directive, Proof, type QuorumSystem, type Service, type StateMachine } from "quorate"
+import {
+  type Directive,
+  Proof,
+  type QuorumSystem,
+  type ReadOnly,
+  type Service,
+  type StateMachine
+} from "quorate"
 import { Batches, Replication } from "quorate/consensus"
 import type { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import {
@@ -274,18 +281,31 @@ const skipTo = (
     ? [context.persist.decided(position), ...prune(context, position, context.state.depth)]
     : []
 
+/** Gives this node time to advance through the DAG, before it fetches the snapshot. */
+const awaitProgress = (
+  { lanes, setTimer }: Pick<Hook, "lanes" | "setTimer">,
+  snapshot: ReadOnly<Snapshot>,
+  { timeoutMs }: Options
+) =>
+  setTimer("catchUp", timeoutMs + Batches.estimateTransferMs(snapshot), {
+    applied: lanes.log.applied,
+    offered: snapshot.position!.index
+  })
+
 /** Records a snapshot that a correct node has announced, if this node has not reached it. */
 const recordOffer = (
   { state, lanes, update, setTimer }: Pick<Hook, "state" | "lanes" | "update" | "setTimer">,
   certificate: Proof.Verified<Proof.Certificate>,
-  { timeoutMs }: Options
+  options: Options
 ) => {
   const snapshot = Proof.read(Mysticeti, "checkpoint", certificate)!.message
   const { index } = snapshot.position!
   const known = state.offered?.snapshot.position?.index ?? 0
   if (index <= Math.max(lanes.log.applied, known)) return []
   const offered = update.offered({ snapshot, from: certificate.votes.map(({ author }) => author) })
-  return known > lanes.log.applied ? [offered] : [offered, setTimer("catchUp", timeoutMs, index)]
+  return known > lanes.log.applied
+    ? [offered]
+    : [offered, awaitProgress({ lanes, setTimer }, snapshot, options)]
 }
 
 const checkpoints = { lane: "checkpoints", index: () => 1 } as const
@@ -317,7 +337,7 @@ export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
   options: Partial<Options> = {}
 ) => {
   const settings = { ...DEFAULTS, ...options }
-  const { depth, timeoutMs } = settings
+  const { depth } = settings
   return Mysticeti.protocol(
     {
       requires: { faults: "byzantine" },
@@ -376,22 +396,22 @@ export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
       stateMachine: { ...Replication.toSpec(stateMachine), reconfigurable: false },
       timers: {
         leader: ({ update }, round: number) => update.expired(round),
-        // Fetches the latest snapshot if this node has not reached `index` through the DAG in time.
+        // Fetches the latest snapshot unless this node is catching up through the DAG.
         // The node rejoins at the stable checkpoint without waiting for that snapshot. The other
         // correct nodes may be at different checkpoints, and need its blocks to reach the same one.
-        catchUp: ({ lanes, update, fetch, setTimer, ...context }, index: number) => {
+        catchUp: ({ lanes, update, fetch, setTimer, ...context }, before: Batches.Lag) => {
           const { offered, stable } = context.state
           const { snapshot, from } = offered!
           const { position, digest, length } = snapshot
           if (lanes.log.applied >= position!.index) return []
-          const again = setTimer("catchUp", timeoutMs, position!.index)
-          if (lanes.log.applied >= index) return again
-          return [
-            again,
-            stable === undefined ? [] : skipTo(context, stable),
-            lanes.log.fetching === 0 ? update.fetching(position) : [],
-            fetch({ index: position!.index, digest, length, from })
-          ]
+          const again = awaitProgress({ lanes, setTimer }, snapshot, settings)
+          const lag = { applied: lanes.log.applied, offered: position!.index }
+          if (Batches.isClosingIn(before, lag, settings.interval)) return again
+          const fetched = fetch({ index: position!.index, digest, length, from })
+          // Skipping past the snapshot in transfer would leave a gap that needs another transfer.
+          if (lanes.log.fetching > 0) return [again, fetched]
+          const skipped = stable === undefined ? [] : skipTo(context, stable)
+          return [again, skipped, update.fetching(position), fetched]
         }
       },
       onTurnEnd: (context) => [
@@ -399,9 +419,13 @@ export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
         commit(context, stateMachine, settings),
         propose(context, settings)
       ],
-      onSnapshotTaken: ({ index, digest, length, state, forward }) => {
+      onSnapshotTaken: ({ index, digest, length, state, forward, ...context }) => {
         const position = state.checkpoints.get(index)
-        return position === undefined ? [] : forward.checkpoint({ position, digest, length })
+        if (position === undefined) return []
+        // A lagging node reaches a checkpoint only after its peers have replaced their votes for it.
+        const isStable = position.round <= (state.stable?.round ?? 0)
+        const pruned = isStable ? prune(context, position, state.depth) : []
+        return [forward.checkpoint({ position, digest, length }), pruned]
       },
       // The position tells this node which blocks the snapshot already includes.
       onSnapshotInstalled: ({ snapshot, offer, forward, ...context }) => {

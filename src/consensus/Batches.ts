@@ -18,7 +18,10 @@ import { type OperationValidator, validateOperation } from "./Replication.ts"
 export {
   announceCheckpoint,
   type Checkpoints,
+  estimateTransferMs,
   isCheckpoint,
+  isClosingIn,
+  type Lag,
   makeCheckpoints
 } from "./checkpoints.ts"
 export { type MemberCheckpoints, makeMemberCheckpoints } from "./memberCheckpoints.ts"

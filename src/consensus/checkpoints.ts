@@ -1,5 +1,6 @@
 /** Checkpoints, garbage collection and state transfer for Byzantine protocols. */
 
+import { LIMITS } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { ReadOnly } from "../protocol/stateful.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
@@ -45,8 +46,39 @@ interface CheckpointContext {
   }
 }
 
-/** A node that is behind a checkpoint fetches the snapshot after this long without progress. */
-const CATCH_UP_MS = 250
+/**
+ * Returns the shortest time in which a node can fetch a snapshot, in milliseconds.
+ *
+ * A node that is behind a checkpoint should try for that long to reach it from messages.
+ * The others advance during each transfer, so a node that interrupts its progress whenever it
+ * pauses would never catch up.
+ */
+export const estimateTransferMs = ({ length }: Pick<SnapshotMetadata, "length">): number =>
+  Math.floor((1_000 * length) / LIMITS.fetchBytesPerSecond)
+
+/** How far a node is behind, at one moment. */
+export interface Lag {
+  /** The index that the node has applied. */
+  readonly applied: number
+  /** The index of the latest snapshot that a correct node has announced. */
+  readonly offered: number
+}
+
+/**
+ * Returns true if a node is catching up from messages, so that it should not fetch a snapshot. More
+ * than a window behind, it must also reduce its lag. A Byzantine leader could otherwise keep it
+ * behind, by sending it one old proposal at a time.
+ *
+ * @param before the lag at least {@link estimateTransferMs} ago
+ * @param window the window of the state machine's lane
+ */
+export const isClosingIn = (before: Lag, { applied, offered }: Lag, window: number): boolean =>
+  applied > before.applied &&
+  (offered - applied <= window || offered - applied < before.offered - before.applied)
+
+/** A node that is behind a checkpoint fetches the snapshot unless it closes in during this time. */
+const getCatchUpMs = (offered: Pick<SnapshotMetadata, "length">) =>
+  250 + estimateTransferMs(offered)
 
 /**
  * The number of announcements that the nodes keep of each member. The nodes that hold a stable
@@ -57,19 +89,28 @@ const KEPT_CHECKPOINTS = 4
 /** The latest snapshot that a correct node has announced. */
 export type Offered = SnapshotMetadata | undefined
 
+export interface Volatile {
+  offered: Offered
+  /**
+   * The newest checkpoint that became stable before this node reached it. By the time that a
+   * lagging node reaches an earlier one, its peers have replaced their announcements of it.
+   */
+  stableAhead: number
+}
+
 export type Announcement = Parameters<CheckpointContext["forward"]["checkpoint"]>[0]
 
 /** The parts of a handler's context that this module uses. */
 export interface Context<Lane extends string> extends CheckpointContext {
   readonly self: NodeId
   readonly system: QuorumSystem
-  readonly state: ReadOnly<{ compacted: number; offered: Offered }>
-  readonly lanes: { readonly [name in Lane]: { readonly applied: number } }
+  readonly state: ReadOnly<{ compacted: number } & Volatile>
+  readonly lanes: { readonly [name in Lane]: { readonly applied: number; readonly window: number } }
   readonly persist: { readonly compacted: (index: number) => Directive }
-  readonly update: { readonly offered: (offered: Offered) => Directive }
+  readonly update: { readonly [Field in keyof Volatile]: (value: Volatile[Field]) => Directive }
   readonly fetch: (offered: SnapshotMetadata & { from: Array<NodeId> }) => Directive
   readonly setLowWatermark: (lane: Lane, index: number) => Directive
-  readonly setTimer: (timer: "catchUp", ms: number, applied: number) => Directive
+  readonly setTimer: (timer: "catchUp", ms: number, lag: Lag) => Directive
 }
 interface Votes {
   readonly value: Announcement
@@ -82,16 +123,16 @@ interface Votes {
  */
 export interface Checkpoints<Lane extends string> {
   /** Returns the fields to include in the protocol's `volatile` state. */
-  readonly volatile: () => { offered: Offered }
+  readonly volatile: () => Volatile
   /** The hooks to spread into the protocol's declarations. */
   readonly hooks: {
-    /** Announces this node's snapshot. */
-    readonly onSnapshotTaken: (context: CheckpointContext & SnapshotMetadata) => Step
+    /** Announces this node's snapshot, and discards what it covers if it is already stable. */
+    readonly onSnapshotTaken: (context: Context<Lane> & SnapshotMetadata) => Step
     /** Discards the indexes that a fetched snapshot covers, and announces that snapshot. */
     readonly onSnapshotInstalled: (context: Context<Lane> & { readonly index: number }) => Step
   }
-  /** The timer `catchUp`, which fetches a snapshot once the node has stopped making progress. */
-  readonly catchUp: (context: Context<Lane>, applied: number) => Step
+  /** The timer `catchUp`, which fetches a snapshot unless the node is closing in. */
+  readonly catchUp: (context: Context<Lane>, before: Lag) => Step
   /** The declaration of the lane `checkpoints`. */
   readonly lane: { readonly rounds: "latest"; readonly window: number }
   /** Returns the handler of the phase `Checkpoint`, given the indexes between two snapshots. */
@@ -107,9 +148,7 @@ export interface Checkpoints<Lane extends string> {
       /** Notes a snapshot that a correct node holds. */
       readonly oneCorrect: (context: Context<Lane> & { readonly votes: Votes }) => Step
       /** Discards the indexes that a stable checkpoint covers. */
-      readonly quorum: (
-        context: Context<Lane> & { readonly round: number; readonly wait: Directive }
-      ) => Step
+      readonly quorum: (context: Context<Lane> & { readonly round: number }) => Step
     }
   }
 }
@@ -133,22 +172,29 @@ export const makeCheckpoints = <Lane extends string>(lane: Lane): Checkpoints<La
     setLowWatermark(lane, index + 1)
   ]
   return {
-    volatile: () => ({ offered: undefined }),
+    volatile: () => ({ offered: undefined, stableAhead: 0 }),
     hooks: {
-      onSnapshotTaken: ({ index, digest, length, forward }) =>
-        forward.checkpoint({ slot: index, digest, length }),
+      onSnapshotTaken: (context) => {
+        const { index, digest, length, state, forward } = context
+        const isStable = index <= state.stableAhead && index > state.compacted
+        return [
+          forward.checkpoint({ slot: index, digest, length }),
+          isStable ? compact(context, index) : []
+        ]
+      },
       onSnapshotInstalled: (context) => [
         compact(context, context.index),
         announceCheckpoint(context)
       ]
     },
     catchUp: ({ state: { offered }, self, system, lanes, fetch, setTimer }, before) => {
-      const { applied } = lanes[lane]
+      const { applied, window } = lanes[lane]
       if (offered === undefined || offered.index <= applied) return []
-      const again = setTimer("catchUp", CATCH_UP_MS, applied)
+      const lag = { applied, offered: offered.index }
+      const again = setTimer("catchUp", getCatchUpMs(offered), lag)
       // The first nodes to announce the snapshot may have replaced it since.
       const from = system.members.filter((node) => node !== self)
-      return applied === before ? [again, fetch({ ...offered, from })] : again
+      return isClosingIn(before, lag, window) ? again : [again, fetch({ ...offered, from })]
     },
     lane: { rounds: "latest", window: KEPT_CHECKPOINTS },
     phase: (interval) => ({
@@ -163,11 +209,14 @@ export const makeCheckpoints = <Lane extends string>(lane: Lane): Checkpoints<La
           const known = state.offered?.index ?? 0
           if (index <= Math.max(applied, known)) return []
           const offered = update.offered({ ...votes.value, index })
-          return known > applied ? offered : [offered, setTimer("catchUp", CATCH_UP_MS, applied)]
+          return known > applied
+            ? offered
+            : [offered, setTimer("catchUp", getCatchUpMs(votes.value), { applied, offered: index })]
         },
         quorum: (context) => {
-          const { round: index, state, lanes, wait } = context
-          if (index > lanes[lane].applied) return wait
+          const { round: index, state, lanes, update } = context
+          if (index > lanes[lane].applied)
+            return update.stableAhead(Math.max(index, state.stableAhead))
           return index > state.compacted ? compact(context, index) : []
         }
       }

@@ -14,8 +14,9 @@ import {
   type Context as BaseContext,
   type Checkpoints,
   isCheckpoint,
+  type Lag,
   makeCheckpoints,
-  type Offered
+  type Volatile
 } from "./checkpoints.ts"
 
 /** An index, and by rank the first index of each member's sequence that is unconsumed after it. */
@@ -26,7 +27,6 @@ type BasePhase<Lane extends string> = ReturnType<Checkpoints<Lane>["phase"]>
 type Stable = {
   readonly round: number
   readonly votes: { readonly value: Pick<Position, "watermarks"> }
-  readonly wait: Directive
 }
 
 /** `positions` holds the checkpoints since the stable one, and the last decided index. */
@@ -36,7 +36,7 @@ type Context<Lane extends string, Members extends string> = BaseContext<Lane> & 
     readonly fetched: Position | undefined
   }
   readonly lanes: {
-    readonly [name in Lane]: { readonly window: number; readonly fetching: number }
+    readonly [name in Lane]: { readonly fetching: number }
   }
   readonly persist: { readonly positions: (positions: ReadonlyArray<Position>) => Directive }
   readonly update: { readonly fetched: (fetched: Position) => Directive }
@@ -59,7 +59,7 @@ export interface MemberCheckpoints<Lane extends string, Members extends string> 
     positions: ReadonlyArray<Position>
   }
   /** Returns the fields to include in the protocol's `volatile` state. */
-  readonly volatile: () => { offered: Offered; fetched: Position | undefined }
+  readonly volatile: () => Volatile & { fetched: Position | undefined }
   /** Returns the next index to decide, and the first unconsumed index of each sequence, by rank. */
   readonly getNext: (context: Context<Lane, Members>) => Position
   /** Applies the commands at the next index, and consumes each sequence below its watermark. */
@@ -81,8 +81,8 @@ export interface MemberCheckpoints<Lane extends string, Members extends string> 
       context: Context<Lane, Members> & { readonly index: number }
     ) => Step
   }
-  /** The timer `catchUp`, which fetches a snapshot once the node has stopped making progress. */
-  readonly catchUp: (context: Context<Lane, Members>, applied: number) => Step
+  /** The timer `catchUp`, which fetches a snapshot unless the node is closing in. */
+  readonly catchUp: (context: Context<Lane, Members>, before: Lag) => Step
   /** The declaration of the lane `checkpoints`. */
   readonly lane: Checkpoints<Lane>["lane"]
   /**
@@ -160,9 +160,13 @@ export const makeMemberCheckpoints = <Lane extends string, Members extends strin
         return last.index < applied ? resume(context, { ...last, index: applied }) : []
       },
       onSnapshotTaken: (context) => {
-        const position = context.state.positions.find(({ index }) => index === context.index)
+        const { index, state } = context
+        const position = state.positions.find((it) => it.index === index)
         // The position is gone if a later checkpoint became stable during the snapshot's encoding.
-        return position ? base.hooks.onSnapshotTaken(announcing(context, position)) : []
+        if (position === undefined) return []
+        const isStable = index <= state.stableAhead && index > state.compacted
+        const announced = base.hooks.onSnapshotTaken(announcing(context, position))
+        return [announced, isStable ? compact(context, position) : []]
       },
       onSnapshotInstalled: (context) => {
         const { index, state } = context
@@ -171,11 +175,11 @@ export const makeMemberCheckpoints = <Lane extends string, Members extends strin
         return resume(context, { index, watermarks })
       }
     },
-    catchUp: (context, applied) => {
+    catchUp: (context, before) => {
       // A later announcement can replace `offered` before the transfer ends.
       const offered = context.state.offered as Position | undefined
       const isIdle = offered !== undefined && context.lanes[lane].fetching === 0
-      return [isIdle ? context.update.fetched(offered) : [], base.catchUp(context, applied)]
+      return [isIdle ? context.update.fetched(offered) : [], base.catchUp(context, before)]
     },
     lane: base.lane,
     phase: (interval) => {

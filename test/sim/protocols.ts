@@ -83,10 +83,14 @@ export interface SimulatedProtocol
  * Overrides the window, which is the number of slots that may be open at once. With a small window,
  * a few calls trigger many checkpoints.
  */
-export const withWindow = (spec: SimulateOptions["spec"], window: number): typeof spec => {
+export const withWindow = (
+  spec: SimulateOptions["spec"],
+  window: number,
+  lane = "slots"
+): typeof spec => {
   const { lanes = {}, ...stateful } = spec.stateful!
-  const slots = { ...lanes["slots"], window }
-  return { ...spec, stateful: { ...stateful, lanes: { ...lanes, slots } } }
+  const narrowed = { ...lanes, [lane]: { ...lanes[lane], window } }
+  return { ...spec, stateful: { ...stateful, lanes: narrowed } }
 }
 
 const texts = ["a", "b", "c"].map((text) => ({ text }))

@@ -45,7 +45,7 @@ export const suite = defineSuite(
           ["],\n    quorum: (context) => {", ", (context) => {"],
           ["true }) : []\n      ]\n    }", "true }) : []] }]"],
           ["agreed: (context) => {", "agreed: { oneCorrect: (context) => {"],
-          ["persist.time(time) : []\n    ]", "persist.time(time) : []] }"]
+          ["persist.time(time) : []]\n  }", "persist.time(time) : []] } }"]
         ]
       },
       violation: UNSAFE,
@@ -141,7 +141,9 @@ export const suite = defineSuite(
     "pbft-small-checkpoint-quorum": {
       summary: "A checkpoint becomes stable with f + 1 votes",
       source: "Castro and Liskov, 1999, section 4.3",
-      edits: { [CHECKPOINTS]: [["if (!votes.agreed(system.quorum)) return []", ""]] },
+      edits: {
+        [CHECKPOINTS]: [["votes.agreed(system.quorum)", "votes.agreed(system.oneCorrect)"]]
+      },
       violation: /"isValid" check|liveness/,
       counterexamples: show.smallCheckpointQuorum
     },
@@ -279,7 +281,7 @@ export const suite = defineSuite(
       edits: {
         [STATE]: [
           ["  prepared: new Map(),\n", ""],
-          ["lastApplied: 0,", "lastApplied: 0, prepared: new Map(),"],
+          ["upcoming: [],", "upcoming: [], prepared: new Map(),"],
           ["for (const slot of prepared.keys()) if (slot <= stable) prepared.delete(slot)", ""]
         ],
         [ORDERING]: [
