@@ -14,7 +14,7 @@ import { BatchSchema, HoneyBadger } from "./gen/honeybadger/v1/honeybadger_quora
 export interface HoneyBadgerOptions {
   /** The paper's B: the number of requests that the nodes propose in an epoch. Default: 1,024. */
   readonly batchMax?: number
-  /** The number of epochs between checkpoints. Default: 16. */
+  /** The number of epochs between checkpoints. Default: 8. */
   readonly checkpointInterval?: number
 }
 
@@ -47,7 +47,7 @@ const makeBatch = (context: Context, calls: Calls, batchMax: number): Uint8Array
 /** Replicates a deterministic state machine. Every node needs the same options. */
 export const honeyBadger = <App, Op extends DescMessage, Res extends DescMessage>(
   stateMachine: StateMachine.StateMachine<App, Op, Res>,
-  { batchMax = 1_024, checkpointInterval = 16 }: HoneyBadgerOptions = {}
+  { batchMax = 1_024, checkpointInterval = 8 }: HoneyBadgerOptions = {}
 ) => {
   /** Step 3: merges the chosen batches. Every node skips the same invalid batches and requests. */
   const toCommands = (context: Context, proposals: ReadonlyArray<{ data: Uint8Array }>) => {

@@ -27,7 +27,7 @@ import {
 /** The maximum number of commands in a block. */
 const BATCH = 256
 /** The number of open heights, unless none commits. Nodes take a checkpoint every half window. */
-const WINDOW = 128
+const WINDOW = 64
 /** The base interval at which a node checks that the leader is serving its calls. */
 const VIEW_TIMEOUT_MS = 1000
 /** A node that is behind a checkpoint fetches it unless it closes in during this time. */

@@ -7,12 +7,12 @@ export interface Options {
   readonly timeoutMs?: number
   /** The maximum number of requests in a block. Default: 256. */
   readonly batchMax?: number
-  /** The number of views between checkpoints, at most 128. Default: 64. */
+  /** The number of views between checkpoints, at most 128. Default: 16. */
   readonly checkpointInterval?: number
 }
 
 export const withDefaults = (options: Options): Required<Options> => {
-  const { timeoutMs = 1_000, batchMax = 256, checkpointInterval = 64 } = options
+  const { timeoutMs = 1_000, batchMax = 256, checkpointInterval = 16 } = options
   if (!Number.isInteger(checkpointInterval) || checkpointInterval < 1 || checkpointInterval > 128)
     throw new RangeError(`invalid checkpointInterval ${checkpointInterval}: expected 1 to 128`)
   return { timeoutMs, batchMax, checkpointInterval }

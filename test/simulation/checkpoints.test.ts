@@ -52,12 +52,12 @@ it("a Mysticeti node behind a stable checkpoint proposes before it has the snaps
 it("a HotStuff node relays the QC that makes it take a checkpoint", () => {
   const group = new SteppedGroup(HotStuffNode.spec, 4, "byzantine")
   group.isolate(4)
-  for (let index = 1; index <= 20; index++) {
+  for (let index = 1; index <= 10; index++) {
     submit(group, [1, 2, 3], index, { amount: 1 })
-    // Block 67 commits block 64. The leader shows it to node 2 only, and then falls silent.
-    group.pass(({ from, to, index: height = 0 }) => from !== 1 || to !== 3 || height < 67)
+    // Block 35 commits block 32. The leader shows it to node 2 only, and then falls silent.
+    group.pass(({ from, to, index: height = 0 }) => from !== 1 || to !== 3 || height < 35)
   }
-  expect([2, 3].map((node) => getRounds(group, node, "checkpoint"))).toEqual([[64], [64]])
+  expect([2, 3].map((node) => getRounds(group, node, "checkpoint"))).toEqual([[32], [32]])
 })
 
 it("a Simplex node relays the finalization that makes it take a checkpoint", () => {
