@@ -117,6 +117,16 @@ const listDigestRequests = (nodes: SteppedGroup, by: number) =>
       : []
   )
 
+it("members that reference each other's messages get one budget for each peer", () => {
+  const nodes = new SteppedGroup(graph(tell, 64), 4, "byzantine", { peerLaneBytesMax: 100_000 })
+  const padding = "x".repeat(10_000)
+  for (let round = 0; round < 64; round++) {
+    const padded = signedBy(4, round, padding)
+    receiveAll(nodes, 1, signedBy(3, round, "", padded), padded)
+  }
+  expect(texts(nodes, 1).filter((text) => text === padding)).toHaveLength(30)
+})
+
 describe("a message with parents", () => {
   it("waits for all of its parents, including parents that are themselves waiting", () => {
     const nodes = makeGroup()

@@ -11,7 +11,8 @@
  * conditions as a stuck lane does (docs/decisions/0089-growing-lanes.md).
  *
  * Invariants:
- * - A member exceeds its budget by at most one vote, and by those that other members reference.
+ * - A member exceeds its budget by at most one vote. With the votes that other members reference,
+ *   it holds at most one budget for each of its peers.
  * - A budget is k times `peerLaneBytesMax` only if the node was stuck for 2^(k - 2) seconds.
  */
 
@@ -79,20 +80,28 @@ export class LaneBudget {
     const position = toPosition({ rank, phase, round: latestKeys > 0 ? round % latestKeys : round })
     const charged = instance.charges?.get(position)?.bytes ?? 0
     if (charged >= bytes) return true
-    if (this.getRoom(state, rank) > 0) {
+    if (this.getRoom(state, rank) > 0 || this.isNeededByOther(state, vote)) {
       instance.charges ??= new Map()
       instance.charges.set(position, { rank, phase, round, client: "", bytes })
       lane.addVoteBytes(rank, bytes - charged)
       return true
     }
-    // Without this vote, the node could not use the messages of a member that has accepted it.
-    if (method.isReferable && isAwaitedByOther(state, vote)) return true
     const account = this.accounts.get(rank) ?? { factor: 1, dropped: new Map() }
     this.accounts.set(rank, account)
     const { index } = instance
     const { low = index, high = index } = account.dropped.get(lane) ?? {}
     account.dropped.set(lane, { low: Math.min(low, index), high: Math.max(high, index) })
     return false
+  }
+
+  /**
+   * Without this vote, the node could not use the messages of a member that has accepted it. Each
+   * other member may have accepted different votes, up to one budget. Only Byzantine members that
+   * reference each other exceed that.
+   */
+  private isNeededByOther(state: EngineState, vote: Omit<ReceivedVote, "voteSet">): boolean {
+    const room = this.getRoom(state, vote.rank, state.system.size - 1)
+    return vote.method.isReferable && room > 0 && isAwaitedByOther(state, vote)
   }
 
   /** Requests the dropped votes that the node would now accept. Runs on every tick. */
@@ -137,8 +146,8 @@ export class LaneBudget {
     }
   }
 
-  private getRoom(state: EngineState, rank: number): number {
-    const budget = (this.accounts.get(rank)?.factor ?? 1) * state.limits.peerLaneBytesMax
+  private getRoom(state: EngineState, rank: number, budgets = 1): number {
+    const budget = budgets * (this.accounts.get(rank)?.factor ?? 1) * state.limits.peerLaneBytesMax
     const held = sum(state.lanes.values(), (lane) => lane.getVoteBytes(rank))
     return budget + countApplied(state) - this.checkpoints.before - held
   }
