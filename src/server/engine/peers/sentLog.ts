@@ -10,6 +10,11 @@ const OVERHEAD_BYTES = 64
 export const getMessageBytes = (message: PhaseMessage): number =>
   message.body.length + OVERHEAD_BYTES
 
+/** The memory of a retained message with a tiny body, which is far more than its size on a link. */
+const MEMORY_BYTES_MIN = 512
+/** A log may always hold this many messages, so a lower limit applies only to their size. */
+const UNCOUNTED_MESSAGES = 131_072
+
 /**
  * The outgoing phase messages that some peer may still need, ordered by sequence number. Numbering
  * continues from the WAL after a restart. A *slot* is a position in the underlying array, and is
@@ -42,6 +47,12 @@ export class SentLog {
   /** The size of the messages that `truncate` has not examined yet. */
   get deletableBytes(): number {
     return this.bytesBetween(this.examined + 1, this.last + 1)
+  }
+
+  /** Returns the value of {@link bytes} at which the log is full, given its limit on memory. */
+  getCapacity(bytesMax: number): number {
+    const countMax = Math.max(UNCOUNTED_MESSAGES, bytesMax / MEMORY_BYTES_MIN)
+    return this.count === 0 ? bytesMax : Math.min(bytesMax, (countMax * this.bytes) / this.count)
   }
 
   all(): ReadonlyArray<PhaseMessage> {
