@@ -14,29 +14,27 @@ import type { Context, On, Volatile, When } from "./state.ts"
 /** The maximum number of open slots above the last stable checkpoint. */
 export const WINDOW = 32
 
-/** How often a node that is behind a checkpoint considers a state transfer. */
-const getCatchUpMs = (offered: Service.SnapshotMetadata) =>
-  150 + Batches.estimateTransferMs(offered)
+/** The time that a node has to close in on a checkpoint, in addition to that of a transfer. */
+const CATCH_UP_MS = 150
 
 export const onSnapshotTaken: When<Service.SnapshotMetadata> = (context) => {
-  const { index: slot, digest, length, forward } = context
-  return [forward.checkpoint({ slot, digest, length }), discardIfStable(context, slot)]
+  const { index: slot, digest, length, state, forward } = context
+  // A lagging node reaches a checkpoint only after its peers have replaced their votes for it.
+  const stable = Math.min(slot, state.stableAhead)
+  return [forward.checkpoint({ slot, digest, length }), discard(context, stable)]
 }
 
 /** Announces a fetched snapshot as this node's own checkpoint, and lets peers download it. */
-export const onSnapshotInstalled: When = (context) => [
-  Batches.announceCheckpoint(context),
-  discardIfStable(context, context.lanes.slots.applied)
-]
+export const onSnapshotInstalled: When = (context) => {
+  const installed = context.snapshot()
+  const { index, digest, length } = installed
+  return [context.offer(installed), onSnapshotTaken({ ...context, index, digest, length })]
+}
 
-type Discarding = Pick<Context, "state" | "lanes" | "persist" | "setLowWatermark">
+type Discarding = Pick<Context, "lanes" | "persist" | "setLowWatermark">
 
 const discard = ({ lanes, persist, setLowWatermark }: Discarding, slot: number) =>
   slot < lanes.slots.lowWatermark ? [] : [persist.stable(slot), setLowWatermark("slots", slot + 1)]
-
-/** A lagging node reaches a checkpoint only after its peers have replaced their votes for it. */
-const discardIfStable = (context: Discarding, slot: number) =>
-  discard(context, Math.min(slot, context.state.stableAhead))
 
 /** Once a quorum agrees on a checkpoint, it is stable and the messages up to it are discarded. */
 export const checkpoint: On<"checkpoint"> = {
@@ -66,14 +64,10 @@ const recordOffer = (
 ) => {
   // Only the first offer starts the timer. If each offer restarted it, a steady stream of
   // checkpoints would keep the timer from ever firing.
-  if (state.offered === undefined)
-    return [
-      update.offered(offer),
-      setTimer("catchUp", getCatchUpMs(offer), {
-        applied: lanes.slots.applied,
-        offered: offer.index
-      })
-    ]
+  if (state.offered === undefined) {
+    const lag = Batches.assessLag(lanes.slots, offer)
+    return [update.offered(offer), setTimer("catchUp", CATCH_UP_MS + lag.transferMs, lag)]
+  }
   return offer.index < state.offered.index ? [] : [update.offered(offer)]
 }
 
@@ -83,12 +77,12 @@ const recordOffer = (
  */
 export const catchUp = (
   { state, lanes, update, fetch, setTimer }: Context,
-  before: Batches.Lag
+  before: ReturnType<typeof Batches.assessLag>
 ) => {
   const { offered } = state
   const { applied } = lanes.slots
   if (offered === undefined || offered.index <= applied) return update.offered(undefined)
-  const lag = { applied, offered: offered.index }
-  const rearm = setTimer("catchUp", getCatchUpMs(offered), lag)
-  return Batches.isClosingIn(before, lag, WINDOW) ? rearm : [fetch(offered), rearm]
+  const lag = Batches.assessLag(lanes.slots, offered, before)
+  const rearm = setTimer("catchUp", CATCH_UP_MS + lag.transferMs, lag)
+  return lag.isClosingIn ? rearm : [fetch(offered), rearm]
 }

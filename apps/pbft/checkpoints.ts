@@ -15,7 +15,7 @@
  */
 import * as Stream from "effect/Stream"
 import { HandlerError, Proof, type QuorumSystem, type Service } from "quorate"
-import { Batches, Replication } from "quorate/consensus"
+import { Replication } from "quorate/consensus"
 import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
 import type { On, When } from "./state.ts"
 
@@ -68,13 +68,14 @@ export const onSnapshotTaken: When<Service.SnapshotMetadata> = (context) => {
 
 /** Announces a fetched snapshot as this replica's own checkpoint, and lets peers download it. */
 export const onSnapshotInstalled: When = (context) => {
-  const { state, lanes, persist } = context
-  const slot = lanes.slots.applied
-  const hasSkipped = state.counted.bytes > 0 && state.counted.slot <= slot
+  const { state, snapshot, offer, persist } = context
+  const installed = snapshot()
+  const { index, digest, length } = installed
+  const hasSkipped = state.counted.bytes > 0 && state.counted.slot <= index
   return [
-    Batches.announceCheckpoint(context),
-    hasSkipped ? persist.counted({ slot, bytes: 0 }) : [],
-    acceptReached(context)
+    offer(installed),
+    hasSkipped ? persist.counted({ slot: index, bytes: 0 }) : [],
+    onSnapshotTaken({ ...context, index, digest, length })
   ]
 }
 

@@ -202,7 +202,7 @@ export const prePrepare = <Op extends DescMessage>(
   },
   each: [
     (context) => {
-      const { message, state, bodyBytesMax, persist, admit, wait, ignore } = context
+      const { message, state, bodyBytesMax, persist, update, admit, wait, ignore } = context
       const { view, slot } = message
       if (isFutureView(state, view) || slot > getWatermarks(context).last) return wait
       const batch = getProposedBatch(state, message)
@@ -218,7 +218,13 @@ export const prePrepare = <Op extends DescMessage>(
       // the batch until all of its requests have been admitted.
       const shouldAdmit =
         getNewViewDigest(state, slot) === undefined && isCurrentBatch(batch, context)
-      return [accepted, shouldAdmit ? getUnknownRequests(batch, context).map(admit) : []]
+      const unknown = shouldAdmit ? getUnknownRequests(batch, context) : []
+      const unseenBytes = unknown.reduce((sum, { body }) => sum + body.length, state.unseenBytes)
+      return [
+        accepted,
+        unknown.map(admit),
+        unknown.length > 0 ? update.unseenBytes(unseenBytes) : []
+      ]
     },
     (context) => {
       const { message, state, bodyBytesMax, forward, wait } = context

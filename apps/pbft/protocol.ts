@@ -100,7 +100,7 @@ export const pbft = <State, Op extends DescMessage, Res extends DescMessage>(
         views: { rounds: "latest" },
         relays: { rounds: "latest" }
       },
-      // A committed batch is already durable on a quorum, so results need not wait for a local fsync.
+      // A committed batch is durable on a quorum, so results need not wait for a local fsync.
       stateMachine: { ...Replication.toSpec(stateMachine), sendBeforeSync: true },
       timers: { tick: tick(tickMs) },
       leader: ({ state, system }) => (state.active ? getPrimary(state.view, system) : 0),

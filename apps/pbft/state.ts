@@ -72,9 +72,11 @@ export interface Volatile {
   /** The sample that this primary uses in one view, because its peers would reject its own. */
   adoptedTime: Durable["time"]
   /** The lag with which the replica compares its progress, and the time since it had that lag. */
-  catchUp: { readonly lag: Batches.Lag; readonly waitedMs: number }
+  catchUp: { readonly lag?: ReturnType<typeof Batches.assessLag>; readonly waitedMs: number }
   /** The last call relayed to a primary that is suspected to be slow; see throughputMonitor.ts. */
   lastRelayedCall: Service.CallCursor
+  /** See `unseenBytes` in viewTimer.ts. */
+  unseenBytes: number
   timer: ViewTimer
   throughput: Throughput
 }
@@ -132,8 +134,9 @@ export const initialVolatile = (): Volatile => ({
   upcoming: [],
   lastCommitted: 0,
   adoptedTime: undefined,
-  catchUp: { lag: { applied: 0, offered: 0 }, waitedMs: 0 },
+  catchUp: { waitedMs: 0 },
   lastRelayedCall: 0,
+  unseenBytes: 0,
   timer: startTimer(0, true),
   throughput: INITIAL_THROUGHPUT
 })

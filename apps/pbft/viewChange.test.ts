@@ -77,7 +77,7 @@ it("onStart checkpoints a state inherited from the previous epoch, but no later 
   assert.deepStrictEqual(boot(initialState()), [
     "starts",
     "looks",
-    [["offers", "vouches"], [], []]
+    ["offers", [], ["vouches", []]]
   ] as never)
   // This replica has executed slots in this epoch, although the new view resets `next` to slot 1.
   const state = initialState()
@@ -106,7 +106,7 @@ describe.each([4, 16])("tick of a replica that is behind a checkpoint (%d replic
         catchUp: {
           lag: {
             applied: applied - appliedSinceLastTick,
-            offered: applied - appliedSinceLastTick + lagBefore
+            behind: lagBefore
           },
           waitedMs
         }

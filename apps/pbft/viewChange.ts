@@ -73,6 +73,7 @@ export const tick =
       isLastPrimaryConnected: directives.isConnected(getPrimary(state.timer.view, system)),
       nextBatch: isBehind ? [] : listCallsToAwait(state.timer, calls, directives.bodyBytesMax),
       calls,
+      unseenBytes: state.unseenBytes,
       bytesPerTick
     }
     const timer = advanceTimer(state.timer, observation)
@@ -83,21 +84,24 @@ export const tick =
       { calls: calls.endedCount, bytes: calls.endedBytes, waitedMs: calls.waitedMs },
       isBehind || timer.backoff > 0 ? 0 : calls.count
     )
-    const lag = { applied, offered: offered?.index ?? 0 }
-    const waitedMs = state.catchUp.waitedMs + tickMs
-    const isPatient =
-      isBehind && slots.fetching === 0 && waitedMs <= Batches.estimateTransferMs(offered)
+    const { catchUp } = state
+    const lane = { applied, window: getWindow(system) }
+    const lag = Batches.assessLag(
+      lane,
+      isBehind ? offered : { index: applied, length: 0 },
+      catchUp.lag
+    )
+    const waitedMs = catchUp.waitedMs + tickMs
+    const isPatient = slots.fetching === 0 && waitedMs <= lag.transferMs
     const steps = [
       directives.update.timer(timer),
       directives.update.throughput(throughput),
-      directives.update.catchUp(isPatient ? { ...state.catchUp, waitedMs } : { lag, waitedMs: 0 }),
+      directives.update.catchUp(isPatient ? { ...catchUp, waitedMs } : { lag, waitedMs: 0 }),
       directives.setTimer("tick", tickMs)
     ]
     if (isBehind) {
       // A replica that is about to reach the checkpoint from messages in flight needs no transfer.
-      const isClosingIn =
-        isPatient || Batches.isClosingIn(state.catchUp.lag, lag, getWindow(system))
-      return isClosingIn ? steps : [...steps, directives.fetch(offered)]
+      return isPatient || lag.isClosingIn ? steps : [...steps, directives.fetch(offered)]
     }
     const primary = getPrimary(view, system)
     const suspects =

@@ -5,13 +5,19 @@ const MIB = 2 ** 20
 const pending = (call?: number, bytes = 0, endedBytes = 0) => ({
   nextBatch: call === undefined ? [] : [call],
   calls: {
-    get: (it: number) => (it === call ? {} : undefined),
+    get: (it: number) => (it === call ? { bytes: 1 } : undefined),
     oldest: undefined,
     bytes,
     endedBytes
   }
 })
-const IDLE = { active: true, isLastPrimaryConnected: true, bytesPerTick: MIB / 4, ...pending() }
+const IDLE = {
+  active: true,
+  isLastPrimaryConnected: true,
+  unseenBytes: 0,
+  bytesPerTick: MIB / 4,
+  ...pending()
+}
 
 /** Advances the timer by `ticks` in its current view, with `call` as the only open call. */
 const advanced = (timer: ViewTimer, ticks: number, call?: number): ViewTimer => {
@@ -81,6 +87,26 @@ describe("the view-change timer", () => {
     while (!hasExpired(timer, true))
       timer = advanceTimer(timer, { ...IDLE, view: 0, ...pending(1, bytes, ++ticks * perTick) })
     expect(ticks).toBe(expected)
+  })
+
+  it("replaces a primary that censors a call while it serves a colluding client", () => {
+    let [timer, ticks] = [startTimer(0, true), -1]
+    while (!hasExpired(timer, true)) {
+      const unseenBytes = (++ticks * MIB) / 4
+      timer = advanceTimer(timer, { ...IDLE, view: 0, ...pending(1, 1, unseenBytes), unseenBytes })
+    }
+    expect(ticks).toBe(18)
+  })
+
+  it("replaces a primary that withholds a large call after two allowances", () => {
+    const calls = { get: () => ({ bytes: MIB }), oldest: undefined, bytes: MIB, endedBytes: 0 }
+    const countTicks = (isLastPrimaryConnected: boolean): number => {
+      const seen = { ...IDLE, view: 0, nextBatch: [1], calls, isLastPrimaryConnected }
+      let [timer, ticks] = [startTimer(0, true), -1]
+      for (; !hasExpired(timer, true); ticks++) timer = advanceTimer(timer, seen)
+      return ticks
+    }
+    expect([countTicks(true), countTicks(false)]).toEqual([10, 2])
   })
 
   it("stops counting while the primary is not to blame", () => {

@@ -7,7 +7,11 @@
  *
  * Large requests take time to transmit, and each replica receives them in a different order. A tick
  * therefore does not count while the primary serves enough bytes. This allowance ends once it has
- * served as many bytes as were pending, so it cannot censor a call by serving other clients.
+ * served as many bytes as were pending, so it cannot censor a call by serving other clients. Two
+ * bounded additions keep a client from using the allowance's end against a correct primary:
+ * - The primary may be busy with calls that this replica never received from their clients.
+ * - The primary may never have received a large call. The replica relays such a call only when the
+ *   allowance ends, and then grants it once more.
  *
  * Invariants:
  * - The timeout doubles once per view change, however many views the replica skips.
@@ -38,9 +42,14 @@ export interface ViewTimer {
   readonly waited: number
   /**
    * The allowance, as positions in the stream of served bytes: the ticks so far have used it up to
-   * `used`, and it cannot grow once `limit` has been served.
+   * `used`, and it cannot grow once `limit` has been served, plus the bytes that have been added to
+   * `unseenBytes` since it was granted.
    */
-  readonly allowance: { readonly used: number; readonly limit: number }
+  readonly allowance: {
+    readonly used: number
+    readonly limit: number
+    readonly unseenBytes: number
+  }
   /** The ticks since `reviewBackoff` last reconsidered the backoff, and the longest wait since. */
   readonly stableTicks: number
   readonly longestWait: number
@@ -61,16 +70,21 @@ export interface Observation {
   readonly nextBatch: ReadonlyArray<number>
   readonly calls: {
     readonly oldest: { readonly number: number } | undefined
-    readonly get: (number: number) => object | undefined
+    readonly get: (number: number) => { readonly bytes: number } | undefined
     readonly bytes: number
     readonly endedBytes: number
   }
+  /** The total size of the calls of which this replica first learned from a pre-prepare. */
+  readonly unseenBytes: number
   /** The served bytes that excuse one tick. */
   readonly bytesPerTick: number
 }
 
 /** The most allowance that a primary can have in hand: enough for one request in transit. */
 const ALLOWANCE_BYTES_MAX = 1_048_576
+
+/** Covers the proposals that are in flight when a relayed call arrives, or that may overtake it. */
+const UNSEEN_BYTES_MAX = 4 * ALLOWANCE_BYTES_MAX
 
 /** The base timeout, in ticks. */
 const BASE_TICKS = 2
@@ -90,7 +104,7 @@ export const startTimer = (view: number, active: boolean, backoff = 0): ViewTime
   awaitsOldest: false,
   elapsed: 0,
   waited: 0,
-  allowance: { used: 0, limit: 0 },
+  allowance: { used: 0, limit: 0, unseenBytes: 0 },
   stableTicks: 0,
   longestWait: 0,
   isReviewed: false
@@ -105,22 +119,36 @@ export const advanceTimer = (before: ViewTimer, observation: Observation): ViewT
   return reviewBackoff(isLate ? countTick(timer, observation) : startWaiting(timer, observation))
 }
 
-const startWaiting = (timer: ViewTimer, { nextBatch, calls }: Observation): ViewTimer => {
-  const { bytes, endedBytes } = calls
-  const used = endedBytes - Math.min(bytes, ALLOWANCE_BYTES_MAX)
-  const allowance = { used, limit: endedBytes + bytes }
+const grantAllowance = ({ calls: { bytes, endedBytes }, unseenBytes }: Observation) => ({
+  used: endedBytes - Math.min(bytes, ALLOWANCE_BYTES_MAX),
+  limit: endedBytes + bytes,
+  unseenBytes
+})
+
+const startWaiting = (timer: ViewTimer, observation: Observation): ViewTimer => {
+  const { nextBatch, calls } = observation
+  const allowance = grantAllowance(observation)
   const awaitsOldest = nextBatch.includes(calls.oldest?.number ?? 0)
   return { ...timer, awaited: nextBatch, awaitsOldest, elapsed: 0, waited: 0, allowance }
 }
 
-const countTick = (timer: ViewTimer, { calls, bytesPerTick }: Observation): ViewTimer => {
-  const { limit } = timer.allowance
-  const earned = Math.min(calls.endedBytes, limit)
-  const used = Math.max(timer.allowance.used, earned - ALLOWANCE_BYTES_MAX) + bytesPerTick
+const countTick = (timer: ViewTimer, observation: Observation): ViewTimer => {
+  const { calls, unseenBytes, bytesPerTick, isLastPrimaryConnected } = observation
+  const { allowance, awaited, waited } = timer
+  const unseen = Math.min(unseenBytes - allowance.unseenBytes, UNSEEN_BYTES_MAX)
+  const earned = Math.min(calls.endedBytes, allowance.limit + unseen)
+  const used = Math.max(allowance.used, earned - ALLOWANCE_BYTES_MAX) + bytesPerTick
   const elapsed = timer.elapsed + 1
-  return used <= earned
-    ? { ...timer, elapsed, allowance: { used, limit } }
-    : { ...timer, elapsed, waited: timer.waited + 1 }
+  if (used <= earned && isLastPrimaryConnected)
+    return { ...timer, elapsed, allowance: { ...allowance, used } }
+  const isRenewed =
+    waited === 0 && awaited.some((it) => (calls.get(it)?.bytes ?? 0) >= bytesPerTick)
+  return {
+    ...timer,
+    elapsed,
+    waited: waited + 1,
+    allowance: isRenewed ? grantAllowance(observation) : allowance
+  }
 }
 
 /**

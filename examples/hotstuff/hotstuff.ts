@@ -279,15 +279,16 @@ export const HotStuffNode = HotStuff.protocol(
       },
       // This timer never backs off. A node that a faulty leader excludes sees no QC that would end
       // its backoff, and the next leader may need its vote.
-      catchUp: ({ state, lanes, fetch, setTimer }, before: Batches.Lag) => {
+      catchUp: (
+        { state, lanes, fetch, setTimer },
+        before: ReturnType<typeof Batches.assessLag>
+      ) => {
         const { applied } = lanes.blocks
         if (!isBehind(state, applied)) return []
         const { state: snapshot, from } = state.offered!
-        const lag = { applied, offered: snapshot.index }
+        const lag = Batches.assessLag(lanes.blocks, snapshot, before)
         const next = setTimer("catchUp", CATCH_UP_MS, lag)
-        return Batches.isClosingIn(before, lag, WINDOW)
-          ? next
-          : [next, fetch({ ...snapshot, from })]
+        return lag.isClosingIn ? next : [next, fetch({ ...snapshot, from })]
       }
     },
     // onBeat: propose once the previous block has a QC. Empty blocks commit the blocks below them.
@@ -434,7 +435,7 @@ export const HotStuffNode = HotStuff.protocol(
             // If this node was already behind, the timer is running and must not be postponed.
             isBehind(state, applied)
               ? []
-              : setTimer("catchUp", CATCH_UP_MS, { applied, offered: votes.value.index })
+              : setTimer("catchUp", CATCH_UP_MS, Batches.assessLag(lanes.blocks, votes.value))
           ]
         },
         quorum: ({ round: index, update, ...context }) =>

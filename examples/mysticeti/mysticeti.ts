@@ -281,16 +281,18 @@ const skipTo = (
     ? [context.persist.decided(position), ...prune(context, position, context.state.depth)]
     : []
 
-/** Gives this node time to advance through the DAG, before it fetches the snapshot. */
-const awaitProgress = (
+type Lag = ReturnType<typeof Batches.assessLag>
+
+/** Returns how far this node is behind a snapshot, and the timer that gives it time to close in. */
+const assessLag = (
   { lanes, setTimer }: Pick<Hook, "lanes" | "setTimer">,
-  snapshot: ReadOnly<Snapshot>,
-  { timeoutMs }: Options
-) =>
-  setTimer("catchUp", timeoutMs + Batches.estimateTransferMs(snapshot), {
-    applied: lanes.log.applied,
-    offered: snapshot.position!.index
-  })
+  { position, length }: ReadOnly<Snapshot>,
+  { timeoutMs }: Options,
+  before?: Lag
+) => {
+  const lag = Batches.assessLag(lanes.log, { index: position!.index, length }, before)
+  return { ...lag, timer: setTimer("catchUp", timeoutMs + lag.transferMs, lag) }
+}
 
 /** Records a snapshot that a correct node has announced, if this node has not reached it. */
 const recordOffer = (
@@ -305,7 +307,7 @@ const recordOffer = (
   const offered = update.offered({ snapshot, from: certificate.votes.map(({ author }) => author) })
   return known > lanes.log.applied
     ? [offered]
-    : [offered, awaitProgress({ lanes, setTimer }, snapshot, options)]
+    : [offered, assessLag({ lanes, setTimer }, snapshot, options).timer]
 }
 
 const checkpoints = { lane: "checkpoints", index: () => 1 } as const
@@ -399,14 +401,18 @@ export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
         // Fetches the latest snapshot unless this node is catching up through the DAG.
         // The node rejoins at the stable checkpoint without waiting for that snapshot. The other
         // correct nodes may be at different checkpoints, and need its blocks to reach the same one.
-        catchUp: ({ lanes, update, fetch, setTimer, ...context }, before: Batches.Lag) => {
+        catchUp: ({ lanes, update, fetch, setTimer, ...context }, before: Lag) => {
           const { offered, stable } = context.state
           const { snapshot, from } = offered!
           const { position, digest, length } = snapshot
           if (lanes.log.applied >= position!.index) return []
-          const again = awaitProgress({ lanes, setTimer }, snapshot, settings)
-          const lag = { applied: lanes.log.applied, offered: position!.index }
-          if (Batches.isClosingIn(before, lag, settings.interval)) return again
+          const { isClosingIn, timer: again } = assessLag(
+            { lanes, setTimer },
+            snapshot,
+            settings,
+            before
+          )
+          if (isClosingIn) return again
           const fetched = fetch({ index: position!.index, digest, length, from })
           // Skipping past the snapshot in transfer would leave a gap that needs another transfer.
           if (lanes.log.fetching > 0) return [again, fetched]
@@ -422,7 +428,7 @@ export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
       onSnapshotTaken: ({ index, digest, length, state, forward, ...context }) => {
         const position = state.checkpoints.get(index)
         if (position === undefined) return []
-        // A lagging node reaches a checkpoint only after its peers have replaced their votes for it.
+        // A lagging node reaches a checkpoint after its peers have replaced their votes for it.
         const isStable = position.round <= (state.stable?.round ?? 0)
         const pruned = isStable ? prune(context, position, state.depth) : []
         return [forward.checkpoint({ position, digest, length }), pruned]

@@ -16,12 +16,9 @@ import { takePrefix } from "./batchPrefix.ts"
 import { type OperationValidator, validateOperation } from "./Replication.ts"
 
 export {
-  announceCheckpoint,
+  assessLag,
   type Checkpoints,
-  estimateTransferMs,
   isCheckpoint,
-  isClosingIn,
-  type Lag,
   makeCheckpoints
 } from "./checkpoints.ts"
 export { type MemberCheckpoints, makeMemberCheckpoints } from "./memberCheckpoints.ts"

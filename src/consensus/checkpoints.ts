@@ -20,12 +20,8 @@ import type { Snapshot, SnapshotMetadata } from "../server/engine/types/snapshot
 export const isCheckpoint = (slot: number, { window }: { readonly window: number }): boolean =>
   slot % Math.ceil(window / 2) === 0
 
-/**
- * Takes a snapshot, offers it for state transfer and broadcasts its digest. Use it as the
- * `onSnapshotInstalled` hook of a protocol whose `checkpoint` phase has the fields `slot`, `digest`
- * and `length`.
- */
-export const announceCheckpoint = ({
+/** Takes a snapshot, offers it for state transfer and broadcasts its digest. */
+const announceCheckpoint = ({
   snapshot,
   offer,
   forward
@@ -47,38 +43,46 @@ interface CheckpointContext {
 }
 
 /**
- * Returns the shortest time in which a node can fetch a snapshot, in milliseconds.
- *
- * A node that is behind a checkpoint should try for that long to reach it from messages.
- * The others advance during each transfer, so a node that interrupts its progress whenever it
- * pauses would never catch up.
+ * How far a node is behind a checkpoint, at one moment.
+ * @inline
  */
-export const estimateTransferMs = ({ length }: Pick<SnapshotMetadata, "length">): number =>
-  Math.floor((1_000 * length) / LIMITS.fetchBytesPerSecond)
-
-/** How far a node is behind, at one moment. */
-export interface Lag {
+export type Lag = {
   /** The index that the node has applied. */
   readonly applied: number
-  /** The index of the latest snapshot that a correct node has announced. */
-  readonly offered: number
+  /** The number of indexes from there to the checkpoint. */
+  readonly behind: number
+  /** Whether the node is catching up from messages, so that it should not fetch the snapshot. */
+  readonly isClosingIn: boolean
+  /** The shortest time in which the node could fetch the snapshot, in milliseconds. */
+  readonly transferMs: number
 }
 
 /**
- * Returns true if a node is catching up from messages, so that it should not fetch a snapshot. More
- * than a window behind, it must also reduce its lag. A Byzantine leader could otherwise keep it
- * behind, by sending it one old proposal at a time.
+ * Decides whether a node that is behind a checkpoint should fetch its snapshot.
  *
- * @param before the lag at least {@link estimateTransferMs} ago
- * @param window the window of the state machine's lane
+ * The others advance during each transfer, so a node that fetches whenever it pauses would never
+ * catch up. Assess the lag again after `transferMs` or more, and fetch unless the node is closing
+ * in. More than a window behind, it must reduce its lag for that. A Byzantine leader could
+ * otherwise keep it behind, by sending it one old proposal at a time.
+ *
+ * @param lane the state machine's lane, such as `lanes.slots`
+ * @param offered the latest snapshot that a correct node has announced
+ * @param before the previous result, if there is one
  */
-export const isClosingIn = (before: Lag, { applied, offered }: Lag, window: number): boolean =>
-  applied > before.applied &&
-  (offered - applied <= window || offered - applied < before.offered - before.applied)
+export const assessLag = (
+  { applied, window }: { readonly applied: number; readonly window: number },
+  offered: Pick<SnapshotMetadata, "index" | "length">,
+  before?: Lag
+): Lag => {
+  const behind = offered.index - applied
+  const isClosingIn =
+    before !== undefined && applied > before.applied && (behind <= window || behind < before.behind)
+  const transferMs = Math.floor((1_000 * offered.length) / LIMITS.fetchBytesPerSecond)
+  return { applied, behind, isClosingIn, transferMs }
+}
 
-/** A node that is behind a checkpoint fetches the snapshot unless it closes in during this time. */
-const getCatchUpMs = (offered: Pick<SnapshotMetadata, "length">) =>
-  250 + estimateTransferMs(offered)
+/** The time that a node has to close in on a checkpoint, in addition to `transferMs`. */
+const CATCH_UP_MS = 250
 
 /**
  * The number of announcements that the nodes keep of each member. The nodes that hold a stable
@@ -89,7 +93,9 @@ const KEPT_CHECKPOINTS = 4
 /** The latest snapshot that a correct node has announced. */
 export type Offered = SnapshotMetadata | undefined
 
-export interface Volatile {
+/** @inline */
+export type Volatile = {
+  /** The latest snapshot that a correct node has announced. */
   offered: Offered
   /**
    * The newest checkpoint that became stable before this node reached it. By the time that a
@@ -188,13 +194,12 @@ export const makeCheckpoints = <Lane extends string>(lane: Lane): Checkpoints<La
       ]
     },
     catchUp: ({ state: { offered }, self, system, lanes, fetch, setTimer }, before) => {
-      const { applied, window } = lanes[lane]
-      if (offered === undefined || offered.index <= applied) return []
-      const lag = { applied, offered: offered.index }
-      const again = setTimer("catchUp", getCatchUpMs(offered), lag)
+      if (offered === undefined || offered.index <= lanes[lane].applied) return []
+      const lag = assessLag(lanes[lane], offered, before)
+      const again = setTimer("catchUp", CATCH_UP_MS + lag.transferMs, lag)
       // The first nodes to announce the snapshot may have replaced it since.
       const from = system.members.filter((node) => node !== self)
-      return isClosingIn(before, lag, window) ? again : [again, fetch({ ...offered, from })]
+      return lag.isClosingIn ? again : [again, fetch({ ...offered, from })]
     },
     lane: { rounds: "latest", window: KEPT_CHECKPOINTS },
     phase: (interval) => ({
@@ -209,9 +214,9 @@ export const makeCheckpoints = <Lane extends string>(lane: Lane): Checkpoints<La
           const known = state.offered?.index ?? 0
           if (index <= Math.max(applied, known)) return []
           const offered = update.offered({ ...votes.value, index })
-          return known > applied
-            ? offered
-            : [offered, setTimer("catchUp", getCatchUpMs(votes.value), { applied, offered: index })]
+          if (known > applied) return offered
+          const lag = assessLag(lanes[lane], { ...votes.value, index })
+          return [offered, setTimer("catchUp", CATCH_UP_MS + lag.transferMs, lag)]
         },
         quorum: (context) => {
           const { round: index, state, lanes, update } = context

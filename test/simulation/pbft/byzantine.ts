@@ -271,6 +271,8 @@ export interface ScenarioOptions extends AttackOptions {
   readonly isOpen?: boolean
   /** Replaces the random delays of the network. */
   readonly roundTripMs?: number
+  /** Limits each node's uplink. It requires `roundTripMs`. */
+  readonly nodeMbitPerSec?: number | undefined
 }
 
 const openToAll: ReplicaDecorator = {
@@ -311,7 +313,13 @@ export const runScenario = (
     decorate: { ...(tried.isOpen && openToAll), ...decorate },
     limits: { bodyBytesMax: LIMITS.bodyBytesMax, ...limits },
     scriptMs,
-    ...(tried.roundTripMs && { sites: { names: ["site"], roundTripMs: [[tried.roundTripMs]] } }),
+    ...(tried.roundTripMs && {
+      sites: {
+        names: ["site"],
+        roundTripMs: [[tried.roundTripMs]],
+        ...(tried.nodeMbitPerSec && { nodeMbitPerSec: tried.nodeMbitPerSec })
+      }
+    }),
     ...(script && { script })
   }
   return checkRun(options, served)

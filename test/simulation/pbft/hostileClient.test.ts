@@ -15,7 +15,6 @@ import { START_MS } from "../../../src/testing/simulator/network/world.ts"
 import { encodeMessage } from "../../../src/wire/envelope.ts"
 import type { LaneKey } from "../../../src/wire/messages/laneKey.ts"
 import { getMethodId, type Request } from "../../../src/wire/messages/message.ts"
-import { findSeed } from "../../support/seeds.ts"
 import {
   ColludingClient,
   expectView,
@@ -93,7 +92,8 @@ const runAttack = (
   attack: (attacker: Attacker) => void,
   isMirrored: boolean,
   lastsMs = 0,
-  more = {}
+  more = {},
+  nodeMbitPerSec?: number
 ) => {
   let nowMs = 0
   const script = ({ world: { time, network }, checkers }: ScriptContext): void => {
@@ -129,7 +129,10 @@ const runAttack = (
     nowMs = clock.nowMs
     return correct()
   }
-  const timing = { scriptMs: 8_000 + lastsMs, ...(lastsMs > 0 && { roundTripMs: 4 }) }
+  const timing = {
+    scriptMs: 8_000 + lastsMs,
+    ...(lastsMs > 0 && { roundTripMs: 4, nodeMbitPerSec })
+  }
   return runScenario(
     { ...scenario, ...timing, limits: { ...LIMITS, ...limits, ...more } },
     { tick }
@@ -150,6 +153,18 @@ it.each(Object.entries(LOADS))(
   "the throughput monitor does not blame the primary for %s",
   (_, loads) => expect(runAttack(sendLoads(loads), false, 6_000).reason).toBeUndefined()
 )
+
+it.each([
+  ["a small call behind a backlog that only the primary has", 12, 1],
+  ["a large call behind such a backlog", 12, 1_000_000],
+  ["a large call that only the backups have", 0, 1_000_000]
+])("at 100 Mbit/s, the backups do not blame the primary for %s", (_, backlog, bytes) => {
+  const load = sendLoads([
+    [0, 1, PRIMARY, backlog, 1_000_000],
+    [300, 301, BACKUPS, 1, bytes]
+  ])
+  expect(runAttack(load, false, 1_000, {}, 100).reason).toBeUndefined()
+})
 
 it("the backups do not throttle the primary for calls that only the primary receives", () => {
   const load = sendLoads([[0, 4_000, PRIMARY, 25, 1]])
@@ -182,11 +197,9 @@ it("the throughput monitor replaces a primary that slows down but avoids timeout
     clients,
     limits: { windowCalls: 16, earlyVotesMax: 16 }
   }
-  // In some runs, the writes end before the primary slows down, or before the backups have measured
-  // a peak. Only the client's check of the view may fail then.
-  findSeed("a run in which the primary is replaced", 50, (seed) => {
-    const { reason } = runScenario({ ...scenario, seed, roundTripMs: 16 })
-    if (reason !== undefined) expect(reason).toContain("expected +0 to equal 1")
-    return reason === undefined
-  })
+  // With steady disks, the backups measure a peak before the primary slows down.
+  const script = ({ nodes }: ScriptContext) => {
+    for (const node of nodes) node.limitDiskLatency(2)
+  }
+  expect(runScenario({ ...scenario, script, roundTripMs: 64 }).reason).toBeUndefined()
 })

@@ -40,6 +40,20 @@ describe("the order of pending calls", () => {
     expect(listClients(calls, list(calls, cursor)[0]!.cursor)).toBe("bab")
   })
 
+  it("moves a relayed call ahead of a large backlog only, and past every cursor", () => {
+    const calls = new PendingCalls()
+    const [, near, , far] = [LARGE, 10, LARGE, 10].map((bytes) => add(calls, "a", bytes))
+    const { cursor } = list(calls)[0]!
+    for (const call of [near!, far!]) calls.expedite(call, 2)
+    expect(
+      list(calls, cursor)
+        .map(({ call }) => call)
+        .slice(0, 2)
+    ).toEqual([far, near])
+    calls.delete(far!, true)
+    expect(listClients(calls)).toBe("aaa")
+  })
+
   it("alternates between a stream of small calls and a backlog of large ones", () => {
     const calls = new PendingCalls()
     for (const client of "abab") add(calls, client, LARGE)

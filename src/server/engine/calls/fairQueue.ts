@@ -75,10 +75,15 @@ export class FairQueue<Call extends Queued<Call>> {
   /** Whether a call has been served since `virtualTime` was last corrected. */
   private hasAdvanced = false
 
+  /** Returns the tag that the call would receive if the client sent it now. */
+  getNextTag(client: string, call: Call): number {
+    if (this.hasAdvanced) this.correctTime()
+    return Math.max(this.virtualTime, this.clients.get(client)?.last.tag ?? 0) + getCost(call)
+  }
+
   add(client: string, call: Call): void {
     const queue = this.clients.get(client)
-    if (this.hasAdvanced) this.correctTime()
-    call.tag = Math.max(this.virtualTime, queue?.last.tag ?? 0) + getCost(call)
+    call.tag = this.getNextTag(client, call)
     if (queue === undefined) return void this.clients.set(client, { first: call, last: call })
     call.previous = queue.last
     queue.last.next = call

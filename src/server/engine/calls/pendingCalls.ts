@@ -14,6 +14,9 @@ import { type Bounds, type CallCursor, extendCursor, FairQueue, isCovered } from
 /** The ring's capacity. More pending calls than this are supported, but are rare and slower. */
 const RING_CALLS = 4_096
 
+/** A relayed call moves only if that saves it this much, so correct clients keep their order. */
+const EXPEDITED_BYTES_MIN = 1_048_576
+
 /** The client of a relayed call may be unknown. */
 const getClient = ({ client, session }: CallState): string => client || session.key
 
@@ -24,6 +27,8 @@ const getClient = ({ client, session }: CallState): string => client || session.
 export class PendingCalls {
   private readonly byNumber = new RingMap<CallState>(RING_CALLS)
   readonly queue = new FairQueue<CallState>()
+  /** The calls that wait in a member's place in the queue, instead of their client's. */
+  private readonly expedited = new Map<CallState, string>()
   /** The number of the oldest pending call, or of the next call if none is pending. */
   private first = 1
   /** The number of the most recently added call. */
@@ -48,16 +53,33 @@ export class PendingCalls {
     this.sampledCount = this.count
   }
 
-  add(call: CallState): void {
+  add(call: CallState, client = getClient(call)): void {
     if (call.number > 0) return
     call.number = ++this.newest
     this.byNumber.set(call.number, call)
-    this.queue.add(getClient(call), call)
+    this.queue.add(client, call)
     this.bytes += call.body.length
   }
 
+  /**
+   * Lets a call that a member has relayed wait as if that member were its client. The member is
+   * timing the call, and cannot know of a backlog that the client has sent to this node only.
+   */
+  expedite(call: CallState, rank: number): void {
+    const member = `member ${rank}`
+    if (call.number === 0 || call.tag - this.queue.getNextTag(member, call) < EXPEDITED_BYTES_MIN)
+      return
+    // With its old number, a leader's cursor could cover the call although it was never proposed.
+    this.remove(call, false)
+    this.expedited.set(call, member)
+    this.add(call, member)
+  }
+
   delete(call: CallState, isAnswered = false): void {
-    if (call.number === 0 || call.holders > 0) return
+    if (call.number > 0 && call.holders === 0) this.remove(call, isAnswered)
+  }
+
+  private remove(call: CallState, isAnswered: boolean): void {
     assert(
       this.byNumber.get(call.number) === call,
       "a numbered call must be in its protocol's queue"
@@ -68,7 +90,8 @@ export class PendingCalls {
     }
     this.isOldestOvertaken = call.number > this.first && (isAnswered || this.isOldestOvertaken)
     this.bytes -= call.body.length
-    this.queue.delete(getClient(call), call, isAnswered)
+    this.queue.delete(this.expedited.get(call) ?? getClient(call), call, isAnswered)
+    this.expedited.delete(call)
     this.byNumber.delete(call.number)
     call.number = 0
     while (this.first <= this.newest && !this.byNumber.has(this.first)) this.first++
