@@ -1,5 +1,7 @@
 import { isEffect } from "effect/Effect"
+import { toHex } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
+import { sha256 } from "../../base/sha256.ts"
 import { wrapHandlers } from "../../server/engine/handlers/wrapHandlers.ts"
 import { flattenStep, isWait } from "../../server/engine/types/directive.ts"
 import { isReferable, type ProtocolSpec } from "../../server/engine/types/protocol.ts"
@@ -46,7 +48,7 @@ export const withDuplicateCheck = (
         lane === undefined ? context.call?.key : `${context.laneKey}/${context.index}`
       // Only `each` handlers, which receive `author`, may read `proof`.
       const isParent = canBeParent && context.author !== undefined
-      const value = isParent ? `${context.proof?.body}` : ""
+      const value = isParent && context.proof ? toHex(sha256(context.proof.body)) : ""
       const key = `${info.rule} ${name} ${instance} ${context.round} ${author} ${value}`
       if (seen.has(key) && !(isParent && isMissing(spec, lane, context))) {
         const detail = `${name} of ${instance} round ${context.round}`
