@@ -90,9 +90,10 @@ export const LIMITS = {
    */
   readsMax: 2048,
   /**
-   * The maximum size of the client messages that are waiting for signature verification. A client
-   * may add a message only while it uses fewer bytes than remain free. Further requests receive
-   * `resource_exhausted`, and one-way messages are dropped.
+   * The maximum size of the client messages that are waiting for signature verification, and of
+   * those that are waiting for their work budget. A client may add a message only while it uses
+   * fewer bytes than remain free. Further requests receive `resource_exhausted`, and one-way
+   * messages are dropped.
    */
   unverifiedBytesMax: 67_108_864,
   /**

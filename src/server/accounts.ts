@@ -24,6 +24,7 @@ import type { NodeId } from "../base/NodeId.ts"
 import type { Clock } from "../base/ports.ts"
 import { RankSet } from "../base/rankSet.ts"
 import { RateLimiter } from "../base/rateLimiter.ts"
+import { isControl } from "../link/sendQueue.ts"
 import { getQuorumValue, type QuorumSystem } from "../quorum/QuorumSystem.ts"
 import { getPayloadBytes, type Reply } from "../wire/messages/message.ts"
 import type { Evidence } from "../wire/messages/signedMessage.ts"
@@ -60,7 +61,7 @@ export const WORK = { message: 20, byte: 1 / 150, varint: 1 / 10, hash: 5, signa
 
 /** How often a node handles a command, to verify, propose, vote on, log and execute it. */
 const COMMAND_PASSES = 5
-/** Wasted work counts this many times: a rejected request, an unread reply or a new link. */
+/** Wasted work counts this many times: a rejected input, an unread reply or a new link. */
 const WASTE_FACTOR = 8
 /** The multiple of `workPerTick` that the busy clients of a Byzantine group share. */
 const CLIENTS_FACTOR = 5
@@ -75,6 +76,11 @@ const PEAK_FACTOR = 4
 const ACTIVE_TICKS = 200
 /** The memory of a waiting input, in addition to its payload. */
 const HELD_BYTES = 256
+/**
+ * The limit on a member's waiting control messages, which flow control does not bound. A correct
+ * member sends a few per tick.
+ */
+export const HELD_CONTROL_MAX = 16_384
 /** The minimum interval between equal reports about one sender. */
 const REPORT_INTERVAL_MS = 10_000
 
@@ -101,6 +107,7 @@ class Account {
   activeTicks = 0
   readonly held = new Fifo<IncomingInput>()
   heldBytes = 0
+  heldControl = 0
   readonly faults: RateLimiter
   bannedUntilMs = 0
   /** The duration of the latest ban, or 0 if every fault has been forgiven since. */
@@ -122,7 +129,7 @@ export interface AccountsOptions extends PenaltyOptions {
   readonly clock: Clock
   /** Starts processing an input. It must {@link Accounts.charge} any further work. */
   readonly admit: (sender: Sender, input: IncomingInput) => void
-  /** Closes the channel of a member that has been banned. */
+  /** Closes the channel of a member that has been banned, or whose queue is full. */
   readonly disconnect: (member: NodeId, detail: string) => void
   /** Logs a line for the operator. `about` is given if the line concerns a member. */
   readonly report: (detail: string, about?: ReportSubject) => void
@@ -156,20 +163,25 @@ export class Accounts {
 
   // ---------------------------------------------------------------- work
 
-  /** Processes a member's input now, or queues it. Flow control bounds the length of the queue. */
+  /** Processes a member's input now, or queues it until the member has repaid enough. */
   fromMember(member: NodeId, input: IncomingInput): void {
     const account = this.getAccount(member)
-    if (!this.tryAdmit(member, account, input)) this.hold(member, account, input)
+    if (this.tryAdmit(member, account, input)) return
+    this.hold(member, account, input)
+    if (account.heldControl <= HELD_CONTROL_MAX) return
+    const detail = `node ${member} ${CONTROL_FLOOD}`
+    this.dropMember(member)
+    this.report(member, "peer throttled", `${detail}; ${FAULT_HINT}`)
+    this.options.disconnect(member, detail)
   }
 
   /**
    * Processes a client's input now, or queues it until the client has repaid enough.
-   * @returns false if the client's queue or the table of accounts is full
+   * @returns false if the client's queue is full, or if there is no room for its account
    */
   fromClient(client: string, input: Exclude<IncomingInput, { kind: "message" }>): boolean {
-    const { addressesMax, unverifiedBytesMax } = this.options.limits
-    const isFull = this.accounts.size - this.options.system.size >= addressesMax
-    if (!isFull || this.accounts.has(client)) {
+    const { unverifiedBytesMax } = this.options.limits
+    if (this.accounts.has(client) || this.makeRoomForClient()) {
       const account = this.getAccount(client)
       account.activeTicks = ACTIVE_TICKS
       this.clientsByRoute.set(input.route, client)
@@ -209,10 +221,10 @@ export class Accounts {
       this.chargeRejected(sender, input, work + (input.request.proof ? WORK.signature : 0))
   }
 
-  /** @param work what the request has cost so far, apart from its size */
-  chargeRejected(client: Sender, input: IncomingInput, work: number): void {
+  /** @param work what the input has cost so far, apart from its size */
+  chargeRejected(sender: Sender, input: IncomingInput, work: number): void {
     const arrival = WORK.message + WORK.byte * getInputBytes(input)
-    this.charge(client, (WASTE_FACTOR - 1) * (arrival + work))
+    this.charge(sender, (WASTE_FACTOR - 1) * (arrival + work))
   }
 
   chargeReply(route: Route, reply: Reply, times = 1): void {
@@ -233,9 +245,9 @@ export class Accounts {
     this.charge(member, WASTE_FACTOR * WORK.signature)
   }
 
-  /** Whether the member has spent its burst. */
-  isInDebt(member: NodeId): boolean {
-    const account = this.accounts.get(member)
+  /** Whether the sender has spent its burst. */
+  isInDebt(sender: Sender): boolean {
+    const account = this.accounts.get(sender)
     return account !== undefined && this.hasSpentBurst(account)
   }
 
@@ -260,6 +272,7 @@ export class Accounts {
     this.held -= account.held.length
     account.held.clear()
     account.heldBytes = 0
+    account.heldControl = 0
   }
 
   forgetRoute(route: Route): void {
@@ -339,6 +352,18 @@ export class Accounts {
     return !this.hasSpentBurst(account) && account.peakDebt <= this.getPeak(account)
   }
 
+  /**
+   * Evicts the oldest client that has no waiting inputs, if the table is full. Refusing new clients
+   * would let an attacker lock them out. It gains nothing from an eviction, as new keys are free.
+   */
+  private makeRoomForClient(): boolean {
+    if (this.accounts.size - this.options.system.size < this.options.limits.addressesMax)
+      return true
+    for (const [sender, { held }] of this.accounts)
+      if (typeof sender === "string" && held.length === 0) return this.accounts.delete(sender)
+    return false
+  }
+
   private tryAdmit(sender: Sender, account: Account, input: IncomingInput): boolean {
     if (account.held.length > 0 || !this.hasBudget(account)) return false
     this.admit(sender, input)
@@ -363,6 +388,7 @@ export class Accounts {
     account.heldBytes += bytes
     assert(this.held >= 0 && account.heldBytes >= 0, "an admitted input must have been held")
     if (typeof sender === "string") this.clientsHeldBytes += bytes
+    else if (input.kind === "message" && isControl(input.message)) account.heldControl += sign
   }
 
   // ---------------------------------------------------------------- faults
@@ -447,5 +473,6 @@ const isRejection = (output: Output): boolean =>
 
 const OVER_BUDGET = "is exceeding its work budget"
 const CLIENT_REFUSED = `${OVER_BUDGET}, so its requests are being rejected; reduce the request rate`
+const CONTROL_FLOOD = `${OVER_BUDGET} with control messages, so its channel was closed`
 const FAULT_HINT = "check its software version, and whether its host is compromised"
 const NOT_BANNED_NOTE = "it stays connected, because this node needs links to a quorum"

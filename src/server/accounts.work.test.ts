@@ -1,4 +1,4 @@
-import { describe, expect, it } from "vitest"
+import { describe, expect, it, vi } from "vitest"
 import { BatchSchema } from "../../gen/pbft/v1/pbft_pb.ts"
 import { makeKeyring, signAs } from "../../test/support/harnesses/signingNode.ts"
 import { echo } from "../../test/support/stepped/engineHelpers.ts"
@@ -7,7 +7,7 @@ import { NO_BYTES } from "../base/bytes.ts"
 import { LIMITS } from "../base/limits.ts"
 import { getCodec } from "../protocol/codec.ts"
 import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
-import { Accounts, type Sender, WORK } from "./accounts.ts"
+import { Accounts, HELD_CONTROL_MAX, type Sender, WORK } from "./accounts.ts"
 import type { ProtocolSpec } from "./engine/types/protocol.ts"
 import type { CoreOptions } from "./node.ts"
 import { makeCore } from "./node.ts"
@@ -196,11 +196,14 @@ describe("Accounts: work", () => {
     expect(reports).toEqual(["a", "b"].map((it) => expect.stringContaining(`client ${it} is`)))
   })
 
-  it("P8: rejects a new client while addressesMax clients are active", () => {
-    const { send, run } = makeAccounts({ addressesMax: 2 })
-    expect(["a", "b", "c", "a"].map((client) => send(client, 1))).toEqual([1, 1, 0, 1])
+  it("P8: evicts a client for a new one, unless all addressesMax clients are waiting", () => {
+    const { accounts, send, run, countFrom } = makeAccounts({ addressesMax: 2 })
+    expect(["a", "b", "c", "a"].map((client) => send(client, 1))).toEqual([1, 1, 1, 1])
+    run(1)
+    for (const client of ["a", "c"]) accounts.charge(client, 100 * WORK.message)
+    expect(["a", "c", "d"].map((client) => send(client, 1))).toEqual([1, 1, 0])
     run(200)
-    expect(send("c", 1)).toBe(1)
+    expect([countFrom("a"), countFrom("c"), send("d", 1)]).toEqual([3, 2, 1])
   })
 
   it("refuses the channels of a member that reconnects faster than a correct host can", () => {
@@ -231,10 +234,11 @@ describe("ReplicaCore charges a member", () => {
       it.call === "phase" ? { ...it, ...phaseOptions } : it
     )
     const protocols: Array<ProtocolSpec> = [{ ...bracha, methods }]
-    const ports = { clock: { nowMs: () => 0 }, report() {}, wake() {}, wakeAt() {} }
+    const disconnect = vi.fn()
+    const ports = { clock: { nowMs: () => 0 }, report() {}, wake() {}, wakeAt() {}, disconnect }
     const options = { self: 1, system, protocols, ports, keyring, isEffect: () => false }
     const limits = { ...LIMITS, ...overrides }
-    return makeCore({ ...options, limits } as unknown as CoreOptions)
+    return { ...makeCore({ ...options, limits } as unknown as CoreOptions), disconnect }
   }
 
   /** Returns whether one message makes the next one wait. */
@@ -279,6 +283,29 @@ describe("ReplicaCore charges a member", () => {
       core.drain()
     }
     expect(accounts.isInDebt(3)).toBe(true)
+  })
+
+  it("for control messages, and closes its channel if too many of them wait", () => {
+    const { core, accounts, disconnect } = makeByzantineCore({}, {})
+    core.boot()
+    const acknowledge = () => core.receive(2, { kind: "progress", received: 0, finished: 0 })
+    for (let i = 0; i < HELD_CONTROL_MAX; i++) acknowledge()
+    expect(accounts.held).toBeGreaterThan(0.9 * HELD_CONTROL_MAX)
+    while (accounts.held < HELD_CONTROL_MAX) acknowledge()
+    expect(disconnect).not.toHaveBeenCalled()
+    acknowledge()
+    expect(disconnect).toHaveBeenCalledWith(2, expect.stringContaining("control messages"))
+    expect([accounts.held, accounts.isBanned(2)]).toEqual([0, false])
+  })
+
+  it("for the duplicates that it drops, and then grants it no credit", () => {
+    const { core, accounts } = makeByzantineCore({}, {})
+    core.boot()
+    core.peerUp(2, "store")
+    for (let i = 0; i <= LIMITS.faultsMax; i++) core.receive(2, echo(1))
+    expect(core.isBacklogged(2)).toBe(false)
+    for (let i = 0; i < 30; i++) core.receive(2, echo(1, { body: new Uint8Array(1_000_000) }))
+    expect([accounts.held, core.isBacklogged(2)]).toEqual([0, true])
   })
 
   it("for its signatures", () => {

@@ -23,7 +23,6 @@ import { Fifo } from "../base/fifo.ts"
 import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import { runToEnd } from "../base/runToEnd.ts"
-import { isControl } from "../link/sendQueue.ts"
 import { splitAtValues } from "../state/stateCodec.ts"
 import {
   type ClientMessage,
@@ -31,7 +30,7 @@ import {
   type MethodId,
   type PeerMessage
 } from "../wire/messages/message.ts"
-import { type Accounts, type Sender, WORK } from "./accounts.ts"
+import type { Accounts, Sender } from "./accounts.ts"
 import type { Engine } from "./engine/engine.ts"
 import { hasSender, type IncomingInput, type Input, type Route } from "./engine/types/input.ts"
 import type { Output, ThresholdVote } from "./engine/types/output.ts"
@@ -276,12 +275,10 @@ export class ReplicaCore {
   /** Accepts every message except excess duplicates. Flow control bounds the peer's backlog. */
   receive(from: NodeId, message: PeerMessage): void {
     const isDuplicate = this.links.get(from)?.sequences.isDuplicate(message) === true
-    if (isDuplicate && !this.accounts.recordFault(from, "duplicate")) return
     const input = { kind: "message", atMs: this.ports.clock.nowMs(), from, message } as const
-    // Flow control does not limit control messages, so queuing them could exhaust memory.
-    if (!isControl(message)) return this.accounts.fromMember(from, input)
-    this.accounts.charge(from, WORK.message)
-    this.admit(from, input)
+    if (isDuplicate && !this.accounts.recordFault(from, "duplicate"))
+      this.accounts.chargeRejected(from, input, 0)
+    else this.accounts.fromMember(from, input)
   }
 
   handleClientMessage(route: Route, message: ClientMessage, client = ""): void {
@@ -355,9 +352,9 @@ export class ReplicaCore {
     return this.inbox.length === 0 && this.held.length < this.limits.drainInputsMax
   }
 
-  /** Whether so many of the sender's messages are waiting that it must get no more credit. */
+  /** Whether the sender is in debt, or has so many waiting messages that it must get no credit. */
   isBacklogged(sender: Sender): boolean {
-    if (this.accounts.isHolding(sender)) return true
+    if (this.accounts.isHolding(sender) || this.accounts.isInDebt(sender)) return true
     return typeof sender === "number" && this.verifier?.isBacklogged(sender) === true
   }
 

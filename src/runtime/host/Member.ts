@@ -72,7 +72,7 @@ export class Member extends Context.Service<
      * hexadecimal. A phase with `scheme = THRESHOLD` requires the share that the group file lists.
      */
     readonly keyShares?: ReadonlyMap<string, Uint8Array> | undefined
-    /** Rate limiting and peer banning for members that send too much or violate the protocol. */
+    /** How the node responds to members that violate the protocol. */
     readonly penalties?: PenaltyConfig | undefined
     /**
      * Detects impure handlers by running phase handlers twice and freezing messages.

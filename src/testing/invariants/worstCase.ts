@@ -4,7 +4,9 @@
  *
  * For the meaning of each limit, see src/base/limits.ts.
  */
+
 import { DECODING_LIMITS, type Limits } from "../../base/limits.ts"
+import { HELD_CONTROL_MAX } from "../../server/accounts.ts"
 import { RELAYED_CALLS_MAX } from "../../server/engine/calls/relayedCalls.ts"
 import { VIEWS_MAX } from "../../server/engine/calls/sessions.ts"
 import { EVIDENCE_MAX } from "../../server/engine/voting/evidence.ts"
@@ -139,6 +141,7 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
     ["bytes in flight from clients", l.clientLinksMax, l.creditBytes + l.bodyBytesMax],
     ["bytes of replies that wait on clients' links", l.repliesUnreadBytesMax, 1],
     ["bytes of peer messages awaiting their work budget", peers, HELD_OVERHEAD * l.creditBytes],
+    ["control messages awaiting their work budget", peers * HELD_CONTROL_MAX, ENTRY_BYTES],
     ["bytes of client messages awaiting their work budget", l.unverifiedBytesMax, 1],
     ["bytes of out-of-order peer requests (unary transport)", peers, l.linkQueueBytesMax],
     [
@@ -147,7 +150,7 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
       VERIFY_OVERHEAD * (waiting + l.bodyBytesMax)
     ],
     ["bytes of client messages awaiting verification", l.unverifiedBytesMax, VERIFY_OVERHEAD],
-    ["accounts of peers and clients", peers + l.addressesMax, 2 * ENTRY_BYTES],
+    ["accounts of peers and clients", peers + l.addressesMax, 3 * ENTRY_BYTES],
     ["bytes of partially received requests", l.requestsArrivingBytesMax, 1],
     ["bytes of requests awaiting decompression", l.requestsArrivingBytesMax, 1],
     ["bytes of replies that standard clients have not read", l.repliesUnreadBytesMax, 1],
