@@ -35,8 +35,8 @@ const getRoom = ({ system, bodyBytesMax }: Context, batchMax: number) => ({
 
 /** Step 1: selects a random share of the first calls, so that the batches rarely overlap. */
 const makeBatch = (context: Context, calls: Calls, batchMax: number): Uint8Array => {
-  const head = []
-  for (const call of calls.after(0)) if (head.push(call) === batchMax) break
+  const epoch = { bytes: context.bodyBytesMax, countMax: batchMax }
+  const head = Batches.takeBatch(calls.after(0), epoch).taken
   const first = Math.floor(context.random(0) * head.length)
   const rotated = [...head.slice(first), ...head.slice(0, first)]
   const { requests } = Batches.takeBatch(rotated, getRoom(context, batchMax))

@@ -61,7 +61,7 @@ export interface Options {
   /** How long a node waits for a leader's block or for its supporters, in milliseconds. */
   readonly timeoutMs: number
 }
-const DEFAULTS: Options = { depth: 16, interval: 16, timeoutMs: 500 }
+const DEFAULTS: Options = { depth: 16, interval: 8, timeoutMs: 500 }
 
 /** The number of rounds that a node stores, unless they pass without a checkpoint. */
 const WINDOW = 512
@@ -332,7 +332,7 @@ const checkGroup = (system: QuorumSystem, { depth, interval }: Options) => {
 /**
  * Returns a Mysticeti node that replicates `stateMachine`.
  *
- * @param options overrides the defaults: `depth` 16, `interval` 16 and `timeoutMs` 500
+ * @param options overrides the defaults: `depth` 16, `interval` 8 and `timeoutMs` 500
  */
 export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
   stateMachine: StateMachine.StateMachine<App, Op, Res>,

@@ -85,8 +85,8 @@ describe("Mysticeti", () => {
       const system = makeQuorumSystem(members, "byzantine", undefined, {}, undefined, getWeight)
       return node.spec.stateful!.checkGroup!(system)?.reason
     }
-    expect(check(79)).toBeUndefined()
-    expect(check(80)).toMatch(/may need 517 rounds/)
+    expect(check(80)).toBeUndefined()
+    expect(check(81)).toMatch(/may need 515 rounds/)
   })
 
   it("splits a large commit across indexes, even if only one index is open at a time", () => {
