@@ -77,6 +77,8 @@ export interface Volatile {
   lastRelayedCall: Service.CallCursor
   /** See `unseenBytes` in viewTimer.ts. */
   unseenBytes: number
+  /** The slot that the replica must reach before its timer counts a postponed tick, or 0. */
+  tickSlot: number
   timer: ViewTimer
   throughput: Throughput
 }
@@ -137,6 +139,7 @@ export const initialVolatile = (): Volatile => ({
   catchUp: { waitedMs: 0 },
   lastRelayedCall: 0,
   unseenBytes: 0,
+  tickSlot: 0,
   timer: startTimer(0, true),
   throughput: INITIAL_THROUGHPUT
 })

@@ -56,8 +56,12 @@ const makeViewChange = (
 const BYTES_PER_MS_MIN = 1_000
 
 /**
- * Runs every `tickMs`. A replica that is behind starts a state transfer. Any other replica relays
- * late calls to the primary, and suspects the primary when the timer of viewTimer.ts expires.
+ * Runs every `tickMs`. A replica starts a state transfer if it is behind, relays late calls to the
+ * primary, and suspects the primary when the timer of viewTimer.ts expires.
+ *
+ * A replica that is behind cannot tell whether its calls have been served, so it postpones a tick
+ * until it reaches the checkpoint that it knew of then. If it skipped the tick, a Byzantine primary
+ * could censor a call forever by keeping backups behind.
  */
 export const tick =
   (tickMs: number): When =>
@@ -66,18 +70,20 @@ export const tick =
     const { applied } = slots
     const bytesPerTick = BYTES_PER_MS_MIN * tickMs
     const isBehind = offered !== undefined && offered.index > applied
-    // A primary is not to blame while this replica is behind.
+    const tickSlot = state.tickSlot || (offered?.index ?? 0)
+    const isPostponed = tickSlot > applied
     const observation = {
       view,
       active,
       isLastPrimaryConnected: directives.isConnected(getPrimary(state.timer.view, system)),
-      nextBatch: isBehind ? [] : listCallsToAwait(state.timer, calls, directives.bodyBytesMax),
+      nextBatch: listCallsToAwait(state.timer, calls, directives.bodyBytesMax),
       calls,
       unseenBytes: state.unseenBytes,
       bytesPerTick
     }
-    const timer = advanceTimer(state.timer, observation)
-    const expected = view > state.timer.view ? lowerExpectation(state.throughput) : state.throughput
+    const timer = isPostponed ? state.timer : advanceTimer(state.timer, observation)
+    const expected =
+      timer.view > state.timer.view ? lowerExpectation(state.throughput) : state.throughput
     // Throughput is compared only at the base timeout, because a backoff indicates a slow network.
     const throughput = sampleThroughput(
       expected,
@@ -97,12 +103,12 @@ export const tick =
       directives.update.timer(timer),
       directives.update.throughput(throughput),
       directives.update.catchUp(isPatient ? { ...catchUp, waitedMs } : { lag, waitedMs: 0 }),
-      directives.setTimer("tick", tickMs)
-    ]
-    if (isBehind) {
+      directives.update.tickSlot(isPostponed ? tickSlot : 0),
+      directives.setTimer("tick", tickMs),
       // A replica that is about to reach the checkpoint from messages in flight needs no transfer.
-      return isPatient || lag.isClosingIn ? steps : [...steps, directives.fetch(offered)]
-    }
+      ...(isBehind && !isPatient && !lag.isClosingIn ? [directives.fetch(offered)] : [])
+    ]
+    if (isPostponed) return steps
     const primary = getPrimary(view, system)
     const suspects =
       hasExpired(timer, directives.isConnected(primary)) || (active && throughput.slow)

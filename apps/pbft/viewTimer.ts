@@ -63,10 +63,7 @@ export interface Observation {
   readonly active: boolean
   /** Whether the node that was the primary at the last tick is connected. */
   readonly isLastPrimaryConnected: boolean
-  /**
-   * The numbers of the calls that the primary should propose next. There are none if no call is
-   * pending, or if this replica is behind and so cannot blame the primary for a delay.
-   */
+  /** The numbers of the calls that the primary should propose next. */
   readonly nextBatch: ReadonlyArray<number>
   readonly calls: {
     readonly oldest: { readonly number: number } | undefined
