@@ -411,7 +411,8 @@ export interface PendingCalls<M> {
   /**
    * Returns the pending calls in the order in which a leader should serve them. Each client gets an
    * equal share of the bytes, so a small call overtakes other clients' large calls. A client's own
-   * calls stay in their order of arrival. The oldest call comes first once it has been overtaken.
+   * calls stay in their order of arrival, unless a member relays one of them. The oldest call comes
+   * first once it has been overtaken.
    *
    * @param cursor 0 for all pending calls, or the `cursor` of the last call that this node has
    * taken
@@ -425,8 +426,9 @@ export interface PendingCalls<M> {
    * Returns true if this node has received or admitted the call, even if it has since replied. In
    * an open group, a Byzantine member can generate client keys and propose validly signed calls. To
    * subject those to the limits on sessions, `admit` them and vote only once they have been seen.
+   * A request is also unseen if its client has sent this node a smaller `body` under the same ID.
    */
-  readonly hasSeen: (call: Pick<CallId, "session" | "index">) => boolean
+  readonly hasSeen: (call: Pick<CallId, "session" | "index"> & { body?: Uint8Array }) => boolean
 }
 /** A multiparty call that this node has accepted but not yet replied to. */
 export interface PendingCall<M> {

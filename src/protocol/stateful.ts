@@ -366,7 +366,7 @@ export interface HasVolatile<Vol> {
 }
 /** The context properties of a protocol that declares `lanes`. */
 export interface HasLanes<M, L extends string> {
-  /** The calls that this node has accepted but not yet replied to, in order of arrival. */
+  /** The calls that this node has accepted but not yet replied to. */
   readonly calls: PendingCalls<M>
   /**
    * Finishes and discards the instances below `index`, which advances the lane's window. Return it

@@ -166,6 +166,17 @@ it.each([
   expect(runAttack(load, false, 1_000, {}, 100).reason).toBeUndefined()
 })
 
+it("nor for calls that are large for the primary and small for the backups", () => {
+  const body = encodePut("v".repeat(1_000_000))
+  const attack = ({ send }: Attacker) => {
+    for (let index = 2; index < 14; index++) {
+      send(PRIMARY, { index, body })
+      send(BACKUPS, { index })
+    }
+  }
+  expect(runAttack(attack, false, 1_000, {}, 100).reason).toBeUndefined()
+})
+
 it("the backups do not throttle the primary for calls that only the primary receives", () => {
   const load = sendLoads([[0, 4_000, PRIMARY, 25, 1]])
   const budget = { workPerTick: 500, workBurst: 20_000 }

@@ -14,7 +14,7 @@ import { type Bounds, type CallCursor, extendCursor, FairQueue, isCovered } from
 /** The ring's capacity. More pending calls than this are supported, but are rare and slower. */
 const RING_CALLS = 4_096
 
-/** A relayed call moves only if that saves it this much, so correct clients keep their order. */
+/** A relayed call moves only if that saves it this much, so that correct members reorder none. */
 const EXPEDITED_BYTES_MIN = 1_048_576
 
 /** The client of a relayed call may be unknown. */

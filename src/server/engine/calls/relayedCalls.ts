@@ -8,7 +8,8 @@
  *
  * Invariant: a relayed call is pending until it is answered or can no longer execute, unless the
  * members that relayed it exceed their own quotas. The reply cache prevents a second execution, so
- * this applies only to protocols with a state machine.
+ * this applies only to protocols with a state machine. Requests of different sizes under one ID are
+ * pending side by side, because the members' timers allow only for the bytes that they know of.
  */
 import { assert } from "../../../base/assert.ts"
 import type { Limits } from "../../../base/limits.ts"
@@ -51,13 +52,15 @@ export class RelayedCalls {
     return this.held.all().map(({ name, index, rank }) => [name, index, rank])
   }
 
-  /** Returns true if the call is held, even if its handler has rejected it. */
-  has({ session, index }: CallRef): boolean {
-    return this.held.at(session, index).length > 0
+  /** Returns true if the call is held with at least this size, even if it has been rejected. */
+  has({ session, index }: CallRef, size = 0): boolean {
+    return this.held.at(session, index).some(({ message }) => message.body.length >= size)
   }
 
-  findPending({ session, index }: CallRef): CallState | undefined {
-    return this.held.at(session, index).find(({ message }) => message.number > 0)?.message
+  /** Returns the pending call that stands for the request. It may be the session's `open` call. */
+  findPending({ session, index, body }: Request, open?: CallState): CallState | undefined {
+    const calls = [open, ...this.held.at(session, index).map(({ message }) => message)]
+    return calls.find((call) => call?.body.length === body.length && call.number > 0)
   }
 
   /** Charges the call to a member's quota. Returns the number of older calls that this evicts. */

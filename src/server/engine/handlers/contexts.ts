@@ -21,7 +21,7 @@ import {
   valuesEqual
 } from "../../../quorum/tally.ts"
 import type { Vote } from "../../../quorum/Vote.ts"
-import { decodeLane, encodeLane, isSession, type LaneKey } from "../../../wire/messages/laneKey.ts"
+import { decodeLane, encodeLane, isSession } from "../../../wire/messages/laneKey.ts"
 import type { OneWay, PhaseMessage, RelayedIdentity } from "../../../wire/messages/message.ts"
 import {
   type Certificate,
@@ -36,6 +36,7 @@ import type { PendingCalls } from "../calls/pendingCalls.ts"
 import { getClientIdentity } from "../calls/sessions.ts"
 import { CallView, getCalledMethod } from "../types/batch.ts"
 import type { CallId } from "../types/directive.ts"
+import type { CallRef } from "../types/reply.ts"
 import type { StoredVote } from "../voting/lanes.ts"
 import type { RuleRun, WaitingRules } from "../voting/waits.ts"
 import { InvalidStepError } from "./directives.ts"
@@ -88,18 +89,18 @@ const getSignedRequest = ({ session, index, method, body, proof }: CallState): u
 export class PendingCallsView {
   private readonly open: PendingCalls
   private readonly trackRead: () => void
-  readonly hasSeen: (call: Pick<CallId, "session" | "index">) => boolean
+  readonly hasSeen: (call: Pick<CallId, "session" | "index"> & { body?: Uint8Array }) => boolean
 
   constructor(
     open: PendingCalls,
-    hasSeenCall: (session: LaneKey, index: number) => boolean,
+    hasSeenCall: (call: CallRef, size: number) => boolean,
     trackRead: () => void
   ) {
     this.open = open
     this.trackRead = trackRead
-    this.hasSeen = ({ session, index }) => {
+    this.hasSeen = ({ session, index, body }) => {
       trackRead()
-      return hasSeenCall(decodeLane(session), index)
+      return hasSeenCall({ session: decodeLane(session), index }, body?.length ?? 0)
     }
   }
   private get calls(): PendingCalls {

@@ -34,6 +34,7 @@ import {
   ProtocolDefinitionError,
   type ProtocolSpec
 } from "../types/protocol.ts"
+import type { CallRef } from "../types/reply.ts"
 import type { Snapshot } from "../types/snapshot.ts"
 import {
   isStanding,
@@ -76,7 +77,7 @@ export interface EngineAccess {
   readonly recentSnapshot: (protocol: MethodId, least: number) => Snapshot | undefined
   readonly offeredSnapshot: (protocol: MethodId) => Snapshot | undefined
   /** Returns true if this node has accepted the call, whether it is pending or has finished. */
-  readonly hasSeen: (protocol: MethodId, session: LaneKey, index: number) => boolean
+  readonly hasSeen: (protocol: MethodId, call: CallRef, size: number) => boolean
   /** Returns the message that this node has sent at a position of an open instance. */
   readonly getSent: (phase: Method, at: Position) => object | undefined
   readonly isFinished: Instances["isFinished"]
@@ -160,7 +161,7 @@ export class Registry {
     const waits = new WaitingRules(this.reads, ownLanes, calls)
     const { engine, node } = this
     const { clock, random, isConnected } = engine
-    const hasSeen = (session: LaneKey, index: number) => engine.hasSeen(id, session, index)
+    const hasSeen = (call: CallRef, size: number) => engine.hasSeen(id, call, size)
     const instances: Instances = {
       getLocal: (phase, at) => {
         waits.trackRead(LOCAL_MESSAGES)
