@@ -551,6 +551,17 @@ describe("a request for messages by digest", () => {
     expect(answers(nodes)).toEqual([first, second])
   })
 
+  it("does not starve new messages, even if it is repeated forever", () => {
+    const nodes = makeGroup({ peerInFlightBytesMax: 100 })
+    nodes.settle()
+    const a = signedBy(4, 0, "a")
+    receiveAll(nodes, 2, a)
+    receive(nodes, 2, 1, wanted(concatBytes(digestMessage(a), digestMessage(a))))
+    nodes.call(2, makeRequest("graph", "say", { slot: 1, round: 0, text: "new", refs: [] }))
+    nodes.input(2, { kind: "turnEnd" })
+    expect(answers(nodes).map(({ sequence }) => sequence)).toEqual([0, 1])
+  })
+
   it("causes no lookup while the peer's in-flight limit is reached", () => {
     const spec = graph()
     const lookup = vi.fn(spec.stateful!.lookup!)
