@@ -426,7 +426,7 @@ export interface PendingCalls<M> {
    * Returns true if this node has received or admitted the call, even if it has since replied. In
    * an open group, a Byzantine member can generate client keys and propose validly signed calls. To
    * subject those to the limits on sessions, `admit` them and vote only once they have been seen.
-   * A request is also unseen if its client has sent this node a smaller `body` under the same ID.
+   * A request is also unseen if its client has sent a smaller or invalid `body` under its ID.
    */
   readonly hasSeen: (call: Pick<CallId, "session" | "index"> & { body?: Uint8Array }) => boolean
 }

@@ -166,12 +166,15 @@ it.each([
   expect(runAttack(load, false, 1_000, {}, 100).reason).toBeUndefined()
 })
 
-it("nor for calls that are large for the primary and small for the backups", () => {
+it.each([
+  ["small", VALID],
+  ["invalid", INVALID]
+])("nor for calls that are large for the primary and %s for the backups", (_, other) => {
   const body = encodePut("v".repeat(1_000_000))
   const attack = ({ send }: Attacker) => {
     for (let index = 2; index < 14; index++) {
       send(PRIMARY, { index, body })
-      send(BACKUPS, { index })
+      send(BACKUPS, { index, body: other })
     }
   }
   expect(runAttack(attack, false, 1_000, {}, 100).reason).toBeUndefined()

@@ -70,6 +70,39 @@ const toNode2 = (_: number, to: number, message: PeerMessage): boolean =>
 const entries = (nodes: SteppedGroup, id: number, kind: string) =>
   nodes.logs.get(id)!.flatMap((r) => r.entries.filter((entry) => entry.kind === kind)).length
 
+it("requests of different sizes under one ID are all pending, but end as one call", () => {
+  const protocol = makeProtocol(
+    "op",
+    {
+      run: ["multiparty", ({ wait }) => wait],
+      relay: [
+        "phase",
+        {
+          lane: "slots",
+          index: () => 1,
+          each: ({ message, admit }) => message.requests.map(admit)
+        }
+      ]
+    },
+    {
+      lanes: { slots: { window: 8 } },
+      stateMachine: { command: jsonCodec, initial: () => ({}), apply: () => ({}) }
+    }
+  )
+  const methods = protocol.methods.map((it) => ({ ...it, signed: it.name === "run" }))
+  const nodes = new SteppedGroup({ ...protocol, methods }, 4, "byzantine")
+  const bodies = ["a", "ccc", "bb"].map((text) => jsonCodec.encode({ text }))
+  const [clientKey, nonce, signature] = [32, 16, 64].map((length) => new Uint8Array(length))
+  const proof = { clientKey, nonce, signature }
+  const requests = bodies.map((body) => makeRelayedRequest(1, { body, ...proof }))
+  nodes.send(4, 1, "relay", { requests }, { lane: "slots", index: 1 })
+  const { state } = nodes.engines.get(1)!
+  const { calls } = state.handlers.protocols.get(getMethodId("op"))!
+  expect(calls.count).toBe(3)
+  state.relayed.end({ session: makeSession(1), index: 1 })
+  expect(calls).toMatchObject({ count: 0, endedCount: 1, endedBytes: bodies[1]!.length })
+})
+
 describe("a relayed request", () => {
   it("runs once on a node that the client has not contacted, which caches the reply", () => {
     const nodes = new SteppedGroup(relaying(), 3, "crash")

@@ -80,14 +80,22 @@ export class RelayedCalls {
     return evicted.length
   }
 
-  /** Removes a call from the pending calls, whichever members have relayed it. */
+  /**
+   * Removes a call from the pending calls, whichever members have relayed it. Only its largest
+   * request counts as answered, or a client could inflate the throughput that the node measures.
+   */
   end({ session, index }: CallRef, isAnswered = true): void {
     if (this.held.isEmpty) return
-    for (const { message: call } of this.held.takeAt(session, index)) {
+    const calls = this.held.takeAt(session, index).map(({ message }) => message)
+    for (const call of calls) {
       assert(call.holders > 0, "a released call must have been held")
       call.holders--
-      call.method.protocol.calls.delete(call, isAnswered)
     }
+    const open = isAnswered ? this.sessions.call(session, index) : undefined
+    const pending = [...calls, ...(open ? [open] : [])].filter(({ number }) => number > 0)
+    pending.sort((a, b) => b.body.length - a.body.length)
+    for (const call of pending)
+      call.method.protocol.calls.delete(call, isAnswered && call === pending[0])
   }
 
   clear(): void {
