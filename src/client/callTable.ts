@@ -257,8 +257,8 @@ export class CallTable {
   /**
    * Handles a reply to a call for which one designated node sends the full reply and the other
    * nodes may send only its digest. A digest counts once it matches a full reply. The client asks
-   * all targets for full replies if a digest remains unmatched for `retryMsMin`, or if every
-   * pending target has sent a digest, so that no full reply can be expected.
+   * all targets for full replies if a digest remains unmatched for `retryMsMin`, or if no full
+   * reply can be expected: the designated node is down, or every pending target has sent a digest.
    */
   private handleDigestReply(
     call: PendingCall,
@@ -272,7 +272,9 @@ export class CallTable {
     }
     if (call.isDone || call.designated === undefined || digests.waiting.size === 0) return
     const nowMs = this.ports.clock.nowMs()
-    if (digests.waiting.size === call.pending) return this.sender.requestFullReplies(call, nowMs)
+    const isDown = !this.sender.isUp(this.system.rank(call.designated))
+    if (isDown || digests.waiting.size === call.pending)
+      return this.sender.requestFullReplies(call, nowMs)
     if (call.fullRepliesAtMs === Number.POSITIVE_INFINITY)
       call.fullRepliesAtMs = nowMs + this.limits.retryMsMin
     if (call.fullRepliesAtMs >= call.atMs) return

@@ -92,6 +92,13 @@ describe("a call that needs matching replies", () => {
     expect([next(), next(), next(), next()]).toContain(named.to)
   })
 
+  it("requests full replies at the first digest if the designated node is down", () => {
+    const { client, named, others, digest } = start()
+    client.down(named.to)
+    digest(others[0]!, 7)
+    expect(getRecipients(client.asked())).toEqual(getRecipients(others))
+  })
+
   it("requests full replies immediately if the designated reply matches no digest", () => {
     const { client, call, named, others, digest } = start()
     client.reply(named, 9)
