@@ -77,8 +77,8 @@ export interface Volatile {
   lastRelayedCall: Service.CallCursor
   /** See `unseenBytes` in viewTimer.ts. */
   unseenBytes: number
-  /** The slot that the replica must reach before its timer counts a postponed tick, or 0. */
-  tickSlot: number
+  /** A postponed tick: the slot that the replica must first reach, and the time that has passed. */
+  postponed: { readonly slot: number; readonly waitedMs: number } | undefined
   timer: ViewTimer
   throughput: Throughput
 }
@@ -139,7 +139,7 @@ export const initialVolatile = (): Volatile => ({
   catchUp: { waitedMs: 0 },
   lastRelayedCall: 0,
   unseenBytes: 0,
-  tickSlot: 0,
+  postponed: undefined,
   timer: startTimer(0, true),
   throughput: INITIAL_THROUGHPUT
 })

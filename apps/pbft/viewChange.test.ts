@@ -115,7 +115,7 @@ describe.each([4, 16])("tick of a replica that is behind a checkpoint (%d replic
       lanes: { slots: { applied, fetching: 0 } },
       calls: { after: () => [], count: 0, endedCount: 0 },
       bodyBytesMax: 1_024,
-      update: { timer: () => [], throughput: () => [], catchUp: () => [], tickSlot: () => [] },
+      update: { timer: () => [], throughput: () => [], catchUp: () => [], postponed: () => [] },
       isConnected: () => true,
       setTimer: () => [],
       fetch: ({ index }: { index: number }) => index

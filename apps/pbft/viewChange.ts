@@ -61,7 +61,8 @@ const BYTES_PER_MS_MIN = 1_000
  *
  * A replica that is behind cannot tell whether its calls have been served, so it postpones a tick
  * until it reaches the checkpoint that it knew of then. If it skipped the tick, a Byzantine primary
- * could censor a call forever by keeping backups behind.
+ * could censor a call forever by keeping backups behind. It could also feed them one slot per tick,
+ * so a replica that is slow to reach that checkpoint fetches it, even if it is closing in.
  */
 export const tick =
   (tickMs: number): When =>
@@ -70,8 +71,11 @@ export const tick =
     const { applied } = slots
     const bytesPerTick = BYTES_PER_MS_MIN * tickMs
     const isBehind = offered !== undefined && offered.index > applied
-    const tickSlot = state.tickSlot || (offered?.index ?? 0)
-    const isPostponed = tickSlot > applied
+    const postponed = {
+      slot: state.postponed?.slot ?? offered?.index ?? 0,
+      waitedMs: (state.postponed?.waitedMs ?? 0) + tickMs
+    }
+    const isPostponed = postponed.slot > applied
     const observation = {
       view,
       active,
@@ -99,14 +103,15 @@ export const tick =
     )
     const waitedMs = catchUp.waitedMs + tickMs
     const isPatient = slots.fetching === 0 && waitedMs <= lag.transferMs
+    const isOverdue = isPostponed && postponed.waitedMs > 2 * (tickMs + lag.transferMs)
     const steps = [
       directives.update.timer(timer),
       directives.update.throughput(throughput),
       directives.update.catchUp(isPatient ? { ...catchUp, waitedMs } : { lag, waitedMs: 0 }),
-      directives.update.tickSlot(isPostponed ? tickSlot : 0),
+      directives.update.postponed(isPostponed ? postponed : undefined),
       directives.setTimer("tick", tickMs),
       // A replica that is about to reach the checkpoint from messages in flight needs no transfer.
-      ...(isBehind && !isPatient && !lag.isClosingIn ? [directives.fetch(offered)] : [])
+      isBehind && (isOverdue || !(isPatient || lag.isClosingIn)) ? directives.fetch(offered) : []
     ]
     if (isPostponed) return steps
     const primary = getPrimary(view, system)

@@ -4,6 +4,8 @@ import { pbft } from "../../../apps/pbft/protocol.ts"
 import { store } from "../../../apps/pbft/store.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
 import type { ScriptContext } from "../../../src/testing/internal.ts"
+import { decodeMessage, encodeMessage } from "../../../src/wire/envelope.ts"
+import { getMethodId, type PhaseMessage } from "../../../src/wire/messages/message.ts"
 import {
   expectView,
   type Handler,
@@ -14,8 +16,32 @@ import {
 } from "./byzantine.ts"
 
 const ATTACK_MS = 4_000
+const PRE_PREPARE = getMethodId("pbft.v1.Pbft/PrePrepare")
 
-it("PBFT replaces a primary that censors a call while it keeps two backups behind", () => {
+/** Lets node 1's pre-prepares reach node 4 at most once per interval, and the rest at once. */
+const throttleProposals = ({ world: { time, network } }: ScriptContext, intervalMs: number) => {
+  const send = network.send.bind(network)
+  const held: Array<PhaseMessage> = []
+  let sequence = 0
+  const release = (message: PhaseMessage) =>
+    send(1, 4, encodeMessage({ ...message, sequence: ++sequence }), message.kind)
+  network.send = (from, to, bytes, kind) => {
+    if (from !== 1 || to !== 4) return send(from, to, bytes, kind)
+    const options = { bodyBytesMax: LIMITS.bodyBytesMax, copy: true }
+    const message = decodeMessage(bytes, 0, bytes.length, options)
+    if (message?.kind !== "phase") return send(from, to, bytes, kind)
+    if (message.method !== PRE_PREPARE) return release(message)
+    held.push(message)
+    return true
+  }
+  for (let atMs = intervalMs; atMs < ATTACK_MS; atMs += intervalMs)
+    time.after(atMs, () => held.splice(0, 1).forEach(release))
+}
+
+it.each([
+  ["no proposals", Number.POSITIVE_INFINITY],
+  ["one proposal per tick", 220]
+])("PBFT replaces a primary that censors a call, and sends a backup %s", (_, intervalMs) => {
   let isAttacking = true
   // It proposes only empty batches, which make checkpoints frequent.
   const onTurnEnd: Handler = ({ state, lanes: { slots }, clock, forward }, correct) => {
@@ -27,9 +53,10 @@ it("PBFT replaces a primary that censors a call while it keeps two backups behin
   const protocol = pbft(store)
   const faultyProtocol = overrideHandlers({ onTurnEnd, tick: () => [] }, protocol)
   // Node 4 lacks the batches, and node 3 then lacks a quorum of commits.
-  const isWithheld = (phase: string, to: number) =>
-    isAttacking && (phase === "commit" ? to >= 3 : phase === "prePrepare" && to === 4)
-  const script = ({ world, nodes }: ScriptContext) => {
+  const isWithheld = (phase: string, to: number) => isAttacking && phase === "commit" && to >= 3
+  const script = (context: ScriptContext) => {
+    const { world, nodes } = context
+    throttleProposals(context, intervalMs)
     for (const node of nodes) node.limitDiskLatency(2)
     world.time.after(ATTACK_MS, () => void (isAttacking = false))
   }
