@@ -70,37 +70,55 @@ const toNode2 = (_: number, to: number, message: PeerMessage): boolean =>
 const entries = (nodes: SteppedGroup, id: number, kind: string) =>
   nodes.logs.get(id)!.flatMap((r) => r.entries.filter((entry) => entry.kind === kind)).length
 
-it("requests of different sizes under one ID are all pending, but end as one call", () => {
-  const protocol = makeProtocol(
-    "op",
-    {
-      run: ["multiparty", ({ wait }) => wait],
-      relay: [
-        "phase",
-        {
-          lane: "slots",
-          index: () => 1,
-          each: ({ message, admit }) => message.requests.map(admit)
-        }
-      ]
-    },
-    {
-      lanes: { slots: { window: 8 } },
-      stateMachine: { command: jsonCodec, initial: () => ({}), apply: () => ({}) }
-    }
-  )
-  const methods = protocol.methods.map((it) => ({ ...it, signed: it.name === "run" }))
-  const nodes = new SteppedGroup({ ...protocol, methods }, 4, "byzantine")
-  const bodies = ["a", "ccc", "bb"].map((text) => jsonCodec.encode({ text }))
+describe("requests under one ID", () => {
   const [clientKey, nonce, signature] = [32, 16, 64].map((length) => new Uint8Array(length))
-  const proof = { clientKey, nonce, signature }
-  const requests = bodies.map((body) => makeRelayedRequest(1, { body, ...proof }))
-  nodes.send(4, 1, "relay", { requests }, { lane: "slots", index: 1 })
-  const { state } = nodes.engines.get(1)!
-  const { calls } = state.handlers.protocols.get(getMethodId("op"))!
-  expect(calls.count).toBe(3)
-  state.relayed.end({ session: makeSession(1), index: 1 })
-  expect(calls).toMatchObject({ count: 0, endedCount: 1, endedBytes: bodies[1]!.length })
+  const toRequest = (text: string) =>
+    makeRelayedRequest(1, { body: jsonCodec.encode({ text }), clientKey, nonce, signature })
+
+  /** Relays requests to a node that refuses those with a question mark. */
+  const relay = (...texts: Array<string>) => {
+    const protocol = makeProtocol(
+      "op",
+      {
+        run: [
+          "multiparty",
+          ({ message, refuse, wait }) => (message.text.includes("?") ? refuse.invalid() : wait)
+        ],
+        relay: [
+          "phase",
+          {
+            lane: "slots",
+            index: () => 1,
+            each: ({ message, admit }) => message.requests.map(admit)
+          }
+        ]
+      },
+      {
+        lanes: { slots: { window: 8 } },
+        stateMachine: { command: jsonCodec, initial: () => ({}), apply: () => ({}) }
+      }
+    )
+    const methods = protocol.methods.map((it) => ({ ...it, signed: it.name === "run" }))
+    const nodes = new SteppedGroup({ ...protocol, methods }, 4, "byzantine")
+    nodes.send(4, 1, "relay", { requests: texts.map(toRequest) }, { lane: "slots", index: 1 })
+    const { state } = nodes.engines.get(1)!
+    return { ...state.handlers.protocols.get(getMethodId("op"))!, state }
+  }
+
+  it("are all pending if their sizes differ, but wait and end as one call", () => {
+    const { state, calls } = relay("a", "ccc", "bb")
+    expect(calls.count).toBe(3)
+    for (const ms of [0, 10]) calls.sample(state.atMs + ms)
+    state.relayed.end({ session: makeSession(1), index: 1 })
+    const endedBytes = toRequest("ccc").body.length
+    expect(calls).toMatchObject({ count: 0, endedCount: 1, endedBytes, waitedMs: 10 })
+  })
+
+  it("count as seen only if they are held, or no larger than a pending one", () => {
+    const { hasSeen } = (relay("bb", "????").shared as any).calls
+    const seen = ["a", "aa", "aaa", "aaaa", "????"].filter((text) => hasSeen(toRequest(text)))
+    expect(seen).toEqual(["a", "aa", "????"])
+  })
 })
 
 describe("a relayed request", () => {

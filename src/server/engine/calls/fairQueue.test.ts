@@ -8,7 +8,8 @@ const BODY = new Uint8Array(1_000_000)
 const LARGE = BODY.length
 
 const add = (calls: PendingCalls, client: string, bytes: number): CallState => {
-  const call = { client, body: BODY.subarray(0, bytes), number: 0, holders: 0 } as CallState
+  const id = { session: { key: client }, index: calls.newest }
+  const call = { ...id, client, body: BODY.subarray(0, bytes), number: 0, holders: 0 } as CallState
   calls.add(call)
   return call
 }

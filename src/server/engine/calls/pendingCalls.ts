@@ -19,6 +19,7 @@ const EXPEDITED_BYTES_MIN = 1_048_576
 
 /** The client of a relayed call may be unknown. */
 const getClient = ({ client, session }: CallState): string => client || session.key
+const getId = ({ session, index }: CallState): string => session.key + index
 
 /**
  * The calls that a protocol has accepted but not yet answered. A call whose latest attempt was
@@ -29,6 +30,8 @@ export class PendingCalls {
   readonly queue = new FairQueue<CallState>()
   /** The calls that wait in a member's place in the queue, instead of their client's. */
   private readonly expedited = new Map<CallState, string>()
+  /** The number of pending requests under each ID, which exceeds 1 only for a faulty client. */
+  private readonly countById = new Map<string, number>()
   /** The number of the oldest pending call, or of the next call if none is pending. */
   private first = 1
   /** The number of the most recently added call. */
@@ -41,7 +44,7 @@ export class PendingCalls {
   endedCount = 0
   /** The total size of those calls' requests. */
   endedBytes = 0
-  /** The sum of all calls' waiting times, as of the end of the last turn. */
+  /** The sum of the waiting times of all IDs, as of the end of the last turn. */
   waitedMs = 0
   private sampledMs = 0
   private sampledCount = 0
@@ -50,7 +53,7 @@ export class PendingCalls {
   sample(atMs: number): void {
     this.waitedMs += this.sampledCount * (atMs - this.sampledMs)
     this.sampledMs = atMs
-    this.sampledCount = this.count
+    this.sampledCount = this.countById.size
   }
 
   add(call: CallState, client = getClient(call)): void {
@@ -59,6 +62,14 @@ export class PendingCalls {
     this.byNumber.set(call.number, call)
     this.queue.add(client, call)
     this.bytes += call.body.length
+    this.countRequest(call, 1)
+  }
+
+  private countRequest(call: CallState, change: 1 | -1): void {
+    const id = getId(call)
+    const count = (this.countById.get(id) ?? 0) + change
+    if (count > 0) this.countById.set(id, count)
+    else this.countById.delete(id)
   }
 
   /**
@@ -90,6 +101,7 @@ export class PendingCalls {
     }
     this.isOldestOvertaken = call.number > this.first && (isAnswered || this.isOldestOvertaken)
     this.bytes -= call.body.length
+    this.countRequest(call, -1)
     this.queue.delete(this.expedited.get(call) ?? getClient(call), call, isAnswered)
     this.expedited.delete(call)
     this.byNumber.delete(call.number)

@@ -12,6 +12,7 @@
  * pending side by side, because the members' timers allow only for the bytes that they know of.
  */
 import { assert } from "../../../base/assert.ts"
+import { bytesEqual } from "../../../base/bytes.ts"
 import type { Limits } from "../../../base/limits.ts"
 import type { Request } from "../../../wire/messages/message.ts"
 import type { EngineState } from "../engineState.ts"
@@ -52,9 +53,16 @@ export class RelayedCalls {
     return this.held.all().map(({ name, index, rank }) => [name, index, rank])
   }
 
-  /** Returns true if the call is held with at least this size, even if it has been rejected. */
-  has({ session, index }: CallRef, size = 0): boolean {
-    return this.held.at(session, index).some(({ message }) => message.body.length >= size)
+  /** Returns true if the call is held, even if it has been rejected. */
+  has({ session, index }: CallRef): boolean {
+    return this.held.at(session, index).length > 0
+  }
+
+  /** Returns true if this very request is held, or one that is pending and at least as large. */
+  covers({ session, index }: CallRef, body: Uint8Array): boolean {
+    const standsFor = (call: CallState) =>
+      call.number > 0 ? call.body.length >= body.length : bytesEqual(call.body, body)
+    return this.held.at(session, index).some(({ message }) => standsFor(message))
   }
 
   /** Returns the pending call that stands for the request. It may be the session's `open` call. */

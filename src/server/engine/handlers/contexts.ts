@@ -93,14 +93,14 @@ export class PendingCallsView {
 
   constructor(
     open: PendingCalls,
-    hasSeenCall: (call: CallRef, size: number) => boolean,
+    hasSeenCall: (call: CallRef, body?: Uint8Array) => boolean,
     trackRead: () => void
   ) {
     this.open = open
     this.trackRead = trackRead
     this.hasSeen = ({ session, index, body }) => {
       trackRead()
-      return hasSeenCall({ session: decodeLane(session), index }, body?.length ?? 0)
+      return hasSeenCall({ session: decodeLane(session), index }, body)
     }
   }
   private get calls(): PendingCalls {

@@ -77,7 +77,7 @@ export interface EngineAccess {
   readonly recentSnapshot: (protocol: MethodId, least: number) => Snapshot | undefined
   readonly offeredSnapshot: (protocol: MethodId) => Snapshot | undefined
   /** Returns true if this node has accepted the call, whether it is pending or has finished. */
-  readonly hasSeen: (protocol: MethodId, call: CallRef, size: number) => boolean
+  readonly hasSeen: (protocol: MethodId, call: CallRef, body?: Uint8Array) => boolean
   /** Returns the message that this node has sent at a position of an open instance. */
   readonly getSent: (phase: Method, at: Position) => object | undefined
   readonly isFinished: Instances["isFinished"]
@@ -161,7 +161,7 @@ export class Registry {
     const waits = new WaitingRules(this.reads, ownLanes, calls)
     const { engine, node } = this
     const { clock, random, isConnected } = engine
-    const hasSeen = (call: CallRef, size: number) => engine.hasSeen(id, call, size)
+    const hasSeen = (call: CallRef, body?: Uint8Array) => engine.hasSeen(id, call, body)
     const instances: Instances = {
       getLocal: (phase, at) => {
         waits.trackRead(LOCAL_MESSAGES)
