@@ -22,7 +22,7 @@ export interface Reference {
 }
 
 /** Shorter bodies, such as votes, are not remembered or searched for. */
-const BODY_BYTES_MIN = 512
+const BODY_BYTES_MIN = 160
 /** These limits cover the proposals that a leader has in flight. */
 const BODIES_MAX = 32
 const BYTES_MAX = 16 * 2 ** 20
@@ -30,7 +30,7 @@ const BYTES_MAX = 16 * 2 ** 20
 /** A shorter view is not worth a reference. */
 const VIEW_BYTES_MIN = 65
 /** The part of a body that is searched for. It lies beyond the fields that precede a value. */
-const PROBE = { start: 128, end: 160 }
+const PROBE = { start: 128, end: BODY_BYTES_MIN }
 /** How far a search looks into an earlier body, which bounds the cost of a miss. */
 const SEARCH_BYTES = 8_192
 
