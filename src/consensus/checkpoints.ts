@@ -46,7 +46,7 @@ interface CheckpointContext {
  * How far a node is behind a checkpoint, at one moment.
  * @inline
  */
-export type Lag = {
+type Lag = {
   /** The index that the node has applied. */
   readonly applied: number
   /** The number of indexes from there to the checkpoint. */

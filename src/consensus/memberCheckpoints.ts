@@ -11,10 +11,10 @@ import type { ApplyOptions, Directive, Step } from "../server/engine/types/direc
 import type { SnapshotMetadata } from "../server/engine/types/snapshot.ts"
 import {
   type Announcement,
+  type assessLag,
   type Context as BaseContext,
   type Checkpoints,
   isCheckpoint,
-  type Lag,
   makeCheckpoints,
   type Volatile
 } from "./checkpoints.ts"
@@ -82,7 +82,7 @@ export interface MemberCheckpoints<Lane extends string, Members extends string> 
     ) => Step
   }
   /** The timer `catchUp`, which fetches a snapshot unless the node is closing in. */
-  readonly catchUp: (context: Context<Lane, Members>, before: Lag) => Step
+  readonly catchUp: (context: Context<Lane, Members>, before: ReturnType<typeof assessLag>) => Step
   /** The declaration of the lane `checkpoints`. */
   readonly lane: Checkpoints<Lane>["lane"]
   /**
