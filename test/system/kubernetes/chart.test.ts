@@ -162,6 +162,9 @@ it.concurrent("the documented commands back up a release, and recover it", async
   await expect(run(invalid)).rejects.toThrow("pre-upgrade")
   expect(await run("kubectl exec q-1 -- quorate status")).toMatch(/epoch 1\n/)
   await run(`kubectl delete pvc data-q-2 --wait=false\n${stop}`)
+  // In the old pod, the command could be killed after it has written its output.
+  const state = "{.spec.containers[0].command[0]} {.status.phase}"
+  await retry(`kubectl get pod q-1 --output 'jsonpath=${state}' | grep 'sleep Running'`)
   await retry(recover!)
   await run(`${replace}\n${start}`)
   await retry("kubectl exec q-2 -- quorate status | grep 'epoch 1001'")
