@@ -36,6 +36,8 @@ const SEARCH_BYTES = 8_192
 
 interface Source {
   readonly bytes: Uint8Array
+  /** The kind of its entry. Only the writer knows it. */
+  readonly kind: string
   /** The end of the last range that the current entry has referred to, or 0. */
   usedUpTo: number
 }
@@ -44,16 +46,25 @@ type Match = Omit<Reference, "distance">
 export class RecentBodies {
   /** Oldest first. */
   private sources: Array<Source> = []
-  /** Whether a search for a body of the current entry has failed, so that others would fail too. */
-  private hasMissed = false
+  private kind = ""
+  /** The searches that have failed for a body of the current entry, and would fail for the rest. */
+  private hasMissedView = false
+  private hasMissedCopy = false
+
+  /** Begins to write an entry. It will not be compared with others of its kind. */
+  beginEntry(kind: string): void {
+    this.kind = kind
+    this.hasMissedView = this.hasMissedCopy = false
+  }
 
   /** Returns a reference that stands for `body`, if an earlier body contains most of it. */
   refer(body: Uint8Array): Reference | undefined {
     if (body.length < VIEW_BYTES_MIN) return undefined
-    const view = this.find(body, matchView)
-    if (view !== undefined || body.length < BODY_BYTES_MIN || this.hasMissed) return view
+    const view = this.hasMissedView ? undefined : this.find(body, matchView)
+    this.hasMissedView = view === undefined
+    if (view !== undefined || body.length < BODY_BYTES_MIN || this.hasMissedCopy) return view
     const copy = this.find(body, matchCopy)
-    this.hasMissed = copy === undefined
+    this.hasMissedCopy = copy === undefined
     return copy
   }
 
@@ -73,11 +84,10 @@ export class RecentBodies {
    * @param body the body of a `phase` or `stored` entry
    */
   endEntry(body: Uint8Array = NO_BYTES): void {
-    this.hasMissed = false
     if (this.sources.some(isUsed)) this.sources = this.sources.filter((it) => !isUsed(it))
     if (body.length < BODY_BYTES_MIN) return
     const { sources } = this
-    sources.push({ bytes: body, usedUpTo: 0 })
+    sources.push({ bytes: body, kind: this.kind, usedUpTo: 0 })
     let total = sources.reduce((sum, { bytes }) => sum + bytes.length, 0)
     while (sources.length > BODIES_MAX || total > BYTES_MAX) total -= sources.shift()!.bytes.length
   }
@@ -91,7 +101,7 @@ export class RecentBodies {
     const { sources } = this
     for (let at = 0; at < sources.length; at++) {
       const source = sources[at]!
-      const found = match(body, source)
+      const found = source.kind === this.kind ? undefined : match(body, source)
       if (found === undefined) continue
       source.usedUpTo = found.start + found.length
       return { distance: sources.length - at, ...found }

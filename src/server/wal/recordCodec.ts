@@ -361,6 +361,7 @@ const beginRecord = (to: Writer): void => {
 }
 
 const writeEntry = (to: Writer, entry: WalEntry, recent?: RecentBodies): void => {
+  recent?.beginEntry(entry.kind)
   if (entry.kind === "phase") return writePhaseMessage(to, entry, recent)
   const { number, fields } = byKind.get(entry.kind)!
   uint.write(to, number)
