@@ -19,7 +19,6 @@ const EXPEDITED_BYTES_MIN = 1_048_576
 
 /** The client of a relayed call may be unknown. */
 const getClient = ({ client, session }: CallState): string => client || session.key
-const getId = ({ session, index }: CallState): string => session.key + index
 
 /**
  * The calls that a protocol has accepted but not yet answered. A call whose latest attempt was
@@ -30,8 +29,10 @@ export class PendingCalls {
   readonly queue = new FairQueue<CallState>()
   /** The calls that wait in a member's place in the queue, instead of their client's. */
   private readonly expedited = new Map<CallState, string>()
-  /** The number of pending requests under each ID, which exceeds 1 only for a faulty client. */
-  private readonly countById = new Map<string, number>()
+  /** The number of pending requests by session and index. Only a faulty client exceeds 1. */
+  private readonly requestCounts = new Map<string, Map<number, number>>()
+  /** The number of distinct IDs among the pending requests. */
+  private idCount = 0
   /** The number of the oldest pending call, or of the next call if none is pending. */
   private first = 1
   /** The number of the most recently added call. */
@@ -53,7 +54,7 @@ export class PendingCalls {
   sample(atMs: number): void {
     this.waitedMs += this.sampledCount * (atMs - this.sampledMs)
     this.sampledMs = atMs
-    this.sampledCount = this.countById.size
+    this.sampledCount = this.idCount
   }
 
   add(call: CallState, client = getClient(call)): void {
@@ -65,11 +66,14 @@ export class PendingCalls {
     this.countRequest(call, 1)
   }
 
-  private countRequest(call: CallState, change: 1 | -1): void {
-    const id = getId(call)
-    const count = (this.countById.get(id) ?? 0) + change
-    if (count > 0) this.countById.set(id, count)
-    else this.countById.delete(id)
+  private countRequest({ session: { key }, index }: CallState, change: 1 | -1): void {
+    const counts = this.requestCounts.get(key) ?? new Map<number, number>()
+    if (counts.size === 0) this.requestCounts.set(key, counts)
+    const before = counts.get(index) ?? 0
+    if (before + change > 0) counts.set(index, before + change)
+    else counts.delete(index)
+    if (before === 0 || before + change === 0) this.idCount += change
+    if (counts.size === 0) this.requestCounts.delete(key)
   }
 
   /**
