@@ -41,12 +41,14 @@ interface Source {
   /** The end of the last range that the current entry has referred to, or 0. */
   usedUpTo: number
 }
-type Match = Omit<Reference, "distance">
+type Match = (body: Uint8Array, source: Source, distance: number) => Reference | undefined
 
 export class RecentBodies {
   /** Oldest first. */
   private sources: Array<Source> = []
   private kind = ""
+  /** Where the last match was found. The commands of a decision usually come from one batch. */
+  private matchedAt = 0
   /** The searches that have failed for a body of the current entry, and would fail for the rest. */
   private hasMissedView = false
   private hasMissedCopy = false
@@ -54,6 +56,7 @@ export class RecentBodies {
   /** Begins to write an entry. It will not be compared with others of its kind. */
   beginEntry(kind: string): void {
     this.kind = kind
+    this.matchedAt = 0
     this.hasMissedView = this.hasMissedCopy = false
   }
 
@@ -97,14 +100,16 @@ export class RecentBodies {
     this.sources = []
   }
 
-  private find(body: Uint8Array, match: typeof matchView): Reference | undefined {
+  private find(body: Uint8Array, match: Match): Reference | undefined {
     const { sources } = this
-    for (let at = 0; at < sources.length; at++) {
+    for (let i = 0; i < sources.length; i++) {
+      const at = (this.matchedAt + i) % sources.length
       const source = sources[at]!
-      const found = source.kind === this.kind ? undefined : match(body, source)
+      const found = source.kind === this.kind ? undefined : match(body, source, sources.length - at)
       if (found === undefined) continue
+      this.matchedAt = at
       source.usedUpTo = found.start + found.length
-      return { distance: sources.length - at, ...found }
+      return found
     }
     return undefined
   }
@@ -113,15 +118,15 @@ export class RecentBodies {
 const isUsed = ({ usedUpTo }: Source): boolean => usedUpTo > 0
 
 /** Matches a body that was decoded from the source, without comparing any bytes. */
-const matchView = (body: Uint8Array, { bytes }: Source): Match | undefined => {
+const matchView: Match = (body, { bytes }, distance) => {
   if (body.buffer !== bytes.buffer) return undefined
   const start = body.byteOffset - bytes.byteOffset
   if (start < 0 || start + body.length > bytes.length) return undefined
-  return { start, length: body.length, head: NO_BYTES, tail: NO_BYTES }
+  return { distance, start, length: body.length, head: NO_BYTES, tail: NO_BYTES }
 }
 
 /** The commands of a decision are in the order of their batch, so a search follows the last. */
-const matchCopy = (body: Uint8Array, { bytes, usedUpTo }: Source): Match | undefined => {
+const matchCopy: Match = (body, { bytes, usedUpTo }, distance) => {
   const searched = bytes.subarray(0, usedUpTo + SEARCH_BYTES)
   const found = findBytes(searched, body.subarray(PROBE.start, PROBE.end), usedUpTo)
   if (found < 0) return undefined
@@ -131,7 +136,7 @@ const matchCopy = (body: Uint8Array, { bytes, usedUpTo }: Source): Match | undef
   const length = countEqual(body.subarray(from), bytes.subarray(from + shift))
   if (2 * length < body.length) return undefined
   const [head, tail] = [body.subarray(0, from), body.subarray(from + length)]
-  return { start: from + shift, length, head, tail }
+  return { distance, start: from + shift, length, head, tail }
 }
 
 /** Returns the length of the common prefix. Bisection lets native code compare the bytes. */
