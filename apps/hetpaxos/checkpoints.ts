@@ -66,7 +66,7 @@ const recordOffer = (
   // checkpoints would keep the timer from ever firing.
   if (state.offered === undefined) {
     const lag = Batches.assessLag(lanes.slots, offer)
-    return [update.offered(offer), setTimer("catchUp", CATCH_UP_MS + lag.transferMs, lag)]
+    return [update.offered(offer), setTimer("catchUp", CATCH_UP_MS + lag.waitMs, lag)]
   }
   return offer.index < state.offered.index ? [] : [update.offered(offer)]
 }
@@ -83,6 +83,6 @@ export const catchUp = (
   const { applied } = lanes.slots
   if (offered === undefined || offered.index <= applied) return update.offered(undefined)
   const lag = Batches.assessLag(lanes.slots, offered, before)
-  const rearm = setTimer("catchUp", CATCH_UP_MS + lag.transferMs, lag)
+  const rearm = setTimer("catchUp", CATCH_UP_MS + lag.waitMs, lag)
   return lag.isClosingIn ? rearm : [fetch(offered), rearm]
 }

@@ -139,9 +139,9 @@ describe.each([4, 16])("tick of a replica that is behind a checkpoint (%d replic
     assert.deepStrictEqual(listFetches(1, 0), [applied + 1])
   })
 
-  it("fetches a large checkpoint only after a pause as long as its transfer", () => {
-    assert.deepStrictEqual(listFetches(1, 0, { length: 100 * 2 ** 20, waitedMs: 2_750 }), [])
-    assert.deepStrictEqual(listFetches(1, 0, { length: 100 * 2 ** 20, waitedMs: 3_000 }), [
+  it("fetches a large checkpoint only after a pause of a quarter of its transfer", () => {
+    assert.deepStrictEqual(listFetches(1, 0, { length: 100 * 2 ** 20, waitedMs: 500 }), [])
+    assert.deepStrictEqual(listFetches(1, 0, { length: 100 * 2 ** 20, waitedMs: 750 }), [
       applied + 1
     ])
   })

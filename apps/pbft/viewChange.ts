@@ -95,15 +95,15 @@ export const tick =
       isBehind || timer.backoff > 0 ? 0 : calls.count
     )
     const { catchUp } = state
-    const lane = { applied, window: getWindow(system) }
+    const lane = { applied, fetching: slots.fetching, window: getWindow(system) }
     const lag = Batches.assessLag(
       lane,
       isBehind ? offered : { index: applied, length: 0 },
       catchUp.lag
     )
     const waitedMs = catchUp.waitedMs + tickMs
-    const isPatient = slots.fetching === 0 && waitedMs <= lag.transferMs
-    const isOverdue = isPostponed && postponed.waitedMs > 2 * (tickMs + lag.transferMs)
+    const isPatient = slots.fetching === 0 && waitedMs <= lag.waitMs
+    const isOverdue = isPostponed && postponed.waitedMs > 2 * (tickMs + 4 * lag.waitMs)
     const steps = [
       directives.update.timer(timer),
       directives.update.throughput(throughput),

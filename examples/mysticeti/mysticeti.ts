@@ -291,7 +291,7 @@ const assessLag = (
   before?: Lag
 ) => {
   const lag = Batches.assessLag(lanes.log, { index: position!.index, length }, before)
-  return { ...lag, timer: setTimer("catchUp", timeoutMs + lag.transferMs, lag) }
+  return { ...lag, timer: setTimer("catchUp", timeoutMs + lag.waitMs, lag) }
 }
 
 /** Records a snapshot that a correct node has announced, if this node has not reached it. */

@@ -42,46 +42,52 @@ interface CheckpointContext {
   }
 }
 
+/** @inline */
+type LaneProgress = { readonly applied: number; readonly fetching: number; readonly window: number }
+
 /**
  * How far a node is behind a checkpoint, at one moment.
  * @inline
  */
 type Lag = {
-  /** The index that the node has applied. */
+  /** The index that the node has applied, or will have applied after its current transfer. */
   readonly applied: number
   /** The number of indexes from there to the checkpoint. */
   readonly behind: number
   /** Whether the node is catching up from messages, so that it should not fetch the snapshot. */
   readonly isClosingIn: boolean
-  /** The shortest time in which the node could fetch the snapshot, in milliseconds. */
-  readonly transferMs: number
+  /** A quarter of the shortest time that fetching the snapshot could take, in milliseconds. */
+  readonly waitMs: number
 }
 
 /**
  * Decides whether a node that is behind a checkpoint should fetch its snapshot.
  *
  * The others advance during each transfer, so a node that fetches whenever it pauses would never
- * catch up. Assess the lag again after `transferMs` or more, and fetch unless the node is closing
- * in. More than a window behind, it must reduce its lag for that. A Byzantine leader could
- * otherwise keep it behind, by sending it one old proposal at a time.
+ * catch up. Nor would one that waits too long, because the next transfer then takes as long as the
+ * last. Assess the lag again after `waitMs` or more, and fetch unless the node is closing in. More
+ * than a window behind, it must reduce its lag for that. A Byzantine leader could otherwise keep it
+ * behind, by sending it one old proposal at a time.
  *
  * @param lane the state machine's lane, such as `lanes.slots`
  * @param offered the latest snapshot that a correct node has announced
  * @param before the previous result, if there is one
  */
 export const assessLag = (
-  { applied, window }: { readonly applied: number; readonly window: number },
+  lane: LaneProgress,
   offered: Pick<SnapshotMetadata, "index" | "length">,
   before?: Lag
 ): Lag => {
+  const { window } = lane
+  const applied = Math.max(lane.applied, lane.fetching)
   const behind = offered.index - applied
   const isClosingIn =
     before !== undefined && applied > before.applied && (behind <= window || behind < before.behind)
-  const transferMs = Math.floor((1_000 * offered.length) / LIMITS.fetchBytesPerSecond)
-  return { applied, behind, isClosingIn, transferMs }
+  const waitMs = Math.floor((250 * offered.length) / LIMITS.fetchBytesPerSecond)
+  return { applied, behind, isClosingIn, waitMs }
 }
 
-/** The time that a node has to close in on a checkpoint, in addition to `transferMs`. */
+/** The time that a node has to close in on a checkpoint, in addition to `waitMs`. */
 const CATCH_UP_MS = 250
 
 /**
@@ -111,7 +117,7 @@ export interface Context<Lane extends string> extends CheckpointContext {
   readonly self: NodeId
   readonly system: QuorumSystem
   readonly state: ReadOnly<{ compacted: number } & Volatile>
-  readonly lanes: { readonly [name in Lane]: { readonly applied: number; readonly window: number } }
+  readonly lanes: { readonly [name in Lane]: LaneProgress }
   readonly persist: { readonly compacted: (index: number) => Directive }
   readonly update: { readonly [Field in keyof Volatile]: (value: Volatile[Field]) => Directive }
   readonly fetch: (offered: SnapshotMetadata & { from: Array<NodeId> }) => Directive
@@ -196,7 +202,7 @@ export const makeCheckpoints = <Lane extends string>(lane: Lane): Checkpoints<La
     catchUp: ({ state: { offered }, self, system, lanes, fetch, setTimer }, before) => {
       if (offered === undefined || offered.index <= lanes[lane].applied) return []
       const lag = assessLag(lanes[lane], offered, before)
-      const again = setTimer("catchUp", CATCH_UP_MS + lag.transferMs, lag)
+      const again = setTimer("catchUp", CATCH_UP_MS + lag.waitMs, lag)
       // The first nodes to announce the snapshot may have replaced it since.
       const from = system.members.filter((node) => node !== self)
       return lag.isClosingIn ? again : [again, fetch({ ...offered, from })]
@@ -216,7 +222,7 @@ export const makeCheckpoints = <Lane extends string>(lane: Lane): Checkpoints<La
           const offered = update.offered({ ...votes.value, index })
           if (known > applied) return offered
           const lag = assessLag(lanes[lane], { ...votes.value, index })
-          return [offered, setTimer("catchUp", CATCH_UP_MS + lag.transferMs, lag)]
+          return [offered, setTimer("catchUp", CATCH_UP_MS + lag.waitMs, lag)]
         },
         quorum: (context) => {
           const { round: index, state, lanes, update } = context
