@@ -526,6 +526,10 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     this.peers.get(peer)?.send(message)
   }
 
+  getQueuedBytes(peer: NodeId): number {
+    return this.peers.get(peer)?.queuedBytes ?? 0
+  }
+
   /** Also closes the channels with the most unread replies, if those exceed the node's limit. */
   sendToClient(route: Route, fullReply: Reply): void {
     const reply = this.toDigestReply(fullReply)

@@ -84,7 +84,7 @@ export interface NodeOptions<C extends EndpointChannel>
 
 /** The ports that a host implements. The endpoint implements the core's remaining ports. */
 export type NodePorts = EndpointPorts &
-  Omit<ReplicaPorts, "sendToPeer" | "sendToClient" | "disconnect">
+  Omit<ReplicaPorts, "sendToPeer" | "getQueuedBytes" | "sendToClient" | "disconnect">
 
 const COIN_SECRET_BYTES = 16
 
@@ -99,6 +99,7 @@ export const makeNode = <C extends EndpointChannel = EndpointChannel>(
     ports: {
       ...ports,
       sendToPeer: (peer, message) => endpoint.sendToPeer(peer, message),
+      getQueuedBytes: (peer) => endpoint.getQueuedBytes(peer),
       sendToClient: (route, reply) => endpoint.sendToClient(route, reply),
       disconnect: (member, detail) => endpoint.disconnect(member, detail)
     }

@@ -10,6 +10,8 @@ export interface ReplicaPorts {
   readonly clock: Clock
   /** Sends a message to `peer`. This is called only while the peer's link is up. */
   readonly sendToPeer: (peer: NodeId, message: PeerMessage) => void
+  /** Returns the size of the messages to `peer` that are still waiting in this node's queue. */
+  readonly getQueuedBytes?: (peer: NodeId) => number
   /** Sends a reply over the client connection that `route` numbers, or drops it if that is gone. */
   readonly sendToClient: (route: Route, reply: Reply) => void
   /**

@@ -275,7 +275,9 @@ export class ReplicaCore {
   /** Accepts every message except excess duplicates. Flow control bounds the peer's backlog. */
   receive(from: NodeId, message: PeerMessage): void {
     const isDuplicate = this.links.get(from)?.sequences.isDuplicate(message) === true
-    const input = { kind: "message", atMs: this.ports.clock.nowMs(), from, message } as const
+    const atMs = this.ports.clock.nowMs()
+    const queuedBytes = message.kind === "progress" ? (this.ports.getQueuedBytes?.(from) ?? 0) : 0
+    const input = { kind: "message", atMs, from, message, queuedBytes } as const
     if (isDuplicate && !this.accounts.recordFault(from, "duplicate"))
       this.accounts.chargeRejected(from, input, 0)
     else this.accounts.fromMember(from, input)

@@ -51,6 +51,8 @@ export type Input =
       readonly atMs: number
       readonly from: NodeId
       readonly message: PeerMessage
+      /** For a `progress` message, the size of the messages still queued for its sender. */
+      readonly queuedBytes?: number
     }
   | {
       readonly kind: "request"

@@ -546,7 +546,11 @@ describe("a request for messages by digest", () => {
     nodes.input(2, { kind: "turnEnd" })
     const [first, second] = [a, b].map((message) => ({ ...message, sequence: 0 }))
     expect(answers(nodes)).toEqual([first])
-    receive(nodes, 2, 1, { kind: "progress", received: 0, finished: 0 })
+    const message = { kind: "progress", received: 0, finished: 0 } as const
+    nodes.input(2, { kind: "message", from: 1, message, queuedBytes: 100 })
+    nodes.input(2, { kind: "turnEnd" })
+    expect(answers(nodes), "while the first is queued").toEqual([first])
+    receive(nodes, 2, 1, message)
     nodes.input(2, { kind: "turnEnd" })
     expect(answers(nodes)).toEqual([first, second])
   })
