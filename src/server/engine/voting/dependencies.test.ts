@@ -197,19 +197,26 @@ describe("a message with parents", () => {
     expect(texts(nodes, 1)).toContain("last")
   })
 
-  it("P14: is delayed by at most one tick if a silent author names the same parent", () => {
-    for (let turn = 0; turn < 8; turn++) {
-      const nodes = makeGroup()
-      nodes.settle()
-      nodes.engines.get(1)!.state.orphans.firstQuota = turn
-      const parent = signedBy(4, 0, "parent")
-      receiveAll(nodes, 1, signedBy(2, 0, "decoy", parent), signedBy(3, 0, "child", parent))
-      for (let i = 0; i < 2; i++) {
-        nodes.atMs += LIMITS.tickMs
-        nodes.input(1, { kind: "tick" })
+  it.each([
+    ["two ticks if a silent author names", 1, 3],
+    ["16 ticks if two silent authors name", 2, 17]
+  ])("P14: is delayed by at most %s the same parent", (_, silentCount, ticks) => {
+    for (const correct of [1, 2, 3])
+      for (let turn = 0; turn < 16; turn++) {
+        const nodes = makeGroup()
+        nodes.settle()
+        nodes.engines.get(4)!.state.orphans.turn = turn
+        const parent = signedBy(3, 0, "parent")
+        const silent = [1, 2, 3].filter((id) => id !== correct).slice(0, silentCount)
+        receiveAll(nodes, 4, signedBy(correct, 1, "child", parent))
+        for (let i = 1; i <= ticks; i++) {
+          // A new orphan in each tick avoids the backoff.
+          receiveAll(nodes, 4, ...silent.map((id) => signedBy(id, i, "decoy", parent)))
+          nodes.atMs += LIMITS.tickMs
+          nodes.input(4, { kind: "tick" })
+        }
+        expect(listDigestRequests(nodes, 4)).toContainEqual({ to: correct, names: 1 })
       }
-      expect(listDigestRequests(nodes, 1)).toContainEqual({ to: 3, names: 1 })
-    }
   })
 
   it("runs at the next tick if the protocol stores its parent outside of a handler", () => {
