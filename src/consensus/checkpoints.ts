@@ -56,7 +56,7 @@ type Lag = {
   readonly behind: number
   /** Whether the node is catching up from messages, so that it should not fetch the snapshot. */
   readonly isClosingIn: boolean
-  /** A quarter of the shortest time that fetching the snapshot could take, in milliseconds. */
+  /** The milliseconds to wait before the next assessment: a quarter of the fastest transfer. */
   readonly waitMs: number
 }
 

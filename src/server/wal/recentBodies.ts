@@ -53,7 +53,7 @@ export class RecentBodies {
   private hasMissedView = false
   private hasMissedCopy = false
 
-  /** Begins to write an entry. It will not be compared with others of its kind. */
+  /** Starts an entry. Copies occur in entries of different kinds, so only those are searched. */
   beginEntry(kind: string): void {
     this.kind = kind
     this.matchedAt = 0

@@ -18,7 +18,7 @@ import {
 const ATTACK_MS = 4_000
 const PRE_PREPARE = getMethodId("pbft.v1.Pbft/PrePrepare")
 
-/** Lets node 1's pre-prepares reach node 4 at most once per interval, and the rest at once. */
+/** Delivers one of node 1's pre-prepares to node 4 per interval. Other messages do not wait. */
 const throttleProposals = ({ world: { time, network } }: ScriptContext, intervalMs: number) => {
   const send = network.send.bind(network)
   const held: Array<PhaseMessage> = []

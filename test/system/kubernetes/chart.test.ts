@@ -162,7 +162,7 @@ it.concurrent("the documented commands back up a release, and recover it", async
   await expect(run(invalid)).rejects.toThrow("pre-upgrade")
   expect(await run("kubectl exec q-1 -- quorate status")).toMatch(/epoch 1\n/)
   await run(`kubectl delete pvc data-q-2 --wait=false\n${stop}`)
-  // In the old pod, the command could be killed after it has written its output.
+  // Wait for the new pod. If the old one died during `recover`, its files would block a retry.
   const state = "{.spec.containers[0].command[0]} {.status.phase}"
   await retry(`kubectl get pod q-1 --output 'jsonpath=${state}' | grep 'sleep Running'`)
   await retry(recover!)

@@ -10,6 +10,7 @@ import {
 import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
 import { encodeLane } from "../../../wire/messages/laneKey.ts"
 import { getMethodId, type PeerMessage } from "../../../wire/messages/message.ts"
+import type { PendingCallsView } from "../handlers/contexts.ts"
 
 const NOTHING = new Uint8Array(0)
 const makeRelayedRequest = (index = 1, overrides: object = {}) => ({
@@ -75,7 +76,7 @@ describe("requests under one ID", () => {
   const toRequest = (text: string) =>
     makeRelayedRequest(1, { body: jsonCodec.encode({ text }), clientKey, nonce, signature })
 
-  /** Relays requests to a node that refuses those with a question mark. */
+  /** Relays requests to a node whose handler refuses any text that contains "?". */
   const relay = (...texts: Array<string>) => {
     const protocol = makeProtocol(
       "op",
@@ -115,7 +116,8 @@ describe("requests under one ID", () => {
   })
 
   it("count as seen only if they are held, or no larger than a pending one", () => {
-    const { hasSeen } = (relay("bb", "????").shared as any).calls
+    const { shared } = relay("bb", "????")
+    const { hasSeen } = Reflect.get(shared, "calls") as PendingCallsView
     const seen = ["a", "aa", "aaa", "aaaa", "????"].filter((text) => hasSeen(toRequest(text)))
     expect(seen).toEqual(["a", "aa", "????"])
   })

@@ -58,7 +58,7 @@ export class RelayedCalls {
     return this.held.at(session, index).length > 0
   }
 
-  /** Returns true if this very request is held, or one that is pending and at least as large. */
+  /** Returns true if a held request under this ID is identical, or pending and no smaller. */
   covers({ session, index }: CallRef, body: Uint8Array): boolean {
     const standsFor = (call: CallState) =>
       call.number > 0 ? call.body.length >= body.length : bytesEqual(call.body, body)
