@@ -129,7 +129,7 @@ const commit = (
     const block = Proof.assumeVerified(Batches.unpack(BlockSchema, bytes))
     const snapshot = Batches.isCheckpoint(ref.height, lanes.blocks)
     if (snapshot) checkpoint ||= ref.height
-    decisions.push(apply(decodeCommands(block), { index: ref.height, snapshot }))
+    decisions.push(apply(toCommands(block), { index: ref.height, snapshot }))
     ref = getTip(getAncestors(block))
   }
   if (checkpoint <= state.decidedCheckpoint) return decisions
@@ -199,10 +199,10 @@ interface Progress {
 }
 const NO_PROGRESS: Progress = { call: 0, ended: 0, due: 0 }
 
-const decodeCommands = ({ requests }: Proof.Verified<Block>) =>
+const toCommands = ({ requests }: Proof.Verified<Block>) =>
   requests.flatMap((signed) => {
     const request = Proof.readRequest(HotStuff, "submit", signed)
-    return request === undefined ? [] : [{ command: request.message, call: request.call }]
+    return request === undefined ? [] : [{ command: signed.body, call: request.call }]
   })
 
 const blocks = {
