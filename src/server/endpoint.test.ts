@@ -118,6 +118,41 @@ it("ReplicaEndpoint withholds credit, and drops nothing, while verification lags
   expect(released).toEqual([3, 2])
 })
 
+it("ReplicaEndpoint counts the retransmissions in a channel's queue against the window", () => {
+  let nowMs = NOW_MS
+  const node = makeTestNode(() => nowMs, {
+    system: makeQuorumSystem([1, 2, 3], "crash"),
+    limits: { ...LIMITS, peerInFlightBytesMax: 1 }
+  })
+  bootNode(node)
+  node.endpoint.drain()
+  nowMs = OPENED_MS
+  const route = node.endpoint.openRoute({ send: () => {} })
+  const lane = makeSession(1, OPENED_MS)
+  for (const index of [1, 2]) {
+    const request = makeRequest("rb", "broadcast", { text: "a" }, { session: lane, index })
+    node.endpoint.handleClientMessage(route, request)
+  }
+  const sent: Array<Message> = []
+  const channel = { client: "", queuedBytes: 0, send: (it: Message) => sent.push(it), release() {} }
+  const port = node.endpoint.makePort()
+  port.onOpen(channel as never, makeHello(2))
+  /** Returns the indexes of the votes that the node sends in response. */
+  const receive = (message: Message): Array<number> => {
+    port.receive(channel as never, message)
+    node.endpoint.drain()
+    return sent.splice(0).flatMap((it) => (it.kind === "phase" ? [it.index] : []))
+  }
+  const acknowledge = (received: number) => receive({ kind: "progress", received, finished: 0 })
+  expect(receive({ kind: "retransmit", sequence: 0 })).toEqual([1])
+  expect([acknowledge(1), acknowledge(2)]).toEqual([[2], []])
+  expect(receive({ kind: "retransmitLane", lane, from: 1, to: 3 })).toEqual([1])
+  channel.queuedBytes = 100
+  expect(acknowledge(2)).toEqual([])
+  channel.queuedBytes = 0
+  expect(acknowledge(2)).toEqual([2])
+})
+
 it("P8: ReplicaEndpoint closes the channels with the most unread replies at the limit", () => {
   const node = start({ ...LIMITS, repliesUnreadBytesMax: 1_000 })
   const port = node.endpoint.makePort()
