@@ -7,8 +7,8 @@ import { PendingCalls } from "./pendingCalls.ts"
 const BODY = new Uint8Array(1_000_000)
 const LARGE = BODY.length
 
-const add = (calls: PendingCalls, client: string, bytes: number): CallState => {
-  const id = { session: { key: client }, index: calls.newest }
+const add = (calls: PendingCalls, client: string, bytes: number, more = {}): CallState => {
+  const id = { session: { key: client }, index: calls.newest, ...more }
   const call = { ...id, client, body: BODY.subarray(0, bytes), number: 0, holders: 0 } as CallState
   calls.add(call)
   return call
@@ -66,6 +66,23 @@ describe("the order of pending calls", () => {
       calls.delete(call, true)
     }
     expect(served).toBe("sasbsasb")
+  })
+
+  it("puts the oldest call first once a later call has been dropped", () => {
+    const calls = new PendingCalls()
+    add(calls, "a", LARGE)
+    const dropped = add(calls, "s", 10)
+    add(calls, "s", 10)
+    calls.delete(dropped)
+    expect(listClients(calls)).toBe("as")
+  })
+
+  it("charges a relayed call to the key that signed it, whatever its session", () => {
+    const calls = new PendingCalls()
+    const proof = { clientKey: Uint8Array.of(0xaa) }
+    const added = ["x", "y"].map((key) => add(calls, "", LARGE, { session: { key }, proof }))
+    added.push(add(calls, "aa", 10), add(calls, "b", LARGE))
+    expect(list(calls).map(({ call }) => added.indexOf(call))).toEqual([0, 3, 1, 2])
   })
 
   it("gives a new client no credit for the time in which it was idle", () => {

@@ -7,6 +7,7 @@
  * Invariant: numbers only increase, so a call that is removed and added again gets a new number.
  */
 import { assert } from "../../../base/assert.ts"
+import { toHex } from "../../../base/bytes.ts"
 import { RingMap } from "../../../base/ringMap.ts"
 import type { CallState } from "../handlers/method.ts"
 import { type Bounds, type CallCursor, extendCursor, FairQueue, isCovered } from "./fairQueue.ts"
@@ -17,8 +18,9 @@ const RING_CALLS = 4_096
 /** A relayed call moves only if that saves it this much, so that correct members reorder none. */
 const EXPEDITED_BYTES_MIN = 1_048_576
 
-/** The client of a relayed call may be unknown. */
-const getClient = ({ client, session }: CallState): string => client || session.key
+/** A relayed call has no client. Its key stands in if it is signed, because sessions are free. */
+const getClient = ({ client, proof, session }: CallState): string =>
+  client || (proof === undefined ? session.key : toHex(proof.clientKey))
 
 /**
  * The calls that a protocol has accepted but not yet answered. A call whose latest attempt was
@@ -39,7 +41,7 @@ export class PendingCalls {
   newest = 0
   /** The total size of the pending calls' requests. */
   bytes = 0
-  /** Whether a later call has been answered since the oldest call became the oldest. */
+  /** Whether a later call has been answered or dropped since the oldest call became the oldest. */
   isOldestOvertaken = false
   /** Omits the calls that were dropped, because a client can cause any number of those. */
   endedCount = 0
@@ -103,7 +105,7 @@ export class PendingCalls {
       this.endedCount++
       this.endedBytes += call.body.length
     }
-    this.isOldestOvertaken = call.number > this.first && (isAnswered || this.isOldestOvertaken)
+    this.isOldestOvertaken = call.number > this.first
     this.bytes -= call.body.length
     this.countRequest(call, -1)
     this.queue.delete(this.expedited.get(call) ?? getClient(call), call, isAnswered)
