@@ -110,7 +110,8 @@ export const countBatch = (
   const snapshot = isDue || total >= CHECKPOINT_BYTES
   const bytes = snapshot ? 0 : total
   const counted = bytes === state.counted.bytes ? [] : persist.counted({ slot, bytes })
-  return { snapshot, counting: [update.lastCommitted(slot), counted] }
+  const committed = update.committedBytes(state.committedBytes + batchBytes)
+  return { snapshot, counting: [update.lastCommitted(slot), committed, counted] }
 }
 
 /** Returns true if the replica may take a checkpoint after this slot, which replaces its last. */

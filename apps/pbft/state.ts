@@ -77,6 +77,8 @@ export interface Volatile {
   lastRelayedCall: Service.CallCursor
   /** See `unseenBytes` in viewTimer.ts. */
   unseenBytes: number
+  /** See `committedBytes` in throughputMonitor.ts. */
+  committedBytes: number
   /** A postponed tick: the slot that the replica must first reach, and the time that has passed. */
   postponed: { readonly slot: number; readonly waitedMs: number } | undefined
   timer: ViewTimer
@@ -139,6 +141,7 @@ export const initialVolatile = (): Volatile => ({
   catchUp: { waitedMs: 0 },
   lastRelayedCall: 0,
   unseenBytes: 0,
+  committedBytes: 0,
   postponed: undefined,
   timer: startTimer(0, true),
   throughput: INITIAL_THROUGHPUT

@@ -18,7 +18,8 @@ const sample = (initial: Throughput, ...periods: ReadonlyArray<Period>) => {
       calls += ending
       bytes += ending * bytesEach
       waitedMs += 250 * open
-      states.push(sampleThroughput(states.at(-1)!, { calls, bytes, waitedMs }, Math.ceil(open)))
+      const totals = { calls, bytes, committedBytes: bytes, waitedMs }
+      states.push(sampleThroughput(states.at(-1)!, totals, Math.ceil(open)))
     }
   return states.slice(1)
 }

@@ -22,9 +22,14 @@ interface Work {
   readonly waitedMs: number
 }
 
+interface Totals extends Work {
+  /** The size of the batches that have committed. */
+  readonly committedBytes: number
+}
+
 export interface Throughput {
   /** The work that had ended when the current measurement began. */
-  readonly completed: Work
+  readonly completed: Totals
   /** The number of ticks in the current measurement. */
   readonly ticks: number
   /** The measurement in which the most calls ended. */
@@ -43,7 +48,7 @@ const PROBATION_TICKS = 16 * SAMPLE_TICKS
 const NO_WORK: Work = { calls: 0, bytes: 0, waitedMs: 0 }
 
 export const INITIAL_THROUGHPUT: Throughput = {
-  completed: NO_WORK,
+  completed: { ...NO_WORK, committedBytes: 0 },
   ticks: 0,
   peak: NO_WORK,
   probationTicks: 0,
@@ -56,14 +61,23 @@ export const INITIAL_THROUGHPUT: Throughput = {
  * @param completed the work that has ended at this replica since it started
  * @param open the number of calls that are currently open
  */
-export const sampleThroughput = (before: Throughput, completed: Work, open: number): Throughput => {
+export const sampleThroughput = (
+  before: Throughput,
+  completed: Totals,
+  open: number
+): Throughput => {
   const { peak, ticks } = before
   const current = { ...before, probationTicks: Math.max(0, before.probationTicks - 1), slow: false }
   const next = { ...current, completed, ticks: 0 }
   if (open === 0) return next
   if (ticks < SAMPLE_TICKS) return { ...current, ticks: ticks + 1 }
   const calls = completed.calls - before.completed.calls
-  const bytes = completed.bytes - before.completed.bytes
+  // A client can inflate the first count, by sending this replica a larger request under the same
+  // ID. The primary can inflate the second, by proposing requests twice.
+  const bytes = Math.min(
+    completed.bytes - before.completed.bytes,
+    completed.committedBytes - before.completed.committedBytes
+  )
   const waitedMs = completed.waitedMs - before.completed.waitedMs
   if (calls >= peak.calls) return { ...next, peak: { calls, bytes, waitedMs } }
   // Low throughput is the primary's fault only if the load has not dropped too.

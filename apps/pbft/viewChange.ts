@@ -91,7 +91,12 @@ export const tick =
     // Throughput is compared only at the base timeout, because a backoff indicates a slow network.
     const throughput = sampleThroughput(
       expected,
-      { calls: calls.endedCount, bytes: calls.endedBytes, waitedMs: calls.waitedMs },
+      {
+        calls: calls.endedCount,
+        bytes: calls.endedBytes,
+        committedBytes: state.committedBytes,
+        waitedMs: calls.waitedMs
+      },
       isBehind || timer.backoff > 0 ? 0 : calls.count
     )
     const { catchUp } = state

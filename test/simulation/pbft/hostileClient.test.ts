@@ -154,6 +154,22 @@ it.each(Object.entries(LOADS))(
   (_, loads) => expect(runAttack(sendLoads(loads), false, 6_000).reason).toBeUndefined()
 )
 
+it("nor for missing a record in bytes, which a client has faked at one backup", () => {
+  const [decoy, large] = [encodePut("v".repeat(200_000)), encodePut("v".repeat(500_000))]
+  const attack = ({ send, after }: Attacker) => {
+    let last = 1
+    const takeId = () => ({ index: ++last, ackedBelow: Math.max(1, last - 150) })
+    for (let atMs = 200; atMs < 2_600; atMs += 10) {
+      const id = takeId()
+      after(atMs, () => send([2], { ...id, body: decoy }))
+      after(atMs + 40, () => send([1, 3, 4], id))
+    }
+    for (let atMs = 2_800; atMs < 9_500; atMs += 115)
+      after(atMs, () => send(ALL, { ...takeId(), body: large }))
+  }
+  expect(runAttack(attack, false, 6_000, {}, 80).reason).toBeUndefined()
+})
+
 it.each([
   ["a small call behind a backlog that only the primary has", 12, 1],
   ["a large call behind such a backlog", 12, 1_000_000],
