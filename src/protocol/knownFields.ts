@@ -226,9 +226,17 @@ class Scanner {
   }
 
   private packed(field: DescField, depth: number): void {
+    const { reader } = this
     const end = this.blockEnd()
+    const wireType = getWireType(field)
     if (!this.isBefore(end)) this.countElement(0)
-    while (this.isBefore(end)) this.value(field, getWireType(field), depth)
+    // An attacker can send a number per byte, and `value` takes twice as long as decoding one.
+    if (field.enum === undefined || this.skipsUnknown) {
+      let count = 0
+      for (; reader.ok && reader.at < end; count++) reader.skip(wireType)
+      if (wireType === WireType.Varint) this.countElement(NUMBER_BYTES * count, count)
+    }
+    while (this.isBefore(end)) this.value(field, wireType, depth)
   }
 
   private value(field: DescField, wireType: WireType, depth: number): void {
