@@ -18,7 +18,7 @@ const RING_CALLS = 4_096
 /** A relayed call moves only if that saves it this much, so that correct members reorder none. */
 const EXPEDITED_BYTES_MIN = 1_048_576
 
-/** A relayed call has no client. Its key stands in if it is signed, because sessions are free. */
+/** A relayed call names no client. Prefer its key to its session, because sessions are free. */
 const getClient = ({ client, proof, session }: CallState): string =>
   client || (proof === undefined ? session.key : toHex(proof.clientKey))
 
