@@ -51,6 +51,11 @@ it("the monitor does not flag a primary that serves fewer but larger calls", () 
   expect(findsSlow(fast, [40, 8, 1, 2_500])).toBe(false)
 })
 
+it.each(["bytes", "committedBytes"])("the monitor ignores an inflated count of %s", (count) => {
+  const totals = { calls: 10, bytes: 100, committedBytes: 100, waitedMs: 1, [count]: 1_000 }
+  expect(sampleThroughput({ ...INITIAL_THROUGHPUT, ticks: 8 }, totals, 1).peak.bytes).toBe(100)
+})
+
 it("the monitor does not flag a primary that recovers once the calls are relayed to it", () => {
   const states = sample(fast, [9, 8, 1], [135, 8, 50])
   expect(states.some(({ slow }) => slow)).toBe(false)

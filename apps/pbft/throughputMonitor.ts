@@ -72,8 +72,8 @@ export const sampleThroughput = (
   if (open === 0) return next
   if (ticks < SAMPLE_TICKS) return { ...current, ticks: ticks + 1 }
   const calls = completed.calls - before.completed.calls
-  // A client can inflate the first count, by sending this replica a larger request under the same
-  // ID. The primary can inflate the second, by proposing requests twice.
+  // A client can inflate `bytes` by sending this replica a larger request under the same ID.
+  // The primary can inflate `committedBytes` by proposing a request twice.
   const bytes = Math.min(
     completed.bytes - before.completed.bytes,
     completed.committedBytes - before.completed.committedBytes
