@@ -36,8 +36,8 @@ export interface Bug {
    * such a test or a counterexample.
    */
   readonly regressionTest?: { readonly file: string; readonly title: string }
-  /** Ways to show the bug other than the default simulation, by name. */
-  readonly counterexamples?: { readonly [name: string]: Counterexample }
+  /** Shows a rare bug. Other bugs have none, because the tests search for them. */
+  readonly counterexample?: Counterexample
 }
 
 /** The bugs of one protocol, with the test that its author would write. */

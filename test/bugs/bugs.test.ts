@@ -25,7 +25,8 @@ for (const { name, suite, edits, violation } of bugs.filter((bug) => !bug.isRare
     passed.add(`${suite} ${seed}`)
   })
 
-for (const { name, suite, edits } of bugs.filter((bug) => bug.isRare))
+// counterexamples.test.ts applies the edits of the other rare bugs.
+for (const { name, suite, edits } of bugs.filter((bug) => bug.isRare && !bug.counterexample))
   it(`the edits of ${name} apply`, async () => {
     await expect(loadSuite(suite, edits)).resolves.toHaveProperty(["bugs", name])
   })

@@ -1,20 +1,14 @@
-/** Scripted attacks and model-checker runs that show the bugs of ../protocols/pbft.ts. */
+/** Scripted attacks that show the rare bugs of ../protocols/pbft.ts. */
 
-import assert from "node:assert"
 import { create, toBinary } from "@bufbuild/protobuf"
 import * as Effect from "effect/Effect"
-import { ModelChecker, operation } from "quorate/testing"
+import { operation } from "quorate/testing"
 import { makeClient } from "../../../apps/pbft/client.ts"
-import { pbft } from "../../../apps/pbft/protocol.ts"
 import { NULL_DIGEST } from "../../../apps/pbft/state.ts"
 import { store } from "../../../apps/pbft/store.ts"
-import { startTimer } from "../../../apps/pbft/viewTimer.ts"
 import { RelayedSchema, VoteSchema } from "../../../gen/pbft/v1/pbft_pb.ts"
-import type { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
 import { flattenStep } from "../../../src/server/engine/types/directive.ts"
 import type { ScriptContext } from "../../../src/testing/internal.ts"
-import { withWindow } from "../../sim/protocols.ts"
-import { BYZANTINE_PRIMARY } from "../../sim/smallGroups.ts"
 import {
   CHECKPOINT_EVERY,
   dropMessages,
@@ -31,61 +25,15 @@ import {
   writer
 } from "../../simulation/pbft/byzantine.ts"
 import type { Counterexample } from "../bug.ts"
+import { trySeeds } from "./runScript.ts"
 
 /** A script fixes the faults, but the seed still determines the order of concurrent messages. */
 const SEEDS = 10
 
-const scripted = (scenario: ScenarioOptions): { "a script": Counterexample } => ({
-  "a script": () => {
-    for (let seed = 1; seed <= SEEDS; seed++) {
-      const { reason } = runScenario({ ...scenario, seed })
-      if (reason !== undefined) return reason
-    }
-    return undefined
-  }
-})
-
-/** Enough to find each bug. The correct protocol has too many states for a complete search. */
-const STATES_MAX = 5_000
-
-/** A model-checked group with two puts. No node is Byzantine, so any majority is a quorum. */
-interface SmallGroup extends ModelChecker.Options<Pbft> {
-  /** The length of the shortest counterexample. */
-  readonly steps: number
-  /** The window size. With a window of two, every slot has a checkpoint. */
-  readonly slots?: number
-}
-
-/** Makes a node leave its view at the first tick. Agreement must not depend on the timeout. */
-const impatient = withContext(({ state }) => ({
-  state: {
-    ...state,
-    timer: { ...startTimer(state.view, state.active), waited: 1, awaited: [1, 2, 3] }
-  }
-}))
-
-const modelChecked = ({
-  steps,
-  slots,
-  ...group
-}: SmallGroup): { "the model checker": Counterexample } => ({
-  "the model checker": () => {
-    const { spec } = overrideHandlers({ tick: impatient }, pbft(store))
-    const protocol = { ...pbft(store), spec: slots === undefined ? spec : withWindow(spec, slots) }
-    const { calls } = BYZANTINE_PRIMARY
-    const options = { byzantine: [], calls, cpuSecondsMax: 300, statesMax: STATES_MAX, ...group }
-    return ModelChecker.check(protocol, options).pipe(
-      Effect.match({
-        onSuccess: () => undefined,
-        onFailure: ({ trace, reason, message }) => {
-          assert.strictEqual(trace.length, steps, message)
-          return reason
-        }
-      }),
-      Effect.runPromise
-    )
-  }
-})
+const scripted =
+  (scenario: ScenarioOptions): Counterexample =>
+  () =>
+    trySeeds(SEEDS, (seed) => runScenario({ ...scenario, seed }).reason)
 
 const doNothing: Handler = ({ wait }) => wait
 
@@ -128,21 +76,6 @@ const patientPut = operation(
   entry,
   makeClient(store, { timeout: 30_000 }).submit({ operation: { case: "put", value: entry } })
 )
-
-export const smallOrderingQuorum = modelChecked({
-  nodes: 3,
-  recipients: (call) => [call + 1],
-  timers: [0, 1, 0],
-  steps: 4
-})
-
-/** The second primary proposes both calls at once. */
-export const batchOrderDiffers = modelChecked({
-  nodes: 2,
-  recipients: () => [2],
-  timers: [0, 1],
-  steps: 12
-})
 
 /** Node 3 receives enough invented requests to leave no capacity for the real call. */
 export const noPrepareEcho = scripted({
@@ -187,29 +120,12 @@ export const restartResumesOldView = scripted({
   clients: [startAfter(600, patientPut)]
 })
 
-export const watermarkOffByOne = modelChecked({ nodes: 1, slots: 2, steps: 1 })
-
-export const smallCheckpointQuorum = modelChecked({
-  nodes: 2,
-  slots: 2,
-  recipients: () => [1],
-  timers: [1, 0],
-  steps: 5
-})
-
 /** The primary is silent, and the timer of node 4 never expires, so a quorum needs its echo. */
 export const noSuspicionEcho = scripted({
   protocol: overrideHandlers({
     tick: ({ self }, correct) => (self === 4 ? [] : correct())
   }),
   attack: dropMessages(() => true)
-})
-
-export const viewChangeOmitsPrepared = modelChecked({
-  nodes: 2,
-  recipients: (call) => [call + 1],
-  timers: [0, 1],
-  steps: 15
 })
 
 /** Node 1 presents unsigned certificates for null requests, although node 3 has committed. */

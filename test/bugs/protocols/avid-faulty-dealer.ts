@@ -19,7 +19,7 @@ export const suite = defineSuite(
       edits: { [AVID]: [["isConsistent(votes.matching, group)", "true"]] },
       violation: /agreement/,
       isRare: true,
-      counterexamples: { "a script": dealInconsistently }
+      counterexample: dealInconsistently
     },
     "avid-no-amplification": {
       summary: "A node does not send `ready` after f + 1 `ready` messages",

@@ -51,7 +51,7 @@ export const suite = defineSuite(
       },
       violation: STALL,
       isRare: true,
-      counterexamples: { "a script": steerAgainstCoin }
+      counterexample: steerAgainstCoin
     },
     "binary-agreement-unaccepted-votes": {
       summary: "A vote counts toward the quorum although its value is not in `bin_values`",
@@ -74,7 +74,7 @@ export const suite = defineSuite(
       edits: { [AGREEMENT]: [["undefined) return wait", "undefined) return []"]] },
       violation: STALL,
       isRare: true,
-      counterexamples: { "a script": revealCoinEarly }
+      counterexample: revealCoinEarly
     },
     "binary-agreement-decides-against-coin": {
       summary: "A node decides the only value that it has collected, whatever the coin",

@@ -24,7 +24,7 @@ export const suite = defineSuite(
       edits: { [PAXOS]: [["persist.round(message.round),", ""]] },
       violation: /agreement/,
       isRare: true,
-      counterexamples: { "the model checker": checkThreeRounds(15) }
+      counterexample: checkThreeRounds(15)
     },
     "classic-paxos-first-proposal": {
       summary: "An acceptor reports the first proposal that it accepted instead of the last",
@@ -34,7 +34,7 @@ export const suite = defineSuite(
       },
       violation: /agreement/,
       isRare: true,
-      counterexamples: { "the model checker": checkThreeRounds(15) }
+      counterexample: checkThreeRounds(15)
     },
     "classic-paxos-stale-round": {
       summary: "An acceptor does not record the new round when it accepts the same value again",
@@ -49,7 +49,7 @@ export const suite = defineSuite(
       },
       violation: /agreement/,
       isRare: true,
-      counterexamples: { "the model checker": checkFourRounds(18) }
+      counterexample: checkFourRounds(18)
     }
   }
 )

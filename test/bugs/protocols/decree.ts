@@ -38,7 +38,7 @@ export const suite = defineSuite(
       },
       violation: /agreement/,
       isRare: true,
-      counterexamples: { "the model checker": checkWithRestart(12) }
+      counterexample: checkWithRestart(12)
     }
   }
 )

@@ -58,7 +58,7 @@ export const suite: Suite = defineSuite(
       },
       violation: /liveness/,
       isRare: true,
-      counterexamples: { "a script": () => scripts.equivocateInLateBallot(suite) }
+      counterexample: () => scripts.equivocateInLateBallot(suite)
     },
     "hetpaxos-decision-without-votes": {
       summary: "A node that decides does not pass on the votes, which its peers may have missed",
@@ -66,7 +66,7 @@ export const suite: Suite = defineSuite(
       edits: { [PROTOCOL]: [["getDecidingVotes(open.slot).map(fromHex)", "[]"]] },
       violation: /liveness/,
       isRare: true,
-      counterexamples: { "a script": () => scripts.showVoteToOneNode(suite) }
+      counterexample: () => scripts.showVoteToOneNode(suite)
     },
     "hetpaxos-caught-disconnects": {
       summary: "One caught acceptor disconnects the learners, even if a safe set remains",
@@ -74,7 +74,7 @@ export const suite: Suite = defineSuite(
       edits: { [DAG]: [["!intersectsAll(trust[a]![b]!, past.caught)", "past.caught === 0"]] },
       violation: DIVERGENCE,
       isRare: true,
-      counterexamples: { "a script": () => scripts.getCaughtAfterDecision(suite) }
+      counterexample: () => scripts.getCaughtAfterDecision(suite)
     },
     "hetpaxos-buried-by-ballot": {
       summary: "A higher ballot buries a vote, even if that ballot has only promises",
@@ -90,7 +90,7 @@ export const suite: Suite = defineSuite(
       },
       violation: DIVERGENCE,
       isRare: true,
-      counterexamples: { "a script": () => scripts.proposeAfterDecision(suite) }
+      counterexample: () => scripts.proposeAfterDecision(suite)
     }
   }
 )

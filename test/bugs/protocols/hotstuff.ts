@@ -28,7 +28,7 @@ export const suite = defineSuite(
       },
       violation: /agreement|durability|conflicting/,
       isRare: true,
-      counterexamples: { "a script": () => forkAfterHiddenProposal(3) }
+      counterexample: () => forkAfterHiddenProposal(3)
     },
     "hotstuff-no-lock": {
       summary: "A node votes for a block that conflicts with its lock",
@@ -36,7 +36,7 @@ export const suite = defineSuite(
       edits: { [HOTSTUFF]: [[" && !isAbove(state.locked, getTip(chain))", ""]] },
       violation: /agreement|durability|conflicting/,
       isRare: true,
-      counterexamples: { "a script": () => forkAfterHiddenProposal(4) }
+      counterexample: () => forkAfterHiddenProposal(4)
     },
     "hotstuff-lock-not-persisted": {
       summary: "A node loses its lock when it restarts",
@@ -50,7 +50,7 @@ export const suite = defineSuite(
       },
       violation: /agreement|durability|conflicting/,
       isRare: true,
-      counterexamples: { "a script": () => forkAfterHiddenProposal(4, [2, 3, 4]) }
+      counterexample: () => forkAfterHiddenProposal(4, [2, 3, 4])
     },
     "hotstuff-restart-without-timer": {
       summary: "A node that restarts after it has voted runs no view timer until the next view",

@@ -31,7 +31,7 @@ export const suite = defineSuite(
       edits: { [STATE]: [["followedMs: 0,", "followedMs: Number.NEGATIVE_INFINITY,"]] },
       violation: /not linearizable|stale read/,
       isRare: true,
-      counterexamples: { "a script": failOver }
+      counterexample: failOver
     }
   }
 )

@@ -68,7 +68,7 @@ export const suite: Suite = defineSuite(
       edits: { [DAG]: [["let anchorRound = round + 3", "let anchorRound = round + 2"]] },
       violation: DIVERGENCE,
       isRare: true,
-      counterexamples: { "a script": () => scripts.hideThirdCertificate(suite) }
+      counterexample: () => scripts.hideThirdCertificate(suite)
     },
     "mysticeti-unlinked-certificate": {
       summary: "The indirect rule accepts a certificate that is not in the anchor's history",

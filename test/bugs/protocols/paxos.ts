@@ -1,7 +1,7 @@
 import { paxos } from "../../../apps/paxos/protocol.ts"
 import { counter, toAddition } from "../../../examples/simplex/counter.ts"
 import { defineSuite } from "../bug.ts"
-import { checkQuorums, checkTwoLeaders } from "../counterexamples/paxos.ts"
+import { checkTwoLeaders } from "../counterexamples/paxos.ts"
 
 const PAXOS = "apps/paxos/paxos.ts"
 const ELECTION = "apps/paxos/election.ts"
@@ -23,36 +23,31 @@ export const suite = defineSuite(
       summary: "A learner decides a slot with a single vote",
       source: "Lamport, 2001, section 2.3",
       edits: { [PAXOS]: [["accept: ({ index: slot", "oneCorrect: ({ index: slot"]] },
-      violation: /agreement|durability|conflicting|at most once|quorum: /,
-      counterexamples: { "the model checker": checkTwoLeaders(8), "the quorum check": checkQuorums }
+      violation: /agreement|durability|conflicting|at most once|quorum: /
     },
     "paxos-single-promise": {
       summary: "A candidate becomes the leader with a single promise",
       source: "Lamport, 2001, section 2.2, phase 2a",
       edits: { [PAXOS]: [["elect: ({", "oneCorrect: ({"]] },
-      violation: DIVERGENCE,
-      counterexamples: { "the model checker": checkTwoLeaders(8) }
+      violation: DIVERGENCE
     },
     "paxos-accept-old-ballot": {
       summary: "An acceptor accepts a proposal although it has promised a higher ballot",
       source: "Lamport, 2001, section 2.2, P1a",
       edits: { [PAXOS]: [['if (ballot < state.promised) return ignore("stale ballot")', ""]] },
-      violation: /agreement|durability|conflicting|at most once|liveness/,
-      counterexamples: { "the model checker": checkTwoLeaders(12) }
+      violation: /agreement|durability|conflicting|at most once|liveness/
     },
     "paxos-ignore-reports": {
       summary: "A new leader proposes no-ops instead of the reported values",
       source: "Lamport, 2001, section 2.2, P2c",
       edits: { [PAXOS]: [["highest!.batch", "NO_OP"]] },
-      violation: DIVERGENCE,
-      counterexamples: { "the model checker": checkTwoLeaders(12) }
+      violation: DIVERGENCE
     },
     "paxos-promise-omits-accepted": {
       summary: "A promise reports no accepted proposals",
       source: "Lamport, 2001, section 2.2, phase 1b",
       edits: { [PAXOS]: [["{ lastAccepted } = state", "lastAccepted = 0"]] },
-      violation: DIVERGENCE,
-      counterexamples: { "the model checker": checkTwoLeaders(12) }
+      violation: DIVERGENCE
     },
     "paxos-promise-omits-applied": {
       summary: "A promise omits the slots that the acceptor has applied",
@@ -64,7 +59,7 @@ export const suite = defineSuite(
       },
       violation: DIVERGENCE,
       isRare: true,
-      counterexamples: { "the model checker": checkTwoLeaders(12) }
+      counterexample: checkTwoLeaders(12)
     },
     "paxos-no-failover": {
       summary: "A node that has followed a leader never starts an election",

@@ -48,8 +48,7 @@ export const suite = defineSuite(
           ["persist.time(time) : []]\n  }", "persist.time(time) : []] } }"]
         ]
       },
-      violation: UNSAFE,
-      counterexamples: show.smallOrderingQuorum
+      violation: UNSAFE
     },
     "pbft-prepared-is-committed": {
       summary: "A replica treats a prepared batch as committed",
@@ -80,8 +79,7 @@ export const suite = defineSuite(
           ["apply(commands,", "apply(arrange(commands, context),"]
         ]
       },
-      violation: UNSAFE,
-      counterexamples: show.batchOrderDiffers
+      violation: UNSAFE
     },
     "pbft-no-prepare-echo": {
       summary: "A replica that cannot admit a request does not join f + 1 peers in preparing it",
@@ -89,7 +87,7 @@ export const suite = defineSuite(
       edits: { [ORDERING]: [["isSupported ? forward.prepare(votes.value) : []", "[]"]] },
       violation: STALLED,
       isRare: true,
-      counterexamples: show.noPrepareEcho
+      counterexample: show.noPrepareEcho
     },
     "pbft-votes-in-old-view": {
       summary: "A replica keeps voting in a view that it has left",
@@ -135,8 +133,7 @@ export const suite = defineSuite(
       summary: "A stable checkpoint advances the low water mark one slot too far",
       source: "Castro and Liskov, 1999, section 4.3",
       edits: { [CHECKPOINTS]: [["stable.round + 1", "stable.round + 2"]] },
-      violation: /set the low watermark of lane "slots" to \d+, which is beyond the next index/,
-      counterexamples: show.watermarkOffByOne
+      violation: /set the low watermark of lane "slots" to \d+, which is beyond the next index/
     },
     "pbft-small-checkpoint-quorum": {
       summary: "A checkpoint becomes stable with f + 1 votes",
@@ -144,8 +141,7 @@ export const suite = defineSuite(
       edits: {
         [CHECKPOINTS]: [["votes.agreed(system.quorum)", "votes.agreed(system.oneCorrect)"]]
       },
-      violation: /"isValid" check|liveness/,
-      counterexamples: show.smallCheckpointQuorum
+      violation: /"isValid" check|liveness/
     },
     "pbft-unvouched-snapshot": {
       summary: "A replica fetches a snapshot that only one replica has announced",
@@ -193,14 +189,13 @@ export const suite = defineSuite(
       edits: { [VIEW_CHANGE]: [["highestRound(system.oneCorrect)", "highestRound(system.all)"]] },
       violation: STALLED,
       isRare: true,
-      counterexamples: show.noSuspicionEcho
+      counterexample: show.noSuspicionEcho
     },
     "pbft-view-change-omits-prepared": {
       summary: "A ViewChange message contains no prepared certificates",
       source: "Castro and Liskov, 1999, section 4.4",
       edits: { [VIEW_CHANGE]: [["[...prepared]", "[]"]] },
-      violation: UNSAFE,
-      counterexamples: show.viewChangeOmitsPrepared
+      violation: UNSAFE
     },
     "pbft-view-change-omits-executed": {
       summary: "A ViewChange message omits the certificates of slots that the replica has executed",
@@ -232,7 +227,7 @@ export const suite = defineSuite(
       },
       violation: UNSAFE,
       isRare: true,
-      counterexamples: show.unverifiedPreparedCertificate
+      counterexample: show.unverifiedPreparedCertificate
     },
     "pbft-first-prepared-certificate": {
       summary: "A new view adopts a slot's first certificate, not the one from the highest view",
@@ -273,7 +268,7 @@ export const suite = defineSuite(
       },
       violation: UNSAFE,
       isRare: true,
-      counterexamples: show.proposalBelowCheckpoint
+      counterexample: show.proposalBelowCheckpoint
     },
     "pbft-restart-forgets-prepared": {
       summary: "A replica keeps its prepared certificates only in memory",
@@ -310,7 +305,7 @@ export const suite = defineSuite(
       },
       violation: UNSAFE,
       isRare: true,
-      counterexamples: show.restartResumesOldView
+      counterexample: show.restartResumesOldView
     }
   }
 )

@@ -20,7 +20,7 @@ export const suite = defineSuite(
       edits: { "examples/mistakes/raft.ts": [["entry.round < round", "entry.round > round"]] },
       violation: /agreement/,
       isRare: true,
-      counterexamples: { "the model checker": check(18) }
+      counterexample: check(18)
     }
   }
 )

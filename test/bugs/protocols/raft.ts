@@ -40,7 +40,7 @@ export const suite = defineSuite(
       edits: { [RAFT]: [["CANDIDATE || term !== state.currentTerm)", "CANDIDATE)"]] },
       violation: /agreement|durability|conflicting/,
       isRare: true,
-      counterexamples: { "a script": delayVotes }
+      counterexample: delayVotes
     },
     "raft-term-not-persisted": {
       summary: "A restarted node takes its term from its last log entry",
@@ -56,7 +56,7 @@ export const suite = defineSuite(
       },
       violation: /agreement|durability|conflicting/,
       isRare: true,
-      counterexamples: { "a script": restartVoter }
+      counterexample: restartVoter
     },
     "raft-ack-before-sync": {
       summary: "A follower acknowledges an entry before the entry is durable",
@@ -64,7 +64,7 @@ export const suite = defineSuite(
       edits: { [RAFT]: [["appended: {", "appended: { sendBeforeSync: true,"]] },
       violation: /agreement|durability|conflicting/,
       isRare: true,
-      counterexamples: { "a script": restartBeforeSync }
+      counterexample: restartBeforeSync
     },
     "raft-restart-without-timer": {
       summary:

@@ -46,7 +46,7 @@ export const suite = defineSuite(
       edits: { [TENDERMINT]: [["id: votesFor ? id : NIL", "id"]] },
       violation: /agreement|durability|conflicting/,
       isRare: true,
-      counterexamples: { "the model checker": checkTwoRounds(13) }
+      counterexample: checkTwoRounds(13)
     },
     "tendermint-small-quorum": {
       summary: "A node locks and decides a value with f + 1 votes",
@@ -74,7 +74,7 @@ export const suite = defineSuite(
       },
       violation: /agreement|durability|conflicting/,
       isRare: true,
-      counterexamples: { "a script": restartLockedNode }
+      counterexample: restartLockedNode
     }
   }
 )
