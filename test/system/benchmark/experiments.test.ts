@@ -133,27 +133,32 @@ it("keeps the engine out of the modules that a bundle initializes lazily", async
 
 const SHIPPED = ["examples/*/bench.ts", "bench/micro/link.ts", "bench/experiments/*.ts"]
 /**
- * Compiling the other systems takes far longer than these runs, so it skips optimization. The
+ * Compiling Gorums takes far longer than its run, so it skips optimization. The
  * Connect conformance runner uses the same flags, so Go compiles its standard library only once.
  */
 const env = { ...process.env, GOFLAGS: "'-gcflags=all=-N -l -dwarf=false'", GOGC: "800" }
 
-/** Several experiments share a system, which needs to run only once. */
+/** Several experiments share a system, so each one prefers a system that has not run yet. */
 const tested = new Set<unknown>()
 
-it.each(globSync(SHIPPED, { cwd: ROOT }))("runs the systems of %s as processes", async (file) => {
+it.each(globSync(SHIPPED, { cwd: ROOT }))("runs one point of %s as processes", async (file) => {
   const { default: experiment } = await import(join(ROOT, file))
   const { nodes = [], site = [], systems } = experiment
-  const untested = Object.keys(systems).filter((name) => !tested.has(systems[name]))
-  const names = untested.length > 0 ? untested : Object.keys(systems).slice(0, 1)
-  for (const name of names) tested.add(systems[name])
+  // Systems in Go are slow to compile. `npm run test:long` runs them all, and this test runs
+  // the smallest one, to cover systems that are separate programs.
+  const names =
+    file === "bench/experiments/gorums.ts"
+      ? ["gorums"]
+      : Object.keys(systems).filter((name) => !("build" in systems[name]))
+  const system = names.find((name) => !tested.has(systems[name])) ?? names[0]!
+  tested.add(systems[system])
   const first = [
     ...nodes.slice(0, 1).map((it: number) => `--nodes=${Math.min(it, 5)}`),
     ...site.slice(0, 1).map((it: string) => `--site=${it}`)
   ]
-  const args = [file, `--system=${names}`, "--inflight=2", "--fault=none", ...first, ...SHORT]
+  const args = [file, `--system=${system}`, "--inflight=2", "--fault=none", ...first, ...SHORT]
   const { results } = await runBench(args, { env })
-  expect(results).toMatchObject(names.map((system) => ({ system, errors: 0, unfinished: 0 })))
+  expect(results).toMatchObject([{ system, errors: 0, unfinished: 0 }])
 })
 
 it.each([
