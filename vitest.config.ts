@@ -17,7 +17,7 @@ const TEMPLATE = "apps/reliable-broadcast/*.test.ts"
 const INTEGRATION = ["{examples,test,packages/*/test}/**/*.test.ts", SLOW, TEMPLATE]
 const SYSTEM = "{,packages/*/}test/system/**/*.test.ts"
 const KUBERNETES = "test/system/kubernetes/*.test.ts"
-const BUNDLE_PROGRAMS = "test/support/processes/bundlePrograms.setup.ts"
+const RUN_DIRECTORY = "test/support/processes/runDirectory.setup.ts"
 const NOT_SOURCES = ["**/node_modules/**", "packages/*/dist/**"]
 
 /**
@@ -85,7 +85,7 @@ export default defineConfig({
           name: "system",
           include: [SYSTEM],
           exclude: [KUBERNETES, ...NOT_SOURCES],
-          globalSetup: BUNDLE_PROGRAMS
+          globalSetup: RUN_DIRECTORY
         }
       },
       {
@@ -93,7 +93,7 @@ export default defineConfig({
         test: {
           name: "system-kubernetes",
           include: [KUBERNETES],
-          globalSetup: BUNDLE_PROGRAMS,
+          globalSetup: RUN_DIRECTORY,
           // The pods occupy two cores, so these tests run alone, after all others.
           sequence: { groupOrder: 1 }
         }

@@ -6,13 +6,12 @@ import { join } from "node:path"
 import { promisify } from "node:util"
 import { describe, expect, it } from "vitest"
 import { ROOT } from "../repository/sources.ts"
-import { getProgramArgs } from "../support/processes/program.ts"
+import { getProgramArgs, getSourceArgs } from "../support/processes/program.ts"
 
 const runTool = async (program: string, args: ReadonlyArray<string>) => {
   // Worker threads load a separate file that the bundle omits, so those runs use the source.
   const isBundled = !args.includes("--workers")
-  const source = ["--conditions=quorate-source", program]
-  const command = [...(isBundled ? getProgramArgs(program) : source), ...args]
+  const command = [...(isBundled ? getProgramArgs(program) : getSourceArgs(program)), ...args]
   const run = promisify(execFile)(process.execPath, command, { cwd: ROOT })
   return run.then(
     ({ stdout, stderr }) => ({ stdout, stderr, code: 0 }),

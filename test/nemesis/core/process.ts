@@ -3,6 +3,7 @@ import { type ChildProcess, spawn, spawnSync } from "node:child_process"
 import { appendFileSync } from "node:fs"
 import { join } from "node:path"
 import { fileURLToPath } from "node:url"
+import { getProgramArgs } from "../../support/processes/bundles.ts"
 import type { Run } from "./run.ts"
 
 /** How long to wait for a process with a full disk to exit. An idle process may never notice. */
@@ -13,11 +14,10 @@ const OUTPUT_CHARS_MAX = 4_000
 export const resolveRepoPath = (path: string): string =>
   fileURLToPath(new URL(`../../../${path}`, import.meta.url))
 
-/** Returns the command that runs a program of this repository from its sources. */
+/** Returns the command that runs a program of this repository. */
 export const makeSourceCommand = (path: string, ...args: ReadonlyArray<string>) => [
   process.execPath,
-  "--conditions=quorate-source",
-  resolveRepoPath(path),
+  ...getProgramArgs(path),
   ...args
 ]
 

@@ -1,7 +1,6 @@
 /** The packed packages, which all test files of a run share. */
 import { globSync } from "node:fs"
 import { join } from "node:path"
-import { inject } from "vitest"
 import { sh } from "../../../tools/release/shell.ts"
 import { ROOT } from "../../repository/sources.ts"
 
@@ -10,7 +9,7 @@ import { ROOT } from "../../repository/sources.ts"
  * wait, because packing is slow and rewrites the `dist` directories of the checkout.
  */
 export const getArchives = async (): Promise<ReadonlyArray<string>> => {
-  const cwd = inject("runFolder")
+  const cwd = process.env["QUORATE_TEST_RUN_DIR"]!
   await sh(
     `exec 3>archives.lock && flock 3
     if [ ! -d archives ]; then

@@ -4,10 +4,12 @@ import { once } from "node:events"
 import { mkdtempSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import { delimiter, join } from "node:path"
-import { inject, onTestFinished } from "vitest"
+import { onTestFinished } from "vitest"
 import { ROOT } from "../../repository/sources.ts"
+import { getProgramArgs } from "./bundles.ts"
 
 export { findFreePorts } from "../../../bench/harness/host/freePorts.ts"
+export { getProgramArgs, getSourceArgs } from "./bundles.ts"
 
 /** Creates a directory that is deleted when the test finishes. */
 export const makeTempDir = (): string => {
@@ -131,18 +133,6 @@ const REPORT_MEMORY = `data:text/javascript,${encodeURIComponent(
   const readPeakKib = () => /VmHWM:\\s*(\\d+)/.exec(readFileSync("/proc/self/status", "utf8"))[1]
   process.on("exit", () => console.error(readPeakKib() / 1024))`
 )}`
-
-/** Returns the Node.js arguments that run a program, from its bundle if there is one. */
-export const getProgramArgs = (file: string): ReadonlyArray<string> => {
-  const bundle = inject("bundles")?.[file]
-  return bundle === undefined ? getSourceArgs(file) : [bundle]
-}
-
-/** The arguments that run a program from its sources, never from a bundle. */
-export const getSourceArgs = (file: string): ReadonlyArray<string> => [
-  "--conditions=quorate-source",
-  join(ROOT, file)
-]
 
 export const isAlive = (pid: number): boolean => {
   try {
