@@ -15,6 +15,7 @@ const SLOW = "{apps,bench,cli,packages,src,tools}/**/*.slow.test.ts"
 /** The tests of a project template, whose file names cannot follow this repository's rules. */
 const TEMPLATE = "apps/reliable-broadcast/*.test.ts"
 const INTEGRATION = ["{examples,test,packages/*/test}/**/*.test.ts", SLOW, TEMPLATE]
+const SIMULATION = "test/{bugs,simulation}/**/*.test.ts"
 const SYSTEM = "{,packages/*/}test/system/**/*.test.ts"
 const KUBERNETES = "test/system/kubernetes/*.test.ts"
 const RUN_DIRECTORY = "test/support/processes/runDirectory.setup.ts"
@@ -76,7 +77,21 @@ export default defineConfig({
         test: {
           name: "integration",
           include: INTEGRATION,
-          exclude: ["test/smoke/**", API_REPORT, SYSTEM, ...NOT_SOURCES]
+          exclude: ["test/smoke/**", API_REPORT, SIMULATION, SYSTEM, ...NOT_SOURCES]
+        }
+      },
+      {
+        extends: true,
+        test: {
+          name: "integration-simulation",
+          include: [SIMULATION],
+          // Pauses do not matter in virtual time, so trade them and memory for less CPU time.
+          execArgv: [
+            "--min-semi-space-size=64",
+            "--max-semi-space-size=64",
+            "--initial-old-space-size=512",
+            "--single-threaded-gc"
+          ]
         }
       },
       {
