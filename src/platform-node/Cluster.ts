@@ -28,7 +28,6 @@ import { toHex } from "../base/bytes.ts"
 import { getErrorMessage } from "../base/errorMessage.ts"
 import {
   GroupConfigError,
-  isRemoval,
   makeConfigError,
   ReplicaError,
   type StorageError
@@ -42,26 +41,19 @@ import { ClusterMember, startMember } from "./cluster/ClusterMember.ts"
 import { BYZANTINE_SIZE_MIN, POLL_MS } from "./cluster/changes.ts"
 import { type MemberIdentity, makeClusterId } from "./cluster/identity.ts"
 import { discover, type Endpoints, pollUntil } from "./cluster/operator.ts"
-import { makeHttpCaller, STATUS_METHOD } from "./cluster/service.ts"
+import { STATUS_METHOD } from "./cluster/service.ts"
+import { ClusterPorts, type ClusterSettings, makeTemplate, parseNodes } from "./cluster/settings.ts"
 import {
-  type ClusterSettings,
-  makeTemplate,
-  nodeClusterPorts,
-  parseNodes
-} from "./cluster/settings.ts"
-import {
-  deriveOperator,
+  deriveOperatorSeed,
   dialWithTls,
   findRole,
   makeSecretTls,
   parseClientKey
 } from "./cluster/sharedSecret.ts"
-import { exitOnHalt } from "./exitOnHalt.ts"
 import { readKeyFile } from "./files/readText.ts"
 import { LINK_PATH } from "./http2/frameStream.ts"
 import { layerPrometheus } from "./Metrics.ts"
 import { parseLimits } from "./replicaLimits.ts"
-import { stopMain } from "./runMain.ts"
 
 /** The settings that a program fixes for all of its nodes and clients. */
 type Definition = Pick<GroupConfig, "faults" | "durable" | "stateBytesMax"> & {
@@ -153,9 +145,7 @@ const startNode = Effect.fnUntraced(function* <A, E, R>(
     failure.promise.catch(() => {})
     const onHalt = (error: Error): void => {
       if (member.isStarting) failure.reject(error)
-      else if (isRemoval(error)) stopMain()
-      // After a restart, a halted node rejoins, or else waits and reports why it must not.
-      else exitOnHalt()
+      else settings.ports.exit(error)
     }
     const own = Scope.forkUnsafe(scope)
     await run(
@@ -245,12 +235,15 @@ const readSettings = Effect.fnUntraced(function* (
   )
   const template = makeTemplate(definition, addresses)
   const secrets = tls?.listen.shared?.filter(({ paths }) => paths === undefined) ?? [undefined]
-  const operators = new Set(secrets.map((it) => toHex(deriveOperator(it).publicKey)))
+  const ports = yield* ClusterPorts
+  const operators = new Set(
+    secrets.map((it) => toHex(ports.makeSigner(deriveOperatorSeed(it)).publicKey))
+  )
   const constants = {
     canBootstrap: false,
     program: "quorate",
     services: [],
-    ports: nodeClusterPorts
+    ports
   }
   return {
     ...constants,
@@ -314,12 +307,14 @@ export const layerClient = (
       const key =
         (yield* readVariable("QUORATE_SECRET")) ?? (yield* readVariable("QUORATE_CLIENT_KEY"))
       const dial = yield* tryEnvironment(() => (key ? { shared: parseClientKey(key) } : undefined))
+      const ports = yield* ClusterPorts
       const signer = yield* tryEnvironment(() => {
         if (options.key !== undefined) return readKeyFile(options.key)
-        return findRole(key ?? "") === undefined ? deriveOperator(dial?.shared) : undefined
+        if (findRole(key ?? "") !== undefined) return undefined
+        return ports.makeSigner(deriveOperatorSeed(dial?.shared))
       })
       const endpoints = {
-        call: makeHttpCaller(dial),
+        call: ports.makeCaller(dial),
         addresses,
         expected: { name: options.name, faults: options.faults ?? "byzantine" }
       }
@@ -345,7 +340,7 @@ export const layerClient = (
           Effect.forever
         )
       }
-      const network = dialWithTls(nodeClusterPorts.makeTransport({ dial }), dial)
+      const network = dialWithTls(ports.makeTransport({ dial }), dial)
       const transport: Transport["Service"] = {
         ...network,
         ...(signer && { makeKey: () => signer }),

@@ -1,8 +1,8 @@
 /**
  * The sockets, disks and signals that the `NodeGroup` layers use.
  *
- * The simulator of `quorate-replicated` replaces these ports, so that it runs the same layers as a
- * real process. Any I/O that those layers perform for a replica must therefore go through a port.
+ * The cluster simulator replaces these ports, so that it runs the same layers as a real process.
+ * Any I/O that those layers perform for a replica must therefore go through a port.
  */
 import { isatty } from "node:tty"
 import * as Context from "effect/Context"

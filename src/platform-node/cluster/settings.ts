@@ -1,9 +1,12 @@
 /** What a cluster's node is configured with, and the ports through which it performs I/O. */
 import type { DescService } from "@bufbuild/protobuf"
+import * as Context from "effect/Context"
 import { fromHex } from "../../base/bytes.ts"
 import type { Disk, Signer } from "../../base/ports.ts"
+import { isRemoval } from "../../group/errors.ts"
 import type { GroupConfig } from "../../group/Group.ts"
 import { type FaultModel, getFaultsMax } from "../../quorum/FaultModel.ts"
+import { exitOnHalt } from "../exitOnHalt.ts"
 import { lockDirectory } from "../files/directoryLock.ts"
 import { openDirectory } from "../files/fileDisk.ts"
 import type { LiveTls } from "../files/watchTls.ts"
@@ -11,6 +14,7 @@ import { type HostPorts, nodeHostPorts } from "../hostPorts.ts"
 import type { DialTls } from "../http2/tls.ts"
 import { deriveSigner } from "../keys/nodeKeys.ts"
 import type { ReplicaLimits } from "../replicaLimits.ts"
+import { stopMain } from "../runMain.ts"
 import { type CallNode, makeHttpCaller } from "./service.ts"
 
 export interface ClusterSettings {
@@ -48,6 +52,8 @@ export interface ClusterPorts extends HostPorts {
   readonly makeCaller: (tls: DialTls | undefined) => CallNode
   /** Returns the key pair of a seed in hexadecimal. */
   readonly makeSigner: (seed: string) => Signer
+  /** Shuts the process down, because its node has halted or has left the cluster. */
+  readonly exit: (reason: Error) => void
 }
 
 export const nodeClusterPorts: ClusterPorts = {
@@ -55,8 +61,14 @@ export const nodeClusterPorts: ClusterPorts = {
   openDirectory,
   lockDirectory,
   makeCaller: makeHttpCaller,
-  makeSigner: (seed) => deriveSigner(fromHex(seed)!)
+  makeSigner: (seed) => deriveSigner(fromHex(seed)!),
+  // After a restart, a halted node rejoins, or else waits and reports why it must not.
+  exit: (reason) => (isRemoval(reason) ? stopMain() : exitOnHalt())
 }
+
+export const ClusterPorts = Context.Reference<ClusterPorts>("quorate/ClusterPorts", {
+  defaultValue: () => nodeClusterPorts
+})
 
 /** Returns a group that admits every caller, because TLS has already decided who can connect. */
 export const makeTemplate = (

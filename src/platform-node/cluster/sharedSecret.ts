@@ -8,12 +8,10 @@
  * certificate authority, per-machine files and renewal.
  */
 import { createHash, createHmac, scryptSync } from "node:crypto"
-import type { Signer } from "../../base/ports.ts"
 import type { LogPrinter } from "../../runtime/telemetry/operatorLog.ts"
 import type { Transport } from "../../runtime/transport/Transport.ts"
 import { type LiveTls, makeTlsReporter } from "../files/watchTls.ts"
 import type { DialTls, PreSharedKey } from "../http2/tls.ts"
-import { deriveSigner } from "../keys/nodeKeys.ts"
 
 const CHARS_MIN = 16
 
@@ -68,13 +66,11 @@ export const findRole = (text: string): KeyRole | undefined =>
 export const deriveRestrictedKey = ({ key }: PreSharedKey, role: KeyRole): PreSharedKey =>
   toPreSharedKey(createHmac("sha256", key).update(role).digest())
 
-/** Derives the operators' signing key from the secret. Without a secret, anyone can derive it. */
-export const deriveOperator = (secret: PreSharedKey | undefined): Signer =>
-  deriveSigner(
-    createHmac("sha256", secret?.key ?? "")
-      .update("operator")
-      .digest()
-  )
+/** Derives the seed of the operators' signing key. Without a secret, anyone can derive it. */
+export const deriveOperatorSeed = (secret: PreSharedKey | undefined): string =>
+  createHmac("sha256", secret?.key ?? "")
+    .update("operator")
+    .digest("hex")
 
 /** Returns a restricted key in text form, to give to a user. @throws TypeError if invalid */
 export const formatRestrictedKey = (secret: string, role: KeyRole): string =>
