@@ -25,11 +25,11 @@ import {
   makeUsage,
   parseOrExit
 } from "../../tools/lib/options.ts"
+import { CLUSTER } from "./cluster/seeds.ts"
 import { parseDropList } from "./dropList.ts"
 import { GROUP_FILES, loadSimulation } from "./groupFiles.ts"
 import { modelCheckAll } from "./modelCheck.ts"
 import { RUNS } from "./protocols.ts"
-import { REPLICATED } from "./replicatedSeeds.ts"
 import type { BatchResult, SeedBatch } from "./seedBatch.ts"
 import { runSeeds } from "./seeds.ts"
 import { SMALL_GROUPS } from "./smallGroups.ts"
@@ -46,11 +46,10 @@ Run a protocol in the deterministic simulator, once per seed, and check every ru
 Options:
   --protocol NAME   Protocol to simulate, or "all" for each of these in sequence:
 ${formatChoices(Object.keys(RUNS), 22)}
-                    "replicated" simulates the production stack of quorate-replicated; its
-                    faults are power loss, torn writes, corruption, partitions, disk loss,
-                    resizing, and in every third run an upgrade with rollbacks. It is not part
-                    of "all", and does not support --nodes, --network, --traffic, --diagram or
-                    a fault list
+                    "cluster" simulates the production stack below Cluster.layer; its faults are
+                    power loss, torn writes, corruption, partitions, misrouted addresses, disk
+                    loss and resizing. It is not part of "all", and does not support --nodes,
+                    --network, --traffic, --diagram or a fault list
   --group FILE      Simulate a group file, or "all" for every group file in this repository.
                     A file that is not listed in test/sim/groupFiles.ts requires --protocol
   --nodes N         Number of nodes (default: set per protocol, usually 3, or 4 if Byzantine)
@@ -163,7 +162,6 @@ class Totals {
   /** The number of measured leader failures, and the slowest recovery among them. */
   failovers = 0
   slowest: Recovery | undefined
-  readonly reached = new Map<string, number>()
   private readonly hash = new EventHash()
   private readonly outOfOrder = new Map<number, BatchResult>()
   private nextChunk = 0
@@ -186,8 +184,6 @@ class Totals {
     for (const report of result.failures) {
       if (++this.failures <= FAILURES_SHOWN) process.stderr.write(report)
     }
-    for (const situation of result.reached ?? [])
-      this.reached.set(situation, (this.reached.get(situation) ?? 0) + 1)
     this.decided += result.answered
     this.steps += result.steps
     this.virtualMs += result.virtualMs
@@ -316,8 +312,6 @@ const printTotals = (label: RunLabel, values: Values, totals: Totals, seconds: n
         `leader failures: ${failovers}\n`
     )
   }
-  for (const [situation, count] of [...totals.reached].sort())
-    process.stdout.write(`  ${situation}: ${count}\n`)
   if (!values.traffic) return
   for (const [kind, { messages, bytes }] of Object.entries(traffic)) {
     process.stdout.write(`  ${kind}: ${messages} messages, ${bytes} bytes\n`)
@@ -334,7 +328,7 @@ const modelCheck = async (protocol: string | undefined, seconds: number): Promis
 }
 
 const protocolTargets = (protocol: string | undefined): ReadonlyArray<Target> => {
-  const names = [...Object.keys(RUNS), REPLICATED, "all"]
+  const names = [...Object.keys(RUNS), CLUSTER, "all"]
   if (protocol === undefined)
     return usage(`missing option --protocol: expected one of ${names.join(", ")}`)
   if (!names.includes(protocol))
@@ -378,7 +372,7 @@ const main = async (): Promise<void> => {
     values.nodes ??
     values.diagram ??
     (values.traffic || values.network !== "envelopes")
-  if (protocol === REPLICATED && hasEngineOnlyOption)
+  if (protocol === CLUSTER && hasEngineOnlyOption)
     return usage(
       `--protocol ${protocol} does not support --nodes, --network, --traffic, --diagram ` +
         "or a list of --faults"

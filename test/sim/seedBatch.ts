@@ -38,8 +38,6 @@ export interface BatchResult {
   readonly virtualMs: number
   /** The leader failures that the bounded-recovery check measured. */
   readonly recoveries: ReadonlyArray<Recovery>
-  /** The situations of an upgrade that the runs have reached, each as often as it occurred. */
-  readonly reached?: ReadonlyArray<string>
   /** The hash of each run, in order. */
   readonly hashes: ReadonlyArray<string>
   readonly traffic: ReturnType<typeof sumTrafficByKind>

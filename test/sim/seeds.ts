@@ -16,15 +16,15 @@ import {
   sumTrafficByKind,
   type Traffic
 } from "../../src/testing/internal.ts"
+import { CLUSTER, runClusterSeeds } from "./cluster/seeds.ts"
 import { formatDropList } from "./dropList.ts"
 import { loadSimulation } from "./groupFiles.ts"
 import { RUNS, type SimulatedProtocol } from "./protocols.ts"
-import { REPLICATED, runReplicatedSeeds } from "./replicatedSeeds.ts"
 import type { BatchResult, SeedBatch } from "./seedBatch.ts"
 import { drawWeights } from "./weights.ts"
 
 export const runSeeds = async (seeds: SeedBatch): Promise<BatchResult> =>
-  seeds.protocol === REPLICATED ? runReplicatedSeeds(seeds) : runProtocolSeeds(seeds)
+  seeds.protocol === CLUSTER ? runClusterSeeds(seeds) : runProtocolSeeds(seeds)
 
 const runProtocolSeeds = (seeds: SeedBatch): BatchResult => {
   const { first, count } = seeds

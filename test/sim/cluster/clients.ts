@@ -1,77 +1,102 @@
-/**
- * The callers of a simulated service. Each attempt of a call goes to a random replica, or through a
- * remote client. If its outcome is unknown, the caller retries it with the same idempotency key.
- *
- * Invariant that they check: until its key expires, a call never has two different outcomes.
- */
+/** The clients of a simulated cluster, which run `Cluster.layerClient`, and their workload. */
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Layer from "effect/Layer"
+import * as ManagedRuntime from "effect/ManagedRuntime"
+import * as Result from "effect/Result"
+import { Paxos } from "quorate/paxos"
+import { Cluster } from "quorate/platform-node"
+import type { Prng } from "../../../src/base/prng.ts"
+import type { SimCluster } from "./cluster.ts"
+import type { Observer } from "./observer.ts"
+import { layerProcess } from "./replica.ts"
+import { SimProcess } from "./scheduler.ts"
+import { DEFINITION, read, write } from "./workload.ts"
 
-import type { Operation, Outcome } from "quorate/testing"
-import type { InternalConnectOptions, ServiceClient } from "../client/connect.ts"
-import { OutcomeUnknownError, RejectedError } from "../errors.ts"
-import type { Prng } from "../internal/simulator.ts"
-import type { Cluster } from "./cluster.ts"
-import { formatValue, type Observer } from "./observer.ts"
-import type { AnyService, ReplicaProcess } from "./replica.ts"
-
-/** Returns one of the items, chosen by the run's seed. */
-export type Draw = <const Item>(...items: ReadonlyArray<Item>) => Item
-export type Inputs = { readonly [command: string]: (draw: Draw) => unknown }
-
-/** A command without effect that the simulator adds to every service, to test for progress. */
-export const PROBE = "(probe)"
-/** A query that returns the state, and the name of any linearizable read in the history. */
-export const READ = "(read)"
-
+const CLIENTS = 2
 const READS_PER_MILLE = 200
-/** A call without an idempotency key cannot be retried safely, so it gets one attempt. */
-const KEYED_PER_MILLE = 700
-const REMOTE_PER_MILLE = 300
-/** These attempts time out almost at once, so that they are still in flight during the retry. */
+/** These attempts time out almost at once, while the cluster is still working on them. */
 const IMPATIENT_PER_MILLE = 100
-/** The share of keyed calls that are sent once more after their outcome is known. */
-const REPEATED_PER_MILLE = 300
-const REPEAT_DELAY_MS_MAX = 2_000
-/** Exceeds the difference between cluster time and the true time. */
-const EXPIRY_MARGIN_MS = 1_000
+const TIMEOUT_MS = 5_000
 const BACKGROUND_CALLS_MAX = 120
-const RETRY_DELAY_MS = 200
-const RETRY_FOR_MS = 30_000
 
-interface Call {
+class SimClient {
   readonly name: string
-  readonly input: unknown
-  readonly idempotencyKey: string | undefined
-  /** The highest index that had been observed when the call began. */
-  readonly after: number
-  /** Whether the call has already returned an outcome. */
-  readonly isRepeat?: boolean
+  readonly address: string
+  private readonly cluster: SimCluster
+  private running:
+    | {
+        readonly process: SimProcess
+        readonly runtime: ManagedRuntime.ManagedRuntime<Paxos, unknown>
+      }
+    | undefined
+
+  constructor(number: number, cluster: SimCluster) {
+    this.name = `client ${number}`
+    this.address = this.name
+    this.cluster = cluster
+  }
+
+  /** Starts a process, and returns whether it has found the cluster. */
+  async start(): Promise<boolean> {
+    const { scheduler, machines, environment } = this.cluster
+    const process = new SimProcess(scheduler, this.name, 0)
+    const variables = { QUORATE_NODES: machines.map(({ address }) => address).join(",") }
+    const layer = Paxos.layer.pipe(
+      Layer.provide(Cluster.layerClient(DEFINITION)),
+      Layer.provideMerge(layerProcess(environment, { process, address: this.address }, variables))
+    )
+    const runtime = ManagedRuntime.make(layer)
+    const exit = await process.run(() => runtime.runPromiseExit(Effect.void))
+    if (Exit.isSuccess(exit)) this.running = { process, runtime }
+    return Exit.isSuccess(exit)
+  }
+
+  kill(): void {
+    if (this.running === undefined) return
+    this.cluster.network.reset(this.running.process)
+    this.running.process.kill()
+    this.running = undefined
+  }
+
+  /** Returns the call's result, or `undefined` if the client is not running or dies meanwhile. */
+  async call<A, E>(call: Effect.Effect<A, E, Paxos>): Promise<Result.Result<A, E> | undefined> {
+    const { running } = this
+    return running?.process.call(() => running.runtime.runPromise(Effect.result(call)))
+  }
 }
-/** The attempt has no definite outcome. */
-const RETRY = Symbol("retry")
 
 export class Clients {
-  /** All calls in the order of their invocation, including those in flight. */
-  readonly history: Array<Operation> = []
+  readonly machines: ReadonlyArray<SimClient>
   inFlight = 0
-  private readonly cluster: Cluster
+  /** The number of calls that have succeeded. */
+  answered = 0
+  private readonly cluster: SimCluster
   private readonly observer: Observer
-  private readonly inputs: Inputs
   private readonly random: Prng
-  /** The remote client of each version of the service. */
-  private readonly remotes = new Map<AnyService, ServiceClient<any, any, any, any>>()
+  private writes = 0
 
-  constructor(cluster: Cluster, observer: Observer, inputs: Inputs) {
+  constructor(cluster: SimCluster, observer: Observer) {
+    this.machines = Array.from({ length: CLIENTS }, (_, i) => new SimClient(i + 1, cluster))
     this.cluster = cluster
     this.observer = observer
-    this.inputs = inputs
     this.random = cluster.scheduler.random.fork()
+  }
+
+  /** Starts the clients, and waits until they have found the cluster. */
+  async connect(): Promise<void> {
+    for (const client of this.machines)
+      await this.cluster.eventually(
+        () => `${client.name} has not found the cluster`,
+        () => client.start()
+      )
   }
 
   /** Makes calls at random intervals until `isOver` returns true. */
   async runBackground(isOver: () => boolean): Promise<void> {
     const intervalMsMax = this.random.pick([60, 200, 600])
     for (let calls = 0; calls < BACKGROUND_CALLS_MAX && !isOver(); calls++) {
-      this.callAny()
+      void this.callAny()
       await this.cluster.scheduler.sleep(this.random.below(intervalMsMax))
     }
   }
@@ -79,136 +104,44 @@ export class Clients {
   /** Starts a few calls in quick succession, so that the next fault finds them in flight. */
   async burst(): Promise<void> {
     for (let calls = 1 + this.random.below(5); calls > 0; calls--) {
-      this.callAny()
+      void this.callAny()
       await this.cluster.scheduler.sleep(this.random.below(this.random.pick([2, 8, 30])))
     }
   }
 
-  /** Returns true if the cluster commits a command. */
-  async probe(): Promise<boolean> {
-    return (await this.call(PROBE, undefined)).kind === "ok"
+  /** Appends a new entry, and returns whether the write has succeeded. */
+  async write(client = this.random.pick(this.machines), timeout = TIMEOUT_MS): Promise<boolean> {
+    const { observer } = this
+    const text = `write ${++this.writes}`
+    const after = observer.newest
+    const result = await client.call(write(text, { timeout }))
+    if (result === undefined) return false
+    if (Result.isFailure(result)) {
+      this.cluster.scheduler.trace(`${client.name}: "${text}" failed: ${result.failure.message}`)
+      if (result.failure.tookEffect === "no") observer.reject(text)
+      return false
+    }
+    observer.acknowledge(text, result.success, after)
+    this.answered++
+    return true
   }
 
-  /** Returns true if a linearizable read succeeds at this replica. */
-  async readAt(running: ReplicaProcess): Promise<boolean> {
-    return (await this.call(READ, undefined, running)).kind === "ok"
-  }
-
-  private callAny(): void {
-    const { random, inputs } = this
-    const names = Object.keys(inputs)
-    const name = names.length === 0 || random.chance(READS_PER_MILLE) ? READ : random.pick(names)
-    void this.call(
-      name,
-      inputs[name]?.((...items) => random.pick(items))
-    )
-  }
-
-  private async call(name: string, input: unknown, only?: ReplicaProcess): Promise<Outcome> {
-    const { cluster, history, random } = this
-    const { scheduler } = cluster
-    const client = history.length
-    const begun = { client, name, input, beganMs: scheduler.nowMs }
-    let outcome: Outcome = { kind: "unknown", error: "no response" }
-    history.push({ ...begun, endedMs: Number.POSITIVE_INFINITY, outcome })
-    this.inFlight++
+  /** Returns whether a linearizable read has succeeded. */
+  async read(client = this.random.pick(this.machines)): Promise<boolean> {
     const after = this.observer.newest
-    const idempotencyKey = random.chance(KEYED_PER_MILLE) ? `call ${client}` : undefined
-    const call = { name, input, idempotencyKey, after }
-    const beganMs = scheduler.wallMs
-    while (scheduler.wallMs < beganMs + RETRY_FOR_MS) {
-      const replicas = only === undefined ? cluster.running : [only]
-      const isRemote = only === undefined && random.chance(REMOTE_PER_MILLE)
-      const result =
-        replicas.length === 0 ? RETRY : await this.attempt(call, random.pick(replicas), isRemote)
-      if (result !== RETRY) {
-        outcome = result
-        break
-      }
-      await scheduler.sleep(RETRY_DELAY_MS)
-      if (idempotencyKey === undefined && replicas.length > 0) break
-    }
-    history[client] = { ...begun, endedMs: scheduler.nowMs, outcome }
-    this.inFlight--
-    const isRepeatable = name in this.inputs && idempotencyKey && outcome.kind !== "unknown"
-    if (isRepeatable && random.chance(REPEATED_PER_MILLE)) void this.repeat(call, outcome, beganMs)
-    return outcome
+    const result = await client.call(read)
+    if (result === undefined || Result.isFailure(result)) return false
+    this.observer.read(result.success, after)
+    this.answered++
+    return true
   }
 
-  /** Sends a call again, as a caller would that has missed the response. */
-  private async repeat(call: Call, first: Outcome, beganMs: number): Promise<void> {
-    const { cluster, random } = this
-    const { scheduler } = cluster
+  private async callAny(): Promise<void> {
+    const { random } = this
+    const client = random.pick(this.machines)
+    const timeoutMs = random.chance(IMPATIENT_PER_MILLE) ? 1 + random.below(20) : TIMEOUT_MS
     this.inFlight++
-    await scheduler.sleep(random.below(REPEAT_DELAY_MS_MAX))
-    const { running } = cluster
-    const ttlMs = Math.min(...cluster.machines.map(({ service }) => service.program.keyTtlMs!))
-    const isLive = () => scheduler.wallMs < beganMs + ttlMs - EXPIRY_MARGIN_MS
-    if (running.length > 0 && ttlMs > RETRY_FOR_MS && isLive()) {
-      const isRemote = random.chance(REMOTE_PER_MILLE)
-      const again = await this.attempt({ ...call, isRepeat: true }, random.pick(running), isRemote)
-      if (again !== RETRY && isLive() && formatValue(again) !== formatValue(first))
-        scheduler.fail(
-          `outcome is not final: ${call.name}(${formatValue(call.input)}) returned ` +
-            `${formatValue(first)}, and then ${formatValue(again)} for the same idempotency key`
-        )
-    }
+    await (random.chance(READS_PER_MILLE) ? this.read(client) : this.write(client, timeoutMs))
     this.inFlight--
-  }
-
-  private getRemote(service: AnyService) {
-    const { machines, network, scheduler } = this.cluster
-    const options: InternalConnectOptions = {
-      nodes: machines.map(({ address }) => address),
-      security: "plaintext",
-      dial: network.dialer({ process: scheduler.driver, address: "client" })
-    }
-    if (!this.remotes.has(service)) this.remotes.set(service, service.connect(options))
-    return this.remotes.get(service)!
-  }
-
-  /** @param isRemote uses a remote client with the replica's version, instead of the replica */
-  private async attempt(
-    { name, input, idempotencyKey, after, isRepeat }: Call,
-    running: ReplicaProcess,
-    isRemote: boolean
-  ): Promise<Outcome | typeof RETRY> {
-    const { observer, cluster, random } = this
-    const { scheduler } = cluster
-    const { node, service } = running
-    const process = isRemote ? scheduler.driver : running.process
-    const caller = isRemote ? this.getRemote(service) : node
-    const command = caller.commands[name]
-    // An older version may not have the command.
-    if ((command === undefined && name !== READ) || !process.isAlive) return RETRY
-    const isImpatient = idempotencyKey !== undefined && random.chance(IMPATIENT_PER_MILLE)
-    const timeoutMs = isImpatient ? 1 + random.below(20) : undefined
-    const invoke = async (): Promise<unknown> => {
-      if (command !== undefined) {
-        const result = await command(input, { idempotencyKey, timeoutMs })
-        if (process.isAlive && !isRepeat)
-          observer.acknowledge(name, result, after, isRemote ? undefined : running)
-        return result
-      }
-      if (isRemote) return caller.queries[READ]!(undefined)
-      const { state, index } = await node.read((state) => ({ state, index: node.index }))
-      if (process.isAlive) observer.read(index, after, running)
-      return state
-    }
-    try {
-      const invoked = process.run(invoke)
-      const output = await (isRemote ? invoked : Promise.race([invoked, running.exited]))
-      return process.isAlive ? { kind: "ok", output } : RETRY
-    } catch (error) {
-      if (!process.isAlive || error instanceof OutcomeUnknownError) return RETRY
-      if (error instanceof RejectedError) return { kind: "failed", error: String(error) }
-      // A replica that halts rejects its open calls with the reason. The supervisor handles that.
-      await scheduler.sleep(0)
-      const { hiddenException } = scheduler
-      const cause = hiddenException === undefined ? "" : `\nLast warning: ${hiddenException}`
-      if (process.isAlive)
-        scheduler.fail(`${name}(${formatValue(input)}) threw ${String(error)}${cause}`)
-      return RETRY
-    }
   }
 }

@@ -1,36 +1,31 @@
 /**
  * A simulated cluster, and the documented procedures by which an operator changes it.
  *
- * Replicas join by themselves and leave through `quorate-replicated remove`. Each change starts a
- * new epoch.
+ * Replicas join by themselves and leave through `quorate remove`. Each change starts a new epoch.
  */
 
-import { getErrorMessage } from "../internal/pure.ts"
-import { EpochStore, removeMembers, SimCrypto, SimKeys } from "../internal/simulator.ts"
-import type { StartOptions } from "../startOptions.ts"
-import { SimNetwork } from "./network.ts"
+import { getErrorMessage } from "../../../src/base/errorMessage.ts"
 import {
-  type AnyService,
-  type Release,
-  type ReplicaProcess,
-  type SimEnvironment,
-  SimReplica
-} from "./replica.ts"
+  bootstrapCluster,
+  type Endpoints,
+  removeMembers
+} from "../../../src/platform-node/cluster/operator.ts"
+import { EpochStore } from "../../../src/runtime/host/epochStore.ts"
+import { SimCrypto } from "../../../src/testing/simulator/network/simCrypto.ts"
+import { SimKeys } from "../../../src/testing/simulator/network/simKeys.ts"
+import { SimNetwork } from "./network.ts"
+import { type Release, type SimEnvironment, SimReplica } from "./replica.ts"
 import type { Scheduler } from "./scheduler.ts"
+import { DEFINITION } from "./workload.ts"
 
 /** The smallest cluster that tolerates one fault. */
 export const SIZE_MIN = 3
 const SPARE_MACHINES = 2
 /** Transient faults last a few seconds, so a wait of this length indicates a liveness bug. */
 const LIVENESS_TIMEOUT_MS = 120_000
+const PATIENCE = { timeoutMs: LIVENESS_TIMEOUT_MS }
 
-interface ClusterOptions
-  extends Pick<SimEnvironment, "scheduler" | "member" | "guard" | "onStarted" | "findSuccessor"> {
-  /** The version that the cluster starts with. */
-  readonly service: AnyService
-}
-
-export class Cluster {
+export class SimCluster {
   readonly scheduler: Scheduler
   readonly network: SimNetwork
   readonly machines: ReadonlyArray<SimReplica>
@@ -38,34 +33,29 @@ export class Cluster {
   members: ReadonlyArray<SimReplica>
   /** The machines that the operator has taken out of service. */
   private readonly parked = new Map<SimReplica, Release>()
-  private readonly groupName: string
   readonly environment: SimEnvironment
 
-  constructor({ service, ...options }: ClusterOptions) {
+  constructor(options: Pick<SimEnvironment, "scheduler" | "member" | "onState">) {
     const { scheduler } = options
     this.scheduler = scheduler
     this.network = new SimNetwork(scheduler)
-    this.groupName = service.definition.name
     const keys = new SimKeys()
     const environment: SimEnvironment = {
       ...options,
       network: this.network,
       keys,
       crypto: new SimCrypto(scheduler.random.fork(), keys),
-      optionsFor: (replica) => this.optionsFor(replica)
+      listNodes: (replica) => [...new Set([...this.members, replica])]
     }
     this.environment = environment
     const length = SIZE_MIN + SPARE_MACHINES
-    this.machines = Array.from({ length }, (_, i) => new SimReplica(i + 1, service, environment))
+    this.machines = Array.from({ length }, (_, i) => new SimReplica(i + 1, environment))
     this.members = this.machines.slice(0, SIZE_MIN)
     for (const replica of this.machines) this.parked.set(replica, replica.kill())
   }
 
   get spares(): ReadonlyArray<SimReplica> {
     return this.machines.filter((replica) => !this.members.includes(replica))
-  }
-  get running(): ReadonlyArray<ReplicaProcess> {
-    return this.members.flatMap(({ running }) => running ?? [])
   }
 
   /** Waits for a condition that must eventually hold, and fails the run if it does not. */
@@ -77,12 +67,12 @@ export class Cluster {
       this.scheduler.fail(`liveness violation: ${violation()} after ${LIVENESS_TIMEOUT_MS} ms`)
   }
 
-  /** Waits until `start()` has resolved at each of the replicas. */
+  /** Waits until each of the replicas has started. */
   async ready(replicas = this.members): Promise<void> {
     for (const replica of replicas)
       await this.eventually(
         () => `${replica.name} is not ready`,
-        () => replica.running !== undefined
+        () => replica.isReady
       )
   }
 
@@ -95,10 +85,32 @@ export class Cluster {
     this.parked.set(replica, release)
   }
 
+  /** Runs `quorate bootstrap`. */
+  async bootstrap(replicas = this.members): Promise<void> {
+    await bootstrapCluster(this.toEndpoints(replicas), PATIENCE).catch((error) =>
+      this.scheduler.fail(`liveness violation: the bootstrap failed: ${getErrorMessage(error)}`)
+    )
+  }
+
   async add(replica: SimReplica): Promise<void> {
     this.members = [...this.members, replica]
     this.unpark(replica)
     await this.ready([replica])
+  }
+
+  /** Starts a spare whose disk is full when it records that it has joined, and parks it again. */
+  async failJoin(replica: SimReplica): Promise<void> {
+    const { files, failures } = replica
+    files.refuses = (bytes) => Buffer.from(bytes).includes('"hasJoined":true')
+    replica.mayFail = true
+    this.unpark(replica)
+    await this.eventually(
+      () => `the start of ${replica.name} has not failed`,
+      () => replica.failures > failures
+    )
+    this.park(replica, replica.kill())
+    files.refuses = () => false
+    replica.mayFail = false
   }
 
   /** Restarts a member with an empty disk. */
@@ -115,18 +127,15 @@ export class Cluster {
    * @param lingerMs how long its supervisor keeps restarting the removed replica
    */
   async remove(replica: SimReplica, { isStopped = false, lingerMs = 0 } = {}): Promise<void> {
-    const { scheduler, network } = this
+    const { scheduler } = this
     const restart = isStopped ? await replica.stop() : undefined
     this.members = this.members.filter((member) => member !== replica)
     replica.mayFail = true
-    const call = network.caller({ process: scheduler.driver, address: "operator" })
-    const addresses = this.members.map(({ address }) => address)
-    await removeMembers({ call, addresses }, [replica.address], {
-      timeoutMs: LIVENESS_TIMEOUT_MS
-    }).catch((error) =>
-      scheduler.fail(
-        `liveness violation: ${replica.name} was not removed: ${getErrorMessage(error)}`
-      )
+    await removeMembers(this.toEndpoints(this.members), [replica.address], PATIENCE).catch(
+      (error) =>
+        scheduler.fail(
+          `liveness violation: ${replica.name} was not removed: ${getErrorMessage(error)}`
+        )
     )
     if (lingerMs > 0) {
       restart?.()
@@ -158,16 +167,17 @@ export class Cluster {
   /** Returns the addresses in each epoch that the replica's disk lists as running. */
   private describeEpochs({ files, logDirectory }: SimReplica): string {
     const disk = files.inspect(logDirectory, this.scheduler.driver)
-    const store = EpochStore.open(disk, this.groupName)
+    const store = EpochStore.open(disk, DEFINITION.name)
     if (!(store instanceof EpochStore)) return `(${store.reason})`
     return store.manifest.live
       .map(({ group }) => formatAddresses(group.addresses.values()))
       .join(" ")
   }
 
-  private optionsFor(replica: SimReplica): StartOptions {
-    const nodes = [...new Set([...this.members, replica])].map(({ address }) => address)
-    return { nodes, id: nodes.indexOf(replica.address) + 1, dataDir: "/data" }
+  /** Returns the endpoints through which the operator's commands reach these replicas. */
+  toEndpoints(replicas: ReadonlyArray<SimReplica>): Endpoints {
+    const call = this.network.caller({ process: this.scheduler.driver, address: "operator" })
+    return { call, addresses: replicas.map(({ address }) => address) }
   }
 }
 

@@ -8,28 +8,28 @@
  * Invariant: a schedule stays within the documented fault model, so every failure is a bug. At most
  * one member is without its data at any time.
  */
-import { Prng } from "../internal/simulator.ts"
-import { getDueCommands } from "../scheduled.ts"
-import { findProgram } from "../versions.ts"
-import { SIZE_MIN } from "./cluster.ts"
+import { Prng } from "../../../src/base/prng.ts"
+import type { Clients } from "./clients.ts"
+import { SIZE_MIN, type SimCluster } from "./cluster.ts"
 import type { OtherClusters } from "./otherClusters.ts"
 import type { Release, SimReplica } from "./replica.ts"
-import { planUpgrade, UPGRADE_STEPS, type UpgradeContext } from "./upgrades.ts"
 
-interface FaultContext extends UpgradeContext {
+interface FaultContext {
+  readonly cluster: SimCluster
   readonly others: OtherClusters
+  readonly clients: Clients
+  /** Each fault has its own generator, so that dropping a fault does not change the others. */
+  readonly random: Prng
+  readonly log: (line: string) => void
 }
+type Machine = Pick<SimReplica, "name" | "address">
 type Fault = (context: FaultContext) => Promise<void>
 
-const SKIPPED_MS = [60_000, 3_600_000, 86_400_000]
-/** The longest wait for a scheduled command. */
-const DUE_MS_MAX = 7 * 86_400_000
-/** An outage that skips to a given time ends this much earlier, so that the cluster is running. */
-const LEAD_MS = 3_000
+const OUTAGE_MS = [60_000, 3_600_000, 86_400_000]
 
 const drawDurationMs = (random: Prng): number => random.below(random.pick([100, 1_000, 4_000]))
-const formatNames = (replicas: ReadonlyArray<SimReplica>): string =>
-  replicas.map(({ name }) => name).join(", ")
+const formatNames = (machines: ReadonlyArray<Machine>): string =>
+  machines.map(({ name }) => name).join(", ")
 
 const healLater = async ({ cluster, random }: FaultContext, heal: Release): Promise<void> => {
   await cluster.scheduler.sleep(drawDurationMs(random))
@@ -45,36 +45,20 @@ const crash =
     await healLater(context, await end(replica))
   }
 
-/** Cuts the power to all machines, and advances their clocks by `ms`. */
-const outage = ({ cluster, log }: FaultContext, ms: number): void => {
-  log(`all replicas lose power for ${Math.round(ms / 1_000)} s`)
-  const releases = cluster.machines.map((replica) => replica.cutPower())
-  cluster.scheduler.skip(ms)
-  for (const release of releases) release()
-}
-
-/** Resolves shortly after the Unix time `atMs`. */
-const advanceTo = async (context: FaultContext, atMs: number): Promise<void> => {
-  const { scheduler } = context.cluster
-  if (atMs - scheduler.wallMs > LEAD_MS) outage(context, atMs - scheduler.wallMs - LEAD_MS)
-  await scheduler.sleep(Math.max(0, atMs - scheduler.wallMs) + LEAD_MS / 3)
-}
-
 /** Makes a member's address lead elsewhere, and breaks the connections that have the old route. */
-const misroute = async (context: FaultContext, target: SimReplica, isForeign: boolean) => {
+const misroute = async (context: FaultContext, target: SimReplica) => {
   const { cluster, clients, random, log } = context
   const replica = random.pick(cluster.members.filter((it) => it !== target))
   log(`the address of ${replica.name} leads to ${target.name}`)
-  const { address } = replica
-  const restore = cluster.network.misroute({ address, target: target.address, isForeign })
+  const restore = cluster.network.misroute({ address: replica.address, target: target.address })
   replica.resetConnections()
   await clients.burst()
   await healLater(context, restore)
 }
 
 const TRANSIENT = {
-  alias: (context) => misroute(context, context.random.pick(context.cluster.members), false),
-  misroute: (context) => misroute(context, context.others.neighbor!, true),
+  alias: (context) => misroute(context, context.random.pick(context.cluster.members)),
+  misroute: (context) => misroute(context, context.others.neighbor!),
 
   powerCut: crash("loses power", (replica) => replica.cutPower()),
   kill: crash("is killed", (replica) => replica.kill()),
@@ -93,7 +77,7 @@ const TRANSIENT = {
   /** Finds the windows between two writes, which a fault at a random time would rarely hit. */
   crashAtWrite: async (context) => {
     const { cluster, random, log } = context
-    const starting = cluster.members.filter(({ running }) => running === undefined)
+    const starting = cluster.members.filter(({ isReady }) => !isReady)
     const replica = random.pick(starting.length > 0 ? starting : cluster.members)
     const { files } = replica
     let writesLeft = random.below(random.pick([4, 30]))
@@ -112,9 +96,11 @@ const TRANSIENT = {
   partition: async (context) => {
     const { cluster, clients, random, log } = context
     const members = random.shuffled(cluster.members)
-    const left = members.slice(0, 1 + random.below(members.length >> 1))
-    // Sometimes one replica stays connected to both sides.
-    const right = members.slice(left.length + random.below(2))
+    const count = 1 + random.below(members.length >> 1)
+    // Sometimes one replica stays connected to both sides, and so may each client.
+    const left: Array<Machine> = members.slice(0, count)
+    const right: Array<Machine> = members.slice(count + random.below(2))
+    for (const client of clients.machines) random.pick([left, right, []]).push(client)
     const isOneWay = random.chance(300)
     const [senders, receivers] = random.shuffled([left, right]) as [typeof left, typeof left]
     const crosses = (from: string, to: string): boolean =>
@@ -166,8 +152,8 @@ const OPERATIONS = {
     const unmount = others.mountEarlierDisk(replica)
     await cluster.scheduler.sleep(drawDurationMs(random))
     await cluster.eventually(
-      () => "no command succeeds beside a foreign disk",
-      () => clients.probe()
+      () => "no write succeeds beside a foreign disk",
+      () => clients.write()
     )
     unmount()
     restart()
@@ -194,44 +180,23 @@ const OPERATIONS = {
     await cluster.remove(replica, { isStopped, lingerMs: random.pick([0, 500, 8_000]) })
   },
 
-  outage: async (context) => outage(context, context.random.pick(SKIPPED_MS)),
-
-  /** Advances time until the service's next scheduled command is due. */
-  nextDue: async (context) => {
-    const { cluster, clients } = context
-    await clients.burst()
-    await cluster.eventually(
-      () => "no command succeeds",
-      () => clients.probe()
-    )
-    const [running] = cluster.running
-    const active = running && findProgram(running.service.program, running.node.version)
-    const [due] = active ? getDueCommands(active.scheduled ?? {}, running.node.state) : []
-    if (due !== undefined)
-      await advanceTo(context, Math.min(due.atMs, cluster.scheduler.wallMs + DUE_MS_MAX))
+  /** Cuts the power to all machines, and advances their clocks. */
+  outage: async ({ cluster, clients, random, log }) => {
+    const ms = random.pick(OUTAGE_MS)
+    log(`all replicas and clients lose power for ${ms / 1_000} s`)
+    const releases = cluster.machines.map((replica) => replica.cutPower())
+    for (const client of clients.machines) client.kill()
+    cluster.scheduler.skip(ms)
+    for (const release of releases) release()
+    await clients.connect()
   },
 
-  ...UPGRADE_STEPS,
-
-  /**
-   * Starts an outdated replica, which adds itself to the group and fails on the migrated state.
-   * The run's final membership check fails unless the replica has removed itself again.
-   */
-  rejectedStart: async ({ cluster, versions, previous, current, random, log }) => {
-    if (!versions.isFinal || cluster.spares.length === 0) return
+  /** The run's final membership check fails unless the replica has removed itself again. */
+  failedJoin: async ({ cluster, random, log }) => {
+    if (cluster.spares.length === 0) return
     const replica = random.pick(cluster.spares)
-    const { failures } = replica
-    log(`${replica.name} tries to join with the previous version`)
-    replica.service = previous
-    replica.mayFail = true
-    cluster.unpark(replica)
-    await cluster.eventually(
-      () => `${replica.name} has not been rejected`,
-      () => replica.failures > failures
-    )
-    cluster.park(replica, replica.kill())
-    replica.service = current
-    replica.mayFail = false
+    log(`${replica.name} joins, but fails to start`)
+    await cluster.failJoin(replica)
   }
 } satisfies Record<string, Fault>
 
@@ -251,7 +216,8 @@ const OPERATION_MIX: ReadonlyArray<OperationName> = [
   "corruption",
   "resize",
   "resize",
-  "outage"
+  "outage",
+  "failedJoin"
 ]
 
 /** Some runs end with several changes in a row, which leave a member two or more epochs behind. */
@@ -265,34 +231,20 @@ export interface PlannedFault {
   readonly seed: number
 }
 
-interface PlanOptions {
-  readonly hasFaults: boolean
-  readonly hasUpgrade: boolean
-  /** Whether the service has scheduled commands, which run only if enough time passes. */
-  readonly needsTime: boolean
-}
-
-export const planFaults = (random: Prng, options: PlanOptions): ReadonlyArray<PlannedFault> => {
-  const { hasFaults, hasUpgrade, needsTime } = options
+export const planFaults = (random: Prng): ReadonlyArray<PlannedFault> => {
   const some = <Name>(count: number, mix: ReadonlyArray<Name>): Array<Name> =>
-    Array.from({ length: hasFaults ? count : 0 }, () => random.pick(mix))
-  const names: Array<PlannedFault["name"]> = random.shuffled([
+    Array.from({ length: count }, () => random.pick(mix))
+  const names = random.shuffled([
     ...some(2 + random.below(4), TRANSIENT_MIX),
-    ...some(random.below(4), OPERATION_MIX),
-    ...some<OperationName>(needsTime ? 2 : 0, ["nextDue"])
+    ...some(random.below(4), OPERATION_MIX)
   ])
-  const steps: Array<OperationName> = hasUpgrade ? [...planUpgrade(random, hasFaults)] : []
-  if (hasFaults && hasUpgrade && random.chance(500)) steps.push("rejectedStart")
-  // The steps keep their order, at random positions among the other faults.
-  const positions = steps.map(() => random.below(names.length + 1)).sort((a, b) => a - b)
-  for (const [i, step] of steps.entries()) names.splice(positions[i]! + i, 0, step)
   const schedule = (name: PlannedFault["name"]): PlannedFault => ({
     name,
     delayMs: random.below(random.pick([20, 500, 2_000])),
     seed: random.below(2 ** 32)
   })
   const plan = names.map(schedule)
-  if (!hasFaults || !random.chance(CHURN_PER_MILLE)) return plan
+  if (!random.chance(CHURN_PER_MILLE)) return plan
   for (let i = 0; i < CHURN_CHANGES; i++) {
     plan.push(schedule(random.pick(["partition", "partition", "crashAtWrite", "blackout"])))
     plan.push(schedule(random.pick(["resize", "resize", "diskLoss"])))
@@ -300,16 +252,19 @@ export const planFaults = (random: Prng, options: PlanOptions): ReadonlyArray<Pl
   return plan
 }
 
-/** Resolves when every fault has healed and every operation has completed. */
+/**
+ * Resolves when every fault has healed and every operation has completed.
+ * @param started delays the first operation, because it may destroy a member's data
+ */
 export const injectFaults = async (
   plan: ReadonlyArray<PlannedFault>,
   shared: Omit<FaultContext, "random" | "log">,
-  log: (fault: PlannedFault["name"], line: string) => void
+  log: (fault: PlannedFault["name"], line: string) => void,
+  started: Promise<void>
 ): Promise<void> => {
   const { cluster } = shared
   const transients: Array<Promise<void>> = []
-  // The first operation waits for all members to start, because it may destroy a member's data.
-  let operation = cluster.ready()
+  let operation = started
   for (const { name, delayMs, seed } of plan) {
     const context = { ...shared, random: new Prng(seed), log: (line: string) => log(name, line) }
     if (name in OPERATIONS) await operation

@@ -8,7 +8,9 @@
  * Invariant: a byte whose sync has completed changes only through `corrupt` or `wipe`.
  */
 import assert from "node:assert"
-import { type LockedDisk, type Prng, parseSegmentName } from "../internal/simulator.ts"
+import type { Prng } from "../../../src/base/prng.ts"
+import type { LockedDisk } from "../../../src/platform-node/hostPorts.ts"
+import { parseSegmentName } from "../../../src/server/wal/format.ts"
 import type { SimProcess } from "./scheduler.ts"
 
 /** Files are immutable, so that a copy of a directory can share them. */
@@ -66,6 +68,8 @@ export class SimFileSystem {
   stalledUntilMs = 0
   /** Called before every operation that changes the file system. It may cut the power. */
   beforeWrite = (): void => {}
+  /** Returns true for the contents of a file that cannot be created, as if the disk were full. */
+  refuses = (_bytes: Uint8Array): boolean => false
   private root: Directory = new Map()
   private readonly random: Prng
   private readonly syncMsMax: number
@@ -128,7 +132,8 @@ export class SimFileSystem {
       const stallMs = Math.max(0, this.stalledUntilMs - process.scheduler.nowMs)
       process.after(stallMs + this.random.below(1_000 * this.syncMsMax) / 1_000, action)
     }
-    const top = new SimDirectory(root, "", { beforeWrite, afterSync })
+    const refuses = (bytes: Uint8Array): boolean => this.refuses(bytes)
+    const top = new SimDirectory(root, "", { beforeWrite, afterSync, refuses })
     return (path: string): LockedDisk =>
       path
         .split(/[/\\]/)
@@ -155,6 +160,7 @@ export class SimFileSystem {
 
 interface Device {
   readonly beforeWrite: () => void
+  readonly refuses: (bytes: Uint8Array) => boolean
   /** Runs `action` after the duration of a sync. */
   readonly afterSync: (action: () => void) => void
 }
@@ -195,6 +201,7 @@ class SimDirectory implements LockedDisk {
     this.set(name, { ...file, synced: file.bytes.length })
   }
   create(name: string, bytes: Uint8Array): void {
+    if (this.device.refuses(bytes)) throw new Error("no space left on device")
     const file = makeSyncedFile(new Uint8Array(bytes))
     this.set(`${name}.tmp`, file)
     this.set(name, file)

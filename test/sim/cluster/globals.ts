@@ -1,15 +1,14 @@
 /**
  * Redirects timers, clocks and randomness to the simulated process that calls them.
  *
- * The service under test is a closure, which cannot be sent to a worker thread, so the simulation
- * shares its globals with the test runner. Each patched function therefore keeps its original
+ * A simulation shares its globals with the test runner, so each patched function keeps its original
  * behavior when it is called from outside a simulated process. The patches are removed when the
  * last simulation in the thread ends.
  */
 import crypto from "node:crypto"
 import { syncBuiltinESMExports } from "node:module"
 import timers from "node:timers/promises"
-import { toHex } from "../internal/pure.ts"
+import { toHex } from "../../../src/base/bytes.ts"
 import { currentProcess, type SimProcess } from "./scheduler.ts"
 
 /** The virtual duration of one turn of the event loop. */

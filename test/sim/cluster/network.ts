@@ -8,19 +8,12 @@
  * Invariant: a process sends and receives nothing after it has been killed.
  */
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
-import { ConnectError, createClient, type Transport as RpcTransport } from "@connectrpc/connect"
 import * as Effect from "effect/Effect"
 import type { Transport } from "quorate"
-import type { Dial } from "../client/channel.ts"
-import { Clients } from "../gen/replicated/v1/clients_pb.ts"
-import {
-  type CallNode,
-  Cluster,
-  getTimeoutMs,
-  NODE_TASKS,
-  type Prng
-} from "../internal/simulator.ts"
-import { raceSignal } from "../signals.ts"
+import { Cluster } from "../../../gen/quorate/v1/cluster_pb.ts"
+import type { Prng } from "../../../src/base/prng.ts"
+import { type CallNode, getTimeoutMs } from "../../../src/platform-node/cluster/service.ts"
+import { NODE_TASKS } from "../../../src/runtime/transport/turn.ts"
 import type { Scheduler, SimProcess } from "./scheduler.ts"
 
 type Connection = ReturnType<Transport["Service"]["dial"]>
@@ -42,8 +35,6 @@ interface Listener extends Endpoint {
 interface Route {
   readonly address: string
   readonly target: string
-  /** Whether the target is in another cluster. */
-  readonly isForeign: boolean
 }
 
 export class SimNetwork {
@@ -78,9 +69,8 @@ export class SimNetwork {
     this.routes.add(route)
     return () => void this.routes.delete(route)
   }
-  private resolve(address: string, mayBeForeign = true): string {
-    const applies = (it: Route) => it.address === address && (mayBeForeign || !it.isForeign)
-    return [...this.routes].findLast(applies)?.target ?? address
+  private resolve(address: string): string {
+    return [...this.routes].findLast((route) => route.address === address)?.target ?? address
   }
 
   powerOff(address: string): void {
@@ -120,43 +110,6 @@ export class SimNetwork {
       const body = toBinary(input, create(input, change))
       const call = { method, body, deadlineMs: getTimeoutMs(change) }
       return fromBinary(output, await this.request(local, this.resolve(address), call))
-    }
-  }
-
-  /** Connects a remote client. Any of its requests can be delayed beyond the client's retries. */
-  dialer(local: Endpoint): Dial {
-    // A client whose only reachable address is misrouted at first contact cannot know any better.
-    let hasChosenCluster = false
-    return (address) => {
-      let session: AbortController | undefined
-      const unary: RpcTransport["unary"] = async (desc, _signal, timeoutMs = 0, _header, input) => {
-        const method = `${desc.parent.typeName}/${desc.name}`
-        const body = toBinary(desc.input, create(desc.input, input))
-        hasChosenCluster ||= desc.name !== Clients.method.describe.name
-        const target = this.resolve(address, hasChosenCluster)
-        const sent = this.request(local, target, { method, body, deadlineMs: timeoutMs })
-        const reply = await raceSignal(sent, session?.signal).catch((error) => {
-          throw ConnectError.from(error)
-        })
-        session ??= new AbortController()
-        const [header, trailer, message] = [
-          new Headers(),
-          new Headers(),
-          fromBinary(desc.output, reply)
-        ]
-        return { stream: false, service: desc.parent, method: desc, header, trailer, message }
-      }
-      const stream = () => Promise.reject(new Error("the simulated network carries no streams"))
-      const sessions = {
-        get connected() {
-          return session !== undefined
-        },
-        destroy: (error?: Error) => {
-          session?.abort(error)
-          session = undefined
-        }
-      }
-      return { sessions, client: createClient(Clients, { unary, stream }) }
     }
   }
 

@@ -2,10 +2,11 @@
  * Other clusters of the same service, which the simulated cluster must never mistake for itself.
  *
  * Invariants: a replica with an earlier cluster's disk never serves, and a neighbor executes no
- * command that was meant for the simulated cluster.
+ * call that was meant for the simulated cluster.
  */
-import { type Cluster, SIZE_MIN } from "./cluster.ts"
-import { type AnyService, type Release, SimReplica } from "./replica.ts"
+import { SIZE_MIN, type SimCluster } from "./cluster.ts"
+import { type Release, type SimEnvironment, SimReplica } from "./replica.ts"
+import type { SimProcess } from "./scheduler.ts"
 
 const NEIGHBOR_NUMBER = 99
 /** Long enough for an epoch to end under the simulator's limits. */
@@ -14,14 +15,12 @@ const EPOCH_END_MS = 8_000
 export class OtherClusters {
   /** The only replica of a cluster that runs at another address. */
   neighbor: SimReplica | undefined
-  private readonly cluster: Cluster
-  private readonly service: AnyService
+  private readonly cluster: SimCluster
   /** The stopped replicas of an earlier installation at the cluster's own addresses. */
   private readonly earlier = new Map<SimReplica, Release>()
 
-  constructor(cluster: Cluster, service: AnyService) {
+  constructor(cluster: SimCluster) {
     this.cluster = cluster
-    this.service = service
   }
 
   /** Runs the earlier installation, and keeps its disks. Call it before the cluster starts. */
@@ -29,8 +28,12 @@ export class OtherClusters {
     const { cluster, earlier } = this
     const { scheduler } = cluster
     const numbers = Array.from({ length: SIZE_MIN }, (_, i) => i + 1)
-    const replicas = await this.start(numbers, "earlier replica", ({ process }) => {
-      if (earlier.size > 0) scheduler.fail(`${process.name} is serving with a foreign disk`)
+    const fail = ({ name }: SimProcess): void => {
+      if (earlier.size > 0) scheduler.fail(`${name} is serving with a foreign disk`)
+    }
+    const replicas = await this.start(numbers, "earlier replica", {
+      onStarted: fail,
+      onState: fail
     })
     // Its replicas then tell their peers that the first epoch has ended.
     await cluster.replaceDisk(scheduler.random.pick(replicas))
@@ -40,12 +43,8 @@ export class OtherClusters {
 
   async startNeighbor(): Promise<void> {
     const { scheduler } = this.cluster
-    const scheduled = this.service.program.scheduled ?? {}
-    ;[this.neighbor] = await this.start([NEIGHBOR_NUMBER], "neighbor", async ({ node }) => {
-      for await (const change of node.changes())
-        if ("command" in change && !Object.hasOwn(scheduled, change.command))
-          scheduler.fail(`another cluster has executed "${change.command}"`)
-    })
+    const onState = () => scheduler.fail("another cluster has executed a call")
+    ;[this.neighbor] = await this.start([NEIGHBOR_NUMBER], "neighbor", { onState })
   }
 
   /**
@@ -62,18 +61,14 @@ export class OtherClusters {
   private async start(
     numbers: ReadonlyArray<number>,
     role: string,
-    onStarted: Cluster["environment"]["onStarted"]
+    hooks: Pick<SimEnvironment, "onStarted" | "onState">
   ): Promise<ReadonlyArray<SimReplica>> {
-    const optionsFor = (replica: SimReplica) => ({
-      nodes: replicas.map(({ address }) => address),
-      id: replicas.indexOf(replica) + 1,
-      dataDir: "/data"
-    })
-    const environment = { ...this.cluster.environment, optionsFor, onStarted }
+    const environment = { ...this.cluster.environment, ...hooks, listNodes: () => replicas }
     const replicas: ReadonlyArray<SimReplica> = numbers.map(
-      (number) => new SimReplica(number, this.service, environment, role)
+      (number) => new SimReplica(number, environment, role)
     )
     for (const replica of replicas) replica.kill()()
+    await this.cluster.bootstrap(replicas)
     await this.cluster.ready(replicas)
     return replicas
   }

@@ -1,32 +1,31 @@
 /**
- * A simulated machine, and the supervisor that runs a replica on it through the public `start()`.
+ * A simulated machine, and the supervisor that runs `Cluster.layer` on it.
  *
  * The supervisor restarts the replica whenever no fault and no operator holds it down. A replica
- * that halts, or whose `start()` is rejected, fails the run unless the operator expects that. If
- * the replica is too old for a finalized upgrade, the supervisor restarts it with the new version.
+ * that halts or fails to start fails the run, unless the operator expects that.
  */
-
+import * as Cause from "effect/Cause"
+import * as ConfigProvider from "effect/ConfigProvider"
 import * as Effect from "effect/Effect"
-import { UNEXPECTED_ERROR } from "../errors.ts"
-import { getErrorMessage } from "../internal/pure.ts"
-import type { SimCrypto, SimKeys } from "../internal/simulator.ts"
-import { formatEntry, type ServiceLogger } from "../log.ts"
-import type { Platform } from "../platform.ts"
-import type { Replica, ReplicatedService } from "../replicated.ts"
-import type { InternalStartOptions, StartOptions } from "../startOptions.ts"
-import type { CommandGuard } from "../versions.ts"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import * as Layer from "effect/Layer"
+import * as Logger from "effect/Logger"
+import { paxos } from "quorate/paxos"
+import { Cluster } from "quorate/platform-node"
+import { Replica } from "quorate/runtime"
+import { getErrorMessage } from "../../../src/base/errorMessage.ts"
+import type { CallNode } from "../../../src/platform-node/cluster/service.ts"
+import { ClusterPorts } from "../../../src/platform-node/cluster/settings.ts"
+import type { SimCrypto } from "../../../src/testing/simulator/network/simCrypto.ts"
+import type { SimKeys } from "../../../src/testing/simulator/network/simKeys.ts"
 import { SimFileSystem } from "./fileSystem.ts"
-import type { SimNetwork } from "./network.ts"
+import type { Endpoint, SimNetwork } from "./network.ts"
 import { type Scheduler, SimProcess } from "./scheduler.ts"
+import { DEFINITION, makeStateMachine } from "./workload.ts"
 
-export type AnyService = ReplicatedService<any, any, any, any>
-
-/** The error of a replica that has been left behind by a finalized upgrade. */
-const OUTDATED = /a finalized upgrade cannot be rolled back/
 const RESTART_DELAY_MS = 1_000
 const CLOCK_SKEW_MS_MAX = 200
-/** `start()` may give up after waiting this long for its peers. The supervisor then retries. */
-const START_TIMEOUT_MS_MIN = 30_000
 
 /** What all machines of a run have in common. */
 export interface SimEnvironment {
@@ -34,23 +33,43 @@ export interface SimEnvironment {
   readonly network: SimNetwork
   readonly keys: SimKeys
   readonly crypto: SimCrypto
-  readonly member: NonNullable<Platform["member"]>
-  readonly guard: CommandGuard
-  readonly optionsFor: (replica: SimReplica) => StartOptions
-  /** Called in the replica's process when `start()` resolves. */
-  readonly onStarted: (running: ReplicaProcess) => void
-  /** Returns the version that replaces an outdated one, or `undefined` if none can be outdated. */
-  readonly findSuccessor: () => AnyService | undefined
+  readonly member: NonNullable<ClusterPorts["member"]>
+  /** Returns the replicas that `QUORATE_NODES` lists when this replica starts. */
+  readonly listNodes: (replica: SimReplica) => ReadonlyArray<SimReplica>
+  readonly onStarted?: (process: SimProcess) => void
+  /** Receives a replica's state whenever the replica executes a call. */
+  readonly onState: (process: SimProcess, entries: ReadonlyArray<string>) => void
 }
 
-/** One process of a replica, from the moment that its `start()` resolved. */
-export interface ReplicaProcess {
-  readonly service: AnyService
-  readonly process: SimProcess
-  readonly node: Replica<any, any, any, any>
-  readonly exited: Promise<void>
-  /** Reports an error after which the process exits. */
-  readonly halt: (error: unknown) => void
+const unavailable = (): never => {
+  throw new Error("this process has no such port")
+}
+
+/** Provides a process with its variables, its logger and its simulated ports. */
+export const layerProcess = (
+  { scheduler, network, keys, crypto, member }: SimEnvironment,
+  endpoint: Endpoint,
+  variables: Record<string, string>,
+  ports?: Partial<ClusterPorts>
+) => {
+  const { name, random } = endpoint.process
+  const makeKey = () => keys.signer(`client ${random.below(2 ** 32)}`)
+  return Layer.mergeAll(
+    ConfigProvider.layer(ConfigProvider.fromUnknown(variables)),
+    Logger.layer([Logger.make(({ message }) => scheduler.trace(`${name}: ${message}`))]),
+    Layer.succeed(ClusterPorts, {
+      makeTransport: () => ({ ...network.transport(endpoint), crypto, makeKey }),
+      makeCaller: () => network.caller(endpoint),
+      makeSigner: (seed) => keys.signer(seed),
+      openDirectory: unavailable,
+      openDisk: unavailable,
+      lockDirectory: () => () => {},
+      listenForSighup: () => Effect.void,
+      exit: unavailable,
+      member,
+      ...ports
+    })
+  )
 }
 
 /** Ends one hold on a stopped replica. The supervisor restarts it when no holds remain. */
@@ -60,28 +79,29 @@ export class SimReplica {
   readonly name: string
   readonly address: string
   readonly files: SimFileSystem
-  /** The version that the next process runs. */
-  service: AnyService
-  running: ReplicaProcess | undefined
-  /** True while the operator expects the replica to fail, for example because it is outdated. */
+  process: SimProcess | undefined
+  /** Whether the process has built its layer, and so is a member that has caught up. */
+  isReady = false
+  /** True while the operator expects the replica to fail, for example because it is removed. */
   mayFail = false
   /** The number of processes that have ended with an error. */
   failures = 0
   /** The directory of the current member's write-ahead log. */
   logDirectory = ""
+  /** Lets a test intercept the requests that the next process sends to its peers. */
+  decorateCaller = (call: CallNode): CallNode => call
   private readonly environment: SimEnvironment
   private readonly skewMs: number
-  private process: SimProcess | undefined
-  private exit = (): void => {}
+  /** The main program of the process, which a graceful shutdown interrupts. */
+  private main: Fiber.Fiber<never, unknown> | undefined
   private holds = 0
 
-  constructor(number: number, service: AnyService, environment: SimEnvironment, role = "replica") {
+  constructor(number: number, environment: SimEnvironment, role = "replica") {
     const { random } = environment.scheduler
     this.name = `${role} ${number}`
     this.address = `127.0.0.1:${7100 + number}`
     this.files = new SimFileSystem(random.fork())
     this.skewMs = random.below(2 * CLOCK_SKEW_MS_MAX) - CLOCK_SKEW_MS_MAX
-    this.service = service
     this.environment = environment
   }
 
@@ -98,12 +118,11 @@ export class SimReplica {
     return this.end()
   }
 
-  /** Shuts the replica down gracefully. */
+  /** Shuts the replica down gracefully, as SIGTERM does. */
   async stop(): Promise<Release> {
-    const { running } = this
+    const { process, main } = this
     const release = this.hold()
-    if (running !== undefined)
-      await Promise.race([running.process.run(() => running.node.stop()), running.exited])
+    await process?.call(() => Effect.runPromise(Fiber.interrupt(main!)))
     this.kill()()
     return release
   }
@@ -113,11 +132,10 @@ export class SimReplica {
   }
 
   private end(): Release {
-    if (this.process !== undefined) this.process.isAlive = false
+    this.process?.kill()
     this.process = undefined
-    this.running = undefined
+    this.isReady = false
     this.files.unmount()
-    this.exit()
     return this.hold()
   }
 
@@ -132,75 +150,63 @@ export class SimReplica {
   }
 
   private boot(): void {
-    const { scheduler, network, optionsFor, onStarted, findSuccessor } = this.environment
-    const { name, service } = this
+    const { environment, name } = this
+    const { scheduler, network, onStarted, onState } = environment
     const process = new SimProcess(scheduler, name, this.skewMs)
-    const { promise: exited, resolve } = Promise.withResolvers<void>()
     this.process = process
-    this.exit = resolve
     network.powerOn(this.address)
-    scheduler.trace(`${name} is starting with version ${service.program.version}`)
+    scheduler.trace(`${name} is starting`)
 
-    const ended = (what: string, error: unknown, isExpected: boolean): void => {
+    const stateMachine = makeStateMachine((entries) => {
+      if (process.isAlive) onState(process, entries)
+    })
+    const markReady = Effect.sync(() => {
       if (!process.isAlive) return
-      const text = `${name} ${what}: ${getErrorMessage(error)}`
-      const successor = OUTDATED.test(text) ? findSuccessor() : undefined
-      if (!isExpected && successor === undefined) return scheduler.fail(text)
-      this.service = successor ?? this.service
-      scheduler.trace(text)
-      this.failures++
-      scheduler.driver.after(RESTART_DELAY_MS, this.kill())
-    }
-    const halt = (error: unknown): void => ended("halted", error, this.mayFail)
-    const trace: ServiceLogger["info"] = (fields, message) => {
-      // Stacks contain file paths, which would make the trace depend on the machine.
-      const line = formatEntry(fields, message).split("\n  ", 2).join(": ")
-      if (line.includes(UNEXPECTED_ERROR)) scheduler.hiddenException = line
-      scheduler.trace(`${name}: ${line}`)
-    }
-    const options: InternalStartOptions = {
-      ...optionsFor(this),
-      logger: { info: trace, warn: trace, error: trace },
-      platform: this.makePlatform(process)
-    }
-    process.dispatch(() =>
-      service.start(options).then(
-        (node) => {
-          if (!process.isAlive) return
-          scheduler.trace(`${name} is ready`)
-          // A removed replica stops by itself, and its supervisor restarts it.
-          node.stopped.then(() => this.holds === 0 && halt("it has left the cluster"), halt)
-          this.running = { service, process, node, exited, halt }
-          onStarted(this.running)
-        },
-        (error) =>
-          ended("failed to start", error, this.mayFail || process.uptimeMs > START_TIMEOUT_MS_MIN)
-      )
+      scheduler.trace(`${name} is ready`)
+      this.isReady = true
+      onStarted?.(process)
+    })
+    const main = markReady.pipe(
+      Effect.andThen(Effect.never),
+      Effect.provide(Cluster.layer(Replica.layer(paxos(stateMachine)), DEFINITION)),
+      Effect.provide(this.layerMachine(process))
     )
+    process.dispatch(() => {
+      this.main = Effect.runFork(main)
+      this.main.addObserver((exit) => {
+        if (Exit.isFailure(exit) && !Cause.hasInterruptsOnly(exit.cause))
+          this.onFailure(process, `failed to start: ${getErrorMessage(Cause.squash(exit.cause))}`)
+      })
+    })
   }
 
-  private makePlatform(process: SimProcess): Platform {
-    const { network, keys, crypto, member, guard } = this.environment
+  private onFailure(process: SimProcess, failure: string): void {
+    const { scheduler } = this.environment
+    if (!process.isAlive) return
+    if (!this.mayFail) return scheduler.fail(`${this.name} ${failure}`)
+    scheduler.trace(`${this.name} ${failure}`)
+    this.failures++
+    scheduler.driver.after(RESTART_DELAY_MS, this.kill())
+  }
+
+  private layerMachine(process: SimProcess) {
+    const { environment } = this
     const endpoint = { process, address: this.address }
+    const nodes = environment.listNodes(this)
+    const variables = {
+      QUORATE_NODES: nodes.map(({ address }) => address).join(","),
+      QUORATE_ID: `${nodes.indexOf(this) + 1}`,
+      QUORATE_DATA_DIR: "/data"
+    }
     const open = this.files.mount(process)
-    return {
-      makeTransport: () => ({
-        ...network.transport(endpoint),
-        crypto,
-        makeKey: () => keys.signer(`client ${process.random.below(2 ** 32)}`)
-      }),
-      makeCaller: () => network.caller(endpoint),
-      makeSigner: (seed) => keys.signer(seed),
+    return layerProcess(environment, endpoint, variables, {
+      makeCaller: () => this.decorateCaller(environment.network.caller(endpoint)),
       openDirectory: open,
-      lockDirectory: () => () => {},
       openDisk: ({ directory }) => {
         if (process.isAlive) this.logDirectory = directory
         return open(directory)
       },
-      listenForSighup: () => Effect.void,
-      environment: {},
-      member,
-      guard
-    }
+      exit: (reason) => this.onFailure(process, `halted: ${reason.message}`)
+    })
   }
 }

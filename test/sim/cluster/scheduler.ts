@@ -11,8 +11,10 @@
  * - No event of a process fires after the process has been killed.
  */
 import { AsyncLocalStorage } from "node:async_hooks"
-import { isError } from "../internal/pure.ts"
-import { EventHash, Prng, VirtualTime } from "../internal/simulator.ts"
+import { Prng } from "../../../src/base/prng.ts"
+import { isError } from "../../../src/base/realm.ts"
+import { EventHash } from "../../../src/testing/simulator/time/eventHash.ts"
+import { VirtualTime } from "../../../src/testing/simulator/time/virtualTime.ts"
 
 /** A run that needs more events is in a livelock. */
 const EVENTS_MAX = 2_000_000
@@ -34,12 +36,10 @@ export class Scheduler {
   readonly time = new VirtualTime()
   readonly hash = new EventHash()
   readonly random: Prng
-  /** Runs the clients, the operator and the fault schedule. It is never killed. */
+  /** Runs the workload, the operator and the fault schedule. It is never killed. */
   readonly driver: SimProcess
   /** The first violation, which ends the run. */
   failure: string | undefined
-  /** The latest warning about an exception that was hidden from a caller, without the stack. */
-  hiddenException: string | undefined
   /** Called with every log line and warning, for debugging. */
   readonly trace: (line: string) => void
   private skippedMs = 0
@@ -113,6 +113,7 @@ export class SimProcess {
   /** The Unix time at which the process started, according to its machine's clock. */
   readonly timeOrigin: number
   isAlive = true
+  private readonly killed = Promise.withResolvers<undefined>()
   private readonly startedMs: number
 
   constructor(scheduler: Scheduler, name: string, skewMs: number) {
@@ -125,6 +126,17 @@ export class SimProcess {
 
   get uptimeMs(): number {
     return this.scheduler.nowMs - this.startedMs
+  }
+
+  kill(): void {
+    this.isAlive = false
+    this.killed.resolve(undefined)
+  }
+
+  /** Runs `action` in this process, and resolves with `undefined` if the process dies first. */
+  async call<A>(action: () => Promise<A>): Promise<A | undefined> {
+    const result = await Promise.race([this.run(action), this.killed.promise])
+    return this.isAlive ? result : undefined
   }
 
   /** Runs `action`, and everything that it starts, in this process. */

@@ -1,221 +1,132 @@
 /**
- * One run of a replicated service in the deterministic simulator.
+ * One run of a cluster in the deterministic simulator.
  *
- * Every replica is started through the public `start()`, and runs the production code for
- * bootstrap, connections, consensus, the write-ahead log and membership changes. Only the platform
- * below it is simulated. Clients call the service while faults are injected. When the faults have
- * healed, the cluster must serve commands and reads, converge, and end all of its old epochs.
+ * Every replica runs `Cluster.layer`, and thus the production code for bootstrap, connections,
+ * consensus, the write-ahead log and membership changes. Only `ClusterPorts` and the globals are
+ * simulated. Clients call the service while faults are injected. When the faults have healed, the
+ * cluster must serve writes and reads, converge, and end all of its old epochs.
  *
  * Invariant: the options determine the run, including its hash.
  */
-
-import type { Operation } from "quorate/testing"
-import { RejectedError } from "../errors.ts"
-import {
-  type CoreOptions,
-  drawSkipped,
-  type InjectedFault,
-  type Prng,
-  skipAhead
-} from "../internal/simulator.ts"
-import { replicated } from "../replicated.ts"
-import { hasSchedules } from "../scheduled.ts"
-import { type CommandGuard, describeShapeMismatch, type Program } from "../versions.ts"
-import { Clients, type Inputs, PROBE, READ } from "./clients.ts"
-import { Cluster } from "./cluster.ts"
+import type { Prng } from "../../../src/base/prng.ts"
+import type { CoreOptions } from "../../../src/server/node.ts"
+import type { InjectedFault } from "../../../src/testing/report/formatFaults.ts"
+import { drawSkipped, skipAhead } from "../../../src/testing/simulator/run/highIndexes.ts"
+import { Clients } from "./clients.ts"
+import { SimCluster } from "./cluster.ts"
 import { injectFaults, planFaults } from "./faults.ts"
 import { withSimulatedGlobals } from "./globals.ts"
-import { formatValue, Observer } from "./observer.ts"
+import { Observer } from "./observer.ts"
 import { OtherClusters } from "./otherClusters.ts"
-import type { AnyService } from "./replica.ts"
+import type { SimEnvironment } from "./replica.ts"
 import { Scheduler } from "./scheduler.ts"
-import { VersionObserver } from "./versionObserver.ts"
 
-type AnyDefinition = AnyService["definition"]
-
-export interface ServiceSimulation {
+export interface ClusterSimulation {
   readonly seed: number
-  readonly definition: AnyDefinition
-  /** The version that the cluster starts with. The run upgrades it to `definition`. */
-  readonly previous?: AnyDefinition | undefined
-  readonly inputs: Inputs
-  readonly invariant?: ((state: any) => unknown) | undefined
   readonly faults: "all" | "none"
   /** The planned faults to leave out, numbered from 1. */
   readonly drop?: ReadonlySet<number> | undefined
-  /** Creates the guard that runs each command. By default, commands have no time limit. */
-  readonly guard?: ((fail: (violation: string) => void) => CommandGuard) | undefined
   readonly trace?: ((line: string) => void) | undefined
 }
 
-export interface ServiceRun {
-  /** The first violation, if any. */
-  readonly failure: string | undefined
+export interface ClusterRun {
+  /** Holds the run's first violation, its hash and its virtual time. */
+  readonly scheduler: Scheduler
   /** What happened to the cluster, one line per fault. */
   readonly schedule: ReadonlyArray<InjectedFault>
   /** The number of planned faults, including those that were dropped. */
   readonly planned: number
-  /** The situations of an upgrade that the run has reached, each as often as it occurred. */
-  readonly reached: ReadonlyArray<string>
-  readonly history: ReadonlyArray<Operation>
-  /** A hash of all events and packets. */
-  readonly hash: string
-  readonly events: number
-  readonly virtualMs: number
+  /** The number of calls that have succeeded. */
+  readonly answered: number
+}
+
+/** The participants of a run. */
+export interface World {
+  readonly cluster: SimCluster
+  readonly clients: Clients
+  readonly observer: Observer
 }
 
 const LOAD_MS_MIN = 1_000
 
-export const simulateService = async (options: ServiceSimulation): Promise<ServiceRun> => {
-  const { seed, definition, previous: before, drop } = options
+export const simulateCluster = async (options: ClusterSimulation): Promise<ClusterRun> => {
+  const { seed, drop } = options
   const scheduler = new Scheduler(seed, options.trace)
   const { random } = scheduler
-  const versions = new VersionObserver(scheduler, (before ?? definition).version ?? 1)
-  const current = instrument(definition, scheduler, versions)
-  const previous = before === undefined ? current : instrument(before, scheduler, versions)
-  const observer = new Observer(scheduler, current, versions, options.invariant)
-  if (before !== undefined && previous.program.version === current.program.version) {
-    const mismatch = describeShapeMismatch(current.program, before.state())
-    if (mismatch !== undefined) scheduler.fail(mismatch)
-  }
-  const cluster = new Cluster({
-    scheduler,
-    service: previous,
-    member: {
-      limits: drawLimits(random.fork()),
-      decorateCore: makeSkipping(drawSkipped({ seed, highIndexes: true }))
-    },
-    guard: options.guard?.((violation) => scheduler.fail(violation)) ?? ((_, run) => run()),
-    onStarted: (running) => observer.watch(running),
-    findSuccessor: () => (versions.mayBeFinal ? current : undefined)
+  const world = makeWorld(scheduler, {
+    limits: drawLimits(random.fork()),
+    decorateCore: makeSkipping(drawSkipped({ seed, highIndexes: true }))
   })
-  const clients = new Clients(cluster, observer, options.inputs)
-  const plan = planFaults(random.fork(), {
-    hasFaults: options.faults === "all",
-    hasUpgrade: before !== undefined,
-    needsTime: hasSchedules(current.program)
-  })
+  const { cluster, clients } = world
+  const plan = options.faults === "all" ? planFaults(random.fork()) : []
   const schedule: Array<InjectedFault> = []
   const log = (kind: string, line: string): void => {
     schedule.push({ kind, text: scheduler.stamp(line) })
     scheduler.trace(line)
   }
-  const reached: Array<string> = []
-  const reach = (situation: string): void => void reached.push(situation)
 
   const main = async (): Promise<void> => {
-    const others = new OtherClusters(cluster, previous)
+    const others = new OtherClusters(cluster)
     if (plan.some(({ name }) => name === "foreignDisk")) await others.runEarlierInstallation()
     if (plan.some(({ name }) => name === "misroute")) await others.startNeighbor()
     for (const replica of cluster.members)
       scheduler.driver.after(random.below(300), () => cluster.unpark(replica))
-    // Most runs wait for the bootstrap. The rest do not, so that transient faults also hit it.
-    if (random.chance(800)) await cluster.ready()
     let isOver = false
-    void clients.runBackground(() => isOver)
+    const started = bootstrap(world).then(() => void clients.runBackground(() => isOver))
+    // Most runs wait for the bootstrap. The rest do not, so that transient faults also hit it.
+    if (random.chance(800)) await started
     const faults = plan.filter((_, i) => !drop?.has(i + 1))
-    await injectFaults(
-      faults,
-      { cluster, others, clients, versions, previous, current, reach },
-      log
-    )
+    await injectFaults(faults, { cluster, others, clients }, log, started)
     await cluster.ready()
     await scheduler.sleep(LOAD_MS_MIN)
     isOver = true
-    await checkRecovery(cluster, clients, observer)
+    await checkRecovery(world)
   }
   await withSimulatedGlobals(() => scheduler.run(main))
-  return {
-    failure: observer.failure,
-    schedule,
-    planned: plan.length,
-    reached,
-    history: clients.history,
-    hash: scheduler.hash.digest(),
-    events: scheduler.time.steps,
-    virtualMs: scheduler.nowMs
-  }
+  return { scheduler, schedule, planned: plan.length, answered: clients.answered }
 }
 
-/** Checks liveness and the final history, after all faults have healed. */
-const checkRecovery = async (
-  cluster: Cluster,
-  clients: Clients,
-  observer: Observer
-): Promise<void> => {
-  await cluster.eventually(
-    () => "no command succeeds",
-    () => clients.probe()
-  )
+/** Creates the participants of a run. None of them is running yet. */
+export const makeWorld = (scheduler: Scheduler, member: SimEnvironment["member"]): World => {
+  const observer = new Observer(scheduler)
+  const cluster = new SimCluster({
+    scheduler,
+    member,
+    onState: (process, entries) => observer.observe(process, entries)
+  })
+  return { cluster, observer, clients: new Clients(cluster, observer) }
+}
+
+/** Bootstraps the cluster, and waits until its members and its clients have started. */
+export const bootstrap = async ({ cluster, clients }: World): Promise<void> => {
+  await cluster.bootstrap()
+  await cluster.ready()
+  await clients.connect()
+}
+
+/** Checks liveness and convergence, after all faults have healed. */
+export const checkRecovery = async ({ cluster, clients, observer }: World): Promise<void> => {
+  for (const client of clients.machines)
+    await cluster.eventually(
+      () => `no write of ${client.name} succeeds`,
+      () => clients.write(client)
+    )
   await cluster.waitUntilSettled()
   await cluster.eventually(
     () => "a call is still in flight",
     () => clients.inFlight === 0
   )
-  for (const running of cluster.running)
+  for (const client of clients.machines)
     await cluster.eventually(
-      () => `no read succeeds at ${running.process.name}`,
-      () => clients.readAt(running)
+      () => `no read of ${client.name} succeeds`,
+      () => clients.read(client)
     )
-  const indexes = () => cluster.running.map(({ node }) => node.index)
+  const lengths = () => cluster.members.map(({ process }) => process && observer.getLength(process))
   await cluster.eventually(
-    () => `the replicas have not converged (indexes ${indexes().join(", ")})`,
-    async () => {
-      // The change feeds need a few microtasks to emit what the last event has applied.
-      await cluster.scheduler.sleep(0)
-      return indexes().every((index, _, [first]) => index === first && index >= observer.newest)
-    }
+    () => `the replicas have ${lengths().join(", ")} entries instead of ${observer.newest}`,
+    // A read makes each replica report its state, even if that state came from a snapshot.
+    async () => (await clients.read()) && lengths().every((length) => length === observer.newest)
   )
-  observer.finish(cluster.running, (command) =>
-    isScheduled(cluster.running[0]!.service.program, command)
-      ? Number.POSITIVE_INFINITY
-      : clients.history.filter(({ name, outcome }) => name === command && outcome.kind !== "failed")
-          .length
-  )
-}
-
-const isScheduled = ({ scheduled = {}, previous }: Program<any>, command: string): boolean =>
-  Object.hasOwn(scheduled, command) || (previous !== undefined && isScheduled(previous, command))
-
-/**
- * Adds the probe and the read. Fails the run if a command throws anything but `RejectedError`, or
- * if the migration throws.
- */
-const instrument = (
-  definition: AnyDefinition,
-  scheduler: Scheduler,
-  versions: VersionObserver
-): AnyService => {
-  const commands = Object.entries<(state: unknown, input: unknown) => unknown>(
-    definition.commands
-  ).map(([name, command]) => {
-    const checked = (state: unknown, input: unknown): unknown => {
-      try {
-        return command(state, input)
-      } catch (error) {
-        if (!(error instanceof RejectedError))
-          scheduler.fail(`${name}(${formatValue(input)}) threw ${String(error)}`)
-        throw error
-      }
-    }
-    return [name, Object.assign(checked, command)]
-  })
-  const migrate = (old: unknown): unknown => {
-    versions.onMigrate()
-    try {
-      return definition.migrate!(old)
-    } catch (error) {
-      scheduler.fail(`the migration to version ${definition.version} threw ${String(error)}`)
-      throw error
-    }
-  }
-  const previous = (definition.previous as AnyService | undefined)?.definition
-  return replicated<any, any, any, any, any>({
-    ...definition,
-    ...(previous && { previous: instrument(previous, scheduler, versions), migrate }),
-    commands: { ...Object.fromEntries(commands), [PROBE]: () => {} },
-    queries: { [READ]: (state: unknown) => state }
-  })
 }
 
 /** Shortens waits and files, so that a short run reaches checkpoints and the end of an epoch. */

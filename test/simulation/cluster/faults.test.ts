@@ -2,56 +2,41 @@
 import { randomUUID } from "node:crypto"
 import { setFlagsFromString } from "node:v8"
 import { runInNewContext } from "node:vm"
-import { replicated } from "quorate-replicated"
 import { assert, describe, it } from "vitest"
-import { runReplicated } from "../../../../test/sim/replicatedSeeds.ts"
-import { eventually } from "../../../../test/support/eventually.ts"
-import { withSimulatedGlobals } from "../../src/simulation/globals.ts"
-import { currentProcess, Scheduler, SimProcess } from "../../src/simulation/scheduler.ts"
-import { simulateService } from "../../src/simulation/simulateService.ts"
+import { withSimulatedGlobals } from "../../sim/cluster/globals.ts"
+import { Scheduler, SimProcess } from "../../sim/cluster/scheduler.ts"
+import { runClusterSeeds } from "../../sim/cluster/seeds.ts"
+import { simulateCluster } from "../../sim/cluster/simulate.ts"
+import { eventually } from "../../support/eventually.ts"
+import { scaleSeeds } from "../../support/seeds.ts"
 
-const UPGRADE_RUNS_MAX = 40
-
-describe("the simulation of a replicated service", () => {
-  it("finds no violation, and reproduces a run from its seed", async () => {
-    const seeds = [6, 6, 2, 4]
-    // The runs are concurrent, because simulations that share a thread must not affect each other.
-    const runs = await Promise.all(seeds.map((seed) => runReplicated({ faults: "all" }, seed)))
-    for (const { failure, schedule, history } of runs) {
-      assert.isUndefined(failure, schedule.map(({ text }) => text).join("\n"))
-      assert.isNotEmpty(schedule)
-      assert.isAbove(history.filter(({ outcome }) => outcome.kind === "ok").length, 10)
-    }
-    assert.strictEqual(new Set(runs.map(({ hash }) => hash)).size, new Set(seeds).size)
+describe("the simulation of a cluster", () => {
+  it("finds no violation with all faults", async () => {
+    const count = scaleSeeds(15)
+    const options = { faults: "all", drop: new Set<number>(), shrink: false, trace: false } as const
+    const { failures, answered } = await runClusterSeeds({ ...options, first: 1, count })
+    assert.deepEqual(failures, [])
+    assert.isAbove(answered, 10 * count)
   })
 
-  it("finds no violation in upgrades", async () => {
-    const missing = new Set([
-      "rollback of a replica",
-      "fault during a migration",
-      "finalization, precondition failed",
-      "finalization, succeeded"
-    ])
-    // Any change to the replicas changes the runs, so search for the situations.
-    for (let seed = 3; missing.size > 0 && seed <= 3 * UPGRADE_RUNS_MAX; seed += 3) {
-      const { failure, reached } = await runReplicated({ faults: "all" }, seed)
-      assert.isUndefined(failure, `seed ${seed}`)
-      for (const situation of reached) missing.delete(situation)
-    }
-    assert.deepEqual([...missing], [])
+  it("reproduces a run from its seed", async () => {
+    // The runs are concurrent, because simulations that share a thread must not affect each other.
+    const runs = await Promise.all(
+      [6, 6, 1].map((seed) => simulateCluster({ seed, faults: "all" }))
+    )
+    for (const { schedule } of runs) assert.isNotEmpty(schedule)
+    const [first, again, other] = runs.map(({ scheduler }) => scheduler.hash.digest())
+    assert.strictEqual(again, first)
+    assert.notStrictEqual(other, first)
   })
 
   it("releases the memory of a run, although its processes never shut down", async () => {
     setFlagsFromString("--expose-gc")
     const collectGarbage: () => void = runInNewContext("gc")
-    let latest: WeakRef<Scheduler> | undefined
-    const tick = (): void => void (latest = new WeakRef(currentProcess()!.scheduler))
-    const { definition } = replicated({ name: "ticks", state: () => ({}), commands: { tick } })
     const run = async (seed: number): Promise<WeakRef<Scheduler>> => {
-      const inputs = { tick: () => undefined }
-      const { failure } = await simulateService({ seed, definition, inputs, faults: "none" })
-      assert.isUndefined(failure)
-      return latest!
+      const { scheduler } = await simulateCluster({ seed, faults: "none" })
+      assert.isUndefined(scheduler.failure)
+      return new WeakRef(scheduler)
     }
     // Check the middle run. Even without a leak, global objects that were created during the first
     // run keep that run in memory, and caches keep the most recent run.
