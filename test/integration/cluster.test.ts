@@ -1,11 +1,8 @@
 /** `Cluster.layer` and the commands that manage a cluster, for each kind of group. */
 import { cpSync, globSync, renameSync, rmSync } from "node:fs"
 import { join } from "node:path"
-import { ConfigProvider, type Effect, Layer, Logger, ManagedRuntime } from "effect"
-import type { Protocol } from "quorate"
-import { Cluster } from "quorate/platform-node"
-import { Replica } from "quorate/runtime"
-import { describe, expect, it, onTestFinished, vi } from "vitest"
+import type { Effect, Layer } from "effect"
+import { describe, expect, it } from "vitest"
 import { makeClient as makePaxosClient } from "../../apps/paxos/client.ts"
 import { Paxos, paxos } from "../../apps/paxos/protocol.ts"
 import { makeClient as makePbftClient } from "../../apps/pbft/client.ts"
@@ -24,61 +21,7 @@ import { generateKey } from "../../src/platform-node/keys/nodeKeys.ts"
 import { EpochStore } from "../../src/runtime/host/epochStore.ts"
 import { runQuorate } from "../support/cli.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
-import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
-
-const SECRET = "a long and unguessable secret"
-type Definition = Parameters<typeof Cluster.layer>[1]
-
-const withVariables = (variables: Record<string, string>) =>
-  ConfigProvider.layer(ConfigProvider.fromUnknown(variables))
-
-const setUp = async (protocol: Protocol<any, never>, definition: Definition, machines: number) => {
-  const addresses = (await findFreePorts(machines)).map((port) => `127.0.0.1:${port}`)
-  const root = makeTempDir()
-  const lines: Array<string> = []
-  vi.stubEnv("QUORATE_SECRET", SECRET)
-  onTestFinished(() => void vi.unstubAllEnvs())
-  // A negative size selects the last addresses.
-  const list = (size: number) =>
-    (size < 0 ? addresses.slice(size) : addresses.slice(0, size)).join()
-  const start = (id: number, size: number, disk = "a", dataDir = `${disk}-${id}`, more = {}) => {
-    const variables = {
-      QUORATE_NODES: list(size),
-      QUORATE_ID: `${id}`,
-      QUORATE_SECRET: SECRET,
-      QUORATE_DATA_DIR: join(root, dataDir),
-      ...more
-    }
-    const logger = Logger.layer([Logger.make(({ message }) => lines.push(String(message)))])
-    const runtime = ManagedRuntime.make(
-      Layer.provide(Cluster.layer(Replica.layer(protocol), definition), [
-        withVariables(variables),
-        logger
-      ])
-    )
-    onTestFinished(() => runtime.dispose())
-    const started = runtime.context()
-    started.catch((error) => console.log(`node ${id} failed to start:`, error))
-    return { started, stop: () => runtime.dispose() }
-  }
-  const startAll = (size: number) => Array.from({ length: size }, (_, i) => start(i + 1, size))
-  const quorate = (size: number, ...args: Array<string>) =>
-    runQuorate([...args, "--nodes", list(size)])
-  const connect = async <A, E>(client: Layer.Layer<A, E, any>, size: number) => {
-    const key = (await runQuorate(["client-key"])).stdout.trim()
-    const variables = withVariables({ QUORATE_NODES: list(size), QUORATE_CLIENT_KEY: key })
-    const layer = client.pipe(
-      Layer.provide(Cluster.layerClient(definition)),
-      Layer.provide(variables)
-    )
-    const runtime = ManagedRuntime.make(layer as Layer.Layer<A, unknown>)
-    onTestFinished(() => runtime.dispose())
-    return runtime
-  }
-  const logs = (pattern: RegExp) =>
-    eventually(() => expect(lines).toContainEqual(expect.stringMatching(pattern)))
-  return { root, addresses, start, startAll, quorate, connect, logs, lines }
-}
+import { SECRET, setUpCluster, stopAll, waitForAll } from "../support/sockets/cluster.ts"
 
 const openStore = (path: string) =>
   unwrapStorage(EpochStore.open(withoutRepairs(openDirectory(path)), "store"))
@@ -108,7 +51,7 @@ describe.each([
   const definition = { name: "store", faults, durable: true }
 
   it("bootstraps once, replaces a disk, grows and shrinks, and keeps its state", async () => {
-    const cluster = await setUp(program.protocol, definition, grown)
+    const cluster = await setUpCluster(program.protocol, definition, grown)
     const { addresses, start, quorate } = cluster
     const nodes = cluster.startAll(first)
     await cluster.logs(/contains no state; if this is a new cluster, .*npx quorate bootstrap/)
@@ -121,13 +64,13 @@ describe.each([
     const client = await cluster.connect(program.client, first)
     await client.runPromise(program.submit(PUT))
 
-    await Promise.all(nodes.map(({ started }) => started))
+    await waitForAll(nodes)
     await nodes[0]!.stop()
     expect((await quorate(first, "status")).stdout).toContain(`${addresses[0]}  unreachable`)
     nodes[0] = start(1, first, "b")
     await nodes[0].started
     for (let next = first + 1; next <= grown; next++) nodes.push(start(next, grown))
-    await Promise.all(nodes.map(({ started }) => started))
+    await waitForAll(nodes)
     await eventually(async () => (await quorate(first, "status")).code === 0)
     const status = JSON.parse((await quorate(first, "status", "--json")).stdout)
     expect(status).toMatchObject({ cluster: id, nodes: Array(grown).fill({ state: "ready" }) })
@@ -136,7 +79,7 @@ describe.each([
     const kept = addresses.slice(0, last).join(",")
     const removal = await quorate(last, "remove", "--keep", kept, "--timeout", "3m", "--json")
     expect(JSON.parse(removal.stdout).members.sort()).toEqual(addresses.slice(0, last).sort())
-    await Promise.all(nodes.slice(last).map(({ stop }) => stop()))
+    await stopAll(nodes.slice(last))
     expect(await client.runPromise(program.submit(GET))).toMatchObject({ value: VALUE })
     expect((await quorate(last, "remove", addresses[0]!)).stderr).toContain("too few members")
   })
@@ -152,32 +95,36 @@ it.each([
 ])(
   "a node with %s changes nothing, and joins once that is corrected",
   async (_, size, getMistake) => {
-    const { addresses, start, startAll, quorate, logs } = await setUp(paxos(store), STORE, size + 1)
+    const { addresses, start, startAll, quorate, logs } = await setUpCluster(
+      paxos(store),
+      STORE,
+      size + 1
+    )
     startAll(size)
     await quorate(size, "bootstrap")
     const mistake = { ...getMistake(addresses), QUORATE_LISTEN: addresses[size] }
-    const mistaken = start(size + 1, size + 1, "a", "new", mistake)
+    const mistaken = start(size + 1, size + 1, "new", mistake)
     await logs(
       /cannot join: the members cannot reach node \d \(127.0.0.1:\d+\).*; correct this node's ID/
     )
     await mistaken.stop()
     const getStatus = async () => JSON.parse((await quorate(size, "status", "--json")).stdout)
     expect(await getStatus()).toMatchObject({ epoch: 1 })
-    await start(size + 1, size + 1, "a", "new").started
+    await start(size + 1, size + 1, "new").started
     expect(await getStatus()).toMatchObject({ epoch: 2, nodes: { length: size + 1 } })
   }
 )
 
 it("a second node with the first one's ID is told so, and not to bootstrap", async () => {
-  const { addresses, start, startAll, quorate, logs } = await setUp(paxos(store), STORE, 2)
+  const { addresses, start, startAll, quorate, logs } = await setUpCluster(paxos(store), STORE, 2)
   startAll(1)
   await quorate(1, "bootstrap")
-  start(1, 2, "a", "new", { QUORATE_LISTEN: addresses[1] })
+  start(1, 2, "new", { QUORATE_LISTEN: addresses[1] })
   await logs(/cannot join: \S+ leads to this node, whose ID selects \S+; correct the ID/)
 })
 
 it("a node that dies after it has asked to join is not added", async () => {
-  const { addresses, start, startAll, quorate } = await setUp(paxos(store), STORE, 3)
+  const { addresses, start, startAll, quorate } = await setUpCluster(paxos(store), STORE, 3)
   startAll(1)
   await quorate(1, "bootstrap")
   const call = makeHttpCaller({ shared: deriveKeys(SECRET)[0] })
@@ -195,7 +142,7 @@ it("a node that dies after it has asked to join is not added", async () => {
 })
 
 it("a cluster that is not durable needs no bootstrap, and has a fixed size", async () => {
-  const cluster = await setUp(Bracha, { name: "rb", faults: "byzantine", durable: false }, 5)
+  const cluster = await setUpCluster(Bracha, { name: "rb", faults: "byzantine", durable: false }, 5)
   cluster.startAll(4)
   await cluster.logs(/tolerates faulty members, but not a stolen secret/)
   const client = await cluster.connect(ReliableBroadcast.layer, 4)
@@ -213,7 +160,7 @@ it("an empty node reports that a cluster's protocol is not reconfigurable", asyn
   const { spec, ...protocol } = paxos(store)
   const stateMachine = { ...spec.stateful!.stateMachine!, reconfigurable: false }
   const fixed = { ...protocol, spec: { ...spec, stateful: { ...spec.stateful!, stateMachine } } }
-  const cluster = await setUp(fixed, { name: "fixed", faults: "crash", durable: true }, 2)
+  const cluster = await setUpCluster(fixed, { name: "fixed", faults: "crash", durable: true }, 2)
   cluster.startAll(1)
   await cluster.quorate(1, "bootstrap")
   cluster.start(2, 2)
@@ -226,14 +173,14 @@ it.each([
   ["peerLaneBytesMax=1024", /must fit a leader's eight proposals/],
   ["clientBytesMax=1", /clientBytesMax must fit the largest request/]
 ])("a node with the limits %s does not wait to join", async (limits, message) => {
-  const cluster = await setUp(paxos(store), STORE, 1)
-  const { started } = cluster.start(1, 1, "a", "a-1", { QUORATE_LIMITS: limits })
+  const cluster = await setUpCluster(paxos(store), STORE, 1)
+  const { started } = cluster.start(1, 1, "a", { QUORATE_LIMITS: limits })
   await expect(started).rejects.toThrow(message)
 })
 
 it("a cluster's node runs with the limits of its environment", async () => {
-  const cluster = await setUp(paxos(store), STORE, 1)
-  const { started } = cluster.start(1, 1, "a", "a-1", { QUORATE_LIMITS: "clientLinksMax=1" })
+  const cluster = await setUpCluster(paxos(store), STORE, 1)
+  const { started } = cluster.start(1, 1, "a", { QUORATE_LIMITS: "clientLinksMax=1" })
   await cluster.logs(/waiting to join a cluster/)
   await Promise.all([started, cluster.quorate(1, "bootstrap")])
   const put = async (timeout: number) =>
@@ -245,18 +192,16 @@ it("a cluster's node runs with the limits of its environment", async () => {
 })
 
 it("a waiting node locks its data directory", async () => {
-  const cluster = await setUp(paxos(store), STORE, 2)
+  const cluster = await setUpCluster(paxos(store), STORE, 2)
   cluster.start(1, 2)
   await cluster.logs(/waiting to join a cluster/)
-  await expect(cluster.start(2, 2, "a", "a-1").started).rejects.toThrow(/data directory is locked/)
+  const second = cluster.start(2, 2, "a", { QUORATE_DATA_DIR: cluster.path("a-1") })
+  await expect(second.started).rejects.toThrow(/data directory is locked/)
 })
 
 it("a leftover volume prevents a bootstrap, and is named, until it is emptied", async () => {
-  const cluster = await setUp(paxos(store), STORE, 3)
-  const old = cluster.startAll(3)
-  await cluster.quorate(3, "bootstrap")
-  await Promise.all(old.map(({ started }) => started))
-  await Promise.all(old.map(({ stop }) => stop()))
+  const cluster = await setUpCluster(paxos(store), STORE, 3)
+  await stopAll(await cluster.bootstrap(3))
   const [leftover] = [cluster.start(3, 3), cluster.start(1, 3, "b"), cluster.start(2, 3, "b")]
   await cluster.logs(/started without their data, but \S+a-3 holds cluster .* empty this volume/)
   expect((await cluster.quorate(3, "bootstrap", "--timeout", "1s")).code).toBe(1)
@@ -269,14 +214,9 @@ it.each([
   ["an older", [1, 3]],
   ["a newer", [3, 1]]
 ])("%s volume that is a quorum by itself does not take over in a restart", async (_, sizes) => {
-  const cluster = await setUp(paxos(store), STORE, 3)
-  for (const size of sizes) {
-    const disk = size === 1 ? "lone" : "own"
-    const nodes = Array.from({ length: size }, (_, i) => cluster.start(i + 1, size, disk))
-    await cluster.quorate(size, "bootstrap")
-    await Promise.all(nodes.map(({ started }) => started))
-    await Promise.all(nodes.map(({ stop }) => stop()))
-  }
+  const cluster = await setUpCluster(paxos(store), STORE, 3)
+  for (const size of sizes)
+    await stopAll(await cluster.bootstrap(size, size === 1 ? "lone" : "own"))
   cluster.start(1, 3, "lone")
   await cluster.logs(/lone-1 holds .*, whose list of nodes has grown: start the new nodes/)
   const second = cluster.start(2, 3, "own")
@@ -287,17 +227,10 @@ it.each([
 
 describe("two of three members, whose list has grown to five,", () => {
   const restart = async (foreignSize: number) => {
-    const cluster = await setUp(paxos(store), STORE, 5)
-    for (const size of [-foreignSize, 3]) {
-      const disk = size < 0 ? "foreign" : "own"
-      const nodes = Array.from({ length: Math.abs(size) }, (_, i) =>
-        cluster.start(i + 1, size, disk)
-      )
-      await cluster.quorate(size, "bootstrap")
-      await Promise.all(nodes.map(({ started }) => started))
-      await Promise.all(nodes.map(({ stop }) => stop()))
-    }
-    cluster.start(5, 5, "foreign", `foreign-${foreignSize}`)
+    const cluster = await setUpCluster(paxos(store), STORE, 5)
+    await stopAll(await cluster.bootstrap(-foreignSize, "foreign"))
+    await stopAll(await cluster.bootstrap(3, "own"))
+    cluster.start(5, 5, "foreign", { QUORATE_DATA_DIR: cluster.path(`foreign-${foreignSize}`) })
     const reachable = {
       address: cluster.addresses[4],
       state: expect.not.stringMatching("unreachable")
@@ -319,14 +252,12 @@ describe("two of three members, whose list has grown to five,", () => {
 })
 
 it("quorate recover finds the most advanced survivor, which the others then join", async () => {
-  const cluster = await setUp(paxos(store), STORE, 5)
-  const old = cluster.startAll(3)
-  await cluster.quorate(3, "bootstrap")
-  await Promise.all(old.map(({ started }) => started))
+  const cluster = await setUpCluster(paxos(store), STORE, 5)
+  const old = await cluster.bootstrap(3)
   await old[2]!.stop()
   const { submit } = makePaxosClient(store)
   await (await cluster.connect(Paxos.layer, 3)).runPromise(submit(PUT, LONG_TIMEOUT))
-  await Promise.all(old.map(({ stop }) => stop()))
+  await stopAll(old)
   // A restart gives the stale member the newest files.
   const stale = cluster.start(3, 3)
   await eventually(async () => /epoch 1/.test((await cluster.quorate(3, "status")).stdout))
@@ -348,17 +279,15 @@ it("quorate recover finds the most advanced survivor, which the others then join
 })
 
 it("a recovery supersedes a change that the survivor has missed", async () => {
-  const cluster = await setUp(paxos(store), STORE, 4)
-  const old = cluster.startAll(3)
-  await cluster.quorate(3, "bootstrap")
-  await Promise.all(old.map(({ started }) => started))
+  const cluster = await setUpCluster(paxos(store), STORE, 4)
+  const old = await cluster.bootstrap(3)
   await old[1]!.stop()
   old.push(cluster.start(4, 4))
   await old[3]!.started
   const { submit } = makePaxosClient(store)
   const client = await cluster.connect(Paxos.layer, 3)
   await client.runPromise(submit(PUT, LONG_TIMEOUT))
-  await Promise.all(old.map(({ stop }) => stop()))
+  await stopAll(old)
   const [from, to] = [join(cluster.root, "a-2"), join(cluster.root, "b-2")]
   await runQuorate(["recover", "--data-dir", from, "--out", to])
   await cluster.start(2, 4, "b").started
@@ -383,10 +312,8 @@ it.each([
   ["its manifest", "epochs"],
   ["its directory", ""]
 ])("a member that has yet to start gives up its key if its log loses %s", async (_, name) => {
-  const cluster = await setUp(paxos(store), STORE, 3)
-  const nodes = cluster.startAll(3)
-  await cluster.quorate(3, "bootstrap")
-  await Promise.all(nodes.map(({ started }) => started))
+  const cluster = await setUpCluster(paxos(store), STORE, 3)
+  const nodes = await cluster.bootstrap(3)
   await nodes[0]!.stop()
   const data = openDirectory(join(cluster.root, "a-1"))
   saveIdentity(data, { ...readIdentity(data).member!, hasJoined: false })
@@ -396,10 +323,8 @@ it.each([
 })
 
 it("a node that was removed during its first start waits until it is readmitted", async () => {
-  const cluster = await setUp(paxos(store), STORE, 4)
-  const founders = cluster.startAll(2)
-  await cluster.quorate(2, "bootstrap")
-  await Promise.all(founders.map(({ started }) => started))
+  const cluster = await setUpCluster(paxos(store), STORE, 4)
+  await cluster.bootstrap(2)
   const joiner = cluster.start(3, 3)
   await joiner.started
   await joiner.stop()
@@ -419,10 +344,8 @@ it("a node that was removed during its first start waits until it is readmitted"
 })
 
 it("a copy of a member from before a change is quarantined, each time on its own", async () => {
-  const cluster = await setUp(paxos(store), STORE, 5)
-  const nodes = cluster.startAll(3)
-  await cluster.quorate(3, "bootstrap")
-  await Promise.all(nodes.map(({ started }) => started))
+  const cluster = await setUpCluster(paxos(store), STORE, 5)
+  const nodes = await cluster.bootstrap(3)
   const [own, copy] = [join(cluster.root, "a-1"), join(cluster.root, "copy")]
   for (const size of [4, 5]) {
     await nodes[0]!.stop()
@@ -452,7 +375,7 @@ it("a copy of a member from before a change is quarantined, each time on its own
 })
 
 it("a copy from the time of a single member is not ready, and then replaces itself", async () => {
-  const cluster = await setUp(paxos(store), STORE, 3)
+  const cluster = await setUpCluster(paxos(store), STORE, 3)
   let first = cluster.start(1, 1)
   const restart = async (size: number, replace: () => void) => {
     await first.stop()
@@ -476,12 +399,12 @@ it("a copy from the time of a single member is not ready, and then replaces itse
 })
 
 it("a node whose withdrawal reaches no member gains no right to join again", async () => {
-  const cluster = await setUp(paxos(store), STORE, 3)
+  const cluster = await setUpCluster(paxos(store), STORE, 3)
   const nodes = cluster.startAll(2)
   await cluster.quorate(2, "bootstrap")
   nodes.push(cluster.start(3, 3))
-  await Promise.all(nodes.map(({ started }) => started))
-  await Promise.all(nodes.map(({ stop }) => stop()))
+  await waitForAll(nodes)
+  await stopAll(nodes)
   const data = openDirectory(join(cluster.root, "a-3"))
   saveIdentity(data, { ...readIdentity(data).member!, hasJoined: false })
   cluster.lines.length = 0
@@ -493,11 +416,8 @@ it("a node whose withdrawal reaches no member gains no right to join again", asy
 })
 
 it("a single node that has lost its manifest is not advised to recover", async () => {
-  const cluster = await setUp(paxos(store), STORE, 1)
-  const node = cluster.start(1, 1)
-  await cluster.quorate(1, "bootstrap")
-  await node.started
-  await node.stop()
+  const cluster = await setUpCluster(paxos(store), STORE, 1)
+  await stopAll(await cluster.bootstrap(1))
   rmSync(join(cluster.root, "a-1", "1", "epochs"))
   await expect(cluster.start(1, 1).started).rejects.toThrow(/so restore a backup(?! or run)/)
 })
