@@ -35,6 +35,7 @@ import {
 import { Group, type GroupConfig, parseGroup } from "../group/Group.ts"
 import { isLocalGroup } from "../group/linkPolicy.ts"
 import type { Member } from "../runtime/host/Member.ts"
+import { CurrentMetrics } from "../runtime/telemetry/metricsRegistry.ts"
 import { type LogPrinter, makeLogPrinter } from "../runtime/telemetry/operatorLog.ts"
 import { Transport } from "../runtime/transport/Transport.ts"
 import { ClusterMember, startMember } from "./cluster/ClusterMember.ts"
@@ -139,6 +140,7 @@ const startNode = Effect.fnUntraced(function* <A, E, R>(
   const print = makeLogPrinter(context, { group: definition.name })
   const aborter = new AbortController()
   const settings = yield* readSettings(definition, print, aborter.signal)
+  const metrics = yield* CurrentMetrics
   const run = Effect.runPromiseWith(context)
   const start = async (member: ClusterMember): Promise<Context.Context<A>> => {
     const failure = Promise.withResolvers<never>()
@@ -154,6 +156,12 @@ const startNode = Effect.fnUntraced(function* <A, E, R>(
         Effect.sync(() => member.stop())
       )
     )
+    // Stale or foreign volumes can form a quorum, so a quorum does not make a starting node ready.
+    const unregister = metrics?.add(() => [], {
+      name: `node ${settings.address}`,
+      isReady: () => false,
+      config: { nodes: { [member.identity.id]: settings.address } }
+    })
     try {
       const provided = Layer.provide(node, member.layer({ onHalt }))
       const services = await run(Layer.buildWithScope(provided, own), { signal: aborter.signal })
@@ -165,6 +173,8 @@ const startNode = Effect.fnUntraced(function* <A, E, R>(
       await member.withdraw(error)
       await run(Scope.close(own, Exit.void))
       throw error
+    } finally {
+      unregister?.()
     }
   }
   const starting = definition.durable
