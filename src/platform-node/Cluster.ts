@@ -38,10 +38,12 @@ import type { Member } from "../runtime/host/Member.ts"
 import { CurrentMetrics } from "../runtime/telemetry/metricsRegistry.ts"
 import { type LogPrinter, makeLogPrinter } from "../runtime/telemetry/operatorLog.ts"
 import { Transport } from "../runtime/transport/Transport.ts"
+import { REPORT_AFTER_MS } from "./cluster/admission.ts"
 import { ClusterMember, startMember } from "./cluster/ClusterMember.ts"
 import { BYZANTINE_SIZE_MIN, POLL_MS } from "./cluster/changes.ts"
 import { type MemberIdentity, makeClusterId } from "./cluster/identity.ts"
 import { discover, type Endpoints, pollUntil } from "./cluster/operator.ts"
+import { getQuorumSize, listAddresses } from "./cluster/peers.ts"
 import { STATUS_METHOD } from "./cluster/service.ts"
 import { ClusterPorts, type ClusterSettings, makeTemplate, parseNodes } from "./cluster/settings.ts"
 import {
@@ -194,7 +196,20 @@ const catchUp = async (member: ClusterMember): Promise<void> => {
   if (!member.identity.group.durable) return
   await member.join()
   const { signal } = member
-  while (!member.isReady) await sleep(POLL_MS, undefined, { signal })
+  const quietUntilMs = performance.now() + REPORT_AFTER_MS
+  for (let hasReported = false; !member.isReady; await sleep(POLL_MS, undefined, { signal }))
+    if (!hasReported && performance.now() > quietUntilMs) hasReported = reportMissingQuorum(member)
+}
+
+/** Returns false, and reports nothing, if the member has links to a quorum. */
+const reportMissingQuorum = ({ epoch, identity, settings }: ClusterMember): boolean => {
+  const { group, connected } = epoch
+  const linked = new Set([identity.id, ...connected])
+  const missing = group.nodes.filter(({ id }) => !linked.has(id))
+  if (group.nodes.length - missing.length >= getQuorumSize(group)) return false
+  const addresses = listAddresses(missing).join(", ")
+  settings.report(`startup is waiting for a quorum: start or reconnect the members at ${addresses}`)
+  return true
 }
 
 /** The failures of `node` keep their types. The lifecycle's own are plain errors. */
