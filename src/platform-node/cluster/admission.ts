@@ -338,7 +338,7 @@ export class Admission {
   }
 }
 
-const ADDRESS_HINT = 'use a different port, or set listen: "127.0.0.1:0" to pick a free port'
+const ADDRESS_HINT = "correct this node's entry in QUORATE_NODES, or set QUORATE_LISTEN"
 
 const checkName = (member: MemberIdentity, settings: ClusterSettings, path: string): void => {
   const [name, expected] = [member.group.group, settings.template.group]
