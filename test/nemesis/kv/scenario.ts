@@ -2,28 +2,25 @@
  * Clients read, write and watch the key-value store while its nodes, disks and network fail. The
  * next fault does not wait for the group to recover from the previous fault.
  */
-import { writeFileSync } from "node:fs"
 import { join } from "node:path"
 import * as Effect from "effect/Effect"
 import { NodeGroup } from "quorate/platform-node"
 import { layer as layerClient } from "../../../apps/paxos/kv/layer.ts"
 import { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
-import { type Session, tolerateFailure } from "../core/clients.ts"
+import type { Session } from "../core/clients.ts"
 import * as faults from "../core/faults.ts"
-import { findMapAnomaly } from "../core/keys.ts"
 import { Network } from "../core/network.ts"
-import { file, flag, integer, type ValuesOf } from "../core/options.ts"
+import { integer, type ValuesOf } from "../core/options.ts"
 import { makeSourceCommand, Process } from "../core/process.ts"
 import type { Run, Scenario } from "../core/run.ts"
 import { type Faults, injectRandomFaults, makeRandomFaultOptions, Target } from "../core/target.ts"
+import { checkHistory, HISTORY_OPTIONS } from "./history.ts"
 import { changeMembers } from "./members.ts"
-import { checkWithPorcupine, toJsonLines } from "./porcupine.ts"
 import {
   type Change,
-  type Changes,
   findWatchAnomaly,
-  makeWorkload,
-  readKey,
+  readKeys,
+  startWorkload,
   watcher,
   writeSentinel
 } from "./workload.ts"
@@ -151,8 +148,7 @@ const FAULTS: Faults<Store> = {
 const OPTIONS = {
   ...makeRandomFaultOptions(FAULTS),
   nodes: integer("Number of nodes", 3, [3, 9]),
-  history: file("Write the history as JSON lines"),
-  porcupine: flag("Also check the history with Porcupine, which requires Go")
+  ...HISTORY_OPTIONS
 }
 
 export const kv: Scenario<ValuesOf<typeof OPTIONS>> = {
@@ -164,12 +160,7 @@ export const kv: Scenario<ValuesOf<typeof OPTIONS>> = {
     const store = new Store(run, network, options.nodes)
     await Promise.all(store.nodes.map((node) => node.start()))
 
-    const keys = new Set<string>()
-    const changes: Changes = new Map()
-    clients.start(options.clients, (client, random) => {
-      const [session, next] = [store.connect(client), makeWorkload(random, keys, changes)]
-      return (sequence) => session(tolerateFailure(next(`${client}.${sequence}`)))
-    })
+    const { keys, changes } = startWorkload(clients, options.clients, (it) => store.connect(it))
     const watchDeadline = Promise.withResolvers<void>()
     const watches = Array.from({ length: WATCHES }, async (_, i) => {
       const seen: Array<Change> = []
@@ -179,9 +170,8 @@ export const kv: Scenario<ValuesOf<typeof OPTIONS>> = {
     await injectRandomFaults(store, FAULTS, options)
     await clients.stop()
 
-    const retry = Effect.retry({ times: 10 })
-    await store.asOperator(Effect.forEach(keys, (key) => retry(readKey(key, "quorum"))))
-    await store.asOperator(retry(writeSentinel(changes)))
+    await store.asOperator(readKeys(keys))
+    await store.asOperator(writeSentinel(changes))
     setTimeout(watchDeadline.resolve, WATCH_MS_MAX)
     const watched = await Promise.all(watches)
     const counts = watched.map(({ seen }) => seen.length)
@@ -190,11 +180,6 @@ export const kv: Scenario<ValuesOf<typeof OPTIONS>> = {
       "each watch received every change once, in order",
       watched.map(({ seen, failure }) => failure ?? findWatchAnomaly(seen, changes))
     )
-
-    const { operations } = clients.history
-    if (options.history) writeFileSync(options.history, toJsonLines(operations).join("\n"))
-    report.check("linearizability", [findMapAnomaly(operations)])
-    if (options.porcupine)
-      report.check("Porcupine", checkWithPorcupine(operations) ? [] : ["not linearizable"])
+    checkHistory(run, options)
   }
 }

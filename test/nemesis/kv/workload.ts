@@ -13,7 +13,7 @@ import { type CommandInit, compareAndSet, get, put } from "../../../apps/paxos/k
 import type { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
 import { type Result, Result_Outcome } from "../../../gen/paxos/v1/store_pb.ts"
 import type { Prng } from "../../../src/base/prng.ts"
-import { WRITE } from "../core/clients.ts"
+import { type Clients, type Session, tolerateFailure, WRITE } from "../core/clients.ts"
 import { pickKey } from "../core/keys.ts"
 
 /** After this timeout, a client moves on and the operation's outcome is unknown. */
@@ -40,12 +40,17 @@ const READ_MODES = {
   leader: (command: CommandInit) => Effect.timeout(readLeased(command), CALL_MS_MAX)
 }
 /** Reads a key through the log, from a quorum, or from the leader under its lease. */
-export const readKey = (key: string, mode: keyof typeof READ_MODES) =>
+const readKey = (key: string, mode: keyof typeof READ_MODES) =>
   operation("get", { key }, Effect.map(READ_MODES[mode](get(key)), getValue))
+
+const retry = Effect.retry({ times: 10 })
+/** Reads each key once more, so that the history reveals any write that was lost. */
+export const readKeys = (keys: Iterable<string>) =>
+  Effect.forEach(keys, (key) => retry(readKey(key, "quorum")))
 
 /** The key of the final write, which tells the watches to stop. */
 const SENTINEL_KEY = "last"
-export const writeSentinel = (changes: Changes) => write(changes, SENTINEL_KEY, "")
+export const writeSentinel = (changes: Changes) => retry(write(changes, SENTINEL_KEY, ""))
 export interface Change {
   readonly revision: bigint
   readonly text: string
@@ -85,7 +90,7 @@ export const findWatchAnomaly = (
 }
 
 /** Returns a function that creates a client's next operation from a unique value. */
-export const makeWorkload = (random: Prng, keys: Set<string>, changes: Changes) => {
+const makeWorkload = (random: Prng, keys: Set<string>, changes: Changes) => {
   let lastRead: string | null = null
   return (value: string): Effect.Effect<unknown, unknown, Paxos> => {
     const key = pickKey(random, keys)
@@ -107,4 +112,19 @@ export const makeWorkload = (random: Prng, keys: Set<string>, changes: Changes) 
         return operation(WRITE, { key, value }, Effect.asVoid(write(changes, key, value)))
     }
   }
+}
+
+/** Starts `count` clients, and returns the growing collections of their keys and their changes. */
+export const startWorkload = (
+  clients: Clients,
+  count: number,
+  connect: (client: number) => Session<Paxos>
+) => {
+  const keys = new Set<string>()
+  const changes: Changes = new Map()
+  clients.start(count, (client, random) => {
+    const [session, next] = [connect(client), makeWorkload(random, keys, changes)]
+    return (sequence) => session(tolerateFailure(next(`${client}.${sequence}`)))
+  })
+  return { keys, changes }
 }
