@@ -13,9 +13,11 @@ const PROGRAMS: Record<string, string> = {
   pbft: "apps/pbft/cli/main.ts",
   broadcast: "apps/reliable-broadcast/cluster.ts"
 }
-const [NODES, SERVE, BOOTSTRAP, PUT, STATUS, ADD, REMOVE] = parseCodeBlocks(
+const [NODES, SERVE, BOOTSTRAP, PUT, STATUS, ADD, REMOVE, ...ROTATION] = parseCodeBlocks(
   readSource("docs/operations/clusters.md").text
 ).flatMap(({ language, code }) => (language === "sh" ? code.trim().split("\n") : []))
+
+const SECRETS = { OLD: "a long and unguessable secret", NEW: "another unguessable secret" }
 
 /** Returns a function that runs a line of the page, with local ports in place of its addresses. */
 const makeShell = async (nodes: string) => {
@@ -24,12 +26,14 @@ const makeShell = async (nodes: string) => {
     text.replaceAll(/10\.0\.0\.(\d):7100/g, (_, n) => `127.0.0.1:${ports[n - 1]}`)
   const cwd = makeTempDir()
   const exported = {
-    QUORATE_SECRET: "a long and unguessable secret",
+    QUORATE_SECRET: SECRETS.OLD,
     QUORATE_NODES: localize(nodes)
   }
+  const values: Record<string, string> = { ...exported, ...SECRETS }
+  const expand = (word: string) => word.replaceAll(/\$(\w+)/g, (_, name) => values[name]!)
   return (line: string) => {
-    const words = localize(line).replace("$QUORATE_NODES", exported.QUORATE_NODES).split(" ")
-    const variables = words.filter((word) => word.includes("=")).map((word) => word.split("="))
+    const words = localize(line).split(" ")
+    const variables = words.filter((word) => word.includes("=")).map((it) => expand(it).split("="))
     const [program, ...args] = words.slice(variables.length)
     const env = { ...exported, ...Object.fromEntries(variables) }
     return runSource(PROGRAMS[program!]!, args, { cwd, env })
@@ -59,6 +63,22 @@ it("quorate-kv bootstraps, replaces a disk, and adds and removes a node", async 
   await succeed(REMOVE!)
   assert.strictEqual((await fourth.ended).code, 0)
   assert.strictEqual(await succeed("quorate-kv get greeting"), "hello\n")
+})
+
+it("rotating the secret keeps the data, and revokes the old secret", async () => {
+  const [accept, dial, printKey, revoke] = ROTATION
+  const run = await makeShell("10.0.0.1:7100")
+  let node = run(SERVE!)
+  await run(BOOTSTRAP!).ended
+  await run(PUT!).ended
+  const key = (await run(printKey!).ended).stdout.trim()
+  const get = `QUORATE_SECRET= QUORATE_CLIENT_KEY=${key} quorate-kv get greeting`
+  for (const serve of [accept, dial, revoke]) {
+    await node.stop("SIGTERM")
+    node = run(serve!)
+    await eventually(async () => (await run(get).ended).stdout === "hello\n")
+  }
+  assert.include((await run(STATUS!).ended).stdout, "shared secret mismatch")
 })
 
 it("a member whose listed address does not answer keeps running, and expires keys", async () => {
