@@ -7,16 +7,16 @@ import { BaseSequencer, type TestSpecification } from "vitest/node"
 const API_REPORT = "test/repository/apiReport.test.ts"
 const QUICK = [
   "{apps,bench,cli,src,tools}/**/*.test.ts",
-  "packages/*/{,src/**/,tools/}*.test.ts",
+  "packages/*/{,src/**/}*.test.ts",
   "test/smoke/**/*.test.ts",
   API_REPORT
 ]
 const SLOW = "{apps,bench,cli,packages,src,tools}/**/*.slow.test.ts"
 /** The tests of a project template, whose file names cannot follow this repository's rules. */
 const TEMPLATE = "apps/reliable-broadcast/*.test.ts"
-const INTEGRATION = ["{examples,test,packages/*/test}/**/*.test.ts", SLOW, TEMPLATE]
+const INTEGRATION = ["{examples,test}/**/*.test.ts", SLOW, TEMPLATE]
 const SIMULATION = "test/{bugs,simulation}/**/*.test.ts"
-const SYSTEM = "{,packages/*/}test/system/**/*.test.ts"
+const SYSTEM = "test/system/**/*.test.ts"
 const KUBERNETES = "test/system/kubernetes/*.test.ts"
 const RUN_DIRECTORY = "test/support/processes/runDirectory.setup.ts"
 const NOT_SOURCES = ["**/node_modules/**", "packages/*/dist/**"]
@@ -26,7 +26,7 @@ const NOT_SOURCES = ["**/node_modules/**", "packages/*/dist/**"]
  * fill the gaps at the end. Within a group, Vitest starts the largest file first.
  */
 const START_ORDER = [
-  /\b(site|recipes|release)\.test\.ts$/,
+  /\b(site|release)\.test\.ts$/,
   /\b(nemesis|experiments|targets)\.test\.ts$/,
   /\/test\/system\//,
   /\/test\/bugs\//,

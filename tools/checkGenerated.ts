@@ -6,7 +6,7 @@ import { spawnSync } from "node:child_process"
 import { globSync, readFileSync } from "node:fs"
 
 const FILES = [
-  "{gen,src/telemetry/gen,packages/*/src/gen,{examples,apps}/*/gen,bench/gen,test/**/gen}/**/*.ts",
+  "{gen,src/telemetry/gen,{examples,apps}/*/gen,bench/gen,test/**/gen}/**/*.ts",
   "gen/group.schema.json"
 ]
 

@@ -1,5 +1,4 @@
 /** The workloads of the allocation benchmark, and their budgets. */
-import { join } from "node:path"
 import type { System } from "quorate/bench"
 import type { ProtocolSystem } from "../harness/experiment.ts"
 import { buildGroup } from "../harness/group.ts"
@@ -45,24 +44,6 @@ const startSystem =
 
 const loadPaxos = async () => (await import("../workloads/paxos.ts")).paxos
 
-/** Starts three replicas of a service, which take turns calling a command that updates a table. */
-const startService: Workload["start"] = async (directory) => {
-  const { replicated, Table } = await import("quorate-replicated")
-  const service = replicated({
-    name: "scores",
-    state: () => ({ players: new Table<{ score: number }>() }),
-    commands: {
-      set: (state, score: number) => void state.players.set(`${score % 1000}`, { score })
-    }
-  })
-  const nodes = await findFreeAddresses(3)
-  const replicas = await Promise.all(
-    [1, 2, 3].map((id) => service.start({ nodes, id, dataDir: join(directory, `${id}`) }))
-  )
-  let calls = 0
-  return () => replicas[++calls % replicas.length]!.commands.set(calls)
-}
-
 export const WORKLOADS: { readonly [name: string]: Workload } = {
   "quorum-call": {
     start: startSystem(async () => (await import("../workloads/quorumCall.ts")).quorumCall, 3),
@@ -96,11 +77,5 @@ export const WORKLOADS: { readonly [name: string]: Workload } = {
     waveSize: 200,
     waves: 30,
     budget: { allocated: 84_000, promoted: 13_500, external: 27_000 }
-  },
-  service: {
-    start: startService,
-    waveSize: 60,
-    waves: 100,
-    budget: { allocated: 77_000, promoted: 5_200, external: 3_800 }
   }
 }

@@ -1,15 +1,11 @@
-/** Generates the API reference from the doc comments in the packages' type declarations. */
+/** Generates the API reference from the doc comments in the package's type declarations. */
 import { globSync, readFileSync, writeFileSync } from "node:fs"
 import { basename, join } from "node:path"
 import { Application, OptionDefaults, PageEvent, type TypeDocOptions } from "typedoc"
 import type { PluginOptions } from "typedoc-plugin-markdown"
 import ts from "typescript"
 import manifest from "../../package.json" with { type: "json" }
-import service from "../../packages/quorate-replicated/package.json" with { type: "json" }
-import { writeDeclarations } from "../../packages/quorate-replicated/tools/writeDeclarations.ts"
 import { PACKAGE, PAGES, readRepoFile } from "./folders.ts"
-
-const SERVICE = "packages/quorate-replicated"
 
 /**
  * Names an entry point's page after its import path, and gives it the introduction from the top of
@@ -59,15 +55,11 @@ const EMPTY_TABLE =
   /^#+ Type Parameters\n\n\| Type Parameter \|\n\| -+ \|\n(\| [^`\n]*`\w+` \|\n)+$\n?/gm
 
 export const writeApi = async (): Promise<void> => {
-  writeDeclarations(join(PACKAGE, SERVICE, "dist"))
-  for (const path of globSync(join(PACKAGE, "**/*.d.{ts,cts}"))) declareFunctions(path)
-  const entryPoints = Object.entries({ ".": manifest, [SERVICE]: service }).flatMap(
-    ([folder, { name, exports }]) =>
-      Object.entries(exports).flatMap(([entry, target]) => {
-        if (typeof target === "string") return []
-        const source = join(folder, target["quorate-source"])
-        return [addModuleComment(name + entry.slice(1), join(folder, target.types), source)]
-      })
+  for (const path of globSync(join(PACKAGE, "**/*.d.ts"))) declareFunctions(path)
+  const entryPoints = Object.entries(manifest.exports).flatMap(([entry, target]) =>
+    typeof target === "string"
+      ? []
+      : [addModuleComment(manifest.name + entry.slice(1), target.types, target["quorate-source"])]
   )
   const tsconfig = join(PACKAGE, "tsconfig.json")
   const compilerOptions = { module: "nodenext", strict: true, skipLibCheck: true, types: ["node"] }

@@ -41,8 +41,7 @@ const CLONE_GUARD = Symbol("a Table, which has a copy() method,")
  * of commands that it executed before they were decided.
  *
  * Values must be plain data. Treat them as immutable and replace them with `set`, because the table
- * does not detect a mutation in place. The exception is a command of `quorate-replicated`, which
- * receives drafts of the values.
+ * does not detect a mutation in place.
  *
  * @example
  * ```ts

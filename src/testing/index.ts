@@ -7,8 +7,7 @@
  * - {@link Attack} makes a node Byzantine, in a simulation or in a real group.
  *
  * The simulator and the model checker run the production engine and your handlers in one process,
- * and work with any test runner. To test a service built with `quorate-replicated`, use
- * `quorate-replicated/testing`.
+ * and work with any test runner.
  *
  * @packageDocumentation
  */

@@ -60,15 +60,6 @@ const MOST_USED: { readonly [entry: string]: ReadonlyArray<string> } = {
   "quorate/platform-node/bridge": ["WebBridge.layer"],
   "quorate/platform-web": ["WebGroup.layer"],
   "quorate/bls": ["Bls.deal", "Bls.layer"],
-  "quorate-replicated": [
-    "OutcomeUnknownError",
-    "RejectedError",
-    "command",
-    "indexBy",
-    "replicated",
-    "snapshot"
-  ],
-  "quorate-replicated/testing": ["checkReplicated"],
   "quorate/paxos": ["makePaxosClient", "paxos"],
   "quorate/pbft": ["makePbftClient", "pbft"],
   "quorate/hetpaxos": ["hetpaxos"],
@@ -146,9 +137,7 @@ describe("the public API", () => {
   })
 
   it("has only examples that compile", async () => {
-    const paths = listCodePaths().filter((path) =>
-      /^(src|apps|cli|bench\/harness|packages\/quorate-replicated\/src)\//.test(path)
-    )
+    const paths = listCodePaths().filter((path) => /^(src|apps|cli|bench\/harness)\//.test(path))
     expect(await checkExamples(paths.map(readSource).flatMap(listExamples))).toEqual([])
   })
 })

@@ -8,16 +8,10 @@ export interface Block {
   /** The path in the `<!-- file: PATH -->` or `<!-- part of: PATH -->` marker above the block. */
   readonly file: string | undefined
   readonly whole: boolean
-  /**
-   * The `NAME/PATH` in a `<!-- recipe: NAME/PATH -->` marker.
-   * packages/quorate-replicated/test/system/recipes runs it.
-   */
-  readonly recipe: string | undefined
 }
 
 const FENCE = /^```(\w*)$/
 const MARKER = /^<!-- (file|part of): (\S+) -->$/
-const RECIPE_MARKER = /^<!-- recipe: (\S+) -->$/
 
 /** Returns the fenced code blocks of a Markdown file. */
 export const parseCodeBlocks = (text: string): ReadonlyArray<Block> => {
@@ -33,8 +27,7 @@ export const parseCodeBlocks = (text: string): ReadonlyArray<Block> => {
       code: lines.slice(at + 1, end).join("\n"),
       line: at + 1,
       file: marker?.[2],
-      whole: marker?.[1] === "file",
-      recipe: RECIPE_MARKER.exec(lines[at - 1] ?? "")?.[1]
+      whole: marker?.[1] === "file"
     })
     at = end < 0 ? lines.length : end
   }
@@ -48,9 +41,9 @@ export const checkCodeBlocks = (
   { path, text }: Source,
   read: (path: string) => string | undefined
 ): ReadonlyArray<Violation> =>
-  parseCodeBlocks(text).flatMap(({ language, code, line, file, whole, recipe }) => {
+  parseCodeBlocks(text).flatMap(({ language, code, line, file, whole }) => {
     const broken = (message: string) => [{ path, line, message }]
-    if (!PROGRAM.test(language) || recipe !== undefined) return []
+    if (!PROGRAM.test(language)) return []
     if (file === undefined) return broken("a program without `<!-- file: PATH -->` above it")
     const contents = read(file)?.trimEnd()
     if (contents === undefined) return broken(`${file} does not exist`)

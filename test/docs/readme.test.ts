@@ -23,14 +23,6 @@ describe("the documentation", () => {
     expect(formatViolations(readmes.flatMap((source) => checkCodeBlocks(source, read)))).toEqual([])
   })
 
-  it("marks only recipes that the system suite runs", () => {
-    const { text } = readSource("packages/quorate-replicated/test/system/recipes/recipes.test.ts")
-    const names = readmes
-      .flatMap((source) => parseCodeBlocks(source.text))
-      .flatMap(({ recipe }) => recipe?.split("/")[0] ?? [])
-    expect(names.filter((name) => !text.includes(`"${name}"`))).toEqual([])
-  })
-
   it("does not refer users to decision records, which the site omits", () => {
     const linking = readmes.filter(({ text }) => text.includes("decisions/"))
     expect(linking.map(({ path }) => path)).toEqual([])

@@ -5,7 +5,6 @@ import * as Effect from "effect/Effect"
 import { describe, expect, it } from "vitest"
 import { KV } from "../../apps/paxos/kv/cli/kv.ts"
 import { QUORATE } from "../../cli/quorate.ts"
-import { PROGRAM } from "../../packages/quorate-replicated/src/cli/program.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import { PATHS, ROOT, readSource } from "../repository/sources.ts"
 import { captureProgram } from "../support/cli.ts"
@@ -32,7 +31,6 @@ const formatSections = (run: Run, words: ReadonlyArray<string>): ReadonlyArray<s
 describe("the CLI reference", () => {
   it.each<[string, Run]>([
     ["quorate", (args) => captureProgram(QUORATE, args)],
-    ["quorate-replicated", (args) => captureProgram(PROGRAM, args)],
     ["quorate-kv", (args) => captureProgram(KV, args)]
   ])("matches the --help output of every %s command", (name, run) => {
     const path = `docs/reference/${name}-cli.md`
@@ -64,10 +62,7 @@ describe("the troubleshooting page", () => {
 describe("the default state size limit", () => {
   const limit = `${LIMITS.stateBytesMax / 2 ** 20} MiB`
 
-  it("is the same in the API comment and on the limits page", () => {
-    expect(readSource("packages/quorate-replicated/src/startOptions.ts").text).toContain(
-      `@defaultValue ${limit}`
-    )
+  it("is the size that the limits page states", () => {
     expect(readSource("docs/reference/limits.md").text).toContain(`default is ${limit}`)
   })
 

@@ -179,7 +179,7 @@ describe("a listener", () => {
   it("reports a configuration hint when a peer connects without TLS", async () => {
     const { at, garbage } = await listening(certificate.pem)
     await failure(at, undefined)
-    assert.match(await garbage(), /did not use TLS; set "tls": true in its group .*"clientKey"/)
+    assert.match(await garbage(), /did not use TLS; set "tls": true in its group .*QUORATE_SECRET/)
   })
 
   it("reports a configuration hint when a peer uses TLS unexpectedly", async () => {

@@ -40,7 +40,7 @@ const TEXT_BANS: ReadonlyArray<TextBan> = [
   },
   {
     names: /\binstanceof (Error|Promise)\b/,
-    except: /^(?!src\/|packages\/quorate-replicated\/src\/)|\.test\.ts$|^src\/base\/realm\.ts$/,
+    except: /^(?!src\/)|\.test\.ts$|^src\/base\/realm\.ts$/,
     instead: "isError or isThenable (src/base/realm.ts), which also work in Jest's sandbox"
   },
   { names: /@ts-(ignore|nocheck)\b/, except: /^$/, instead: "fix the type" },

@@ -1,10 +1,10 @@
 import { posix, resolve } from "node:path"
 import { build } from "rolldown"
 import { expect, it } from "vitest"
-import { listEntryPoints } from "./sources.ts"
+import { ENTRY_POINTS } from "./sources.ts"
 
 it("each entry point is named after the folder that implements it", () => {
-  for (const [name, path] of listEntryPoints(".")) {
+  for (const [name, path] of ENTRY_POINTS) {
     const expected = name.startsWith("quorate/gen/")
       ? [name.replace(/^quorate\/(.*)js$/, "$1ts")]
       : ["src", "apps", "."].map((root) => posix.join(name.replace("quorate", root), "index.ts"))
@@ -13,7 +13,7 @@ it("each entry point is named after the folder that implements it", () => {
 })
 
 it("optional peer dependencies and Node.js modules load only where they are needed", async () => {
-  const input = Object.fromEntries(listEntryPoints("."))
+  const input = Object.fromEntries(ENTRY_POINTS)
   const imports = new Map<string, ReadonlyArray<string>>()
   const entries = new Map<string, string>()
   await build({

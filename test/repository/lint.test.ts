@@ -39,8 +39,6 @@ const importFolder = (from: string, to: string): Sample => [
   `import type { X } from "./${posix.relative(from, to)}/x.ts"`.replace("./../", "../")
 ]
 
-const SERVICE = "packages/quorate-replicated/src"
-
 /** The rows for src in the folder table, from the lowest layer to the highest. */
 const layers = [
   ...readSource("docs/project/architecture.md").text.matchAll(
@@ -66,16 +64,13 @@ describe("Biome", () => {
       importFolder("apps/pbft/cli", "cli/shared"),
       ["src/base/*.ts", 'import "@noble/hashes/sha2.js"'],
       ["examples/bus/*.ts", 'import "quorate/runtime"'],
-      importFolder(`${SERVICE}/cli`, `${SERVICE}/cluster`),
       importFolder("apps/pbft/cli", "src/base"),
       ["apps/paxos/*.ts", 'import "quorate/consensus"'],
-      importFolder("cli", "bench/harness"),
-      [`${SERVICE}/cli/*.ts`, 'import "../internal/cli.ts"'],
-      [`${SERVICE}/state/*.ts`, 'import "../internal/pure.ts"']
+      importFolder("cli", "bench/harness")
     ]
     const forbidden: ReadonlyArray<Sample> = [
       ...folders.flatMap((from, i) =>
-        [...folders.slice(i + 1), `${SERVICE}/state`, "cli", "bench/harness", "test"].map((to) =>
+        [...folders.slice(i + 1), "cli", "bench/harness", "test"].map((to) =>
           importFolder(from, to)
         )
       ),
@@ -98,15 +93,6 @@ describe("Biome", () => {
       importFolder("apps/pbft/cli", "cli"),
       importFolder("cli/shared", "cli"),
       importFolder("cli/shared", "apps/paxos"),
-      importFolder("cli", `${SERVICE}/cli`),
-      importFolder(SERVICE, "src/base"),
-      importFolder(`${SERVICE}/cli`, "cli"),
-      importFolder(`${SERVICE}/state`, "src/state"),
-      ["cli/*.ts", 'import "quorate-replicated"'],
-      [`${SERVICE}/state/*.ts`, 'import "../internal/node.ts"'],
-      [`${SERVICE}/internal/pure.ts`, 'import "../../../../src/runtime/Service.ts"'],
-      [`${SERVICE}/state/*.ts`, 'import { Transport } from "quorate"'],
-      [`${SERVICE}/state/*.ts`, 'import "node:fs"'],
       importFolder("tools/lib", "bench"),
       importFolder("bench/workloads", "test/support"),
       importFolder("examples/bus", "src/runtime"),

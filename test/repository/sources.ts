@@ -61,21 +61,13 @@ interface PackageJson {
   }
 }
 
-/** Maps a package's published entry points, such as `quorate/runtime`, to their source files. */
-export const listEntryPoints = (folder: string): ReadonlyMap<string, string> => {
-  const { name, exports }: PackageJson = JSON.parse(
-    readSource(posix.join(folder, "package.json")).text
-  )
-  return new Map(
-    Object.entries(exports).flatMap(([entry, target]) =>
-      typeof target === "string"
-        ? []
-        : [[posix.join(name, entry), posix.join(folder, target["quorate-source"])] as const]
-    )
-  )
-}
+const { name, exports }: PackageJson = JSON.parse(readSource("package.json").text)
 
-/** The entry points of the public API, in both packages. */
+/** Maps the published entry points, such as `quorate/runtime`, to their source files. */
 export const ENTRY_POINTS: ReadonlyMap<string, string> = new Map(
-  [".", "packages/quorate-replicated"].flatMap((folder) => [...listEntryPoints(folder)])
+  Object.entries(exports).flatMap(([entry, target]) =>
+    typeof target === "string"
+      ? []
+      : [[posix.join(name, entry), posix.normalize(target["quorate-source"])] as const]
+  )
 )

@@ -101,7 +101,7 @@ describe("the text checks", () => {
   })
 
   it("reject instanceof Error only in code that can run in Jest's sandbox", () => {
-    expect(found("thrown instanceof Error", "packages/quorate-replicated/src/a.ts")).toHaveLength(1)
+    expect(found("thrown instanceof Error", "src/a.ts")).toHaveLength(1)
     expect(found("thrown instanceof Error", "tools/a.ts")).toEqual([])
   })
 

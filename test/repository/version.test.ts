@@ -7,7 +7,6 @@ it.each([
   ["packages/protoc-gen-quorate/package.json", `"version": "${VERSION}"`],
   ["packages/protoc-gen-quorate/src/plugin.ts", `VERSION = "${VERSION}"`],
   ["packages/create-quorate/package.json", `"version": "${VERSION}"`],
-  ["packages/quorate-replicated/package.json", `"version": "${VERSION}"`],
   ["CITATION.cff", `\nversion: ${VERSION}\n`],
   ["CHANGELOG.md", `\n## ${VERSION}`]
 ])("%s has the same version as the VERSION constant", (path, text) => {

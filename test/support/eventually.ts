@@ -15,6 +15,6 @@ export const eventually = (check: () => unknown, intervalMs = 5): Promise<void> 
 
 /**
  * Options for a call that must succeed even on a busy machine. Generated clients read `timeout`.
- * Connect clients and `quorate-replicated` read `timeoutMs`.
+ * Connect clients read `timeoutMs`.
  */
 export const LONG_TIMEOUT = { timeout: 300_000, timeoutMs: 300_000 }

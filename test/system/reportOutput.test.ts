@@ -17,8 +17,6 @@ export default { test: { ...template.test, ...fromSource } }
 
 const TESTS = `
 import { it } from "${import.meta.resolve("@effect/vitest")}"
-import { checkReplicated } from "${ROOT}/packages/quorate-replicated/src/testing.ts"
-import { seats } from "${ROOT}/examples/booking/seats.ts"
 import { ModelChecker, Simulation } from "${ROOT}/src/testing/index.ts"
 import { WeakBroadcast } from "${ROOT}/test/support/protocols/buggyBroadcast.ts"
 
@@ -27,11 +25,9 @@ const fails = (name) => (run) => ({
   holds: run.replies("broadcast").length === 0,
   reason: "planted in the " + name
 })
-const book = () => ({ seat: "A1", user: "ann" })
 
 it.effect("one", () => Simulation.check(WeakBroadcast, options, fails("simulator")))
 it.effect("two", () => ModelChecker.check(WeakBroadcast, options, fails("model checker")))
-it("three", () => checkReplicated(seats, { book }, { invariant: (it) => it.bookings === 0 }))
 `
 
 it("Vitest prints the report of each failed check once", () => {
@@ -44,10 +40,8 @@ it("Vitest prints the report of each failed check once", () => {
     encoding: "utf8"
   })
   const output = stdout + stderr
-  const counts = [
-    "planted in the simulator",
-    "Shortest counterexample",
-    "Last command applied"
-  ].map((text) => output.split(text).length - 1)
-  expect(counts, output).toEqual([1, 1, 1])
+  const counts = ["planted in the simulator", "Shortest counterexample"].map(
+    (text) => output.split(text).length - 1
+  )
+  expect(counts, output).toEqual([1, 1])
 })

@@ -9,32 +9,28 @@ import { join } from "node:path"
 import { expect, it, onTestFinished } from "vitest"
 import { listPublicExports } from "../repository/apiReport.ts"
 import { compile } from "../repository/compile.ts"
-import { listEntryPoints, PATHS, ROOT, readSource } from "../repository/sources.ts"
+import { ENTRY_POINTS, PATHS, ROOT, readSource } from "../repository/sources.ts"
 
 /** A module that exports every public constant, and the result of every public function. */
 const formatResults = (): string => {
-  const lines = [...listPublicExports(listEntryPoints("."), readSource)].flatMap(
-    ([entry, exports], i) => {
-      const values = exports.filter(({ kind }) => kind === "function" || kind === "const")
-      return [
-        `import * as m${i} from "${entry}"`,
-        ...values.map(({ name }, j) => `export const m${i}_${j} = use(m${i}.${name}) // ${name}`)
-      ]
-    }
-  )
+  const lines = [...listPublicExports(ENTRY_POINTS, readSource)].flatMap(([entry, exports], i) => {
+    const values = exports.filter(({ kind }) => kind === "function" || kind === "const")
+    return [
+      `import * as m${i} from "${entry}"`,
+      ...values.map(({ name }, j) => `export const m${i}_${j} = use(m${i}.${name}) // ${name}`)
+    ]
+  })
   const use = "declare const use: <T>(value: T) => T extends (...args: never) => infer R ? R : T"
   return [use, ...lines].join("\n")
 }
 
-/** The examples, except for those that depend on the repository or on `quorate-replicated`. */
+/** The examples, except for those that depend on the repository. */
 const listExamples = (): ReadonlyArray<string> => {
   const files = PATHS.filter((path) =>
     /^(examples|apps\/reliable-broadcast)\/.*(?<!\.test)\.(ts|json)$/.test(path)
   )
   const isStandalone = (paths: ReadonlyArray<string>) =>
-    paths.every(
-      (path) => !/"(\.\.\/\.\.\/(apps|src)|quorate-replicated)/.test(readSource(path).text)
-    )
+    paths.every((path) => !/"\.\.\/\.\.\/(apps|src)/.test(readSource(path).text))
   return [...Map.groupBy(files, (path) => path.split("/")[1]).values()].filter(isStandalone).flat()
 }
 

@@ -16,7 +16,6 @@ const FILES = {
   "negativeDirectives.ts": 6,
   "negativeTimers.ts": 11,
   "negativeStateMachines.ts": 12,
-  "negativeReplicated.ts": 13,
   "negativeRecords.ts": 11,
   "negativeProofs.ts": 9
 }

@@ -24,25 +24,6 @@ export const bundle = async (
   await bundled.write({ file, codeSplitting: false })
 }
 
-/** Returns the options that bundle `input` as CommonJS into `dir`, with the license notices. */
-export const makePublishOptions = (input: Record<string, string>, dir: string) =>
-  ({
-    ...BUNDLE_OPTIONS,
-    input,
-    plugins: [emitLicenses()],
-    // Effect probes `import.meta` for variables set by browser bundlers, so an empty value is fine.
-    checks: { emptyImportMeta: false },
-    output: {
-      dir,
-      // CommonJS starts faster: unlike `require`, `import "node:http"` also loads the HTTP client.
-      format: "cjs",
-      strict: true,
-      entryFileNames: "[name].cjs",
-      chunkFileNames: "[name].cjs",
-      comments: false
-    }
-  }) satisfies BuildOptions
-
 /** Reports an unsupported Node.js version, which would otherwise fail with a stack trace. */
 const NODE_VERSION_CHECK = `{ const [major, minor] = process.versions.node.split(".").map(Number)
 if (major < 22 || (major === 22 && minor < 22)) {
@@ -54,12 +35,23 @@ if (major < 22 || (major === 22 && minor < 22)) {
  * Returns the options that bundle CLIs for an npm package. The bundles start in a quarter of the
  * time, because Node.js loads a few files instead of 550.
  */
-export const makeCliOptions = (input: Record<string, string>, dir: string): BuildOptions => {
-  const options = makePublishOptions(input, dir)
-  return {
-    ...options,
-    // Only threshold keys and benchmarks need these optional packages, which are loaded on demand.
-    external: ["mcl-wasm", "rolldown", "echarts"],
-    output: { ...options.output, minify: true, intro: NODE_VERSION_CHECK }
+export const makeCliOptions = (input: Record<string, string>, dir: string): BuildOptions => ({
+  ...BUNDLE_OPTIONS,
+  input,
+  plugins: [emitLicenses()],
+  // Effect probes `import.meta` for variables set by browser bundlers, so an empty value is fine.
+  checks: { emptyImportMeta: false },
+  // Only threshold keys and benchmarks need these optional packages, which are loaded on demand.
+  external: ["mcl-wasm", "rolldown", "echarts"],
+  output: {
+    dir,
+    // CommonJS starts faster: unlike `require`, `import "node:http"` also loads the HTTP client.
+    format: "cjs",
+    strict: true,
+    entryFileNames: "[name].cjs",
+    chunkFileNames: "[name].cjs",
+    comments: false,
+    minify: true,
+    intro: NODE_VERSION_CHECK
   }
-}
+})

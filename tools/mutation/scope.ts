@@ -40,8 +40,7 @@ const TESTS = [
   "test/simulation/{guarantees,scenarios}/*.test.ts",
   "test/simulation/recovery.test.ts",
   "test/integration/{groupKeys,laterEpochs,recover,replica,startupBarrier}.test.ts",
-  "test/simulation/cluster/{bootstrap,durability,membership}.test.ts",
-  "packages/quorate-replicated/test/integration/bootstrap.test.ts"
+  "test/simulation/cluster/{bootstrap,durability,membership}.test.ts"
 ]
 
 /** @throws if the pattern or one of its `{a,b}` alternatives matches nothing, as after a move */

@@ -11,7 +11,7 @@ import { ROOT, sh } from "./shell.ts"
 
 const HELP = `Usage: npm run tool -- release [options]
 
-Check the repository, pack its four packages into tmp/release, and test the packages.
+Check the repository, pack its three packages into tmp/release, and test the packages.
 
 The packages are served by a local registry, and the tutorials are run in empty directories
 with Node.js 22 and 24 and with npm, pnpm and yarn. Nothing is published to the public registry:

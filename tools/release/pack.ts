@@ -1,4 +1,4 @@
-/** Builds the four packages, and writes their archives to the directory given as the argument. */
+/** Builds the three packages, and writes their archives to the directory given as the argument. */
 import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import { tmpdir } from "node:os"
 import { dirname, join, resolve } from "node:path"

@@ -26,7 +26,7 @@ export interface Machine {
 const DOWNLOADS = join(process.env["npm_config_cache"] ?? join(homedir(), ".npm"), "_cacache")
 
 /** The examples whose code appears in the guides. */
-const EXAMPLES = ["booking", "bus", "counter", "register", "single-decree", "ben-or", "tendermint"]
+const EXAMPLES = ["bus", "counter", "register", "single-decree", "ben-or", "tendermint"]
 
 export class FreshInstall {
   readonly shell: Shell

@@ -278,7 +278,7 @@ const DIALER_MESSAGES: { readonly [code: string]: string } = {
 }
 const PLAINTEXT_CLIENT =
   'the client did not use TLS; set "tls": true in its group file ' +
-  'or, for a replicated service, pass "clientKey" or "tls" to connect'
+  "or, for a cluster, set QUORATE_SECRET or QUORATE_CLIENT_KEY"
 const LISTENER_MESSAGES: { readonly [code: string]: string } = {
   ...mapCodes(
     UNKNOWN_CA,

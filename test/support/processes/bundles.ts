@@ -21,7 +21,6 @@ const PROGRAMS = [
   "apps/reliable-broadcast/cluster.ts",
   "bench/workloads/largeStore.ts",
   "cli/main.ts",
-  "packages/quorate-replicated/src/cli/main.ts",
   "test/sim/crashes.ts",
   "test/linearizability/main.ts",
   "test/nemesis/exhaustion/worker.ts",

@@ -24,7 +24,7 @@ import { startRegistry } from "../../../tools/release/registry.ts"
 import { sh } from "../../../tools/release/shell.ts"
 import { parseCodeBlocks } from "../../docs/pages.ts"
 import { checkLinks } from "../../repository/checkTidy.ts"
-import { listEntryPoints, PATHS, readSource } from "../../repository/sources.ts"
+import { ENTRY_POINTS, PATHS, readSource } from "../../repository/sources.ts"
 import { getArchives } from "../../support/processes/archives.ts"
 import { execute } from "../../support/processes/program.ts"
 
@@ -47,21 +47,6 @@ const installed = join(project, "node_modules/quorate")
 const inProject = (commands: string) => sh(commands, { ...newcomer.shell, cwd: project })
 
 it("a generated service project passes its tests and books a seat", () => newcomer.service())
-
-it("a service project installs quorate-replicated alone, in less than 5 MB", async () => {
-  const cwd = join(newcomer.shell.cwd, "my-seats")
-  const inService = (commands: string) => sh(commands, { ...newcomer.shell, cwd })
-  const bundled = join(cwd, "node_modules/quorate-replicated")
-  expect((await inService("npm ls --omit=dev --all --parseable")).trim().split("\n")).toEqual([
-    cwd,
-    bundled
-  ])
-  expect(measureMegabytes(bundled)).toBeLessThan(5)
-  expect(await inService("npx --no quorate-replicated -- --version")).toContain(VERSION)
-  const notices = readFileSync(join(bundled, "dist/THIRD_PARTY_LICENSES.txt"), "utf8")
-  for (const holder of ["Effectful Technologies", "Buf Technologies", "Google", "Connect Authors"])
-    expect(notices).toContain(holder)
-})
 
 it("a generated protocol project passes its tests and starts its nodes", async () => {
   await newcomer.protocol()
@@ -156,10 +141,8 @@ it.each([
 
 it("the packages pass publint and attw", async () => {
   for (const archive of archives) await execute("npx", ["publint", archive, "--strict"])
-  const findArchive = (name: string) =>
-    archives.find((it) => it.endsWith(`/${name}-${VERSION}.tgz`))!
-  await execute("npx", ["attw", findArchive("quorate"), "--profile", "esm-only"])
-  await execute("npx", ["attw", findArchive("quorate-replicated")])
+  const archive = archives.find((it) => it.endsWith(`/quorate-${VERSION}.tgz`))!
+  await execute("npx", ["attw", archive, "--profile", "esm-only"])
 })
 
 it("the package contains only the build, Quorate's protos and its top-level pages", () => {
@@ -199,9 +182,7 @@ it("the packages have no development scripts, and export only their own files", 
 
 /** Returns the errors in the declarations of all entry points, without `skipLibCheck`. */
 const checkDeclarations = async (tsc: string): Promise<ReadonlyArray<string>> => {
-  const imports = [...listEntryPoints(".").keys()].map(
-    (entry, i) => `export * as m${i} from "${entry}"`
-  )
+  const imports = [...ENTRY_POINTS.keys()].map((entry, i) => `export * as m${i} from "${entry}"`)
   writeFileSync(join(project, "entryPoints.ts"), imports.join("\n"))
   const compilerOptions = { module: "nodenext", target: "esnext", strict: true, types: ["node"] }
   const config = { compilerOptions, files: ["entryPoints.ts"] }
@@ -280,23 +261,13 @@ process.on("exit", () => {
 })`
 
 // Measure CPU time, because wall-clock time depends on the load on this machine.
-it.each([
-  ["quorate-kv", "my-protocol", "node_modules/.bin/quorate-kv --version", 10, 1_500],
-  ["a service", "my-seats", `--input-type=module -e 'import "quorate-replicated"'`, 15, 1_500]
-])(
-  "%s starts within its budget of loaded files and CPU time",
-  async (_, name, args, filesMax, msMax) => {
-    const cwd = join(newcomer.shell.cwd, name)
-    writeFileSync(join(cwd, "counting.js"), COUNTING)
-    const printed = await sh(`node --import ./counting.js ${args} | tail -1`, {
-      ...newcomer.shell,
-      cwd
-    })
-    const { files, cpuMs } = JSON.parse(printed)
-    expect(files).toBeLessThan(filesMax)
-    expect(cpuMs).toBeLessThan(msMax)
-  }
-)
+it("quorate-kv starts within its budget of loaded files and CPU time", async () => {
+  writeFileSync(join(project, "counting.js"), COUNTING)
+  const command = "node --import ./counting.js node_modules/.bin/quorate-kv --version | tail -1"
+  const { files, cpuMs } = JSON.parse(await inProject(command))
+  expect(files).toBeLessThan(10)
+  expect(cpuMs).toBeLessThan(1_500)
+})
 
 it("the package runs with the lowest supported versions of its peer dependencies", async () => {
   const { peerDependencies } = JSON.parse(readSource("package.json").text)
