@@ -128,7 +128,7 @@ describe("Table", () => {
     )
   })
 
-  it("stays sorted and diffs correctly against a copy when it is large", () => {
+  it("stays sorted when it is large and its copies are modified", () => {
     // This size requires more than one level of branch nodes.
     const SIZE = 16_000
     const keyOf = (n: number) => `${(n * 7_919) % SIZE}`.padStart(5, "0")
@@ -153,17 +153,10 @@ describe("Table", () => {
     const ranges = fc.array(range, { maxLength: 4 })
     fc.assert(
       fc.property(ranges, ranges, (here, there) => {
-        const [one, other] = [changed(here), changed(there)]
-        for (const { table, map } of [one, other]) {
+        for (const { table, map } of [changed(here), changed(there)]) {
           expect(textOf(table.entries())).toBe(textOf(sorted(map)))
           expect(textOf(table.entries({ reverse: true }))).toBe(textOf(sorted(map).reverse()))
         }
-        const found = new Map(one.map)
-        for (const [own, old] of one.table.diff(other.table)) {
-          if (old === undefined) found.delete(own!.key)
-          else found.set(old.key, old.value)
-        }
-        expect(textOf(sorted(found))).toBe(textOf(sorted(other.map)))
       }),
       { numRuns: 5 }
     )

@@ -1,46 +1,18 @@
 import { inspect } from "node:util"
-import { expect, it, vi } from "vitest"
+import { expect, it } from "vitest"
 import { decodeState, encodeState, packPages } from "./stateCodec.ts"
-import { PACKED_SIZE_MIN, Page, Table } from "./Table.ts"
-
-it("Table.diff skips the pages that a table shares with its copy", () => {
-  const table = new Table<number>()
-  for (let key = 1_000; key < 2_000; key++) table.set(`${key}`, key)
-  const copy = table.copy().set("1200", 0)
-  using compare = vi.spyOn(Page.prototype, "countShared")
-  expect([...table.diff(copy)].map(([own, other]) => [own?.value, other?.value])).toEqual([
-    [1_200, 0]
-  ])
-  expect(new Set(compare.mock.contexts).size).toBe(1)
-})
+import { PACKED_SIZE_MIN, Table } from "./Table.ts"
 
 const makeTable = (...keys: Array<string>): Table<string> =>
   keys.reduce((table, key) => table.set(key, key), new Table<string>())
 
-it("Table.diff pairs only the entries that have the same key", () => {
-  const pairs = [...makeTable("a", "c", "d").diff(makeTable("b", "c"))]
-  expect(pairs.map((pair) => pair.map((cursor) => cursor?.key))).toEqual([
-    ["a", undefined],
-    [undefined, "b"],
-    ["c", "c"],
-    ["d", undefined]
-  ])
-})
-
-it("Table.diff exposes an entry that is not packed as a decoded entry", () => {
-  const [pair] = makeTable("a").diff(makeTable())
-  expect([pair![0]!.decoded, pair![0]!.bytes]).toEqual([{ key: "a", value: "a" }, undefined])
-})
-
-it("a large Table packs its entries, and Table.diff then exposes them as bytes", () => {
+it("a large Table packs its entries", () => {
   const table = makeTable()
   for (let key = 0; key < PACKED_SIZE_MIN; key++) table.set(`${key}`, "value")
   table.set("0", "value")
   expect(table.listPages()[0]!.bytesAt(0)).toBeUndefined()
   packPages([table])
-  const [pair] = table.diff(makeTable())
-  expect(pair![0]!.decoded).toBeUndefined()
-  expect(Buffer.from(pair![0]!.bytes!).toString()).toContain("value")
+  expect(Buffer.from(table.listPages()[0]!.bytesAt(0)!).toString()).toContain("value")
 })
 
 it("a Table has no entry for the key undefined, which untyped code may pass", () => {
@@ -73,7 +45,7 @@ it("an entry that contains a Table is not packed, even by decoding", () => {
   const outer = makeLarge().set("0", entry)
   packPages([outer])
   const decoded = decodeState(encodeState(outer)) as typeof outer
-  for (const table of [outer, decoded]) expect(table.find("0")!.bytes).toBeUndefined()
+  for (const table of [outer, decoded]) expect(table.listPages()[0]!.bytesAt(0)).toBeUndefined()
   expect(Buffer.compare(encodeState(decoded.get("0")), encodeState(entry))).toBe(0)
 })
 

@@ -24,7 +24,9 @@
  * - The tree's shape never influences the encoding. Underfull nodes are not merged, so two tables
  *   with equal entries can have different shapes, yet they must encode to the same bytes.
  */
-import { INSPECT, toPrintable } from "./printable.ts"
+
+/** The key of the method that Node.js calls to print an object. */
+const INSPECT: unique symbol = Symbol.for("nodejs.util.inspect.custom")
 
 /**
  * A table's fields are private, so that a mistaken `table.count = 1` cannot corrupt it. The root is
@@ -62,16 +64,11 @@ export class Table<Value> {
   #ownerToken: object | undefined = {}
   /** The pages whose newly written entries have yet to be packed. */
   #dirtyPages: Set<Page<Value>> | undefined
-  /** Set while the table is a command's draft. */
-  #draftHooks: DraftHooks | undefined
-  /** Converts each value that is read without draft hooks. Copies of the table inherit it. */
-  #toView: ToView | undefined
   /**
    * Makes `structuredClone` throw. It would otherwise return an object without any entries.
    * @internal
    */
   readonly cloneGuard = CLONE_GUARD
-  #base: Table<Value> | undefined
   /** Incremented whenever entries may have moved, so that iterators know to seek again. */
   #layoutVersion = 0
 
@@ -85,24 +82,12 @@ export class Table<Value> {
       this.#count,
       this.#ownerToken,
       this.#dirtyPages,
-      this.#layoutVersion,
-      this.#draftHooks,
-      this.#toView,
-      this.#base
+      this.#layoutVersion
     ] as const
   }
   /** @internal */
   restoreFields(fields: ReturnType<this["saveFields"]>): void {
-    ;[
-      this[ROOT],
-      this.#count,
-      this.#ownerToken,
-      this.#dirtyPages,
-      this.#layoutVersion,
-      this.#draftHooks,
-      this.#toView,
-      this.#base
-    ] = fields
+    ;[this[ROOT], this.#count, this.#ownerToken, this.#dirtyPages, this.#layoutVersion] = fields
   }
 
   /** The number of entries. */
@@ -110,21 +95,11 @@ export class Table<Value> {
     return this.#count
   }
   /**
-   * Returns the frozen table from which this table was copied, directly or indirectly.
-   * @internal
-   */
-  getBase(): Table<Value> | undefined {
-    return this.#base
-  }
-  /**
    * Returns all pages in key order, by traversing the whole tree.
    * @internal
    */
   listPages(): ReadonlyArray<Page<Value>> {
-    return collectPages(this.#roots)
-  }
-  get #roots(): TreeNodes<Value> {
-    return this[ROOT] === undefined ? [] : [this[ROOT]]
+    return this[ROOT] === undefined ? [] : collectPages([this[ROOT]])
   }
 
   /**
@@ -134,42 +109,12 @@ export class Table<Value> {
   get(key: string): Value | undefined {
     const page = this.findPage(key)
     const at = page?.indexOf(key) ?? -1
-    return at < 0 ? undefined : this.read(page!, at)
-  }
-  private read(page: Page<Value>, at: number): Value {
-    if (this.#draftHooks) return this.#draftHooks.onRead(new Cursor(page, at)) as Value
-    const value = page.valueAt(at)
-    return this.#toView ? this.#toView(value, page.decodedAt(at) === undefined) : value
-  }
-  /**
-   * Installs or removes the draft hooks, and returns the previous ones.
-   * @internal
-   */
-  swapDraftHooks(hooks: DraftHooks | undefined): DraftHooks | undefined {
-    const previous = this.#draftHooks
-    this.#draftHooks = hooks
-    return previous
-  }
-  /**
-   * Passes each value through `toView` before this table or any later copy returns it.
-   * @internal
-   */
-  setView(toView: ToView): void {
-    this.#toView = toView
-  }
-  /**
-   * Returns the entry for a key, without running the draft hooks.
-   * @internal
-   */
-  find(key: string): Cursor<Value> | undefined {
-    const page = this.findPage(key)
-    const at = page?.indexOf(key) ?? -1
-    return at < 0 ? undefined : new Cursor(page!, at)
+    return at < 0 ? undefined : page!.valueAt(at)
   }
 
   /** Returns true if the table contains the key. */
   has(key: string): boolean {
-    return this.find(key) !== undefined
+    return (this.findPage(key)?.indexOf(key) ?? -1) >= 0
   }
 
   /**
@@ -250,10 +195,7 @@ export class Table<Value> {
     const copy = new Table<Value>()
     copy[ROOT] = this[ROOT]
     copy.#count = this.#count
-    copy.#toView = this.#toView
-    copy.#base = this.isFrozen ? this : this.#base
     if (!this.isFrozen) this.#ownerToken = {}
-    this.#draftHooks?.onCopy(copy)
     return copy
   }
 
@@ -267,45 +209,7 @@ export class Table<Value> {
    */
   freeze(): this {
     this.#ownerToken = undefined
-    this.#base = undefined
-    this.#draftHooks = undefined
     return this
-  }
-
-  /**
-   * Returns true if both tables share their root. This holds after `copy`, until either table is
-   * modified.
-   * @internal
-   */
-  isCopyOf(other: Table<Value>): boolean {
-    return this[ROOT] === other[ROOT]
-  }
-
-  /**
-   * Yields, in key order, the entries that may differ between the two tables, pairing the entries
-   * that have the same key. Entries and subtrees that the tables share in memory are skipped, so
-   * comparing a table with its copy visits only the pages that have changed. Values are not
-   * compared, so the two values of a pair may be equal.
-   * @internal
-   */
-  *diff(other: Table<Value>): Generator<CursorPair<Value>, void> {
-    const [ownPages, otherPages] = findUnsharedPages(this.#roots, other.#roots)
-    let [i, j, at, otherAt] = [0, 0, 0, 0]
-    for (;;) {
-      const page = ownPages[i]
-      const otherPage = otherPages[j]
-      const shared = otherPage === undefined ? 0 : (page?.countShared(at, otherPage, otherAt) ?? 0)
-      at += shared
-      otherAt += shared
-      if (page === undefined && otherPage === undefined) return
-      if (at === page?.size) [i, at] = [i + 1, 0]
-      else if (otherAt === otherPage?.size) [j, otherAt] = [j + 1, 0]
-      else {
-        const order = compareKeys(page?.keyAt(at), otherPage?.keyAt(otherAt))
-        const cursor = order <= 0 ? new Cursor(page!, at++) : undefined
-        yield [cursor, order >= 0 ? new Cursor(otherPage!, otherAt++) : undefined]
-      }
-    }
   }
 
   /**
@@ -326,7 +230,7 @@ export class Table<Value> {
       const key = page?.keyAt(at)
       if (key === undefined || (step < 0 ? key < from : to !== undefined && key > to)) return
       const layoutVersion = this.#layoutVersion
-      yield [key, this.read(page!, at)]
+      yield [key, page!.valueAt(at)]
       if (layoutVersion === this.#layoutVersion) at += step
       else {
         ;[page, at] = this.seekForward(key)
@@ -351,8 +255,7 @@ export class Table<Value> {
     inspect: (value: unknown, options: object) => string
   ): string {
     if (depth !== null && depth < 0) return "[Table]"
-    const entries = this.entries({ limit: options.maxArrayLength ?? undefined })
-    const shown = new Map(Array.from(entries, ([key, value]) => [key, toPrintable(value)]))
+    const shown = new Map(this.entries({ limit: options.maxArrayLength ?? undefined }))
     const text = inspect(shown, { ...options, depth }).replace(/^Map\S*/, `Table(${this.size})`)
     const omitted = this.size - shown.size
     return omitted === 0 ? text : text.replace(/(\s*)}$/, `,$1  ... ${omitted} more$1}`)
@@ -452,15 +355,6 @@ export class Table<Value> {
   }
 }
 
-/** @param wasPacked whether the value has been decoded for this read */
-type ToView = <A>(value: A, wasPacked: boolean) => A
-
-interface DraftHooks {
-  /** Returns the value that a reader receives in place of an entry's value. */
-  readonly onRead: (entry: Cursor<unknown>) => unknown
-  readonly onCopy: (copy: Table<unknown>) => void
-}
-
 /**
  * A range of keys for `Table.entries`. Both bounds are inclusive.
  * @inline
@@ -494,7 +388,7 @@ interface KeyRange {
 
 interface Entry<Value> {
   readonly key: string
-  value: Value
+  readonly value: Value
 }
 /** The encoded entries of a page, addressed by byte offset. stateCodec.ts implements it. */
 export interface PackedEntries {
@@ -599,25 +493,10 @@ export class Page<Value> {
     }
     return low
   }
-  /**
-   * Returns the entry object, whose value the caller may replace in place. Returns `undefined` if
-   * the entry is packed.
-   */
+  /** Returns the entry object, or `undefined` if the entry is packed. */
   decodedAt(at: number): Entry<Value> | undefined {
     const item = this.items[at]
     return typeof item === "number" ? undefined : item
-  }
-  /**
-   * Counts the consecutive entries that both pages share in memory, starting at index `at` in this
-   * page and at `otherAt` in the other page.
-   */
-  countShared(at: number, other: Page<Value>, otherAt: number): number {
-    const [ownItems, otherItems] = [this.items, other.items]
-    let next = at
-    // Offsets are comparable only if they refer to the same buffer.
-    if (this.packed === other.packed)
-      while (next < ownItems.length && ownItems[next] === otherItems[otherAt + next - at]) next++
-    return next - at
   }
 
   write(at: number, entry: Entry<Value>): void {
@@ -693,9 +572,6 @@ const NO_PAGES: ReadonlyArray<never> = []
 type TreeNodes<Value> = ReadonlyArray<TreeNode<Value>>
 /** Replaces each branch with its children. `flatMap` would be several times slower. */
 const descend = <Value>(nodes: TreeNodes<Value>): TreeNodes<Value> => {
-  // One write changes one branch per level, whose children need no copy.
-  const [first] = nodes
-  if (nodes.length === 1 && !(first instanceof Page)) return first!.children
   const below: Array<TreeNode<Value>> = []
   for (const node of nodes) {
     if (node instanceof Page) below.push(node)
@@ -721,56 +597,6 @@ const findAdjacentPage = <Value>(
   }
   return undefined
 }
-
-/** Returns the pages that are unique to each of two trees, skipping the subtrees they share. */
-const findUnsharedPages = <Value>(
-  nodesA: TreeNodes<Value>,
-  nodesB: TreeNodes<Value>
-): readonly [ReadonlyArray<Page<Value>>, ReadonlyArray<Page<Value>>] => {
-  const [onlyInA, onlyInB]: [Array<TreeNode<Value>>, Array<TreeNode<Value>>] = [[], []]
-  let at = 0
-  for (const node of nodesA) {
-    while (nodesB[at] !== node && at < nodesB.length && nodesB[at]!.first < node.first)
-      onlyInB.push(nodesB[at++]!)
-    if (nodesB[at] === node) at++
-    else onlyInA.push(node)
-  }
-  while (at < nodesB.length) onlyInB.push(nodesB[at++]!)
-  return arePages(onlyInA) && arePages(onlyInB)
-    ? [onlyInA, onlyInB]
-    : findUnsharedPages(descend(onlyInA), descend(onlyInB))
-}
-
-/** A reference to an entry, which decodes the entry only on demand. */
-export class Cursor<Value> {
-  private readonly page: Page<Value>
-  private readonly at: number
-
-  constructor(page: Page<Value>, at: number) {
-    this.page = page
-    this.at = at
-  }
-  get key(): string {
-    return this.page.keyAt(this.at)!
-  }
-  get value(): Value {
-    return this.page.valueAt(this.at)
-  }
-  /** The entry's encoding, if it is packed. */
-  get bytes(): Uint8Array | undefined {
-    return this.page.bytesAt(this.at)
-  }
-  /** The entry itself, if it is not packed. */
-  get decoded(): Entry<Value> | undefined {
-    return this.page.decodedAt(this.at)
-  }
-}
-/** Two tables' entries for the same key. A side is `undefined` if its table lacks the key. */
-type CursorPair<Value> = readonly [Cursor<Value> | undefined, Cursor<Value> | undefined]
-
-/** Compares keys, treating `undefined` as greater than every key. */
-const compareKeys = (a: string | undefined, b: string | undefined): number =>
-  a === b ? 0 : b === undefined || (a !== undefined && a < b) ? -1 : 1
 
 /** The minimum number of entries at which a table starts to pack its entries. */
 export const PACKED_SIZE_MIN = 8_192

@@ -147,13 +147,6 @@ describe("the state codec", () => {
     expect(concatAll(after)).toEqual(encodeSorted(table))
   })
 
-  it("encodes a large entry again if its value has been replaced in place", () => {
-    const table = new Table<string>().set("large", "a".repeat(20_000))
-    encodePieces(table)
-    table.set("small", "").find("large")!.decoded!.value = "b"
-    expect(encodeState(table)).toEqual(encodeSorted(table))
-  })
-
   it("re-splits arbitrary pieces at value boundaries for incremental decoding", () => {
     const again = (value: unknown, length: number): void => {
       const bytes = encodeState(value)

@@ -453,7 +453,7 @@ function* encodePage(page: Page<unknown>, path: Path): Generator<Uint8Array, voi
  */
 const LARGE_ENTRY_BYTES = 8_192
 /** Caches the encodings of large decoded entries. A packed entry is already stored as bytes. */
-const largeEntries = new WeakMap<object, { readonly value: unknown; readonly piece: Uint8Array }>()
+const largeEntries = new WeakMap<object, Uint8Array>()
 
 /** Appends a small entry to the writer. For a large entry, returns a separate piece instead. */
 const writeUnlessLarge = (to: Writer, page: Page<unknown>, at: number, path: Path) => {
@@ -466,12 +466,12 @@ const writeUnlessLarge = (to: Writer, page: Page<unknown>, at: number, path: Pat
   }
   const { key, value } = entry
   const cached = largeEntries.get(entry)
-  if (cached !== undefined && cached.value === value) return cached.piece
+  if (cached !== undefined) return cached
   const start = to.length
   writeEntry(to, key, value, path)
   if (to.length - start < LARGE_ENTRY_BYTES) return undefined
   const piece = to.takeFrom(start)
-  largeEntries.set(entry, { value, piece })
+  largeEntries.set(entry, piece)
   return piece
 }
 
