@@ -502,17 +502,6 @@ export const DECODING_LIMITS = {
   keyBytesMax: 16_383
 } as const
 
-/**
- * The limits on the keys in a command's input. They exclude the keys that an attacker can
- * make collide in V8's hash tables, which would make decoding take quadratic time.
- */
-export const INPUT_KEY_LIMITS = {
-  /** The number and bigint keys in one `Map` or `Set`. V8 hashes such keys without a seed. */
-  numericKeysMax: 256,
-  /** The length of a key in an object, `Map` or `Set`. V8 hashes a longer string by its length. */
-  keyLengthMax: 16_383
-} as const
-
 /** The largest multiple of its declared size to which a lane grows, which takes 68 years. */
 export const LANE_GROWTH_MAX = 32
 

@@ -4,13 +4,12 @@ import { concatAll, sumLengths } from "../base/bytes.ts"
 import { Prng } from "../base/prng.ts"
 import { runToEnd } from "../base/runToEnd.ts"
 import {
+  captureState,
   decodeState,
   decodeSteps,
   decodeTrusted,
-  encodePieces,
-  encodeSorted,
+  encodeCaptured,
   encodeState,
-  encodeSteps,
   NotSerializableError,
   packPages,
   splitAtValues,
@@ -43,6 +42,8 @@ const { plain } = fc.letrec<{ plain: unknown }>((tie) => ({
   )
 }))
 
+const encodePieces = (value: unknown) => [...encodeCaptured(captureState(value))]
+
 const getRejection = (value: unknown): string => {
   try {
     encodeState(value)
@@ -61,37 +62,9 @@ describe("the state codec", () => {
         const back = decodeState(bytes)
         expect(back).toStrictEqual(value)
         expect(encodeState(back)).toEqual(bytes)
-        expect(Buffer.concat([...encodeSteps(value)])).toEqual(Buffer.from(bytes))
       }),
       { numRuns: 500 }
     )
-  })
-
-  it("encodes large or deeply nested collections in small steps", () => {
-    const [object, table] = [{} as Record<string, string>, new Table<string>()]
-    for (let i = 0; i < 20_000; i++) {
-      object[`key ${i}`] = `value ${i}`
-      table.set(`key ${i}`, `value ${i}`)
-    }
-    const array = Object.values(object)
-    for (const value of [object, { table, object }, array, [{ a: { table, object, array } }]]) {
-      const pieces = [...encodeSteps(value)]
-      expect(Math.max(...pieces.map(({ length }) => length))).toBeLessThan(70_000)
-      expect(Buffer.concat(pieces)).toEqual(Buffer.from(encodeState(value)))
-    }
-  })
-
-  it("encodes only the first entries of a collection when given a limit", () => {
-    const tableOf = (size: number) => {
-      const table = new Table<number[]>()
-      for (let i = 0; i < size; i++) table.set(`${1e9 + i}`, [i, i])
-      return table
-    }
-    const pieces = [...encodeSteps(tableOf(10_000), 9_999)]
-    expect(Math.max(...pieces.map(({ length }) => length))).toBeLessThan(70_000)
-    expect(Buffer.concat(pieces).equals(encodeState(tableOf(9_999)))).toBe(true)
-    const first = (value: unknown) => decodeState(Buffer.concat([...encodeSteps(value, 1)]))
-    expect([first([[1, 2], 3]), first({ a: [1, 2], b: 3 })]).toEqual([[[1, 2]], { a: [1, 2] }])
   })
 
   it("decodes entry by entry from arbitrary pieces and rejects incomplete input", () => {
@@ -124,13 +97,6 @@ describe("the state codec", () => {
     expect(() => decode(Uint8Array.of(...encodeState([]), 0), 9)).toThrow(NotSerializableError)
   })
 
-  it("caches no encoding of a table that it encodes in steps", () => {
-    const table = new Table<string>().set("key", "value")
-    const bytes = Buffer.concat([...encodeSteps(table)])
-    expect(table.listPages().map((page) => page.bytes)).toEqual([undefined])
-    expect(bytes).toEqual(Buffer.from(encodeState(table)))
-  })
-
   it.each([
     ["decoded", 0],
     ["packed", PACKED_SIZE_MIN]
@@ -144,7 +110,9 @@ describe("the state codec", () => {
     packPages([table])
     const after = encodePieces(table)
     expect(sumLengths(after.filter((piece) => !before.has(piece)))).toBeLessThan(25_000)
-    expect(concatAll(after)).toEqual(encodeSorted(table))
+    const rebuilt = new Table<string>()
+    for (const [key, value] of table.entries()) rebuilt.set(key, value)
+    expect(concatAll(after)).toEqual(encodeState(rebuilt))
   })
 
   it("re-splits arbitrary pieces at value boundaries for incremental decoding", () => {

@@ -18,14 +18,13 @@
  * - Equal data with the same insertion order has the same encoding on every machine, so replicas
  *   can compare their states by digest.
  * - Decoding is safe on untrusted bytes: it limits the nesting depth, and never allocates memory
- *   based on a declared length alone. With `limitKeys`, it also takes linear time.
+ *   based on a declared length alone.
  */
 
 import { Reader, SHARED_BYTES_MAX, Writer } from "../base/binary.ts"
 import { concatAll, concatBytes, NO_BYTES, sumLengths } from "../base/bytes.ts"
 import { makeDate } from "../base/dates.ts"
 import { prepareForKey } from "../base/integerKeys.ts"
-import { INPUT_KEY_LIMITS } from "../base/limits.ts"
 import { isDate, isPlainObject } from "../base/realm.ts"
 import { runToEnd } from "../base/runToEnd.ts"
 import { PACKED_SIZE_MIN, type PackedEntries, type Page, Table } from "./Table.ts"
@@ -85,11 +84,6 @@ export const encodeState = (value: unknown): Uint8Array => {
  */
 let idleWriter: Writer | undefined
 
-/** Returns the encoding of a table's entry. @throws NotSerializableError */
-export const encodeEntry = (key: string, value: unknown): Uint8Array =>
-  encodeState([key, value]).subarray(PAIR_HEADER_BYTES)
-const PAIR_HEADER_BYTES = 2
-
 /** Either encoded bytes, or a table page whose encoding is deferred until it is needed. */
 export type CapturedPart = Uint8Array | CapturedPage
 interface CapturedPage {
@@ -116,17 +110,6 @@ export const captureState = (
 }
 
 /**
- * Like {@link encodeState}, but ignores the insertion order of object keys at every depth.
- * @throws NotSerializableError
- */
-export const encodeSorted = (value: unknown): Uint8Array => {
-  const writer = new Writer(1024)
-  const list: Array<CapturedPart> = []
-  writeValue(writer, value, [], { list, sortKeys: true, ignorePages: true })
-  return concatAll([...encodeCaptured(list), writer.take()])
-}
-
-/**
  * Encodes the result of {@link captureState} piece by piece. An unchanged page or an
  * {@link EncodedValue} yields the same array objects each time, so a caller can recognize unchanged
  * pieces by identity and reuse their digests.
@@ -138,96 +121,6 @@ export function* encodeCaptured(parts: ReadonlyArray<CapturedPart>): Generator<U
     if (part instanceof Uint8Array) yield part
     else yield* encodePage(part.page, part.path)
   }
-}
-
-/**
- * Returns the same bytes as {@link encodeState}, split into the pieces of {@link encodeCaptured}.
- *
- * @throws NotSerializableError
- */
-export const encodePieces = (value: unknown): ReadonlyArray<Uint8Array> => [
-  ...encodeCaptured(captureState(value))
-]
-
-/**
- * Encodes immutable data incrementally. Each step produces about 64 KiB. A step can be larger,
- * because a table entry, a `Map`, a `Set` or a scalar is never split across steps. The keys of an
- * object are also listed in a single step, however many there are.
- *
- * @param entriesMax if `value` is a table, array or object, only this many entries are encoded
- * @throws NotSerializableError
- */
-export function* encodeSteps(
-  value: unknown,
-  entriesMax = Number.POSITIVE_INFINITY
-): Generator<Uint8Array, void> {
-  const writer = new Writer(2 * PIECE_BYTES)
-  yield* writeSteps(writer, value, [], entriesMax)
-  if (writer.length > 0) yield writer.take()
-}
-
-function* writeSteps(
-  to: Writer,
-  value: unknown,
-  path: Path,
-  entriesMax = Number.POSITIVE_INFINITY
-): Generator<Uint8Array, void> {
-  if (value instanceof Table) return yield* writeTableSteps(to, value, path, entriesMax)
-  const isArray = Array.isArray(value)
-  if (path.length >= DEPTH_MAX || !(isArray || isPlainObject(value)))
-    return writeValue(to, value, path, undefined)
-  const keys = isArray ? undefined : Object.keys(value)
-  const count = Math.min((keys ?? (value as Array<unknown>)).length, entriesMax)
-  to.reserve(FIXED_BYTES_MAX)
-  writeCollectionHeader(to, isArray ? TAG.array : TAG.object, count)
-  for (let i = 0; i < count; i++) {
-    const key = keys?.[i]
-    if (key !== undefined) writeString(to, key)
-    path.push(key === undefined ? i : `.${key}`)
-    const item: unknown = Reflect.get(value, key ?? i)
-    if (typeof item === "object") yield* writeSteps(to, item, path)
-    else writeValue(to, item, path, undefined)
-    path.pop()
-    if (to.length >= PIECE_BYTES) yield to.take()
-  }
-}
-
-function* writeTableSteps(
-  to: Writer,
-  table: Table<unknown>,
-  path: Path,
-  entriesMax: number
-): Generator<Uint8Array, void> {
-  to.reserve(FIXED_BYTES_MAX)
-  writeCollectionHeader(to, TAG.table, Math.min(table.size, entriesMax))
-  if (entriesMax >= table.size) {
-    for (const page of table.listPages()) yield* writePageSteps(to, page, path)
-    return
-  }
-  for (const [key, value] of table.entries({ limit: entriesMax })) {
-    writeEntry(to, key, value, path)
-    if (to.length >= PIECE_BYTES) yield to.take()
-  }
-}
-
-/** Unlike {@link encodePage}, caches nothing, so an export leaves no second copy of a table. */
-function* writePageSteps(to: Writer, page: Page<unknown>, path: Path): Generator<Uint8Array, void> {
-  const { bytes: cached } = page
-  if (cached !== undefined) {
-    if (to.length > 0) yield to.take()
-    return yield* cached
-  }
-  for (let at = 0; at < page.size; at++) {
-    writePageEntry(to, page, at, path)
-    if (to.length >= PIECE_BYTES) yield to.take()
-  }
-}
-
-const writePageEntry = (to: Writer, page: Page<unknown>, at: number, path: Path): void => {
-  const bytes = page.bytesAt(at)
-  if (bytes === undefined) return writeEntry(to, page.keyAt(at)!, page.valueAt(at), path)
-  to.reserve(bytes.length)
-  to.raw(bytes)
 }
 
 /** The maximum number of pages that one {@link packPages} call compacts, in a few milliseconds. */
@@ -276,14 +169,7 @@ type Path = Array<string | number>
  * Receives the parts of a capture, in which pages and {@link EncodedValue} bytes are references.
  * If the sink is `undefined`, their bytes are copied into the writer instead.
  */
-type CaptureSink =
-  | {
-      readonly list: Array<CapturedPart>
-      readonly sortKeys: boolean
-      /** Whether a table's entries are encoded like other values, instead of page by page. */
-      readonly ignorePages?: boolean
-    }
-  | undefined
+type CaptureSink = { readonly list: Array<CapturedPart>; readonly sortKeys: boolean } | undefined
 
 const throwNotSerializable = (path: Path, description: string): never => {
   const steps = path.map((at) => (typeof at === "number" ? `[${at}]` : at))
@@ -400,10 +286,6 @@ const writeTable = (to: Writer, table: Table<unknown>, path: Path, sink: Capture
       for (const piece of encodePage(page, path)) writePart(to, piece, sink)
     return
   }
-  if (sink.ignorePages === true) {
-    for (const [key, value] of table.entries()) writeEntry(to, key, value, path, sink)
-    return
-  }
   // After `copy`, the table treats its current pages as shared and copies each page before writing
   // to it. The captured pages therefore stay unchanged until they are encoded.
   const pathCopy = [...path]
@@ -415,15 +297,9 @@ const PIECE_BYTES = 65_536
 /** A writer that is reused across pages, because allocating it costs more than the encoding. */
 let spareWriter: Writer | undefined
 
-const writeEntry = (
-  to: Writer,
-  key: string,
-  value: unknown,
-  path: Path,
-  sink?: CaptureSink
-): void => {
+const writeEntry = (to: Writer, key: string, value: unknown, path: Path): void => {
   writeString(to, key)
-  writeChild(to, value, path, `.get(${key})`, sink)
+  writeChild(to, value, path, `.get(${key})`, undefined)
 }
 
 /** Yields and caches a page's encoding. The page must not change until the generator finishes. */
@@ -641,45 +517,14 @@ const writeChild = (
  *
  * @throws NotSerializableError if the bytes are not a valid encoding
  */
-export const decodeState = (bytes: Uint8Array): unknown => decodeWith(new Reader(), bytes)
-
-/**
- * Like {@link decodeState}, but never packs a table. Use it for untrusted values that may become
- * part of a state, because packed entries are stored as they are, without further checks.
- *
- * @param options `limitKeys` enforces {@link INPUT_KEY_LIMITS}. Set it where a value first arrives
- *   from a client, and never for committed data, which a replica must not reject.
- */
-export const decodeUnpacked = (bytes: Uint8Array, { limitKeys = false } = {}): unknown =>
-  decodeWith(limitKeys ? new KeyLimitingReader() : new UnpackedReader(), bytes)
-class UnpackedReader extends Reader {}
-class KeyLimitingReader extends UnpackedReader {}
-
-/** Returns a function that checks each key of one collection, before the key is hashed. */
-const makeKeyCheck = (): (<Key>(key: Key) => Key) => {
-  const { numericKeysMax, keyLengthMax } = INPUT_KEY_LIMITS
-  let numericKeys = 0
-  return (key) => {
-    if (typeof key === "string" && key.length > keyLengthMax)
-      throw new NotSerializableError(
-        `a key is too long: ${key.length} characters (limit: ${keyLengthMax}); send it as a value`
-      )
-    if ((typeof key === "number" || typeof key === "bigint") && ++numericKeys > numericKeysMax)
-      throw new NotSerializableError(
-        `a Map or Set has more than ${numericKeysMax} numeric keys; use string keys or an array`
-      )
-    return key
-  }
-}
-const acceptKey = <Key>(key: Key): Key => key
-
-const decodeWith = (reader: Reader, bytes: Uint8Array): unknown => {
+export const decodeState = (bytes: Uint8Array): unknown => {
+  const reader = new Reader()
   reader.set(bytes, 0, bytes.length)
   return requireEnd(reader, readValue(reader, 0))
 }
 
 /**
- * Decodes the result of {@link encodePieces} incrementally. It yields after each page of a large
+ * Decodes the result of {@link encodeCaptured} incrementally. It yields after each page of a large
  * table, with that page's size in bytes. It removes pieces from the array as it reads them, so that
  * they can be garbage collected.
  *
@@ -986,7 +831,7 @@ const SHARED_PIECE_BYTES_MAX = 4 * PIECE_BYTES
 /** Decodes a table page by page. Fails unless the keys are strictly ascending. */
 function* readTable(from: Reader, count: number, depth: number): Generator<number, unknown> {
   const table = new Table<unknown>()
-  const isPacked = count >= PACKED_SIZE_MIN && !(from instanceof UnpackedReader)
+  const isPacked = count >= PACKED_SIZE_MIN
   // Packed bytes are trusted when they are read later, so other input is decoded to validate it.
   const isTrusted = isPacked && from instanceof TrustingReader
   while (table.size < count && from.ok) {
@@ -1025,7 +870,6 @@ const readEntries = (from: Reader, firstTag: number, countMax: number, next: () 
 
 const readCollection = (from: Reader, tag: number, count: number, depth: number): unknown => {
   const next = (): unknown => readValue(from, depth + 1)
-  const checkKey = from instanceof KeyLimitingReader ? makeKeyCheck() : acceptKey
   switch (tag) {
     case TAG.array: {
       const array: Array<unknown> = []
@@ -1034,12 +878,12 @@ const readCollection = (from: Reader, tag: number, count: number, depth: number)
     }
     case TAG.map: {
       const map = new Map<unknown, unknown>()
-      for (let i = 0; i < count && from.ok; i++) map.set(checkKey(next()), next())
+      for (let i = 0; i < count && from.ok; i++) map.set(next(), next())
       return map
     }
     case TAG.set: {
       const set = new Set<unknown>()
-      for (let i = 0; i < count && from.ok; i++) set.add(checkKey(next()))
+      for (let i = 0; i < count && from.ok; i++) set.add(next())
       return set
     }
     case TAG.table:
@@ -1047,7 +891,7 @@ const readCollection = (from: Reader, tag: number, count: number, depth: number)
     case TAG.object: {
       const object: Record<string, unknown> = {}
       for (let i = 0; i < count && from.ok; i++)
-        setProperty(object, count, checkKey(readString(from, from.byte())), next())
+        setProperty(object, count, readString(from, from.byte()), next())
       return object
     }
     default:

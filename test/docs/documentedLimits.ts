@@ -1,4 +1,4 @@
-import { INPUT_KEY_LIMITS, LIMITS } from "../../src/base/limits.ts"
+import { LIMITS } from "../../src/base/limits.ts"
 import { METADATA_BYTES_MAX } from "../../src/base/metadata.ts"
 import { HANDSHAKE_FRAME_BYTES_MAX } from "../../src/base/ports.ts"
 import { RESET_PENALTY_MS_MAX } from "../../src/link/admission.ts"
@@ -16,7 +16,6 @@ import { CALL_TIMEOUT_MS, CALL_TIMEOUT_MS_MAX } from "../../src/wire/messages/me
 /** The limits and constants whose values the tables of the documentation may state. */
 export const DOCUMENTED_LIMITS: { readonly [name: string]: number } = {
   ...LIMITS,
-  ...INPUT_KEY_LIMITS,
   WEIGHT_MAX,
   METADATA_BYTES_MAX,
   IDENTITY_BYTES_MAX,

@@ -10,7 +10,12 @@ import { jsonCodec, makeSession } from "../../../../test/support/stepped/jsonPro
 import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
 import { bytesEqual } from "../../../base/bytes.ts"
 import { REPLY_CACHE_LIMITS } from "../../../base/limits.ts"
-import { decodeState, encodePieces, encodeState } from "../../../state/stateCodec.ts"
+import {
+  captureState,
+  decodeState,
+  encodeCaptured,
+  encodeState
+} from "../../../state/stateCodec.ts"
 import { encodeLane } from "../../../wire/messages/laneKey.ts"
 import { ReplyCache } from "./replyCache.ts"
 
@@ -117,9 +122,10 @@ describe("ReplyCache", () => {
   it("re-encodes only the newest replies for each snapshot", () => {
     const cache = new ReplyCache()
     for (let index = 1; index <= 9_000; index++) cache.add(callId(index), makeReply("a"))
-    const before = new Set(encodePieces(cache.data))
+    const before = new Set(encodeCaptured(captureState(cache.data)))
     cache.add(callId(9_001), makeReply("b"))
-    const fresh = encodePieces(cache.data).filter((piece) => !before.has(piece))
+    const after = [...encodeCaptured(captureState(cache.data))]
+    const fresh = after.filter((piece) => !before.has(piece))
     expect(before.size).toBeGreaterThan(40)
     expect(fresh.reduce((sum, { length }) => sum + length, 0)).toBeLessThan(20_000)
   })

@@ -8,7 +8,12 @@ import { bytesEqual, toHex } from "../../../base/bytes.ts"
 import { LIMITS } from "../../../base/limits.ts"
 import { sha256 } from "../../../base/sha256.ts"
 import { ManifestBuilder, makeBlob } from "../../../state/blob.ts"
-import { captureState, decodeState, encodePieces, encodeState } from "../../../state/stateCodec.ts"
+import {
+  captureState,
+  decodeState,
+  encodeCaptured,
+  encodeState
+} from "../../../state/stateCodec.ts"
 import { recordChanges, Table } from "../../../state/Table.ts"
 import { Snapshot } from "../types/snapshot.ts"
 
@@ -30,7 +35,7 @@ describe("a snapshot of 100,000 entries", () => {
   for (let i = 0; i < 100_000; i++) table.set(`k${i}`, value(`value ${i}`))
   const taken = (): Snapshot => {
     Object.assign(count, { encoded: 0, hashes: 0, hashed: 0 })
-    const snapshot = new Snapshot(1, encodePieces([0, table]), lists)
+    const snapshot = new Snapshot(1, [...encodeCaptured(captureState([0, table]))], lists)
     expect(snapshot.digest).toHaveLength(32)
     return snapshot
   }
@@ -100,7 +105,8 @@ class Node {
   private readonly lists = new ManifestBuilder(256, sha256)
 
   get digest(): string {
-    return toHex(new Snapshot(1, encodePieces({ table: this.table }), this.lists).digest)
+    const pieces = [...encodeCaptured(captureState({ table: this.table }))]
+    return toHex(new Snapshot(1, pieces, this.lists).digest)
   }
   set({ key, value }: { readonly key: string; readonly value: string | null }): void {
     if (value === null) this.table.delete(key)
