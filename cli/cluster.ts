@@ -27,15 +27,9 @@ import {
 } from "../src/platform-node/cluster/peers.ts"
 import { type CallNode, makeHttpCaller } from "../src/platform-node/cluster/service.ts"
 import { parseNodes } from "../src/platform-node/cluster/settings.ts"
+import { formatClientKey, parseClientKey } from "../src/platform-node/cluster/sharedSecret.ts"
 import { mayRequireTls } from "../src/platform-node/http2/controlTransport.ts"
 import { isCredentialFailure } from "../src/platform-node/http2/tls.ts"
-import {
-  AUTHENTICATION_HELP,
-  printKey,
-  resolveDialTls,
-  TLS_FLAGS,
-  type TlsFlags
-} from "./credentials.ts"
 import { type Output, toHandler } from "./shared/command.ts"
 import { CommandError, ReportedError, UsageError } from "./shared/errors.ts"
 import { booleanFlag, optional, parseSeconds, stringArgument, stringFlag } from "./shared/flags.ts"
@@ -48,8 +42,7 @@ const FLAGS = {
     "HOST:PORT,...",
     "The addresses of one or more nodes (default: $QUORATE_NODES)"
   ).pipe(Flag.withFallbackConfig(Config.String("QUORATE_NODES"))),
-  json: booleanFlag("json", "Print the result as JSON"),
-  ...TLS_FLAGS
+  json: booleanFlag("json", "Print the result as JSON")
 }
 const TIMEOUT = stringFlag("timeout", "DURATION", "How long to wait (default: 1m)").pipe(
   Flag.withDefault("1m")
@@ -66,13 +59,29 @@ const parseAddresses = (addresses: string | ReadonlyArray<string>, source: strin
 /** `status` asks only once, and its own TLS handshakes are slow in a pod with little CPU time. */
 const STATUS_TIMEOUT_MS = 5_000
 
-const toEndpoints = (
-  { nodes, ...tls }: TlsFlags & { readonly nodes: string },
-  timeoutMs?: number
-): Endpoints => ({
-  addresses: parseAddresses(nodes, "--nodes"),
-  call: makeHttpCaller(resolveDialTls(tls), timeoutMs)
-})
+const AUTHENTICATION_HELP = "If the nodes share a secret, set QUORATE_SECRET."
+
+/** Returns `undefined` if the variable is unset or empty. @throws CommandError if it is invalid */
+const useSecret = <A>(use: (secret: string) => A): A | undefined => {
+  const secret = process.env["QUORATE_SECRET"]
+  try {
+    return secret ? use(secret) : undefined
+  } catch (error) {
+    throw new CommandError(`invalid QUORATE_SECRET: ${getErrorMessage(error)}`)
+  }
+}
+
+const toEndpoints = (nodes: string, timeoutMs?: number): Endpoints => {
+  const addresses = parseAddresses(nodes, "--nodes")
+  const tls = useSecret((secret) => ({ shared: parseClientKey(secret) }))
+  return { addresses, call: makeHttpCaller(tls, timeoutMs) }
+}
+
+const printClientKey = (): Output => {
+  const key = useSecret(formatClientKey)
+  if (key !== undefined) return { stdout: `${key}\n` }
+  throw new CommandError("missing QUORATE_SECRET: set it to the nodes' shared secret")
+}
 
 type ChangeFlags = Command.Command.Config.Infer<typeof FLAGS> & { readonly timeout: string }
 
@@ -80,23 +89,22 @@ type ChangeFlags = Command.Command.Config.Infer<typeof FLAGS> & { readonly timeo
 const describeDenial = (error: unknown): string | undefined => {
   const { code, rawMessage } = ConnectError.from(error)
   if (code === Code.PermissionDenied)
-    return "permission denied: a read-only key or a client's credential cannot change a cluster"
+    return "permission denied: a client key cannot change a cluster"
   if (isCredentialFailure(rawMessage)) return rawMessage
-  const fix =
-    "if it requires authentication, set QUORATE_SECRET or pass --ca, --cert and --cert-key"
+  const fix = "if it requires authentication, set QUORATE_SECRET"
   return mayRequireTls(error) ? `the node closed the connection; ${fix}` : undefined
 }
 
 /** Runs a change, and prints its progress and the resulting membership. */
 const runChange = Effect.fnUntraced(function* (
-  { timeout, json, ...flags }: ChangeFlags,
+  { timeout, json, nodes }: ChangeFlags,
   change: (endpoints: Endpoints, patience: Patience) => Promise<ClusterView>
 ) {
   const timeoutMs = 1_000 * (yield* parseSeconds(timeout))
   const { error: printError } = yield* Console.Console
   const aborter = new AbortController()
   const run = async (): Promise<Output> => {
-    const { addresses, call } = toEndpoints(flags)
+    const { addresses, call } = toEndpoints(nodes)
     const denials: Array<{ readonly address: string; readonly problem: string }> = []
     const observed: CallNode = (address, step) =>
       call(address, step).catch((error) => {
@@ -178,98 +186,97 @@ const formatStatus = (status: ReturnType<typeof summarize>): string => {
   return [title, ...rows].map(formatValue).join("\n")
 }
 
-/** @param program the program's name, for the examples in the help */
-export const makeClusterCommands = (program: string) => {
-  const bootstrap = Command.make("bootstrap", { ...FLAGS, timeout: TIMEOUT }, (flags) =>
-    runChange(flags, bootstrapCluster)
-  ).pipe(
-    withHelp({
-      summary: "Create a cluster from nodes that are all empty, and wait until it is running.",
-      details: `Empty nodes wait for this command, because they cannot tell a new cluster from one
+const bootstrap = Command.make("bootstrap", { ...FLAGS, timeout: TIMEOUT }, (flags) =>
+  runChange(flags, bootstrapCluster)
+).pipe(
+  withHelp({
+    summary: "Create a cluster from nodes that are all empty, and wait until it is running.",
+    details: `Empty nodes wait for this command, because they cannot tell a new cluster from one
 that has lost its disks. If the disks were lost, restore a backup instead. If the cluster already
 exists, the command changes nothing and succeeds.
 
 ${AUTHENTICATION_HELP}`,
-      examples: [`${program} bootstrap --nodes 10.0.0.1:7100`]
+    examples: ["quorate bootstrap --nodes 10.0.0.1:7100"]
+  })
+)
+
+const status = Command.make("status", FLAGS, ({ json, nodes }) => {
+  let isHealthy = false
+  const print = toHandler(async (): Promise<Output> => {
+    const summary = summarize(await discover(toEndpoints(nodes, STATUS_TIMEOUT_MS)))
+    isHealthy = summary.isHealthy
+    return { stdout: `${json ? JSON.stringify(summary) : formatStatus(summary)}\n` }
+  })
+  return Effect.andThen(print(undefined), () => (isHealthy ? Effect.void : new ReportedError()))
+}).pipe(
+  withHelp({
+    summary: "Show a cluster's nodes, and what each of them is waiting for.",
+    details: `The exit code is 0 only if every member is ready.\n\n${AUTHENTICATION_HELP}`,
+    examples: ["quorate status --nodes 10.0.0.1:7100 --json"]
+  })
+)
+
+const leaving = stringArgument("address", "The HOST:PORT of each member to remove").pipe(
+  Argument.atLeast(0)
+)
+
+const keep = optional(
+  stringFlag("keep", "HOST:PORT,...", "Remove every member that this list lacks")
+)
+
+const remove = Command.make(
+  "remove",
+  { leaving, keep, ...FLAGS, nodes: optional(FLAGS.nodes), timeout: TIMEOUT },
+  Effect.fnUntraced(function* ({ leaving, keep, nodes = keep, ...rest }) {
+    if (nodes === undefined) return yield* new UsageError("expected --nodes or QUORATE_NODES")
+    if ((keep === undefined) === (leaving.length === 0))
+      return yield* new UsageError("expected either addresses or --keep")
+    const addresses = yield* Effect.tryPromise({
+      try: async () =>
+        keep === undefined
+          ? parseAddresses(leaving, "the arguments")
+          : listOthers(toEndpoints(nodes), parseAddresses(keep.split(","), "--keep")),
+      catch: (error) => new UsageError(getErrorMessage(error))
     })
-  )
-  const status = Command.make("status", FLAGS, ({ json, ...flags }) => {
-    let isHealthy = false
-    const print = toHandler(async (): Promise<Output> => {
-      const summary = summarize(await discover(toEndpoints(flags, STATUS_TIMEOUT_MS)))
-      isHealthy = summary.isHealthy
-      return { stdout: `${json ? JSON.stringify(summary) : formatStatus(summary)}\n` }
-    })
-    return Effect.andThen(print(undefined), () => (isHealthy ? Effect.void : new ReportedError()))
-  }).pipe(
-    withHelp({
-      summary: "Show a cluster's nodes, and what each of them is waiting for.",
-      details: `The exit code is 0 only if every member is ready.\n\n${AUTHENTICATION_HELP}`,
-      examples: [`${program} status --nodes 10.0.0.1:7100 --json`]
-    })
-  )
-  const leaving = stringArgument("address", "The HOST:PORT of each member to remove").pipe(
-    Argument.atLeast(0)
-  )
-  const keep = optional(
-    stringFlag("keep", "HOST:PORT,...", "Remove every member that this list lacks")
-  )
-  const remove = Command.make(
-    "remove",
-    { leaving, keep, ...FLAGS, nodes: optional(FLAGS.nodes), timeout: TIMEOUT },
-    Effect.fnUntraced(function* ({ leaving, keep, nodes = keep, ...rest }) {
-      if (nodes === undefined) return yield* new UsageError("expected --nodes or QUORATE_NODES")
-      const flags = { ...rest, nodes }
-      if ((keep === undefined) === (leaving.length === 0))
-        return yield* new UsageError("expected either addresses or --keep")
-      const addresses = yield* Effect.tryPromise({
-        try: async () =>
-          keep === undefined
-            ? parseAddresses(leaving, "the arguments")
-            : listOthers(toEndpoints(flags), parseAddresses(keep.split(","), "--keep")),
-        catch: (error) => new UsageError(getErrorMessage(error))
+    // An upgrade that removes nothing must work even while the cluster is down.
+    if (addresses.length === 0) return yield* Console.error("nothing to remove")
+    const { error: warn } = yield* Console.Console
+    yield* runChange({ ...rest, nodes }, (endpoints, patience) =>
+      removeMembers(endpoints, addresses, patience, (absent) => {
+        for (const address of absent)
+          warn(`warning: ${address} is not a member; check its spelling`)
       })
-      // An upgrade that removes nothing must work even while the cluster is down.
-      if (addresses.length === 0) return yield* Console.error("nothing to remove")
-      const { error: warn } = yield* Console.Console
-      yield* runChange(flags, (endpoints, patience) =>
-        removeMembers(endpoints, addresses, patience, (absent) => {
-          for (const address of absent)
-            warn(`warning: ${address} is not a member; check its spelling`)
-        })
-      )
-    })
-  ).pipe(
-    withHelp({
-      summary: "Remove members from a cluster, and wait until they can be stopped.",
-      details: `Remove a member before you stop it, because a stopped member still counts toward the
+    )
+  })
+).pipe(
+  withHelp({
+    summary: "Remove members from a cluster, and wait until they can be stopped.",
+    details: `Remove a member before you stop it, because a stopped member still counts toward the
 size of the quorum. A removed node stays out of the cluster until you readmit it.
 An address that is not a member is ignored, so the command can be repeated.
 
 ${AUTHENTICATION_HELP}`,
-      examples: [`${program} remove 10.0.0.4:7100 10.0.0.5:7100 --nodes 10.0.0.1:7100`]
-    })
-  )
-  const readmit = Command.make("readmit", { ...FLAGS, timeout: TIMEOUT }, (flags) =>
-    runChange(flags, readmitMembers)
-  ).pipe(
-    withHelp({
-      summary: "Let removed nodes join again, and wait until all of --nodes are members.",
-      details: `A node with an empty disk needs no readmission.\n\n${AUTHENTICATION_HELP}`,
-      examples: [`${program} readmit --nodes 10.0.0.1:7100,10.0.0.4:7100`]
-    })
-  )
-  const clientKey = Command.make(
-    "client-key",
-    {},
-    toHandler(() => printKey("client"))
-  ).pipe(
-    withHelp({
-      summary: "Print the key with which clients call a cluster.",
-      details: `The key is derived from the first secret in QUORATE_SECRET, and is valid while the
+    examples: ["quorate remove 10.0.0.4:7100 10.0.0.5:7100 --nodes 10.0.0.1:7100"]
+  })
+)
+
+const readmit = Command.make("readmit", { ...FLAGS, timeout: TIMEOUT }, (flags) =>
+  runChange(flags, readmitMembers)
+).pipe(
+  withHelp({
+    summary: "Let removed nodes join again, and wait until all of --nodes are members.",
+    details: `A node with an empty disk needs no readmission.\n\n${AUTHENTICATION_HELP}`,
+    examples: ["quorate readmit --nodes 10.0.0.1:7100,10.0.0.4:7100"]
+  })
+)
+
+const clientKey = Command.make("client-key", {}, toHandler(printClientKey)).pipe(
+  withHelp({
+    summary: "Print the key with which clients call a cluster.",
+    details: `The key is derived from the first secret in QUORATE_SECRET, and is valid while the
 nodes accept that secret. It cannot change the membership. Clients read QUORATE_CLIENT_KEY.`,
-      examples: [`${program} client-key`]
-    })
-  )
-  return [bootstrap, status, remove, readmit, clientKey] as const
-}
+    examples: ["quorate client-key"]
+  })
+)
+
+export const CLUSTER_COMMANDS = [bootstrap, status, remove, readmit, clientKey] as const

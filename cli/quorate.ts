@@ -1,7 +1,7 @@
 /** The `quorate` command and its subcommands. */
 import * as Command from "effect/cli/Command"
 import { BENCH } from "./bench.ts"
-import { makeClusterCommands } from "./cluster.ts"
+import { CLUSTER_COMMANDS } from "./cluster.ts"
 import { DIAGRAM } from "./diagram.ts"
 import { RECOVER } from "./recover.ts"
 import { makeDebugCommand } from "./shared/debug.ts"
@@ -16,7 +16,7 @@ export const QUORATE = Command.make("quorate").pipe(
     examples: ["quorate keygen --help", "quorate debug 9464"]
   }),
   Command.withSubcommands([
-    ...makeClusterCommands("quorate"),
+    ...CLUSTER_COMMANDS,
     KEYGEN,
     BENCH,
     RECOVER,

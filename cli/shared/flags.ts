@@ -40,15 +40,12 @@ const TLS_DESCRIPTIONS = {
   "cert-key": "Private key of the TLS certificate"
 }
 
-/** An optional TLS file, which defaults to an environment variable if one is given. */
-export const tlsFlag = (name: keyof typeof TLS_DESCRIPTIONS, variable?: string) => {
-  const description = TLS_DESCRIPTIONS[name]
-  if (variable === undefined) return optional(stringFlag(name, "FILE", description))
-  return stringFlag(name, "FILE", `${description} (default: $${variable})`).pipe(
+/** An optional TLS file, which defaults to an environment variable. */
+export const tlsFlag = (name: keyof typeof TLS_DESCRIPTIONS, variable: string) =>
+  stringFlag(name, "FILE", `${TLS_DESCRIPTIONS[name]} (default: $${variable})`).pipe(
     Flag.withFallbackConfig(Config.String(variable)),
     optional
   )
-}
 
 const UNITS: { readonly [unit: string]: number } = { s: 1, m: 60, h: 3_600, d: 86_400 }
 

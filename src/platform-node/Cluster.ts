@@ -49,7 +49,7 @@ import { ClusterPorts, type ClusterSettings, makeTemplate, parseNodes } from "./
 import {
   deriveOperatorSeed,
   dialWithTls,
-  findRole,
+  isClientKey,
   makeSecretTls,
   parseClientKey
 } from "./cluster/sharedSecret.ts"
@@ -254,9 +254,9 @@ const readSettings = Effect.fnUntraced(function* (
       )
     print("Info", `${address}: ${BYZANTINE_NOTICE}`, { reason: "cluster" })
   }
-  const roles = { client: [LINK_PATH, `/${STATUS_METHOD}`] }
+  const allowed = [LINK_PATH, `/${STATUS_METHOD}`]
   const tls = yield* tryEnvironment(() =>
-    secret === undefined ? undefined : makeSecretTls(secret, roles, { name: address, print })
+    secret === undefined ? undefined : makeSecretTls(secret, allowed, { name: address, print })
   )
   const template = makeTemplate(definition, addresses)
   const secrets = tls?.listen.shared?.filter(({ paths }) => paths === undefined) ?? [undefined]
@@ -335,7 +335,7 @@ export const layerClient = (
       const ports = yield* ClusterPorts
       const signer = yield* tryEnvironment(() => {
         if (options.key !== undefined) return readKeyFile(options.key)
-        if (findRole(key ?? "") !== undefined) return undefined
+        if (isClientKey(key ?? "")) return undefined
         return ports.makeSigner(deriveOperatorSeed(dial?.shared))
       })
       const endpoints = {

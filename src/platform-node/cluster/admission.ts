@@ -260,9 +260,8 @@ export class Admission {
       if (findObstacle(this.peers, template, statuses) === undefined)
         await bootstrap(this.peers, template)
     }
-    const files = tls?.dial.ca === undefined ? "" : " --ca FILE --cert FILE --cert-key FILE"
     const secret = tls?.dial.shared === undefined ? "" : "set QUORATE_SECRET and "
-    const command = `${secret}run: npx ${program} bootstrap --nodes ${address}${files}`
+    const command = `${secret}run: npx ${program} bootstrap --nodes ${address}`
     const absent = this.addresses.filter((at) => !statuses.some((it) => it.address === at))
     const advice = canBootstrap
       ? `the cluster will bootstrap once all respond (missing: ${absent.join(", ") || "none"})`

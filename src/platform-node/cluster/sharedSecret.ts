@@ -15,15 +15,11 @@ import type { DialTls, PreSharedKey } from "../http2/tls.ts"
 
 const CHARS_MIN = 16
 
-/** Reads the default secret from the environment. An empty variable counts as unset. */
-export const readSecretFromEnv = (environment = process.env): string | undefined =>
-  environment["QUORATE_SECRET"] || undefined
-
 /**
  * Derives one key per secret. A host dials with the first key and accepts all of them, which allows
  * the secret to be rotated.
  * @param secret one or more secrets, separated by commas
- * @throws TypeError if a secret is too short or is a restricted key
+ * @throws TypeError if a secret is too short or is a client key
  */
 export const deriveKeys = (secret: string): readonly [PreSharedKey, ...Array<PreSharedKey>] => {
   const [first, ...others] = secret.split(",").map((one) => deriveKey(one.trim()))
@@ -31,8 +27,7 @@ export const deriveKeys = (secret: string): readonly [PreSharedKey, ...Array<Pre
 }
 
 const deriveKey = (text: string): PreSharedKey => {
-  const role = findRole(text)
-  if (role !== undefined) throw new TypeError(`expected the shared secret, but got a ${role} key`)
+  if (isClientKey(text)) throw new TypeError("expected the shared secret, but got a client key")
   if (text.length < CHARS_MIN) {
     const hint = "generate a secret with: openssl rand -hex 32"
     throw new TypeError(`secret is too short: expected at least ${CHARS_MIN} characters; ${hint}`)
@@ -49,22 +44,18 @@ const toPreSharedKey = (key: Uint8Array): PreSharedKey => {
   if ("bun" in process.versions)
     throw new TypeError(
       "Bun does not implement TLS pre-shared keys, which shared secrets and client keys " +
-        'require: run this program with Node.js, or use certificates (the "tls" option)'
+        "require: run this program with Node.js, or use a group file"
     )
   return { name: createHash("sha256").update(key).digest("hex").slice(0, 16), key }
 }
 
-/** The prefix that identifies each kind of restricted key in text form. */
-const PREFIXES = { "read-only": "readonly-", client: "client-" }
-export type KeyRole = keyof typeof PREFIXES
+/** The prefix that distinguishes a client key from a secret. */
+const CLIENT_PREFIX = "client-"
+export const isClientKey = (text: string): boolean => text.startsWith(CLIENT_PREFIX)
 
-/** Returns the role of a restricted key in text form, or `undefined` for any other text. */
-export const findRole = (text: string): KeyRole | undefined =>
-  (Object.keys(PREFIXES) as Array<KeyRole>).find((role) => text.startsWith(PREFIXES[role]))
-
-/** Derives a restricted key, which reveals neither the full-access key nor another role's key. */
-export const deriveRestrictedKey = ({ key }: PreSharedKey, role: KeyRole): PreSharedKey =>
-  toPreSharedKey(createHmac("sha256", key).update(role).digest())
+/** Derives the clients' key, which does not reveal the secret's key. */
+const deriveClientKey = ({ key }: PreSharedKey): PreSharedKey =>
+  toPreSharedKey(createHmac("sha256", key).update("client").digest())
 
 /** Derives the seed of the operators' signing key. Without a secret, anyone can derive it. */
 export const deriveOperatorSeed = (secret: PreSharedKey | undefined): string =>
@@ -72,35 +63,28 @@ export const deriveOperatorSeed = (secret: PreSharedKey | undefined): string =>
     .update("operator")
     .digest("hex")
 
-/** Returns a restricted key in text form, to give to a user. @throws TypeError if invalid */
-export const formatRestrictedKey = (secret: string, role: KeyRole): string =>
-  PREFIXES[role] + Buffer.from(deriveRestrictedKey(deriveKeys(secret)[0], role).key).toString("hex")
+/** Returns the client key in text form, to give to a user. @throws TypeError if invalid */
+export const formatClientKey = (secret: string): string =>
+  CLIENT_PREFIX + Buffer.from(deriveClientKey(deriveKeys(secret)[0]).key).toString("hex")
 
-/** Parses a secret or a restricted key. @throws TypeError as {@link deriveKeys} does */
-export const parseClientKey = (text: string): PreSharedKey => {
-  const role = findRole(text)
-  return role === undefined
-    ? deriveKeys(text)[0]
-    : toPreSharedKey(Buffer.from(text.slice(PREFIXES[role].length), "hex"))
-}
+/** Parses a secret or a client key. @throws TypeError as {@link deriveKeys} does */
+export const parseClientKey = (text: string): PreSharedKey =>
+  isClientKey(text)
+    ? toPreSharedKey(Buffer.from(text.slice(CLIENT_PREFIX.length), "hex"))
+    : deriveKeys(text)[0]
 
 /**
  * Returns a node's TLS settings.
- * @param roles the prefixes of the request paths that each restricted key may call
+ * @param clientPaths the prefixes of the request paths that a client key may call
  * @throws TypeError as {@link deriveKeys} does
  */
 export const makeSecretTls = (
   secret: string,
-  roles: { readonly [Role in KeyRole]?: ReadonlyArray<string> },
+  clientPaths: ReadonlyArray<string>,
   log: { readonly name: string; readonly print: LogPrinter }
 ): Required<LiveTls> => {
   const shared = deriveKeys(secret)
-  const restricted = shared.flatMap((key) =>
-    Object.entries(roles).map(([role, paths]) => ({
-      ...deriveRestrictedKey(key, role as KeyRole),
-      paths
-    }))
-  )
+  const restricted = shared.map((key) => ({ ...deriveClientKey(key), paths: clientPaths }))
   return {
     dial: { shared: shared[0], ...makeTlsReporter(log) },
     listen: { shared: [...shared, ...restricted] }

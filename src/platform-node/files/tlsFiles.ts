@@ -51,21 +51,13 @@ export interface ListenTlsFiles {
 export interface TlsFiles {
   readonly dial?: DialTlsFiles | undefined
   readonly listen?: ListenTlsFiles | undefined
-  /** The CA file of clients that may request only the paths with this prefix. */
-  readonly restricted?: { readonly ca: string; readonly path: string } | undefined
 }
 
 /** Returns the contents of each file. @throws GroupConfigError if a file is unreadable */
-export const readPemFiles = ({ dial, listen, restricted }: TlsFiles): ReadonlyArray<string> =>
-  [
-    dial?.ca,
-    dial?.cert,
-    dial?.key,
-    listen?.cert,
-    listen?.key,
-    listen?.clientCa,
-    restricted?.ca
-  ].flatMap((path) => (path === undefined ? [] : [readPem(path)]))
+export const readPemFiles = ({ dial, listen }: TlsFiles): ReadonlyArray<string> =>
+  [dial?.ca, dial?.cert, dial?.key, listen?.cert, listen?.key, listen?.clientCa].flatMap((path) =>
+    path === undefined ? [] : [readPem(path)]
+  )
 
 /** The validated contents of the TLS files. */
 export interface TlsConfig {
@@ -76,7 +68,7 @@ export interface TlsConfig {
 }
 
 /** @throws GroupConfigError if a file is unreadable, malformed or not valid at `nowMs` */
-export const readTls = ({ dial, listen, restricted }: TlsFiles, nowMs: number): TlsConfig => {
+export const readTls = ({ dial, listen }: TlsFiles, nowMs: number): TlsConfig => {
   const expiries = new Map<string, number>()
   const readCaBundle = (path: string): string => {
     const pem = readPem(path)
@@ -110,8 +102,6 @@ export const readTls = ({ dial, listen, restricted }: TlsFiles, nowMs: number): 
     const [present, missing] = dial?.cert === undefined ? ["key", "cert"] : ["cert", "key"]
     throw makeConfigError("tls", `"${present}" is set without "${missing}"`, "set both or neither")
   }
-  if (restricted !== undefined && listen?.clientCa !== undefined)
-    checkSeparateRoot(restricted.ca, listen.clientCa)
   return {
     ...(dial && {
       dial: {
@@ -123,8 +113,7 @@ export const readTls = ({ dial, listen, restricted }: TlsFiles, nowMs: number): 
     ...(listen && {
       listen: {
         ...readKeyPair(listen.cert, listen.key),
-        ...(listen.clientCa !== undefined && { clientCa: readCaBundle(listen.clientCa) }),
-        ...(restricted && { restricted: { ...restricted, ca: readCaBundle(restricted.ca) } })
+        ...(listen.clientCa !== undefined && { clientCa: readCaBundle(listen.clientCa) })
       }
     }),
     expiries
@@ -132,27 +121,6 @@ export const readTls = ({ dial, listen, restricted }: TlsFiles, nowMs: number): 
 }
 
 const readPem = (path: string): string => readText(path, "check the path of the PEM file")
-
-/**
- * Checks that no client certificate chains to the members' CA. A dialer trusts every certificate
- * that does, so a restricted client could use its certificate to impersonate a member.
- */
-const checkSeparateRoot = (clientsPath: string, membersPath: string): void => {
-  const clientCas = parseCertificates(clientsPath, readPem(clientsPath))
-  const memberCas = parseCertificates(membersPath, readPem(membersPath))
-  const reject = (reason: string) =>
-    makeConfigError(
-      resolve(clientsPath),
-      reason,
-      "use a separate root CA for clients, and include it in this file"
-    )
-  for (const ca of clientCas) {
-    if (memberCas.some(({ publicKey }) => publicKey.equals(ca.publicKey)))
-      throw reject(`this CA is also in ${resolve(membersPath)}`)
-    if (!clientCas.some(({ publicKey }) => ca.verify(publicKey)))
-      throw reject(`missing the issuer of intermediate CA ${JSON.stringify(ca.subject)}`)
-  }
-}
 
 const parseCertificates = (path: string, pem: string): ReadonlyArray<X509Certificate> => {
   try {

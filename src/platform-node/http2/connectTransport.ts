@@ -73,8 +73,7 @@ import {
   type ListenTls,
   makeTlsServerOptions,
   reloadCertificates,
-  reportHandshakeFailures,
-  restrictByIssuer
+  reportHandshakeFailures
 } from "./tls.ts"
 import { FORWARDED_FOR, TrustedProxies } from "./trustedProxies.ts"
 
@@ -225,7 +224,6 @@ class NodeServer implements Listener {
     } else {
       const secure = { ...makeTlsServerOptions(tls, limits.helloTimeoutMs), noDelay: true }
       const server = createTlsServer(secure, (socket) => {
-        restrictByIssuer(socket, tls)
         if (socket.alpnProtocol === "h2") http2(socket)
         else http1(socket)
       })

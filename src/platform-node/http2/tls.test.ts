@@ -7,7 +7,7 @@ const WRITE = "/demo.v1.Members/Change"
 const tls: ListenTls = {
   shared: [
     { name: "member", key },
-    { name: "read-only", key, paths: [READ] }
+    { name: "client", key, paths: [READ] }
   ]
 }
 
@@ -20,7 +20,7 @@ const connectAs = (name: string): object => {
 
 describe("isPathAllowed", () => {
   it("allows a restricted key only the paths that begin with its prefix", () => {
-    const socket = connectAs("read-only")
+    const socket = connectAs("client")
     expect(isPathAllowed(tls, socket, `${READ}Get`)).toBe(true)
     for (const path of [WRITE, `${WRITE}?${READ}`, `${WRITE}${READ}`, undefined])
       expect(isPathAllowed(tls, socket, path), path).toBe(false)

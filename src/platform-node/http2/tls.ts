@@ -29,8 +29,6 @@ export interface ListenTls {
   readonly key?: string
   /** Enables mutual TLS: a dialer must present a certificate issued by one of these CAs. */
   readonly clientCa?: string
-  /** Also admits the certificates that `ca` has issued, but only to paths with this prefix. */
-  readonly restricted?: { readonly ca: string; readonly path: string }
   /** A dialer must authenticate with one of these keys. */
   readonly shared?: ReadonlyArray<PreSharedKey>
 }
@@ -53,50 +51,12 @@ export const isPathAllowed = (
   socket: object | undefined,
   path: string | undefined
 ): boolean => {
-  if (tls?.shared === undefined && tls?.restricted === undefined) return true
+  if (tls?.shared === undefined) return true
   // A resumed TLS session skips `pskCallback`, so its key and prefix are unknown. Deny it.
   const allowed = (socket as { readonly [ALLOWED_PATHS]?: Array<string> } | undefined)?.[
     ALLOWED_PATHS
   ]
   return allowed?.some((prefix) => path?.startsWith(prefix)) === true
-}
-
-/** Records the paths that the client's certificate permits. Call it after the handshake. */
-export const restrictByIssuer = (socket: TLSSocket, { clientCa, restricted }: ListenTls): void => {
-  if (restricted === undefined) return
-  const [trusted, limited] = [
-    parsePemCertificates(clientCa ?? ""),
-    parsePemCertificates(restricted.ca)
-  ]
-  const path = hasTrustedIssuer(socket, trusted, limited) ? "" : restricted.path
-  Object.assign(socket, { [ALLOWED_PATHS]: [path] })
-}
-
-/** The maximum number of certificates in a chain that leads to unrestricted access. */
-const CHAIN_LENGTH_MAX = 8
-
-/**
- * Returns true if the client's chain reaches a `trusted` CA before it reaches a `limited` CA.
- * Node.js links the chain by names, which the client controls, so this function verifies each
- * signature.
- */
-const hasTrustedIssuer = (
-  socket: TLSSocket,
-  trusted: ReadonlyArray<X509Certificate>,
-  limited: ReadonlyArray<X509Certificate>
-): boolean => {
-  let link = socket.getPeerCertificate(true)
-  for (let length = 1; length <= CHAIN_LENGTH_MAX && link?.raw !== undefined; length++) {
-    const certificate = new X509Certificate(link.raw)
-    const isIssuer = (issuer: X509Certificate): boolean =>
-      certificate.checkIssued(issuer) && certificate.verify(issuer.publicKey)
-    if (limited.some(isIssuer)) return false
-    if (trusted.some(isIssuer)) return true
-    link = link.issuerCertificate
-    const issuer = link?.raw && new X509Certificate(link.raw)
-    if (!issuer?.ca || !isIssuer(issuer)) return false
-  }
-  return false
 }
 
 const CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g
@@ -141,7 +101,7 @@ export const makeTlsDialOptions = (host: string, port: number, tls: DialTls): Co
 }
 
 export const makeTlsServerOptions = (
-  { cert, key, clientCa, restricted, shared }: ListenTls,
+  { cert, key, clientCa, shared }: ListenTls,
   timeoutMs: number
 ): TlsOptions => ({
   ...(cert !== undefined && { cert, key }),
@@ -157,7 +117,7 @@ export const makeTlsServerOptions = (
   ALPNProtocols: [ALPN, "http/1.1"],
   handshakeTimeout: timeoutMs,
   ...(clientCa !== undefined && {
-    ca: restricted === undefined ? clientCa : [clientCa, restricted.ca],
+    ca: clientCa,
     requestCert: true,
     rejectUnauthorized: true
   })
@@ -168,7 +128,7 @@ export const reloadCertificates = (server: Server, tls: ListenTls, timeoutMs: nu
   let applied = { ...tls }
   // This must run before the built-in listener, which starts the handshake.
   server.prependListener("connection", () => {
-    const fields = ["cert", "key", "clientCa", "restricted"] as const
+    const fields = ["cert", "key", "clientCa"] as const
     if (fields.every((field) => applied[field] === tls[field])) return
     applied = { ...tls }
     server.setSecureContext(makeTlsServerOptions(tls, timeoutMs))
