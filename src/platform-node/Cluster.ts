@@ -264,14 +264,8 @@ const readSettings = Effect.fnUntraced(function* (
   const operators = new Set(
     secrets.map((it) => toHex(ports.makeSigner(deriveOperatorSeed(it)).publicKey))
   )
-  const constants = {
-    canBootstrap: false,
-    program: "quorate",
-    services: [],
-    ports
-  }
   return {
-    ...constants,
+    ports,
     template,
     address,
     listen,

@@ -107,7 +107,7 @@ const needsNewIdentity = (error: unknown): boolean =>
   error instanceof RivalError ||
   isRemoval(error)
 
-export interface MemberHooks extends Pick<Member["Service"], "onStart" | "onStatus"> {
+interface MemberHooks {
   /** Called when the node cannot continue, or has left the cluster. The caller must stop it. */
   readonly onHalt: (failure: Error) => void
 }
@@ -145,7 +145,7 @@ export class ClusterMember {
 
   /** Aborts when the member stops or its start is canceled. */
   get signal(): AbortSignal {
-    return AbortSignal.any([this.stopping.signal, this.settings.signal ?? []].flat())
+    return AbortSignal.any([this.stopping.signal, this.settings.signal])
   }
 
   /** Whether the node is serving in an epoch, with links to a quorum of its members. */
@@ -167,10 +167,9 @@ export class ClusterMember {
     }
     const onStart = (running: Reconfigurator): void => {
       this.reconfigurator = running
-      hooks.onStart?.(running)
       monitor(this, this.stopping.signal).catch(onHalt)
     }
-    const overrides = { ...hooks, onStart, onHalt, onLeave: onHalt, explainsPeers: true }
+    const overrides = { onStart, onHalt, onLeave: onHalt, explainsPeers: true }
     const member = Effect.map(Member, (it) => ({
       ...it,
       ...overrides,
@@ -252,11 +251,11 @@ export class ClusterMember {
   async withdraw(error: unknown): Promise<void> {
     if (!isJoining(this.identity) || needsNewIdentity(error)) return
     const { peers, identity, settings } = this
-    const { address, program, report, signal } = settings
+    const { address, report, signal } = settings
     report(`withdrawing from the cluster after a failed start: ${getErrorMessage(error)}`)
     const isOwn = ({ key }: MemberConfig) => key === getOwnNode(identity).key
     const startMs = performance.now()
-    const limitMs = () => (signal?.aborted ? ABORTED_WITHDRAW_MS_MAX : WITHDRAW_TIMEOUT_MS)
+    const limitMs = () => (signal.aborted ? ABORTED_WITHDRAW_MS_MAX : WITHDRAW_TIMEOUT_MS)
     for (; performance.now() < startMs + limitMs(); await sleep(POLL_MS)) {
       const view = await peers.send(identity.cluster, listAddresses(identity.group.nodes))
       // A node that an operator has already removed must not join again by itself.
@@ -265,7 +264,7 @@ export class ClusterMember {
       const pending = stepRemoval(peers, view, isOwn, this.mayBeEndorsed ? identity.group.epoch : 0)
       if ((await pending.catch(getErrorMessage)) === undefined) return
     }
-    const hint = `restart it, or run: npx ${program} remove ${address} --nodes HOST:PORT`
+    const hint = `restart it, or run: npx quorate remove ${address} --nodes HOST:PORT`
     report(`failed to withdraw from the cluster: ${address} may count as a failed member; ${hint}`)
   }
 

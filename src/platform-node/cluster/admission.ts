@@ -24,7 +24,7 @@ import type { NodeStatus } from "../../../gen/quorate/v1/cluster_pb.ts"
 import { toHex } from "../../base/bytes.ts"
 import type { Disk } from "../../base/ports.ts"
 import type { GroupConfig } from "../../group/Group.ts"
-import { bootstrap, findConflict, findObstacle } from "./bootstrap.ts"
+import { bootstrap, findConflict } from "./bootstrap.ts"
 import { findFixedReason, POLL_MS, planJoin } from "./changes.ts"
 import {
   type FounderKey,
@@ -125,8 +125,8 @@ export class Admission {
   }
 
   private reportDataLoss(dataLoss: string): void {
-    const { program, report } = this.settings
-    const salvage = `npx ${program} recover --data-dir ${this.data.path} --out NEW`
+    const { report } = this.settings
+    const salvage = `npx quorate recover --data-dir ${this.data.path} --out NEW`
     // Without the identity and the manifest, `recover` finds no log.
     const advice = `restore a backup${this.hasOpened ? ` or run: ${salvage}` : ""}`
     if (this.addresses.length === 1)
@@ -138,8 +138,8 @@ export class Admission {
   }
 
   private async whileListening<A>(run: () => Promise<A>): Promise<A> {
-    const { address, listen = address, tls, services, ports } = this.settings
-    const host = makeWaitingHost(services, () => this.waitingFor)
+    const { address, listen = address, tls, ports } = this.settings
+    const host = makeWaitingHost(() => this.waitingFor)
     const listener = await ports
       .makeTransport({ listen: tls?.listen, addressHint: ADDRESS_HINT })
       .listen(listen, withClusterService(host, this.answer))
@@ -160,7 +160,7 @@ export class Admission {
     const announced = this.announced.promise
     for (;;) {
       const statuses = await Promise.race([this.survey(), announced])
-      signal?.throwIfAborted()
+      signal.throwIfAborted()
       const outcome = this.founded ?? (await this.decide(statuses!))
       if (typeof outcome !== "string") return outcome
       this.waitingFor = outcome
@@ -192,7 +192,7 @@ export class Admission {
         .listRunning(statuses)
         .toSorted((a, b) => a.statuses.length - b.statuses.length)
         .at(-1)
-      if (largest === undefined) return this.waitForBootstrap(statuses)
+      if (largest === undefined) return this.describeBootstrap(statuses)
       return this.describeRemoval(largest) ?? this.join(largest)
     }
     const group = this.group ?? member.group
@@ -217,7 +217,7 @@ export class Admission {
 
   /** Returns a message if the node has been a member, and the cluster does not want it back. */
   private describeRemoval({ active }: ClusterView): string | undefined {
-    const { address, program } = this.settings
+    const { address } = this.settings
     const members = listAddresses(active!.group.nodes)
     // `recover` leaves a cluster of one node, which the nodes with unusable data then fill up.
     const fillsVacancy =
@@ -227,7 +227,7 @@ export class Admission {
     if (isWanted || members.includes(address)) return undefined
     return (
       `${address} is no longer a member of the cluster (members: ${members.join(", ")}): ` +
-      `stop this node, or run: npx ${program} readmit --nodes ${members[0]},${address}`
+      `stop this node, or run: npx quorate readmit --nodes ${members[0]},${address}`
     )
   }
 
@@ -252,20 +252,13 @@ export class Admission {
     return { cluster: view.cluster, id, seed, group: next, hasJoined: false }
   }
 
-  private async waitForBootstrap(statuses: ReadonlyArray<NodeStatus>): Promise<string> {
-    const { template, address, canBootstrap, program, tls } = this.settings
+  private describeBootstrap(statuses: ReadonlyArray<NodeStatus>): string {
+    const { template, address, tls } = this.settings
     if (statuses.some(({ founder }) => founder === undefined))
       return this.describeWait("a quorum of the cluster must run with its data")
-    if (canBootstrap && address === this.addresses[0]) {
-      if (findObstacle(this.peers, template, statuses) === undefined)
-        await bootstrap(this.peers, template)
-    }
     const secret = tls?.dial.shared === undefined ? "" : "set QUORATE_SECRET and "
-    const command = `${secret}run: npx ${program} bootstrap --nodes ${address}`
-    const absent = this.addresses.filter((at) => !statuses.some((it) => it.address === at))
-    const advice = canBootstrap
-      ? `the cluster will bootstrap once all respond (missing: ${absent.join(", ") || "none"})`
-      : `if this is a new cluster, ${command}`
+    const command = `${secret}run: npx quorate bootstrap --nodes ${address}`
+    const advice = `if this is a new cluster, ${command}`
     return findConflict(template, statuses) ?? this.describeWait(advice)
   }
 

@@ -44,7 +44,7 @@ export const bootstrap = async (
 }
 
 /** Describes the first node that prevents a bootstrap, if any does. */
-export const findObstacle = (
+const findObstacle = (
   peers: Peers,
   template: GroupConfig,
   statuses: ReadonlyArray<NodeStatus>

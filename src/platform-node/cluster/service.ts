@@ -77,12 +77,9 @@ export const withClusterService = (host: HostServices, answer: Answer): HostServ
 }
 const NO_SERVICES: ReadonlyArray<DescService> = []
 
-/** Returns a host that rejects links, and rejects calls to these services with an explanation. */
-export const makeWaitingHost = (
-  services: ReadonlyArray<DescService>,
-  explain: () => string
-): HostServices => ({
-  services,
+/** Returns a host that rejects links, and rejects calls with an explanation. */
+export const makeWaitingHost = (explain: () => string): HostServices => ({
+  services: NO_SERVICES,
   checkUnary: () => makeUnaryError("not_ready", explain()),
   unary: (_, done) => {
     done(makeUnaryError("not_ready", explain()))

@@ -1,5 +1,4 @@
 /** What a cluster's node is configured with, and the ports through which it performs I/O. */
-import type { DescService } from "@bufbuild/protobuf"
 import * as Context from "effect/Context"
 import { fromHex } from "../../base/bytes.ts"
 import type { Disk, Signer } from "../../base/ports.ts"
@@ -26,21 +25,15 @@ export interface ClusterSettings {
   readonly listen: string | undefined
   readonly dataDir: string
   readonly limits: ReplicaLimits
-  /** Admits peers and operators. It is absent only on loopback addresses or a trusted network. */
+  /** Admits peers and operators. It is absent only on loopback addresses. */
   readonly tls: Required<LiveTls> | undefined
   /** The public keys of the clients whose calls have `isOperator` set. */
-  readonly operators?: ReadonlySet<string>
-  /** Whether the first node bootstraps the cluster without an operator. */
-  readonly canBootstrap: boolean
-  /** The command with which operators manage the cluster, for the advice in warnings. */
-  readonly program: string
-  /** The services whose callers learn what the node is waiting for. */
-  readonly services: ReadonlyArray<DescService>
+  readonly operators: ReadonlySet<string>
   readonly ports: ClusterPorts
   /** Receives warnings. */
   readonly report: (line: string) => void
   /** Cancels the start. */
-  readonly signal: AbortSignal | undefined
+  readonly signal: AbortSignal
 }
 
 /** The simulator replaces these ports. It intercepts timers, clocks and randomness as globals. */
@@ -100,7 +93,7 @@ export const makeTemplate = (
  */
 export const parseNodes = (
   nodes: string | ReadonlyArray<string>,
-  source = '"nodes"'
+  source: string
 ): ReadonlyArray<string> => {
   const addresses = (typeof nodes === "string" ? nodes.split(",") : nodes).map((it) => it.trim())
   const invalid = addresses.find((it) => !/^[^\s/]+:\d+$/.test(it) || !URL.canParse(`http://${it}`))
