@@ -21,7 +21,7 @@ interface Series extends Sample {
 }
 
 /** Lists a metric's time series. A histogram has cumulative buckets, a sum and a count. */
-export const listSeries = (metric: Metric): ReadonlyArray<Series> =>
+const listSeries = (metric: Metric): ReadonlyArray<Series> =>
   metric.type === "histogram"
     ? metric.samples.flatMap((sample) => listHistogramSeries(metric.name, sample))
     : metric.samples.map((sample) => ({ ...sample, name: metric.name }))

@@ -38,8 +38,6 @@ export interface ClientSessionsOptions {
   readonly address: string
   readonly limits: Limits
   readonly tls: DialTls | undefined
-  /** The idle timeout of a session. By default, there is none. */
-  readonly idleMs?: number
   /** Called when the server stops accepting new streams on a session. Open streams continue. */
   readonly onGoaway?: (why: string) => void
 }
@@ -107,7 +105,7 @@ export class ClientSessions {
   }
 
   private dial(): ClientHttp2Session {
-    const { address, limits, tls, idleMs, onGoaway } = this.options
+    const { address, limits, tls, onGoaway } = this.options
     const { host, port } = splitHostPort(address)
     const secure = isTlsAddress(address)
     const socket = dialSocket(address, secure ? (tls ?? {}) : undefined)
@@ -132,7 +130,6 @@ export class ClientSessions {
       this.closeReason = undefined
       clearTimeout(handshakeTimer)
     })
-    if (idleMs !== undefined) session.setTimeout(idleMs, () => this.end(session, socket))
     session.once("goaway", (code) => onGoaway?.(formatGoaway(code)))
     session.on("error", (error) => {
       // Before the HTTP/2 handshake, a reset is just an early close, so keep that explanation.

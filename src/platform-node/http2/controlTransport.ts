@@ -1,6 +1,6 @@
 /**
- * Connect transports for callers that are not members. Administrative calls, such as bootstrap and
- * inspection, use short-lived connections. A service's remote client keeps its connections open.
+ * Connect transports for callers that are not members. Administrative calls, such as a bootstrap,
+ * use short-lived connections.
  *
  * These transports use `ClientSessions` instead of connect-node's session manager, which removes
  * its `error` listener from an idle session and can thereby crash the process. See dialer.ts.
@@ -19,22 +19,25 @@ type Http2Options = Extract<ConnectTransportOptions, { httpVersion: "2" }>
  * no call is in flight. A connection failure rejects the call with `Code.Unavailable`.
  *
  * @param baseUrl the URL in requests, if the server expects a host name other than its address
- * @param kept sessions that stay open between calls, until the caller closes them
  */
 export const makeDialOptions = (
   address: string,
   tls: DialTls | undefined,
-  baseUrl = `${tls === undefined ? "http" : "https"}://${address}`,
-  kept?: ClientSessions
+  baseUrl = `${tls === undefined ? "http" : "https"}://${address}`
 ): Required<Pick<Http2Options, "baseUrl" | "sessionManager" | "interceptors">> => {
-  const sessions = kept ?? makeSessions(address, tls)
+  checkRuntime()
+  const sessions = new ClientSessions({
+    address: tls === undefined ? address : `https://${address}`,
+    limits: LIMITS,
+    tls
+  })
   const { origin: authority, host } = new URL(baseUrl)
   let inFlight = 0
   const manageConnection: Interceptor = (next) => (request) => {
     if (request.signal.aborted) return Promise.reject(request.signal.reason)
     inFlight++
     // Connect aborts the signal when a call ends, whether or not the call has succeeded.
-    const release = () => --inFlight === 0 && kept === undefined && sessions.close()
+    const release = () => --inFlight === 0 && sessions.close()
     request.signal.addEventListener("abort", release, { once: true })
     return next(request).catch((error) => {
       const reason = request.signal.aborted
@@ -58,31 +61,6 @@ export const makeDialOptions = (
 /** Creates a Connect transport to the node at `host:port`. */
 export const makeRpcTransport = (address: string, tls: DialTls | undefined): Transport =>
   createConnectTransport({ ...makeDialOptions(address, tls), httpVersion: "2" })
-
-/** Creates a Connect transport whose connection stays open until it has been idle for `idleMs`. */
-export const openRpcConnection = (address: string, tls: DialTls | undefined, idleMs: number) => {
-  const sessions = makeSessions(address, tls, { idleMs })
-  const options = makeDialOptions(address, tls, undefined, sessions)
-  const readMaxBytes = LIMITS.batchBytesMax
-  return {
-    sessions,
-    transport: createConnectTransport({ ...options, httpVersion: "2", readMaxBytes })
-  }
-}
-
-const makeSessions = (
-  address: string,
-  tls: DialTls | undefined,
-  options?: { readonly idleMs: number }
-) => {
-  checkRuntime()
-  return new ClientSessions({
-    ...options,
-    address: tls === undefined ? address : `https://${address}`,
-    limits: LIMITS,
-    tls
-  })
-}
 
 /** Returns true if the server closed a plaintext connection, as a TLS server does. */
 export const mayRequireTls = (error: unknown): boolean =>

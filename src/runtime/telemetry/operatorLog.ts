@@ -30,7 +30,7 @@ export interface LogAnnotations {
   /** The exception behind the line. Loggers receive it as the entry's `Cause`. */
   readonly thrown?: unknown
 }
-export type LogLevel = "Info" | "Warn" | "Error"
+type LogLevel = "Info" | "Warn" | "Error"
 export type LogPrinter = (level: LogLevel, text: string, annotations: LogAnnotations) => void
 
 const formatLine = (date: Date, level: string, text: string): string =>
@@ -52,7 +52,7 @@ const CAUSE_LENGTH_MAX = 8_192
  * Formats a `Cause` as indented lines. An exception may quote a request, so without the indentation
  * a client could forge log entries.
  */
-export const formatLogCause = (cause: Cause.Cause<unknown>): string =>
+const formatLogCause = (cause: Cause.Cause<unknown>): string =>
   cause.reasons.length === 0
     ? ""
     : `\n${Cause.pretty(cause).slice(0, CAUSE_LENGTH_MAX)}`.replaceAll(

@@ -42,9 +42,4 @@ describe("digestProtocols", () => {
     ]
     expect(new Set(all).size).toBe(all.length)
   })
-
-  it("ignores services that are only for clients", () => {
-    const forClients: ProtocolSpec = { ...bracha, name: "other.v1.Other", isForClients: true }
-    expect(digest(bracha, forClients)).toBe(digest(bracha))
-  })
 })

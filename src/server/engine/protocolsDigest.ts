@@ -4,12 +4,10 @@ import type { ProtocolSpec } from "./types/protocol.ts"
 
 /**
  * Returns a digest of a node's services, methods and lanes, which must match on all members.
- * Services that only clients call are excluded. Section 5 of docs/reference/wire-protocol.md
- * specifies the hashed string.
+ * Section 5 of docs/reference/wire-protocol.md specifies the hashed string.
  */
 export const digestProtocols = (protocols: ReadonlyArray<ProtocolSpec>): Uint8Array => {
-  const shared = protocols.filter(({ isForClients }) => isForClients !== true)
-  const parts = shared.map(describeProtocol).sort(compareByName)
+  const parts = protocols.map(describeProtocol).sort(compareByName)
   return sha256(encodeAscii(JSON.stringify(["quorate-protocols/1", ...parts])))
 }
 

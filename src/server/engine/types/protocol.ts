@@ -763,11 +763,6 @@ export interface ProtocolSpec {
   readonly methods: ReadonlyArray<MethodSpec>
   /** The declarations of a stateful protocol. Absent if the protocol has none. */
   readonly stateful?: StatefulSpec
-  /**
-   * Whether only clients call the service. Members that run such a service can form a group with
-   * members that do not.
-   */
-  readonly isForClients?: boolean
 }
 
 /** Returns the IDs of the protocols whose state machines carry over to the next epoch. */
