@@ -6,6 +6,7 @@
  * real ones. Each scenario therefore starts nodes as child processes, runs clients against them
  * while faults occur, and then checks what the clients observed. See core/run.ts for the lifecycle.
  */
+import { enterOwnNetwork } from "../../tools/lib/machines.ts"
 import { makeUsage } from "../../tools/lib/options.ts"
 import { flag, formatOptions, integer, parseOptions } from "./core/options.ts"
 import { Run, type Scenario } from "./core/run.ts"
@@ -13,7 +14,7 @@ import { Run, type Scenario } from "./core/run.ts"
 /** Scenarios are loaded on demand, because each one imports the protocol that it tests. */
 const SCENARIOS: { readonly [name: string]: () => Promise<Scenario<any>> } = {
   kv: async () => (await import("./kv/scenario.ts")).kv,
-  service: async () => (await import("./service/scenario.ts")).service,
+  cluster: async () => (await import("./cluster/scenario.ts")).cluster,
   pbft: async () => (await import("./byzantine/scenario.ts")).pbft,
   hetpaxos: async () => (await import("./byzantine/scenario.ts")).hetpaxos,
   exhaustion: async () => (await import("./exhaustion/scenario.ts")).exhaustion,
@@ -68,6 +69,7 @@ const main = async ([name, ...args]: ReadonlyArray<string>): Promise<number> => 
     return 0
   }
 
+  if (scenario.needsOwnNetwork) enterOwnNetwork()
   const run = new Run(options.seed)
   for (const signal of ["SIGINT", "SIGTERM"]) process.once(signal, () => run.fail(signal))
   const passed = await run.execute(() => scenario.run(run, options))

@@ -3,7 +3,6 @@ import type { Operation } from "quorate/testing"
 import { describe, expect, it } from "vitest"
 import { findLogAnomaly } from "../nemesis/byzantine/logHistory.ts"
 import { findWatchAnomaly } from "../nemesis/kv/workload.ts"
-import { computeBalances, findAnomalies } from "../nemesis/service/bank.ts"
 import { runSource } from "../support/processes/program.ts"
 
 const nemesis = (line: string) => runSource("test/nemesis/main.ts", line.split(" ")).ended
@@ -23,11 +22,11 @@ it("the key-value store is linearizable while its nodes fail", async () => {
   expect(report).toContain("ok: linearizability\n")
 })
 
-it("a replicated service executes each operation once while its replicas fail", async () => {
-  // This seed begins with a partition and a crash. Other faults take much longer.
-  const report = await pass("service --seconds 8 --clients 4 --seed 39")
+it("a cluster is linearizable while its nodes and its network fail", async () => {
+  // This seed begins with a partition, which no other scenario applies to real packets.
+  const report = await pass("cluster --seconds 8 --clients 2 --seed 1")
   expect(report).toMatch(/^[1-9]\d* operations, .*\n[\w-]+: injected [1-9]/)
-  expect(report).toContain("ok: no operation was lost or repeated\n")
+  expect(report).toContain("ok: linearizability\n")
 })
 
 it.each([
@@ -98,25 +97,6 @@ describe("findLogAnomaly", () => {
   })
 })
 
-it("findAnomalies describes each kind of inconsistency in a service's state", () => {
-  const balances = [1_000, 1_000, 1_000, 1_000]
-  const right = { balances, seats: { A1: "1" }, runs: { "1": 1, "2": 1 }, moves: 0 }
-  const seen = [
-    { input: { id: "1", seat: "A1" }, outcome: "done" },
-    { input: { id: "2", from: 0, to: 1, amount: 5 }, outcome: "done" },
-    { input: { id: "3", seat: "A1" }, outcome: "refused" }
-  ] as const
-  const wrong = (change: object) => findAnomalies({ ...right, ...change }, seen, 0)
-  expect(wrong({})).toBeUndefined()
-  expect(wrong({ balances: [3_999] })).toBe("total balance is 3999, expected 4000")
-  expect(wrong({ moves: 1 })).toBe("too many state migrations: 1 in 0 upgrades")
-  expect(wrong({ runs: { "1": 2 } })).toBe("1 was executed 2 times")
-  expect(wrong({ runs: {} })).toBe("1 was acknowledged but is missing from the state")
-  expect(wrong({ runs: { "1": 1, "2": 1, "3": 1 } })).toBe("3 was rejected but was executed")
-  expect(wrong({ seats: { A1: "3" } })).toBe("1 booked A1, but its owner is 3")
-  expect(computeBalances(seen)).toEqual([995, 1_005, 1_000, 1_000])
-})
-
 it("findWatchAnomaly reports missing, incorrect and duplicate changes", () => {
   const change = (revision: bigint, text = "a 1") => ({ revision, text })
   const changes = new Map([[2n, "a 1"]])
@@ -138,7 +118,7 @@ it.each([
   [
     "raft",
     'unknown scenario "raft": expected one of ' +
-      "kv, service, pbft, hetpaxos, exhaustion, soak, operations"
+      "kv, cluster, pbft, hetpaxos, exhaustion, soak, operations"
   ]
 ])("nemesis rejects the command line '%s'", async (line, error) => {
   const { code, stderr } = await nemesis(line)

@@ -7,8 +7,10 @@ import { type ChildProcess, spawn, spawnSync } from "node:child_process"
 import { findFreeAddresses } from "../../bench/harness/host/freePorts.ts"
 
 const SETUP_SCRIPT = `set -e
+ip link set lo up
 mount -t tmpfs machines /run
 ip link add switch up type bridge
+ip address add 10.0.0.254/24 dev switch
 for i; do
   ip netns add $i
   ip link add port$i master switch up type veth peer name eth0 netns $i
@@ -24,6 +26,21 @@ exec cat`
 /** A MAC address that no machine uses, so packets that are sent to it are lost. */
 const UNUSED_MAC = "02:00:00:00:00:00"
 
+/** Set in a process whose network namespace {@link enterOwnNetwork} has created. */
+const OWN_NETWORK = "MACHINES_OWN_NETWORK"
+
+/**
+ * Restarts this program in a new network namespace, from which it can reach the machines that it
+ * opens. It returns only if that has already happened, or if namespaces are unavailable.
+ */
+export const enterOwnNetwork = (): void => {
+  const { env, execPath, execArgv, argv } = process
+  if (OWN_NETWORK in env) return
+  if (spawnSync("unshare", ["--mount", "--net", "ip", "link"]).status !== 0) return
+  const command = ["unshare", "--net", execPath, ...execArgv, ...argv.slice(1)]
+  process.execve!("/usr/bin/env", ["env", ...command], { ...env, [OWN_NETWORK]: "1" })
+}
+
 export class Machines {
   /** The addresses of machines 1, 2, 3 and so on. */
   readonly addresses: ReadonlyArray<string>
@@ -36,7 +53,9 @@ export class Machines {
 
   static async open(count: number): Promise<Machines> {
     const ids = Array.from({ length: count }, (_, i) => `${i + 1}`)
-    const network = spawn("unshare", ["--mount", "--net", "sh", "-c", SETUP_SCRIPT, "sh", ...ids], {
+    // The switch must never appear in the host's network, where its addresses may be in use.
+    const namespaces = OWN_NETWORK in process.env ? ["--mount"] : ["--mount", "--net"]
+    const network = spawn("unshare", [...namespaces, "sh", "-c", SETUP_SCRIPT, "sh", ...ids], {
       stdio: ["pipe", "pipe", "ignore"]
     })
     const isOpen = await new Promise((resolve) => {

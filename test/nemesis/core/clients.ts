@@ -41,8 +41,6 @@ export class Clients {
   readonly history = new History(() => performance.now())
   /** The names of the learners. {@link learnerOf} assigns each client to one of them. */
   learners: ReadonlyArray<string> = ["all clients"]
-  /** Selects the completed operations that count as progress. */
-  isWrite = ({ name }: Operation): boolean => name === WRITE
 
   private readonly run: ClientsRun
   private loops: ReadonlyArray<Promise<unknown>> = []
@@ -127,7 +125,7 @@ export class Clients {
   /** Returns the acknowledged writes, beginning at an index into the history. */
   acknowledgedWrites(from = 0): ReadonlyArray<Operation> {
     const operations = this.history.operations.slice(from)
-    return operations.filter((it) => it.outcome.kind === "ok" && this.isWrite(it))
+    return operations.filter((it) => it.outcome.kind === "ok" && it.name === WRITE)
   }
 
   private async loop(step: Step): Promise<void> {

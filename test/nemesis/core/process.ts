@@ -39,7 +39,6 @@ export interface ProcessOptions {
 export class Process {
   readonly id: number
   readonly name: string
-  isPaused = false
   /** The most recent output. The full output is appended to a log in the run's directory. */
   output = ""
   /** Resolves with the exit code or signal of the most recent start. */
@@ -121,7 +120,6 @@ export class Process {
   }
 
   signal(signal: "SIGSTOP" | "SIGCONT" | "SIGHUP"): void {
-    this.isPaused = signal === "SIGSTOP"
     this.child?.kill(signal)
   }
 

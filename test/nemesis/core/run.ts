@@ -17,6 +17,8 @@ import { Report } from "./report.ts"
 export interface Scenario<Values> {
   readonly summary: string
   readonly options: Options<Values>
+  /** Runs the nemesis in its own network namespace, so that its clients can reach `Machines`. */
+  readonly needsOwnNetwork?: boolean
   /** Starts the processes and the workload, injects faults, and records the checks. */
   readonly run: (run: Run, options: Values) => Promise<void>
 }
