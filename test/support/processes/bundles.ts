@@ -15,7 +15,6 @@ const PROGRAMS = [
   "apps/hetpaxos/main.ts",
   "apps/paxos/kv/cli/main.ts",
   "apps/pbft/cli/main.ts",
-  "examples/queue/server.ts",
   "apps/reliable-broadcast/client.ts",
   "apps/reliable-broadcast/server.ts",
   "apps/reliable-broadcast/cluster.ts",

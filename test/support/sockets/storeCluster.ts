@@ -1,14 +1,17 @@
 /** A cluster that runs the key-value store in the test's own process. */
 import { Stream } from "effect"
 import * as Kv from "quorate/paxos/kv"
+import { expect } from "vitest"
 import { ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
 import { runRecover } from "../cli.ts"
-import { LONG_TIMEOUT } from "../eventually.ts"
+import { eventually, LONG_TIMEOUT } from "../eventually.ts"
 import { setUpCluster } from "./cluster.ts"
 
 /** The definition of `quorate-kv serve`, whose processes can therefore use the same volumes. */
 export const KV_CLUSTER = { name: "kv", faults: "crash", durable: true } as const
+
+const STATUS_INTERVAL_MS = 100
 
 export type StoreCluster = Awaited<ReturnType<typeof setUpStore>>
 
@@ -36,5 +39,36 @@ export const setUpStore = async (machines: number, secret = "") => {
     const { nodes } = JSON.parse((await cluster.quorate(machines, "status", "--json")).stdout)
     return nodes.find((node: { address: string }) => node.address === address).state
   }
-  return { ...cluster, connect, recover, getState }
+  /** Waits until the cluster has `count` members, all of which are ready. */
+  const waitForMembers = (count: number) =>
+    eventually(async () => {
+      const { stdout } = await cluster.quorate(count, "status", "--json")
+      expect(JSON.parse(stdout).nodes).toMatchObject(Array(count).fill({ state: "ready" }))
+    }, STATUS_INTERVAL_MS)
+  return { ...cluster, connect, recover, getState, waitForMembers }
+}
+
+/** Writes distinct keys concurrently until `stop`, which rejects if any write has failed. */
+export const startWriters = ({ put }: { readonly put: (key: string) => Promise<unknown> }) => {
+  const acknowledged: Array<string> = []
+  let isStopped = false
+  const writers = Promise.all(
+    ["a", "b", "c"].map(async (writer) => {
+      for (let i = 0; !isStopped; i++) {
+        await put(`${writer}${i}`)
+        acknowledged.push(`${writer}${i}`)
+      }
+    })
+  )
+  return {
+    acknowledged,
+    waitForProgress: () => {
+      const before = acknowledged.length
+      return Promise.race([writers, eventually(() => acknowledged.length > before + 20)])
+    },
+    stop: () => {
+      isStopped = true
+      return writers
+    }
+  }
 }

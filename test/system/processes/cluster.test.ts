@@ -1,4 +1,4 @@
-/** Follows docs/operations/clusters.md with real processes. */
+/** Runs clusters as real processes, mostly with the commands of docs/operations/clusters.md. */
 import { createServer } from "node:net"
 import { assert, it, onTestFinished } from "vitest"
 import { parseCodeBlocks } from "../../docs/pages.ts"
@@ -6,6 +6,7 @@ import { readSource } from "../../repository/sources.ts"
 import { eventually } from "../../support/eventually.ts"
 import { KV } from "../../support/processes/processGroup.ts"
 import { findFreePorts, makeTempDir, runSource } from "../../support/processes/program.ts"
+import { setUpStore, startWriters } from "../../support/sockets/storeCluster.ts"
 
 const PROGRAMS: Record<string, string> = {
   quorate: "cli/main.ts",
@@ -63,6 +64,32 @@ it("quorate-kv bootstraps, replaces a disk, and adds and removes a node", async 
   await succeed(REMOVE!)
   assert.strictEqual((await fourth.ended).code, 0)
   assert.strictEqual(await succeed("quorate-kv get greeting"), "hello\n")
+})
+
+it("growing to five nodes and shrinking to three fails, loses and repeats no write", async () => {
+  const cluster = await setUpStore(5)
+  const serve = (id: number, size: number) =>
+    runSource(KV, ["serve"], { env: cluster.getVariables(id, size) })
+  const [first] = [1, 2, 3].map((id) => serve(id, 3))
+  assert.strictEqual((await cluster.quorate(3, "bootstrap")).code, 0)
+  const client = await cluster.connect(3)
+  const before = await client.put("revision")
+  const writers = startWriters(client)
+
+  const added = [4, 5].map((id) => serve(id, 5))
+  await cluster.waitForMembers(5)
+  await writers.waitForProgress()
+  assert.strictEqual((await cluster.quorate(3, "remove", ...cluster.addresses.slice(3))).code, 0)
+  for (const node of added) assert.strictEqual((await node.ended).code, 0)
+  await writers.waitForProgress()
+  await writers.stop()
+
+  // With three members again, two nodes form a quorum.
+  await first!.stop("SIGKILL")
+  const after = await client.put("revision")
+  const keys = writers.acknowledged
+  assert.strictEqual(after.revision - before.revision, BigInt(keys.length + 1))
+  assert.deepStrictEqual(await client.listKeys(), [...keys, "revision"].sort())
 })
 
 it("rotating the secret keeps the data, and revokes the old secret", async () => {

@@ -3,9 +3,7 @@ import { readdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync 
 import { join } from "node:path"
 import { NodeGroup } from "quorate/platform-node"
 import { assert, it } from "vitest"
-import { runRecover } from "../../../packages/quorate-replicated/test/support/cli.ts"
 import { eventually } from "../../support/eventually.ts"
-import { BookingCluster } from "../../support/processes/bookingCluster.ts"
 import { PaxosCluster } from "../../support/processes/paxosCluster.ts"
 import { PbftCluster } from "../../support/processes/pbftCluster.ts"
 import { Payers } from "../../support/processes/pbftPayers.ts"
@@ -112,36 +110,6 @@ it("quorate recover rebuilds a store from one replica, losing only writes it mis
   assert.strictEqual(more.code, 0, more.stderr)
   serve("--group", `${second}.json`, "--id", "2", "--data-dir", second)
   assert.strictEqual(await kv(`${second}.json`, "range", ""), values)
-})
-
-it("quorate-replicated recover rebuilds a service, and the other replicas rejoin", async () => {
-  const cluster = await BookingCluster.make()
-  await cluster.startAll()
-  const sold = new Map<string, string>()
-  let isOver = false
-  const load = ["x", "yy", "zzz"].map(async (user, i) => {
-    for (let n = 0; !isOver; n++) {
-      const booking = await cluster.book(i + 1, `${user}${n}`, user)
-      // Only the bookings that the surviving replica acknowledged are sure to be on its disk.
-      if (i === 1 && typeof booking === "object") sold.set(booking.seat, user)
-    }
-  })
-  await eventually(() => assert.isAbove(sold.size, 20))
-  for (const id of [1, 3, 2]) await cluster.kill(id)
-  isOver = true
-  await Promise.all(load)
-  for (const id of [1, 3]) cluster.loseDisk(id)
-  const out = `${cluster.dataDir(2)}-left`
-  const made = runRecover(["--data-dir", cluster.dataDir(2), "--out", out])
-  assert.strictEqual(made.code, 0, made.stderr)
-  cluster.loseDisk(2)
-  renameSync(out, cluster.dataDir(2))
-  await cluster.startAll()
-  for (const id of cluster.ids) {
-    const owners = await cluster.owners(id)
-    for (const [seat, user] of sold) assert.strictEqual(owners[seat], user, seat)
-  }
-  assert.isObject(await cluster.book(1, "another", "x"))
 })
 
 it("quorate recover restores a ledger from a backup taken with a Byzantine replica", async () => {

@@ -8,7 +8,7 @@ import { eventually } from "../../support/eventually.ts"
 import { KV } from "../../support/processes/processGroup.ts"
 import { runSource } from "../../support/processes/program.ts"
 import { stopAll } from "../../support/sockets/cluster.ts"
-import { type StoreCluster, setUpStore } from "../../support/sockets/storeCluster.ts"
+import { type StoreCluster, setUpStore, startWriters } from "../../support/sockets/storeCluster.ts"
 
 /** Recovers a copy at the spare fourth address, and returns its running node and a client. */
 const startCopy = async (cluster: StoreCluster, dataDir: string, disk: string) => {
@@ -81,6 +81,27 @@ describe.each([1, 3])("a cluster that was recovered from node %i alone", (surviv
     await client.put("new")
     expect(await client.listKeys()).toEqual(["new"])
   })
+})
+
+it("a survivor that was killed under load keeps its writes, and empty nodes join it", async () => {
+  const cluster = await setUpStore(3)
+  const serve = (id: number, disk: string) =>
+    runSource(KV, ["serve"], { env: cluster.getVariables(id, 3, disk) })
+  const [first, ...quorum] = [1, 2, 3].map((id) => serve(id, "a"))
+  expect(await cluster.quorate(3, "bootstrap")).toMatchObject({ code: 0 })
+  // The second node has every acknowledged write, because the quorum needs it.
+  await first!.stop("SIGKILL")
+  const writers = startWriters(await cluster.connect(3))
+  await writers.waitForProgress()
+  await Promise.all(quorum.map((node) => node.stop("SIGKILL")))
+  // The writes in flight have an unknown outcome.
+  writers.stop().catch(() => {})
+
+  expect(cluster.recover("a-2", "b-2")).toMatchObject({ code: 0 })
+  for (const id of [1, 2, 3]) serve(id, "b")
+  await cluster.waitForMembers(3)
+  const client = await cluster.connect(3)
+  expect(await client.listKeys()).toEqual(expect.arrayContaining(writers.acknowledged))
 })
 
 it("a copy that was recovered at a different address does not affect the original", async () => {
