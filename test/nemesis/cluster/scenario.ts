@@ -5,6 +5,7 @@
  */
 import { spawnSync } from "node:child_process"
 import { randomBytes, randomUUID } from "node:crypto"
+import { join } from "node:path"
 import * as Effect from "effect/Effect"
 import { readText, submit } from "../../../apps/paxos/kv/client.ts"
 import { type Data, put } from "../../../apps/paxos/kv/commands.ts"
@@ -114,6 +115,18 @@ const bootstrap = async (cluster: StoreCluster, megabytes: number): Promise<void
   )
 }
 
+/** Replaces the whole cluster with one that is restored from a backup. */
+const backUpAndRestore = async (cluster: StoreCluster): Promise<void> => {
+  const { nodes, run } = cluster
+  const file = join(run.dir, "store.backup")
+  await cluster.quorate("backup", file)
+  await Promise.all(nodes.map((node) => node.kill()))
+  for (const node of nodes) node.detachDisk()
+  const { dataDir, address } = run.random.pick(nodes)
+  await cluster.quorate("recover", "--backup", file, "--out", dataDir, "--address", address)
+  await Promise.all(nodes.map((node) => node.start()))
+}
+
 const OPTIONS = {
   ...makeRandomFaultOptions(FAULTS),
   megabytes: integer("Initial size of the store, in megabytes", 0, [0, 100]),
@@ -140,6 +153,8 @@ export const cluster: Scenario<ValuesOf<typeof OPTIONS>> = {
     await injectRandomFaults(store, FAULTS, options)
     await clients.stop()
 
+    await store.asOperator(readKeys(keys))
+    await backUpAndRestore(store)
     await store.asOperator(readKeys(keys))
     checkHistory(run, options)
   }
