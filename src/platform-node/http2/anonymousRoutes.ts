@@ -21,7 +21,7 @@ import { Health } from "../../../gen/grpc/health/v1/health_pb.ts"
 import { ServerReflection } from "../../../gen/grpc/reflection/v1/reflection_pb.ts"
 import { Peer } from "../../../gen/quorate/v1/link_pb.ts"
 import type { Limits } from "../../base/limits.ts"
-import { DELAY_MS_MAX } from "../../runtime/duration.ts"
+import { DELAY_MS_MAX } from "../../client/effect/duration.ts"
 import type { HostServices, UnaryError, UnaryHandler } from "../../runtime/transport/Transport.ts"
 import {
   CALLER_ADDRESS,

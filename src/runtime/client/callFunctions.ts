@@ -19,6 +19,7 @@ import { encodeMetadata, METADATA_BYTES_MAX, NO_METADATA } from "../../base/meta
 import type { NodeId } from "../../base/NodeId.ts"
 import type { CallPort } from "../../client/callTypes.ts"
 import { CallError, toCallError } from "../../client/effect/CallError.ts"
+import { formatDuration, toMillis } from "../../client/effect/duration.ts"
 import { isPolicy, MISPLACED_POLICY } from "../../client/effect/misplacedPolicy.ts"
 import {
   type CallDraft,
@@ -34,7 +35,6 @@ import { first, matching, type Policy, quorum } from "../../quorum/Policy.ts"
 import type { Codec } from "../../server/engine/types/protocol.ts"
 import { CALL_TIMEOUT_MS, CALL_TIMEOUT_MS_MAX } from "../../wire/messages/message.ts"
 import { joinHeaders, readStatus, toCode } from "../../wire/status.ts"
-import { formatDuration, toMillis } from "../duration.ts"
 import { traceCall } from "../telemetry/spans.ts"
 import type { ClientCall, ClientInterceptor } from "./interceptedCall.ts"
 import { getInterceptors, interceptCall } from "./interceptorChain.ts"
