@@ -23,7 +23,7 @@ it("P8: a server that sends GOAWAY and never finishes holds few sockets", async 
   const onGoaway = (reason: string) => drained.resolve(reason)
   const sessions = new ClientSessions({ address, limits: LIMITS, tls: undefined, onGoaway })
   onTestFinished(() => {
-    sessions.destroy()
+    sessions.close()
     server.close()
   })
   for (let i = 0; i < 40; i++) {

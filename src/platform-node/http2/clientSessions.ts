@@ -79,17 +79,6 @@ export class ClientSessions {
     for (const [session, socket] of this.open) this.end(session, socket)
   }
 
-  /**
-   * Aborts all streams, and closes the sockets at once.
-   * @param error fails the pending Connect calls, which would otherwise wait for their deadlines
-   */
-  destroy(error?: Error): void {
-    for (const [session, socket] of this.open) {
-      session.destroy(error)
-      socket.destroy()
-    }
-  }
-
   private abortOldest(): void {
     const [oldest] = this.open
     const [session, socket] = oldest!
