@@ -12,38 +12,32 @@ export const formatPrometheus = (metrics: ReadonlyArray<Metric>): string =>
 const formatMetric = (metric: Metric): string => {
   const { name, help, type } = metric
   const head = [`# HELP ${name} ${escapeHelp(help)}`, `# TYPE ${name} ${type}`]
-  return [...head, ...listSeries(metric).map(formatSample)].join("\n")
+  const lines =
+    metric.type === "histogram"
+      ? metric.samples.flatMap((sample) => formatHistogram(name, sample))
+      : metric.samples.map((sample) => formatSample(name, sample))
+  return [...head, ...lines].join("\n")
 }
 
-/** The current value of one time series. */
-interface Series extends Sample {
-  readonly name: string
-}
-
-/** Lists a metric's time series. A histogram has cumulative buckets, a sum and a count. */
-const listSeries = (metric: Metric): ReadonlyArray<Series> =>
-  metric.type === "histogram"
-    ? metric.samples.flatMap((sample) => listHistogramSeries(metric.name, sample))
-    : metric.samples.map((sample) => ({ ...sample, name: metric.name }))
-
-const listHistogramSeries = (
+/** A histogram has cumulative buckets, a sum and a count. */
+const formatHistogram = (
   name: string,
   { labels, bounds, counts, sum }: HistogramSample
-): ReadonlyArray<Series> => {
+): ReadonlyArray<string> => {
   let cumulativeCount = 0
   const buckets = counts.map((count, i) => {
     cumulativeCount += count
     const le = i < bounds.length ? String(bounds[i]) : "+Inf"
-    return { name: `${name}_bucket`, labels: { ...labels, le }, value: cumulativeCount }
+    return formatSample(`${name}_bucket`, { labels: { ...labels, le }, value: cumulativeCount })
   })
   return [
     ...buckets,
-    { name: `${name}_sum`, labels, value: sum },
-    { name: `${name}_count`, labels, value: cumulativeCount }
+    formatSample(`${name}_sum`, { labels, value: sum }),
+    formatSample(`${name}_count`, { labels, value: cumulativeCount })
   ]
 }
 
-const formatSample = ({ name, labels, value }: Series): string => {
+const formatSample = (name: string, { labels, value }: Sample): string => {
   const pairs = Object.entries(labels).map(([label, text]) => `${label}="${escapeLabel(text)}"`)
   return `${name}${pairs.length === 0 ? "" : `{${pairs.join(",")}}`} ${formatNumber(value)}`
 }
