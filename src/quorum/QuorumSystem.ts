@@ -307,11 +307,6 @@ const getNamedRules = ({
     ...Object.entries(learners?.named ?? {}).map(([name, { quorum }]) => [name, quorum] as const)
   ])
 
-/** Returns the standard quorum, followed by every named quorum and learner quorum. */
-export const listQuorums = (system: QuorumSystem): ReadonlyArray<Quorum> => {
-  return [system.quorum, ...Array.from(getNamedRules(system).keys(), (name) => system.named(name))]
-}
-
 /**
  * Checks that the named quorums always have a common member, which must be a correct member in a
  * Byzantine group. Returns `undefined` if they do. Otherwise, returns an error message that shows a
