@@ -2,6 +2,7 @@ import { isDeepStrictEqual } from "node:util"
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { bytesEqual } from "../base/bytes.ts"
+import { Journal } from "./journal.ts"
 import {
   decodeState,
   decodeSteps,
@@ -9,7 +10,7 @@ import {
   NotSerializableError,
   packPages
 } from "./stateCodec.ts"
-import { isMadeOfTables, PACKED_SIZE_MIN, recordChanges, Table } from "./Table.ts"
+import { isMadeOfTables, PACKED_SIZE_MIN, Table } from "./Table.ts"
 
 /** UTF-16 and UTF-8 sort some of these characters differently. Two are lone surrogates. */
 const DIGITS = ["0", "A", "\x7f", "é", "€", "\ud800", "😀", "\udc00", "\ufeff", "\uffff"]
@@ -92,8 +93,9 @@ describe("Table", () => {
         const table = new Table<string>()
         for (const one of before) apply(table, one)
         const bytes = encodeState(table)
-        const [, undo] = recordChanges(() => after.forEach((one) => apply(table, one)))
-        undo()
+        const journal = new Journal(table)
+        journal.record(() => after.forEach((one) => apply(table, one)))
+        journal.undo()
         expect(encodeState(table)).toEqual(bytes)
       }),
       { numRuns: 50 }
@@ -135,7 +137,6 @@ describe("Table", () => {
     const textOf = (entries: Iterable<unknown>) => [...entries].join()
     const full = new Table<string>()
     for (let n = 0; n < SIZE; n++) full.set(keyOf(n), "a")
-    full.freeze()
     const range = fc.record({
       from: fc.nat(SIZE),
       count: fc.constantFrom(0, 1, 300, SIZE / 2),
@@ -234,8 +235,9 @@ describe("a large Table", () => {
         for (const [kept, undone, take] of rounds) {
           for (const one of kept)
             expect(write(table, one) === false).toBe(write(unpacked, one) === false)
-          const [, undo] = recordChanges(() => undone.forEach((one) => write(table, one)))
-          undo()
+          const journal = new Journal(table)
+          journal.record(() => undone.forEach((one) => write(table, one)))
+          journal.undo()
           table = take(table) ?? table
         }
         expect(same(table, unpacked)).toBe(true)
@@ -275,8 +277,8 @@ describe("a large Table", () => {
   })
 })
 
-it("isMadeOfTables accepts only a Table or an object whose fields are all Tables", () => {
+it("isMadeOfTables accepts only a Table or an object of Tables and primitives", () => {
   const table = new Table()
-  expect([table, { a: table, b: table }, {}].every(isMadeOfTables)).toBe(true)
-  expect([{ a: table, n: 1 }, [table], null, 1, new Map()].some(isMadeOfTables)).toBe(false)
+  expect([table, { a: table, b: table, n: 1 }, {}].every(isMadeOfTables)).toBe(true)
+  expect([{ a: table, n: [] }, [table], null, 1, new Map()].some(isMadeOfTables)).toBe(false)
 })

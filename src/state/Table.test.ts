@@ -21,13 +21,8 @@ it("a Table has no entry for the key undefined, which untyped code may pass", ()
     expect([table.has(key), table.get(key), table.delete(key)]).toEqual([false, undefined, false])
 })
 
-it("a Table rejects a key that is not a string, and every write once it is frozen", () => {
-  const table = makeTable("a")
-  expect(() => table.set(1 as never, "a")).toThrow("expected a string, but got number")
-  table.freeze()
-  expect(() => table.set("b", "b")).toThrow("cannot modify a frozen table")
-  expect(() => table.delete("a")).toThrow("cannot modify a frozen table")
-  expect([table.copy().set("b", "b").size, table.size]).toEqual([2, 1])
+it("a Table rejects a key that is not a string", () => {
+  expect(() => makeTable().set(1 as never, "a")).toThrow("expected a string, but got number")
 })
 
 it("a Table has all its entries in JSON, and is never cloned without them", () => {

@@ -8,7 +8,7 @@
  * 3. blob.ts splits those bytes into content-defined chunks, and identifies them by a digest that
  *    replicas can compare and verify.
  *
- * In addition, stateLimit.ts keeps a state small enough to transfer.
+ * In addition, journal.ts undoes changes.
  *
  * Millions of small objects would slow down the garbage collector, so a large table *packs* its
  * entries: it stores them as encoded bytes, which the collector does not have to trace. A write
@@ -24,6 +24,9 @@
  * - The tree's shape never influences the encoding. Underfull nodes are not merged, so two tables
  *   with equal entries can have different shapes, yet they must encode to the same bytes.
  */
+
+import { isPlainObject } from "../base/realm.ts"
+import { type ChangedEntry, recordedChanges } from "./journal.ts"
 
 /** The key of the method that Node.js calls to print an object. */
 const INSPECT: unique symbol = Symbol.for("nodejs.util.inspect.custom")
@@ -60,8 +63,8 @@ export class Table<Value> {
   /** The root of the tree, or `undefined` if the table is empty. */
   private [ROOT]: TreeNode<Value> | undefined
   #count = 0
-  /** Marks the tree nodes that no other table shares. It is `undefined` if the table is frozen. */
-  #ownerToken: object | undefined = {}
+  /** Marks the tree nodes that no other table shares. */
+  #ownerToken: object = {}
   /** The pages whose newly written entries have yet to be packed. */
   #dirtyPages: Set<Page<Value>> | undefined
   /**
@@ -120,50 +123,41 @@ export class Table<Value> {
   /**
    * Inserts or replaces the value for a key, and returns the table.
    *
-   * @throws TypeError if the table is frozen, or if the key is not a string
+   * @throws TypeError if the key is not a string
    */
   set(key: string, value: Value): this {
     if (typeof key !== "string")
       throw new TypeError(`invalid table key: expected a string, but got ${typeof key}`)
-    this[ROOT] ??= new Page<Value>(this.#writableToken, [])
-    const [page, ancestors] = this.getWritablePage(key)
+    this[ROOT] ??= new Page<Value>(this.#ownerToken, [])
+    const page = this.getWritablePage(key)
     const at = page.search(key)
+    const after = { key, value }
     if (page.keyAt(at) === key) {
-      if (undoLog !== undefined) {
-        const previous = page.valueAt(at)
-        this.recordUndo(() => this.set(key, previous))
-      }
-      page.write(at, { key, value })
+      recordedChanges?.push({ table: this, key, before: page.entryAt(at), after })
+      page.write(at, after)
       return this
     }
-    if (undoLog !== undefined) this.recordUndo(() => this.delete(key))
-    page.insert(at, { key, value })
+    recordedChanges?.push({ table: this, key, before: undefined, after })
+    page.insert(at, after)
     this.#count++
     this.#layoutVersion++
     if (page.size > FANOUT_MAX) {
       const next = page.split()
-      this.insertAfter(page, next, ancestors)
+      this.insertAfter(page, next, this.listAncestors(page))
       if (this.#dirtyPages?.has(page)) this.#dirtyPages.add(next)
     }
     return this
   }
 
-  /**
-   * Removes a key. Returns false if the table did not contain it.
-   *
-   * @throws TypeError if the table is frozen and contains the key
-   */
+  /** Removes a key. Returns false if the table did not contain it. */
   delete(key: string): boolean {
     const at = this.findPage(key)?.indexOf(key) ?? -1
     if (at < 0) return false
-    const [page, ancestors] = this.getWritablePage(key)
-    if (undoLog !== undefined) {
-      const previous = page.valueAt(at)
-      this.recordUndo(() => this.set(key, previous))
-    }
-    page.remove(at)
-    if (page.size === 0) {
-      this.remove(page, ancestors)
+    const page = this.getWritablePage(key)
+    recordedChanges?.push({ table: this, key, before: page.entryAt(at), after: undefined })
+    if (page.size > 1) page.remove(at)
+    else {
+      this.remove(page, this.listAncestors(page))
       this.#dirtyPages?.delete(page)
     }
     this.#count--
@@ -183,33 +177,20 @@ export class Table<Value> {
       if (last !== undefined && key <= last) return undefined
       last = key
     }
-    const page = new Page(this.#writableToken, entries)
+    const page = new Page(this.#ownerToken, entries)
     this.#count += page.size
     if (lastPage === undefined) this[ROOT] = page
-    else this.insertAfter(lastPage, page, this.getWritablePage(page.first)[1])
+    else this.insertAfter(lastPage, page, this.listAncestors(this.getWritablePage(page.first)))
     return page
   }
 
-  /** Returns an independent, writable copy in O(1) time. The values themselves are not cloned. */
+  /** Returns an independent copy in O(1) time. The values themselves are not cloned. */
   copy(): Table<Value> {
     const copy = new Table<Value>()
     copy[ROOT] = this[ROOT]
     copy.#count = this.#count
-    if (!this.isFrozen) this.#ownerToken = {}
+    this.#ownerToken = {}
     return copy
-  }
-
-  /** Whether the table has been made read-only by {@link freeze}. */
-  get isFrozen(): boolean {
-    return this.#ownerToken === undefined
-  }
-  /**
-   * Makes the table permanently read-only and returns it. Use {@link copy} to obtain a writable
-   * table.
-   */
-  freeze(): this {
-    this.#ownerToken = undefined
-    return this
   }
 
   /**
@@ -287,27 +268,10 @@ export class Table<Value> {
     return pages
   }
 
-  /**
-   * Adds a step to the undo log of {@link recordChanges}. The step does nothing if this table has
-   * been frozen in the meantime. A table is frozen when it is stored as a value in an outer table,
-   * so undoing the outer table's write already discards this table's changes.
-   */
-  private recordUndo(undo: () => void): void {
-    undoLog?.push(() => this.#ownerToken && undo())
-  }
-
-  get #writableToken(): object {
-    if (this.#ownerToken === undefined)
-      throw new TypeError("cannot modify a frozen table; modify a copy instead")
-    return this.#ownerToken
-  }
-
-  /** Returns the page for a key and its ancestors, root first, after copying any shared nodes. */
-  private getWritablePage(key: string): [page: Page<Value>, above: Array<Branch<Value>>] {
-    const ancestors: Array<Branch<Value>> = []
+  /** Returns the page for a key, after copying it and its ancestors if they are shared. */
+  private getWritablePage(key: string): Page<Value> {
     let node = (this[ROOT] = this.makeWritable(this[ROOT]!))
     while (node instanceof Branch) {
-      ancestors.push(node)
       const at = node.search(key)
       node = node.children[at] = this.makeWritable(node.children[at]!)
     }
@@ -315,11 +279,18 @@ export class Table<Value> {
       this.#dirtyPages ??= new Set()
       this.#dirtyPages.add(node)
     }
-    return [node, ancestors]
+    return node
+  }
+  /** Returns the branches above a page, root first. */
+  private listAncestors({ first }: Page<Value>): Array<Branch<Value>> {
+    const ancestors: Array<Branch<Value>> = []
+    for (let node = this[ROOT]; node instanceof Branch; node = node.children[node.search(first)])
+      ancestors.push(node)
+    return ancestors
   }
   private makeWritable(node: TreeNode<Value>): TreeNode<Value> {
     if (node.owner === this.#ownerToken) return node
-    const copy = node.copy(this.#writableToken)
+    const copy = node.copy(this.#ownerToken)
     if (node instanceof Page) this.#dirtyPages?.delete(node)
     this.#layoutVersion++
     return copy
@@ -333,7 +304,7 @@ export class Table<Value> {
   ): void {
     const branch = ancestors.pop()
     if (branch === undefined) {
-      this[ROOT] = new Branch(this.#writableToken, [node, next])
+      this[ROOT] = new Branch(this.#ownerToken, [node, next])
       return
     }
     branch.children.splice(branch.children.indexOf(node) + 1, 0, next)
@@ -401,6 +372,22 @@ export interface PackedEntries {
   readonly bytesAt: (offset: number) => Uint8Array
   /** The bytes appended so far, including obsolete entries and those of the page's copies. */
   readonly size: number
+}
+
+class PackedEntry implements ChangedEntry {
+  private readonly packed: PackedEntries
+  private readonly offset: number
+
+  constructor(packed: PackedEntries, offset: number) {
+    this.packed = packed
+    this.offset = offset
+  }
+  get value(): unknown {
+    return this.packed.valueAt(this.offset)
+  }
+  get bytes(): Uint8Array {
+    return this.packed.bytesAt(this.offset)
+  }
 }
 
 type TreeNode<Value> = Page<Value> | Branch<Value>
@@ -474,6 +461,11 @@ export class Page<Value> {
   valueAt(at: number): Value {
     const item = this.items[at]!
     return typeof item === "number" ? (this.packed!.valueAt(item) as Value) : item.value
+  }
+  /** Returns an entry that outlives later writes, without decoding it. */
+  entryAt(at: number): ChangedEntry {
+    const item = this.items[at]!
+    return typeof item === "number" ? new PackedEntry(this.packed!, item) : item
   }
   /** Returns an entry's encoding, or `undefined` if the entry is not packed. */
   bytesAt(at: number): Uint8Array | undefined {
@@ -601,32 +593,11 @@ const findAdjacentPage = <Value>(
 /** The minimum number of entries at which a table starts to pack its entries. */
 export const PACKED_SIZE_MIN = 8_192
 
-let undoLog: Array<() => void> | undefined
-
-/** Returns the result of `run`, and a function that rolls back the changes it made to any table. */
-export const recordChanges = <A>(run: () => A): readonly [result: A, undo: () => void] => {
-  const undoSteps: Array<() => void> = []
-  undoLog = undoSteps
-  try {
-    const result = run()
-    return [
-      result,
-      () => {
-        for (const undo of undoSteps.reverse()) undo()
-      }
-    ]
-  } finally {
-    undoLog = undefined
-  }
-}
-
-/** Returns true if a state consists only of tables, so {@link recordChanges} sees every change. */
+/** Returns true if a state has only tables and primitives, so that a journal sees every change. */
 export const isMadeOfTables = (state: unknown): boolean =>
   state instanceof Table ||
-  (typeof state === "object" &&
-    state !== null &&
-    Object.getPrototypeOf(state) === Object.prototype &&
-    Object.values(state).every((part) => part instanceof Table))
+  (isPlainObject(state) &&
+    Object.values(state).every((part) => part instanceof Table || Object(part) !== part))
 
 /** Returns the state itself if it is a table, and any of its direct properties that are tables. */
 export const getTables = (state: unknown): ReadonlyArray<Table<unknown>> =>

@@ -12,8 +12,7 @@ import {
   encodeState,
   NotSerializableError,
   packPages,
-  splitAtValues,
-  TokenDecoder
+  splitAtValues
 } from "./stateCodec.ts"
 import { PACKED_SIZE_MIN, Table } from "./Table.ts"
 
@@ -65,36 +64,6 @@ describe("the state codec", () => {
       }),
       { numRuns: 500 }
     )
-  })
-
-  it("decodes entry by entry from arbitrary pieces and rejects incomplete input", () => {
-    const decode = (bytes: Uint8Array, length: number) => {
-      const decoder = new TokenDecoder(1)
-      const entries = []
-      for (let at = 0; at < bytes.length; at += length)
-        entries.push(...decoder.push(bytes.subarray(at, at + length)))
-      return [...entries, ...decoder.end()].flatMap((it) =>
-        it.kind === "value" ? [[it.key, it.value]] : []
-      )
-    }
-    const pairs = fc.array(fc.tuple(units, plain), { maxLength: 4 })
-    fc.assert(
-      fc.property(pairs, fc.integer({ min: 1, max: 9 }), (entries, length) => {
-        const [object, table] = [Object.fromEntries(entries), new Table<unknown>()]
-        for (const [key, value] of entries) table.set(key, value)
-        for (const value of [object, table, entries]) {
-          const expected =
-            value instanceof Table || Array.isArray(value)
-              ? [...value.entries()]
-              : Object.entries(value)
-          const bytes = encodeState(value)
-          expect(encodeState(decode(bytes, length))).toEqual(encodeState(expected))
-          expect(() => decode(bytes.subarray(0, -1), length)).toThrow(NotSerializableError)
-        }
-      }),
-      { numRuns: 50 }
-    )
-    expect(() => decode(Uint8Array.of(...encodeState([]), 0), 9)).toThrow(NotSerializableError)
   })
 
   it.each([
@@ -175,7 +144,7 @@ describe("the state codec", () => {
     expect(getRejection([new Float64Array(1)])).toBe("$[0] is an instance of Float64Array")
     // biome-ignore lint/suspicious/noSparseArray: this tests that holes are rejected
     expect(getRejection({ a: [1, , 2] })).toBe("$.a[1] is a hole in an array")
-    expect(getRejection(cycle)).toMatch(/^\$(\.self){128} is nested more than 128 levels deep$/)
+    expect(getRejection(cycle)).toMatch(/^\$(\.self){256} is nested more than 256 levels deep$/)
     expect(getRejection(Object.create({ inherited: 1 }))).toBe("$ is an instance of Object")
     expect(getRejection(Object.create(Object.create(null)))).toBe("$ is an instance of undefined")
   })

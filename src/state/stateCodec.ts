@@ -3,9 +3,8 @@
  * own snapshot code.
  *
  * *Plain data* consists of `undefined`, `null`, booleans, numbers, bigints, strings, `Uint8Array`,
- * `Date`, arrays, `Map`, `Set`, `Table` and plain objects. protobuf-es messages qualify, except for
- * proto2 and editions messages, which keep their defaults in a prototype. Each value is encoded as
- * a tag byte and a payload. An object that is referenced twice is encoded twice.
+ * `Date`, arrays, `Map`, `Set`, `Table`, plain objects and protobuf-es messages. Each value is
+ * encoded as a tag byte and a payload. An object that is referenced twice is encoded twice.
  *
  * Encoding or decoding a large state at once would stall the node, so both operations have
  * incremental variants. These work on *pieces*: byte arrays whose concatenation is the encoding.
@@ -22,7 +21,7 @@
  */
 
 import { Reader, SHARED_BYTES_MAX, Writer } from "../base/binary.ts"
-import { concatAll, concatBytes, NO_BYTES, sumLengths } from "../base/bytes.ts"
+import { concatBytes, NO_BYTES, sumLengths } from "../base/bytes.ts"
 import { makeDate } from "../base/dates.ts"
 import { prepareForKey } from "../base/integerKeys.ts"
 import { isDate, isPlainObject } from "../base/realm.ts"
@@ -52,14 +51,19 @@ const TAG = {
   object: 15,
   table: 16,
   /** Milliseconds since the Unix epoch, as a double. NaN represents an invalid date. */
-  date: 17
+  date: 17,
+  /** A proto2 or editions message: an object whose first property is its prototype of defaults. */
+  message: 18
 } as const
 
 /** The tags of the collections whose elements are key-value pairs. */
-const PAIRS: ReadonlySet<number> = new Set([TAG.map, TAG.object, TAG.table])
+const PAIRS: ReadonlySet<number> = new Set([TAG.map, TAG.object, TAG.table, TAG.message])
 
-/** The maximum nesting depth. Enforcing it also rejects cyclic data. */
-const DEPTH_MAX = 128
+/**
+ * The maximum nesting depth. Enforcing it also rejects cyclic data. It leaves room for any request:
+ * messages nest up to 100 deep, and a list, map or `oneof` adds a level to each.
+ */
+const DEPTH_MAX = 256
 /** Enough bytes for a tag followed by a length or a number. */
 const FIXED_BYTES_MAX = 16
 
@@ -83,6 +87,38 @@ export const encodeState = (value: unknown): Uint8Array => {
  * fail or be terminated by a watchdog.
  */
 let idleWriter: Writer | undefined
+
+/**
+ * Returns the number of bytes that a key and its value occupy in a snapshot.
+ *
+ * @param table the field of a state machine's state that holds the entry, or `undefined` if the key
+ * is itself a field of that state
+ * @throws NotSerializableError
+ */
+export const measureEntry = (table: string | undefined, key: string, value: unknown): number => {
+  // A snapshot nests the state one level deep.
+  const path = table === undefined ? ["", `.${key}`] : ["", `.${table}`, `.get(${key})`]
+  measuringWriter.clear()
+  writeString(measuringWriter, key)
+  writeValue(measuringWriter, value, path, undefined)
+  return measuringWriter.length
+}
+const measuringWriter = new Writer(1024)
+
+/** A fast test that accepts only plain data, but not all of it. Use the encoder for the rest. */
+export const isSimpleData = (value: unknown, depthLeft = 8): boolean => {
+  if (typeof value !== "object") return typeof value !== "function" && typeof value !== "symbol"
+  if (value === null || value instanceof Uint8Array) return true
+  if (depthLeft === 0) return false
+  if (Array.isArray(value)) {
+    for (const item of value)
+      if (item === undefined || !isSimpleData(item, depthLeft - 1)) return false
+    return true
+  }
+  if (!isPlainObject(value)) return false
+  for (const key in value) if (!isSimpleData(value[key], depthLeft - 1)) return false
+  return true
+}
 
 /** Either encoded bytes, or a table page whose encoding is deferred until it is needed. */
 export type CapturedPart = Uint8Array | CapturedPage
@@ -480,18 +516,31 @@ const writePart = (to: Writer, part: CapturedPart, sink: CaptureSink): void => {
 }
 
 const writeRecordOrDate = (to: Writer, value: object, path: Path, sink: CaptureSink): void => {
-  if (!isPlainObject(value)) {
+  const isPlain = isPlainObject(value)
+  if (!isPlain && !hasDefaults(value)) {
     if (isDate(value)) return writeFloat(to, TAG.date, value.getTime())
     const instance = value as { readonly constructor?: { readonly name?: unknown } }
     return throwNotSerializable(path, `an instance of ${String(instance.constructor?.name)}`)
   }
   const keys = Object.keys(value)
   if (sink?.sortKeys === true) keys.sort()
-  writeCollectionHeader(to, TAG.object, keys.length)
+  if (isPlain) writeCollectionHeader(to, TAG.object, keys.length)
+  else {
+    writeCollectionHeader(to, TAG.message, 1 + keys.length)
+    writeString(to, "")
+    writeChild(to, Object.getPrototypeOf(value), path, ".prototype", sink)
+  }
   for (const key of keys) {
     writeString(to, key)
     writeChild(to, value[key], path, `.${key}`, sink)
   }
+}
+
+const hasDefaults = (value: object): value is Record<string, unknown> => {
+  const prototype: unknown = Object.getPrototypeOf(value)
+  return (
+    "$typeName" in value && isPlainObject(prototype) && !Object.hasOwn(prototype, "constructor")
+  )
 }
 
 const writeCollectionHeader = (to: Writer, tag: number, count: number): void => {
@@ -578,102 +627,6 @@ export function* splitAtValues(pieces: Iterable<Uint8Array>): Generator<Uint8Arr
   if (rest.length > 0 || enclosing.length > 0) throw makeInvalidBytesError()
 }
 
-/** A value's key or index in its collection. The outermost value has none. */
-type TokenKey = string | number | undefined
-/** A whole value, or the start or end of a table, array or object. */
-export type StateToken =
-  | { readonly kind: "value"; readonly key: TokenKey; readonly value: unknown }
-  | { readonly kind: "start"; readonly key: TokenKey; readonly isArray: boolean }
-  | { readonly kind: "end" }
-
-/**
- * Decodes a value into tokens while its bytes arrive. Memory use is proportional to the largest
- * piece or token. An entry of a table is always one token.
- */
-export class TokenDecoder {
-  private readonly reader = new Reader()
-  private pending: Array<Uint8Array> = []
-  private pendingBytes = 0
-  /**
-   * The number of pending bytes at which decoding is attempted again. Waiting for them to double
-   * keeps the total work linear, even if one large entry arrives in many small pieces.
-   */
-  private retryBytes = 0
-  private readonly enclosing: Array<{ tag: number; count: number; decoded: number }> = []
-  private isComplete = false
-  private readonly depthMax: number
-
-  /** @param depthMax the nesting depth at which a collection is decoded as one token */
-  constructor(depthMax = DEPTH_MAX) {
-    this.depthMax = depthMax
-  }
-
-  /**
-   * Accepts the next piece, which may end anywhere, and returns the tokens that are ready.
-   * @throws NotSerializableError if the bytes are not a valid encoding
-   */
-  push(piece: Uint8Array): ReadonlyArray<StateToken> {
-    this.pending.push(piece)
-    this.pendingBytes += piece.length
-    return this.pendingBytes < this.retryBytes ? [] : this.decode()
-  }
-
-  /**
-   * Returns the remaining tokens.
-   *
-   * @throws NotSerializableError if bytes are missing or left over
-   */
-  end(): ReadonlyArray<StateToken> {
-    const tokens = this.decode()
-    if (!this.isComplete || this.pendingBytes > 0) throw makeInvalidBytesError()
-    return tokens
-  }
-
-  private decode(): ReadonlyArray<StateToken> {
-    const bytes = concatAll(this.pending)
-    const tokens: Array<StateToken> = []
-    let consumed = 0
-    this.reader.set(bytes, 0, bytes.length)
-    while (!this.isComplete) {
-      const token = this.readToken()
-      if (token === undefined) break
-      if (!this.reader.ok) throw makeInvalidBytesError()
-      tokens.push(token)
-      consumed = this.reader.at
-      this.isComplete = this.enclosing.length === 0
-    }
-    this.pending = [bytes.subarray(consumed)]
-    this.pendingBytes = bytes.length - consumed
-    this.retryBytes = 2 * this.pendingBytes
-    return tokens
-  }
-
-  /** Returns `undefined` if the token ends in a later piece. */
-  private readToken(): StateToken | undefined {
-    const { reader, enclosing } = this
-    const { bytes, at } = reader
-    const parent = enclosing.at(-1)
-    if (parent !== undefined && parent.decoded === parent.count) {
-      enclosing.pop()
-      return { kind: "end" }
-    }
-    const hasKey = parent !== undefined && PAIRS.has(parent.tag)
-    if (hasKey) skipValue(reader)
-    const maySplit = enclosing.length < this.depthMax && parent?.tag !== TAG.table
-    const isStart = maySplit && COLLECTIONS.has(bytes[reader.at]!)
-    if (isStart) skipValueOrHeader(reader)
-    else skipValue(reader)
-    if (!reader.ok) return undefined
-    reader.set(bytes, at, bytes.length)
-    const index = parent && parent.decoded++
-    const key = hasKey ? readString(reader, reader.byte()) : index
-    if (!isStart) return { kind: "value", key, value: readValue(reader, enclosing.length) }
-    const tag = reader.byte()
-    enclosing.push({ tag, count: reader.uint(), decoded: 0 })
-    return { kind: "start", key, isArray: tag === TAG.array }
-  }
-}
-const COLLECTIONS: ReadonlySet<number> = new Set([TAG.array, TAG.object, TAG.table])
 const makeInvalidBytesError = (): NotSerializableError =>
   new NotSerializableError("invalid bytes: expected an encoded state value")
 
@@ -893,6 +846,11 @@ const readCollection = (from: Reader, tag: number, count: number, depth: number)
       for (let i = 0; i < count && from.ok; i++)
         setProperty(object, count, readString(from, from.byte()), next())
       return object
+    }
+    case TAG.message: {
+      const message = readCollection(from, TAG.object, count, depth) as Record<string, unknown>
+      const { "": defaults, ...fields } = message
+      return isPlainObject(defaults) ? Object.setPrototypeOf(fields, defaults) : from.fail()
     }
     default:
       return from.fail()
