@@ -29,26 +29,25 @@ import { type CallNode, makeHttpCaller } from "../src/platform-node/cluster/serv
 import { parseNodes } from "../src/platform-node/cluster/settings.ts"
 import { formatClientKey, parseClientKey } from "../src/platform-node/cluster/sharedSecret.ts"
 import { mayRequireTls } from "../src/platform-node/http2/controlTransport.ts"
-import { isCredentialFailure } from "../src/platform-node/http2/tls.ts"
+import { SECRET_MISMATCH } from "../src/platform-node/http2/tls.ts"
 import { type Output, toHandler } from "./shared/command.ts"
 import { CommandError, ReportedError, UsageError } from "./shared/errors.ts"
 import { booleanFlag, optional, parseSeconds, stringArgument, stringFlag } from "./shared/flags.ts"
 import { withHelp } from "./shared/help.ts"
 import { formatValue } from "./shared/quoting.ts"
 
-const FLAGS = {
-  nodes: stringFlag(
-    "nodes",
-    "HOST:PORT,...",
-    "The addresses of one or more nodes (default: $QUORATE_NODES)"
-  ).pipe(Flag.withFallbackConfig(Config.String("QUORATE_NODES"))),
-  json: booleanFlag("json", "Print the result as JSON")
-}
+export const NODES_FLAG = stringFlag(
+  "nodes",
+  "HOST:PORT,...",
+  "The addresses of one or more nodes (default: $QUORATE_NODES)"
+).pipe(Flag.withFallbackConfig(Config.String("QUORATE_NODES")))
+const FLAGS = { nodes: NODES_FLAG, json: booleanFlag("json", "Print the result as JSON") }
 const TIMEOUT = stringFlag("timeout", "DURATION", "How long to wait (default: 1m)").pipe(
   Flag.withDefault("1m")
 )
 
-const parseAddresses = (addresses: string | ReadonlyArray<string>, source: string) => {
+/** @throws UsageError */
+export const parseAddresses = (addresses: string, source: string) => {
   try {
     return parseNodes(addresses, source)
   } catch (error) {
@@ -77,6 +76,17 @@ const toEndpoints = (nodes: string, timeoutMs?: number): Endpoints => {
   return { addresses, call: makeHttpCaller(tls, timeoutMs) }
 }
 
+/** Asks a cluster for its fault model. Without a response, it is the one that trusts no node. */
+export const findFaultModel = (nodes: string) =>
+  Effect.tryPromise({
+    try: async () => {
+      const { view } = await discover(toEndpoints(nodes, STATUS_TIMEOUT_MS))
+      return view?.active?.group.faults ?? "byzantine"
+    },
+    catch: (error) =>
+      error instanceof UsageError ? error : new CommandError(getErrorMessage(error))
+  })
+
 const printClientKey = (): Output => {
   const key = useSecret(formatClientKey)
   if (key !== undefined) return { stdout: `${key}\n` }
@@ -90,7 +100,7 @@ const describeDenial = (error: unknown): string | undefined => {
   const { code, rawMessage } = ConnectError.from(error)
   if (code === Code.PermissionDenied)
     return "permission denied: a client key cannot change a cluster"
-  if (isCredentialFailure(rawMessage)) return rawMessage
+  if (rawMessage === SECRET_MISMATCH) return rawMessage
   const fix = "if it requires authentication, set QUORATE_SECRET"
   return mayRequireTls(error) ? `the node closed the connection; ${fix}` : undefined
 }
@@ -234,8 +244,8 @@ const remove = Command.make(
     const addresses = yield* Effect.tryPromise({
       try: async () =>
         keep === undefined
-          ? parseAddresses(leaving, "the arguments")
-          : listOthers(toEndpoints(nodes), parseAddresses(keep.split(","), "--keep")),
+          ? parseAddresses(leaving.join(), "the arguments")
+          : listOthers(toEndpoints(nodes), parseAddresses(keep, "--keep")),
       catch: (error) => new UsageError(getErrorMessage(error))
     })
     // An upgrade that removes nothing must work even while the cluster is down.

@@ -4,7 +4,7 @@
  */
 import { appendFileSync, existsSync, readdirSync, renameSync, rmdirSync, rmSync } from "node:fs"
 import { join } from "node:path"
-import { concatAll, toHex } from "../src/base/bytes.ts"
+import { concatAll } from "../src/base/bytes.ts"
 import { LIMITS } from "../src/base/limits.ts"
 import type { NodeId } from "../src/base/NodeId.ts"
 import type { Disk } from "../src/base/ports.ts"
@@ -22,9 +22,8 @@ import { formatSystemError, getSystemErrorHint } from "../src/platform-node/file
 import { formatOwner } from "../src/runtime/host/epochRuntime.ts"
 import { EpochStore, MANIFEST_FILE } from "../src/runtime/host/epochStore.ts"
 import { randomBytes } from "../src/runtime/transport/clocks.ts"
-import type { WalRecord } from "../src/server/engine/types/walRecord.ts"
+import type { RecoveredEntry, WalRecord } from "../src/server/engine/types/walRecord.ts"
 import { EMPTY_MANIFEST, type Manifest } from "../src/server/membership/membership.ts"
-import { buildRestoreWal, type SavedState } from "../src/server/membership/recovery.ts"
 import { encodeRecord } from "../src/server/wal/recordCodec.ts"
 import { OTHER_FILES } from "../src/server/wal/scan.ts"
 import { type StorageProblem as Problem, Wal } from "../src/server/wal/wal.ts"
@@ -98,11 +97,11 @@ export const parsePlan = (config: GroupConfig): GroupPlan => {
 
 export const RECOVERY_NAME_BYTES = 6
 
-interface RecoveredEpoch {
+export interface RecoveredEpoch {
   readonly id: NodeId
   readonly plan: GroupPlan
-  /** Identifies the recovery, and must be the same at every member. See `RecoveredEntry`. */
-  readonly recoveryName: string
+  /** Must be the same at every member. */
+  readonly recovery: Omit<RecoveredEntry, "kind">
 }
 
 /**
@@ -113,7 +112,7 @@ interface RecoveredEpoch {
  */
 export const writeEpoch = (
   directory: string,
-  { id, plan, recoveryName }: RecoveredEpoch,
+  { id, plan, recovery }: RecoveredEpoch,
   copy: (append: (record: WalRecord) => void) => Pick<Manifest<GroupPlan>, "root" | "chain">
 ): void => {
   const disk = openDiskOrThrow(directory, true)
@@ -130,7 +129,7 @@ export const writeEpoch = (
       log.flush()
     }
     const { root, chain } = copy(append)
-    append({ entries: [{ kind: "recovered", name: recoveryName }] })
+    append({ entries: [{ kind: "recovered", ...recovery }] })
     log.flush()
     store.save({ ...EMPTY_MANIFEST, root, chain, opened: plan.number, live: [plan] })
   } finally {
@@ -139,27 +138,6 @@ export const writeEpoch = (
 }
 /** The number of queued bytes at which the WAL is flushed. */
 const WRITE_BYTES = 1_048_576
-
-/**
- * Writes an epoch that starts from the snapshot in a backup.
- *
- * @param epoch its recovery is named after the first bytes of `nameBytes`
- */
-export const writeRestoredEpoch = (
-  directory: string,
-  {
-    nameBytes,
-    ...epoch
-  }: Omit<RecoveredEpoch, "recoveryName"> & { readonly nameBytes: Uint8Array },
-  saved: SavedState,
-  snapshot: Iterable<Uint8Array>
-): void => {
-  const recoveryName = toHex(nameBytes.subarray(0, RECOVERY_NAME_BYTES))
-  writeEpoch(directory, { ...epoch, recoveryName }, (append) => {
-    for (const record of buildRestoreWal(saved, snapshot)) append(record)
-    return { root: epoch.plan, chain: [] }
-  })
-}
 
 /**
  * Opens a data directory, which stays locked until the disk is closed.

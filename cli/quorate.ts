@@ -1,5 +1,6 @@
 /** The `quorate` command and its subcommands. */
 import * as Command from "effect/cli/Command"
+import { BACKUP } from "./backup.ts"
 import { BENCH } from "./bench.ts"
 import { CLUSTER_COMMANDS } from "./cluster.ts"
 import { DIAGRAM } from "./diagram.ts"
@@ -19,6 +20,7 @@ export const QUORATE = Command.make("quorate").pipe(
     ...CLUSTER_COMMANDS,
     KEYGEN,
     BENCH,
+    BACKUP,
     RECOVER,
     DIAGRAM,
     makeDebugCommand("quorate")

@@ -7,22 +7,18 @@ import { readFileSync, writeFileSync } from "node:fs"
 import { basename, dirname } from "node:path"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
-import { bytesEqual } from "../src/base/bytes.ts"
-import { sha256 } from "../src/base/sha256.ts"
 import type { GroupConfig } from "../src/group/Group.ts"
-import { toGroupConfig } from "../src/group/groupPlan.ts"
-import * as Backup from "../src/platform-node/Backup.ts"
 import { findMemberKey } from "../src/platform-node/dataDirectory.ts"
 import { openDirectory } from "../src/platform-node/files/fileDisk.ts"
-import { readJson, readKeyFile } from "../src/platform-node/files/readText.ts"
+import { readJson } from "../src/platform-node/files/readText.ts"
 import { QUARANTINED_EPOCHS_DIR } from "../src/runtime/host/epochStore.ts"
-import { peekSnapshot } from "../src/server/membership/recovery.ts"
 import { KEY_FILE } from "../src/server/wal/scan.ts"
-import { encodeState } from "../src/state/stateCodec.ts"
-import { createDataDirectory, parsePlan, writeRestoredEpoch } from "./epochDirectory.ts"
+import { parseAddresses } from "./cluster.ts"
+import { createDataDirectory } from "./epochDirectory.ts"
 import { recoverMember } from "./recoverMember.ts"
-import { ADDRESS_FLAG, recoverSurvivor, SURVIVOR_HELP, type Survivor } from "./recoverSurvivor.ts"
-import { toHandler } from "./shared/command.ts"
+import { recoverSurvivor, SURVIVOR_HELP, type Survivor } from "./recoverSurvivor.ts"
+import { type RestoreOptions, restoreCluster, restoreMember } from "./restore.ts"
+import { type Output, toHandler } from "./shared/command.ts"
 import { CommandError, UsageError } from "./shared/errors.ts"
 import { optional, stringFlag } from "./shared/flags.ts"
 import { withHelp } from "./shared/help.ts"
@@ -43,36 +39,64 @@ export const RECOVER = Command.make(
         Flag.withDescription("With --group, the member's node ID")
       )
     ),
-    address: ADDRESS_FLAG
+    address: optional(
+      stringFlag(
+        "address",
+        "HOST:PORT",
+        "The survivor's new address (default: its old one), or a restored cluster's addresses"
+      )
+    ),
+    time: optional(
+      stringFlag("time", "TIME", "With --backup, the time of the restore in UTC (default: now)")
+    )
   },
-  toHandler(({ dataDir, backup, out, group: file, id, address }) => {
-    if ((dataDir === undefined) === (backup === undefined))
+  toHandler(({ dataDir, backup, out, group: file, id, address, time }) => {
+    const member = toMember(file, id)
+    if (backup !== undefined && dataDir === undefined)
+      return restore({ file: backup, out, time }, member, address)
+    if (backup !== undefined || dataDir === undefined)
       throw new UsageError("expected either --data-dir or --backup")
-    if (dataDir !== undefined && file === undefined && id === undefined)
-      return recoverMember({ dataDir, out, address })
-    if (file === undefined || id === undefined) throw new UsageError("expected --group and --id")
-    const stdout = createDataDirectory(out, (staging) => {
-      const member = { id, group: readJson(file) as GroupConfig }
-      return dataDir === undefined
-        ? Backup.consume(backup!, (opened) => restoreBackup(backup!, opened, member, staging, out))
-        : recover({ ...member, directory: dataDir, address }, staging, out)
-    })
+    if (time !== undefined) throw new UsageError("--time requires --backup")
+    if (member === undefined) return recoverMember({ dataDir, out, address })
+    const stdout = createDataDirectory(out, (staging) =>
+      recover({ ...readMember(member), directory: dataDir, address }, staging, out)
+    )
     return { stdout }
   })
 ).pipe(
   withHelp({
-    summary: "Recover a group after permanent quorum loss.",
+    summary: "Recover a group after permanent quorum loss, or restore a backup.",
     details: `${SURVIVOR_HELP}
 
-With --backup instead of --data-dir, fills the data directory of one member of a new group. Create
-that group with "quorate keygen", and run this command for each member.`,
+With --backup instead of --data-dir, restores a file from "quorate backup":
+
+- With --address, creates a new cluster. One address is enough if it tolerates only crashes,
+  and the other nodes then join with empty directories. For several addresses, separated by
+  commas, --out receives the data directories data-1, data-2 and so on.
+- With --group and --id, fills the data directory of one member of a new group from
+  "quorate keygen". Run the command for each member, with the same --time.`,
     examples: [
       "quorate recover --data-dir data-2 --out recovered",
       "quorate recover --data-dir data-2 --group group.json --id 2 --out recovered",
-      "quorate recover --backup ledger.backup --group group.json --id 1 --out data-1"
+      "quorate recover --backup monday.backup --address 10.0.0.1:7100 --out data-1",
+      "quorate recover --backup monday.backup --group group.json --id 1 --out data-1 --time TIME"
     ]
   })
 )
+
+/** The flags that select a member of a group with a group file. */
+interface MemberFlags {
+  readonly file: string
+  readonly id: number
+}
+
+const toMember = (file: string | undefined, id: number | undefined): MemberFlags | undefined => {
+  if (file !== undefined && id !== undefined) return { file, id }
+  if (file === undefined && id === undefined) return undefined
+  throw new UsageError("expected --group and --id")
+}
+
+const readMember = ({ file, id }: MemberFlags) => ({ id, group: readJson(file) as GroupConfig })
 
 const recover = (survivor: Survivor, staging: string, out: string): string => {
   const { group, highestId, report } = recoverSurvivor(survivor, staging)
@@ -90,53 +114,26 @@ Give clients the new group file, then add new members with IDs above ${highestId
 `
 }
 
-/** Writes the data directory of one member of a new group that starts from a backup. */
-const restoreBackup = (
-  file: string,
-  { header: backup, state }: Backup.OpenedBackup<Backup.SavedState>,
-  { id, group }: Pick<Survivor, "id" | "group">,
-  staging: string,
-  out: string
-): string => {
-  if (backup.service === undefined)
-    throw new CommandError(
-      `${file} is a backup of a replicated service; see quorate-replicated restore --help`
-    )
-  const before = parsePlan(group)
-  const { name, digest } = before.group
-  if (before.system.rank(id) < 0)
-    throw new CommandError(
-      `unknown node ${id} in group "${name}": expected one of ${before.system.members.join(", ")}`
-    )
-  const [expected, keyFile] = [before.group.keys.get(id), findMemberKey(out)]
-  if (expected !== undefined && !(keyFile && bytesEqual(readKeyFile(keyFile).publicKey, expected)))
-    throw new CommandError(
-      `${out} does not hold the key of node ${id}; ` +
-        'create a new group with "quorate keygen", and pass each of its directories to --out'
-    )
-  const { replyCache, taken } = peekSnapshot(state)
-  function* pieces(): Generator<Uint8Array, void> {
-    yield* taken.splice(0)
-    // `yield*` would close the file if the consumer throws, before its checksum has been verified.
-    for (let next = state.next(); next.done !== true; next = state.next()) yield next.value
+const restore = (
+  options: RestoreOptions,
+  member: MemberFlags | undefined,
+  address: string | undefined
+): Output => {
+  const { out } = options
+  if (member === undefined && address !== undefined) {
+    const addresses = parseAddresses(address, "--address")
+    const fill = (staging: string) => restoreCluster(options, addresses, staging)
+    return { stdout: createDataDirectory(out, fill) }
   }
-  // The new epoch must be numbered above every epoch that had ended when the backup was taken.
-  const epoch = Math.max(before.number, replyCache.lastEndedEpoch) + 1
-  const plan = parsePlan({ ...group, epoch })
-  // The recovery's name is derived from the inputs, so that every member computes the same name.
-  const inputs = encodeState([backup.index, replyCache.data, digest])
-  const restored = { id, plan, nameBytes: sha256(inputs) }
-  writeRestoredEpoch(staging, restored, backup, pieces())
-  writeJson(`${out}.json`, toGroupConfig(plan))
-  return `Restored node ${id} of group "${name}" from the backup.
-Applied: ${backup.lane} 1 to ${backup.index}
-
-Create every member's data directory from the same backup and group file.
-Warning: never restart the old members, because clients could not tell the two groups apart.
-
-${formatStartHint(id, out)}
-Give clients the new group file.
-`
+  if (member === undefined || address !== undefined)
+    throw new UsageError("expected either --address, or --group and --id")
+  const report = createDataDirectory(out, (staging) => {
+    const { group, report } = restoreMember(options, readMember(member), staging)
+    writeJson(`${out}.json`, group)
+    return report
+  })
+  const hint = formatStartHint(member.id, out)
+  return { stdout: `${report}\n${hint}\nGive clients the new group file.\n` }
 }
 
 const formatStartHint = (id: number, out: string): string =>

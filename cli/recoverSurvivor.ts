@@ -28,12 +28,7 @@ import {
   writeEpoch
 } from "./epochDirectory.ts"
 import { CommandError } from "./shared/errors.ts"
-import { optional, stringFlag } from "./shared/flags.ts"
 import { SurvivorWal } from "./survivorWal.ts"
-
-export const ADDRESS_FLAG = optional(
-  stringFlag("address", "HOST:PORT", "The survivor's new address (default: its old address)")
-)
 
 export const SURVIVOR_HELP = `\
 If a majority of the members can still start from their data directories, start them
@@ -103,8 +98,12 @@ export const recoverSurvivor = (survivor: Survivor, out: string): Recovered => {
       )
     const source = open(last)
     let applied: ReadonlyArray<AppliedIndex> = []
-    const recoveryName = toHex(randomBytes(RECOVERY_NAME_BYTES))
-    writeEpoch(out, { id, plan, recoveryName }, (append) => {
+    const recovery = {
+      name: toHex(randomBytes(RECOVERY_NAME_BYTES)),
+      timeMs: Date.now(),
+      service: ""
+    }
+    writeEpoch(out, { id, plan, recovery }, (append) => {
       applied = buildRecoveryWal(source.replay, append)
       const index = Math.max(0, ...applied.map((it) => it.index))
       const states = [makeStateInfo({ index })]

@@ -13,7 +13,7 @@ import { formatOwner } from "../src/runtime/host/epochRuntime.ts"
 import type { WalRecord } from "../src/server/engine/types/walRecord.ts"
 import type { AppliedIndex } from "../src/server/membership/recovery.ts"
 import { replayWal } from "../src/server/replicaCore.ts"
-import { decodeDecisions } from "../src/server/wal/recordCodec.ts"
+import { findEntries } from "../src/server/wal/recordCodec.ts"
 import { salvageWal } from "../src/server/wal/salvage.ts"
 import type { Wal } from "../src/server/wal/wal.ts"
 import type { LaneKey } from "../src/wire/messages/laneKey.ts"
@@ -30,7 +30,7 @@ export class SurvivorWal {
   /** @param disk the log's directory, on which writes must be disabled */
   constructor(disk: Disk, id: NodeId, group: string) {
     const salvaged = salvageWal(disk, formatOwner(id, group))
-    salvaged?.readDiscarded((record) => this.recordDecisions(decodeDecisions(record)))
+    salvaged?.readDiscarded((record) => this.recordDecisions(findEntries(record, "decided")))
     this.corruption = salvaged && formatCause(salvaged.corruption)
     const intact = salvaged === undefined ? disk : salvaged.prefix
     this.log = intact && openWal(intact, id, group)

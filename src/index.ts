@@ -62,15 +62,16 @@ export type { Protocol } from "./protocol/protocol.ts"
 /** Per-client FIFO ordering for handlers that return Effects, which otherwise run concurrently. */
 export * as Sequential from "./protocol/Sequential.ts"
 /**
- * The interface for state machine replication. You define a deterministic
- * {@link StateMachine.StateMachine}, and Paxos, PBFT or Heterogeneous Paxos executes the same
- * operations on it, in the same order, on every replica. Clients use
- * {@link StateMachine.encodeOperation} and {@link StateMachine.decodeResult} to call it.
+ * Replicated services. {@link StateMachine.make} takes one function for each method of a Protobuf
+ * service, and Multi-Paxos, PBFT or Heterogeneous Paxos executes the same calls in the same order
+ * on every replica. Call it with {@link StateMachine.client}, or serve it to standard clients with
+ * {@link StateMachine.routes}.
  *
  * @source Schneider, Implementing Fault-Tolerant Services Using the State Machine Approach, 1990
  */
 export * as StateMachine from "./protocol/StateMachine.ts"
 export type { ReadOnly } from "./protocol/stateful.ts"
+export type { MethodError } from "./protocol/stateMachine/encoding.ts"
 export { subprotocol } from "./protocol/subprotocol.ts"
 export type { Subprotocol } from "./protocol/subprotocolTypes.ts"
 /**

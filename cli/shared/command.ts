@@ -3,10 +3,9 @@ import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import { CommandError, failIfInterrupted, UsageError } from "./errors.ts"
 
-/** The text that a successful command prints. Each stream's text ends with a newline. */
+/** The text that a successful command prints. It ends with a newline. */
 export interface Output {
   readonly stdout?: string
-  readonly stderr?: string
 }
 
 /**
@@ -25,12 +24,7 @@ export const toHandler =
           ? Effect.fail(error)
           : Effect.die(error)
       ),
-      Effect.flatMap(print),
+      // `Console` appends the final newline.
+      Effect.flatMap(({ stdout }) => (stdout ? Console.log(stdout.slice(0, -1)) : Effect.void)),
       failIfInterrupted
     )
-
-const print = Effect.fnUntraced(function* ({ stdout, stderr }: Output) {
-  // `Console` appends the final newline.
-  if (stdout) yield* Console.log(stdout.slice(0, -1))
-  if (stderr) yield* Console.error(stderr.slice(0, -1))
-})

@@ -5,7 +5,7 @@ import * as Layer from "effect/Layer"
 import { Cluster, NodeGroup } from "quorate/platform-node"
 import { booleanFlag, optional, stringFlag, tlsFlag } from "./flags.ts"
 
-const GroupFlag = GlobalFlag.Setting("group")({
+export const GroupFlag = GlobalFlag.Setting("group")({
   flag: optional(
     stringFlag("group", "FILE", "The group file (default: group.json, unless QUORATE_NODES is set)")
   )

@@ -382,7 +382,7 @@ export const LIMITS = {
   /**
    * The size of a snapshot's chunks, each of which has its own digest. A change to the state
    * requires rehashing one or two chunks. All members must use the same value, because snapshot
-   * digests depend on it. PBFT backups require the default.
+   * digests depend on it.
    */
   fetchChunkBytes: 32_768,
   /** The number of bytes that one state transfer request asks for. */

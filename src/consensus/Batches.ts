@@ -7,13 +7,13 @@ import type { DescMessage, MessageShape } from "@bufbuild/protobuf"
 import type { Command, Operation } from "../../gen/quorate/v1/application_pb.ts"
 import { sha256 } from "../base/sha256.ts"
 import { getCodec } from "../protocol/codec.ts"
+import type { StateMachine } from "../protocol/StateMachine.ts"
 import type { Verified } from "../protocol/verified.ts"
 import type { CallId } from "../server/engine/types/directive.ts"
 import { SIGNATURE_BYTES_MAX } from "../wire/merkleBatch.ts"
 import { decodeLane, isStopSignSession } from "../wire/messages/laneKey.ts"
 import type { SignedRequest } from "../wire/messages/signedMessage.ts"
 import { takePrefix } from "./batchPrefix.ts"
-import { type OperationValidator, validateOperation } from "./Replication.ts"
 
 export {
   assessLag,
@@ -89,18 +89,18 @@ const getBatchedSize = ({ body, signature }: SignedRequest): number =>
  * Validates a signed request before it is proposed. A request that cannot fit in any batch is
  * rejected, because it would block all later requests.
  *
- * @param stateMachine supplies the operation's schema and the `validate` function
+ * @param stateMachine the state machine, whose `validate` checks each operation
  * @param call the decoded operation and its signed form
  * @param bytes the maximum size of a batch
  * @returns an error message to reject the request, or `undefined` to accept it
  */
-export const validateRequest = <Op extends DescMessage>(
-  stateMachine: OperationValidator<Op>,
+export const validateRequest = (
+  stateMachine: StateMachine,
   call: { readonly message: Pick<Operation, "content">; readonly proof: SignedRequest },
   bytes: number
 ): string | undefined =>
   getBatchedSize(call.proof) <= bytes
-    ? validateOperation(stateMachine, call.message)
+    ? stateMachine.validate(call.message)
     : `operation is too large to fit in a message: ${call.message.content.length} bytes`
 
 /**
@@ -139,7 +139,9 @@ function* excludeProposed<Call extends { readonly proof: SignedRequest }>(
  * {@link isWithinClockSkew} to preserve liveness, and would then adopt `NaN` as cluster time.
  */
 export const isWellFormed = ({ requests, timeMs }: Batch, countMax: number): boolean =>
-  requests.length <= countMax && Number.isFinite(timeMs)
+  requests.length <= countMax && Math.abs(timeMs) <= TIME_MS_MAX
+/** Far enough below the last valid `Date` that the time can run on. */
+const TIME_MS_MAX = 2 ** 52
 
 /**
  * Converts a decided batch to the commands that the `apply` directive accepts.
@@ -167,15 +169,14 @@ export const toCommands = (
 }
 
 /**
- * Returns true if every command passes `Replication.validateOperation`. Check a proposal with it
- * before voting, because a Byzantine leader could otherwise commit an operation that correct nodes
- * would reject from a client.
+ * Returns true if the state machine can interpret every command. Check a proposal with it before
+ * voting, because a Byzantine leader could otherwise commit an operation that halts correct nodes.
  *
- * @param stateMachine supplies the operation's schema and the `validate` function
+ * @param stateMachine the state machine, whose `validate` checks each operation
  * @param commands the result of {@link toCommands}
  */
-export const isValid = <Op extends DescMessage>(
-  stateMachine: OperationValidator<Op>,
+export const isValid = (
+  stateMachine: StateMachine,
   commands: ReadonlyArray<{
     readonly call: Pick<CallId, "session">
     readonly command: Pick<Operation, "content">
@@ -184,8 +185,7 @@ export const isValid = <Op extends DescMessage>(
   commands.every(
     // A stop sign contains no operation to validate.
     ({ call, command }) =>
-      isStopSignSession(decodeLane(call.session)) ||
-      validateOperation(stateMachine, command) === undefined
+      isStopSignSession(decodeLane(call.session)) || stateMachine.validate(command) === undefined
   )
 
 /**

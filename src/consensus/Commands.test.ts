@@ -1,12 +1,13 @@
 import { create, toBinary } from "@bufbuild/protobuf"
 import { describe, expect, it } from "vitest"
 import { ProposalSchema } from "../../gen/paxos/v1/paxos_pb.ts"
+import { Store } from "../../gen/pbft/v1/applications_pb.ts"
 import { CommandSchema, OperationSchema } from "../../gen/quorate/v1/application_pb.ts"
 import { BatchSchema } from "../../gen/quorate/v1/batch_pb.ts"
 import { bytesEqual } from "../base/bytes.ts"
 import { Prng } from "../base/prng.ts"
 import { getCodec } from "../protocol/codec.ts"
-import { encodeOperation } from "../protocol/StateMachine.ts"
+import { encodeCall } from "../protocol/StateMachine.ts"
 import { encodeRecord } from "../server/wal/recordCodec.ts"
 import { encodePhaseMessage } from "../wire/envelope.ts"
 import { takeBatch } from "./Commands.ts"
@@ -44,9 +45,8 @@ describe("large values", () => {
     }
   })
 
-  it("keeps a request unchanged when its caller reuses the result of encodeOperation", () => {
-    const content = new Uint8Array(16_384).fill(7)
-    const operation = encodeOperation({ operation: CommandSchema }, { content })
+  it("keeps a request unchanged when its caller reuses the result of encodeCall", () => {
+    const operation = encodeCall(Store.method.put, { value: "x".repeat(16_384) })
     const request = getCodec(OperationSchema).encode(operation)
     const before = request.slice()
     operation.content.fill(0)

@@ -10,7 +10,12 @@
  * clients, which have no key.
  */
 import { bytesEqual, fromHex, NO_BYTES, toHex } from "../base/bytes.ts"
-import { type Caller, LOCAL_CLIENT, UNAUTHENTICATED } from "../server/engine/calls/sessions.ts"
+import {
+  ANONYMOUS_CLIENTS,
+  type Caller,
+  LOCAL_CLIENT,
+  UNAUTHENTICATED
+} from "../server/engine/calls/sessions.ts"
 import type { ParsedGroup } from "./groupConfig.ts"
 
 const LOOPBACK = /^(https:\/\/)?(localhost|127(\.[0-9]{1,3}){3}|\[::1\]):[0-9]+$/i
@@ -61,7 +66,10 @@ export const getCaller = (
   name: string,
   selfKey: Uint8Array = NO_BYTES
 ): Caller => {
-  if (security === "plaintext") return UNAUTHENTICATED
+  if (security === "plaintext")
+    return name.startsWith(ANONYMOUS_CLIENTS)
+      ? { key: NO_BYTES, isOperator: false }
+      : UNAUTHENTICATED
   const key = name === LOCAL_CLIENT ? selfKey : (fromHex(name) ?? NO_BYTES)
   const hex = toHex(key)
   const trusted = faults === "crash" && isMember(keys, key)

@@ -1,9 +1,8 @@
 /**
- * Reads and writes backup files. A backup contains a group's application state and cached replies
- * as of one index in its replicated log. `quorate recover` creates a new group from a backup.
+ * The format of backup files, which `saveBackup` writes and `quorate recover` reads.
  *
- * A file consists of a one-line JSON header, the snapshot, and a SHA-256 checksum of both. Files
- * can be streamed in either direction, so memory use need not depend on the size of the state.
+ * A file consists of a one-line JSON header, a snapshot of the state, and a SHA-256 checksum of
+ * both. Files are streamed in either direction, so memory use does not depend on the state's size.
  */
 import { createHash, randomBytes } from "node:crypto"
 import {
@@ -18,12 +17,25 @@ import {
   writeSync
 } from "node:fs"
 import { dirname } from "node:path"
-import { concatBytes, NO_BYTES } from "../base/bytes.ts"
+import { NO_BYTES } from "../base/bytes.ts"
+import type { FaultModel } from "../quorum/FaultModel.ts"
 import type { SavedState } from "../server/membership/recovery.ts"
 import { syncDirectory } from "./files/fileDisk.ts"
 import { getSystemErrorCode } from "./files/systemError.ts"
 
-export type { SavedState } from "../server/membership/recovery.ts"
+/** The first line of a backup. */
+export interface BackupHeader extends SavedState {
+  /** A random string that identifies the backup. */
+  readonly id: string
+  /** When the backup began, by the clock of the machine that took it. */
+  readonly timeMs: number
+  /** The settings with which a cluster is restored. */
+  readonly group: {
+    readonly name: string
+    readonly faults: FaultModel
+    readonly stateBytesMax: number
+  }
+}
 
 const STANDARD_OUTPUT = 1
 
@@ -35,7 +47,7 @@ const STANDARD_OUTPUT = 1
 export class AtomicFileWriter {
   private readonly fd: number
   /** The file to replace on commit. Absent for a pipe or a device. */
-  readonly target: string | undefined
+  private readonly target: string | undefined
   /**
    * The path being written. A temporary file has a random name, because two backups to the same
    * destination may run at once.
@@ -69,7 +81,7 @@ export class AtomicFileWriter {
     }
   }
 
-  /** Appends the checksum of everything written so far, which {@link readChecksummed} verifies. */
+  /** Appends the checksum of everything written so far, which {@link openBackup} verifies. */
   appendChecksum(): void {
     this.write(`${this.digest.copy().digest("hex")}\n`)
   }
@@ -100,46 +112,9 @@ export class AtomicFileWriter {
 }
 const PIPE_RETRY_MS = 5
 
-/**
- * Atomically writes `parts` to a file, followed by their checksum.
- * @returns the result of {@link AtomicFileWriter.commit}
- */
-export const writeFile = (file: string, parts: Iterable<string | Uint8Array>): boolean => {
-  const writer = new AtomicFileWriter(file)
-  try {
-    for (const part of parts) writer.write(part)
-    writer.appendChecksum()
-    return writer.commit()
-  } catch (error) {
-    writer.abort()
-    throw error
-  }
-}
-
-/**
- * Writes a backup from a snapshot that arrives in chunks. If the snapshot or the write fails, an
- * existing file is unchanged, and a pipe receives no checksum.
- * @returns the result of {@link AtomicFileWriter.commit}
- */
-export const writeStream = async (
-  file: string,
-  header: object,
-  state: AsyncIterable<Uint8Array> | Iterable<Uint8Array>
-): Promise<boolean> => {
-  const writer = new AtomicFileWriter(file)
-  try {
-    writer.write(encodeHeader(header))
-    for await (const piece of state) writer.write(piece)
-    writer.appendChecksum()
-    return writer.commit()
-  } catch (error) {
-    writer.abort()
-    throw error
-  }
-}
 /** The format version in the first line of a backup. A file with any other version is rejected. */
 const FORMAT_VERSION = 1
-export const encodeHeader = (header: object): string =>
+export const encodeHeader = (header: BackupHeader): string =>
   `${JSON.stringify({ format: FORMAT_VERSION, ...header })}\n`
 
 const READ_BYTES = 1_048_576
@@ -152,7 +127,7 @@ const CORRUPT_MESSAGE = "the file is corrupt or is not a backup; use a different
  * {@link AtomicFileWriter.appendChecksum}.
  * @throws Error after the last chunk if the checksum does not match
  */
-export function* readChecksummed(file: string): Generator<Uint8Array, void> {
+function* readChecksummed(file: string): Generator<Uint8Array, void> {
   const fd = openSync(file, "r")
   try {
     const digest = createHash("sha256")
@@ -176,62 +151,39 @@ export function* readChecksummed(file: string): Generator<Uint8Array, void> {
   }
 }
 
-/** A backup's header, and its snapshot as a stream that can be consumed once. */
-export interface OpenedBackup<A> {
-  readonly header: A
-  /** The snapshot's chunks. Iteration throws after the last chunk if the file is corrupt. */
-  readonly state: Generator<Uint8Array, void>
+/** A backup whose checksum is correct. */
+export interface OpenedBackup {
+  readonly header: BackupHeader
+  /** Streams the snapshot. It throws after the last chunk if the file has become corrupt. */
+  readonly readState: () => Generator<Uint8Array, void>
 }
 
 /**
- * Reads a backup's header, and leaves the snapshot to be streamed.
- * @throws Error if the file is not a backup or has an unsupported format version
+ * Verifies a backup, and reads its header. The checksum comes first, because a corrupt length in
+ * the snapshot could make its reader buffer the whole file.
+ * @throws Error if the file is corrupt, is not a backup or has an unsupported format version
  */
-export const open = <A = SavedState>(file: string): OpenedBackup<A> => {
-  const pieces = readChecksummed(file)
-  let first: Uint8Array = NO_BYTES
-  let end = -1
-  while (end < 0) {
-    const { done, value } = pieces.next()
-    if (done === true) throw new Error(CORRUPT_MESSAGE)
-    first = concatBytes(first, value)
-    end = first.indexOf(LINE_END)
-  }
-  const { format, ...header } = parseHeader(first.subarray(0, end)) ?? {}
+export const openBackup = (file: string): OpenedBackup => {
+  if (!statSync(file).isFile()) throw new Error("expected a regular file")
+  let first: Uint8Array | undefined
+  for (const piece of readChecksummed(file)) first ??= piece
+  const headerBytes = (first ?? NO_BYTES).indexOf(LINE_END) + 1
+  const { format, ...header } = JSON.parse(
+    new TextDecoder().decode(first?.subarray(0, headerBytes))
+  )
   if (format !== FORMAT_VERSION) {
-    pieces.return()
-    if (format === undefined) throw new Error(CORRUPT_MESSAGE)
     const hint = "use the version of Quorate that wrote it"
     throw new Error(
       `unsupported backup format version ${format} (expected ${FORMAT_VERSION}); ${hint}`
     )
   }
-  function* state(): Generator<Uint8Array, void> {
-    yield first.subarray(end + 1)
-    yield* pieces
+  function* readState(): Generator<Uint8Array, void> {
+    let skippedBytes = headerBytes
+    for (const piece of readChecksummed(file)) {
+      yield piece.subarray(skippedBytes)
+      skippedBytes = 0
+    }
   }
-  return { header, state: state() }
+  return { header, readState }
 }
 const LINE_END = 10
-
-const parseHeader = (line: Uint8Array) => {
-  try {
-    return JSON.parse(Buffer.from(line).toString())
-  } catch {
-    return undefined
-  }
-}
-
-/**
- * Passes an opened backup to `use`. Corruption can make `use` throw any error, so in that case the
- * rest of the file is read, and a wrong checksum is reported instead.
- */
-export const consume = <A>(file: string, use: (backup: OpenedBackup<SavedState>) => A): A => {
-  const backup = open(file)
-  try {
-    return use(backup)
-  } catch (error) {
-    for (const _ of backup.state);
-    throw error
-  }
-}

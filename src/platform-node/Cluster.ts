@@ -49,7 +49,6 @@ import { ClusterPorts, type ClusterSettings, makeTemplate, parseNodes } from "./
 import {
   deriveOperatorSeed,
   dialWithTls,
-  isClientKey,
   makeSecretTls,
   parseClientKey
 } from "./cluster/sharedSecret.ts"
@@ -309,7 +308,8 @@ const FOLLOW_MS = { min: 250, max: 5_000 }
  * client stays with the cluster that it finds first, even if the addresses later lead to another.
  *
  * With `QUORATE_SECRET`, the client is an operator (`call.isOperator`). Give other clients
- * `QUORATE_CLIENT_KEY` instead, which `quorate client-key` prints.
+ * `QUORATE_CLIENT_KEY` instead, which `quorate client-key` prints. Processes with the same variable
+ * have the same `call.clientKey`, so they share their idempotency keys.
  *
  * The layer fails with `GroupConfigError` unless it finds the cluster within 10 seconds.
  *
@@ -329,7 +329,6 @@ export const layerClient = (
       const ports = yield* ClusterPorts
       const signer = yield* tryEnvironment(() => {
         if (options.key !== undefined) return readKeyFile(options.key)
-        if (isClientKey(key ?? "")) return undefined
         return ports.makeSigner(deriveOperatorSeed(dial?.shared))
       })
       const endpoints = {

@@ -16,7 +16,7 @@
  *
  * - Metrics.ts serves metrics, health checks and the debug report (debugPage.ts), which
  *   `quorate debug` fetches.
- * - Backup.ts reads and writes backup files.
+ * - saveBackup.ts takes backups, in the format of Backup.ts.
  *
  * Three modules integrate Quorate with other servers:
  *

@@ -1,123 +1,104 @@
-/** Downloads a snapshot from nodes that may be Byzantine, and writes it to a backup file. */
-import type * as Cause from "effect/Cause"
+/** Backs up any replicated service. protocol/stateMachine/backup.ts is the replicas' side. */
+import { randomUUID } from "node:crypto"
+import { crc32 } from "node:zlib"
+import * as Clock from "effect/Clock"
 import * as Data from "effect/Data"
+import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
-import * as Stream from "effect/Stream"
-import type { NodeId } from "../base/NodeId.ts"
+import { Backup } from "../../gen/quorate/v1/application_pb.ts"
+import type { CallError } from "../client/effect/CallError.ts"
 import { Group } from "../group/Group.ts"
-import { SnapshotAssembler } from "../state/blobStream.ts"
+import { type Consensus, client, MATCHING, readStale } from "../protocol/stateMachine/client.ts"
+import { encodeCall, type MethodError, toMethodError } from "../protocol/stateMachine/encoding.ts"
 import { AtomicFileWriter, encodeHeader } from "./Backup.ts"
 import { formatSystemError, getSystemErrorHint } from "./files/systemError.ts"
 
-/** The error for a backup that cannot be written. Downloading it again would not help. */
-class BackupWriteError extends Data.TaggedError("BackupWriteError")<{ readonly message: string }> {}
+class BackupError extends Data.TaggedError("BackupError")<{ readonly message: string }> {}
 
-/** The error for a downloaded snapshot that does not match the digest that a quorum agreed on. */
-class DigestMismatchError extends Data.TaggedError("DigestMismatchError")<{
-  readonly message: string
-}> {}
+/** Covers a change of leader. */
+const TIMEOUT_MS = 30_000
 
 /**
- * The two errors above, as callers see them. Callers distinguish them by `_tag`.
- * @inline
- */
-type BackupError =
-  | (Error & { readonly _tag: "BackupWriteError" })
-  | (Error & { readonly _tag: "DigestMismatchError" })
-
-/** @inline */
-interface SnapshotToSave {
-  /** The full Protobuf name of the protocol's service. */
-  readonly service: string
-  /** The state machine's lane. */
-  readonly lane: string
-  /** The last index that the snapshot includes. */
-  readonly index: number
-  /** The snapshot's digest, for which a correct node must have vouched. */
-  readonly digest: Uint8Array
-  /** The snapshot's size in bytes. */
-  readonly length: number
-}
-
-/** Downloads have a timeout, because a Byzantine replica could stall a client indefinitely. */
-const TIMEOUT_SECONDS_MIN = 30
-const BYTES_PER_SECOND_MIN = 100_000
-
-/**
- * Downloads a protocol's snapshot to a file, which `quorate recover --backup` can restore. Every
- * chunk is verified against the snapshot's digest and taken from the first node that delivers it,
- * so a Byzantine node can neither alter nor delay the backup. The file is readable only by its
- * owner, and replaces an existing file only once it is complete and durable.
+ * Streams the state of a replicated service to a file, which `quorate recover --backup` restores.
+ * The file contains every write that was acknowledged before the call, and a correct replica
+ * vouches for each of its chunks. It is readable only by its owner, and replaces an existing file
+ * only once it is complete and durable. The client must be an operator.
  *
- * The Effect fails with `BackupWriteError` if the file cannot be written. If the download fails at
- * every node, it fails with the error of a stream, `DigestMismatchError` or `TimeoutError`, and
- * may be retried with a newer snapshot.
+ * The Effect fails with `ConnectError` if it is not, with `CallError` if the group has no quorum,
+ * and with `BackupError` if the file cannot be written or the download ends early.
  *
  * @param file the destination path, or `"-"` for standard output
- * @param snapshot identifies the snapshot
- * @param download streams the result of `Replication.toDownloadParts` from one node
- * @returns the snapshot's `index` and its size in `bytes`. `isFile` is false if the destination is
- * standard output, a pipe or a device.
+ * @param consensus the protocol that the replicas run, such as `Paxos`
+ * @param options the `timeout` of each step, such as fetching one chunk; 30 seconds by default
+ * @returns the last `index` of the log that the backup includes, and the state's size in `bytes`.
+ * `isFile` is false if the destination is standard output, a pipe or a device.
  */
-export const saveBackup = <E extends Error, R>(
+export const saveBackup = <Self>(
   file: string,
-  snapshot: SnapshotToSave,
-  download: (node: NodeId) => Stream.Stream<Uint8Array, E, R>
+  consensus: Consensus<Self>,
+  options: { readonly timeout?: Duration.Input } = {}
 ): Effect.Effect<
   { index: number; bytes: number; isFile: boolean },
-  E | Cause.TimeoutError | BackupError,
-  R | Group
+  CallError | MethodError | (Error & { readonly _tag: "BackupError" }),
+  Self | Group
 > =>
   Effect.gen(function* () {
-    const { members } = (yield* Group).system
-    const { service, lane, index, length: bytes } = snapshot
-    const toWriteError = (error: unknown) =>
-      new BackupWriteError({
-        message: `${file}: ${formatSystemError(error)}; ${getSystemErrorHint(error)}`
+    const { timeout = TIMEOUT_MS } = options
+    const tryFile = <A>(run: () => A) =>
+      Effect.try({
+        try: run,
+        catch: (error) =>
+          new BackupError({
+            message: `${file}: ${formatSystemError(error)}; ${getSystemErrorHint(error)}`
+          })
       })
-    // Open the file at the first verified chunk, so that earlier retries write nothing to a pipe.
-    let writer: AtomicFileWriter | undefined
-    let writeError: BackupWriteError | undefined
-    yield* Effect.addFinalizer(() => Effect.sync(() => writer?.abort()))
-    const assembler = new SnapshotAssembler(snapshot, (chunk) => {
-      try {
-        if (writer === undefined) {
-          writer = new AtomicFileWriter(file)
-          writer.write(encodeHeader({ service, lane, index }))
-        }
-        writer.write(chunk)
-      } catch (error) {
-        writeError ??= toWriteError(error)
-      }
-    })
-    const isOver = () => assembler.isComplete || writeError !== undefined
-    const seconds = TIMEOUT_SECONDS_MIN + Math.ceil(bytes / BYTES_PER_SECOND_MIN)
-    const downloadFrom = Effect.fnUntraced(function* (node: NodeId) {
-      const accept = assembler.addSource()
-      yield* download(node).pipe(
-        Stream.takeWhile((part) => accept(part) && !isOver()),
-        Stream.runDrain,
-        Effect.timeout(`${seconds} seconds`)
-      )
-      if (!isOver())
-        yield* new DigestMismatchError({
-          message: `snapshot digest mismatch: node ${node} sent data that the quorum did not offer`
-        })
-    })
-    // Download from all replicas concurrently. If the client tried one at a time, the correct
-    // replicas could replace their snapshots while it was waiting for an unresponsive replica.
-    yield* Effect.raceAll(members.map((node) => downloadFrom(node))).pipe(
-      // A pipe cannot be rewound, so the download cannot start over.
-      Effect.mapError((error) =>
-        writer !== undefined && writer.target === undefined
-          ? new BackupWriteError({ message: `backup is incomplete: ${error.message}; try again` })
-          : error
-      )
+    const writer = yield* Effect.acquireRelease(
+      tryFile(() => new AtomicFileWriter(file)),
+      (opened) => Effect.sync(() => opened.abort())
     )
-    if (writeError !== undefined) return yield* writeError
-    const commit = (): boolean => {
-      writer!.appendChecksum()
-      return writer!.commit()
+    const id = randomUUID()
+    const timeMs = yield* Clock.currentTimeMillis
+    yield* prepare(consensus, id, timeout)
+    const { mark, fetch } = client(Backup, consensus, { stale: true, timeout })
+    const { lane, index } = yield* mark({ id })
+    const { name, faults, stateBytesMax } = yield* Group
+    const service = consensus.descriptor.typeName
+    const header = { id, timeMs, service, lane, index, group: { name, faults, stateBytesMax } }
+    yield* tryFile(() => writer.write(encodeHeader(header)))
+    let [bytes, expected] = [0, 0]
+    for (let number = 1; ; number++) {
+      const { content, checksum } = yield* Effect.mapError(fetch({ id, number }), toDownloadError)
+      expected = crc32(content, expected)
+      if (checksum !== expected) return yield* new BackupError({ message: STATES_DIFFER })
+      if (content.length === 0) break
+      yield* tryFile(() => writer.write(content))
+      bytes += content.length
     }
-    return { index, bytes, isFile: yield* Effect.try({ try: commit, catch: toWriteError }) }
+    yield* tryFile(() => writer.appendChecksum())
+    return { index, bytes, isFile: yield* tryFile(() => writer.commit()) }
   }).pipe(Effect.scoped)
+
+/** Waits for a whole quorum, so that enough correct replicas will capture their state. */
+const prepare = Effect.fnUntraced(function* <Self>(
+  consensus: Consensus<Self>,
+  id: string,
+  timeout: Duration.Input
+) {
+  const { read } = yield* consensus
+  if (read === undefined) {
+    const message = `${consensus.descriptor.typeName} has no "Read" method, which a backup needs`
+    return yield* new BackupError({ message })
+  }
+  const request = encodeCall(Backup.method.prepare, { id })
+  const outcome = yield* readStale(read, request, { timeout }, MATCHING)
+  if (outcome.code !== 0) return yield* Effect.fail(toMethodError(outcome))
+})
+
+const STATES_DIFFER = "the replicas' states differ; check that all nodes run the same version"
+
+const toDownloadError = ({ message }: Error): BackupError =>
+  new BackupError({
+    message:
+      "the replicas no longer serve this backup, as after a restart, a membership change or the " +
+      `start of another backup; try again (${message})`
+  })

@@ -1,6 +1,6 @@
 /** The identity of a client, as a state machine receives it. */
 import type { IncomingCall } from "./context.ts"
-import type { Caller } from "./StateMachine.ts"
+import type { Caller } from "./stateMachine/definition.ts"
 
 export type CallerFields = Pick<IncomingCall, "clientKey" | "isOperator">
 

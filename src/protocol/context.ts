@@ -364,8 +364,8 @@ export interface IncomingCall extends CallIdentity {
   /**
    * Whether the client may perform administrative operations. It is true if the group file lists
    * the client's key under `operators`, or if the client is a member of a crash-tolerant group. It
-   * is always true on plaintext links, which cannot authenticate anyone. It is `undefined` if links
-   * are encrypted and the group file has no `operators`.
+   * is true on plaintext links, which cannot authenticate anyone, but not for a standard client at
+   * this node. It is `undefined` if links are encrypted and the group file has no `operators`.
    */
   readonly isOperator: boolean | undefined
   /**

@@ -18,12 +18,10 @@ import { encodeAscii } from "../base/bytes.ts"
 import { crc32 } from "../base/crc32.ts"
 import { getErrorMessage } from "../base/errorMessage.ts"
 import { DECODING_LIMITS } from "../base/limits.ts"
-import type { NodeId } from "../base/NodeId.ts"
 
 /**
  * Returns an ID for every field and enum value that a message of this type can contain. Nodes
- * exchange the IDs of the operation type to learn what their peers can interpret. See
- * {@link checkPeerSupport}.
+ * exchange the IDs of the operation type to learn what their peers can interpret.
  */
 export const listFieldIds = (schema: DescMessage): Array<number> => {
   const types = new Set<DescMessage | DescEnum>([schema])
@@ -139,6 +137,12 @@ const getGapBytes = (highest: number, index: number): number =>
 
 class UnknownFieldError extends Error {}
 
+/** A callback for `find` would allocate a closure for every field of every operation. */
+const findField = ({ fields }: DescMessage, number: number): DescField | undefined => {
+  for (const field of fields) if (field.number === number) return field
+  return undefined
+}
+
 /** The same limit as in `@bufbuild/protobuf`. */
 const DEPTH_MAX = 100
 
@@ -169,9 +173,9 @@ class Scanner {
     let highestIndexes: Map<DescField, number> | undefined
     let singularsLeft = schema.fields.length
     while (end === "group" || this.isBefore(end)) {
-      const [number, wireType] = this.tag()
+      const { number, wireType } = this.tag()
       if (end === "group" && wireType === WireType.EndGroup) return
-      const field = schema.fields.find((candidate) => candidate.number === number)
+      const field = findField(schema, number)
       // Unknown and repeated singular fields need no memory, but take as long as elements.
       const isSingular = field?.fieldKind !== "list" && field?.fieldKind !== "map"
       if (isSingular && --singularsLeft < 0) this.countElement(0)
@@ -200,7 +204,7 @@ class Scanner {
     let index = -1
     for (let end = this.blockEnd(), fields = 0; this.isBefore(end); ) {
       if (++fields > 2) this.countElement(0)
-      const [number, inner] = this.tag()
+      const { number, wireType: inner } = this.tag()
       if (number === 1)
         index = this.mapKey(expectWireType(field, inner, getScalarWireType(field.mapKey)))
       else if (number === 2) this.value(field, inner, depth)
@@ -260,10 +264,10 @@ class Scanner {
     } else this.reader.skip(wireType)
   }
 
-  private tag(): [number: number, wireType: WireType] {
+  private tag(): { readonly number: number; readonly wireType: WireType } {
     const tag = this.reader.tag()
     if (tag < 8 || (tag & 7) > WireType.Bit32) throw new RangeError("invalid tag")
-    return [tag >>> 3, tag & 7]
+    return { number: tag >>> 3, wireType: tag & 7 }
   }
 
   /** Returns the low 32 bits of a varint. A negative value is too long for `Reader.uint`. */
@@ -334,28 +338,8 @@ const getScalarWireType = (scalar: ScalarType): WireType => {
   }
 }
 
-/**
- * Checks that every node can interpret an operation, so that committing it during a rolling upgrade
- * cannot halt a node that is running an older version.
- *
- * @param schema the operation's type
- * @param operation the encoded operation
- * @param lacking for each other node, the IDs from this node's {@link listFieldIds} that the other
- * node does not know
- * @returns an error message to reject the operation, or `undefined` to accept it
- */
-export const checkPeerSupport = (
-  schema: DescMessage,
-  operation: Uint8Array,
-  lacking: ReadonlyMap<NodeId, ReadonlySet<number>>
-): string | undefined => {
-  for (const [node, ids] of lacking) {
-    const unknown = findUnknown(schema, operation, ids)
-    if (unknown !== undefined) return formatInvalid(`${unknown} on node ${node}`)
-  }
-  return undefined
-}
-
 /** Formats the message that rejects an operation which a replica cannot interpret. */
 export const formatInvalid = (problem: string): string =>
-  `invalid operation: ${problem}; upgrade every replica before using a new field`
+  problem.startsWith("malformed")
+    ? `invalid operation: ${problem}`
+    : `invalid operation: ${problem}; upgrade every replica before using a new field`

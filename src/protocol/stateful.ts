@@ -165,8 +165,7 @@ export type HookForward<M, L extends string> = [L] extends [never]
  * The `stateMachine` declaration of a stateful protocol. Every node executes the commands that the
  * `apply` directive decides, in index order.
  *
- * To write a state machine for the built-in consensus protocols, use `StateMachine.StateMachine`
- * instead.
+ * To replicate a service, use `StateMachine.make` instead, and pass its `spec` here.
  *
  * @source Schneider, Implementing Fault-Tolerant Services Using the State Machine Approach, 1990
  * @inline
@@ -183,9 +182,7 @@ export interface StateMachine<M, L extends string, Cmd extends DescMessage, App,
   /**
    * Executes one command, modifying `state` in place, and returns the reply to the command's call.
    * It must be deterministic. Calls are deduplicated: if a call is decided at two indexes, it
-   * executes once and its client receives the same reply. Throwing a
-   * `StateMachine.OperationRejectedError` fails only the call, whereas any other exception halts
-   * the node.
+   * executes once and its client receives the same reply. An exception halts the node.
    *
    * For asynchronous work, return an Effect. The Effect must not modify `state`, and must succeed
    * with a function that modifies it and returns the reply. Effects run one at a time, each after
@@ -262,17 +259,30 @@ type Combined<State, Vol> = [Vol] extends [never]
  *   state.accepted.get(slot)?.ballot ?? 0
  * ```
  */
-export type ReadOnly<T> = T extends { readonly $typeName: string } | VerifiedMark
+export type ReadOnly<T> = DeepReadOnly<T, { readonly $typeName: string } | VerifiedMark>
+/**
+ * Makes `T` read-only at every depth, but a `Shallow` type only at its top level.
+ * @inline
+ */
+export type DeepReadOnly<T, Shallow> = T extends Shallow
   ? Readonly<T>
   : T extends Table<infer Value>
-    ? Pick<Table<ReadOnly<Value>>, "size" | "get" | "has" | "entries">
+    ? Pick<Table<DeepReadOnly<Value, Shallow>>, "size" | "get" | "has" | "entries">
     : T extends ReadonlyMap<infer Key, infer Value>
-      ? ReadonlyMap<Key, ReadOnly<Value>>
+      ? ReadonlyMap<Key, DeepReadOnly<Value, Shallow>>
       : T extends ReadonlySet<infer Value>
-        ? ReadonlySet<ReadOnly<Value>>
+        ? ReadonlySet<DeepReadOnly<Value, Shallow>>
         : T extends ArrayBufferView | Date | ((...args: never) => unknown)
-          ? T
-          : { readonly [Key in keyof T]: ReadOnly<T[Key]> }
+          ? Restored<T>
+          : // A mapped type would expand a recursive array, as in `JsonValue`, without end.
+            [T, number] extends [ReadonlyArray<infer Item>, T["length" & keyof T]]
+            ? ReadonlyArray<DeepReadOnly<Item, Shallow>>
+            : { readonly [Key in keyof T]: DeepReadOnly<T[Key], Shallow> }
+/**
+ * A snapshot restores a `Buffer` as a plain byte array.
+ * @inline
+ */
+type Restored<T> = T extends Uint8Array & { readonly equals: unknown } ? Uint8Array : T
 // If a record consists of a single `oneof`, `evolve` and `persist` have one function per case.
 interface Case {
   readonly case: string

@@ -66,7 +66,7 @@ export const makeStreamMethod = (
         return Effect.succeed(streams.keepAlive({ stream, client }))
       if (action === ReadStreamRequest_Action.CLOSE)
         return Effect.succeed(streams.end({ stream, client }))
-      // Each service has its own share, so that watches cannot block a backup from the same host.
+      // Each service has its own share, so that watches cannot block other streams from the host.
       const share = `${parent.typeName} ${quotaName}`
       const read = { stream, client, quotaName: share, start, requestBytes, encode, response }
       return streams.read({ ...read, received: Number(received) })

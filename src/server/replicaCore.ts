@@ -51,7 +51,7 @@ import {
   readStateFile
 } from "./wal/inheritedState.ts"
 import { RecentBodies } from "./wal/recentBodies.ts"
-import { decodeRecord, encodeParts, encodeRecord } from "./wal/recordCodec.ts"
+import { decodeRecord, encodeParts, encodeRecord, findEntries } from "./wal/recordCodec.ts"
 import { describeBadRecord, describeLostState, describeReadError } from "./wal/scan.ts"
 import type { StorageProblem, Wal } from "./wal/wal.ts"
 
@@ -189,7 +189,9 @@ export class ReplicaCore {
   *bootSteps(begins = true): Generator<number, StorageProblem | undefined> {
     const { wal } = this
     if (wal !== undefined) {
-      const problem = yield* replayWal(wal, (record) => this.step({ kind: "replay", record }))
+      const replay = (record: WalRecord): void => this.step({ kind: "replay", record })
+      if (this.engine.logsExecutions) yield* replayExecutions(wal, replay)
+      const problem = yield* replayWal(wal, replay)
       if (problem !== undefined) return problem
       // The engine has ignored the rest of its log, which its peers would mistake for data loss.
       if (this.haltReason !== undefined)
@@ -598,7 +600,7 @@ export class ReplicaCore {
     const canWait = entries.every((entry) => {
       const { kind } = entry
       if (kind === "decided") return sentBeforeSync.has(entry.protocol)
-      return kind === "heard" || kind === "heardBy"
+      return kind === "heard" || kind === "heardBy" || kind === "executed"
     })
     const hasSnapshot = entries.some(({ kind }) => kind === "installed")
     if (hasSnapshot) wal.queueParts(this.encodeInParts(record, true))
@@ -754,6 +756,15 @@ const makeCheckpoint = (engine: Pick<Engine, "checkpoint">): WalRecord | string 
   }
   mark("node: checkpoint")
   return record
+}
+
+/** Reads ahead, because a command's failure is logged after its decision, which replay executes. */
+function* replayExecutions(log: Wal, each: (record: WalRecord) => void): Generator<number, void> {
+  const steps = log.previewSteps((bytes) => {
+    const entries = findEntries(bytes, "executed")
+    if (entries.length > 0) each({ entries })
+  })
+  for (const _ of steps) yield 0
 }
 
 /**

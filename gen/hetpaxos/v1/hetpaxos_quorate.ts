@@ -3,7 +3,7 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { AcceptorMessage, Accusation, Ballot, Claim, Decision, Proposal, Snapshot } from "./hetpaxos_pb.ts";
+import type { AcceptorMessage, Accusation, Ballot, Claim, Decision, Proposal, Query, Snapshot } from "./hetpaxos_pb.ts";
 import { HetPaxos as HetPaxos$1 } from "./hetpaxos_pb.ts";
 import type { Operation, Result } from "../../quorate/v1/application_pb.ts";
 
@@ -33,7 +33,7 @@ export interface HetPaxosClient {
    *
    * @generated from rpc hetpaxos.v1.HetPaxos.Read
    */
-  readonly read: Service.QuorumCall<Operation, Result>;
+  readonly read: Service.QuorumCall<Query, Result>;
 }
 
 /**
@@ -52,7 +52,7 @@ export interface HetPaxosMethods {
    *
    * @generated from rpc hetpaxos.v1.HetPaxos.Read
    */
-  readonly read: Service.Unary<Operation, Result>;
+  readonly read: Service.Unary<Query, Result>;
   /**
    * The leader of a ballot proposes operations for a slot ("1a").
    *

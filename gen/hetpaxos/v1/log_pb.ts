@@ -2,8 +2,8 @@
 // @generated from file hetpaxos/v1/log.proto (package hetpaxos.v1, syntax proto3)
 /* eslint-disable */
 
-import type { GenFile, GenMessage } from "@bufbuild/protobuf/codegenv2";
-import { fileDesc, messageDesc } from "@bufbuild/protobuf/codegenv2";
+import type { GenFile, GenMessage, GenService } from "@bufbuild/protobuf/codegenv2";
+import { fileDesc, messageDesc, serviceDesc } from "@bufbuild/protobuf/codegenv2";
 import { file_quorate_v1_options } from "../../quorate/v1/options_pb.ts";
 import type { Message } from "@bufbuild/protobuf";
 
@@ -11,47 +11,12 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file hetpaxos/v1/log.proto.
  */
 export const file_hetpaxos_v1_log: GenFile = /*@__PURE__*/
-  fileDesc("ChVoZXRwYXhvcy92MS9sb2cucHJvdG8SC2hldHBheG9zLnYxIkIKDExvZ09wZXJhdGlvbhIQCgZhcHBlbmQYASABKAlIABITCgNnZXQYAiABKAFCBJjkGAFIAEILCglvcGVyYXRpb24iPwoJTG9nUmVzdWx0EhYKCHBvc2l0aW9uGAEgASgBQgSY5BgBEhEKBHRleHQYAiABKAlIAIgBAUIHCgVfdGV4dGIGcHJvdG8z", [file_quorate_v1_options]);
+  fileDesc("ChVoZXRwYXhvcy92MS9sb2cucHJvdG8SC2hldHBheG9zLnYxIj4KCExvZ0VudHJ5EhYKCHBvc2l0aW9uGAEgASgBQgSY5BgBEhEKBHRleHQYAiABKAlIAIgBAUIHCgVfdGV4dDJ3CgNMb2cSNgoGQXBwZW5kEhUuaGV0cGF4b3MudjEuTG9nRW50cnkaFS5oZXRwYXhvcy52MS5Mb2dFbnRyeRI4CgNHZXQSFS5oZXRwYXhvcy52MS5Mb2dFbnRyeRoVLmhldHBheG9zLnYxLkxvZ0VudHJ5IgOQAgFiBnByb3RvMw", [file_quorate_v1_options]);
 
 /**
- * An operation on an append-only log of strings.
- *
- * @generated from message hetpaxos.v1.LogOperation
+ * @generated from message hetpaxos.v1.LogEntry
  */
-export type LogOperation = Message<"hetpaxos.v1.LogOperation"> & {
-  /**
-   * @generated from oneof hetpaxos.v1.LogOperation.operation
-   */
-  operation: {
-    /**
-     * Appends a string and returns its position.
-     *
-     * @generated from field: string append = 1;
-     */
-    value: string;
-    case: "append";
-  } | {
-    /**
-     * Waits until the log has an entry at this position, and returns that entry.
-     *
-     * @generated from field: double get = 2;
-     */
-    value: number;
-    case: "get";
-  } | { case: undefined; value?: undefined };
-};
-
-/**
- * Describes the message hetpaxos.v1.LogOperation.
- * Use `create(LogOperationSchema)` to create a new message.
- */
-export const LogOperationSchema: GenMessage<LogOperation> = /*@__PURE__*/
-  messageDesc(file_hetpaxos_v1_log, 0);
-
-/**
- * @generated from message hetpaxos.v1.LogResult
- */
-export type LogResult = Message<"hetpaxos.v1.LogResult"> & {
+export type LogEntry = Message<"hetpaxos.v1.LogEntry"> & {
   /**
    * The entry's position, starting at 1.
    *
@@ -68,9 +33,38 @@ export type LogResult = Message<"hetpaxos.v1.LogResult"> & {
 };
 
 /**
- * Describes the message hetpaxos.v1.LogResult.
- * Use `create(LogResultSchema)` to create a new message.
+ * Describes the message hetpaxos.v1.LogEntry.
+ * Use `create(LogEntrySchema)` to create a new message.
  */
-export const LogResultSchema: GenMessage<LogResult> = /*@__PURE__*/
-  messageDesc(file_hetpaxos_v1_log, 1);
+export const LogEntrySchema: GenMessage<LogEntry> = /*@__PURE__*/
+  messageDesc(file_hetpaxos_v1_log, 0);
+
+/**
+ * An append-only log of strings.
+ *
+ * @generated from service hetpaxos.v1.Log
+ */
+export const Log: GenService<{
+  /**
+   * Appends the text, and returns its position.
+   *
+   * @generated from rpc hetpaxos.v1.Log.Append
+   */
+  append: {
+    methodKind: "unary";
+    input: typeof LogEntrySchema;
+    output: typeof LogEntrySchema;
+  },
+  /**
+   * Waits until the log has an entry at the position, and returns that entry.
+   *
+   * @generated from rpc hetpaxos.v1.Log.Get
+   */
+  get: {
+    methodKind: "unary";
+    input: typeof LogEntrySchema;
+    output: typeof LogEntrySchema;
+  },
+}> = /*@__PURE__*/
+  serviceDesc(file_hetpaxos_v1_log, 0);
 

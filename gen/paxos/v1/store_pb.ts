@@ -2,8 +2,8 @@
 // @generated from file paxos/v1/store.proto (package paxos.v1, syntax proto3)
 /* eslint-disable */
 
-import type { GenEnum, GenFile, GenMessage } from "@bufbuild/protobuf/codegenv2";
-import { enumDesc, fileDesc, messageDesc } from "@bufbuild/protobuf/codegenv2";
+import type { GenEnum, GenFile, GenMessage, GenService } from "@bufbuild/protobuf/codegenv2";
+import { enumDesc, fileDesc, messageDesc, serviceDesc } from "@bufbuild/protobuf/codegenv2";
 import type { Empty } from "@bufbuild/protobuf/wkt";
 import { file_google_protobuf_empty } from "@bufbuild/protobuf/wkt";
 import type { Message, UnknownEnum } from "@bufbuild/protobuf";
@@ -12,7 +12,7 @@ import type { Message, UnknownEnum } from "@bufbuild/protobuf";
  * Describes the file paxos/v1/store.proto.
  */
 export const file_paxos_v1_store: GenFile = /*@__PURE__*/
-  fileDesc("ChRwYXhvcy92MS9zdG9yZS5wcm90bxIIcGF4b3MudjEijQEKB0NvbW1hbmQSIgoHY29tcGFyZRgBIAMoCzIRLnBheG9zLnYxLkNvbXBhcmUSJwoKb3BlcmF0aW9ucxgCIAMoCzITLnBheG9zLnYxLk9wZXJhdGlvbhImCglvdGhlcndpc2UYAyADKAsyEy5wYXhvcy52MS5PcGVyYXRpb24SDQoFdW50aWwYBCABKAQiVwoHQ29tcGFyZRILCgNrZXkYASABKAwSDwoFdmFsdWUYAiABKAxIABISCghyZXZpc2lvbhgDIAEoBEgAEhIKCmNsdXN0ZXJfaWQYBCABKAlCBgoEdGVzdCKbAwoJT3BlcmF0aW9uEhwKA3B1dBgBIAEoCzINLnBheG9zLnYxLlB1dEgAEg0KA2dldBgCIAEoDEgAEhAKBmRlbGV0ZRgDIAEoDEgAEiAKBXJhbmdlGAQgASgLMg8ucGF4b3MudjEuUmFuZ2VIABIkCgdjaGFuZ2VzGAUgASgLMhEucGF4b3MudjEuQ2hhbmdlc0gAEiYKBHNpemUYBiABKAsyFi5nb29nbGUucHJvdG9idWYuRW1wdHlIABIsCgxwdXRfd2l0aF90dGwYByABKAsyFC5wYXhvcy52MS5QdXRXaXRoVHRsSAASDwoFcmVuZXcYCCABKAxIABIOCgR0aWNrGAkgASgNSAASHwoFZ3JhbnQYCiABKAsyDi5wYXhvcy52MS5Sb2xlSAASIAoGcmV2b2tlGAsgASgLMg4ucGF4b3MudjEuUm9sZUgAEicKBXJvbGVzGAwgASgLMhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5SAASFwoNYnVtcF9yZXZpc2lvbhgNIAEoBEgAQgsKCW9wZXJhdGlvbiI1CgRSb2xlEg4KBmNsaWVudBgBIAEoDBINCgV3cml0ZRgCIAEoCBIOCgZwcmVmaXgYAyABKAwiYgoKUm9sZUNoYW5nZRIcCgRyb2xlGAEgASgLMg4ucGF4b3MudjEuUm9sZRIPCgdyZXZva2VkGAIgASgIEhQKDG9wZXJhdG9yX2tleRgDIAEoDBIPCgd0aW1lX21zGAQgASgBIiEKA1B1dBILCgNrZXkYASABKAwSDQoFdmFsdWUYAiABKAwiPQoKUHV0V2l0aFR0bBILCgNrZXkYASABKAwSDQoFdmFsdWUYAiABKAwSEwoLdHRsX3NlY29uZHMYAyABKA0iQgoFUmFuZ2USDgoGcHJlZml4GAEgASgMEg0KBXN0YXJ0GAIgASgMEgsKA2VuZBgDIAEoDBINCgVsaW1pdBgEIAEoDSJMCgdDaGFuZ2VzEh4KBXJhbmdlGAEgASgLMg8ucGF4b3MudjEuUmFuZ2USDQoFYWZ0ZXIYAiABKAQSEgoKY2x1c3Rlcl9pZBgDIAEoCSKnAgoGUmVzdWx0EikKB291dGNvbWUYASABKA4yGC5wYXhvcy52MS5SZXN1bHQuT3V0Y29tZRIQCghyZXZpc2lvbhgCIAEoBBIuCglyZXNwb25zZXMYAyADKAsyGy5wYXhvcy52MS5PcGVyYXRpb25SZXNwb25zZRISCgpjbHVzdGVyX2lkGAQgASgJEg4KBmRlbmllZBgKIAEoCSKLAQoHT3V0Y29tZRIXChNPVVRDT01FX1VOU1BFQ0lGSUVEEAASDgoKT1VUQ09NRV9PSxABEhoKFk9VVENPTUVfQ09NUEFSRV9GQUlMRUQQAhIQCgxPVVRDT01FX0ZVTEwQAxIVChFPVVRDT01FX1RPT19MQVJHRRAEEhIKDk9VVENPTUVfREVOSUVEEAoivAEKEU9wZXJhdGlvblJlc3BvbnNlEh0KBWl0ZW1zGAEgAygLMg4ucGF4b3MudjEuSXRlbRIMCgRtb3JlGAIgASgIEhEKCWNvbXBhY3RlZBgDIAEoCBIcCgRzaXplGAQgASgLMg4ucGF4b3MudjEuU2l6ZRIdCgVyb2xlcxgKIAMoCzIOLnBheG9zLnYxLlJvbGUSKgoMcm9sZV9jaGFuZ2VzGAsgAygLMhQucGF4b3MudjEuUm9sZUNoYW5nZSJGCgRTaXplEgwKBGtleXMYASABKA0SDQoFYnl0ZXMYAiABKA0SDwoHc2Vjb25kcxgDIAEoDRIQCgh0dGxfa2V5cxgEIAEoDSJaCgRJdGVtEgsKA2tleRgBIAEoDBINCgV2YWx1ZRgCIAEoDBIQCghyZXZpc2lvbhgDIAEoBBIPCgdkZWxldGVkGAQgASgIEhMKC3R0bF9zZWNvbmRzGAUgASgNYgZwcm90bzM", [file_google_protobuf_empty]);
+  fileDesc("ChRwYXhvcy92MS9zdG9yZS5wcm90bxIIcGF4b3MudjEijQEKB0NvbW1hbmQSIgoHY29tcGFyZRgBIAMoCzIRLnBheG9zLnYxLkNvbXBhcmUSJwoKb3BlcmF0aW9ucxgCIAMoCzITLnBheG9zLnYxLk9wZXJhdGlvbhImCglvdGhlcndpc2UYAyADKAsyEy5wYXhvcy52MS5PcGVyYXRpb24SDQoFdW50aWwYBCABKAQiVwoHQ29tcGFyZRILCgNrZXkYASABKAwSDwoFdmFsdWUYAiABKAxIABISCghyZXZpc2lvbhgDIAEoBEgAEhIKCmNsdXN0ZXJfaWQYBCABKAlCBgoEdGVzdCKCAwoJT3BlcmF0aW9uEhwKA3B1dBgBIAEoCzINLnBheG9zLnYxLlB1dEgAEg0KA2dldBgCIAEoDEgAEhAKBmRlbGV0ZRgDIAEoDEgAEiAKBXJhbmdlGAQgASgLMg8ucGF4b3MudjEuUmFuZ2VIABIkCgdjaGFuZ2VzGAUgASgLMhEucGF4b3MudjEuQ2hhbmdlc0gAEiYKBHNpemUYBiABKAsyFi5nb29nbGUucHJvdG9idWYuRW1wdHlIABIsCgxwdXRfd2l0aF90dGwYByABKAsyFC5wYXhvcy52MS5QdXRXaXRoVHRsSAASDwoFcmVuZXcYCCABKAxIABIOCgR0aWNrGAkgASgNSAASHwoFZ3JhbnQYCiABKAsyDi5wYXhvcy52MS5Sb2xlSAASIAoGcmV2b2tlGAsgASgLMg4ucGF4b3MudjEuUm9sZUgAEicKBXJvbGVzGAwgASgLMhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5SABCCwoJb3BlcmF0aW9uIjUKBFJvbGUSDgoGY2xpZW50GAEgASgMEg0KBXdyaXRlGAIgASgIEg4KBnByZWZpeBgDIAEoDCJiCgpSb2xlQ2hhbmdlEhwKBHJvbGUYASABKAsyDi5wYXhvcy52MS5Sb2xlEg8KB3Jldm9rZWQYAiABKAgSFAoMb3BlcmF0b3Jfa2V5GAMgASgMEg8KB3RpbWVfbXMYBCABKAEiIQoDUHV0EgsKA2tleRgBIAEoDBINCgV2YWx1ZRgCIAEoDCI9CgpQdXRXaXRoVHRsEgsKA2tleRgBIAEoDBINCgV2YWx1ZRgCIAEoDBITCgt0dGxfc2Vjb25kcxgDIAEoDSJCCgVSYW5nZRIOCgZwcmVmaXgYASABKAwSDQoFc3RhcnQYAiABKAwSCwoDZW5kGAMgASgMEg0KBWxpbWl0GAQgASgNIkwKB0NoYW5nZXMSHgoFcmFuZ2UYASABKAsyDy5wYXhvcy52MS5SYW5nZRINCgVhZnRlchgCIAEoBBISCgpjbHVzdGVyX2lkGAMgASgJIqcCCgZSZXN1bHQSKQoHb3V0Y29tZRgBIAEoDjIYLnBheG9zLnYxLlJlc3VsdC5PdXRjb21lEhAKCHJldmlzaW9uGAIgASgEEi4KCXJlc3BvbnNlcxgDIAMoCzIbLnBheG9zLnYxLk9wZXJhdGlvblJlc3BvbnNlEhIKCmNsdXN0ZXJfaWQYBCABKAkSDgoGZGVuaWVkGAogASgJIosBCgdPdXRjb21lEhcKE09VVENPTUVfVU5TUEVDSUZJRUQQABIOCgpPVVRDT01FX09LEAESGgoWT1VUQ09NRV9DT01QQVJFX0ZBSUxFRBACEhAKDE9VVENPTUVfRlVMTBADEhUKEU9VVENPTUVfVE9PX0xBUkdFEAQSEgoOT1VUQ09NRV9ERU5JRUQQCiK8AQoRT3BlcmF0aW9uUmVzcG9uc2USHQoFaXRlbXMYASADKAsyDi5wYXhvcy52MS5JdGVtEgwKBG1vcmUYAiABKAgSEQoJY29tcGFjdGVkGAMgASgIEhwKBHNpemUYBCABKAsyDi5wYXhvcy52MS5TaXplEh0KBXJvbGVzGAogAygLMg4ucGF4b3MudjEuUm9sZRIqCgxyb2xlX2NoYW5nZXMYCyADKAsyFC5wYXhvcy52MS5Sb2xlQ2hhbmdlIkYKBFNpemUSDAoEa2V5cxgBIAEoDRINCgVieXRlcxgCIAEoDRIPCgdzZWNvbmRzGAMgASgNEhAKCHR0bF9rZXlzGAQgASgNIloKBEl0ZW0SCwoDa2V5GAEgASgMEg0KBXZhbHVlGAIgASgMEhAKCHJldmlzaW9uGAMgASgEEg8KB2RlbGV0ZWQYBCABKAgSEwoLdHRsX3NlY29uZHMYBSABKA0yagoFU3RvcmUSLgoHRXhlY3V0ZRIRLnBheG9zLnYxLkNvbW1hbmQaEC5wYXhvcy52MS5SZXN1bHQSMQoFUXVlcnkSES5wYXhvcy52MS5Db21tYW5kGhAucGF4b3MudjEuUmVzdWx0IgOQAgFiBnByb3RvMw", [file_google_protobuf_empty]);
 
 /**
  * A transaction. It executes `operations` if every comparison holds, and `otherwise` if not.
@@ -196,15 +196,6 @@ export type Operation = Message<"paxos.v1.Operation"> & {
      */
     value: Empty;
     case: "roles";
-  } | {
-    /**
-     * Ensures that the next revision is higher than this value. Check that every node supports this
-     * operation before you use it.
-     *
-     * @generated from field: uint64 bump_revision = 13;
-     */
-    value: bigint;
-    case: "bumpRevision";
   } | { case: undefined; value?: undefined };
 };
 
@@ -414,7 +405,7 @@ export type Result = Message<"paxos.v1.Result"> & {
 
   /**
    * The store's revision after the command. Each command that changes the store increments it, and
-   * `bump_revision` can raise it further.
+   * a recovery raises it further.
    *
    * @generated from field: uint64 revision = 2;
    */
@@ -638,4 +629,31 @@ export type Item = Message<"paxos.v1.Item"> & {
  */
 export const ItemSchema: GenMessage<Item> = /*@__PURE__*/
   messageDesc(file_paxos_v1_store, 12);
+
+/**
+ * The key-value store, whose methods take a transaction.
+ *
+ * @generated from service paxos.v1.Store
+ */
+export const Store: GenService<{
+  /**
+   * @generated from rpc paxos.v1.Store.Execute
+   */
+  execute: {
+    methodKind: "unary";
+    input: typeof CommandSchema;
+    output: typeof ResultSchema;
+  },
+  /**
+   * Executes a command that only reads.
+   *
+   * @generated from rpc paxos.v1.Store.Query
+   */
+  query: {
+    methodKind: "unary";
+    input: typeof CommandSchema;
+    output: typeof ResultSchema;
+  },
+}> = /*@__PURE__*/
+  serviceDesc(file_paxos_v1_store, 0);
 

@@ -2,57 +2,22 @@
 // @generated from file pbft/v1/applications.proto (package pbft.v1, syntax proto3)
 /* eslint-disable */
 
-import type { GenEnum, GenFile, GenMessage } from "@bufbuild/protobuf/codegenv2";
-import { enumDesc, fileDesc, messageDesc } from "@bufbuild/protobuf/codegenv2";
-import type { Message, UnknownEnum } from "@bufbuild/protobuf";
+import type { GenFile, GenMessage, GenService } from "@bufbuild/protobuf/codegenv2";
+import { fileDesc, messageDesc, serviceDesc } from "@bufbuild/protobuf/codegenv2";
+import type { EmptySchema } from "@bufbuild/protobuf/wkt";
+import { file_google_protobuf_empty } from "@bufbuild/protobuf/wkt";
+import type { Message } from "@bufbuild/protobuf";
 
 /**
  * Describes the file pbft/v1/applications.proto.
  */
 export const file_pbft_v1_applications: GenFile = /*@__PURE__*/
-  fileDesc("ChpwYmZ0L3YxL2FwcGxpY2F0aW9ucy5wcm90bxIHcGJmdC52MSJbCg5TdG9yZU9wZXJhdGlvbhIbCgNwdXQYASABKAsyDC5wYmZ0LnYxLlB1dEgAEg0KA2dldBgCIAEoCUgAEhAKBmRlbGV0ZRgDIAEoCUgAQgsKCW9wZXJhdGlvbiIhCgNQdXQSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJIisKC1N0b3JlUmVzdWx0EhIKBXZhbHVlGAEgASgJSACIAQFCCAoGX3ZhbHVlIokBCg9MZWRnZXJPcGVyYXRpb24SDgoEb3BlbhgBIAEoCUgAEiUKCHRyYW5zZmVyGAIgASgLMhEucGJmdC52MS5UcmFuc2ZlckgAEhEKB2JhbGFuY2UYAyABKAlIABIfCgV0b3RhbBgEIAEoCzIOLnBiZnQudjEuVG90YWxIAEILCglvcGVyYXRpb24iNAoIVHJhbnNmZXISDAoEZnJvbRgBIAEoCRIKCgJ0bxgCIAEoCRIOCgZ0b2tlbnMYAyABKA0iBwoFVG90YWwi+gEKDExlZGdlclJlc3VsdBIuCgdvdXRjb21lGAEgASgOMh0ucGJmdC52MS5MZWRnZXJSZXN1bHQuT3V0Y29tZRIOCgZ0b2tlbnMYAiABKA0SEgoKY2hhbmdlZF9tcxgDIAEoASKVAQoHT3V0Y29tZRIXChNPVVRDT01FX1VOU1BFQ0lGSUVEEAASDgoKT1VUQ09NRV9PSxABEhsKF09VVENPTUVfVU5LTk9XTl9BQ0NPVU5UEAISFgoST1VUQ09NRV9OT1RfT1BFTkVEEAMSFQoRT1VUQ09NRV9OT1RfT1dORVIQBBIVChFPVVRDT01FX09WRVJEUkFGVBAFYgZwcm90bzM");
+  fileDesc("ChpwYmZ0L3YxL2FwcGxpY2F0aW9ucy5wcm90bxIHcGJmdC52MSIiCgRJdGVtEgsKA2tleRgBIAEoCRINCgV2YWx1ZRgCIAEoCSISCgNLZXkSCwoDa2V5GAEgASgJIiUKBVZhbHVlEhIKBXZhbHVlGAEgASgJSACIAQFCCAoGX3ZhbHVlIhsKC0FjY291bnROYW1lEgwKBG5hbWUYASABKAkiMwoHUGF5bWVudBIMCgRmcm9tGAEgASgJEgoKAnRvGAIgASgJEg4KBnRva2VucxgDIAEoDSItCgdCYWxhbmNlEg4KBnRva2VucxgBIAEoDRISCgpjaGFuZ2VkX21zGAIgASgBMo8BCgVTdG9yZRIsCgNQdXQSDS5wYmZ0LnYxLkl0ZW0aFi5nb29nbGUucHJvdG9idWYuRW1wdHkSLgoGRGVsZXRlEgwucGJmdC52MS5LZXkaFi5nb29nbGUucHJvdG9idWYuRW1wdHkSKAoDR2V0EgwucGJmdC52MS5LZXkaDi5wYmZ0LnYxLlZhbHVlIgOQAgEy3gEKBkxlZGdlchIuCgRPcGVuEhQucGJmdC52MS5BY2NvdW50TmFtZRoQLnBiZnQudjEuQmFsYW5jZRIuCghUcmFuc2ZlchIQLnBiZnQudjEuUGF5bWVudBoQLnBiZnQudjEuQmFsYW5jZRI5CgpHZXRCYWxhbmNlEhQucGJmdC52MS5BY2NvdW50TmFtZRoQLnBiZnQudjEuQmFsYW5jZSIDkAIBEjkKCEdldFRvdGFsEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhAucGJmdC52MS5CYWxhbmNlIgOQAgFiBnByb3RvMw", [file_google_protobuf_empty]);
 
 /**
- * An operation on the key-value store.
- *
- * @generated from message pbft.v1.StoreOperation
+ * @generated from message pbft.v1.Item
  */
-export type StoreOperation = Message<"pbft.v1.StoreOperation"> & {
-  /**
-   * @generated from oneof pbft.v1.StoreOperation.operation
-   */
-  operation: {
-    /**
-     * @generated from field: pbft.v1.Put put = 1;
-     */
-    value: Put;
-    case: "put";
-  } | {
-    /**
-     * @generated from field: string get = 2;
-     */
-    value: string;
-    case: "get";
-  } | {
-    /**
-     * @generated from field: string delete = 3;
-     */
-    value: string;
-    case: "delete";
-  } | { case: undefined; value?: undefined };
-};
-
-/**
- * Describes the message pbft.v1.StoreOperation.
- * Use `create(StoreOperationSchema)` to create a new message.
- */
-export const StoreOperationSchema: GenMessage<StoreOperation> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_applications, 0);
-
-/**
- * @generated from message pbft.v1.Put
- */
-export type Put = Message<"pbft.v1.Put"> & {
+export type Item = Message<"pbft.v1.Item"> & {
   /**
    * @generated from field: string key = 1;
    */
@@ -65,18 +30,35 @@ export type Put = Message<"pbft.v1.Put"> & {
 };
 
 /**
- * Describes the message pbft.v1.Put.
- * Use `create(PutSchema)` to create a new message.
+ * Describes the message pbft.v1.Item.
+ * Use `create(ItemSchema)` to create a new message.
  */
-export const PutSchema: GenMessage<Put> = /*@__PURE__*/
+export const ItemSchema: GenMessage<Item> = /*@__PURE__*/
+  messageDesc(file_pbft_v1_applications, 0);
+
+/**
+ * @generated from message pbft.v1.Key
+ */
+export type Key = Message<"pbft.v1.Key"> & {
+  /**
+   * @generated from field: string key = 1;
+   */
+  key: string;
+};
+
+/**
+ * Describes the message pbft.v1.Key.
+ * Use `create(KeySchema)` to create a new message.
+ */
+export const KeySchema: GenMessage<Key> = /*@__PURE__*/
   messageDesc(file_pbft_v1_applications, 1);
 
 /**
- * @generated from message pbft.v1.StoreResult
+ * @generated from message pbft.v1.Value
  */
-export type StoreResult = Message<"pbft.v1.StoreResult"> & {
+export type Value = Message<"pbft.v1.Value"> & {
   /**
-   * The result of a `get`. Absent if the key does not exist.
+   * Absent if the key does not exist.
    *
    * @generated from field: optional string value = 1;
    */
@@ -84,65 +66,33 @@ export type StoreResult = Message<"pbft.v1.StoreResult"> & {
 };
 
 /**
- * Describes the message pbft.v1.StoreResult.
- * Use `create(StoreResultSchema)` to create a new message.
+ * Describes the message pbft.v1.Value.
+ * Use `create(ValueSchema)` to create a new message.
  */
-export const StoreResultSchema: GenMessage<StoreResult> = /*@__PURE__*/
+export const ValueSchema: GenMessage<Value> = /*@__PURE__*/
   messageDesc(file_pbft_v1_applications, 2);
 
 /**
- * An operation on the token ledger. An account belongs to the client whose key opened it.
- *
- * @generated from message pbft.v1.LedgerOperation
+ * @generated from message pbft.v1.AccountName
  */
-export type LedgerOperation = Message<"pbft.v1.LedgerOperation"> & {
+export type AccountName = Message<"pbft.v1.AccountName"> & {
   /**
-   * @generated from oneof pbft.v1.LedgerOperation.operation
+   * @generated from field: string name = 1;
    */
-  operation: {
-    /**
-     * Opens an account with this name, and funds it from the treasury.
-     *
-     * @generated from field: string open = 1;
-     */
-    value: string;
-    case: "open";
-  } | {
-    /**
-     * @generated from field: pbft.v1.Transfer transfer = 2;
-     */
-    value: Transfer;
-    case: "transfer";
-  } | {
-    /**
-     * Returns the balance of this account.
-     *
-     * @generated from field: string balance = 3;
-     */
-    value: string;
-    case: "balance";
-  } | {
-    /**
-     * Returns the sum of all balances and the treasury, which every operation preserves.
-     *
-     * @generated from field: pbft.v1.Total total = 4;
-     */
-    value: Total;
-    case: "total";
-  } | { case: undefined; value?: undefined };
+  name: string;
 };
 
 /**
- * Describes the message pbft.v1.LedgerOperation.
- * Use `create(LedgerOperationSchema)` to create a new message.
+ * Describes the message pbft.v1.AccountName.
+ * Use `create(AccountNameSchema)` to create a new message.
  */
-export const LedgerOperationSchema: GenMessage<LedgerOperation> = /*@__PURE__*/
+export const AccountNameSchema: GenMessage<AccountName> = /*@__PURE__*/
   messageDesc(file_pbft_v1_applications, 3);
 
 /**
- * @generated from message pbft.v1.Transfer
+ * @generated from message pbft.v1.Payment
  */
-export type Transfer = Message<"pbft.v1.Transfer"> & {
+export type Payment = Message<"pbft.v1.Payment"> & {
   /**
    * @generated from field: string from = 1;
    */
@@ -160,107 +110,113 @@ export type Transfer = Message<"pbft.v1.Transfer"> & {
 };
 
 /**
- * Describes the message pbft.v1.Transfer.
- * Use `create(TransferSchema)` to create a new message.
+ * Describes the message pbft.v1.Payment.
+ * Use `create(PaymentSchema)` to create a new message.
  */
-export const TransferSchema: GenMessage<Transfer> = /*@__PURE__*/
+export const PaymentSchema: GenMessage<Payment> = /*@__PURE__*/
   messageDesc(file_pbft_v1_applications, 4);
 
 /**
- * @generated from message pbft.v1.Total
+ * @generated from message pbft.v1.Balance
  */
-export type Total = Message<"pbft.v1.Total"> & {
-};
-
-/**
- * Describes the message pbft.v1.Total.
- * Use `create(TotalSchema)` to create a new message.
- */
-export const TotalSchema: GenMessage<Total> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_applications, 5);
-
-/**
- * @generated from message pbft.v1.LedgerResult
- */
-export type LedgerResult = Message<"pbft.v1.LedgerResult"> & {
+export type Balance = Message<"pbft.v1.Balance"> & {
   /**
-   * @generated from field: pbft.v1.LedgerResult.Outcome outcome = 1;
-   */
-  outcome: LedgerResult_Outcome;
-
-  /**
-   * The requested number of tokens. After a transfer, it is the sender's balance.
-   *
-   * @generated from field: uint32 tokens = 2;
+   * @generated from field: uint32 tokens = 1;
    */
   tokens: number;
 
   /**
-   * For `balance`: the Unix time at which the balance last changed, in milliseconds.
+   * The Unix time at which the balance last changed, in milliseconds.
    *
-   * @generated from field: double changed_ms = 3;
+   * @generated from field: double changed_ms = 2;
    */
   changedMs: number;
 };
 
 /**
- * Describes the message pbft.v1.LedgerResult.
- * Use `create(LedgerResultSchema)` to create a new message.
+ * Describes the message pbft.v1.Balance.
+ * Use `create(BalanceSchema)` to create a new message.
  */
-export const LedgerResultSchema: GenMessage<LedgerResult> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_applications, 6);
+export const BalanceSchema: GenMessage<Balance> = /*@__PURE__*/
+  messageDesc(file_pbft_v1_applications, 5);
 
 /**
- * @generated from enum pbft.v1.LedgerResult.Outcome
+ * A key-value store of strings.
+ *
+ * @generated from service pbft.v1.Store
  */
-export const LedgerResult_Outcome = {
+export const Store: GenService<{
   /**
-   * @generated from enum value: OUTCOME_UNSPECIFIED = 0;
+   * @generated from rpc pbft.v1.Store.Put
    */
-  UNSPECIFIED: 0,
-
+  put: {
+    methodKind: "unary";
+    input: typeof ItemSchema;
+    output: typeof EmptySchema;
+  },
   /**
-   * @generated from enum value: OUTCOME_OK = 1;
+   * @generated from rpc pbft.v1.Store.Delete
    */
-  OK: 1,
-
+  delete: {
+    methodKind: "unary";
+    input: typeof KeySchema;
+    output: typeof EmptySchema;
+  },
   /**
-   * No account has this name.
-   *
-   * @generated from enum value: OUTCOME_UNKNOWN_ACCOUNT = 2;
+   * @generated from rpc pbft.v1.Store.Get
    */
-  UNKNOWN_ACCOUNT: 2,
-
-  /**
-   * The name is already taken, or the treasury is empty.
-   *
-   * @generated from enum value: OUTCOME_NOT_OPENED = 3;
-   */
-  NOT_OPENED: 3,
-
-  /**
-   * The client does not own the account.
-   *
-   * @generated from enum value: OUTCOME_NOT_OWNER = 4;
-   */
-  NOT_OWNER: 4,
-
-  /**
-   * The account's balance is insufficient.
-   *
-   * @generated from enum value: OUTCOME_OVERDRAFT = 5;
-   */
-  OVERDRAFT: 5,
-} as const;
+  get: {
+    methodKind: "unary";
+    input: typeof KeySchema;
+    output: typeof ValueSchema;
+  },
+}> = /*@__PURE__*/
+  serviceDesc(file_pbft_v1_applications, 0);
 
 /**
- * @generated from enum pbft.v1.LedgerResult.Outcome
+ * A token ledger. An account belongs to the client whose key opened it.
+ *
+ * @generated from service pbft.v1.Ledger
  */
-export type LedgerResult_Outcome = (typeof LedgerResult_Outcome)[keyof typeof LedgerResult_Outcome] | UnknownEnum;
-
-/**
- * Describes the enum pbft.v1.LedgerResult.Outcome.
- */
-export const LedgerResult_OutcomeSchema: GenEnum<LedgerResult_Outcome> = /*@__PURE__*/
-  enumDesc(file_pbft_v1_applications, 6, 0);
+export const Ledger: GenService<{
+  /**
+   * Opens an account, and funds it from the treasury.
+   *
+   * @generated from rpc pbft.v1.Ledger.Open
+   */
+  open: {
+    methodKind: "unary";
+    input: typeof AccountNameSchema;
+    output: typeof BalanceSchema;
+  },
+  /**
+   * Returns the sender's new balance.
+   *
+   * @generated from rpc pbft.v1.Ledger.Transfer
+   */
+  transfer: {
+    methodKind: "unary";
+    input: typeof PaymentSchema;
+    output: typeof BalanceSchema;
+  },
+  /**
+   * @generated from rpc pbft.v1.Ledger.GetBalance
+   */
+  getBalance: {
+    methodKind: "unary";
+    input: typeof AccountNameSchema;
+    output: typeof BalanceSchema;
+  },
+  /**
+   * Returns the sum of all balances and the treasury, which every operation preserves.
+   *
+   * @generated from rpc pbft.v1.Ledger.GetTotal
+   */
+  getTotal: {
+    methodKind: "unary";
+    input: typeof EmptySchema;
+    output: typeof BalanceSchema;
+  },
+}> = /*@__PURE__*/
+  serviceDesc(file_pbft_v1_applications, 1);
 

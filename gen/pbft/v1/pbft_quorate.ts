@@ -41,19 +41,6 @@ export interface PbftClient {
    * @generated from rpc pbft.v1.Pbft.Status
    */
   readonly status: Service.RpcCall<Empty, NodeStatus>;
-  /**
-   * Identifies the latest snapshot that the node offers, for backups. A quorum must agree on it.
-   *
-   * @generated from rpc pbft.v1.Pbft.GetSnapshot
-   */
-  readonly getSnapshot: Service.QuorumCall<Empty, Snapshot>;
-  /**
-   * Streams a snapshot from one node: its manifest, an empty part, and then one part per chunk.
-   * The caller must verify the parts against the quorum's digest.
-   *
-   * @generated from rpc pbft.v1.Pbft.Download
-   */
-  readonly download: Service.RpcStream<Snapshot, Result>;
 }
 
 /**
@@ -79,19 +66,6 @@ export interface PbftMethods {
    * @generated from rpc pbft.v1.Pbft.Status
    */
   readonly status: Service.Unary<Empty, NodeStatus>;
-  /**
-   * Identifies the latest snapshot that the node offers, for backups. A quorum must agree on it.
-   *
-   * @generated from rpc pbft.v1.Pbft.GetSnapshot
-   */
-  readonly getSnapshot: Service.Unary<Empty, Snapshot>;
-  /**
-   * Streams a snapshot from one node: its manifest, an empty part, and then one part per chunk.
-   * The caller must verify the parts against the quorum's digest.
-   *
-   * @generated from rpc pbft.v1.Pbft.Download
-   */
-  readonly download: Service.Streaming<Snapshot, Result>;
   /**
    * Forwards pending requests to the primary, which may not have received them from their clients.
    *

@@ -339,6 +339,12 @@ const checkName = (member: MemberIdentity, settings: ClusterSettings, path: stri
       `data directory ${path} belongs to service "${name}": ` +
         `use a different directory for "${expected}"`
     )
+  const { faults } = member.group
+  if (faults !== settings.template.faults)
+    throw new Error(
+      `data directory ${path} belongs to a cluster with "faults": "${faults}", which cannot ` +
+        "change: run that cluster's protocol, or use a different directory"
+    )
 }
 
 const checkAddress = (member: MemberIdentity, settings: ClusterSettings, path: string) => {

@@ -87,15 +87,12 @@ export const makeTemplate = (
 }
 
 /**
- * Parses a list of addresses, or a string that separates them with commas.
+ * Parses addresses that are separated by commas.
  * @param source the name of the option or variable, for the error
  * @throws TypeError if an address is invalid
  */
-export const parseNodes = (
-  nodes: string | ReadonlyArray<string>,
-  source: string
-): ReadonlyArray<string> => {
-  const addresses = (typeof nodes === "string" ? nodes.split(",") : nodes).map((it) => it.trim())
+export const parseNodes = (nodes: string, source: string): ReadonlyArray<string> => {
+  const addresses = nodes.split(",").map((it) => it.trim())
   const invalid = addresses.find((it) => !/^[^\s/]+:\d+$/.test(it) || !URL.canParse(`http://${it}`))
   if (invalid !== undefined)
     throw new TypeError(`invalid address "${invalid}" in ${source}: expected host:port`)

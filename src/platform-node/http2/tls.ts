@@ -174,10 +174,6 @@ export const describeTlsFailure = (error: unknown, tls?: DialTls): string | unde
   )
 }
 
-/** Returns true if a message of {@link describeTlsFailure} shows that credentials are wrong. */
-export const isCredentialFailure = (message: string): boolean =>
-  message === SECRET_MISMATCH || Object.values(DIALER_MESSAGES).includes(message)
-
 /** Explains why a server may have closed the connection before the HTTP/2 handshake. */
 export const describeEarlyClose = (secure: boolean): string =>
   secure
@@ -195,7 +191,7 @@ const getErrorCode = (error: unknown): string =>
 const parseOpenSslReason = (message: string): string =>
   /:SSL routines:[^:]*:([^:]+):/.exec(message)?.[1] ?? message.trim()
 
-const SECRET_MISMATCH =
+export const SECRET_MISMATCH =
   "shared secret mismatch: the peer has a different secret or none; " +
   "use the same secret on both sides"
 const UNKNOWN_ISSUER = "certificate was issued by an unknown CA"

@@ -111,6 +111,7 @@ export class Outbox {
 
   /** Stops the engine permanently, for example because the state machine or `evolve` threw. */
   halt(reason: string, thrown?: unknown): void {
+    if (this.halted) return
     this.halted = true
     this.emit({ kind: "halt", reason, ...(thrown !== undefined && { thrown }) })
   }

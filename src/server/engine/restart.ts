@@ -13,7 +13,7 @@ import { mark } from "../../base/coverageMark.ts"
 import { formatThrown } from "../../base/errorMessage.ts"
 import { decodeState, encodeState } from "../../state/stateCodec.ts"
 import { COUNT_MAX, isSession, type LaneKey, parseLaneKey } from "../../wire/messages/laneKey.ts"
-import type { PhaseMessage } from "../../wire/messages/message.ts"
+import { getMethodId, type PhaseMessage } from "../../wire/messages/message.ts"
 import { completeCall } from "./calls/replies.ts"
 import { Session } from "./calls/sessions.ts"
 import type { EngineState } from "./engineState.ts"
@@ -21,7 +21,7 @@ import { restoreDurable } from "./protocolState.ts"
 import { endIfDecided, execute, queueDecided, raiseLowWatermark } from "./replication/execution.ts"
 import { replayInstalled } from "./replication/installSnapshot.ts"
 import type { CallRef } from "./types/reply.ts"
-import type { WalEntry, WalRecord } from "./types/walRecord.ts"
+import type { RecoveredEntry, WalEntry, WalRecord } from "./types/walRecord.ts"
 import { ProtocolLane } from "./voting/lanes.ts"
 import { endStep } from "./voting/pendingEffects.ts"
 import { evolve } from "./voting/plan.ts"
@@ -139,6 +139,8 @@ const replayEntry = (state: EngineState, entry: WalEntry): void => {
       return replayInstalled(state, entry)
     case "inherited":
       return assert(false, "replay must load the inherited state from its file")
+    case "executed":
+      return state.machines.get(entry.protocol)?.executions.restore(entry)
     case "snapshotDue":
       state.machines.get(entry.protocol)?.snapshotsAt.add(entry.index)
       return
@@ -151,11 +153,7 @@ const replayEntry = (state: EngineState, entry: WalEntry): void => {
       return execute(state, machine)
     }
     case "recovered":
-      for (const machine of state.machines.values()) {
-        execute(state, machine)
-        machine.recover(entry.name)
-      }
-      return
+      return replayRecovered(state, entry)
     case "checkpoint":
       mark("engine: started from a checkpoint")
       return state.sent.restoreNumbers(entry.firstSent, entry.lastSent)
@@ -178,6 +176,19 @@ const replayEntry = (state: EngineState, entry: WalEntry): void => {
         `the log sets the field "${field}", which the state of ${name} lacks`
       )
     }
+  }
+}
+
+const replayRecovered = (state: EngineState, entry: RecoveredEntry): void => {
+  const { service } = entry
+  // Replay skips the state of an unknown protocol, so the node would start with an empty state.
+  if (service !== "" && !state.machines.has(getMethodId(service)))
+    return state.outbox.halt(
+      `the log was restored from a backup of ${service}, which this node does not run`
+    )
+  for (const machine of state.machines.values()) {
+    execute(state, machine)
+    machine.recover(entry)
   }
 }
 

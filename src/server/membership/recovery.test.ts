@@ -3,10 +3,9 @@ import { NO_BYTES } from "../../base/bytes.ts"
 import { runToEnd } from "../../base/runToEnd.ts"
 import { decodeSteps, encodeState } from "../../state/stateCodec.ts"
 import { PACKED_SIZE_MIN, Table } from "../../state/Table.ts"
-import { makeStopSignSession } from "../../wire/messages/laneKey.ts"
 import { ReplyCache } from "../engine/replication/replyCache.ts"
 import type { WalEntry, WalRecord } from "../engine/types/walRecord.ts"
-import { buildRecoveryWal, buildRestoreWal, peekSnapshot } from "./recovery.ts"
+import { buildRecoveryWal, buildRestoreWal } from "./recovery.ts"
 
 it("buildRecoveryWal keeps all but the membership entries, and stops counting at a gap", () => {
   const at = { protocol: 1, lane: "slots" }
@@ -29,16 +28,12 @@ it("buildRecoveryWal keeps all but the membership entries, and stops counting at
 it.each([1, 7, 4_096, 2 ** 30])(
   "restores a snapshot that arrives in chunks of %i bytes",
   (size) => {
-    const [cache, table] = [new ReplyCache(), new Table<number>()]
-    cache.add({ session: makeStopSignSession(NO_BYTES), index: 3, method: "" }, undefined, false)
+    const table = new Table<number>()
     for (let i = 0; i < PACKED_SIZE_MIN; i++) table.set(`${i}`, i)
-    const bytes = encodeState([0, cache.data, { table }])
+    const bytes = encodeState([0, new ReplyCache().data, { table }])
     const chunks = Array.from({ length: Math.ceil(bytes.length / size) }, (_, i) =>
       bytes.subarray(i * size, (i + 1) * size)
     )
-    const { replyCache, taken } = peekSnapshot(chunks.values())
-    expect(replyCache.lastEndedEpoch).toBe(3)
-    expect(taken.length).toBeLessThanOrEqual(Math.ceil(512 / size))
     const records = [...buildRestoreWal({ service: "a", lane: "a", index: 1 }, chunks)]
     const parts = records.flatMap(({ entries: [entry] }) =>
       entry!.kind === "part" ? entry!.body : []

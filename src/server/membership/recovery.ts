@@ -8,10 +8,9 @@
  */
 
 import { NO_BYTES } from "../../base/bytes.ts"
-import { NotSerializableError, splitAtValues, TokenDecoder } from "../../state/stateCodec.ts"
+import { splitAtValues } from "../../state/stateCodec.ts"
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
 import { getMethodId } from "../../wire/messages/message.ts"
-import { ReplyCache } from "../engine/replication/replyCache.ts"
 import type { WalEntry, WalRecord } from "../engine/types/walRecord.ts"
 
 /** The last index that a lane's state machine has applied. */
@@ -44,26 +43,6 @@ export const buildRecoveryWal = (
     append({ entries: entries.filter(({ kind }) => !MEMBERSHIP_KINDS.has(kind)) })
   })
   return Array.from(lanes, ([lane, { index }]) => ({ lane, index }))
-}
-
-/**
- * Decodes the reply cache at the start of a snapshot, without reading the state that follows it.
- *
- * @param pieces the encoded snapshot, in chunks of any size
- * @returns the cache, and the pieces that have been taken from the iterator
- * @throws NotSerializableError
- */
-export const peekSnapshot = (pieces: Iterator<Uint8Array>) => {
-  const decoder = new TokenDecoder(1)
-  const taken: Array<Uint8Array> = []
-  for (;;) {
-    const next = pieces.next()
-    if (next.done !== true) taken.push(next.value)
-    for (const token of next.done === true ? decoder.end() : decoder.push(next.value))
-      if (token.kind === "value" && token.key === 1)
-        return { replyCache: new ReplyCache(token.value as object), taken }
-    if (next.done === true) throw new NotSerializableError("invalid bytes: expected a snapshot")
-  }
 }
 
 /** Identifies a state machine's snapshot at an index of its lane. */

@@ -12,10 +12,10 @@ import type { Snapshot } from "../engine/types/snapshot.ts"
 import type { WalEntry, WalRecord } from "../engine/types/walRecord.ts"
 import { RecentBodies } from "./recentBodies.ts"
 import {
-  decodeDecisions,
   decodeRecord,
   encodeParts,
   encodeRecord,
+  findEntries,
   RECORD_VERSION
 } from "./recordCodec.ts"
 
@@ -263,7 +263,7 @@ describe("references to earlier bodies", () => {
       recent
     )
     expect(decodeRecord(record)).toBeUndefined()
-    expect(decodeDecisions(record)).toMatchObject([{ lane: "slots", index: 9 }])
+    expect(findEntries(record, "decided")).toMatchObject([{ lane: "slots", index: 9 }])
   })
 
   it("does not reference records from before a checkpoint", () => {

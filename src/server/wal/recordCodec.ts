@@ -15,8 +15,8 @@ import { isSession, type LaneKey, SESSION_BYTES } from "../../wire/messages/lane
 import type { PhaseMessage } from "../../wire/messages/message.ts"
 import type { Batch, EncodedCommand, ParsedCallId } from "../engine/types/batch.ts"
 import type {
-  DecidedEntry,
   InstalledEntry,
+  LoggedFailure,
   LoggedValue,
   WalEntry,
   WalRecord
@@ -226,6 +226,13 @@ const values = list<LoggedValue>({
     voters: voters.read(from)
   })
 })
+const failures = list<LoggedFailure>({
+  write: (to, { position, content }) => {
+    uint.write(to, position)
+    block.write(to, content)
+  },
+  read: (from) => ({ position: uint.read(from), content: block.read(from) })
+})
 
 type Unlogged = "snapshot" | "signature" | "forged"
 type Fields<E> = { readonly [K in Exclude<keyof E, "kind" | Unlogged>]-?: Field<E[K]> }
@@ -255,7 +262,7 @@ const ENTRIES: Entries = {
   heardBy: [16, { node, sequence: uint }],
   offered: [17, { protocol, index: uint }],
   part: [18, { protocol, partNumber: uint, body: block }],
-  recovered: [19, { name: text }],
+  recovered: [19, { name: text, timeMs: uint, service: text }],
   snapshotDue: [20, { protocol, index }],
   abstained: [23, { session, index, code, detail, body: block, status }],
   effectStarted: [
@@ -275,7 +282,8 @@ const ENTRIES: Entries = {
   ],
   effectEnded: [25, { session, index, step: text }],
   gaps: [26, { count: uint }],
-  inherited: [27, { protocol, lane, index: uint, digest: block, length: uint }]
+  inherited: [27, { protocol, lane, index: uint, digest: block, length: uint }],
+  executed: [28, { protocol, after: uint, index: uint, failures }]
 }
 
 interface Layout {
@@ -398,11 +406,14 @@ export const decodeRecord = (
   return entries?.every((entry) => entry !== undefined) ? { entries } : undefined
 }
 
-/** Returns the positions that a record decides, without needing the records that it refers to. */
-export const decodeDecisions = (
-  bytes: Uint8Array
-): ReadonlyArray<Pick<DecidedEntry, "lane" | "index">> =>
-  readEntries(bytes)?.filter((entry) => entry?.kind === "decided") ?? []
+/**
+ * Returns a record's entries of one kind, without needing the records that it refers to. Bytes that
+ * repeat those of an earlier record are read as empty.
+ */
+export const findEntries = <Kind extends OtherEntry["kind"]>(bytes: Uint8Array, kind: Kind) =>
+  readEntries(bytes)?.filter(
+    (entry): entry is Extract<WalEntry, { readonly kind: Kind }> => entry?.kind === kind
+  ) ?? []
 
 /** A phase message whose envelope is invalid or unknown becomes `undefined`. */
 const readEntries = (bytes: Uint8Array, recent?: RecentBodies) => {

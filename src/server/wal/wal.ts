@@ -263,6 +263,11 @@ export class Wal {
     return undefined
   }
 
+  /** Passes on the records that {@link replaySteps} will, which also reports any problem. */
+  *previewSteps(each: (record: Uint8Array) => void): Generator<number, void> {
+    if (this.unreplayedStore !== undefined) yield* readStore(this.disk, this.unreplayedStore, each)
+  }
+
   /** Positions the writer after the last intact block. */
   private resumeFromScan({ segments, leftovers }: WalStore, scan: ScanResult): void {
     this.unreplayedStore = undefined

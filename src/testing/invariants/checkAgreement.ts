@@ -1,3 +1,4 @@
+import { LIMITS } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Endpoint } from "../simulator/network/endpoints.ts"
 import type { Steps } from "../simulator/time/userCode.ts"
@@ -57,7 +58,10 @@ export class AgreementChecker {
 
   /** Runs the checks that need the complete run: sequential execution and real-time order. */
   *conclude(): Steps<void> {
-    yield* this.decisions.replay((key) => this.replies.getResult(key))
+    yield* this.decisions.replay(
+      (key) => this.replies.getResult(key),
+      this.run.options.limits ?? LIMITS
+    )
     const violation = this.run.failure === undefined ? this.checkRealTime() : undefined
     if (violation !== undefined) this.run.fail(violation)
   }

@@ -1,5 +1,5 @@
 import { bytesEqual } from "../../base/bytes.ts"
-import { LIMITS, REPLY_CACHE_LIMITS } from "../../base/limits.ts"
+import { type Limits, REPLY_CACHE_LIMITS } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import {
   batchesEqual,
@@ -7,7 +7,6 @@ import {
   isStopSign,
   type ParsedCallId
 } from "../../server/engine/types/batch.ts"
-import { OperationRejectedError } from "../../server/engine/types/operationRejectedError.ts"
 import {
   type ApplyContext,
   type ProtocolSpec,
@@ -285,7 +284,10 @@ export class DecisionChecker {
   }
 
   /** Executes the decided commands sequentially, and compares the nodes' replies and states. */
-  *replay(getReply: (call: CallKey) => Uint8Array | undefined): Steps<void> {
+  *replay(
+    getReply: (call: CallKey) => Uint8Array | undefined,
+    { stateBytesMax, bodyBytesMax }: Pick<Limits, "stateBytesMax" | "bodyBytesMax">
+  ): Steps<void> {
     const stateMachine = this.spec.stateful?.stateMachine
     if (stateMachine === undefined) return
     this.reference = this.previous?.reference ?? { state: stateMachine.initial(), ran: new Map() }
@@ -308,9 +310,8 @@ export class DecisionChecker {
           const command = tryDecode(stateMachine.command, item.command)
           // Every node rejects a malformed command without changing its state.
           if (command === undefined) continue
-          const { stateBytesMax } = LIMITS
-          const context = { lane, index, call, stateBytesMax, tentative: false }
-          const applied = catchRejection(() => stateMachine.apply(state, command, context))
+          const context = { lane, index, call, stateBytesMax, bodyBytesMax, tentative: false }
+          const applied = stateMachine.apply(state, command, context)
           const resolved = this.resolveEffect ? yield* this.resolveEffect(applied) : applied
           const result = typeof resolved === "function" ? resolved(state) : resolved
           if (call !== undefined) this.compareResult(call, result, getReply)
@@ -339,9 +340,10 @@ export class DecisionChecker {
     }
   }
 
-  private compareState(lane: LaneKey, index: number, state: unknown): void {
+  private compareState(lane: LaneKey, index: number, reference: unknown): void {
     for (const { node, verb, state: snapshot } of this.states) {
       if (snapshot.lane !== lane || snapshot.index !== index) continue
+      const state = this.spec.stateful?.stateMachine?.toSnapshot?.(reference) ?? reference
       const [, , nodeState] = decodeState(snapshot.body) as ReadonlyArray<unknown>
       if (bytesEqual(encodeState(nodeState), encodeState(state))) continue
       const prefix = `state: at ${formatLane(lane)}/${index}, node ${node} ${verb}`
@@ -383,16 +385,6 @@ const markExecuted = (executed: ExecutedCalls, { session, index }: CallView): bo
   if (indexes.has(index) || index <= tooOld) return false
   executed.set(key, indexes.add(index))
   return true
-}
-
-/** Returns `undefined` if `apply` rejects the command, which then has no result to compare. */
-const catchRejection = (apply: () => unknown): unknown => {
-  try {
-    return apply()
-  } catch (thrown) {
-    if (thrown instanceof OperationRejectedError) return undefined
-    throw thrown
-  }
 }
 
 const getCallKey = ({ session, index }: CallView): CallKey => toCallKey(decodeLane(session), index)

@@ -1,4 +1,4 @@
-import { LIMITS } from "../../base/limits.ts"
+import { LIMITS, type Limits } from "../../base/limits.ts"
 import { NODE_ID_MAX, type NodeId } from "../../base/NodeId.ts"
 import type { PeerMessage, PhaseMessage } from "../../wire/messages/message.ts"
 import { OVERHEAD_BYTES } from "./checkBounds.ts"
@@ -16,7 +16,7 @@ const toPairKey = (node: NodeId, author: NodeId): number => node * (NODE_ID_MAX 
 export interface OrderCheckerRun {
   readonly fail: (reason: string) => void
   readonly messages: Pick<PhaseMessageChecker, "getSent" | "isSuperseded">
-  readonly options: { readonly sentLogBytesMax?: number }
+  readonly options: { readonly limits?: Pick<Limits, "sentLogBytesMax"> }
 }
 
 /**
@@ -80,7 +80,7 @@ export class OrderChecker {
       .find((it) => it.to?.includes(node) !== false)
     if (needed === undefined) return
     const bytes = sent.reduce((sum, { body }) => sum + body.length + OVERHEAD_BYTES, 0)
-    if (2 * bytes >= (this.run.options.sentLogBytesMax ?? LIMITS.sentLogBytesMax)) return
+    if (2 * bytes >= (this.run.options.limits ?? LIMITS).sentLogBytesMax) return
     const detail = `node ${from} truncated message ${needed.sequence}, which node ${node} needs`
     this.run.fail(
       `P5: ${detail}, although its sent log was not full (${bytes} bytes sent in total)`

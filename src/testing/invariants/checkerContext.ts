@@ -1,5 +1,6 @@
 /** The options of the invariant checkers, and the facts about a run that they share. */
 
+import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { FaultModel } from "../../quorum/FaultModel.ts"
 import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
@@ -50,8 +51,8 @@ export interface CheckersOptions {
   readonly windowCalls: number
   /** The number of indexes that the state machine's lane skips at the start. Defaults to 0. */
   readonly skipped?: number
-  /** Defaults to the value in `LIMITS`. */
-  readonly sentLogBytesMax?: number
+  /** Defaults to `LIMITS`. */
+  readonly limits?: Limits
   /** Runs an Effect that `apply` returned, and returns other values unchanged. */
   readonly resolveEffect?: (result: unknown) => Steps<unknown>
   /** Absent if the group is never reconfigured. */

@@ -127,7 +127,7 @@ export const allCompleted = (history: History, sinceMs = 0): Verdict => {
  */
 export const atMostOnce = (
   history: History,
-  effectOf: (operation: Operation<any, any>) => unknown
+  effectOf: (operation: Succeeded) => unknown
 ): Verdict => {
   const seen = new Map<string, Operation>()
   for (const operation of sortCompleted(history)) {
@@ -173,6 +173,11 @@ export const inRealTimeOrder = (
   return HOLDS
 }
 
+/** @inline */
+type Succeeded = Operation<any, any> & { readonly outcome: { readonly kind: "ok" } }
+
 /** Returns the successful operations, sorted by invocation time. */
-const sortCompleted = (history: History): History =>
-  history.filter(({ outcome }) => outcome.kind === "ok").toSorted((a, b) => a.beganMs - b.beganMs)
+const sortCompleted = (history: History): ReadonlyArray<Succeeded> =>
+  history
+    .filter((it): it is Succeeded => it.outcome.kind === "ok")
+    .toSorted((a, b) => a.beganMs - b.beganMs)

@@ -1,17 +1,11 @@
 /** Every attempt of a call receives the same status, whatever happens to the node in between. */
-import { Int32ValueSchema, StringValueSchema } from "@bufbuild/protobuf/wkt"
+import { StringValueSchema } from "@bufbuild/protobuf/wkt"
 import { describe, expect, it } from "vitest"
 import { ask, makeLedger, put } from "../../../../test/support/protocols/ledger.ts"
 import { makeProtocol, makeRequest } from "../../../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
 import type { Request } from "../../../wire/messages/message.ts"
-import {
-  type ErrorDetailInit,
-  encodeDetail,
-  encodeStatus,
-  readStatus
-} from "../../../wire/status.ts"
-import { OperationRejectedError } from "../types/operationRejectedError.ts"
+import { encodeDetail, encodeStatus, readStatus } from "../../../wire/status.ts"
 
 const makeDetails = (value: string) => [encodeDetail({ desc: StringValueSchema, value: { value } })]
 const status = encodeStatus({ code: "already_exists", details: makeDetails("A1") })
@@ -59,67 +53,22 @@ describe("a handler's failure", () => {
   })
 })
 
-describe("a state machine's rejection", () => {
-  const reject = (_: unknown, { value }: { readonly value: string }) => {
-    const details = makeDetails(value)
-    throw new OperationRejectedError("taken", { code: "already_exists", details })
-  }
-  let saved: object
-  const ledger = makeLedger(
-    ({ message, apply, snapshot, install, reply }) => {
-      if (message.value !== undefined) {
-        const call = { session: message.session, index: message.call, method: "put" }
-        return apply({ value: message.value }, { call })
-      }
-      if (message.save) saved = snapshot()
-      return message.save ? reply({}) : [install(saved), reply({})]
-    },
-    { apply: reject }
-  )
-
-  it("is repeated after a restart, and by a node that installed a snapshot", () => {
-    const group = new SteppedGroup(ledger, 4, "byzantine")
-    const request = put(1, { slot: 1, value: "A1" })
-    group.isolate(4)
-    expect(attempt(group, 1, request)).toMatchObject(FAILURE)
-    group.restart(2)
-    expect(attempt(group, 2, request)).toMatchObject(FAILURE)
-    group.call(1, ask(1, { save: true }))
-    group.call(4, ask(2, {}))
-    expect(attempt(group, 4, request)).toMatchObject(FAILURE)
-    expect(group.decided(4)).toEqual([])
-  })
-})
-
-describe("a state machine's invalid result fails only its own call, and is logged", () => {
-  const reject = (details: ReadonlyArray<ErrorDetailInit>) => (): never => {
-    throw new OperationRejectedError("taken", { details })
-  }
-  const unencodable = { desc: Int32ValueSchema, value: { value: "secret" as never } }
-  const hugeDetails = /details that are too large: 5\d+ bytes \(limit: 4096\)/
-  const hugeResult = /returned a result that is too large: \d+ bytes/
-  const cases = [
-    ["oversized details", reject(makeDetails("A".repeat(5_000))), hugeDetails, hugeDetails],
-    ["details that fail to encode", reject([unencodable]), /^internal error$/, /cannot encode/],
-    ["an oversized result", () => ({ text: "A".repeat(500) }), hugeResult, hugeResult]
-  ] as const
+describe("a state machine's oversized result fails only its own call, and is logged", () => {
+  const tooLarge = expect.stringMatching(/returned a result that is too large: \d+ bytes/)
   const script = ({ message, apply, read }: any) =>
     message.slot === undefined
       ? read({}, { after: 0 })
       : apply({}, { call: { session: message.session, index: message.call, method: "put" } })
 
-  describe.each([
+  it.each([
     ["apply", put(1, { slot: 1 })],
     ["read", ask(1, {})]
   ])("%s", (name, request) => {
-    it.each(cases)("%s", (_, run, sent, logged) => {
-      const ledger = makeLedger(script, { [name]: run })
-      const group = new SteppedGroup(ledger, 1, "crash", { bodyBytesMax: 500 })
-      const reply = attempt(group, 1, request)
-      expect(reply).toMatchObject({ code: "handler_threw", detail: expect.stringMatching(sent) })
-      expect(group.reports(1)).toEqual([expect.stringMatching(logged)])
-      expect(group.hasHalted).toBe(false)
-    })
+    const ledger = makeLedger(script, { [name]: () => ({ text: "A".repeat(500) }) })
+    const group = new SteppedGroup(ledger, 1, "crash", { bodyBytesMax: 500 })
+    expect(attempt(group, 1, request)).toMatchObject({ code: "handler_threw", detail: tooLarge })
+    expect(group.reports(1)).toEqual([tooLarge])
+    expect(group.hasHalted).toBe(false)
   })
 })
 

@@ -23,7 +23,7 @@ import { type CapturedPart, captureState, encodeCaptured } from "../../../state/
 export interface StateDigest {
   /** The last index that was applied before the state was hashed. */
   readonly index: number
-  /** The hash of the state, or of `comparable(state)` if the state machine defines it. */
+  /** The hash of the state. */
   readonly digest: Uint8Array
 }
 

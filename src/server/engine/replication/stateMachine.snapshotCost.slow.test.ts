@@ -8,13 +8,14 @@ import { bytesEqual, toHex } from "../../../base/bytes.ts"
 import { LIMITS } from "../../../base/limits.ts"
 import { sha256 } from "../../../base/sha256.ts"
 import { ManifestBuilder, makeBlob } from "../../../state/blob.ts"
+import { Journal } from "../../../state/journal.ts"
 import {
   captureState,
   decodeState,
   encodeCaptured,
   encodeState
 } from "../../../state/stateCodec.ts"
-import { recordChanges, Table } from "../../../state/Table.ts"
+import { Table } from "../../../state/Table.ts"
 import { Snapshot } from "../types/snapshot.ts"
 
 describe("a snapshot of 100,000 entries", () => {
@@ -117,8 +118,9 @@ class Node {
     else if (taken === "install") this.table = decodeState(encodeState(this.table)) as any
     else if (!Array.isArray(taken)) this.set(taken)
     else {
-      const [, undo] = recordChanges(() => taken.forEach((one) => this.set(one)))
-      undo()
+      const journal = new Journal(this.table)
+      journal.record(() => taken.forEach((one) => this.set(one)))
+      journal.undo()
     }
   }
 }

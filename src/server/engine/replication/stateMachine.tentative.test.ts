@@ -141,7 +141,7 @@ describe("a tentative apply", () => {
 
   it.each([
     ["the application has not opted in", { tentative: false }],
-    ["the state is not made of tables", { initial: () => ({ text: "" }) }]
+    ["the state is not made of tables", { initial: () => ({ texts: [] }) }]
   ])("is rejected if %s", (_, application) => {
     const nodes = new SteppedGroup(makeLedger(script, application), 1, "crash")
     nodes.call(1, put(1, { slot: 1, values: ["a"], tentative: true }))

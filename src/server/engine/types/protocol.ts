@@ -17,6 +17,7 @@ import type { StateDigest } from "../replication/stateDigests.ts"
 import type { CallView } from "./batch.ts"
 import type { CallId, Position, Step } from "./directive.ts"
 import type { SnapshotMetadata } from "./snapshot.ts"
+import type { Recovery } from "./walRecord.ts"
 
 /**
  * Thrown when a protocol definition is invalid in a way that types cannot detect, such as a lane
@@ -691,13 +692,6 @@ export interface StateMachineOptions<
    * long-poll: the node retries the query after it has applied a later index.
    */
   readonly read?: (state: View, query: Query) => Reply | undefined
-  /**
-   * Returns the data that the hook `onStateDigest` hashes, for a state whose representation can
-   * differ between correct replicas.
-   *
-   * @defaultValue the whole state
-   */
-  readonly comparable?: (state: NoInfer<State>) => unknown
   /** Returns application-specific gauges, keyed by metric name. It must not change the state. */
   readonly gauges?: ((state: View) => Gauges) | undefined
   /**
@@ -722,18 +716,32 @@ export interface StateMachineOptions<
   readonly sendBeforeSync?: boolean
   /**
    * Enables tentative execution through `apply(command, { tentative: true })`. The state must be a
-   * `Table` or an object of tables. The state machine's `apply` must have no side effects, because
-   * the node rolls a command back if a different command is decided.
+   * `Table`, or an object of tables and primitives. The state machine's `apply` must have no side
+   * effects, because the node rolls a command back if a different command is decided.
    *
    * @defaultValue false
    */
   readonly tentative?: boolean
   /**
    * Called after disaster recovery, when the state may be missing recent commands. Modify the state
-   * in place so that identifiers already issued to clients are not reused. `name` is a hexadecimal
-   * string that is unique to this recovery.
+   * in place so that identifiers already issued to clients are not reused.
    */
-  readonly onRecovered?: (state: NoInfer<State>, name: string) => void
+  readonly onRecovered?: (state: NoInfer<State>, recovery: Recovery) => void
+  /**
+   * Whether `apply` may return a `FailedResult`.
+   * @internal
+   */
+  readonly logsFailures?: boolean
+  /**
+   * Returns the data that represents a state in snapshots and digests.
+   * @internal
+   */
+  readonly toSnapshot?: (state: any) => unknown
+  /**
+   * The inverse of `toSnapshot`. An exception halts the node.
+   * @internal
+   */
+  readonly fromSnapshot?: (snapshot: any) => unknown
 }
 export interface StateMachineSpec extends StateMachineOptions {
   /** Returns the call that the command's `quorate.v1.CallId` field references. */
@@ -751,8 +759,15 @@ export interface ApplyContext<Call = CallView> {
   readonly call: Call | undefined
   /** The group's limit on the size of the state, in bytes. Reject commands that would exceed it. */
   readonly stateBytesMax: number
+  /** The maximum size of the encoded reply, in bytes. */
+  readonly bodyBytesMax: number
   /** Whether the command is executing before its decision, and may therefore be rolled back. */
   readonly tentative: boolean
+  /**
+   * In a replay, the content of the `FailedResult` that the command had before the restart.
+   * @internal
+   */
+  readonly pastFailure?: Uint8Array | undefined
 }
 
 /** A compiled protocol, in the form that the engine runs. */

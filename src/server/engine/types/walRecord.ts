@@ -103,6 +103,23 @@ export interface DecidedEntry {
   readonly index: number
   readonly items: Batch
 }
+/**
+ * Records that this node has executed the commands above `after` and up to `index`, and lists those
+ * at `index` that failed. See replication/executionLog.ts.
+ */
+export interface ExecutedEntry {
+  readonly kind: "executed"
+  readonly protocol: MethodId
+  /** The index of the last snapshot that the node installed. */
+  readonly after: number
+  readonly index: number
+  readonly failures: ReadonlyArray<LoggedFailure>
+}
+export interface LoggedFailure {
+  /** The command's position in its batch, starting at 0. */
+  readonly position: number
+  readonly content: Uint8Array
+}
 /** Records that a snapshot must be taken once this decided index has been applied. */
 export interface SnapshotDueEntry {
   readonly kind: "snapshotDue"
@@ -124,10 +141,17 @@ export interface WatermarkEntry {
   readonly index: number
 }
 /** Marks a disaster recovery. The WAL may be missing commands that the lost members had decided. */
-export interface RecoveredEntry {
+export interface RecoveredEntry extends Recovery {
   readonly kind: "recovered"
-  /** Unique to this recovery. */
+  /** The protocol whose state was restored from a backup, or "" after any other recovery. */
+  readonly service: string
+}
+/** Describes a disaster recovery or a restore. It is identical on every replica. */
+export interface Recovery {
+  /** A hexadecimal string that is unique to this recovery. */
   readonly name: string
+  /** The time of the recovery by the operator's clock, in milliseconds since the Unix epoch. */
+  readonly timeMs: number
 }
 /** The first entry of a checkpoint, which is a record that replaces all earlier records. */
 export interface CheckpointHeader {
@@ -193,6 +217,7 @@ export type WalEntry =
   | GapsEntry
   | PersistedEntry
   | DecidedEntry
+  | ExecutedEntry
   | SnapshotDueEntry
   | InstalledEntry
   | InheritedEntry

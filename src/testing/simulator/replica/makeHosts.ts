@@ -145,13 +145,7 @@ const makeNode = (
   const { byzantineSpec, durable = true } = options
   const { timers, observer, coalitions } = adversary
   const isByzantine = byzantine.has(node)
-  const {
-    kills,
-    allowHandlerThrows = false,
-    policy,
-    epochs = 1,
-    decorate: decorators = {}
-  } = options
+  const { kills, expectedThrows, policy, epochs = 1, decorate: decorators = {} } = options
   const decorate = typeof decorators === "function" ? decorators(plan.number) : decorators
   const { random } = replicaOptions
   const spec: typeof decorate.spec = (current, ...rest) => {
@@ -182,7 +176,7 @@ const makeNode = (
     world,
     node,
     checkers,
-    allowHandlerThrows,
+    expectedThrows,
     policy,
     punishesDuplicates: options.attack !== undefined || policy !== undefined,
     spec: (isByzantine ? byzantineSpec : undefined) ?? options.spec,

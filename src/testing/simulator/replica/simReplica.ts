@@ -288,7 +288,7 @@ export class SimReplica {
   }
 
   private makePorts(incarnation: number, getEngine: () => Engine): NodePorts {
-    const { world, checkers, random, environment, allowHandlerThrows, observer } = this.options
+    const { world, checkers, random, environment, expectedThrows, observer } = this.options
     const correct = (): boolean => checkers.isCorrect(this.node)
     // As in production, a jump of the machine's clock takes effect only at the next start.
     const startMs = START_MS + this.skewMs
@@ -332,7 +332,7 @@ export class SimReplica {
         if (type === "effect_failed") checkers.effects.lastErrors.set(this.node, detail)
         if (type === "other_value")
           checkers.onConflict(this.node, about!.lane!, about!.index!, detail)
-        if (type === "handler_threw" && !allowHandlerThrows && correct()) {
+        if (type === "handler_threw" && expectedThrows?.test(detail) !== true && correct()) {
           checkers.fail(`handler error: node ${this.node}: ${detail}`)
         }
       },

@@ -64,8 +64,8 @@ export interface SimReplicaOptions extends Pick<CoreOptions, "epoch" | "limits" 
   readonly skewMs: number
   /** Called at each {@link KillPoint} with its running count. Returning true kills the process. */
   readonly kills?: (node: NodeId, what: KillPoint, count: number) => boolean
-  /** If true, an exception in a correct node's handler does not fail the run. */
-  readonly allowHandlerThrows: boolean
+  /** An exception in a correct node's handler fails the run, unless its report matches this. */
+  readonly expectedThrows: RegExp | undefined
   /** The run's signing keys, or `undefined` if no method is signed. */
   readonly proofs?: SimProofs | undefined
   /** How the node penalizes misbehaving peers. Defaults to the fault model's policy. */

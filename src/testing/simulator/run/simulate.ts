@@ -353,7 +353,7 @@ class Simulator {
 
   private makeEpoch(members: ReadonlyArray<NodeId>, epoch: EpochOptions): SimEpoch {
     const { spec, model, guarantees, trace, events, durable = true, epochs = 1 } = this.options
-    const { windowCalls, sentLogBytesMax } = this.limits
+    const { windowCalls } = this.limits
     const system = buildQuorumSystem(this.options, members)
     const trust = this.trust
     const learners = Object.keys(system.learners?.named ?? {})
@@ -366,7 +366,7 @@ class Simulator {
       durable,
       windowCalls,
       skipped: this.skipped,
-      sentLogBytesMax,
+      limits: this.limits,
       trust,
       members: members.length,
       system,

@@ -127,8 +127,8 @@ export interface SimulateOptions extends LearnerOptions {
   readonly drop?: ReadonlySet<number>
   /** See {@link SimReplicaOptions.kills}. */
   readonly kills?: SimReplicaOptions["kills"]
-  /** If true, an exception in a correct node's handler does not fail the run. */
-  readonly allowHandlerThrows?: boolean
+  /** An exception in a correct node's handler fails the run, unless its report matches this. */
+  readonly expectedThrows?: RegExp | undefined
   /** Called at the start of the run, so that a test can schedule its own events. */
   readonly script?: (parts: ScriptContext) => void
   /** The time by which all faults that `script` injects have healed. Defaults to 0. */

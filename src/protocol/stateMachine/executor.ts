@@ -1,0 +1,272 @@
+/**
+ * Executes the calls of a replicated service.
+ *
+ * Invariants:
+ * - Whatever a method does, its call has the same outcome on every replica, and the node goes on.
+ *   The exception is a method that exhausts its machine's stack or memory.
+ * - A call that has failed in its method is a `FailedResult`, so that it fails in every replay.
+ */
+import { Code, ConnectError } from "@connectrpc/connect"
+import {
+  Backup,
+  type BackupChunkId,
+  type BackupId,
+  type Command
+} from "../../../gen/quorate/v1/application_pb.ts"
+import { HEAP_BYTES_MAX } from "../../base/buffers.ts"
+import { bytesEqual, concatBytes } from "../../base/bytes.ts"
+import { getErrorMessage } from "../../base/errorMessage.ts"
+import { isError, isThenable } from "../../base/realm.ts"
+import { FailedResult } from "../../server/engine/replication/executionLog.ts"
+import type { ApplyContext } from "../../server/engine/types/protocol.ts"
+import { getCodec } from "../codec.ts"
+import { formatInvalid } from "../knownFields.ts"
+import { dropIdleBackup, fetchBackup, markBackup, prepareBackup } from "./backup.ts"
+import type { Caller, Query } from "./definition.ts"
+import { encodeError, encodeOutcome, formatMethod, isRead } from "./encoding.ts"
+import { ageOutcomes, hasRoomForOutcome, KeyedCall, mustAgeOutcomes } from "./idempotency.ts"
+import type { MethodTable, ParsedCall } from "./methods.ts"
+import type { State } from "./state.ts"
+import { expireEntries, isDue, Transaction } from "./transaction.ts"
+
+export type CommandContext = ApplyContext<{ readonly key: string }>
+interface Result {
+  readonly content: Uint8Array
+}
+
+/** The bytes that a `Result` adds to its content. */
+const RESULT_OVERHEAD_BYTES = 8
+
+export class Executor {
+  private readonly methods: MethodTable
+  private readonly size: ((state: any) => number) | undefined
+
+  /** @param size the application's own measure of its state, if it has one */
+  constructor(methods: MethodTable, size: ((state: any) => number) | undefined) {
+    this.methods = methods
+    this.size = size
+  }
+
+  getSize(state: Readonly<State>): number {
+    return state["~bytes"] + (this.size?.(state) ?? 0)
+  }
+
+  begin(state: State): Transaction {
+    return new Transaction(state, this.size === undefined)
+  }
+
+  /** Executes an ordered call. */
+  apply(state: State, command: Command, context: CommandContext): Result {
+    const { timeMs, rejection } = command
+    if (rejection !== "") return reject(rejection, Code.InvalidArgument)
+    const call = this.methods.parse(command.content)
+    if (typeof call === "string") throw new Error(formatUninterpretable(call))
+    // The decoder copies the fields of a small message.
+    if (command.content.length > HEAP_BYTES_MAX) copyBytes(call.request)
+    dropIdleBackup(state, timeMs)
+    if (isDue(state, timeMs) || mustAgeOutcomes(state, timeMs))
+      this.begin(state).run(() => {
+        expireEntries(state, timeMs)
+        ageOutcomes(state, timeMs, context.stateBytesMax - this.getSize(state))
+      })
+    return call.invocation.idempotencyKey === "" || isRead(call.desc)
+      ? this.execute(state, call, command, context)
+      : this.executeOnce(state, call, command, context)
+  }
+
+  private executeOnce(state: State, call: ParsedCall, command: Command, context: CommandContext) {
+    const keyed = new KeyedCall(command.clientKey, call.invocation)
+    const content = keyed.findOutcome(state)
+    if (content === "conflict")
+      return reject("the idempotency key was used for a different request", Code.InvalidArgument)
+    if (content !== undefined) return { content }
+    const { pastFailure, stateBytesMax } = context
+    const isRefused =
+      pastFailure === undefined
+        ? !hasRoomForOutcome(state, stateBytesMax - this.getSize(state))
+        : bytesEqual(pastFailure, NO_ROOM)
+    if (isRefused) return new FailedResult(NO_ROOM, describe(call))
+    const result = this.execute(state, call, command, context)
+    this.begin(state).run(() => keyed.keepOutcome(state, result.content, command.timeMs))
+    return result
+  }
+
+  private execute(state: State, call: ParsedCall, command: Command, context: CommandContext) {
+    if (context.pastFailure !== undefined)
+      return new FailedResult(context.pastFailure, describe(call))
+    const bytesMax = context.bodyBytesMax - RESULT_OVERHEAD_BYTES
+    try {
+      const transaction = this.begin(state)
+      const caller = new MethodContext(transaction, call, command, context)
+      const bytesBefore = this.getSize(state)
+      const content = transaction.run(
+        () => encodeResponse(call, invoke(state, call, caller, context), bytesMax),
+        () => {
+          // A write that does not grow the state is always allowed, so that clients can free space.
+          const bytes = this.getSize(state)
+          if (bytes > bytesBefore && bytes > context.stateBytesMax)
+            throw new ConnectError(formatStateFull(bytes, context), Code.ResourceExhausted)
+        }
+      )
+      return { content }
+    } catch (thrown) {
+      return toFailure(call, thrown, bytesMax)
+    }
+  }
+
+  /** Executes a read that is not ordered. Returns `undefined` if it has no response yet. */
+  read(state: Readonly<State>, query: Query): Result | undefined {
+    const call = this.methods.parse(query.content)
+    if (typeof call === "string") return reject(formatInvalid(call), Code.InvalidArgument)
+    const { desc, invocation } = call
+    if (!isRead(desc)) return reject(`${formatMethod(desc)} is not a read`, Code.InvalidArgument)
+    const { clientKey, isOperator } = query
+    const caller = { clientKey, isOperator: isOperator && !invocation.isRelayed }
+    let content: Uint8Array
+    try {
+      const response = invoke(state, call, caller, query)
+      if (response === undefined) return undefined
+      content = encodeResponse(call, response, Number.POSITIVE_INFINITY)
+    } catch (thrown) {
+      if (!(thrown instanceof ConnectError)) throw thrown
+      content = encodeError(thrown)
+    }
+    const isOverdue = call.run !== undefined && isDue(state, query.nowMs)
+    return { content: isOverdue ? concatBytes(content, IS_DUE) : content }
+  }
+}
+
+/** A decoded `bytes` field is a view, so a method that stores it would retain the whole batch. */
+const copyBytes = (message: object): void => {
+  const fields = message as Record<string, unknown>
+  for (const name in fields) {
+    const value = fields[name]
+    if (value instanceof Uint8Array) {
+      if (value.length < value.buffer.byteLength) fields[name] = new Uint8Array(value)
+    } else if (typeof value === "object" && value !== null) copyBytes(value)
+  }
+}
+
+/** Protobuf merges concatenated messages. */
+const IS_DUE = encodeOutcome({ isDue: true })
+
+const invoke = (
+  state: Readonly<State>,
+  { desc, run, request }: ParsedCall,
+  caller: Caller,
+  source: CommandContext | Query
+): object | undefined => {
+  if (run !== undefined) return run(state, request, caller)
+  if (desc === Backup.method.mark && "lane" in source)
+    return markBackup(state, request as BackupId, caller, source)
+  const query = "mayBackUp" in source ? source : undefined
+  return desc === Backup.method.prepare
+    ? prepareBackup(state, request as BackupId, query)
+    : fetchBackup(state, request as BackupChunkId, query)
+}
+
+const encodeResponse = ({ desc }: ParsedCall, response: unknown, bytesMax: number): Uint8Array => {
+  if (response === undefined && isRead(desc)) return encodeOutcome({ isPending: true })
+  // A rejection that nobody handles would end the process.
+  if (isThenable(response)) response.then(undefined, () => {})
+  if (typeof response !== "object" || response === null || isThenable(response))
+    throw new TypeError(`expected a response, but the method returned ${response}`)
+  const { encode, measure } = getCodec(desc.output)
+  const encoded = encode(response)
+  try {
+    if (encoded.length > UNMEASURED_BYTES_MAX) measure?.(encoded)
+  } catch (error) {
+    throw makeTooLargeError(getErrorMessage(error))
+  }
+  const content = encodeOutcome({ response: encoded })
+  if (content.length > bytesMax)
+    throw makeTooLargeError(`${content.length} bytes (limit: ${bytesMax})`)
+  return content
+}
+
+/** A response of this size can neither have too many elements nor be nested too deeply. */
+const UNMEASURED_BYTES_MAX = 128
+
+const makeTooLargeError = (reason: string): ConnectError =>
+  new ConnectError(`response is too large: ${reason}`, Code.ResourceExhausted)
+
+/** The text of a bug stays in the node's log, because it can be secret and differ by runtime. */
+const INTERNAL_ERROR = encodeOutcome({ code: Code.Internal, message: "internal error" })
+
+const NO_ROOM = encodeOutcome({
+  code: Code.ResourceExhausted,
+  message: "too many recent calls have an idempotency key; retry later, or raise stateBytesMax"
+})
+
+const describe = ({ desc }: ParsedCall) => ({ name: formatMethod(desc), isRead: isRead(desc) })
+
+const toFailure = (call: ParsedCall, thrown: unknown, bytesMax: number): FailedResult => {
+  if (isExhaustion(thrown)) throw thrown
+  if (!(thrown instanceof ConnectError))
+    return new FailedResult(INTERNAL_ERROR, describe(call), { thrown })
+  try {
+    return new FailedResult(encodeError(thrown, bytesMax), describe(call))
+  } catch (error) {
+    return toFailure(call, error, bytesMax)
+  }
+}
+
+/** The messages of V8 and JavaScriptCore. */
+const EXHAUSTION =
+  /^(Maximum call stack size exceeded\.?|Array buffer allocation failed|Out of memory)$/
+const CAUSES_MAX = 8
+
+/**
+ * Returns true if an exception depends on the machine. The same recursion can overflow the stack of
+ * a new process and succeed in one whose code is optimized, so the replicas would diverge.
+ */
+const isExhaustion = (thrown: unknown, causesLeft = CAUSES_MAX): boolean =>
+  isError(thrown) &&
+  ((thrown.name === "RangeError" && EXHAUSTION.test(thrown.message)) ||
+    (causesLeft > 0 && isExhaustion(thrown.cause, causesLeft - 1)))
+
+/** Fails a call before its method runs. */
+const reject = (message: string, code: Code): Result => ({
+  content: encodeOutcome({ code, message })
+})
+
+const formatStateFull = (bytes: number, { stateBytesMax }: CommandContext): string =>
+  `state is full: the write would grow it to ${bytes} bytes (limit: ${stateBytesMax}); ` +
+  "delete data or raise stateBytesMax"
+
+const formatUninterpretable = (problem: string): string =>
+  `cannot interpret a committed operation: ${problem}; upgrade this replica and restart it`
+
+/** Implements `WriteContext`. Most methods use few of its fields, so the costly ones are lazy. */
+class MethodContext implements Caller {
+  readonly isOperator: boolean
+  readonly timeMs: number
+  readonly stateBytesMax: number
+  readonly #transaction: Transaction
+  readonly #command: Command
+  readonly #context: CommandContext
+
+  constructor(
+    transaction: Transaction,
+    call: ParsedCall,
+    command: Command,
+    context: CommandContext
+  ) {
+    this.isOperator = command.isOperator && !call.invocation.isRelayed
+    this.timeMs = command.timeMs
+    this.stateBytesMax = context.stateBytesMax
+    this.#transaction = transaction
+    this.#command = command
+    this.#context = context
+  }
+  /** A copy, because a method may store it. */
+  get clientKey(): Uint8Array {
+    return new Uint8Array(this.#command.clientKey)
+  }
+  get call(): string {
+    return this.#context.call?.key ?? ""
+  }
+  get setUntil(): Transaction["setUntil"] {
+    return this.#transaction.setUntil.bind(this.#transaction)
+  }
+}

@@ -1,0 +1,116 @@
+/**
+ * Keeps a replay faithful to history after the application's code has changed.
+ *
+ * A restart executes the logged commands again. If a bug has been fixed in the meantime, a command
+ * that threw would now succeed, and could take what a later, acknowledged command was given. The
+ * node therefore logs each failure, and at every tick how far it has executed.
+ *
+ * Invariants, for the indexes that the log marks as executed:
+ * - A command that failed receives that failure again, and its method does not run.
+ * - A write that succeeded does not fail. If the new code fails it, the node does not start.
+ *
+ * See docs/decisions/0011-state-machine.md.
+ */
+import { formatThrown } from "../../../base/errorMessage.ts"
+import type { MethodId } from "../../../wire/messages/message.ts"
+import type { ExecutedEntry } from "../types/walRecord.ts"
+
+/** The reply of a command that has failed, and whose method has left the state unchanged. */
+export class FailedResult {
+  readonly content: Uint8Array
+  readonly method: { readonly name: string; readonly isRead: boolean }
+  /** The exception, unless the application threw it on purpose. */
+  readonly bug: { readonly thrown: unknown } | undefined
+
+  constructor(content: Uint8Array, method: FailedResult["method"], bug?: FailedResult["bug"]) {
+    this.content = content
+    this.method = method
+    this.bug = bug
+  }
+}
+
+export class ExecutionLog {
+  private readonly protocol: MethodId
+  /**
+   * The failures that a replay may meet, by index and then by position in the batch. Indexes are
+   * added in ascending order, and remain while their batches do.
+   */
+  private readonly failures = new Map<number, Map<number, Uint8Array>>()
+  /** The indexes in `failures` that have no entry in the log yet. */
+  private readonly unlogged = new Set<number>()
+  /** The index of the last installed snapshot. Earlier commands may not have executed here. */
+  private installedIndex = 0
+  /** The last index that the log marks as executed. */
+  loggedIndex = 0
+
+  constructor(protocol: MethodId) {
+    this.protocol = protocol
+  }
+
+  getFailure(index: number, position: number): Uint8Array | undefined {
+    return this.failures.get(index)?.get(position)
+  }
+
+  get hasUnloggedFailures(): boolean {
+    return this.unlogged.size > 0
+  }
+
+  /**
+   * Returns false if the failure is already known.
+   * @throws Error if a write succeeded before a restart
+   */
+  addFailure(index: number, position: number, { content, method, bug }: FailedResult): boolean {
+    if (this.getFailure(index, position) !== undefined) return false
+    if (!method.isRead && index > this.installedIndex && index <= this.loggedIndex) {
+      const reason = bug === undefined ? "" : `: ${formatThrown(bug.thrown)}`
+      throw new Error(
+        `a call that succeeded before the restart now fails in ${method.name}${reason}`
+      )
+    }
+    this.set(index, position, content)
+    this.unlogged.add(index)
+    return true
+  }
+
+  private set(index: number, position: number, content: Uint8Array): void {
+    this.failures.set(index, (this.failures.get(index) ?? new Map()).set(position, content))
+  }
+
+  skipTo(index: number): void {
+    this.installedIndex = Math.max(this.installedIndex, index)
+  }
+
+  /** Returns the entries that bring the log up to date. */
+  takeEntries(applied: number): ReadonlyArray<ExecutedEntry> {
+    const entries = this.toEntries(applied, this.unlogged)
+    this.unlogged.clear()
+    this.loggedIndex = Math.max(applied, this.loggedIndex)
+    return entries
+  }
+
+  /** Returns the entries for a checkpoint, or only those for some of the failures. */
+  toEntries(applied: number, indexes: Iterable<number> = this.failures.keys()) {
+    const { protocol, installedIndex: after } = this
+    return [...new Set(indexes).add(Math.max(applied, this.loggedIndex))].map(
+      (index): ExecutedEntry => {
+        const failed = this.failures.get(index) ?? []
+        const failures = Array.from(failed, ([position, content]) => ({ position, content }))
+        return { kind: "executed", protocol, after, index, failures }
+      }
+    )
+  }
+
+  /** Forgets the oldest failures, up to the first index that a checkpoint could still contain. */
+  compact(isNeeded: (index: number) => boolean): void {
+    for (const index of this.failures.keys()) {
+      if (isNeeded(index)) return
+      this.failures.delete(index)
+    }
+  }
+
+  restore({ after, index, failures }: ExecutedEntry): void {
+    this.skipTo(after)
+    this.loggedIndex = Math.max(this.loggedIndex, index)
+    for (const { position, content } of failures) this.set(index, position, content)
+  }
+}
