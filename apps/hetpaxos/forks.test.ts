@@ -8,6 +8,7 @@ import {
   ClaimSchema,
   ProposalSchema
 } from "../../gen/hetpaxos/v1/hetpaxos_pb.ts"
+import { Log } from "../../gen/hetpaxos/v1/log_pb.ts"
 import { getCodec } from "../../src/protocol/codec.ts"
 import { getMethodId } from "../../src/wire/messages/message.ts"
 import { digestMessage } from "../../src/wire/messages/signedMessage.ts"
@@ -81,8 +82,8 @@ class Group extends SteppedGroup {
 
   /** Makes a call, and returns the nodes that answer it. */
   append(): Array<number> {
-    const operation = { case: "append", value: "a" } as const
-    const body = getCodec(OperationSchema).encode(StateMachine.encodeOperation(log, { operation }))
+    const operation = StateMachine.encodeCall(Log.method.append, { text: "a" })
+    const body = getCodec(OperationSchema).encode(operation)
     const proof = { clientKey: new Uint8Array(32), nonce: new Uint8Array(16), signature }
     for (const id of CORRECT) this.call(id, makeRequest(PROTOCOL, "Submit", {}, { body, proof }))
     this.later(2_000)

@@ -7,6 +7,7 @@ import { Effect } from "effect"
 import { type GroupConfig, StateMachine } from "quorate"
 import { hetpaxos } from "quorate/hetpaxos"
 import { ModelChecker, Simulation } from "quorate/testing"
+import { Log } from "../../gen/hetpaxos/v1/log_pb.ts"
 import { makeTempDir, runSource } from "../../test/support/processes/program.ts"
 import { SocketGroup } from "../../test/support/sockets/socketGroup.ts"
 import { log } from "./log.ts"
@@ -62,9 +63,7 @@ describe("a learner graph that can stall", () => {
 
   it.effect("is rejected by the simulator and by the model checker", () =>
     Effect.gen(function* () {
-      const submit = [
-        StateMachine.encodeOperation(log, { operation: { case: "append", value: "a" } })
-      ]
+      const submit = [StateMachine.encodeCall(Log.method.append, { text: "a" })]
       const options = { ...STALLING, nodes: 5, calls: { submit } }
       const simulated = yield* Effect.exit(Simulation.check(hetpaxos(log), options))
       const searched = yield* Effect.exit(ModelChecker.check(hetpaxos(log), options))

@@ -7,7 +7,7 @@ import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import { Group } from "quorate"
+import { Group, StateMachine } from "quorate"
 import { Replica } from "quorate/runtime"
 import { ACCESS_FLAGS, GroupLayer, layerClient, layerGroup } from "../../cli/shared/connect.ts"
 import { ReportedError, tryCommand } from "../../cli/shared/errors.ts"
@@ -16,7 +16,7 @@ import { withHelp } from "../../cli/shared/help.ts"
 import { formatValue } from "../../cli/shared/quoting.ts"
 import { EXIT_CODES_HELP, runCli } from "../../cli/shared/run.ts"
 import { layerMember, runNode, SERVE_FLAGS, withServeHelp } from "../../cli/shared/serve.ts"
-import { makeClient } from "./client.ts"
+import { Log } from "../../gen/hetpaxos/v1/log_pb.ts"
 import { describeGraph, describeStalls } from "./describe.ts"
 import { drawGraph } from "./drawGraph.ts"
 import { buildGraph } from "./groupGraph.ts"
@@ -70,7 +70,7 @@ const SERVE = Command.make("serve", SERVE_FLAGS, (flags) => {
 const LEARNER = optional(
   stringFlag("learner", "NAME", "The learner whose quorums to trust (default: the first)")
 )
-const { submit, read } = makeClient(log)
+const { append, get } = StateMachine.client(Log, HetPaxos)
 const asLearner = (learner: string | undefined) =>
   Effect.provide(layerClient(HetPaxos.layer, layerGroup({ learner })))
 
@@ -78,7 +78,7 @@ const APPEND = Command.make(
   "append",
   { learner: LEARNER, text: stringArgument("text", "The entry to append") },
   ({ learner, text }) =>
-    submit({ operation: { case: "append", value: text } }).pipe(
+    append({ text }).pipe(
       Effect.flatMap(({ position }) => Console.log(`${position}`)),
       asLearner(learner)
     )
@@ -102,7 +102,7 @@ const FOLLOW = Command.make(
   ({ learner, from }) =>
     Effect.gen(function* () {
       for (let position = from; ; position++) {
-        const { text } = yield* read({ operation: { case: "get", value: position } }).pipe(
+        const { text } = yield* get({ position }, { stale: true }).pipe(
           // A read times out while the entry does not exist yet.
           Effect.retry({ while: ({ code }) => code === "deadline_exceeded" })
         )

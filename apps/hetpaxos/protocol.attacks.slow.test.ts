@@ -8,6 +8,7 @@ import {
   BatchSchema,
   ProposalSchema
 } from "../../gen/hetpaxos/v1/hetpaxos_pb.ts"
+import { Log } from "../../gen/hetpaxos/v1/log_pb.ts"
 import { concatBytes } from "../../src/base/bytes.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import { RankSet } from "../../src/base/rankSet.ts"
@@ -32,8 +33,8 @@ const SPEC = hetpaxos(log).spec
 const signature = new Uint8Array(64)
 const proof = { clientKey: new Uint8Array(32), nonce: new Uint8Array(16), signature }
 
-const encodeText = (value: string) => {
-  const { content } = StateMachine.encodeOperation(log, { operation: { case: "append", value } })
+const encodeText = (text: string) => {
+  const { content } = StateMachine.encodeCall(Log.method.append, { text })
   return toBinary(OperationSchema, create(OperationSchema, { content }))
 }
 
@@ -127,7 +128,7 @@ const appendAfter = (request: ReturnType<typeof signed>) => {
   expect(group.append(1)).toEqual([1, 3, 4])
   return group.replies.map(({ reply }) => {
     const result = fromBinary(ResultSchema, reply.body)
-    return StateMachine.decodeResult(log, result).position
+    return StateMachine.decodeResult(Log.method.append, result).position
   })
 }
 

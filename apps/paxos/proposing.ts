@@ -2,7 +2,7 @@
  * Batches pending operations into slots at the leader, and compacts the log at every node. Both
  * happen at the end of each turn, so that operations that arrive together share a slot.
  */
-import type { DescMessage } from "@bufbuild/protobuf"
+import type { StateMachine } from "quorate"
 import { Commands, Replication } from "quorate/consensus"
 import { completeTransfer } from "./election.ts"
 import { recordActivity } from "./idle.ts"
@@ -15,18 +15,18 @@ const PROPOSAL_OVERHEAD_BYTES = 64
 
 /** Validates an operation. A follower keeps the call open too, in case it becomes the leader. */
 export const submit =
-  <Op extends DescMessage>(stateMachine: Replication.OperationValidator<Op>): On<"submit"> =>
+  (stateMachine: StateMachine.StateMachine): On<"submit"> =>
   ({ message, bodyBytesMax, fail, wait }) => {
     if (!Commands.fitsBatch(message, bodyBytesMax - PROPOSAL_OVERHEAD_BYTES)) {
       const { length } = message.content
       return fail("invalid_argument", `operation is too large for one message: ${length} bytes`)
     }
-    const error = Replication.validateOperation(stateMachine, message)
+    const error = stateMachine.validate(message)
     return error === undefined ? wait : fail("invalid_argument", error)
   }
 
 export const onTurnEnd =
-  <Op extends DescMessage>(stateMachine: Replication.OperationValidator<Op>): When =>
+  (stateMachine: StateMachine.StateMachine): When =>
   (context) => [
     compactSlots(context),
     completeTransfer(context),
@@ -34,10 +34,7 @@ export const onTurnEnd =
     context.calls.count > 0 ? recordActivity(context) : []
   ]
 
-const propose = <Op extends DescMessage>(
-  stateMachine: Replication.OperationValidator<Op>,
-  context: Parameters<When>[0]
-) => {
+const propose = (stateMachine: StateMachine.StateMachine, context: Parameters<When>[0]) => {
   const { state, lanes, calls, clock, bodyBytesMax, update, forward } = context
   const { slots } = lanes
   const { next: slot, pipeline } = state
@@ -47,7 +44,7 @@ const propose = <Op extends DescMessage>(
   if (plan === undefined) return []
   const limits = { bytes: bodyBytesMax - PROPOSAL_OVERHEAD_BYTES, countMax: BATCH_MAX }
   const { batch, taken } = Commands.takeBatch(plan.ready, limits, nowMs, (operation) =>
-    Replication.checkPeerSupport(stateMachine.operation, operation.content, state.unknownFields)
+    stateMachine.checkPeers(operation, state.unknownFields)
   )
   if (taken.length === 0) return []
   return [

@@ -5,10 +5,8 @@
  *
  * @source Lamport, Paxos made simple, 2001
  */
-import type { DescMessage } from "@bufbuild/protobuf"
 import type { StateMachine } from "quorate"
 import { VERSION } from "quorate"
-import { Replication } from "quorate/consensus"
 import { Paxos, RecordSchema } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { checkpoint, dispute, onDigest } from "./divergence.ts"
 import {
@@ -52,9 +50,7 @@ const status: On<"status"> = ({ state, self, system, lanes: { slots }, reply }) 
   })
 
 /** Returns the parts of the protocol, from which benchmarks also build variants. */
-export const makePaxosParts = <State, Op extends DescMessage, Res extends DescMessage>(
-  stateMachine: StateMachine.StateMachine<State, Op, Res>
-) => ({
+export const makePaxosParts = (stateMachine: StateMachine.StateMachine) => ({
   declarations: {
     state: initialState,
     volatile: initialVolatile,
@@ -67,7 +63,7 @@ export const makePaxosParts = <State, Op extends DescMessage, Res extends DescMe
       replicas: { rounds: "latest" }
     },
     // A chosen slot is already durable on a quorum, so results need not wait for a local fsync.
-    stateMachine: { ...Replication.toSpec(stateMachine), sendBeforeSync: true },
+    stateMachine: { ...stateMachine.spec, sendBeforeSync: true },
     timers: { tick, catchUp, requestTransfer, raiseBallot, dispute },
     requires: { faults: "crash" },
     // A group file can replace the majorities with flexible quorums.
@@ -79,7 +75,7 @@ export const makePaxosParts = <State, Op extends DescMessage, Res extends DescMe
       hasLeaderTimedOut(node.state, node.system) ? 0 : getLeader(node),
     routeToLeader: true,
     onStart: (context: Parameters<When>[0]) => [
-      announceFields(context, Replication.listFieldIds(stateMachine.operation)),
+      announceFields(context, [...stateMachine.fieldIds]),
       onStart(context)
     ],
     onLagging,
@@ -108,11 +104,10 @@ export const makePaxosParts = <State, Op extends DescMessage, Res extends DescMe
 /**
  * Replicates a state machine with Multi-Paxos, which tolerates f crashes among 2f + 1 nodes. The
  * implementation includes leader election, batching, pipelining, leader leases and state transfer.
- * Clients call it with `makePaxosClient`.
+ * Clients call it with `StateMachine.client`.
  *
- * @param stateMachine the deterministic state machine to replicate
+ * @param stateMachine the result of `StateMachine.make`
  * @returns the protocol, to pass to `Replica.layer` or `Simulation.check`
- * @throws TypeError if the state machine is invalid; see `Replication.toSpec`
  * @source Lamport, Paxos Made Simple, 2001
  * @example
  * ```ts
@@ -121,24 +116,17 @@ export const makePaxosParts = <State, Op extends DescMessage, Res extends DescMe
  * import { paxos } from "quorate/paxos"
  * import { NodeGroup, runMain } from "quorate/platform-node"
  * import { Replica } from "quorate/runtime"
- * import type { AmountSchema, TotalSchema } from "./gen/counter/v1/counter_pb.ts"
  *
- * declare const counter: StateMachine.StateMachine<
- *   { total: number },
- *   typeof AmountSchema,
- *   typeof TotalSchema
- * >
+ * declare const seats: StateMachine.StateMachine
  *
- * Replica.layer(paxos(counter)).pipe(
+ * Replica.layer(paxos(seats)).pipe(
  *   Layer.provide(NodeGroup.layerMember("group.json", 1, { dataDir: "data/1" })),
  *   Layer.launch,
  *   runMain
  * )
  * ```
  */
-export const paxos = <State, Op extends DescMessage, Res extends DescMessage>(
-  stateMachine: StateMachine.StateMachine<State, Op, Res>
-) => {
+export const paxos = (stateMachine: StateMachine.StateMachine) => {
   const { declarations, handlers } = makePaxosParts(stateMachine)
   return Paxos.protocol(declarations, handlers)
 }

@@ -13,8 +13,7 @@
  *
  * @source Castro and Liskov, OSDI 1999, section 4.3
  */
-import * as Stream from "effect/Stream"
-import { HandlerError, Proof, type QuorumSystem, type Service } from "quorate"
+import { Proof, type QuorumSystem, type Service } from "quorate"
 import { Replication } from "quorate/consensus"
 import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
 import type { On, When } from "./state.ts"
@@ -192,33 +191,4 @@ export const stable: On<"stable"> = {
     votes !== undefined &&
     Proof.agreed(Pbft, "checkpoint", votes, system, system.quorum) !== undefined,
   each: ({ message, ...context }) => acceptStable(message.votes!, context)
-}
-
-// ---------------------------------------------------------------- Backups (see backup/index.ts)
-
-export const getSnapshot: On<"getSnapshot"> = ({ offeredSnapshot, reply }) => {
-  const state = offeredSnapshot()
-  return state === undefined
-    ? reply({})
-    : reply({ slot: state.index, digest: state.digest, length: state.length })
-}
-
-/**
- * Streams a snapshot. A snapshot contains data that the application may restrict to some clients,
- * as well as every client's cached replies. Only operators may download it or, if the group has no
- * operators, only authenticated clients.
- */
-export const download: On<"download"> = ({ message: { slot }, call, offeredSnapshot }) => {
-  if (!(call.isOperator ?? call.clientKey.length > 0)) {
-    const detail = 'permission denied: only "operators" in the group file may back up the state'
-    return Stream.fail(new HandlerError({ code: "invalid_argument", detail }))
-  }
-  const state = offeredSnapshot()
-  if (state?.index !== slot) {
-    const detail = `snapshot unavailable: requested slot ${slot}, have slot ${state?.index ?? 0}`
-    return Stream.fail(new HandlerError({ code: "unavailable", detail }))
-  }
-  // The stream retains this snapshot even after the replica has replaced it.
-  const parts = Stream.fromIterable(Replication.toDownloadParts(state), { chunkSize: 1 })
-  return Stream.map(parts, (content) => ({ content }))
 }

@@ -2,15 +2,16 @@
 import { create, toBinary } from "@bufbuild/protobuf"
 import { assert, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
-import { StoreResultSchema } from "../../gen/pbft/v1/applications_pb.ts"
+import { StateMachine } from "quorate"
+import { Store, ValueSchema } from "../../gen/pbft/v1/applications_pb.ts"
 import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
-import { makeClient } from "./client.ts"
-import { store } from "./store.ts"
+import { OutcomeSchema } from "../../gen/quorate/v1/application_pb.ts"
 
-const get = { operation: { case: "get", value: "x" } } as const
-const result = (value: string) => ({
-  content: toBinary(StoreResultSchema, create(StoreResultSchema, { value }))
-})
+const { get } = StateMachine.client(Store, Pbft)
+const result = (value: string) => {
+  const response = toBinary(ValueSchema, create(ValueSchema, { value }))
+  return { content: toBinary(OutcomeSchema, create(OutcomeSchema, { response })) }
+}
 
 it.effect("5.1: f Byzantine and f lagging replicas cannot determine the result of a read", () =>
   Effect.gen(function* () {
@@ -26,7 +27,7 @@ it.effect("5.1: f Byzantine and f lagging replicas cannot determine the result o
           },
           { nodes }
         )
-        const { value } = yield* Effect.provide(makeClient(store).read(get), group)
+        const { value } = yield* Effect.provide(get({ key: "x" }), group)
         const read = isAccepted(old) ? "old" : isAccepted(nodes - old) ? "new" : "ordered"
         assert.strictEqual(value, read, `${old} of ${nodes} nodes are old`)
       }

@@ -1,12 +1,11 @@
 /**
  * PBFT, which tolerates f Byzantine nodes among 3f + 1. {@link pbft} replicates any `StateMachine`
- * from `quorate`, and {@link makePbftClient} calls it. For backups, see `quorate/pbft/backup`.
+ * from `quorate`, and `StateMachine.client` calls it.
  *
- * A client needs only the `operation` and `result` schemas of the state machine. This entry point
- * imports no Node.js module, so a page can use the client with `quorate/platform-web`.
+ * A client needs only {@link Pbft} and the generated Protobuf service. This entry point imports
+ * no Node.js module, so a page can use it with `quorate/platform-web`.
  *
  * @packageDocumentation
  */
 export { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
-export { makeClient as makePbftClient } from "./client.ts"
 export { pbft } from "./protocol.ts"

@@ -1,30 +1,31 @@
-import { it } from "@effect/vitest"
+import { Code } from "@connectrpc/connect"
+import { assert, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
+import { StateMachine } from "quorate"
 import { Simulation } from "quorate/testing"
-import { LedgerResult_Outcome } from "../../gen/pbft/v1/applications_pb.ts"
-import { makeClient } from "./client.ts"
+import { Ledger } from "../../gen/pbft/v1/applications_pb.ts"
+import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
 import { ledger, OPENING_TOKENS, TOKENS } from "./ledger.ts"
 import { pbft } from "./protocol.ts"
 
-const bank = makeClient(ledger)
-const { OK, NOT_OWNER, OVERDRAFT } = LedgerResult_Outcome
-const expected = (actual: unknown, wanted: unknown): Effect.Effect<void> =>
-  actual === wanted ? Effect.void : Effect.die(new Error(`expected ${wanted}, got ${actual}`))
-const transfer = (from: string, to: string, tokens: number) =>
-  bank.submit({ operation: { case: "transfer", value: { from, to, tokens } } })
+const bank = StateMachine.client(Ledger, Pbft)
+/** Returns the code with which the ledger rejects a transfer. */
+const getRejection = (from: string, to: string, tokens: number) =>
+  bank.transfer({ from, to, tokens }).pipe(
+    Effect.as(undefined),
+    Effect.catchTag("ConnectError", ({ code }) => Effect.succeed(code))
+  )
+
 const owner = (name: string, other: string) =>
   Effect.gen(function* () {
-    yield* bank.submit({ operation: { case: "open", value: name } })
-    const spent = yield* transfer(name, other, OPENING_TOKENS + 1000)
-    if (spent.outcome !== LedgerResult_Outcome.UNKNOWN_ACCOUNT)
-      yield* expected(spent.outcome, OVERDRAFT)
-    const stolen = yield* transfer(other, name, 1)
-    if (stolen.outcome !== LedgerResult_Outcome.UNKNOWN_ACCOUNT)
-      yield* expected(stolen.outcome, NOT_OWNER)
-    yield* transfer(name, other, 10)
-    const total = yield* bank.submit({ operation: { case: "total", value: {} } })
-    yield* expected(total.outcome, OK)
-    yield* expected(total.tokens, TOKENS)
+    yield* bank.open({ name })
+    const overdraft = yield* getRejection(name, other, OPENING_TOKENS + 1_000)
+    assert.strictEqual(overdraft, Code.FailedPrecondition)
+    assert.oneOf(yield* getRejection(other, name, 1), [Code.PermissionDenied, Code.NotFound])
+    // The debit precedes the failure, and must be undone.
+    assert.strictEqual(yield* getRejection(name, "nobody", 10), Code.NotFound)
+    assert.oneOf(yield* getRejection(name, other, 10), [undefined, Code.NotFound])
+    assert.strictEqual((yield* bank.getTotal({})).tokens, TOKENS)
   })
 
 it.effect("the ledger conserves tokens and rejects theft with one Byzantine replica", () =>

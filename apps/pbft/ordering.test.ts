@@ -2,6 +2,7 @@ import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
 import { expect, it } from "@effect/vitest"
 import { StateMachine } from "quorate"
 import type { Attack } from "quorate/testing"
+import { Store } from "../../gen/pbft/v1/applications_pb.ts"
 import { ProposalSchema } from "../../gen/pbft/v1/pbft_pb.ts"
 import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
 import { getRules } from "../../src/server/engine/handlers/rules.ts"
@@ -62,8 +63,9 @@ it("a replica fetches only the batches that the installed NewView message assign
 it("5.1: a read waits for the highest prepared slot, even above a gap", () => {
   const handler = read(store) as (context: object) => unknown
   const options = handler({
-    message: StateMachine.encodeOperation(store, { operation: { case: "get", value: "k" } }),
+    message: StateMachine.encodeCall(Store.method.get, { key: "k" }),
     call: {},
+    clock: { nowMs: 0 },
     state: { prepared: new Map([[3, {}]]) },
     lanes: { slots: { applied: 1 } },
     read: (_: unknown, options: unknown) => options

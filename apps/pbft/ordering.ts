@@ -13,8 +13,14 @@
  *
  * @source Castro and Liskov, OSDI 1999, sections 4.1, 4.2, 4.6 and 5
  */
-import type { DescMessage } from "@bufbuild/protobuf"
-import { type NodeId, Proof, type QuorumSystem, type ReadOnly, type Vote } from "quorate"
+import {
+  type NodeId,
+  Proof,
+  type QuorumSystem,
+  type ReadOnly,
+  type StateMachine,
+  type Vote
+} from "quorate"
 import { Batches, Replication } from "quorate/consensus"
 import { type Batch, Pbft, type Proposal as PrePrepare } from "../../gen/pbft/v1/pbft_quorate.ts"
 import {
@@ -68,18 +74,11 @@ const decodeCached = (batch: Proof.Verified<Batch>) => {
   return content
 }
 
-const decode = (batch: Proof.Verified<Batch>) => {
-  let isBackup = false
-  const commands = Batches.toCommands(batch, (signed) => {
-    const request = Proof.readRequest(Pbft, "submit", signed)
-    isBackup ||= request?.message.isBackup === true
-    return request
-  })
-  return { commands, isBackup }
-}
+const decode = (batch: Proof.Verified<Batch>) =>
+  Batches.toCommands(batch, (signed) => Proof.readRequest(Pbft, "submit", signed))
 
 export const submit =
-  <Op extends DescMessage>(stateMachine: Replication.OperationValidator<Op>): On<"submit"> =>
+  (stateMachine: StateMachine.StateMachine): On<"submit"> =>
   ({ message, proof, bodyBytesMax, fail, wait }) => {
     const bytesMax = bodyBytesMax - Batches.REQUEST_OVERHEAD_BYTES
     const error = Batches.validateRequest(stateMachine, { message, proof }, bytesMax)
@@ -92,12 +91,13 @@ export const submit =
  * this replica's highest prepared slot, even if the replica has missed a lower one.
  */
 export const read =
-  <Op extends DescMessage>(stateMachine: Replication.OperationValidator<Op>): On<"read"> =>
-  ({ message, call, state, lanes: { slots }, read, fail }) => {
-    const error = Replication.validateOperation(stateMachine, message, true)
+  (stateMachine: StateMachine.StateMachine): On<"read"> =>
+  ({ message, call, clock, state, lanes: { slots }, read, fail }) => {
+    const error = stateMachine.validate(message, true)
     if (error !== undefined) return fail("invalid_argument", error)
     const index = Math.max(slots.applied, ...state.prepared.keys())
-    return read(Replication.toQuery(message, call), { index })
+    const nowMs = Batches.estimateTime(state.time, clock.nowMs)
+    return read(Replication.toQuery(message, call, nowMs), { index })
   }
 
 /** The primary proposes the batches that `NewView` carried over, and then pending requests. */
@@ -184,9 +184,7 @@ export const isInNewView = (state: ReadOnly<State>, slot: number, digest: Uint8A
 }
 
 /** Handles a pre-prepare in two steps: the first stores the batch, and the second votes on it. */
-export const prePrepare = <Op extends DescMessage>(
-  stateMachine: Replication.OperationValidator<Op>
-): On<"prePrepare"> => ({
+export const prePrepare = (stateMachine: StateMachine.StateMachine): On<"prePrepare"> => ({
   ...slots,
   // The number of commands that a replica can apply in one slot is bounded.
   isValid: ({ message: { view, batch = NULL_BATCH }, author, system }) =>
@@ -240,7 +238,7 @@ export const prePrepare = <Op extends DescMessage>(
       if (!isCurrentBatch(batch, context)) return []
       if (getUnknownRequests(batch, context).length > 0) return wait
       cacheBatch(state, slot, batch)
-      const { commands } = decodeCached(batch)
+      const commands = decodeCached(batch)
       const positions = commands.flatMap((command, position) =>
         Batches.isValid(stateMachine, [command]) ? [] : [position]
       )
@@ -260,7 +258,7 @@ export const decline: On<"decline"> = {
     oneCorrect: ({ votes: { value }, state, reject, wait }) => {
       const batch = getBatch(state, value)
       if (batch === undefined) return wait
-      const { commands } = decodeCached(batch)
+      const commands = decodeCached(batch)
       return value.positions.map((position) => reject(commands[position]!.call, DECLINED))
     }
   }
@@ -282,9 +280,7 @@ const getUnknownRequests = ({ requests }: Proof.Verified<Batch>, { calls }: Vali
  * If the application enables tentative execution, a replica executes the batch as soon as it is
  * prepared. The client accepts a tentative result only from a quorum (section 5.1).
  */
-export const prepare = <Op extends DescMessage>(
-  stateMachine: Replication.OperationValidator<Op> & { readonly tentative?: boolean }
-): On<"prepare"> => ({
+export const prepare = (stateMachine: StateMachine.StateMachine): On<"prepare"> => ({
   ...slots,
   agreed: {
     oneCorrect: [
@@ -296,7 +292,7 @@ export const prepare = <Op extends DescMessage>(
         const batch = isFutureView(state, view) ? undefined : getBatch(state, votes.value)
         if (batch === undefined || slot >= state.next) return wait
         // The correct sender may run a newer version, whose operations would halt this replica.
-        const isSupported = Batches.isValid(stateMachine, decodeCached(batch).commands)
+        const isSupported = Batches.isValid(stateMachine, decodeCached(batch))
         return isSupported ? forward.prepare(votes.value) : []
       },
       // A correct replica prepares only a batch that the primary has proposed. If this replica
@@ -322,7 +318,7 @@ export const prepare = <Op extends DescMessage>(
       return [
         persist.prepared(votes.certificate),
         forward.commit(votes.value),
-        stateMachine.tentative ? apply(decodeCached(batch).commands, { tentative: true }) : []
+        stateMachine.spec.tentative ? apply(decodeCached(batch), { tentative: true }) : []
       ]
     }
   }
@@ -338,9 +334,9 @@ export const commit: On<"commit"> = {
     const last = getLastCommitted(context)
     if (slot !== last + 1) return slot <= last ? [] : wait
     const time = getNextClusterTime(state, view, batch, clock.nowMs)
-    const { commands, isBackup } = decodeCached(batch)
+    const commands = decodeCached(batch)
     const bytes = state.batches.get(getBatchKey(votes.value))?.bytes.length ?? 0
-    const isDue = isBackup || Batches.isCheckpoint(slot, getWatermarks(context))
+    const isDue = Batches.isCheckpoint(slot, getWatermarks(context))
     const { snapshot, counting } = countBatch(context, { slot, bytes }, isDue)
     if (snapshot && !mayTakeCheckpoint(context, slot)) return wait
     return [apply(commands, { snapshot }), counting, time ? persist.time(time) : []]

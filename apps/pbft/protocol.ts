@@ -5,19 +5,9 @@
  *
  * @source Castro and Liskov, Practical Byzantine fault tolerance, OSDI 1999
  */
-import type { DescMessage } from "@bufbuild/protobuf"
 import type { StateMachine } from "quorate"
-import { Replication } from "quorate/consensus"
 import { Pbft, RecordSchema } from "../../gen/pbft/v1/pbft_quorate.ts"
-import {
-  checkpoint,
-  download,
-  getSnapshot,
-  onSnapshotInstalled,
-  onSnapshotTaken,
-  stable,
-  WINDOW
-} from "./checkpoints.ts"
+import { checkpoint, onSnapshotInstalled, onSnapshotTaken, stable, WINDOW } from "./checkpoints.ts"
 import {
   commit,
   decline,
@@ -49,13 +39,12 @@ export interface PbftOptions {
 /**
  * Replicates a state machine with Practical Byzantine Fault Tolerance (PBFT), which tolerates f
  * Byzantine nodes among 3f + 1. The implementation includes batching, checkpoints, view changes and
- * state transfer. Every node needs a private key. Clients call it with `makePbftClient`.
+ * state transfer. Every node needs a private key. Clients call it with `StateMachine.client`.
  *
- * @param stateMachine the deterministic state machine to replicate
+ * @param stateMachine the result of `StateMachine.make`
  * @param options `tickMs` is the interval of the view-change timer, 250 ms by default. A replica
  * suspects the primary once a call has been pending for two to three intervals.
  * @returns the protocol, to pass to `Replica.layer` or `Simulation.check`
- * @throws TypeError if the state machine is invalid; see `Replication.toSpec`
  * @source Castro and Liskov, Practical Byzantine Fault Tolerance, OSDI 1999
  * @example
  * ```ts
@@ -64,25 +53,17 @@ export interface PbftOptions {
  * import { pbft } from "quorate/pbft"
  * import { NodeGroup, runMain } from "quorate/platform-node"
  * import { Replica } from "quorate/runtime"
- * import type { AmountSchema, TotalSchema } from "./gen/counter/v1/counter_pb.ts"
  *
- * declare const counter: StateMachine.StateMachine<
- *   { total: number },
- *   typeof AmountSchema,
- *   typeof TotalSchema
- * >
+ * declare const seats: StateMachine.StateMachine
  *
- * Replica.layer(pbft(counter)).pipe(
+ * Replica.layer(pbft(seats)).pipe(
  *   Layer.provide(NodeGroup.layerMember("group.json", 1, { dataDir: "data/1", key: "1.pem" })),
  *   Layer.launch,
  *   runMain
  * )
  * ```
  */
-export const pbft = <State, Op extends DescMessage, Res extends DescMessage>(
-  stateMachine: StateMachine.StateMachine<State, Op, Res>,
-  { tickMs = 250 }: PbftOptions = {}
-) =>
+export const pbft = (stateMachine: StateMachine.StateMachine, { tickMs = 250 }: PbftOptions = {}) =>
   Pbft.protocol(
     {
       state: initialState,
@@ -101,7 +82,7 @@ export const pbft = <State, Op extends DescMessage, Res extends DescMessage>(
         relays: { rounds: "latest" }
       },
       // A committed batch is durable on a quorum, so results need not wait for a local fsync.
-      stateMachine: { ...Replication.toSpec(stateMachine), sendBeforeSync: true },
+      stateMachine: { ...stateMachine.spec, sendBeforeSync: true },
       timers: { tick: tick(tickMs) },
       leader: ({ state, system }) => (state.active ? getPrimary(state.view, system) : 0),
       onStart: onStart(tickMs),
@@ -123,8 +104,6 @@ export const pbft = <State, Op extends DescMessage, Res extends DescMessage>(
           applied: lanes.slots.applied,
           stable: state.stable?.round ?? 0
         }),
-      getSnapshot,
-      download,
       prePrepare: prePrepare(stateMachine),
       prepare: prepare(stateMachine),
       decline,

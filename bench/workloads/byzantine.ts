@@ -10,12 +10,11 @@ import { Mysticeti } from "../../examples/mysticeti/gen/mysticeti/v1/mysticeti_q
 import { mysticeti as makeMysticeti } from "../../examples/mysticeti/mysticeti.ts"
 import { Simplex } from "../../examples/simplex/gen/simplex/v1/simplex_quorate.ts"
 import { simplex as makeSimplex } from "../../examples/simplex/simplex.ts"
+import { Store } from "../../gen/pbft/v1/applications_pb.ts"
 import { makeValue } from "./makeValue.ts"
 
 const encodePut = (payloadBytes: number) =>
-  StateMachine.encodeOperation(store, {
-    operation: { case: "put", value: { key: "key", value: makeValue(payloadBytes) } }
-  })
+  StateMachine.encodeCall(Store.method.put, { key: "key", value: makeValue(payloadBytes) })
 
 export const hotstuff = defineSystem({
   service: HotStuff,

@@ -1,9 +1,10 @@
 /** The benchmark of Heterogeneous Paxos, in which each call appends to a replicated log. */
+import { StateMachine } from "quorate"
 import { defineSystem } from "quorate/bench"
 import { Attack } from "quorate/testing"
-import { makeClient } from "../../apps/hetpaxos/client.ts"
 import { log } from "../../apps/hetpaxos/log.ts"
 import { HetPaxos, hetpaxos as makeHetpaxos } from "../../apps/hetpaxos/protocol.ts"
+import { Log } from "../../gen/hetpaxos/v1/log_pb.ts"
 import { makeValue } from "./makeValue.ts"
 
 export const hetpaxos = defineSystem({
@@ -11,7 +12,7 @@ export const hetpaxos = defineSystem({
   protocol: makeHetpaxos(log),
   group: { faults: "byzantine" },
   call: ({ payloadBytes }) =>
-    makeClient(log).submit({ operation: { case: "append", value: makeValue(payloadBytes) } }),
+    StateMachine.client(Log, HetPaxos).append({ text: makeValue(payloadBytes) }),
   // The Byzantine leader equivocates: half of the nodes receive a batch without its first request.
   attack: Attack.equivocate(HetPaxos, {
     propose: ({ value }) => {

@@ -6,10 +6,10 @@
  * @source Antunes, Oliveira, Breda, Franco, Moniz and Rodrigues, Alea-BFT: Practical asynchronous
  * Byzantine fault tolerance, NSDI 2024, algorithms 2 and 3
  */
-import { create, type DescMessage } from "@bufbuild/protobuf"
+import { create } from "@bufbuild/protobuf"
 import { Proof, type QuorumSystem, type Service, type StateMachine, subprotocol } from "quorate"
 import { AgreementNode, isVcbcProof, VcbcNode } from "quorate/blocks"
-import { Batches, Replication } from "quorate/consensus"
+import { Batches } from "quorate/consensus"
 import { Alea, BatchSchema } from "./gen/alea/v1/alea_quorate.ts"
 
 export interface AleaOptions {
@@ -50,8 +50,8 @@ const getHead = (round: number, heads: ReadonlyArray<number>, system: QuorumSyst
 })
 
 /** Replicates a deterministic state machine. Every node needs the same options. */
-export const alea = <App, Op extends DescMessage, Res extends DescMessage>(
-  stateMachine: StateMachine.StateMachine<App, Op, Res>,
+export const alea = (
+  stateMachine: StateMachine.StateMachine,
   { batchMax = 1_024, checkpointInterval = 16 }: AleaOptions = {}
 ) => {
   /** A Byzantine node can broadcast any bytes. Every node skips the same batches and requests. */
@@ -78,7 +78,7 @@ export const alea = <App, Op extends DescMessage, Res extends DescMessage>(
         queues: { window: 2 * checkpointInterval, manualWatermark: true, perMember: true },
         checkpoints: checkpoints.lane
       },
-      stateMachine: Replication.toSpec(stateMachine),
+      stateMachine: stateMachine.spec,
       ...checkpoints.hooks,
       onStart: (context) => [checkpoints.hooks.onStart(context), context.setTimer("overdue", 0, 0)],
       timers: {

@@ -1,26 +1,27 @@
-/** A replicated counter, whose operations and results are plain integers. */
-import { Int32ValueSchema } from "@bufbuild/protobuf/wkt"
+/** A counter, as a sample of a replicated service, and its client. */
 import { Effect } from "effect"
 import { StateMachine } from "quorate"
 import { alea } from "./alea.ts"
+import { Counter } from "./gen/alea/v1/alea_pb.ts"
 import { Alea } from "./gen/alea/v1/alea_quorate.ts"
 
-type Integer = typeof Int32ValueSchema
-
-const counter: StateMachine.StateMachine<{ value: number }, Integer, Integer> = {
-  operation: Int32ValueSchema,
-  result: Int32ValueSchema,
-  initial: () => ({ value: 0 }),
-  apply: (state, { value }) => ({ value: (state.value = (state.value + value) | 0) }),
-  read: (state) => state
-}
+const counter = StateMachine.make(Counter, {
+  initial: () => ({ sum: 0 }),
+  writes: {
+    add: (state, { amount }) => {
+      // The sum wraps around, so that it always fits in the response's int32 field.
+      state.sum = (state.sum + amount) | 0
+      return { amount: state.sum }
+    }
+  }
+})
 
 export const CounterNode = alea(counter)
 
-export const toAddition = (value: number) => StateMachine.encodeOperation(counter, { value })
+/** Encodes the request that adds `amount`. */
+export const toAddition = (amount: number) =>
+  StateMachine.encodeCall(Counter.method.add, { amount })
 
-/** Adds `value` to the replicated counter, and returns the new sum. */
-export const add = (value: number) =>
-  Alea.use(({ submit }) => submit(toAddition(value))).pipe(
-    Effect.map((result) => StateMachine.decodeResult(counter, result).value)
-  )
+/** Adds `amount` to the replicated counter, and returns the new sum. */
+export const add = (amount: number) =>
+  Effect.map(StateMachine.client(Counter, Alea).add({ amount }), (sum) => sum.amount)

@@ -2,25 +2,31 @@
 import { mkdtempSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
-import { fromBinary, toBinary } from "@bufbuild/protobuf"
+import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
 import { Effect, Layer } from "effect"
-import { type GroupConfig, StateMachine } from "quorate"
-import { ResultSchema } from "quorate/gen/quorate/v1/application_pb.js"
+import type { GroupConfig } from "quorate"
+import { OutcomeSchema, ResultSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import { pbft } from "quorate/pbft"
 import { NodeGroup } from "quorate/platform-node"
 import { Replica } from "quorate/runtime"
 import { Attack } from "quorate/testing"
 // biome-ignore lint/style/noRestrictedImports: this example is a page for the PBFT app's ledger
 import { ledger } from "../../apps/pbft/ledger.ts"
+// biome-ignore lint/style/noRestrictedImports: this example is a page for the PBFT app's ledger
+import { BalanceSchema } from "../../gen/pbft/v1/applications_pb.ts"
 
 export const BYZANTINE_NODE = 3
 
-/** Reports 1,000 more tokens than the ledger holds. Replies of other types pass unchanged. */
+/**
+ * Reports 1,000 more tokens than the ledger holds, and turns an error into a success. Replies of
+ * other types pass unchanged.
+ */
 const inflate = (body: Uint8Array): Uint8Array => {
   try {
     const reply = fromBinary(ResultSchema, body)
-    const result = StateMachine.decodeResult(ledger, reply)
-    const content = toBinary(ledger.result, { ...result, tokens: result.tokens + 1_000 })
+    const balance = fromBinary(BalanceSchema, fromBinary(OutcomeSchema, reply.content).response)
+    const response = toBinary(BalanceSchema, { ...balance, tokens: balance.tokens + 1_000 })
+    const content = toBinary(OutcomeSchema, create(OutcomeSchema, { response }))
     return toBinary(ResultSchema, { ...reply, content })
   } catch {
     return body

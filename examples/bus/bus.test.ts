@@ -1,9 +1,11 @@
 import { create } from "@bufbuild/protobuf"
 import { expect, it } from "@effect/vitest"
-import { makePbftClient, pbft } from "quorate/pbft"
+import { StateMachine } from "quorate"
+import { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
+import { Pbft, pbft } from "quorate/pbft"
 import { linearizable, Simulation } from "quorate/testing"
 import { makeBusClient, publish, subscribe } from "./bus.ts"
-import { RequestSchema } from "./gen/bus/v1/bus_pb.ts"
+import { Bus } from "./gen/bus/v1/bus_pb.ts"
 import { BusNode, bus } from "./node.ts"
 import { listModel, makeBusWorkload } from "./workload.ts"
 
@@ -30,23 +32,29 @@ it.effect("the bus delivers events exactly once and in order on PBFT with a Byza
       nodes: 4,
       byzantine: 1,
       runs: 5,
-      clients: makeBusWorkload(makeBusClient(makePbftClient(bus)))
+      clients: makeBusWorkload(makeBusClient(Pbft))
     },
     (run) => linearizable(run.operations, listModel)
   )
 )
 
 it("the bus rejects a position that is too old or comes from a different bus", () => {
-  const state = bus.initial()
-  const caller = { clientKey: new Uint8Array(), isOperator: false }
-  const context = { ...caller, call: "first", timeMs: 0, stateBytesMax: 1 }
-  const event = create(RequestSchema, { topic: "a", payload: new Uint8Array(500_000) })
-  for (let i = 0; i < 200; i++) bus.apply(state, event, context)
-  const after = (number: bigint, clusterId = "first") =>
-    create(RequestSchema, { topic: "a", after: number, clusterId })
-  expect(bus.read(state, after(1n), caller)).toEqual({ deleted: true })
-  const oldest = bus.read(state, after(0n), caller)!
-  expect(bus.read(state, after(oldest.last! - 1n), caller)).toEqual(oldest)
-  expect(bus.read(state, after(199n, "other"), caller)).toEqual({ deleted: true })
-  expect(bus.read(state, after(200n), caller)).toBeUndefined()
+  const { initial, apply, read } = bus.spec
+  const state = initial()
+  const event = { topic: "a", payload: new Uint8Array(500_000) }
+  const command = create(CommandSchema, StateMachine.encodeCall(Bus.method.publish, event))
+  const limits = { stateBytesMax: 2 ** 30, bodyBytesMax: 2 ** 20 }
+  const context = { ...limits, lane: "slots", call: { key: "first" }, tentative: false }
+  for (let index = 1; index <= 200; index++) apply(state, command, { ...context, index })
+  const query = { clientKey: new Uint8Array(), isOperator: false, mayBackUp: false, nowMs: 0 }
+  const poll = (after: bigint, clusterId = "first") => {
+    const call = StateMachine.encodeCall(Bus.method.poll, { topic: "a", after, clusterId })
+    const result = read(state, { ...query, ...call })
+    return result && StateMachine.decodeResult(Bus.method.poll, result)
+  }
+  expect(poll(1n)).toMatchObject({ deleted: true })
+  const { last } = poll(0n)!
+  expect(poll(last - 1n)).toMatchObject({ deleted: false, last, events: [{ number: last }] })
+  expect(poll(199n, "other")).toMatchObject({ deleted: true })
+  expect(poll(200n)).toBeUndefined()
 })

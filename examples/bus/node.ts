@@ -1,7 +1,8 @@
 /** The state machine of the event bus: a bounded log of events, replicated with Multi-Paxos. */
-import { type ReadOnly, type StateMachine, Table } from "quorate"
+import { Code, ConnectError } from "@connectrpc/connect"
+import { type ReadOnly, StateMachine, Table } from "quorate"
 import { paxos } from "quorate/paxos"
-import { type Request, RequestSchema, ResponseSchema } from "./gen/bus/v1/bus_pb.ts"
+import { Bus, type Request } from "./gen/bus/v1/bus_pb.ts"
 
 /** The retention limit. The bus deletes its oldest events when their total size exceeds it. */
 const TOTAL_BYTES_MAX = 64 * 1_048_576
@@ -34,6 +35,10 @@ const eventBytes = ({ topic, payload }: Pick<Event, "topic" | "payload">): numbe
   100 + topic.length + payload.length
 
 const add = (state: State, topic: string, payload: Uint8Array, call: string) => {
+  if (eventBytes({ topic, payload }) > EVENT_BYTES_MAX) {
+    const problem = `event is too large (limit: ${EVENT_BYTES_MAX} bytes)`
+    throw new ConnectError(problem, Code.InvalidArgument)
+  }
   state.clusterId ||= call
   const event = { number: ++state.last, topic, payload }
   state.events.set(toKey(event.number), event)
@@ -43,7 +48,7 @@ const add = (state: State, topic: string, payload: Uint8Array, call: string) => 
     state.bytes -= eventBytes(state.events.get(oldest)!)
     state.events.delete(oldest)
   }
-  return { last: event.number }
+  return { number: event.number }
 }
 
 /** Returns the next events of a topic, or `undefined` if there are none yet. */
@@ -65,20 +70,14 @@ const find = (state: ReadOnly<State>, { topic, after, clusterId }: Request) => {
   return events.length > 0 ? { events, last, clusterId: state.clusterId } : undefined
 }
 
-export const bus: StateMachine.StateMachine<State, typeof RequestSchema, typeof ResponseSchema> = {
-  operation: RequestSchema,
-  result: ResponseSchema,
-  initial: () => ({ events: new Table(), first: 1n, last: 0n, bytes: 0, clusterId: "" }),
-  validate: ({ topic, payload = new Uint8Array() }) =>
-    eventBytes({ topic, payload }) > EVENT_BYTES_MAX
-      ? `event is too large (limit: ${EVENT_BYTES_MAX} bytes)`
-      : undefined,
-  apply: (state, request, { call }) =>
-    request.payload === undefined
-      ? (find(state, request) ?? { last: request.after, clusterId: request.clusterId })
-      : add(state, request.topic, request.payload, call),
-  read: find,
-  onRecovered: (state, name) => void (state.clusterId = name)
-}
+export const bus = StateMachine.make(Bus, {
+  initial: (): State => ({ events: new Table(), first: 1n, last: 0n, bytes: 0, clusterId: "" }),
+  writes: { publish: (state, { topic, payload }, { call }) => add(state, topic, payload, call) },
+  reads: { poll: find },
+  size: ({ bytes }) => bytes,
+  onRecovered: (state, { name }) => {
+    state.clusterId = name
+  }
+})
 
 export const BusNode = paxos(bus)

@@ -5,10 +5,10 @@
  *
  * @source Miller, Xia, Croman, Shi and Song, The Honey Badger of BFT protocols, CCS 2016, figure 1
  */
-import { create, type DescMessage } from "@bufbuild/protobuf"
+import { create } from "@bufbuild/protobuf"
 import { Proof, type Service, type StateMachine, subprotocol } from "quorate"
 import { CommonSubsetNode } from "quorate/blocks"
-import { Batches, Replication } from "quorate/consensus"
+import { Batches } from "quorate/consensus"
 import { BatchSchema, HoneyBadger } from "./gen/honeybadger/v1/honeybadger_quorate.ts"
 
 export interface HoneyBadgerOptions {
@@ -45,8 +45,8 @@ const makeBatch = (context: Context, calls: Calls, batchMax: number): Uint8Array
 }
 
 /** Replicates a deterministic state machine. Every node needs the same options. */
-export const honeyBadger = <App, Op extends DescMessage, Res extends DescMessage>(
-  stateMachine: StateMachine.StateMachine<App, Op, Res>,
+export const honeyBadger = (
+  stateMachine: StateMachine.StateMachine,
   { batchMax = 1_024, checkpointInterval = 8 }: HoneyBadgerOptions = {}
 ) => {
   /** Step 3: merges the chosen batches. Every node skips the same invalid batches and requests. */
@@ -71,7 +71,7 @@ export const honeyBadger = <App, Op extends DescMessage, Res extends DescMessage
         epochs: { window: 2 * checkpointInterval, manualWatermark: true },
         checkpoints: checkpoints.lane
       },
-      stateMachine: { ...Replication.toSpec(stateMachine), reconfigurable: false },
+      stateMachine: { ...stateMachine.spec, reconfigurable: false },
       // Epochs run only while calls are pending, so an idle group sends no messages.
       onTurnEnd: ({ calls, lanes: { epochs }, forward }) =>
         calls.count > 0 && epochs.applied < epochs.last

@@ -8,9 +8,8 @@
  *
  * @source Chou, Lewis-Pye and O'Grady, Minimmit: Fast Finality with Even Faster Blocks, 2025
  */
-import type { DescMessage } from "@bufbuild/protobuf"
 import { type Directive, Proof, type Service, type StateMachine } from "quorate"
-import { Batches, Replication } from "quorate/consensus"
+import { Batches } from "quorate/consensus"
 import type { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import * as Chain from "./chain.ts"
 import { type Block, Minimmit, RecordSchema } from "./gen/minimmit/v1/minimmit_quorate.ts"
@@ -93,10 +92,7 @@ const checkpoints = Batches.makeCheckpoints("views")
 const views = { lane: "views", index: (m: { view: number }) => Chain.toIndex(m.view) } as const
 
 /** Replicates a deterministic state machine with Minimmit. Every node needs the same options. */
-export const minimmit = <App, Op extends DescMessage, Res extends DescMessage>(
-  stateMachine: StateMachine.StateMachine<App, Op, Res>,
-  options: Views.Options = {}
-) => {
+export const minimmit = (stateMachine: StateMachine.StateMachine, options: Views.Options = {}) => {
   const { timeoutMs, batchMax, checkpointInterval } = Views.withDefaults(options)
 
   const propose = (context: Context<"lanes" | "calls" | "clock" | "bodyBytesMax">) => {
@@ -145,7 +141,7 @@ export const minimmit = <App, Op extends DescMessage, Res extends DescMessage>(
         views: { window: Views.WINDOW, manualWatermark: true, grows: "window" },
         checkpoints: checkpoints.lane
       },
-      stateMachine: { ...Replication.toSpec(stateMachine), reconfigurable: false },
+      stateMachine: { ...stateMachine.spec, reconfigurable: false },
       ...checkpoints.hooks,
       lookup: ({ state, name }) => state.blocks.get(Views.toKey(name)),
       leader: ({ state, system }) => Views.getLeader(state.view, system),

@@ -1,21 +1,24 @@
-/** The state machine that the example's programs replicate, and a client for it. */
+/** A counter, as a sample of a replicated service, and its client. */
 import { Effect } from "effect"
 import { StateMachine } from "quorate"
-import { AddSchema, Mysticeti, SumSchema } from "./gen/mysticeti/v1/mysticeti_quorate.ts"
+import { Counter } from "./gen/mysticeti/v1/mysticeti_pb.ts"
+import { Mysticeti } from "./gen/mysticeti/v1/mysticeti_quorate.ts"
 
-type Counter = StateMachine.StateMachine<{ sum: number }, typeof AddSchema, typeof SumSchema>
-
-export const counter: Counter = {
-  operation: AddSchema,
-  result: SumSchema,
+export const counter = StateMachine.make(Counter, {
   initial: () => ({ sum: 0 }),
-  // The sum wraps around, so that it always fits in the result's int32 field.
-  apply: (state, { amount }) => ({ sum: (state.sum = (state.sum + amount) | 0) }),
-  read: ({ sum }) => ({ sum })
-}
+  writes: {
+    add: (state, { amount }) => {
+      // The sum wraps around, so that it always fits in the response's int32 field.
+      state.sum = (state.sum + amount) | 0
+      return { amount: state.sum }
+    }
+  }
+})
 
-/** Adds `amount` to the counter, and returns the new sum. */
+/** Encodes the request that adds `amount`. */
+export const toAddition = (amount: number) =>
+  StateMachine.encodeCall(Counter.method.add, { amount })
+
+/** Adds `amount` to the replicated counter, and returns the new sum. */
 export const add = (amount: number) =>
-  Mysticeti.use((client) => client.submit(StateMachine.encodeOperation(counter, { amount }))).pipe(
-    Effect.map((result) => StateMachine.decodeResult(counter, result).sum)
-  )
+  Effect.map(StateMachine.client(Counter, Mysticeti).add({ amount }), (sum) => sum.amount)

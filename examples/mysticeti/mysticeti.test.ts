@@ -1,7 +1,8 @@
 import { it } from "@effect/vitest"
 import { StateMachine } from "quorate"
 import { Simulation } from "quorate/testing"
-import { counter } from "./counter.ts"
+import { counter, toAddition } from "./counter.ts"
+import { Counter } from "./gen/mysticeti/v1/mysticeti_pb.ts"
 import { mysticeti } from "./mysticeti.ts"
 
 it.effect.each([
@@ -21,8 +22,12 @@ it.effect.each([
       byzantine: faulty,
       mayLag: true,
       runs: 2,
-      calls: { submit: [1, 10].map((amount) => StateMachine.encodeOperation(counter, { amount })) }
+      calls: { submit: [1, 10].map(toAddition) }
     },
-    (run) => run.agreement("submit", (result) => StateMachine.decodeResult(counter, result).sum)
+    (run) =>
+      run.agreement(
+        "submit",
+        (result) => StateMachine.decodeResult(Counter.method.add, result).amount
+      )
   )
 )

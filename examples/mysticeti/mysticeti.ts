@@ -9,7 +9,7 @@
  *
  * @source Babel et al., Mysticeti: Reaching the Latency Limits with Uncertified DAGs, NDSS 2025
  */
-import { create, type DescMessage } from "@bufbuild/protobuf"
+import { create } from "@bufbuild/protobuf"
 import {
   type Directive,
   Proof,
@@ -18,7 +18,7 @@ import {
   type Service,
   type StateMachine
 } from "quorate"
-import { Batches, Replication } from "quorate/consensus"
+import { Batches, type Replication } from "quorate/consensus"
 import type { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import {
   type Decision,
@@ -114,14 +114,14 @@ const readBlock = (proof: Proof.Verified<Proof.SignedMessage>) =>
   Proof.read(Mysticeti, "propose", proof)!.message
 
 /** Decodes ordered requests, and drops the invalid ones that Byzantine authors have included. */
-const toCommands = <Op extends DescMessage>(
-  application: Replication.OperationValidator<Op>,
+const toCommands = (
+  application: StateMachine.StateMachine,
   requests: ReadonlyArray<Proof.Verified<Proof.SignedRequest>>,
   timeMs: number
 ) =>
   Batches.toCommands({ requests, timeMs }, (signed) =>
     Proof.readRequest(Mysticeti, "submit", signed)
-  ).filter(({ command }) => Replication.validateOperation(application, command) === undefined)
+  ).filter(({ command }) => application.validate(command) === undefined)
 
 /** Orders the round after `before`. Returns the new position, and one batch for each log index. */
 const advance = (context: Hook, before: Position, leader: Decision) => {
@@ -137,11 +137,7 @@ const advance = (context: Hook, before: Position, leader: Decision) => {
 }
 
 /** Applies the rounds that have been decided since the last turn. */
-const commit = <Op extends DescMessage>(
-  context: Hook,
-  application: Replication.OperationValidator<Op>,
-  { interval }: Options
-) => {
+const commit = (context: Hook, application: StateMachine.StateMachine, { interval }: Options) => {
   const { state, system, lanes, persist, apply } = context
   const directives: Array<Directive> = []
   let before: Position = state.decided
@@ -334,8 +330,8 @@ const checkGroup = (system: QuorumSystem, { depth, interval }: Options) => {
  *
  * @param options overrides the defaults: `depth` 16, `interval` 8 and `timeoutMs` 500
  */
-export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
-  stateMachine: StateMachine.StateMachine<App, Op, Res>,
+export const mysticeti = (
+  stateMachine: StateMachine.StateMachine,
   options: Partial<Options> = {}
 ) => {
   const settings = { ...DEFAULTS, ...options }
@@ -395,7 +391,7 @@ export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
         dag: { window: WINDOW, rounds: MEMBERS_MAX, manualWatermark: true, grows: "window" },
         checkpoints: { rounds: "latest" }
       },
-      stateMachine: { ...Replication.toSpec(stateMachine), reconfigurable: false },
+      stateMachine: { ...stateMachine.spec, reconfigurable: false },
       timers: {
         leader: ({ update }, round: number) => update.expired(round),
         // Fetches the latest snapshot unless this node is catching up through the DAG.

@@ -1,14 +1,16 @@
 import { it } from "@effect/vitest"
 import { Effect } from "effect"
-import { makePbftClient, pbft } from "quorate/pbft"
+import { StateMachine } from "quorate"
+import { Pbft, pbft } from "quorate/pbft"
 import { atMostOnce, operation, Simulation } from "quorate/testing"
+import { Names } from "./gen/names/v1/names_pb.ts"
 import { names } from "./names.ts"
 
-const { submit } = makePbftClient(names)
+const { bind } = StateMachine.client(Names, Pbft)
 
 const bindAll = (address: string) =>
   Effect.forEach(["shop", "blog", "mail"], (name) =>
-    Effect.ignore(operation("bind", name, submit({ name, address })))
+    Effect.ignore(operation("bind", name, bind({ name, address })))
   )
 
 it.effect("only one client can bind a name, even with a Byzantine replica", () =>

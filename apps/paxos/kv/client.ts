@@ -7,30 +7,32 @@ import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
-import type { CallError } from "quorate"
-import {
-  type Item,
-  type OperationResponse,
-  type Result,
-  Result_Outcome
-} from "../../../gen/paxos/v1/store_pb.ts"
-import { makeClient } from "../client.ts"
-import {
-  type Data as Bytes,
-  type CommandInit,
-  get,
-  makeCommand,
-  toBytes,
-  toLatin1
-} from "./commands.ts"
-import { store } from "./store.ts"
+import { CallError, type MethodError, Quorum, StateMachine } from "quorate"
+import { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
+import { type Item, type Result, Result_Outcome, Store } from "../../../gen/paxos/v1/store_pb.ts"
+import { type Data as Bytes, type CommandInit, get, makeCommand, toBytes } from "./commands.ts"
 
-const client = makeClient(store)
-/** The `timeout`, `hedge` and `to` options of a call. */
-export type CallOptions = NonNullable<Parameters<ReturnType<typeof makeClient>["submit"]>[1]>
+const client = StateMachine.client(Store, Paxos)
+const { query } = Store.method
 
-export const readEach = (command: CommandInit, options?: CallOptions) =>
-  client.readEach(command, options)
+/** The options of a call, such as its `timeout` and a write's `idempotencyKey`. */
+export type CallOptions = Omit<StateMachine.CallOptions, "stale">
+
+/** A node that can only crash sends no malformed result, so the only error is the method's. */
+const decode = (result: { readonly content: Uint8Array }) =>
+  Effect.try({
+    try: () => StateMachine.decodeResult(query, result),
+    catch: (error) => error as MethodError
+  })
+
+/** Returns the result of each node of a quorum that could elect a leader. */
+const readEach = (command: CommandInit, options?: CallOptions) =>
+  Paxos.use((paxos) =>
+    paxos.read(StateMachine.encodeCall(query, command), {
+      ...options,
+      policy: Quorum.named("elect", "quorum")
+    })
+  ).pipe(Effect.flatMap(Effect.forEach(({ message }) => decode(message))))
 
 /** The client has no role that permits the command. The message explains how to obtain one. */
 export class AccessDeniedError extends Data.TaggedError("AccessDeniedError")<{
@@ -43,14 +45,14 @@ const isDenied = ({ outcome }: Result): boolean => outcome === Result_Outcome.DE
  * Executes a command atomically and at most once. Check the result's `outcome`, because a failed
  * comparison or a full store does not fail the Effect.
  *
- * The Effect fails with {@link AccessDeniedError} if no role permits the command, and with
- * `CallError` if the command is invalid or the call times out. A command that timed out may still
- * have been executed.
+ * The Effect fails with {@link AccessDeniedError} if no role permits the command, with
+ * `ConnectError` if the command is invalid, and with `CallError` if the call times out. A command
+ * that timed out may still have been executed.
  *
  * @param options the `timeout`, which defaults to 5 seconds, and the nodes to call
  */
 export const submit = (command: CommandInit, options?: CallOptions) =>
-  Effect.flatMap(client.submit(command, options), (result) =>
+  Effect.flatMap(client.execute(command, options), (result) =>
     isDenied(result) ? new AccessDeniedError({ message: result.denied }) : Effect.succeed(result)
   )
 
@@ -80,8 +82,8 @@ export const readText = (key: Bytes, options?: CallOptions) =>
 export const SIZE_QUERY = makeCommand({ case: "size", value: {} })
 
 /** Returns whether the same call may succeed later. */
-export const isTransient = (error: { readonly _tag: string }): error is CallError =>
-  error._tag === "CallError" && (error as CallError).isRetryable
+export const isTransient = (error: unknown): error is CallError =>
+  error instanceof CallError && error.isRetryable
 
 /**
  * The time after which a lease read falls back to a quorum read. A partitioned leader can accept
@@ -93,12 +95,16 @@ const LEASE_READ_TIMEOUT_MS = 500
  * linearizable unless a machine is suspended or the nodes' clock rates differ by 33% or more.
  */
 export const readLeased = (command: CommandInit) =>
-  client
-    .readFirst(command, { timeout: LEASE_READ_TIMEOUT_MS }, { stale: false, leased: true })
-    .pipe(
-      Effect.flatMap((result) => resubmitIfDenied(result, command)),
-      Effect.catchTag("CallError", () => read(command))
+  Paxos.use((paxos) =>
+    paxos.read(
+      { ...StateMachine.encodeCall(query, command), leased: true },
+      { timeout: LEASE_READ_TIMEOUT_MS, policy: Quorum.first() }
     )
+  ).pipe(
+    Effect.flatMap(decode),
+    Effect.flatMap((result) => resubmitIfDenied(result, command)),
+    Effect.catchTag("CallError", () => read(command))
+  )
 
 const pickNewer = (a: Result, b: Result): Result => (a.revision < b.revision ? b : a)
 
@@ -108,7 +114,9 @@ export const selectResult = (results: ReadonlyArray<Result>): Result =>
 
 /** Reads from the first node that replies. The result may be stale. */
 export const readStale = (command: CommandInit) =>
-  Effect.flatMap(client.readFirst(command), (result) => resubmitIfDenied(result, command))
+  Effect.flatMap(client.query(command, { stale: true }), (result) =>
+    resubmitIfDenied(result, command)
+  )
 
 /** @inline */
 interface KeyRange {
@@ -141,53 +149,6 @@ export const readPages = (range: KeyRange, readPage: typeof read | typeof readSt
       return [[result], Option.some({ ...rest, start, limit: Math.max(remaining, 0) })] as const
     })
   )
-
-/** Reads a consistent snapshot of all items. Fails in the same cases as {@link readInOrder}. */
-export const readAll = Effect.fnUntraced(function* <E, R>(
-  readPage: (command: CommandInit) => Effect.Effect<Result, E, R>
-) {
-  const all = new Map<string, Item>()
-  const revision = yield* readInOrder(readPage, (items, changes) =>
-    Effect.sync(() => {
-      for (const item of [...items, ...changes]) {
-        if (item.deleted) all.delete(toLatin1(item.key))
-        else all.set(toLatin1(item.key), item)
-      }
-    })
-  )
-  return { ...revision, items: [...all.values()] }
-})
-
-/**
- * Passes all items to `take` in key order. Each response contains the next page, together with the
- * changes to keys on earlier pages. Fails with `CompactedError` if the store compacts those changes
- * between two responses.
- *
- * @returns the revision that the items reach once all changes have been applied in order
- */
-export const readInOrder = Effect.fnUntraced(function* <E, R, F>(
-  readPage: (command: CommandInit) => Effect.Effect<Result, E, R>,
-  take: (items: ReadonlyArray<Item>, changes: ReadonlyArray<Item>) => Effect.Effect<void, F>
-) {
-  let seen: Revision = yield* readPage(REVISION_QUERY)
-  // All keys below `start` have been read. It begins at the smallest possible key.
-  let start: Uint8Array = Uint8Array.of(0)
-  for (;;) {
-    const since = { after: seen.revision, clusterId: seen.clusterId }
-    const command = makeCommand(
-      { case: "changes", value: { range: { end: start }, ...since } },
-      { case: "range", value: { start } }
-    )
-    const result = yield* readPage(command)
-    const [changes, page] = result.responses as [OperationResponse, OperationResponse]
-    if (changes.compacted) return yield* new CompactedError(seen)
-    yield* take(page.items, changes.items)
-    const { revision, clusterId } = result
-    if (!changes.more && !page.more) return { revision, clusterId }
-    seen = { revision: changes.more ? changes.items.at(-1)!.revision : revision, clusterId }
-    if (page.items.length > 0) start = keyAfter(page.items.at(-1)!.key)
-  }
-})
 
 /** Reads an empty range, in order to learn the store's current revision. */
 export const REVISION_QUERY = makeCommand({ case: "range", value: { end: Uint8Array.of(0) } })
@@ -252,9 +213,9 @@ export const watch = (range: KeyRange, from: Revision) =>
       const value = { range: toRange(range), after, clusterId }
       const command = makeCommand({ case: "changes", value })
       return client
-        .readFirst(
+        .query(
           { ...command, until: after + WATCH_PROGRESS_REVISIONS },
-          { timeout: WATCH_TIMEOUT_MS }
+          { stale: true, timeout: WATCH_TIMEOUT_MS }
         )
         .pipe(Effect.flatMap((result) => resubmitIfDenied(result, command)))
     }).pipe(

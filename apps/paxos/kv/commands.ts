@@ -73,15 +73,10 @@ export const compareAndSet = (key: Data, expected: Data, value: Data) => ({
 /** The maximum size of a command's keys and values, which leaves room for message overhead. */
 export const COMMAND_BYTES_MAX = 524_288
 /** The maximum number of comparisons and operations in a command, combined. */
-export const COMMAND_PARTS_MAX = 128
+const COMMAND_PARTS_MAX = 128
 /** The maximum size of a role's prefix. */
 export const PREFIX_BYTES_MAX = 128
 const CLIENT_KEY_BYTES = 32
-/**
- * The highest revision that `bumpRevision` may set. JavaScript numbers are exact up to 2^53, which
- * leaves room for 2^52 further writes.
- */
-const REVISION_BUMP_MAX = 2n ** 52n
 
 /** Returns the first validation error, if any. If `reads` is true, writes are errors too. */
 export const validateCommand = (command: Command, reads = false): string | undefined => {
@@ -108,11 +103,8 @@ export const validateCommand = (command: Command, reads = false): string | undef
     // A "changes" operation may scan the whole history, so several would make a command too slow.
     if (branch.length > 1 && branch.filter((it) => it.operation.case === "changes").length > 1)
       return 'too many "changes" operations in a branch (limit: 1); combine their ranges'
-    const exclusive = branch.find(
-      ({ operation: { case: kind } }) => kind === "tick" || kind === "bumpRevision"
-    )
-    if (parts > 1 && exclusive !== undefined)
-      return `"${exclusive.operation.case}" cannot be combined with other operations or comparisons`
+    if (parts > 1 && branch.some((it) => it.operation.case === "tick"))
+      return '"tick" cannot be combined with other operations or comparisons'
   }
   return bytes > COMMAND_BYTES_MAX
     ? `command is too large: ${bytes} bytes of keys and values (limit: ${COMMAND_BYTES_MAX})`
@@ -157,10 +149,6 @@ const validateOperation = (
     default: {
       if (reads) return NOT_READ_ONLY
       if (kind === "tick") return undefined
-      if (kind === "bumpRevision")
-        return value > REVISION_BUMP_MAX
-          ? `bumpRevision is too large: ${value} (limit: ${REVISION_BUMP_MAX})`
-          : undefined
       const key = value instanceof Uint8Array ? value : value.key
       if (key.length === 0) return `missing key in "${kind}" operation`
       return kind === "putWithTtl" && value.ttlSeconds === 0

@@ -22,8 +22,8 @@ type Item = MessageInitShape<typeof ItemSchema>
 export const RANGE_ITEMS_MAX = 1_024
 /**
  * The item limit for a page of changes. A page may exceed it to complete its last revision. The
- * limit is higher than for a range, because a backup reads one page of each per request and must
- * consume changes faster than clients produce them.
+ * limit is higher than for a range, because a watch must consume changes faster than clients
+ * produce them.
  */
 export const CHANGES_ITEMS_MAX = 4_096
 

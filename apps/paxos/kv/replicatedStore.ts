@@ -1,20 +1,35 @@
 /** The key-value store, replicated with Multi-Paxos. */
+import { fromBinary } from "@bufbuild/protobuf"
 import { StateMachine } from "quorate"
+import { OutcomeSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import { Replica } from "quorate/runtime"
 import { Paxos } from "../../../gen/paxos/v1/paxos_pb.ts"
+import { Store } from "../../../gen/paxos/v1/store_pb.ts"
 import { paxos } from "../protocol.ts"
 import { selectResult } from "./client.ts"
 import type { CommandInit } from "./commands.ts"
 import { store } from "./store.ts"
 
 /** Every write changes the revision in a read's replies, so the node must select one of them. */
-export const replicate = (stateMachine: typeof store) =>
+export const replicate = (stateMachine: StateMachine.StateMachine) =>
   Replica.combine(paxos(stateMachine), Paxos.method.read, (replies) => {
-    const results = replies.map(({ message }) => StateMachine.decodeResult(store, message))
+    // The error of an invalid command must reach the client, but `decodeResult` would throw it.
+    const failed = replies.find(
+      ({ message }) => fromBinary(OutcomeSchema, message.content).code > 0
+    )
+    if (failed !== undefined) return failed.message
+    const results = replies.map(({ message }) =>
+      StateMachine.decodeResult(Store.method.query, message)
+    )
     return replies[results.indexOf(selectResult(results))]!.message
   })
 
 export const ReplicatedStore = replicate(store)
 
-/** Encodes a command as a `Paxos` request. For typed clients, see client.ts. */
-export const encodeCommand = (command: CommandInit) => StateMachine.encodeOperation(store, command)
+/**
+ * Encodes a command as a `Paxos` request. For typed clients, see client.ts.
+ *
+ * @param method "execute" for `Submit`, and "query" for `Read`
+ */
+export const encodeCommand = (command: CommandInit, method: "execute" | "query" = "execute") =>
+  StateMachine.encodeCall(Store.method[method], command)

@@ -33,9 +33,9 @@ interface RoleChange {
 }
 /** The rules are created by the first grant. Until then, every client may access every key. */
 export interface AccessRules {
-  readonly roles: Array<Role>
+  readonly roles: ReadonlyArray<Role>
   /** The audit log, oldest entry first. */
-  readonly changes: Array<RoleChange>
+  readonly changes: ReadonlyArray<RoleChange>
 }
 
 /**
@@ -48,11 +48,11 @@ export const checkAccess = (
   caller: StateMachine.Caller
 ): string | undefined => {
   const all = otherwise.length === 0 ? operations : [...operations, ...otherwise]
-  const changes = all.filter(({ operation }) => ROLE_OPERATIONS.has(operation.case))
-  if (changes.length > 0 && !caller.isOperator) return formatNotOperator(caller.clientKey)
+  const needsOperator = all.some(({ operation }) => ROLE_OPERATIONS.has(operation.case))
+  if (needsOperator && !caller.isOperator) return formatNotOperator(caller.clientKey)
   if (rules === undefined) return undefined
   if (caller.isOperator) {
-    const grants = changes.filter(({ operation }) => operation.case === "grant").length
+    const grants = all.filter(({ operation }) => operation.case === "grant").length
     const isFull = grants > 0 && rules.roles.length + grants > ROLES_MAX
     return isFull
       ? `too many roles: ${rules.roles.length + grants} (limit: ${ROLES_MAX}); revoke a role first`
@@ -154,7 +154,7 @@ const covers = (role: ReadOnly<Role>, { write, from, to }: KeySpan): boolean => 
 export const applyRoleChanges = (
   rules: AccessRules | undefined,
   operations: ReadonlyArray<Operation>,
-  { clientKey, timeMs }: Pick<StateMachine.OperationContext, "clientKey" | "timeMs">
+  { clientKey, timeMs }: Pick<StateMachine.WriteContext, "clientKey" | "timeMs">
 ): AccessRules | undefined => {
   let { roles, changes } = rules ?? { roles: [], changes: [] }
   for (const { operation } of operations) {

@@ -4,7 +4,7 @@ import type { AccessRules } from "./roles.ts"
 
 /** The store's state. Keys and values are encoded with `toLatin1`. */
 export interface State {
-  /** Incremented by every command that changes an item. `bumpRevision` can raise it further. */
+  /** Incremented by every command that changes an item. A recovery raises it further. */
   revision: number
   /**
    * Identifies this store, so that clients cannot confuse its revisions with another store's. It is
@@ -17,7 +17,7 @@ export interface State {
   bytes: number
   /**
    * Every change since the oldest retained revision, in blocks keyed by `getBlockKey`. Revisions
-   * are not always consecutive, because `bumpRevision` and recovery skip revision numbers.
+   * are not always consecutive, because a recovery skips revision numbers.
    */
   readonly changes: Table<ReadonlyArray<Change>>
   /** The size of `changes`. */

@@ -20,9 +20,9 @@ import { CHANGES_ITEMS_MAX, RANGE_ITEMS_MAX } from "../../../apps/paxos/kv/query
 import {
   apply,
   CHANGES_BYTES_MIN,
+  definition,
   LOST_REVISIONS_MAX,
-  read,
-  store
+  read
 } from "../../../apps/paxos/kv/store.ts"
 import { CommandSchema, Result_Outcome, ResultSchema } from "../../../gen/paxos/v1/store_pb.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
@@ -93,16 +93,13 @@ describe("the key-value store", () => {
     })
     .map((it) => create(CommandSchema, it as CommandInit))
     .filter((it) => validateCommand(it) === undefined)
-  const raised = fc
-    .bigInt({ min: 0n, max: 24n })
-    .map((value) => create(CommandSchema, makeCommand({ case: "bumpRevision", value })))
   /** The lag of a tick, in seconds. A replica that submits a tick may have missed the last one. */
   const late = fc.constantFrom(0, 0, 0, 1)
 
   it("matches the reference model on random commands", () => {
     fc.assert(
       fc.property(
-        fc.array(fc.oneof({ weight: 4, arbitrary: command }, late, raised), { maxLength: 16 }),
+        fc.array(fc.oneof({ weight: 4, arbitrary: command }, late), { maxLength: 16 }),
         (commands) => {
           let state = initialState()
           let model = storeModel.initial
@@ -153,17 +150,32 @@ describe("the key-value store", () => {
     expect([state.bytes, size()]).toMatchObject([0, { keys: 0, ttlKeys: 0 }])
   })
 
-  it("continues above any revision that was lost in disaster recovery", () => {
+  const NOW_MS = Date.UTC(2100, 0)
+
+  it.each([0, 2])("reuses no revision if a backup of %i writes is restored twice", (writes) => {
+    let state = initialState()
+    for (let i = 0; i < writes; i++) run(state, put("a", `${i}`))
+    const backup = encodeState(state)
+    for (const timeMs of [NOW_MS, NOW_MS + 3_600_000]) {
+      // The backup is older than any fixed number of revisions could make up for.
+      const issued = run(state, put("a", "lost")).revision + BigInt(2 * LOST_REVISIONS_MAX)
+      state = decodeState(backup) as State
+      definition.onRecovered!(state, { name: `${timeMs}`, timeMs })
+      const { revision, clusterId } = run(state, put("b", "1"))
+      expect(revision).toBeGreaterThan(issued)
+      expect(clusterId).toBe(`${timeMs}`)
+      const changes = { after: revision - 1n, clusterId }
+      const [answer] = run(state, makeCommand({ case: "changes", value: changes })).responses
+      expect(answer!.items.map(({ revision }) => revision)).toEqual([revision])
+    }
+  })
+
+  it("skips the revisions that a disaster recovery has lost, even if the clock is behind", () => {
     const state = initialState()
-    run(state, put("a", "1"))
-    store.onRecovered!(state, "another")
-    expect([state.revision, state.clusterId]).toEqual([1 + LOST_REVISIONS_MAX, "another"])
-    run(state, makeCommand({ case: "bumpRevision", value: 2n ** 52n }))
-    const { revision } = run(state, put("b", "1"))
-    expect(revision).toBe(2n ** 52n + 1n)
-    const changes = { after: revision - 1n, clusterId: "another" }
-    const [answer] = run(state, makeCommand({ case: "changes", value: changes })).responses
-    expect(answer!.items.map(({ revision }) => revision)).toEqual([revision])
+    definition.onRecovered!(state, { name: "first", timeMs: NOW_MS })
+    const revision = Number(run(state, put("a", "1")).revision)
+    definition.onRecovered!(state, { name: "second", timeMs: 0 })
+    expect([state.revision, state.clusterId]).toEqual([revision + LOST_REVISIONS_MAX, "second"])
   })
 
   it("expires only as many keys per tick as fit in one response", () => {
@@ -276,14 +288,6 @@ describe("validateCommand", () => {
     [
       '"tick" cannot be combined with other operations or comparisons',
       makeCommand({ case: "tick", value: 1 }, { case: "delete", value: bytes("a") })
-    ],
-    [
-      '"bumpRevision" cannot be combined with other operations or comparisons',
-      makeCommand({ case: "bumpRevision", value: 1n }, { case: "delete", value: bytes("a") })
-    ],
-    [
-      "bumpRevision is too large: 9007199254740992 (limit: 4503599627370496)",
-      makeCommand({ case: "bumpRevision", value: 2n ** 53n })
     ],
     ['missing key in "delete" operation', { ...get("a"), otherwise: del("").operations }],
     ["invalid range: the end must be greater than the start", range("b", "a")],

@@ -6,14 +6,15 @@
  * reads see the state before its writes. All size limits are checked before any item is written.
  */
 import type { MessageInitShape } from "@bufbuild/protobuf"
-import type { ReadOnly, StateMachine } from "quorate"
+import { Code, ConnectError } from "@connectrpc/connect"
+import { type ReadOnly, StateMachine } from "quorate"
 import {
   type Command,
-  CommandSchema,
   type Compare,
   type Operation,
   Result_Outcome,
-  ResultSchema
+  type ResultSchema,
+  Store
 } from "../../../gen/paxos/v1/store_pb.ts"
 import { toLatin1, validateCommand } from "./commands.ts"
 import { getBlockKey, getItemBytes, getRequiredBytes, RANGE_ITEMS_MAX, runQuery } from "./query.ts"
@@ -31,6 +32,8 @@ export const CHANGES_BYTES_MIN = 4 * 1_048_576
  * exceeds what a command may write, so a result can hold any item and all changes of a revision.
  */
 const RESULT_BYTES_MAX = 1_044_480
+/** An upper bound on the store's write rate. */
+const REVISIONS_PER_MS_MAX = 1_000
 /** An upper bound on the number of recent revisions that a disaster recovery can lose. */
 export const LOST_REVISIONS_MAX = 1e9
 
@@ -40,16 +43,13 @@ type Result = MessageInitShape<typeof ResultSchema>
 export const apply = (
   state: State,
   command: Command,
-  context: StateMachine.OperationContext
+  context: Omit<StateMachine.WriteContext, "setUntil">
 ): Result => {
   const denial = checkAccess(state.rules, command, context)
   if (denial !== undefined) return { outcome: Result_Outcome.DENIED, denied: denial }
   const fastResult = trySinglePut(state, command, context)
   if (fastResult !== undefined) return fastResult
   const branch = chooseBranch(state, command)
-  for (const { operation } of branch.operations) {
-    if (operation.case === "bumpRevision") bumpRevision(state, Number(operation.value), context)
-  }
   // Validation guarantees that no key is written twice.
   const changes = branch.operations.flatMap(({ operation }) => computeChanges(state, operation))
   const growth = changes.reduce((sum, change) => sum + computeGrowth(state, change), 0)
@@ -66,7 +66,8 @@ export const apply = (
   const rules = applyRoleChanges(state.rules, branch.operations, context)
   if (rules !== undefined) state.rules = rules
   if (changes.length === 0) return result
-  bumpRevision(state, state.revision + 1, context)
+  if (state.revision === 0) state.clusterId = deriveClusterId(context.call)
+  state.revision++
   state.bytes += growth
   for (const change of changes) {
     if (change.value === undefined) deleteItem(state, change.key)
@@ -81,9 +82,9 @@ const EMPTY_RESPONSES = [{}]
 const trySinglePut = (
   state: State,
   { compare, operations }: Command,
-  { stateBytesMax }: Pick<StateMachine.OperationContext, "stateBytesMax">
+  { stateBytesMax }: Pick<StateMachine.WriteContext, "stateBytesMax">
 ): Result | undefined => {
-  const [first] = operations
+  const first = operations[0]
   if (first?.operation.case !== "put" || operations.length > 1 || compare.length > 0)
     return undefined
   const key = toLatin1(first.operation.value.key)
@@ -104,16 +105,6 @@ const trySinglePut = (
     clusterId,
     responses: EMPTY_RESPONSES
   }
-}
-
-const bumpRevision = (
-  state: State,
-  revision: number,
-  context: Pick<StateMachine.OperationContext, "call">
-): void => {
-  if (revision <= state.revision) return
-  if (state.revision === 0) state.clusterId = deriveClusterId(context.call)
-  state.revision = revision
 }
 
 /**
@@ -206,7 +197,7 @@ const getStoredBytes = (
 const appendHistory = (state: State, changes: ReadonlyArray<Change>): void => {
   const key = getBlockKey(state.revision)
   const before = state.changes.get(key)
-  state.changes.set(key, before === undefined ? changes : [...before, ...changes])
+  state.changes.set(key, before === undefined ? changes : before.concat(changes))
   state.changesBytes += getChangesBytes(changes)
   if (before !== undefined) return
   for (;;) {
@@ -224,19 +215,32 @@ const appendHistory = (state: State, changes: ReadonlyArray<Change>): void => {
 const getChangesBytes = (changes: ReadonlyArray<Change>): number =>
   changes.reduce((sum, { key, value }) => sum + getItemBytes(key, value), 0)
 
-export const store: StateMachine.StateMachine<State, typeof CommandSchema, typeof ResultSchema> = {
-  operation: CommandSchema,
-  result: ResultSchema,
+const requireValid = (command: Command, reads: boolean): Command => {
+  const error = validateCommand(command, reads)
+  if (error !== undefined) throw new ConnectError(error, Code.InvalidArgument)
+  return command
+}
+
+/**
+ * Skips every revision that the lost store can have issued, because clients hold them as fencing
+ * tokens. Revisions grow more slowly than `byClock`, so it exceeds them all, however old the state
+ * is. If the state's revision is higher, the operator's clock is behind, and only the state helps.
+ */
+const onRecovered = (state: State, { name, timeMs }: StateMachine.Recovery): void => {
+  const byClock = timeMs * REVISIONS_PER_MS_MAX
+  state.revision = byClock > state.revision ? byClock : state.revision + LOST_REVISIONS_MAX
+  state.clusterId = name
+}
+
+export const definition: StateMachine.Definition<typeof Store, State> = {
   initial: initialState,
-  validate: validateCommand,
-  apply,
-  read,
+  writes: {
+    execute: (state, command, context) => apply(state, requireValid(command, false), context)
+  },
+  reads: { query: (state, command, caller) => read(state, requireValid(command, true), caller) },
   gauges: ({ items }) => ({ quorate_kv_keys: items.size }),
   size: ({ bytes }) => bytes,
-  // Skip ahead, because clients may hold later revisions and fencing tokens from the lost store.
-  onRecovered: (state, name) => {
-    if (state.revision === 0) return
-    state.clusterId = name
-    state.revision += LOST_REVISIONS_MAX
-  }
+  onRecovered
 }
+
+export const store = StateMachine.make(Store, definition)

@@ -1,9 +1,11 @@
 /** Advances the store's logical clock from every node while any key has a TTL; see ttl.ts. */
 import * as Effect from "effect/Effect"
+import { StateMachine } from "quorate"
 import type { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
+import { Store } from "../../../gen/paxos/v1/store_pb.ts"
 import { readStale, SIZE_QUERY, submit } from "./client.ts"
 import { makeCommand } from "./commands.ts"
-import { store } from "./store.ts"
+import { definition } from "./store.ts"
 
 const SECOND_MS = 1_000
 
@@ -44,14 +46,14 @@ export const runTtlTicker = <R>(
  */
 export const observeTtlKeys = () => {
   let hasSeen = false
-  const size: typeof store.size = (state) => {
+  const size: typeof definition.size = (state) => {
     hasSeen ||= state.expiryIndex.size > 0
-    return store.size!(state)
+    return definition.size!(state)
   }
   const hasTtl = (): boolean => {
     const result = hasSeen
     hasSeen = false
     return result
   }
-  return { store: { ...store, size }, hasTtl }
+  return { store: StateMachine.make(Store, { ...definition, size }), hasTtl }
 }

@@ -11,13 +11,13 @@ import { createInterface } from "node:readline"
 import { fileURLToPath } from "node:url"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import { Group, Telemetry } from "quorate"
+import { Group, StateMachine, Telemetry } from "quorate"
 import { NodeGroup, runMain } from "quorate/platform-node"
 import { findFreePorts, NodeProcess } from "../../../cli/shared/nodeProcess.ts"
+import { Ledger } from "../../../gen/pbft/v1/applications_pb.ts"
 import { formatCount } from "../../../src/base/formatCount.ts"
 import { renderRunPage } from "../../../src/testing/internal.ts"
-import { makeClient } from "../client.ts"
-import { ledger, TOKENS } from "../ledger.ts"
+import { TOKENS } from "../ledger.ts"
 import { Pbft } from "../protocol.ts"
 import { describeViewChanges, type LogLine } from "./viewChanges.ts"
 
@@ -85,9 +85,9 @@ class LocalCluster {
 }
 
 const OPTIONS = { timeout: 60_000 }
-const bank = makeClient(ledger, OPTIONS)
+const bank = StateMachine.client(Ledger, Pbft, OPTIONS)
 const getStatus = (id: number) => Pbft.use((pbft) => pbft.status(id, {}, OPTIONS))
-const openAccount = (name: string) => bank.submit({ operation: { case: "open", value: name } })
+const openAccount = (name: string) => bank.open({ name })
 
 /** Transfers a token back and forth for `forMs`, at least once, and returns a latency summary. */
 const runTransfers = Effect.fnUntraced(function* (forMs: number) {
@@ -96,7 +96,7 @@ const runTransfers = Effect.fnUntraced(function* (forMs: number) {
   do {
     const sentMs = Date.now()
     const [from, to] = count % 2 === 0 ? ["ann", "bob"] : ["bob", "ann"]
-    yield* bank.submit({ operation: { case: "transfer", value: { from, to, tokens: 1 } } })
+    yield* bank.transfer({ from, to, tokens: 1 })
     longestMs = Math.max(longestMs, Date.now() - sentMs)
     count++
   } while (Date.now() < untilMs)
@@ -144,7 +144,7 @@ const program = Effect.gen(function* () {
   log(transfer)
   yield* Effect.promise(() => nodes.start(primary))
   log(`Restarted node ${primary}.`)
-  const { tokens } = yield* bank.submit({ operation: { case: "total", value: {} } })
+  const { tokens } = yield* bank.getTotal({})
   log(
     tokens === TOKENS
       ? `The ledger still holds ${tokens} tokens: none were created or lost.`

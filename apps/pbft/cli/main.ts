@@ -5,12 +5,9 @@ import * as Command from "effect/cli/Command"
 import * as Effect from "effect/Effect"
 import { Group } from "quorate"
 import { ACCESS_FLAGS, layerClient } from "../../../cli/shared/connect.ts"
-import { failIfInterrupted } from "../../../cli/shared/errors.ts"
-import { stringFlag } from "../../../cli/shared/flags.ts"
 import { withHelp } from "../../../cli/shared/help.ts"
 import { EXIT_CODES_HELP, runCli } from "../../../cli/shared/run.ts"
 import { withAddresses } from "../../../src/base/withAddresses.ts"
-import { pbftBackup } from "../backup/index.ts"
 import { Pbft } from "../protocol.ts"
 import { ATTACK, SERVE } from "./serve.ts"
 import { SHELL } from "./shell.ts"
@@ -42,22 +39,6 @@ const STATUS = Command.make("status", {}, () =>
   })
 )
 
-const BACKUP = Command.make(
-  "backup",
-  { file: stringFlag("file", "FILE", 'The backup file, or "-" for standard output') },
-  Effect.fnUntraced(function* ({ file }) {
-    const { index, bytes, isFile } = yield* pbftBackup(file)
-    const report = isFile ? Console.log : Console.error
-    yield* report(`backed up ${bytes} bytes at slot ${index}`)
-  }, failIfInterrupted)
-).pipe(
-  withHelp({
-    summary: "Write the group's state to a file.",
-    details: "To start a new group from the file, run quorate recover --backup.",
-    examples: ["pbft backup --group tmp/pbft/group.json --file ledger.backup"]
-  })
-)
-
 Command.make("pbft").pipe(
   withHelp({
     summary: "Run PBFT, in which 3f + 1 nodes tolerate f Byzantine nodes.",
@@ -68,7 +49,6 @@ Command.make("pbft").pipe(
     SERVE,
     Command.provide(SHELL, PbftClient),
     Command.provide(STATUS, PbftClient),
-    Command.provide(BACKUP, PbftClient),
     ATTACK
   ]),
   Command.withGlobalFlags(ACCESS_FLAGS),

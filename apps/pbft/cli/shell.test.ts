@@ -1,22 +1,15 @@
 import { PassThrough } from "node:stream"
-import { create } from "@bufbuild/protobuf"
 import { Console, Effect } from "effect"
-import { Replication } from "quorate/consensus"
-import { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import { expect, it } from "vitest"
 import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
+import { makeLocalMachine } from "../../../test/support/protocols/localMachine.ts"
+import { ledger } from "../ledger.ts"
 import { store } from "../store.ts"
 import { runAppShell } from "./shell.ts"
 
 const run = async (app: "ledger" | "store", ...lines: ReadonlyArray<string | Uint8Array>) => {
-  const { initial, apply, read } = Replication.toSpec(store)
-  const state = initial()
-  const submit = ({ content }: { readonly content: Uint8Array }) =>
-    apply(state, create(CommandSchema, { content }), { call: undefined, stateBytesMax: 2 ** 20 })!
-  const nodes = Pbft.mock(
-    { submit, read: (operation) => read(state, operation)! },
-    { nodes: 1, faults: "crash" }
-  )
+  const machine = makeLocalMachine({ ledger, store }[app])
+  const nodes = Pbft.mock(machine, { nodes: 1, faults: "crash" })
   const input = new PassThrough()
   for (const line of lines) input.write(line)
   input.end()
@@ -48,6 +41,14 @@ it("the pbft shell stores a value verbatim or rejects it, and prints it on one l
     "(nil)",
     'error: invalid UTF-8 in argument "\uFFFD" (line 9)',
     "x  y"
+  ])
+})
+
+it("the pbft shell prints why the ledger has rejected a call, and continues", async () => {
+  expect(await run("ledger", "open a\n", "transfer a a 101\n", "balance a")).toEqual([
+    "100 tokens",
+    "error: [failed_precondition] insufficient balance (line 2)",
+    "100 tokens"
   ])
 })
 

@@ -2,49 +2,40 @@
 import * as Console from "effect/Console"
 import * as Command from "effect/cli/Command"
 import * as Effect from "effect/Effect"
+import { StateMachine } from "quorate"
 import { makeUsageError } from "../../../cli/shared/errors.ts"
 import { stringArgument } from "../../../cli/shared/flags.ts"
 import { formatValue } from "../../../cli/shared/quoting.ts"
 import { makeShellRoot, runShell, type Terminal, withShellHelp } from "../../../cli/shared/shell.ts"
-import { type LedgerResult, LedgerResult_Outcome } from "../../../gen/pbft/v1/applications_pb.ts"
+import { Ledger, Store } from "../../../gen/pbft/v1/applications_pb.ts"
 import { formatCount } from "../../../src/base/formatCount.ts"
-import { makeClient } from "../client.ts"
-import { ledger } from "../ledger.ts"
-import { store } from "../store.ts"
+import { Pbft } from "../protocol.ts"
 import { APP } from "./serve.ts"
 
-const values = makeClient(store)
+const values = StateMachine.client(Store, Pbft)
 const key = stringArgument("key", "The key")
 const printOk = Effect.andThen(Console.log("ok"))
 
 const STORE = makeShellRoot("pbft", "Read and write the key-value store.", "put a 1").pipe(
   Command.withSubcommands([
     Command.make("put", { key, value: stringArgument("value", "The new value") }, (value) =>
-      values.submit({ operation: { case: "put", value } }).pipe(printOk)
+      values.put(value).pipe(printOk)
     ).pipe(Command.withDescription("Set the value of a key.")),
     Command.make("get", { key }, ({ key }) =>
-      Effect.flatMap(values.read({ operation: { case: "get", value: key } }), ({ value }) =>
+      Effect.flatMap(values.get({ key }), ({ value }) =>
         Console.log(value === undefined ? "(nil)" : formatValue(value))
       )
     ).pipe(Command.withDescription("Print the value of a key.")),
-    Command.make("del", { key }, ({ key }) =>
-      values.submit({ operation: { case: "delete", value: key } }).pipe(printOk)
-    ).pipe(Command.withDescription("Delete a key."))
+    Command.make("del", { key }, ({ key }) => values.delete({ key }).pipe(printOk)).pipe(
+      Command.withDescription("Delete a key.")
+    )
   ])
 )
 
-const bank = makeClient(ledger)
+const bank = StateMachine.client(Ledger, Pbft)
 const name = stringArgument("name", "The account's name")
-const { OK, UNKNOWN_ACCOUNT, NOT_OPENED, NOT_OWNER, OVERDRAFT } = LedgerResult_Outcome
-const REASONS: { readonly [outcome: number]: string } = {
-  [UNKNOWN_ACCOUNT]: "unknown account",
-  [NOT_OPENED]: "the account already exists or the treasury is empty",
-  [NOT_OWNER]: "the account belongs to another client",
-  [OVERDRAFT]: "insufficient balance"
-}
-const printTokens = Effect.flatMap(({ outcome, tokens }: LedgerResult) =>
-  Console.log(outcome === OK ? formatCount(tokens, "token") : `rejected: ${REASONS[outcome]}`)
-)
+const printTokens = <E, R>(call: Effect.Effect<{ readonly tokens: number }, E, R>) =>
+  Effect.flatMap(call, ({ tokens }) => Console.log(formatCount(tokens, "token")))
 
 const TRANSFER = Command.make(
   "transfer",
@@ -56,22 +47,21 @@ const TRANSFER = Command.make(
   Effect.fnUntraced(function* ({ from, to, amount }) {
     if (!/^\d{1,9}$/.test(amount))
       yield* makeUsageError(`invalid amount "${amount}": expected an integer from 0 to 999999999`)
-    const value = { from, to, tokens: Number(amount) }
-    yield* bank.submit({ operation: { case: "transfer", value } }).pipe(printTokens)
+    yield* bank.transfer({ from, to, tokens: Number(amount) }).pipe(printTokens)
   })
 ).pipe(Command.withDescription("Transfer tokens and print the sender's balance."))
 
 const LEDGER = makeShellRoot("pbft", "Use the token ledger.", "open ann").pipe(
   Command.withSubcommands([
-    Command.make("open", { name }, ({ name }) =>
-      bank.submit({ operation: { case: "open", value: name } }).pipe(printTokens)
-    ).pipe(Command.withDescription("Open an account that belongs to this client's key.")),
+    Command.make("open", { name }, ({ name }) => bank.open({ name }).pipe(printTokens)).pipe(
+      Command.withDescription("Open an account that belongs to this client's key.")
+    ),
     Command.make("balance", { name }, ({ name }) =>
-      bank.read({ operation: { case: "balance", value: name } }).pipe(printTokens)
+      bank.getBalance({ name }).pipe(printTokens)
     ).pipe(Command.withDescription("Print an account's balance.")),
-    Command.make("total", {}, () =>
-      bank.read({ operation: { case: "total", value: {} } }).pipe(printTokens)
-    ).pipe(Command.withDescription("Print the total supply of tokens.")),
+    Command.make("total", {}, () => bank.getTotal({}).pipe(printTokens)).pipe(
+      Command.withDescription("Print the total supply of tokens.")
+    ),
     TRANSFER
   ])
 )

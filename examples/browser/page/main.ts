@@ -1,37 +1,29 @@
 /** A ledger client that shows every node's reply, and marks a node whose reply is wrong. */
-import type { MessageInitShape } from "@bufbuild/protobuf"
+import { ConnectError } from "@connectrpc/connect"
 import { Deferred, Effect, Stream } from "effect"
 import { Group, type NodeId, StateMachine } from "quorate"
-import { makePbftClient, Pbft } from "quorate/pbft"
-import {
-  LedgerOperationSchema,
-  type LedgerResult,
-  LedgerResult_Outcome,
-  LedgerResultSchema
-  // biome-ignore lint/style/noRestrictedImports: this example is a page for the PBFT app's ledger
-} from "../../../gen/pbft/v1/applications_pb.ts"
+import { Pbft } from "quorate/pbft"
+// biome-ignore lint/style/noRestrictedImports: this example is a page for the PBFT app's ledger
+import { type Balance, Ledger } from "../../../gen/pbft/v1/applications_pb.ts"
 import { group, runtime } from "./connect.ts"
 
-const ledger = { operation: LedgerOperationSchema, result: LedgerResultSchema }
 const OPTIONS = { timeout: "60 seconds" } as const
-type Operation = MessageInitShape<typeof LedgerOperationSchema>
+/** The request or the response of PBFT's `Submit`. */
+type Encoded = { readonly content: Uint8Array }
 
 const find = (selector: string): HTMLElement => document.querySelector(selector)!
 const append = (parent: Element, tag: string, fields: Partial<HTMLElement> = {}): HTMLElement =>
   parent.appendChild(Object.assign(document.createElement(tag), fields))
 
-const { OK, NOT_OPENED, NOT_OWNER, OVERDRAFT, UNKNOWN_ACCOUNT } = LedgerResult_Outcome
-const REFUSALS: Partial<Record<number, string>> = {
-  [NOT_OPENED]: "Not opened",
-  [NOT_OWNER]: "Not the owner",
-  [OVERDRAFT]: "Overdraft",
-  [UNKNOWN_ACCOUNT]: "Unknown account"
-}
+const formatBalance = ({ tokens }: Balance): string => `${tokens} tokens`
 
-const describe = ({ outcome, tokens }: LedgerResult): string => {
-  if (outcome === OK) return `${tokens} tokens`
-  const refusal = REFUSALS[outcome] ?? `Outcome ${outcome}`
-  return tokens === 0 ? refusal : `${refusal} (${tokens})`
+const describe = (reply: Encoded): string => {
+  try {
+    // Every method of the ledger returns a balance.
+    return formatBalance(StateMachine.decodeResult(Ledger.method.transfer, reply))
+  } catch (error) {
+    return error instanceof ConnectError ? error.rawMessage : "Malformed reply"
+  }
 }
 
 const ids = group.nodes.map(({ id }) => id)
@@ -49,12 +41,12 @@ const markByzantine = (node: NodeId): void => {
 }
 
 /**
- * Submits an operation and shows each reply. `makePbftClient(ledger).submit` would return only the
- * accepted result, so this function counts the replies itself. All correct nodes send the same
- * final reply, which means that a node with a different reply is faulty. The Effect succeeds once
- * the result is known, and later replies continue to appear.
+ * Submits a call and shows each reply. `StateMachine.client` would return only the accepted result,
+ * so this function counts the replies itself. All correct nodes send the same final reply, which
+ * means that a node with a different reply is faulty. The Effect succeeds once the result is known,
+ * and later replies continue to appear.
  */
-const submit = Effect.fnUntraced(function* (title: string, operation: Operation) {
+const submit = Effect.fnUntraced(function* (title: string, call: Encoded) {
   const { system } = yield* Group
   const pbft = yield* Pbft
   const row = document.querySelector("tbody")!.insertRow(0)
@@ -81,14 +73,8 @@ const submit = Effect.fnUntraced(function* (title: string, operation: Operation)
       if (reply !== accepted) markByzantine(node)
     }
   }
-  const decode = (message: { readonly content: Uint8Array }) =>
-    Effect.try(() => describe(StateMachine.decodeResult(ledger, message))).pipe(
-      Effect.orElseSucceed(() => "Malformed reply")
-    )
-  yield* pbft.submit.replies(StateMachine.encodeOperation(ledger, operation), OPTIONS).pipe(
-    Stream.runForEach(({ from, message }) =>
-      Effect.map(decode(message), (it) => onReply(from, it))
-    ),
+  yield* pbft.submit.replies(call, OPTIONS).pipe(
+    Stream.runForEach(({ from, message }) => Effect.sync(() => onReply(from, describe(message)))),
     // A silent or unreachable node fails the stream, but does not affect an accepted result.
     Effect.ignore,
     Effect.map(() => settle(accepted ?? "No trusted result")),
@@ -101,19 +87,21 @@ const submit = Effect.fnUntraced(function* (title: string, operation: Operation)
 const visit = crypto.getRandomValues(new Uint32Array(1))[0]
 const [mine, savings] = [`checking-${visit}`, `savings-${visit}`]
 
-const showBalance = makePbftClient(ledger, OPTIONS)
-  .read({ operation: { case: "balance", value: mine } })
-  .pipe(
-    Effect.match({ onSuccess: describe, onFailure: () => "Unavailable" }),
-    Effect.map((text) => {
-      find("#balance").textContent = text
-    })
-  )
+const getBalance = StateMachine.encodeCall(Ledger.method.getBalance, { name: mine })
+const showBalance = Pbft.use((pbft) => pbft.submit(getBalance, OPTIONS)).pipe(
+  Effect.match({ onSuccess: describe, onFailure: () => "Unavailable" }),
+  Effect.map((text) => {
+    find("#balance").textContent = text
+  })
+)
+
+const open = (title: string, name: string) =>
+  submit(title, StateMachine.encodeCall(Ledger.method.open, { name }))
 
 const transfer = (title: string, from: string, to: string): void => {
   const tokens = document.querySelector("input")!.valueAsNumber
-  const operation = { case: "transfer", value: { from, to, tokens } } as const
-  runtime.runFork(Effect.andThen(submit(`${title} ${tokens} tokens`, { operation }), showBalance))
+  const call = StateMachine.encodeCall(Ledger.method.transfer, { from, to, tokens })
+  runtime.runFork(Effect.andThen(submit(`${title} ${tokens} tokens`, call), showBalance))
 }
 
 document.querySelector("form")!.onsubmit = (event) => {
@@ -123,22 +111,15 @@ document.querySelector("form")!.onsubmit = (event) => {
   else transfer("Transfer", mine, savings)
 }
 
-runtime.runFork(
-  Stream.runForEach(Stream.tick("250 millis"), () =>
-    Effect.map(Pbft.nodes, (nodes) => {
-      for (const { node, isUp, detail = "Connecting" } of nodes) {
-        find(`#node-${node}`).classList.toggle("up", isUp)
-        find(`#node-${node} small`).textContent = isUp ? "Authenticated" : detail
-      }
-    })
-  )
-)
+const showNodes = Effect.map(Pbft.nodes, (nodes) => {
+  for (const { node, isUp, detail = "Connecting" } of nodes) {
+    find(`#node-${node}`).classList.toggle("up", isUp)
+    find(`#node-${node} small`).textContent = isUp ? "Authenticated" : detail
+  }
+})
+runtime.runFork(Effect.forever(Effect.andThen(showNodes, Effect.sleep("250 millis"))))
 
 await runtime.runPromise(
-  Effect.all([
-    submit("Open checking", { operation: { case: "open", value: mine } }),
-    submit("Open savings", { operation: { case: "open", value: savings } }),
-    showBalance
-  ])
+  Effect.all([open("Open checking", mine), open("Open savings", savings), showBalance])
 )
 document.querySelector("fieldset")!.disabled = false

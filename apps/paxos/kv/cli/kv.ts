@@ -6,7 +6,6 @@ import { makeDebugCommand } from "../../../../cli/shared/debug.ts"
 import { withHelp } from "../../../../cli/shared/help.ts"
 import { EXIT_CODES_HELP, runCli } from "../../../../cli/shared/run.ts"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
-import { BACKUP, RESTORE } from "./backup.ts"
 import { DEMO } from "./demo.ts"
 import { BINARY_HINT, OUTPUT_FLAGS } from "./encoding.ts"
 import { HOLD, LOCK } from "./lock.ts"
@@ -39,8 +38,6 @@ export const KV = Command.make("quorate-kv").pipe(
     Command.provide(STATUS, Client),
     Command.provide(MOVE_LEADER, Client),
     Command.provide(ROLES, Client),
-    Command.provide(BACKUP, Client),
-    Command.provide(RESTORE, Client),
     Command.provide(SHELL, Client),
     SERVE,
     makeDebugCommand("quorate-kv"),

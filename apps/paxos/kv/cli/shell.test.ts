@@ -1,15 +1,11 @@
 import { Console as NodeConsole } from "node:console"
 import { PassThrough } from "node:stream"
 import { text } from "node:stream/consumers"
-import { create } from "@bufbuild/protobuf"
 import { Console, Effect, Exit, Fiber, Layer } from "effect"
-import { Replication } from "quorate/consensus"
 import { NodeGroup } from "quorate/platform-node"
 import { assert, describe, it } from "vitest"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
-import { CommandSchema } from "../../../../gen/quorate/v1/application_pb.ts"
-import { LIMITS } from "../../../../src/base/limits.ts"
-import { initialState } from "../state.ts"
+import { makeLocalMachine } from "../../../../test/support/protocols/localMachine.ts"
 import { store } from "../store.ts"
 import { makeLocalGroup } from "./localGroup.ts"
 import { runStoreShell } from "./shell.ts"
@@ -17,33 +13,19 @@ import { runStoreShell } from "./shell.ts"
 const EXPECTED_COMMANDS = "expected one of get, put, del, cas, txn, range, status"
 
 /** Mocks a group that consists of a single replica. */
-const replica = (state = initialState()) => {
-  const { apply, read } = Replication.toSpec(store)
-  return Paxos.mock(
-    {
-      submit: ({ content }) =>
-        apply(state, create(CommandSchema, { content }), {
-          call: undefined,
-          stateBytesMax: LIMITS.stateBytesMax
-        })!,
-      read: (query) => read(state, query)!
-    },
-    { nodes: 1, faults: "crash" }
-  ).pipe(Layer.merge(NodeGroup.layer({ ...makeLocalGroup([7001]), f: 0 })))
-}
+const replica = () =>
+  Paxos.mock(makeLocalMachine(store), { nodes: 1, faults: "crash" }).pipe(
+    Layer.merge(NodeGroup.layer({ ...makeLocalGroup([7001]), f: 0 }))
+  )
 
 /** Runs the shell. Returns its output, the latency summary's row labels, and whether it failed. */
-const shell = async (
-  interactive: boolean,
-  write: (input: PassThrough) => void,
-  state = initialState()
-) => {
+const shell = async (interactive: boolean, write: (input: PassThrough) => void) => {
   const [input, output, errors] = [new PassThrough(), new PassThrough(), new PassThrough()]
   const printed = Promise.all([text(output), text(errors)])
   write(input)
   const exit = await Effect.runPromiseExit(
     runStoreShell({ terminal: { input, output, interactive } }).pipe(
-      Effect.provide(replica(state)),
+      Effect.provide(replica()),
       Effect.provideService(Console.Console, new NodeConsole(output, errors))
     )
   )
@@ -121,14 +103,16 @@ describe("the quorate-kv shell with piped input", () => {
   })
 
   it("truncates an oversized line to 2 MiB", async () => {
-    const state = initialState()
     const write = (input: PassThrough): void => {
       input.write("put a ")
       for (let mebibytes = 0; mebibytes < 5; mebibytes++) input.write("x".repeat(1_048_576))
       input.end("\n")
     }
-    assert.deepEqual((await shell(false, write, state)).lines, ["ok", ""])
-    assert.strictEqual(state.items.get("a")!.value.length, 2_097_152 - "put a ".length)
+    const bytes = 2_097_152 - "put a ".length + "a".length
+    const problem = `command is too large: ${bytes} bytes of keys and values (limit: 524288)`
+    const { lines, failed } = await shell(false, write)
+    assert.deepEqual(lines, [`error: [invalid_argument] ${problem} (line 1)`, ""])
+    assert.isTrue(failed)
   })
 
   it("stops reading when it is interrupted while waiting for a line", async () => {

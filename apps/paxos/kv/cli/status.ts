@@ -7,11 +7,10 @@ import { type CallError, Group, StateMachine } from "quorate"
 import { ReportedError } from "../../../../cli/shared/errors.ts"
 import { withHelp } from "../../../../cli/shared/help.ts"
 import { type NodeStatus, Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
-import { type Result, Result_Outcome } from "../../../../gen/paxos/v1/store_pb.ts"
+import { type Result, Result_Outcome, Store } from "../../../../gen/paxos/v1/store_pb.ts"
 import { formatCount } from "../../../../src/base/formatCount.ts"
 import { withAddresses } from "../../../../src/base/withAddresses.ts"
 import { SIZE_QUERY } from "../client.ts"
-import { store } from "../store.ts"
 import { Json } from "./encoding.ts"
 import { findNoQuorum } from "./noQuorum.ts"
 
@@ -24,11 +23,12 @@ export const STATUS = Command.make("status", {}, () =>
     const { status, read } = yield* Paxos
     const json = yield* Json
     const stores = new Map<number, Result>()
+    const { query } = Store.method
     yield* read
-      .replies(StateMachine.encodeOperation(store, SIZE_QUERY), { timeout: REPLY_TIMEOUT_MS })
+      .replies(StateMachine.encodeCall(query, SIZE_QUERY), { timeout: REPLY_TIMEOUT_MS })
       .pipe(
         Stream.runForEach(({ from, message }) =>
-          Effect.sync(() => stores.set(from, StateMachine.decodeResult(store, message)))
+          Effect.sync(() => stores.set(from, StateMachine.decodeResult(query, message)))
         ),
         // The status call below reports the nodes that do not reply.
         Effect.ignore

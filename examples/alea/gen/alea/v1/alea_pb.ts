@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file alea/v1/alea.proto.
  */
 export const file_alea_v1_alea: GenFile = /*@__PURE__*/
-  fileDesc("ChJhbGVhL3YxL2FsZWEucHJvdG8SB2FsZWEudjEiNAoFQmF0Y2gSKwoIcmVxdWVzdHMYASADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QiLgoDR2FwEhMKBXJvdW5kGAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAEiWAoFRW50cnkSEwoFcm91bmQYASABKAFCBJjkGAESDAoEZGF0YRgCIAEoDBIsCgtjZXJ0aWZpY2F0ZRgDIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUiUgoIU25hcHNob3QSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwSDgoGbGVuZ3RoGAMgASgNEhIKCndhdGVybWFya3MYBCADKAEyhQIKBEFsZWESRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARI5CgdGaWxsR2FwEgwuYWxlYS52MS5HYXAaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCPjjGAao5BhAEjwKBkZpbGxlchIOLmFsZWEudjEuRW50cnkaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCvjjGAao5BiAgEASPQoKQ2hlY2twb2ludBIRLmFsZWEudjEuU25hcHNob3QaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAZiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChJhbGVhL3YxL2FsZWEucHJvdG8SB2FsZWEudjEiNAoFQmF0Y2gSKwoIcmVxdWVzdHMYASADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QiLgoDR2FwEhMKBXJvdW5kGAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAEiWAoFRW50cnkSEwoFcm91bmQYASABKAFCBJjkGAESDAoEZGF0YRgCIAEoDBIsCgtjZXJ0aWZpY2F0ZRgDIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUiUgoIU25hcHNob3QSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwSDgoGbGVuZ3RoGAMgASgNEhIKCndhdGVybWFya3MYBCADKAEiGAoGQW1vdW50Eg4KBmFtb3VudBgBIAEoBTKFAgoEQWxlYRJFCgZTdWJtaXQSFS5xdW9yYXRlLnYxLk9wZXJhdGlvbhoSLnF1b3JhdGUudjEuUmVzdWx0IhD44xgFguQYBG5vbmWI5BgBEjkKB0ZpbGxHYXASDC5hbGVhLnYxLkdhcBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSII+OMYBqjkGEASPAoGRmlsbGVyEg4uYWxlYS52MS5FbnRyeRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIK+OMYBqjkGICAQBI9CgpDaGVja3BvaW50EhEuYWxlYS52MS5TbmFwc2hvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBjIyCgdDb3VudGVyEicKA0FkZBIPLmFsZWEudjEuQW1vdW50Gg8uYWxlYS52MS5BbW91bnRiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message alea.v1.Batch
@@ -126,6 +126,23 @@ export const SnapshotSchema: GenMessage<Snapshot> = /*@__PURE__*/
   messageDesc(file_alea_v1_alea, 3);
 
 /**
+ * @generated from message alea.v1.Amount
+ */
+export type Amount = Message<"alea.v1.Amount"> & {
+  /**
+   * @generated from field: int32 amount = 1;
+   */
+  amount: number;
+};
+
+/**
+ * Describes the message alea.v1.Amount.
+ * Use `create(AmountSchema)` to create a new message.
+ */
+export const AmountSchema: GenMessage<Amount> = /*@__PURE__*/
+  messageDesc(file_alea_v1_alea, 4);
+
+/**
  * Alea-BFT (Antunes et al., NSDI 2024). Its broadcast and its agreement declare their own phases.
  *
  * @generated from service alea.v1.Alea
@@ -173,4 +190,23 @@ export const Alea: GenService<{
   },
 }> = /*@__PURE__*/
   serviceDesc(file_alea_v1_alea, 0);
+
+/**
+ * The sample service in counter.ts.
+ *
+ * @generated from service alea.v1.Counter
+ */
+export const Counter: GenService<{
+  /**
+   * Returns the new sum.
+   *
+   * @generated from rpc alea.v1.Counter.Add
+   */
+  add: {
+    methodKind: "unary";
+    input: typeof AmountSchema;
+    output: typeof AmountSchema;
+  },
+}> = /*@__PURE__*/
+  serviceDesc(file_alea_v1_alea, 1);
 

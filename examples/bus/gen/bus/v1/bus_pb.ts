@@ -2,19 +2,17 @@
 // @generated from file bus/v1/bus.proto (package bus.v1, syntax proto3)
 /* eslint-disable */
 
-import type { GenFile, GenMessage } from "@bufbuild/protobuf/codegenv2";
-import { fileDesc, messageDesc } from "@bufbuild/protobuf/codegenv2";
+import type { GenFile, GenMessage, GenService } from "@bufbuild/protobuf/codegenv2";
+import { fileDesc, messageDesc, serviceDesc } from "@bufbuild/protobuf/codegenv2";
 import type { Message } from "@bufbuild/protobuf";
 
 /**
  * Describes the file bus/v1/bus.proto.
  */
 export const file_bus_v1_bus: GenFile = /*@__PURE__*/
-  fileDesc("ChBidXMvdjEvYnVzLnByb3RvEgZidXMudjEiXQoHUmVxdWVzdBINCgV0b3BpYxgBIAEoCRIUCgdwYXlsb2FkGAIgASgMSACIAQESDQoFYWZ0ZXIYAyABKAQSEgoKY2x1c3Rlcl9pZBgEIAEoCUIKCghfcGF5bG9hZCJcCghSZXNwb25zZRIMCgRsYXN0GAEgASgEEh0KBmV2ZW50cxgCIAMoCzINLmJ1cy52MS5FdmVudBIPCgdkZWxldGVkGAMgASgIEhIKCmNsdXN0ZXJfaWQYBCABKAkiKAoFRXZlbnQSDgoGbnVtYmVyGAEgASgEEg8KB3BheWxvYWQYAiABKAxiBnByb3RvMw");
+  fileDesc("ChBidXMvdjEvYnVzLnByb3RvEgZidXMudjEiOwoHUmVxdWVzdBINCgV0b3BpYxgBIAEoCRINCgVhZnRlchgCIAEoBBISCgpjbHVzdGVyX2lkGAMgASgJIlwKCFJlc3BvbnNlEgwKBGxhc3QYASABKAQSHQoGZXZlbnRzGAIgAygLMg0uYnVzLnYxLkV2ZW50Eg8KB2RlbGV0ZWQYAyABKAgSEgoKY2x1c3Rlcl9pZBgEIAEoCSI3CgVFdmVudBIOCgZudW1iZXIYASABKAQSDwoHcGF5bG9hZBgCIAEoDBINCgV0b3BpYxgDIAEoCTJeCgNCdXMSJwoHUHVibGlzaBINLmJ1cy52MS5FdmVudBoNLmJ1cy52MS5FdmVudBIuCgRQb2xsEg8uYnVzLnYxLlJlcXVlc3QaEC5idXMudjEuUmVzcG9uc2UiA5ACAWIGcHJvdG8z");
 
 /**
- * Publishes an event, or reads the next events of a topic.
- *
  * @generated from message bus.v1.Request
  */
 export type Request = Message<"bus.v1.Request"> & {
@@ -24,23 +22,16 @@ export type Request = Message<"bus.v1.Request"> & {
   topic: string;
 
   /**
-   * The payload to publish. Unset for a read.
-   *
-   * @generated from field: optional bytes payload = 2;
-   */
-  payload?: Uint8Array | undefined;
-
-  /**
    * The last event number that the client has seen, or 0 to read from the oldest retained event.
    *
-   * @generated from field: uint64 after = 3;
+   * @generated from field: uint64 after = 2;
    */
   after: bigint;
 
   /**
    * The `cluster_id` of the event with that number.
    *
-   * @generated from field: string cluster_id = 4;
+   * @generated from field: string cluster_id = 3;
    */
   clusterId: string;
 };
@@ -57,7 +48,7 @@ export const RequestSchema: GenMessage<Request> = /*@__PURE__*/
  */
 export type Response = Message<"bus.v1.Response"> & {
   /**
-   * The number of the published event, or of the last event that the read scanned.
+   * The number of the last event that the read scanned.
    *
    * @generated from field: uint64 last = 1;
    */
@@ -105,6 +96,11 @@ export type Event = Message<"bus.v1.Event"> & {
    * @generated from field: bytes payload = 2;
    */
   payload: Uint8Array;
+
+  /**
+   * @generated from field: string topic = 3;
+   */
+  topic: string;
 };
 
 /**
@@ -113,4 +109,33 @@ export type Event = Message<"bus.v1.Event"> & {
  */
 export const EventSchema: GenMessage<Event> = /*@__PURE__*/
   messageDesc(file_bus_v1_bus, 2);
+
+/**
+ * A log of events, which all subscribers receive in the same order.
+ *
+ * @generated from service bus.v1.Bus
+ */
+export const Bus: GenService<{
+  /**
+   * Takes a topic and a payload, and returns the event's number.
+   *
+   * @generated from rpc bus.v1.Bus.Publish
+   */
+  publish: {
+    methodKind: "unary";
+    input: typeof EventSchema;
+    output: typeof EventSchema;
+  },
+  /**
+   * Waits for the next events of a topic.
+   *
+   * @generated from rpc bus.v1.Bus.Poll
+   */
+  poll: {
+    methodKind: "unary";
+    input: typeof RequestSchema;
+    output: typeof ResponseSchema;
+  },
+}> = /*@__PURE__*/
+  serviceDesc(file_bus_v1_bus, 0);
 

@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file honeybadger/v1/honeybadger.proto.
  */
 export const file_honeybadger_v1_honeybadger: GenFile = /*@__PURE__*/
-  fileDesc("CiBob25leWJhZGdlci92MS9ob25leWJhZGdlci5wcm90bxIOaG9uZXliYWRnZXIudjEiHAoFRXBvY2gSEwoFZXBvY2gYASABKAFCBJjkGAEiRQoFQmF0Y2gSKwoIcmVxdWVzdHMYASADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSDwoHdGltZV9tcxgCIAEoASI+CghTbmFwc2hvdBISCgRzbG90GAEgASgBQgSY5BgBEg4KBmRpZ2VzdBgCIAEoDBIOCgZsZW5ndGgYAyABKA0y4AEKC0hvbmV5QmFkZ2VyEkUKBlN1Ym1pdBIVLnF1b3JhdGUudjEuT3BlcmF0aW9uGhIucXVvcmF0ZS52MS5SZXN1bHQiEPjjGAWC5BgEbm9uZYjkGAESQAoFQmVnaW4SFS5ob25leWJhZGdlci52MS5FcG9jaBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSII+OMYBqjkGEASSAoKQ2hlY2twb2ludBIYLmhvbmV5YmFkZ2VyLnYxLlNuYXBzaG90GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igj44xgGqOQYQGIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("CiBob25leWJhZGdlci92MS9ob25leWJhZGdlci5wcm90bxIOaG9uZXliYWRnZXIudjEiHAoFRXBvY2gSEwoFZXBvY2gYASABKAFCBJjkGAEiRQoFQmF0Y2gSKwoIcmVxdWVzdHMYASADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSDwoHdGltZV9tcxgCIAEoASI+CghTbmFwc2hvdBISCgRzbG90GAEgASgBQgSY5BgBEg4KBmRpZ2VzdBgCIAEoDBIOCgZsZW5ndGgYAyABKA0iGAoGQW1vdW50Eg4KBmFtb3VudBgBIAEoBTLgAQoLSG9uZXlCYWRnZXISRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARJACgVCZWdpbhIVLmhvbmV5YmFkZ2VyLnYxLkVwb2NoGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igj44xgGqOQYQBJICgpDaGVja3BvaW50EhguaG9uZXliYWRnZXIudjEuU25hcHNob3QaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCPjjGAao5BhAMkAKB0NvdW50ZXISNQoDQWRkEhYuaG9uZXliYWRnZXIudjEuQW1vdW50GhYuaG9uZXliYWRnZXIudjEuQW1vdW50YgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message honeybadger.v1.Epoch
@@ -92,6 +92,23 @@ export const SnapshotSchema: GenMessage<Snapshot> = /*@__PURE__*/
   messageDesc(file_honeybadger_v1_honeybadger, 2);
 
 /**
+ * @generated from message honeybadger.v1.Amount
+ */
+export type Amount = Message<"honeybadger.v1.Amount"> & {
+  /**
+   * @generated from field: int32 amount = 1;
+   */
+  amount: number;
+};
+
+/**
+ * Describes the message honeybadger.v1.Amount.
+ * Use `create(AmountSchema)` to create a new message.
+ */
+export const AmountSchema: GenMessage<Amount> = /*@__PURE__*/
+  messageDesc(file_honeybadger_v1_honeybadger, 3);
+
+/**
  * HoneyBadgerBFT (Miller et al., CCS 2016). The common subset declares the phases of an epoch.
  *
  * @generated from service honeybadger.v1.HoneyBadger
@@ -129,4 +146,23 @@ export const HoneyBadger: GenService<{
   },
 }> = /*@__PURE__*/
   serviceDesc(file_honeybadger_v1_honeybadger, 0);
+
+/**
+ * The sample service in counter.ts.
+ *
+ * @generated from service honeybadger.v1.Counter
+ */
+export const Counter: GenService<{
+  /**
+   * Returns the new sum.
+   *
+   * @generated from rpc honeybadger.v1.Counter.Add
+   */
+  add: {
+    methodKind: "unary";
+    input: typeof AmountSchema;
+    output: typeof AmountSchema;
+  },
+}> = /*@__PURE__*/
+  serviceDesc(file_honeybadger_v1_honeybadger, 1);
 

@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file minimmit/v1/minimmit.proto.
  */
 export const file_minimmit_v1_minimmit: GenFile = /*@__PURE__*/
-  fileDesc("ChptaW5pbW1pdC92MS9taW5pbW1pdC5wcm90bxILbWluaW1taXQudjEihgEKBUJsb2NrEhIKBHZpZXcYASABKAFCBJjkGAESFAoGcGFyZW50GAIgASgBQgSY5BgBEhUKDXBhcmVudF9kaWdlc3QYAyABKAwSKwoIcmVxdWVzdHMYBCADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSDwoHdGltZV9tcxgFIAEoASIaCgRWaWV3EhIKBHZpZXcYASABKAFCBJjkGAEiLgoIQmxvY2tSZWYSEgoEdmlldxgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwiSwoNTnVsbGlmaWNhdGlvbhISCgR2aWV3GAEgASgBQgSY5BgBEiYKBXZvdGVzGAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJaCgxOb3Rhcml6YXRpb24SEgoEdmlldxgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwSJgoFdm90ZXMYAyABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlIj4KCFNuYXBzaG90EhIKBHNsb3QYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSKgAQoGUmVjb3JkEioKBWJsb2NrGAEgASgLMhkucXVvcmF0ZS52MS5TaWduZWRNZXNzYWdlSAASKgoJbm90YXJpemVkGAIgASgLMhUubWluaW1taXQudjEuQmxvY2tSZWZIABIZCgludWxsaWZpZWQYAyABKAFCBJjkGAFIABIZCgljb21wYWN0ZWQYBCABKAFCBJjkGAFIAEIICgZyZWNvcmQyrwQKCE1pbmltbWl0EkUKBlN1Ym1pdBIVLnF1b3JhdGUudjEuT3BlcmF0aW9uGhIucXVvcmF0ZS52MS5SZXN1bHQiEPjjGAWC5BgEbm9uZYjkGAESRQoHUHJvcG9zZRISLm1pbmltbWl0LnYxLkJsb2NrGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ig744xgGiOQYAajkGICAQBI/CgRWb3RlEhUubWluaW1taXQudjEuQmxvY2tSZWYaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCPjjGAaI5BgBEj4KB051bGxpZnkSES5taW5pbW1pdC52MS5WaWV3GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igj44xgGiOQYARJECglOb3Rhcml6ZWQSGS5taW5pbW1pdC52MS5Ob3Rhcml6YXRpb24aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSRAoJRmluYWxpemVkEhkubWluaW1taXQudjEuTm90YXJpemF0aW9uGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEkUKCU51bGxpZmllZBIaLm1pbmltbWl0LnYxLk51bGxpZmljYXRpb24aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSQQoKQ2hlY2twb2ludBIVLm1pbmltbWl0LnYxLlNuYXBzaG90GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChptaW5pbW1pdC92MS9taW5pbW1pdC5wcm90bxILbWluaW1taXQudjEihgEKBUJsb2NrEhIKBHZpZXcYASABKAFCBJjkGAESFAoGcGFyZW50GAIgASgBQgSY5BgBEhUKDXBhcmVudF9kaWdlc3QYAyABKAwSKwoIcmVxdWVzdHMYBCADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSDwoHdGltZV9tcxgFIAEoASIaCgRWaWV3EhIKBHZpZXcYASABKAFCBJjkGAEiLgoIQmxvY2tSZWYSEgoEdmlldxgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwiSwoNTnVsbGlmaWNhdGlvbhISCgR2aWV3GAEgASgBQgSY5BgBEiYKBXZvdGVzGAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJaCgxOb3Rhcml6YXRpb24SEgoEdmlldxgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwSJgoFdm90ZXMYAyABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlIj4KCFNuYXBzaG90EhIKBHNsb3QYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSKgAQoGUmVjb3JkEioKBWJsb2NrGAEgASgLMhkucXVvcmF0ZS52MS5TaWduZWRNZXNzYWdlSAASKgoJbm90YXJpemVkGAIgASgLMhUubWluaW1taXQudjEuQmxvY2tSZWZIABIZCgludWxsaWZpZWQYAyABKAFCBJjkGAFIABIZCgljb21wYWN0ZWQYBCABKAFCBJjkGAFIAEIICgZyZWNvcmQiGAoGQW1vdW50Eg4KBmFtb3VudBgBIAEoBTKvBAoITWluaW1taXQSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARJFCgdQcm9wb3NlEhIubWluaW1taXQudjEuQmxvY2saFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaI5BgBqOQYgIBAEj8KBFZvdGUSFS5taW5pbW1pdC52MS5CbG9ja1JlZhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSII+OMYBojkGAESPgoHTnVsbGlmeRIRLm1pbmltbWl0LnYxLlZpZXcaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCPjjGAaI5BgBEkQKCU5vdGFyaXplZBIZLm1pbmltbWl0LnYxLk5vdGFyaXphdGlvbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhJECglGaW5hbGl6ZWQSGS5taW5pbW1pdC52MS5Ob3Rhcml6YXRpb24aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSRQoJTnVsbGlmaWVkEhoubWluaW1taXQudjEuTnVsbGlmaWNhdGlvbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhJBCgpDaGVja3BvaW50EhUubWluaW1taXQudjEuU25hcHNob3QaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYyOgoHQ291bnRlchIvCgNBZGQSEy5taW5pbW1pdC52MS5BbW91bnQaEy5taW5pbW1pdC52MS5BbW91bnRiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message minimmit.v1.Block
@@ -221,6 +221,23 @@ export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
   messageDesc(file_minimmit_v1_minimmit, 6);
 
 /**
+ * @generated from message minimmit.v1.Amount
+ */
+export type Amount = Message<"minimmit.v1.Amount"> & {
+  /**
+   * @generated from field: int32 amount = 1;
+   */
+  amount: number;
+};
+
+/**
+ * Describes the message minimmit.v1.Amount.
+ * Use `create(AmountSchema)` to create a new message.
+ */
+export const AmountSchema: GenMessage<Amount> = /*@__PURE__*/
+  messageDesc(file_minimmit_v1_minimmit, 7);
+
+/**
  * Minimmit (Chou, Lewis-Pye and O'Grady, 2025).
  *
  * @generated from service minimmit.v1.Minimmit
@@ -308,4 +325,23 @@ export const Minimmit: GenService<{
   },
 }> = /*@__PURE__*/
   serviceDesc(file_minimmit_v1_minimmit, 0);
+
+/**
+ * The sample service in counter.ts.
+ *
+ * @generated from service minimmit.v1.Counter
+ */
+export const Counter: GenService<{
+  /**
+   * Returns the new sum.
+   *
+   * @generated from rpc minimmit.v1.Counter.Add
+   */
+  add: {
+    methodKind: "unary";
+    input: typeof AmountSchema;
+    output: typeof AmountSchema;
+  },
+}> = /*@__PURE__*/
+  serviceDesc(file_minimmit_v1_minimmit, 1);
 

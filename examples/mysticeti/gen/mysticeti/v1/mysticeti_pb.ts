@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file mysticeti/v1/mysticeti.proto.
  */
 export const file_mysticeti_v1_mysticeti: GenFile = /*@__PURE__*/
-  fileDesc("ChxteXN0aWNldGkvdjEvbXlzdGljZXRpLnByb3RvEgxteXN0aWNldGkudjEiiQEKBUJsb2NrEhMKBXJvdW5kGAEgASgBQgSY5BgBEicKB3BhcmVudHMYAiADKAsyFi5teXN0aWNldGkudjEuQmxvY2tSZWYSKwoIcmVxdWVzdHMYAyADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSFQoHdGltZV9tcxgEIAEoAUIEmOQYASIvCghCbG9ja1JlZhITCgVyb3VuZBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwiPgoFQ2xhaW0SEwoFcm91bmQYASABKAFCBJjkGAESDwoHY2xhaW1lchgCIAEoDRIPCgdkaWdlc3RzGAMgAygMInsKCFBvc2l0aW9uEhMKBXJvdW5kGAEgASgBQgSY5BgBEhMKBWluZGV4GAIgASgBQgSY5BgBEhcKCWNvbW1pdHRlZBgDIAEoAUIEmOQYARIVCgd0aW1lX21zGAQgASgBQgSY5BgBEhUKB29yZGVyZWQYBSADKAFCBJjkGAEiVAoIU25hcHNob3QSKAoIcG9zaXRpb24YASABKAsyFi5teXN0aWNldGkudjEuUG9zaXRpb24SDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSI6ChBTdGFibGVDaGVja3BvaW50EiYKBXZvdGVzGAEgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSLhAQoGUmVjb3JkEioKBWJsb2NrGAEgASgLMhkubXlzdGljZXRpLnYxLlN0b3JlZEJsb2NrSAASLAoKY2hlY2twb2ludBgCIAEoCzIWLm15c3RpY2V0aS52MS5Qb3NpdGlvbkgAEhYKBnBydW5lZBgDIAEoAUIEmOQYAUgAEhgKCGRpc3B1dGVkGAQgASgBQgSY5BgBSAASFwoHY2xhaW1lZBgFIAEoAUIEmOQYAUgAEigKCWRlbGl2ZXJlZBgGIAEoCzITLm15c3RpY2V0aS52MS5DbGFpbUgAQggKBnJlY29yZCJ8CgtTdG9yZWRCbG9jaxIKCgJpZBgBIAEoCRIoCgVwcm9vZhgCIAEoCzIZLnF1b3JhdGUudjEuU2lnbmVkTWVzc2FnZRISCgpoYXNfcXVvcnVtGAMgASgIEhAKCHN1cHBvcnRzGAQgASgJEhEKCWNlcnRpZmllcxgFIAEoCSIVCgNBZGQSDgoGYW1vdW50GAEgASgFIhIKA1N1bRILCgNzdW0YASABKAUy3wMKCU15c3RpY2V0aRJFCgZTdWJtaXQSFS5xdW9yYXRlLnYxLk9wZXJhdGlvbhoSLnF1b3JhdGUudjEuUmVzdWx0IhD44xgFguQYBG5vbmWI5BgBEk4KB1Byb3Bvc2USEy5teXN0aWNldGkudjEuQmxvY2saFi5nb29nbGUucHJvdG9idWYuRW1wdHkiFvjjGAaC5BgEbm9uZYjkGAGo5BiAgEASTwoERWNobxITLm15c3RpY2V0aS52MS5DbGFpbRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIa+OMYBoLkGARFY2hvguQYBVJlYWR5qOQYgCQSSAoFUmVhZHkSEy5teXN0aWNldGkudjEuQ2xhaW0aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEvjjGAaC5BgFUmVhZHmo5BiAJBJQCgpDaGVja3BvaW50EhYubXlzdGljZXRpLnYxLlNuYXBzaG90GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhL44xgGguQYBlN0YWJsZYjkGAESTgoGU3RhYmxlEh4ubXlzdGljZXRpLnYxLlN0YWJsZUNoZWNrcG9pbnQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEbm9uZWIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChxteXN0aWNldGkvdjEvbXlzdGljZXRpLnByb3RvEgxteXN0aWNldGkudjEiiQEKBUJsb2NrEhMKBXJvdW5kGAEgASgBQgSY5BgBEicKB3BhcmVudHMYAiADKAsyFi5teXN0aWNldGkudjEuQmxvY2tSZWYSKwoIcmVxdWVzdHMYAyADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSFQoHdGltZV9tcxgEIAEoAUIEmOQYASIvCghCbG9ja1JlZhITCgVyb3VuZBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwiPgoFQ2xhaW0SEwoFcm91bmQYASABKAFCBJjkGAESDwoHY2xhaW1lchgCIAEoDRIPCgdkaWdlc3RzGAMgAygMInsKCFBvc2l0aW9uEhMKBXJvdW5kGAEgASgBQgSY5BgBEhMKBWluZGV4GAIgASgBQgSY5BgBEhcKCWNvbW1pdHRlZBgDIAEoAUIEmOQYARIVCgd0aW1lX21zGAQgASgBQgSY5BgBEhUKB29yZGVyZWQYBSADKAFCBJjkGAEiVAoIU25hcHNob3QSKAoIcG9zaXRpb24YASABKAsyFi5teXN0aWNldGkudjEuUG9zaXRpb24SDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSI6ChBTdGFibGVDaGVja3BvaW50EiYKBXZvdGVzGAEgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSLhAQoGUmVjb3JkEioKBWJsb2NrGAEgASgLMhkubXlzdGljZXRpLnYxLlN0b3JlZEJsb2NrSAASLAoKY2hlY2twb2ludBgCIAEoCzIWLm15c3RpY2V0aS52MS5Qb3NpdGlvbkgAEhYKBnBydW5lZBgDIAEoAUIEmOQYAUgAEhgKCGRpc3B1dGVkGAQgASgBQgSY5BgBSAASFwoHY2xhaW1lZBgFIAEoAUIEmOQYAUgAEigKCWRlbGl2ZXJlZBgGIAEoCzITLm15c3RpY2V0aS52MS5DbGFpbUgAQggKBnJlY29yZCJ8CgtTdG9yZWRCbG9jaxIKCgJpZBgBIAEoCRIoCgVwcm9vZhgCIAEoCzIZLnF1b3JhdGUudjEuU2lnbmVkTWVzc2FnZRISCgpoYXNfcXVvcnVtGAMgASgIEhAKCHN1cHBvcnRzGAQgASgJEhEKCWNlcnRpZmllcxgFIAEoCSIYCgZBbW91bnQSDgoGYW1vdW50GAEgASgFMt8DCglNeXN0aWNldGkSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARJOCgdQcm9wb3NlEhMubXlzdGljZXRpLnYxLkJsb2NrGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihb44xgGguQYBG5vbmWI5BgBqOQYgIBAEk8KBEVjaG8SEy5teXN0aWNldGkudjEuQ2xhaW0aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiGvjjGAaC5BgERWNob4LkGAVSZWFkeajkGIAkEkgKBVJlYWR5EhMubXlzdGljZXRpLnYxLkNsYWltGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhL44xgGguQYBVJlYWR5qOQYgCQSUAoKQ2hlY2twb2ludBIWLm15c3RpY2V0aS52MS5TbmFwc2hvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIS+OMYBoLkGAZTdGFibGWI5BgBEk4KBlN0YWJsZRIeLm15c3RpY2V0aS52MS5TdGFibGVDaGVja3BvaW50GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igz44xgGguQYBG5vbmUyPAoHQ291bnRlchIxCgNBZGQSFC5teXN0aWNldGkudjEuQW1vdW50GhQubXlzdGljZXRpLnYxLkFtb3VudGIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message mysticeti.v1.Block
@@ -305,11 +305,9 @@ export const StoredBlockSchema: GenMessage<StoredBlock> = /*@__PURE__*/
   messageDesc(file_mysticeti_v1_mysticeti, 7);
 
 /**
- * The operation and the result of the counter that server.ts replicates.
- *
- * @generated from message mysticeti.v1.Add
+ * @generated from message mysticeti.v1.Amount
  */
-export type Add = Message<"mysticeti.v1.Add"> & {
+export type Amount = Message<"mysticeti.v1.Amount"> & {
   /**
    * @generated from field: int32 amount = 1;
    */
@@ -317,28 +315,11 @@ export type Add = Message<"mysticeti.v1.Add"> & {
 };
 
 /**
- * Describes the message mysticeti.v1.Add.
- * Use `create(AddSchema)` to create a new message.
+ * Describes the message mysticeti.v1.Amount.
+ * Use `create(AmountSchema)` to create a new message.
  */
-export const AddSchema: GenMessage<Add> = /*@__PURE__*/
+export const AmountSchema: GenMessage<Amount> = /*@__PURE__*/
   messageDesc(file_mysticeti_v1_mysticeti, 8);
-
-/**
- * @generated from message mysticeti.v1.Sum
- */
-export type Sum = Message<"mysticeti.v1.Sum"> & {
-  /**
-   * @generated from field: int32 sum = 1;
-   */
-  sum: number;
-};
-
-/**
- * Describes the message mysticeti.v1.Sum.
- * Use `create(SumSchema)` to create a new message.
- */
-export const SumSchema: GenMessage<Sum> = /*@__PURE__*/
-  messageDesc(file_mysticeti_v1_mysticeti, 9);
 
 /**
  * Mysticeti-C (Babel et al., NDSS 2025), which replicates any state machine.
@@ -404,4 +385,23 @@ export const Mysticeti: GenService<{
   },
 }> = /*@__PURE__*/
   serviceDesc(file_mysticeti_v1_mysticeti, 0);
+
+/**
+ * The sample service in counter.ts.
+ *
+ * @generated from service mysticeti.v1.Counter
+ */
+export const Counter: GenService<{
+  /**
+   * Returns the new sum.
+   *
+   * @generated from rpc mysticeti.v1.Counter.Add
+   */
+  add: {
+    methodKind: "unary";
+    input: typeof AmountSchema;
+    output: typeof AmountSchema;
+  },
+}> = /*@__PURE__*/
+  serviceDesc(file_mysticeti_v1_mysticeti, 1);
 

@@ -2,56 +2,60 @@
 // @generated from file names/v1/names.proto (package names.v1, syntax proto3)
 /* eslint-disable */
 
-import type { GenFile, GenMessage } from "@bufbuild/protobuf/codegenv2";
-import { fileDesc, messageDesc } from "@bufbuild/protobuf/codegenv2";
+import type { GenFile, GenMessage, GenService } from "@bufbuild/protobuf/codegenv2";
+import { fileDesc, messageDesc, serviceDesc } from "@bufbuild/protobuf/codegenv2";
 import type { Message } from "@bufbuild/protobuf";
 
 /**
  * Describes the file names/v1/names.proto.
  */
 export const file_names_v1_names: GenFile = /*@__PURE__*/
-  fileDesc("ChRuYW1lcy92MS9uYW1lcy5wcm90bxIIbmFtZXMudjEiOQoHUmVxdWVzdBIMCgRuYW1lGAEgASgJEhQKB2FkZHJlc3MYAiABKAlIAIgBAUIKCghfYWRkcmVzcyIsCghSZXNwb25zZRIUCgdhZGRyZXNzGAEgASgJSACIAQFCCgoIX2FkZHJlc3NiBnByb3RvMw");
+  fileDesc("ChRuYW1lcy92MS9uYW1lcy5wcm90bxIIbmFtZXMudjEiKAoHQmluZGluZxIMCgRuYW1lGAEgASgJEg8KB2FkZHJlc3MYAiABKAkyawoFTmFtZXMSLAoEQmluZBIRLm5hbWVzLnYxLkJpbmRpbmcaES5uYW1lcy52MS5CaW5kaW5nEjQKB1Jlc29sdmUSES5uYW1lcy52MS5CaW5kaW5nGhEubmFtZXMudjEuQmluZGluZyIDkAIBYgZwcm90bzM");
 
 /**
- * @generated from message names.v1.Request
+ * @generated from message names.v1.Binding
  */
-export type Request = Message<"names.v1.Request"> & {
+export type Binding = Message<"names.v1.Binding"> & {
   /**
    * @generated from field: string name = 1;
    */
   name: string;
 
   /**
-   * The address to which the name is bound. A request without an address only looks up the name.
-   *
-   * @generated from field: optional string address = 2;
+   * @generated from field: string address = 2;
    */
-  address?: string | undefined;
+  address: string;
 };
 
 /**
- * Describes the message names.v1.Request.
- * Use `create(RequestSchema)` to create a new message.
+ * Describes the message names.v1.Binding.
+ * Use `create(BindingSchema)` to create a new message.
  */
-export const RequestSchema: GenMessage<Request> = /*@__PURE__*/
+export const BindingSchema: GenMessage<Binding> = /*@__PURE__*/
   messageDesc(file_names_v1_names, 0);
 
 /**
- * @generated from message names.v1.Response
+ * @generated from service names.v1.Names
  */
-export type Response = Message<"names.v1.Response"> & {
+export const Names: GenService<{
   /**
-   * The name's current address, unless the name is unbound.
+   * The first client to bind a name owns it.
    *
-   * @generated from field: optional string address = 1;
+   * @generated from rpc names.v1.Names.Bind
    */
-  address?: string | undefined;
-};
-
-/**
- * Describes the message names.v1.Response.
- * Use `create(ResponseSchema)` to create a new message.
- */
-export const ResponseSchema: GenMessage<Response> = /*@__PURE__*/
-  messageDesc(file_names_v1_names, 1);
+  bind: {
+    methodKind: "unary";
+    input: typeof BindingSchema;
+    output: typeof BindingSchema;
+  },
+  /**
+   * @generated from rpc names.v1.Names.Resolve
+   */
+  resolve: {
+    methodKind: "unary";
+    input: typeof BindingSchema;
+    output: typeof BindingSchema;
+  },
+}> = /*@__PURE__*/
+  serviceDesc(file_names_v1_names, 0);
 

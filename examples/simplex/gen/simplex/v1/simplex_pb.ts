@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file simplex/v1/simplex.proto.
  */
 export const file_simplex_v1_simplex: GenFile = /*@__PURE__*/
-  fileDesc("ChhzaW1wbGV4L3YxL3NpbXBsZXgucHJvdG8SCnNpbXBsZXgudjEibwoFQmxvY2sSEgoEdmlldxgBIAEoAUIEmOQYARIUCgZwYXJlbnQYAiABKAFCBJjkGAESKwoIcmVxdWVzdHMYAyADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSDwoHdGltZV9tcxgEIAEoASIuCghCbG9ja1JlZhISCgR2aWV3GAEgASgBQgSY5BgBEg4KBmRpZ2VzdBgCIAEoDCIaCgRWaWV3EhIKBHZpZXcYASABKAFCBJjkGAEiWgoMTm90YXJpemF0aW9uEhIKBHZpZXcYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEiYKBXZvdGVzGAMgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJNCg9WaWV3Q2VydGlmaWNhdGUSEgoEdmlldxgBIAEoAUIEmOQYARImCgV2b3RlcxgCIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUiPgoIU25hcHNob3QSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwSDgoGbGVuZ3RoGAMgASgNIp0BCgZSZWNvcmQSKAoFYmxvY2sYASABKAsyFy5zaW1wbGV4LnYxLlN0b3JlZEJsb2NrSAASKQoJbm90YXJpemVkGAIgASgLMhQuc2ltcGxleC52MS5CbG9ja1JlZkgAEhkKCW51bGxpZmllZBgDIAEoAUIEmOQYAUgAEhkKCWNvbXBhY3RlZBgEIAEoAUIEmOQYAUgAQggKBnJlY29yZCJdCgtTdG9yZWRCbG9jaxIOCgZkaWdlc3QYASABKAwSFAoGcGFyZW50GAIgASgBQgSY5BgBEigKBXByb29mGAMgASgLMhkucXVvcmF0ZS52MS5TaWduZWRNZXNzYWdlIhUKA0FkZBIOCgZhbW91bnQYASABKAUiFAoFVG90YWwSCwoDc3VtGAEgASgFMuwECgdTaW1wbGV4EkUKBlN1Ym1pdBIVLnF1b3JhdGUudjEuT3BlcmF0aW9uGhIucXVvcmF0ZS52MS5SZXN1bHQiEPjjGAWC5BgEbm9uZYjkGAESRAoHUHJvcG9zZRIRLnNpbXBsZXgudjEuQmxvY2saFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaI5BgBqOQYgIBAEj4KBFZvdGUSFC5zaW1wbGV4LnYxLkJsb2NrUmVmGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igj44xgGiOQYARI9CgdOdWxsaWZ5EhAuc2ltcGxleC52MS5WaWV3GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igj44xgGiOQYARI+CghGaW5hbGl6ZRIQLnNpbXBsZXgudjEuVmlldxoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSII+OMYBojkGAESQwoJTm90YXJpemVkEhguc2ltcGxleC52MS5Ob3Rhcml6YXRpb24aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSRgoJTnVsbGlmaWVkEhsuc2ltcGxleC52MS5WaWV3Q2VydGlmaWNhdGUaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSRgoJRmluYWxpemVkEhsuc2ltcGxleC52MS5WaWV3Q2VydGlmaWNhdGUaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSQAoKQ2hlY2twb2ludBIULnNpbXBsZXgudjEuU25hcHNob3QaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAZiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChhzaW1wbGV4L3YxL3NpbXBsZXgucHJvdG8SCnNpbXBsZXgudjEibwoFQmxvY2sSEgoEdmlldxgBIAEoAUIEmOQYARIUCgZwYXJlbnQYAiABKAFCBJjkGAESKwoIcmVxdWVzdHMYAyADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSDwoHdGltZV9tcxgEIAEoASIuCghCbG9ja1JlZhISCgR2aWV3GAEgASgBQgSY5BgBEg4KBmRpZ2VzdBgCIAEoDCIaCgRWaWV3EhIKBHZpZXcYASABKAFCBJjkGAEiWgoMTm90YXJpemF0aW9uEhIKBHZpZXcYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEiYKBXZvdGVzGAMgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJNCg9WaWV3Q2VydGlmaWNhdGUSEgoEdmlldxgBIAEoAUIEmOQYARImCgV2b3RlcxgCIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUiPgoIU25hcHNob3QSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwSDgoGbGVuZ3RoGAMgASgNIp0BCgZSZWNvcmQSKAoFYmxvY2sYASABKAsyFy5zaW1wbGV4LnYxLlN0b3JlZEJsb2NrSAASKQoJbm90YXJpemVkGAIgASgLMhQuc2ltcGxleC52MS5CbG9ja1JlZkgAEhkKCW51bGxpZmllZBgDIAEoAUIEmOQYAUgAEhkKCWNvbXBhY3RlZBgEIAEoAUIEmOQYAUgAQggKBnJlY29yZCJdCgtTdG9yZWRCbG9jaxIOCgZkaWdlc3QYASABKAwSFAoGcGFyZW50GAIgASgBQgSY5BgBEigKBXByb29mGAMgASgLMhkucXVvcmF0ZS52MS5TaWduZWRNZXNzYWdlIhgKBkFtb3VudBIOCgZhbW91bnQYASABKAUy7AQKB1NpbXBsZXgSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARJECgdQcm9wb3NlEhEuc2ltcGxleC52MS5CbG9jaxoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIO+OMYBojkGAGo5BiAgEASPgoEVm90ZRIULnNpbXBsZXgudjEuQmxvY2tSZWYaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCPjjGAaI5BgBEj0KB051bGxpZnkSEC5zaW1wbGV4LnYxLlZpZXcaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCPjjGAaI5BgBEj4KCEZpbmFsaXplEhAuc2ltcGxleC52MS5WaWV3GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igj44xgGiOQYARJDCglOb3Rhcml6ZWQSGC5zaW1wbGV4LnYxLk5vdGFyaXphdGlvbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhJGCglOdWxsaWZpZWQSGy5zaW1wbGV4LnYxLlZpZXdDZXJ0aWZpY2F0ZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhJGCglGaW5hbGl6ZWQSGy5zaW1wbGV4LnYxLlZpZXdDZXJ0aWZpY2F0ZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhJACgpDaGVja3BvaW50EhQuc2ltcGxleC52MS5TbmFwc2hvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBjI4CgdDb3VudGVyEi0KA0FkZBISLnNpbXBsZXgudjEuQW1vdW50GhIuc2ltcGxleC52MS5BbW91bnRiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message simplex.v1.Block
@@ -247,11 +247,9 @@ export const StoredBlockSchema: GenMessage<StoredBlock> = /*@__PURE__*/
   messageDesc(file_simplex_v1_simplex, 7);
 
 /**
- * The operation of the sample state machine in counter.ts.
- *
- * @generated from message simplex.v1.Add
+ * @generated from message simplex.v1.Amount
  */
-export type Add = Message<"simplex.v1.Add"> & {
+export type Amount = Message<"simplex.v1.Amount"> & {
   /**
    * @generated from field: int32 amount = 1;
    */
@@ -259,30 +257,11 @@ export type Add = Message<"simplex.v1.Add"> & {
 };
 
 /**
- * Describes the message simplex.v1.Add.
- * Use `create(AddSchema)` to create a new message.
+ * Describes the message simplex.v1.Amount.
+ * Use `create(AmountSchema)` to create a new message.
  */
-export const AddSchema: GenMessage<Add> = /*@__PURE__*/
+export const AmountSchema: GenMessage<Amount> = /*@__PURE__*/
   messageDesc(file_simplex_v1_simplex, 8);
-
-/**
- * The result of the sample state machine.
- *
- * @generated from message simplex.v1.Total
- */
-export type Total = Message<"simplex.v1.Total"> & {
-  /**
-   * @generated from field: int32 sum = 1;
-   */
-  sum: number;
-};
-
-/**
- * Describes the message simplex.v1.Total.
- * Use `create(TotalSchema)` to create a new message.
- */
-export const TotalSchema: GenMessage<Total> = /*@__PURE__*/
-  messageDesc(file_simplex_v1_simplex, 9);
 
 /**
  * Simplex (Chan and Pass, TCC 2023).
@@ -382,4 +361,23 @@ export const Simplex: GenService<{
   },
 }> = /*@__PURE__*/
   serviceDesc(file_simplex_v1_simplex, 0);
+
+/**
+ * The sample service in counter.ts.
+ *
+ * @generated from service simplex.v1.Counter
+ */
+export const Counter: GenService<{
+  /**
+   * Returns the new sum.
+   *
+   * @generated from rpc simplex.v1.Counter.Add
+   */
+  add: {
+    methodKind: "unary";
+    input: typeof AmountSchema;
+    output: typeof AmountSchema;
+  },
+}> = /*@__PURE__*/
+  serviceDesc(file_simplex_v1_simplex, 1);
 
