@@ -5,23 +5,23 @@ import { join } from "node:path"
 import type { DescService } from "@bufbuild/protobuf"
 import { createClient } from "@connectrpc/connect"
 import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect-node"
-import { Effect, Layer } from "effect"
-import { StateMachine } from "quorate"
+import { Effect, Layer, Stream } from "effect"
 import { paxos } from "quorate/paxos"
-import { pbft } from "quorate/pbft"
 import { NodeGroup } from "quorate/platform-node"
 import { Replica } from "quorate/runtime"
 import { describe, expect, it } from "vitest"
 import { submit } from "../../apps/paxos/kv/client.ts"
 import { put } from "../../apps/paxos/kv/commands.ts"
+import { encodeCommand } from "../../apps/paxos/kv/replicatedStore.ts"
 import { store } from "../../apps/paxos/kv/store.ts"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { ServerReflection } from "../../gen/grpc/reflection/v1/reflection_pb.ts"
 import { Paxos as PaxosService } from "../../gen/paxos/v1/paxos_pb.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
-import { Pbft } from "../../gen/pbft/v1/pbft_pb.ts"
 import { keygenWith, runRecover } from "../support/cli.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
+import { Feed as FeedService } from "../support/golden/ts/feed/v1/feed_pb.ts"
+import { Feed } from "../support/golden/ts/feed/v1/feed_quorate.ts"
 import { makeTempDir } from "../support/processes/program.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
@@ -72,7 +72,7 @@ describe("a group that keygen made with its defaults", () => {
     const at = { baseUrl: `http://${address}`, httpVersion: "2" } as const
     const connect = <S extends DescService>(service: S) =>
       createClient(service, createConnectTransport(at))
-    const operation = StateMachine.encodeOperation(store, WRITE)
+    const operation = encodeCommand(WRITE)
     const { clients: _, operators: __, ...open } = config
     const rejections = {
       link: await write(NodeGroup.layer(config)),
@@ -99,10 +99,15 @@ describe("a group that keygen made with its defaults", () => {
 
   it("rejects a stranger's stream in a Byzantine group", async () => {
     const { group, config, address } = await generate()
-    await group.deploy(1, pbft(store), { groupFile: { ...config, faults: "byzantine" } })
+    const feed = Feed.protocol({
+      watch: () => Stream.make({}),
+      follow: () => Stream.make({}),
+      total: ({ reply }) => reply({})
+    })
+    await group.deploy(1, feed, { groupFile: { ...config, faults: "byzantine" } })
     const transport = createConnectTransport({ baseUrl: `http://${address}`, httpVersion: "2" })
-    const parts = createClient(Pbft, transport).download({})[Symbol.asyncIterator]()
-    expect(await getFailure(parts.next())).toMatch(/unauthenticated/)
+    const events = createClient(FeedService, transport).follow({})[Symbol.asyncIterator]()
+    expect(await getFailure(events.next())).toMatch(/unauthenticated/)
   })
 
   it("stays closed and unnamed on a host that it shares with an open group", async () => {

@@ -1,16 +1,16 @@
 /** `Cluster.layer` and the commands that manage a cluster, for each kind of group. */
 import { cpSync, globSync, renameSync, rmSync } from "node:fs"
 import { join } from "node:path"
-import type { Effect, Layer } from "effect"
+import type { Layer } from "effect"
+import { StateMachine } from "quorate"
 import { describe, expect, it } from "vitest"
-import { makeClient as makePaxosClient } from "../../apps/paxos/client.ts"
 import { Paxos, paxos } from "../../apps/paxos/protocol.ts"
-import { makeClient as makePbftClient } from "../../apps/pbft/client.ts"
 import { pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { unwrapStorage, withoutRepairs } from "../../cli/epochDirectory.ts"
+import { Store } from "../../gen/pbft/v1/applications_pb.ts"
 import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
 import type { GroupConfig } from "../../src/group/Group.ts"
 import { readIdentity, saveIdentity } from "../../src/platform-node/cluster/identity.ts"
@@ -28,8 +28,9 @@ const openStore = (path: string) =>
 
 const STORE = { name: "store", faults: "crash", durable: true } as const
 const VALUE = "seven"
-const PUT = { operation: { case: "put", value: { key: "a", value: VALUE } } } as const
-const GET = { operation: { case: "get", value: "a" } } as const
+const ITEM = { key: "a", value: VALUE }
+const KEY = { key: "a" }
+const paxosStore = StateMachine.client(Store, Paxos, LONG_TIMEOUT)
 
 describe.each([
   {
@@ -37,15 +38,14 @@ describe.each([
     sizes: { first: 3, grown: 5, last: 1 },
     protocol: paxos(store),
     client: Paxos.layer as Layer.Layer<any, any, any>,
-    submit: (operation: typeof PUT | typeof GET): Effect.Effect<unknown, unknown, any> =>
-      makePaxosClient(store).submit(operation, LONG_TIMEOUT)
+    store: paxosStore as StateMachine.Client<typeof Store, any>
   },
   {
     faults: "byzantine" as const,
     sizes: { first: 4, grown: 5, last: 4 },
     protocol: pbft(store),
     client: Pbft.layer,
-    submit: makePbftClient(store, LONG_TIMEOUT).submit
+    store: StateMachine.client(Store, Pbft, LONG_TIMEOUT)
   }
 ])("a durable $faults cluster", ({ faults, sizes: { first, grown, last }, ...program }) => {
   const definition = { name: "store", faults, durable: true }
@@ -62,7 +62,7 @@ describe.each([
     expect(attempts).toMatchObject(Array(2).fill({ code: 0, stdout }))
     const { cluster: id } = JSON.parse(attempts[0]!.stdout)
     const client = await cluster.connect(program.client, first)
-    await client.runPromise(program.submit(PUT))
+    await client.runPromise(program.store.put(ITEM))
 
     await waitForAll(nodes)
     await nodes[0]!.stop()
@@ -74,13 +74,13 @@ describe.each([
     await eventually(async () => (await quorate(first, "status")).code === 0)
     const status = JSON.parse((await quorate(first, "status", "--json")).stdout)
     expect(status).toMatchObject({ cluster: id, nodes: Array(grown).fill({ state: "ready" }) })
-    expect(await client.runPromise(program.submit(GET))).toMatchObject({ value: VALUE })
+    expect(await client.runPromise(program.store.get(KEY))).toMatchObject({ value: VALUE })
 
     const kept = addresses.slice(0, last).join(",")
     const removal = await quorate(last, "remove", "--keep", kept, "--timeout", "3m", "--json")
     expect(JSON.parse(removal.stdout).members.sort()).toEqual(addresses.slice(0, last).sort())
     await stopAll(nodes.slice(last))
-    expect(await client.runPromise(program.submit(GET))).toMatchObject({ value: VALUE })
+    expect(await client.runPromise(program.store.get(KEY))).toMatchObject({ value: VALUE })
     expect((await quorate(last, "remove", addresses[0]!)).stderr).toContain("too few members")
   })
 })
@@ -184,9 +184,7 @@ it("a cluster's node runs with the limits of its environment", async () => {
   await cluster.logs(/waiting to join a cluster/)
   await Promise.all([started, cluster.quorate(1, "bootstrap")])
   const put = async (timeout: number) =>
-    (await cluster.connect(Paxos.layer, 1)).runPromise(
-      makePaxosClient(store).submit(PUT, { timeout })
-    )
+    (await cluster.connect(Paxos.layer, 1)).runPromise(paxosStore.put(ITEM, { timeout }))
   await put(60_000)
   await eventually(() => expect(put(1_000)).rejects.toThrow(/too many connected clients/))
 })
@@ -255,8 +253,7 @@ it("quorate recover finds the most advanced survivor, which the others then join
   const cluster = await setUpCluster(paxos(store), STORE, 5)
   const old = await cluster.bootstrap(3)
   await old[2]!.stop()
-  const { submit } = makePaxosClient(store)
-  await (await cluster.connect(Paxos.layer, 3)).runPromise(submit(PUT, LONG_TIMEOUT))
+  await (await cluster.connect(Paxos.layer, 3)).runPromise(paxosStore.put(ITEM))
   await stopAll(old)
   // A restart gives the stale member the newest files.
   const stale = cluster.start(3, 3)
@@ -272,10 +269,10 @@ it("quorate recover finds the most advanced survivor, which the others then join
   await cluster.start(2, 3, "b").started
   // Only one of five listed nodes responds.
   const client = await cluster.connect(Paxos.layer, 5)
-  expect(await client.runPromise(submit(GET, LONG_TIMEOUT))).toMatchObject({ value: VALUE })
+  expect(await client.runPromise(paxosStore.get(KEY))).toMatchObject({ value: VALUE })
   expect((await cluster.quorate(5, "status")).stdout).toMatch(/ ready/)
   for (const id of [1, 3]) await cluster.start(id, 3, "c").started
-  expect(await client.runPromise(submit(GET, LONG_TIMEOUT))).toMatchObject({ value: VALUE })
+  expect(await client.runPromise(paxosStore.get(KEY))).toMatchObject({ value: VALUE })
 })
 
 it("a recovery supersedes a change that the survivor has missed", async () => {
@@ -284,14 +281,13 @@ it("a recovery supersedes a change that the survivor has missed", async () => {
   await old[1]!.stop()
   old.push(cluster.start(4, 4))
   await old[3]!.started
-  const { submit } = makePaxosClient(store)
   const client = await cluster.connect(Paxos.layer, 3)
-  await client.runPromise(submit(PUT, LONG_TIMEOUT))
+  await client.runPromise(paxosStore.put(ITEM))
   await stopAll(old)
   const [from, to] = [join(cluster.root, "a-2"), join(cluster.root, "b-2")]
   await runQuorate(["recover", "--data-dir", from, "--out", to])
   await cluster.start(2, 4, "b").started
-  await client.runPromise(submit(GET, LONG_TIMEOUT))
+  await client.runPromise(paxosStore.put(ITEM))
 
   // The survivor has never heard of node 4, which here has yet to record that it has joined.
   const data = openDirectory(join(cluster.root, "a-4"))
@@ -305,7 +301,7 @@ it("a recovery supersedes a change that the survivor has missed", async () => {
   ])
   const lost = ["--data-dir", join(data.path, "quarantine"), "--out", join(cluster.root, "lost")]
   expect((await runQuorate(["recover", ...lost])).stderr).toContain("requires --address")
-  await client.runPromise(submit(PUT, LONG_TIMEOUT))
+  await client.runPromise(paxosStore.put(ITEM))
 })
 
 it.each([

@@ -3,14 +3,14 @@ import { createClient } from "@connectrpc/connect"
 import { createConnectTransport } from "@connectrpc/connect-node"
 import { expect, it } from "@effect/vitest"
 import { Cause, Context, Deferred, Effect, Fiber, Layer, Logger, References, Stream } from "effect"
-import { makePaxosClient, Paxos, paxos } from "quorate/paxos"
+import { Paxos, paxos } from "quorate/paxos"
 import { vi } from "vitest"
 import * as KvStore from "../../apps/paxos/kv/client.ts"
 import { get, put } from "../../apps/paxos/kv/commands.ts"
 import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { Paxos as PaxosDescriptor } from "../../gen/paxos/v1/paxos_pb.ts"
-import { AmountSchema, SumSchema } from "../../gen/pbft/v1/normal_pb.ts"
-import { HandlerError, Interceptor, Table } from "../../src/index.ts"
+import { Store } from "../../gen/pbft/v1/applications_pb.ts"
+import { HandlerError, Interceptor, StateMachine, Table } from "../../src/index.ts"
 import { GroupNode } from "../../src/runtime/host/groupNode.ts"
 import { Host } from "../../src/runtime/host/host.ts"
 import * as Replica from "../../src/runtime/host/Replica.ts"
@@ -115,13 +115,17 @@ it.live("a node hides an exception from every kind of caller and logs its stack 
 
 it.live("a node hides its state machine's exceptions from clients and logs their stacks", () =>
   Effect.gen(function* () {
-    const broken = {
-      operation: AmountSchema,
-      result: SumSchema,
+    const broken = StateMachine.make(Store, {
       initial: () => ({}),
-      apply: () => queryDatabase("apply"),
-      read: () => queryDatabase("read")
-    }
+      writes: {
+        put: () => queryDatabase("put"),
+        // A failed allocation depends on the machine, so it halts the node.
+        delete: () => {
+          throw new Error(`${SECRET} in delete`, { cause: new RangeError("Out of memory") })
+        }
+      },
+      reads: { get: () => queryDatabase("get") }
+    })
     const logged: Array<string> = []
     const logger = Logger.make(({ cause }) => logged.push(Cause.pretty(cause)))
     const group = yield* SocketGroup.effect({ network: "memory", size: 1, f: 0, durable: true })
@@ -135,15 +139,18 @@ it.live("a node hides its state machine's exceptions from clients and logs their
     yield* Layer.build(
       Layer.provide(Replica.layer(paxos(broken)), [member, Logger.layer([logger])])
     )
-    const { submit, readFirst } = makePaxosClient(broken)
+    const client = StateMachine.client(Store, Paxos, LONG_TIMEOUT)
     yield* Effect.gen(function* () {
-      const { outcomes } = yield* Effect.flip(readFirst({}, LONG_TIMEOUT))
-      expect(outcomes.map(({ detail }) => detail)).toEqual(["internal error"])
-      expect(logged.join()).toMatch(/in read\n\s+at queryDatabase/)
-      yield* Effect.forkScoped(submit({ amount: 1 }, LONG_TIMEOUT))
+      const outcomes = [{ detail: "internal error" }]
+      expect(yield* Effect.flip(client.get({}, { stale: true }))).toMatchObject({ outcomes })
+      expect(logged.join()).toMatch(/in get\n\s+at queryDatabase/)
+      expect((yield* Effect.flip(client.put({}))).message).toBe("[internal] internal error")
+      expect(logged.join()).toMatch(/in put\n\s+at queryDatabase/)
+      expect(stop).not.toHaveBeenCalled()
+      yield* Effect.forkScoped(client.delete({}))
       yield* Effect.promise(() => eventually(() => expect(stop).toHaveBeenCalled()))
       expect(stop.mock.calls[0]).toEqual([{ code: "not_ready", detail: "node has halted" }])
-      expect(logged.join()).toMatch(/in apply\n\s+at queryDatabase/)
+      expect(logged.join()).toMatch(/in delete\n\s+at /)
     }).pipe(Effect.provide(Layer.provide(Paxos.layer, group.client)))
   }).pipe(Effect.scoped)
 )
@@ -154,15 +161,13 @@ it.live("the key-value store hides its exceptions from clients and logs their st
     const logger = Logger.make(({ cause }) => logged.push(Cause.pretty(cause)))
     const group = yield* SocketGroup.effect({ network: "http2", size: 1, f: 0, durable: true })
     const getItem = Table.prototype.get
-    const stop = vi.spyOn(GroupNode.prototype, "stop")
-    const spies = [
-      stop,
-      vi.spyOn(Host.prototype, "size", "get").mockReturnValue(2),
-      vi.spyOn(Table.prototype, "get").mockImplementation(function (this: Table<unknown>, key) {
-        return key.startsWith("broken") ? queryDatabase(key) : getItem.call(this, key)
-      })
-    ]
-    yield* Effect.addFinalizer(() => Effect.sync(() => spies.map((it) => it.mockRestore())))
+    const spy = vi.spyOn(Table.prototype, "get").mockImplementation(function (
+      this: Table<unknown>,
+      key
+    ) {
+      return key.startsWith("broken") ? queryDatabase(key) : getItem.call(this, key)
+    })
+    yield* Effect.addFinalizer(() => Effect.sync(() => spy.mockRestore()))
     const member = group.member(1, { disk: makeMemberDisk() })
     yield* Layer.build(
       Layer.provide(Replica.layer(ReplicatedStore), [member, Logger.layer([logger])])
@@ -173,16 +178,15 @@ it.live("the key-value store hides its exceptions from clients and logs their st
     yield* Effect.gen(function* () {
       const error = yield* Effect.flip(KvStore.read(get("broken read"), LONG_TIMEOUT))
       const standardError = yield* Effect.promise(() =>
-        standard.read(encodeCommand(get("broken read"))).then(String, String)
+        standard.read(encodeCommand(get("broken read"), "query")).then(String, String)
       )
       for (const text of [error.message + JSON.stringify(error), standardError]) {
         expect(text).toContain("internal error")
         expect(text).not.toContain(SECRET)
       }
       expect(logged.join()).toMatch(/in broken read\n\s+at queryDatabase/)
-      yield* Effect.forkScoped(KvStore.submit(put("broken write", ""), LONG_TIMEOUT))
-      yield* Effect.promise(() => eventually(() => expect(stop).toHaveBeenCalled()))
-      expect(stop.mock.calls[0]).toEqual([{ code: "not_ready", detail: "node has halted" }])
+      const writeError = yield* Effect.flip(KvStore.submit(put("broken write", ""), LONG_TIMEOUT))
+      expect(writeError.message).toBe("[internal] internal error")
       expect(logged.join()).toMatch(/in broken write\n\s+at queryDatabase/)
     }).pipe(Effect.provide(Layer.provide(Paxos.layer, group.client)))
   }).pipe(Effect.scoped)

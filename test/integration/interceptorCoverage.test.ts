@@ -3,9 +3,10 @@ import { createClient } from "@connectrpc/connect"
 import { createConnectTransport } from "@connectrpc/connect-node"
 import { expect, it } from "@effect/vitest"
 import { Context, Effect, Layer, Logger, Stream } from "effect"
-import { type CallError, HandlerError, Interceptor, type StateMachine } from "quorate"
-import { makePaxosClient, Paxos, paxos } from "quorate/paxos"
-import { AmountSchema, SumSchema } from "../../gen/pbft/v1/normal_pb.ts"
+import { type CallError, HandlerError, Interceptor, StateMachine } from "quorate"
+import { Paxos, paxos } from "quorate/paxos"
+import { log } from "../../apps/hetpaxos/log.ts"
+import { Log } from "../../gen/hetpaxos/v1/log_pb.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { Feed as FeedDescriptor } from "../support/golden/ts/feed/v1/feed_pb.ts"
 import { Feed } from "../support/golden/ts/feed/v1/feed_quorate.ts"
@@ -151,23 +152,16 @@ it.live("a server interceptor can change a stream's request and provide services
 
 it.live("a server interceptor guards the commands and reads of a state machine", () =>
   Effect.gen(function* () {
-    const sum: StateMachine.StateMachine<{ sum: number }, typeof AmountSchema, typeof SumSchema> = {
-      operation: AmountSchema,
-      result: SumSchema,
-      initial: () => ({ sum: 0 }),
-      apply: (state, { amount }) => ({ sum: (state.sum += amount) }),
-      read: (state) => ({ sum: state.sum })
-    }
-    const guarded = Interceptor.protocol(paxos(sum), (call, next) =>
+    const guarded = Interceptor.protocol(paxos(log), (call, next) =>
       call.metadata["user"] === undefined ? DENIED : next(call)
     )
     const group = yield* SocketGroup.effect({ network: "memory", size: 1, f: 0, durable: true })
     yield* Effect.promise(() => group.start(1, guarded))
-    const { submit, read } = makePaxosClient(sum)
+    const { append, get } = StateMachine.client(Log, Paxos, LONG_TIMEOUT)
     yield* Effect.gen(function* () {
-      for (const call of [submit({ amount: 2 }, LONG_TIMEOUT), read({}, LONG_TIMEOUT)]) {
+      for (const call of [append({ text: "a" }), get({ position: 1 })]) {
         expect((yield* Effect.flip(call)).message).toContain("missing user")
-        expect((yield* asAnn(call)).sum).toBe(2)
+        expect((yield* asAnn(call)).position).toBe(1)
       }
     }).pipe(Effect.provide(Layer.provide(Paxos.layer, group.client)))
   }).pipe(Effect.scoped)

@@ -5,11 +5,11 @@ import { join } from "node:path"
 import { createClient } from "@connectrpc/connect"
 import { createConnectTransport } from "@connectrpc/connect-node"
 import { Effect } from "effect"
-import { StateMachine } from "quorate"
 import { paxos } from "quorate/paxos"
 import type { NodeGroup } from "quorate/platform-node"
 import { assert, it } from "vitest"
 import { put } from "../../apps/paxos/kv/commands.ts"
+import { encodeCommand } from "../../apps/paxos/kv/replicatedStore.ts"
 import { store } from "../../apps/paxos/kv/store.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_pb.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
@@ -35,8 +35,7 @@ it.each(["allowAnonymous", "clients"])("a new epoch bans anonymous calls via %s"
   })
   const transport = createConnectTransport({ baseUrl: `http://${address}`, httpVersion: "2" })
   const plain = createClient(Paxos, transport)
-  const write = () =>
-    plain.submit(StateMachine.encodeOperation(store, put("key", "value")), LONG_TIMEOUT)
+  const write = () => plain.submit(encodeCommand(put("key", "value")), LONG_TIMEOUT)
   await write()
   const closed = field === "clients" ? { clients: [publicKey] } : { allowAnonymous: false }
   await Effect.runPromise(reconfigurator.change({ ...group, ...open, ...closed, epoch: 2 }))
@@ -60,8 +59,7 @@ it("a node logs a command's payload once, and starts a new log for the next epoc
   const value = "a value of some length".repeat(10)
   const { submit } = createClient(Paxos, transport)
   // After the second command, the log contains the decision for the first.
-  for (const one of [value, ""])
-    await submit(StateMachine.encodeOperation(store, put("a", one)), LONG_TIMEOUT)
+  for (const one of [value, ""]) await submit(encodeCommand(put("a", one)), LONG_TIMEOUT)
   const logIn = (folder: string) => readFileSync(join(dataDir, folder, "wal-0000000001"))
   assert.lengthOf(logIn(".").toString().split(value), 2)
   await Effect.runPromise(reconfigurator.change({ ...group, epoch: 2 }))

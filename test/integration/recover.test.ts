@@ -1,31 +1,26 @@
 /**
- * Covers backup files and the errors of `quorate recover`. Recovery of a running group is tested in
- * test/system/processes/recover.test.ts.
+ * Covers the errors of `quorate recover`. backup.test.ts restores running groups, and
+ * test/system/processes/recover.test.ts recovers one from a survivor.
  */
 import {
   cpSync,
   existsSync,
-  lstatSync,
   mkdirSync,
   readdirSync,
   readFileSync,
   rmSync,
-  statSync,
-  symlinkSync,
   writeFileSync
 } from "node:fs"
-import { dirname, join } from "node:path"
+import { join } from "node:path"
 import { assert, it } from "vitest"
 import { unwrapStorage } from "../../cli/epochDirectory.ts"
-import { concatAll } from "../../src/base/bytes.ts"
-import * as Backup from "../../src/platform-node/Backup.ts"
 import { openDirectory } from "../../src/platform-node/files/fileDisk.ts"
+import { generateKey } from "../../src/platform-node/keys/nodeKeys.ts"
 import { EpochStore } from "../../src/runtime/host/epochStore.ts"
-import { ReplyCache } from "../../src/server/engine/replication/replyCache.ts"
 import { encodeMetadataFile } from "../../src/server/wal/metadataFile.ts"
-import { encodeState } from "../../src/state/stateCodec.ts"
 import { runRecover } from "../support/cli.ts"
 import { makeTempDir } from "../support/processes/program.ts"
+import { BACKUP_TIME, writeBackup } from "../support/storage/backupFile.ts"
 
 const folder = () => {
   const path = makeTempDir()
@@ -63,37 +58,55 @@ it("quorate recover reports invalid input without creating any files", () => {
   assert.match(run()!, /out is not empty \(it contains notes.txt\)/)
 })
 
-it("quorate recover restores a backup into an empty volume with a trailing slash", async () => {
+it("quorate recover restores a backup into an empty volume with a trailing slash", () => {
   const { out, group } = folder()
-  const file = `${out}.backup`
-  const state = encodeState([0, new ReplyCache().data, {}])
-  await Backup.writeStream(file, { service: "a.v1.B", lane: "slots", index: 7 }, [state])
+  writeBackup(`${out}.backup`)
   mkdirSync(join(out, "lost+found"), { recursive: true })
-  const { stdout } = runRecover([
-    "--backup",
-    file,
-    "--out",
-    `${out}/`,
-    "--group",
-    group,
-    "--id",
-    "1"
-  ])
+  const member = ["--group", group, "--id=1", "--time", BACKUP_TIME]
+  const { stdout } = runRecover(["--backup", `${out}.backup`, "--out", `${out}/`, ...member])
   assert.include(stdout, `--data-dir ${out} --group ${out}.json`)
   assert.includeMembers(readdirSync(out), ["epoch-2", "epochs", "lost+found"])
 })
 
-it("quorate recover uses the previous epoch's log if the newest one has no state", async () => {
+it("quorate recover --backup reports invalid flags without creating any files", () => {
+  const { out, group, write } = folder()
+  const file = `${out}.backup`
+  writeBackup(file, {}, { faults: "byzantine" })
+  const run = (...flags: Array<string>) =>
+    runRecover(["--backup", file, "--out", out, ...flags]).stderr
+  const restore = (...flags: Array<string>) => run("--group", group, "--id=1", ...flags)
+  assert.include(run(), "expected either --address, or --group and --id")
+  assert.include(run("--address", "nowhere"), 'invalid address "nowhere" in --address')
+  assert.include(run("--address", "127.0.0.1:1"), "too few nodes for a Byzantine cluster")
+  assert.include(run("--group", group, "--id=7"), 'unknown node 7 in group "g"')
+  assert.match(restore(), /^missing --time: .* the current time, \d{4}-\S+Z\n$/)
+  for (const time of [
+    "2026-01-31T09:30:00Z",
+    "now",
+    "2026-02-01",
+    "2026-13-01T00:00:00Z",
+    "2926-02-01T00:00:00Z"
+  ])
+    assert.include(restore("--time", time), `invalid time "${time}"`)
+  const earlier = new Date(Date.parse(BACKUP_TIME) - 1).toISOString()
+  assert.include(restore("--time", earlier), "precedes the backup")
+  write({ f: 0, nodes: [{ id: 1, address: "127.0.0.1:1", key: generateKey().publicKey }] })
+  assert.include(restore(), "does not hold the key of node 1; create a new group")
+  assert.isFalse(existsSync(out) || existsSync(`${out}.json`))
+})
+
+it("quorate recover uses the previous epoch's log if the newest one has no state", () => {
   const { data, out, group } = folder()
   const [file, older] = [`${out}.backup`, `${out}.older`]
-  const state = encodeState([0, new ReplyCache().data, {}])
-  await Backup.writeStream(file, { service: "a.v1.B", lane: "slots", index: 7 }, [state])
-  const recover = (...args: Array<string>) => runRecover([...args, "--group", group, "--id", "1"])
-  recover("--backup", file, "--out", older)
+  writeBackup(file)
+  runRecover(["--backup", file, "--out", older, "--group", group, "--id=1", "--time", BACKUP_TIME])
+  const recover = (...args: Array<string>) =>
+    runRecover([...args, "--group", `${older}.json`, "--id=1"])
   recover("--data-dir", older, "--out", data)
   // A node has two logs between opening an epoch and finishing the previous one.
   cpSync(join(older, "epoch-2"), join(data, "epoch-2"), { recursive: true })
-  const store = unwrapStorage(EpochStore.open(openDirectory(data), "g"))
+  const name = JSON.parse(readFileSync(`${older}.json`, "utf8")).group
+  const store = unwrapStorage(EpochStore.open(openDirectory(data), name))
   store.save({ ...store.manifest, live: [store.manifest.root!, ...store.manifest.live] })
   const run = (name: string) => recover("--data-dir", data, "--out", `${out}.${name}`).stdout
   assert.include(run("intact"), "Progress: epoch 1000, slots 1 to 7")
@@ -106,60 +119,18 @@ it("quorate recover uses the previous epoch's log if the newest one has no state
   assert.match(run("missing")!, expected)
 })
 
-it("quorate recover reports a corrupt byte anywhere in a backup as corruption", async () => {
-  const { out, group } = folder()
+it("quorate recover rejects a corrupt or truncated backup without creating any files", () => {
+  const { out } = folder()
   const file = `${out}.backup`
-  const state = encodeState([0, new ReplyCache().data, "a".repeat(2 ** 21)])
-  await Backup.writeStream(file, { service: "a.v1.B", lane: "slots", index: 7 }, [state])
+  writeBackup(file, "a".repeat(2 ** 21))
   const bytes = readFileSync(file)
-  for (let at = bytes.indexOf("service"); at < 120; at += 3) {
-    writeFileSync(file, bytes.with(at, bytes[at]! ^ 1))
-    const { stderr } = runRecover(["--backup", file, "--out", out, "--group", group, "--id", "1"])
-    assert.include(stderr, "the file is corrupt", `byte ${at}`)
-    assert.isFalse(existsSync(out))
+  const restore = () => runRecover(["--backup", file, "--out", out, "--address", "127.0.0.1:1"])
+  const stderr = `${file}: the file is corrupt or is not a backup; use a different backup\n`
+  for (const at of [0, 20, bytes.indexOf("\n") + 4, 2 ** 20, bytes.length - 5]) {
+    for (const damaged of [bytes.with(at, bytes[at]! ^ 1), bytes.subarray(0, at)]) {
+      writeFileSync(file, damaged)
+      assert.deepEqual(restore(), { code: 1, stdout: "", stderr }, `byte ${at}`)
+      assert.isFalse(existsSync(out))
+    }
   }
-})
-
-const read = (file: string) => {
-  const { header, state } = Backup.open(file)
-  return { ...header, state: concatAll([...state]) }
-}
-
-it("Backup.open rejects an unknown format version", () => {
-  const file = join(makeTempDir(), "backup")
-  Backup.writeFile(file, ['{"format":2}\n'])
-  assert.throws(() => read(file), "unsupported backup format version 2 (expected 1)")
-  Backup.writeFile(file, ['{"key":"YQ=="}\n'])
-  assert.throws(() => read(file), "the file is corrupt or is not a backup")
-})
-
-it("Backup round-trips, preserves symlinks and devices, and detects corruption", async () => {
-  const file = join(makeTempDir(), "backup")
-  const state = new Uint8Array(100_000).map((_, i) => i)
-  const header = { service: "a.v1.B", lane: "slots", index: 7 }
-  await Backup.writeStream(file, header, [state])
-  assert.deepStrictEqual(read(file), { ...header, state })
-  assert.strictEqual(statSync(file).mode & 0o077, 0, "no other user can read it")
-  const link = `${file}.latest`
-  symlinkSync(file, link)
-  assert.isTrue(await Backup.writeStream(link, header, [state]))
-  assert.isTrue(lstatSync(link).isSymbolicLink())
-  // When run as root, an atomic rename would replace the device for the whole machine.
-  assert.isFalse(await Backup.writeStream("/dev/null", header, [state]))
-  assert.isTrue(lstatSync("/dev/null").isCharacterDevice())
-  const bytes = readFileSync(file)
-  bytes[bytes.length - 5]! ^= 1
-  writeFileSync(file, bytes)
-  assert.throws(() => read(file), "the file is corrupt or is not a backup; use a different backup")
-})
-
-it("AtomicFileWriter keeps a backup intact when an overlapping backup fails", () => {
-  const file = join(makeTempDir(), "backup")
-  const [first, second] = [new Backup.AtomicFileWriter(file), new Backup.AtomicFileWriter(file)]
-  first.write("complete")
-  first.commit()
-  second.write("partial")
-  second.abort()
-  assert.strictEqual(readFileSync(file, "utf8"), "complete")
-  assert.deepEqual(readdirSync(dirname(file)), ["backup"])
 })

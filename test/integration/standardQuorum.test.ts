@@ -9,7 +9,7 @@ import { Replica } from "quorate/runtime"
 import { expect, it } from "vitest"
 import { get } from "../../apps/paxos/kv/commands.ts"
 import { encodeCommand, replicate } from "../../apps/paxos/kv/replicatedStore.ts"
-import { store } from "../../apps/paxos/kv/store.ts"
+import { definition, store } from "../../apps/paxos/kv/store.ts"
 import { paxos } from "../../apps/paxos/protocol.ts"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_pb.ts"
@@ -17,6 +17,7 @@ import { ReliableBroadcast as Broadcast } from "../../apps/reliable-broadcast/ge
 import { Register } from "../../examples/register/gen/register/v1/register_pb.ts"
 import { isNewer, RegisterNode } from "../../examples/register/node.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_pb.ts"
+import { Store } from "../../gen/paxos/v1/store_pb.ts"
 import { eventually } from "../support/eventually.ts"
 import { Feed as FeedService } from "../support/golden/ts/feed/v1/feed_pb.ts"
 import { Feed } from "../support/golden/ts/feed/v1/feed_quorate.ts"
@@ -83,9 +84,10 @@ it.each([
   ["of the key-value store returns the newest reply", replicate, [1, 2], 2n]
 ])("a read during writes %s", async (_, toProtocol: typeof replicate, ids, revision) => {
   let reads = 0
-  const read = () => ({ revision: BigInt(Math.min(++reads, 9)) })
+  const query = () => ({ revision: BigInt(Math.min(++reads, 9)) })
+  const changing = StateMachine.make(Store, { ...definition, reads: { query } })
   const group = await SocketGroup.make({ network: "http2", durable: true })
-  await Promise.all(group.ids.map((id) => group.start(id, toProtocol({ ...store, read }))))
+  await Promise.all(group.ids.map((id) => group.start(id, toProtocol(changing))))
   const transports = group.addresses.map((address) =>
     createConnectTransport({ baseUrl: `http://${address}`, httpVersion: "1.1" })
   )
@@ -93,9 +95,18 @@ it.each([
   const { status } = ConnectQuorum.make(Paxos, transports)
   await Effect.runPromise(status({}, { policy: Quorum.all(), timeout: "30 seconds" }))
   if (!ids.includes(3)) await group.stop(3)
-  const { content } = encodeCommand(get("a"))
+  const { content } = encodeCommand(get("a"), "query")
   const result = await createClient(Paxos, transports[0]!).read({ content })
-  expect(StateMachine.decodeResult(store, result)).toMatchObject({ revision })
+  expect(StateMachine.decodeResult(Store.method.query, result)).toMatchObject({ revision })
+})
+
+it("an invalid read of the key-value store returns its error", async () => {
+  const group = await SocketGroup.make({ network: "http2", size: 1, f: 0, durable: true })
+  await group.start(1, replicate(store))
+  const baseUrl = `http://${group.address(1)}`
+  const client = createClient(Paxos, createConnectTransport({ baseUrl, httpVersion: "1.1" }))
+  const result = await client.read(encodeCommand(get(""), "query"))
+  expect(() => StateMachine.decodeResult(Store.method.query, result)).toThrow("missing key")
 })
 
 it.each([paxos, replicate])(
@@ -107,7 +118,7 @@ it.each([paxos, replicate])(
     await Promise.all(of.map((id) => group.start(id, toProtocol(store))))
     const baseUrl = `http://${group.address(1)}`
     const client = createClient(Paxos, createConnectTransport({ baseUrl, httpVersion: "1.1" }))
-    const read = () => client.read({ content: encodeCommand(get("a")).content })
+    const read = () => client.read({ content: encodeCommand(get("a"), "query").content })
     await eventually(read)
     await group.stop(3)
     await expect(read()).rejects.toThrow("node 3 is unreachable")

@@ -1,31 +1,28 @@
 /** An epoch after the first continues the history of its predecessor or of a recovered log. */
 import { readFileSync } from "node:fs"
 import { Effect, Layer } from "effect"
-import type { GroupConfig, StateMachine } from "quorate"
-import { makePaxosClient, Paxos, paxos } from "quorate/paxos"
+import { type GroupConfig, StateMachine } from "quorate"
+import { Paxos, paxos } from "quorate/paxos"
 import { NodeGroup } from "quorate/platform-node"
 import { assert, it } from "vitest"
-import { AmountSchema, SumSchema } from "../../gen/pbft/v1/normal_pb.ts"
+import { Counter } from "../../examples/simplex/gen/simplex/v1/simplex_pb.ts"
 import { runRecover } from "../support/cli.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 /** A recovery multiplies the sum, which shows where it falls among the commands. */
-const counter: StateMachine.StateMachine<{ sum: number }, typeof AmountSchema, typeof SumSchema> = {
-  operation: AmountSchema,
-  result: SumSchema,
+const counter = StateMachine.make(Counter, {
   initial: () => ({ sum: 0 }),
-  apply: (state, { amount }) => ({ sum: (state.sum += amount) }),
-  read: ({ sum }) => ({ sum }),
+  writes: { add: (state, { amount }) => ({ amount: (state.sum += amount) }) },
   onRecovered: (state) => {
     state.sum *= 10
   }
-}
+})
 
 const add = async (group: GroupConfig, amount: number): Promise<number> => {
   const layer = Layer.provide(Paxos.layer, NodeGroup.layer(group))
-  const call = makePaxosClient(counter).submit({ amount }, LONG_TIMEOUT)
-  return (await Effect.runPromise(Effect.provide(call, layer))).sum
+  const call = StateMachine.client(Counter, Paxos).add({ amount }, LONG_TIMEOUT)
+  return (await Effect.runPromise(Effect.provide(call, layer))).amount
 }
 
 it.each([false, true])("a second recovery preserves the first (new epoch: %s)", async (moves) => {

@@ -3,12 +3,12 @@ import { once } from "node:events"
 import type { AddressInfo } from "node:net"
 import { Effect, Layer } from "effect"
 import { type GroupConfig, StateMachine, Transport } from "quorate"
-import { makePbftClient, Pbft, pbft } from "quorate/pbft"
+import { Pbft, pbft } from "quorate/pbft"
 import { WebGroup } from "quorate/platform-web"
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from "vitest"
 import { WebSocketServer } from "ws"
 import { ledger } from "../../apps/pbft/ledger.ts"
-import { LedgerResult_Outcome } from "../../gen/pbft/v1/applications_pb.ts"
+import { Ledger } from "../../gen/pbft/v1/applications_pb.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import type { ConnectionEvents } from "../../src/base/ports.ts"
 import { GroupClient } from "../../src/runtime/client/groupClient.ts"
@@ -17,9 +17,8 @@ import { BYZANTINE } from "../support/groupFiles.ts"
 import { type BridgeOptions, startBridge } from "../support/network/bridge.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
-const { OK, NOT_OWNER, UNKNOWN_ACCOUNT } = LedgerResult_Outcome
-const bank = makePbftClient({ operation: ledger.operation, result: ledger.result }, LONG_TIMEOUT)
-const open = (name: string) => bank.submit({ operation: { case: "open", value: name } })
+const bank = StateMachine.client(Ledger, Pbft, LONG_TIMEOUT)
+const open = (name: string) => bank.open({ name })
 
 const [ann, bob] = [WebGroup.generateKey(), WebGroup.generateKey()]
 let group: SocketGroup
@@ -48,24 +47,23 @@ describe("a WebGroup client", () => {
   it("signs with its key, which a closed group must list", async () => {
     const { bridge, page } = await connect()
     await page.runPromise(Effect.all([open("ann"), open("shop")]))
-    const value = { from: "ann", to: "shop", tokens: 1 }
-    const pay = bank.submit({ operation: { case: "transfer", value } })
+    const pay = bank.transfer({ from: "ann", to: "shop", tokens: 1 })
     const payWith = (key?: string) => makePage({ url: bridge.url, key }).runPromise(pay)
-    expect(await payWith(ann.privateKey)).toMatchObject({ outcome: OK, tokens: 99 })
-    expect(await payWith(bob.privateKey)).toMatchObject({ outcome: NOT_OWNER })
+    expect(await payWith(ann.privateKey)).toMatchObject({ tokens: 99 })
+    await expect(payWith(bob.privateKey)).rejects.toThrow("belongs to another client")
     await expect(payWith()).rejects.toThrow("unauthorized key")
   })
 
   it("sends requests of any size within the bridge's message limit", async () => {
     const { page } = await connect()
+    const { getBalance } = Ledger.method
     const metadata = { note: "x".repeat(4_000) }
     for (const length of [LIMITS.fragmentBytes - 16, 5 * LIMITS.fragmentBytes]) {
-      const operation = { case: "balance", value: "x".repeat(length) } as const
-      const request = StateMachine.encodeOperation(ledger, { operation })
+      const request = StateMachine.encodeCall(getBalance, { name: "x".repeat(length) })
       const [reply] = await page.runPromise(
         Pbft.use((it) => it.read(request, { ...LONG_TIMEOUT, metadata }))
       )
-      expect(StateMachine.decodeResult(ledger, reply!.message).outcome).toBe(UNKNOWN_ACCOUNT)
+      expect(() => StateMachine.decodeResult(getBalance, reply!.message)).toThrow("unknown account")
     }
   })
 
@@ -88,7 +86,7 @@ describe("a WebGroup client", () => {
     })
     onReply = dropAll
     // A second execution would find the name taken.
-    expect(await page.runPromise(open("once"))).toMatchObject({ outcome: OK })
+    expect(await page.runPromise(open("once"))).toMatchObject({ tokens: 100 })
     expect(dropAll).toHaveBeenCalledOnce()
   })
 

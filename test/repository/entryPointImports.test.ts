@@ -43,7 +43,7 @@ it("optional peer dependencies and Node.js modules load only where they are need
   expect(listImporters(/^@noble\/(curves|ciphers)/)).toEqual(["quorate/platform-web"])
   expect(listImporters(/^mcl-wasm$/)).toEqual(["quorate/bls"])
   const needNode = listImporters(/^node:/)
-  expect(needNode).toContain("quorate/pbft/backup")
+  expect(needNode).toContain("quorate/platform-node")
   for (const name of [
     "quorate",
     "quorate/platform-web",

@@ -75,7 +75,7 @@ describe("Biome", () => {
         )
       ),
       ...inPureFolders('import "effect/Effect"', 'import("node:fs")', 'export * from "quorate"'),
-      ...["apps/paxos", "apps/paxos/kv", "apps/pbft/backup", "apps/hetpaxos"].flatMap((from) =>
+      ...["apps/paxos", "apps/paxos/kv", "apps/pbft", "apps/hetpaxos"].flatMap((from) =>
         ["src/base", "cli/shared", "gen/quorate/v1"].map((to) => importFolder(from, to))
       ),
       importFolder("apps/pbft", "apps/pbft/cli"),

@@ -14,7 +14,8 @@ import { makeLocalGroup } from "../../apps/paxos/kv/cli/localGroup.ts"
 import { makeWorker } from "../../examples/allreduce/worker.ts"
 import { BenOrNode } from "../../examples/ben-or/benOr.ts"
 import { publish, subscribe } from "../../examples/bus/bus.ts"
-import { BusNode, bus as busApplication } from "../../examples/bus/node.ts"
+import { Bus } from "../../examples/bus/gen/bus/v1/bus_pb.ts"
+import { BusNode } from "../../examples/bus/node.ts"
 import { listModel, makeBusWorkload } from "../../examples/bus/workload.ts"
 import { RegisterNode } from "../../examples/register/node.ts"
 import { read, write } from "../../examples/register/register.ts"
@@ -60,9 +61,9 @@ const benOr: Workload = {
 const bus: Workload = {
   spec: BusNode.spec,
   recoveryBound: RUNS["paxos"]!.recoveryBound!,
-  // The simulator's generated clients also send this request, outside the recorded history. It has
-  // no payload and publishes nothing, so it cannot affect the linearizability check.
-  calls: { submit: [StateMachine.encodeOperation(busApplication, { topic: "news" })] },
+  // The simulator's generated clients also send this request, outside the recorded history. It only
+  // reads, so it cannot affect the linearizability check.
+  calls: { submit: [StateMachine.encodeCall(Bus.method.poll, { topic: "news" })] },
   guarantees: { totality: false, quorums: false },
   programs: toPrograms(BusNode, makeBusWorkload({ publish, subscribe })),
   // Subscribers wait for a fixed number of events, so the publishers must not crash.

@@ -50,7 +50,7 @@ const client = Effect.gen(function* () {
     Effect.map(status, ({ leader }) => leader)
   )
   if (leader !== 2) return
-  const query = { ...encodeCommand(REVISION_QUERY), stale: true, leased: true }
+  const query = { ...encodeCommand(REVISION_QUERY, "query"), stale: true, leased: true }
   yield* operation("read", null, paxos.read(query, { policy: Quorum.first(), to: [1] }))
 })
 

@@ -1,22 +1,27 @@
 /**
  * Two versions of a state machine, for simulated rolling upgrades. The newer version adds a field
- * and an enum value to its operation, so a replica that ignored them would compute a different sum.
+ * and an enum value to its request, so a replica that ignored them would compute a different sum.
  */
-import { create, createFileRegistry, type DescMessage, type Message } from "@bufbuild/protobuf"
-import type { GenMessage } from "@bufbuild/protobuf/codegenv2"
+import { create, createFileRegistry, type Message } from "@bufbuild/protobuf"
+import type { GenMessage, GenService } from "@bufbuild/protobuf/codegenv2"
 import {
   FileDescriptorProtoSchema,
+  MethodOptions_IdempotencyLevel as IdempotencyLevel,
   FieldDescriptorProto_Type as Type
 } from "@bufbuild/protobuf/wkt"
 import * as Effect from "effect/Effect"
-import type { StateMachine } from "quorate"
-import { SumSchema } from "../../gen/pbft/v1/normal_pb.ts"
+import { StateMachine } from "quorate"
 
 type Payment = Message<"payments.Payment"> & { amount: number; kind: number; tip: number }
 
-export const REFUND = 1
+type Method = { methodKind: "unary"; input: GenMessage<Payment>; output: GenMessage<Payment> }
+type Payments = GenService<{ pay: Method; getSum: Method }>
 
-const makeSchema = (isUpgraded: boolean): DescMessage => {
+export const REFUND = 1
+const TYPES = { inputType: ".payments.Payment", outputType: ".payments.Payment" }
+const READ = { idempotencyLevel: IdempotencyLevel.NO_SIDE_EFFECTS }
+
+const makeService = (isUpgraded: boolean) => {
   const added = <Item>(item: Item) => (isUpgraded ? [item] : [])
   const file = create(FileDescriptorProtoSchema, {
     name: "payments.proto",
@@ -37,37 +42,44 @@ const makeSchema = (isUpgraded: boolean): DescMessage => {
           ...added({ name: "tip", number: 3, type: Type.INT32 })
         ]
       }
+    ],
+    service: [
+      {
+        name: "Payments",
+        method: [
+          { name: "Pay", ...TYPES },
+          { name: "GetSum", ...TYPES, options: READ }
+        ]
+      }
     ]
   })
-  return createFileRegistry(file, () => undefined).getMessage("payments.Payment")!
+  return createFileRegistry(file, () => undefined).getService("payments.Payments") as Payments
 }
 
-export type Payments = StateMachine.StateMachine<
-  { sum: number },
-  GenMessage<Payment>,
-  typeof SumSchema
->
+/** Both methods return the sum as their `amount`. */
+export const OldPayments = makeService(false)
+export const NewPayments = makeService(true)
 
-export const oldPayments: Payments = {
-  operation: makeSchema(false) as GenMessage<Payment>,
-  result: SumSchema,
+export const newDefinition: StateMachine.Definition<Payments, { sum: number }> = {
   initial: () => ({ sum: 100 }),
-  apply: (state, { amount }) => ({ sum: (state.sum += amount) }),
-  read: ({ sum }) => ({ sum })
+  writes: {
+    pay: (state, { amount, kind, tip }) => ({
+      amount: (state.sum += kind === REFUND ? -amount : amount + tip)
+    })
+  },
+  reads: { getSum: ({ sum }) => ({ amount: sum }) }
 }
+export const newPayments = StateMachine.make(NewPayments, newDefinition)
 
-export const newPayments: Payments = {
-  ...oldPayments,
-  operation: makeSchema(true) as GenMessage<Payment>,
-  apply: (state, { amount, kind, tip }) => ({
-    sum: (state.sum += kind === REFUND ? -amount : amount + tip)
-  })
-}
+export const oldPayments = StateMachine.make(OldPayments, {
+  ...newDefinition,
+  writes: { pay: (state, { amount }) => ({ amount: (state.sum += amount) }) }
+})
 
 /** A client that uses the new field and the new enum value without waiting for the upgrade. */
 export const makePrematureClient = <E, R>(
-  submit: (payment: Partial<Omit<Payment, keyof Message>>) => Effect.Effect<unknown, E, R>
+  pay: (payment: Partial<Omit<Payment, keyof Message>>) => Effect.Effect<unknown, E, R>
 ) =>
   Effect.forEach([{ tip: 5 }, { kind: REFUND }, { tip: 7 }, { kind: REFUND }], (added) =>
-    submit({ amount: 10, ...added }).pipe(Effect.timeout(2_000), Effect.ignore, Effect.delay(500))
+    pay({ amount: 10, ...added }).pipe(Effect.timeout(2_000), Effect.ignore, Effect.delay(500))
   )

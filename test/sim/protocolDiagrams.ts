@@ -7,8 +7,7 @@ import { writeFileSync } from "node:fs"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type { Protocol } from "quorate"
-import { makeHetPaxosClient } from "quorate/hetpaxos"
-import { makePaxosClient } from "quorate/paxos"
+import { StateMachine } from "quorate"
 import type { Simulation } from "quorate/testing"
 import { AgreementNode } from "../../apps/blocks/agreement.ts"
 import { AvidNode } from "../../apps/blocks/avid.ts"
@@ -36,6 +35,9 @@ import { Decree } from "../../examples/single-decree/gen/decree/v1/decree_quorat
 import tendermint from "../../examples/tendermint/bench.ts"
 import { BinaryAgreement } from "../../gen/agreement/v1/agreement_quorate.ts"
 import { Avid } from "../../gen/avid/v1/avid_quorate.ts"
+import { HetPaxos } from "../../gen/hetpaxos/v1/hetpaxos_quorate.ts"
+import { Log } from "../../gen/hetpaxos/v1/log_pb.ts"
+import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { Normal } from "../../gen/pbft/v1/normal_quorate.ts"
 import { type LoggedEvent, recordRun, toSimulateOptions } from "../../src/testing/internal.ts"
 import { exitIfHelpRequested } from "../../tools/lib/options.ts"
@@ -59,7 +61,6 @@ type Run = readonly [
 
 const [CRASH, BYZANTINE] = [{ nodes: 3 }, { nodes: 4, byzantine: 0 }]
 const [text, amount] = ["a", 1]
-const append = { operation: { case: "append", value: text } } as const
 const of = [1, 2, 3, 4]
 const quorums = { fast: { needed: 3, of }, classic: { needed: 3, of } }
 
@@ -76,7 +77,7 @@ const RUNS: { readonly [page: string]: Run } = {
   "binary-agreement": [AgreementNode, BinaryAgreement.use((it) => it.agree({})), BYZANTINE],
   paxos: [DecreeNode, Decree.use((it) => it.propose({ text })), CRASH],
   "fast-paxos": [FastPaxosNode, FastPaxos.use((it) => it.propose({ text })), { nodes: 4, quorums }],
-  "multi-paxos": [paxos(log), makePaxosClient(log).submit(append), CRASH],
+  "multi-paxos": [paxos(log), StateMachine.client(Log, Paxos).append({ text }), CRASH],
   raft: [RaftNode, Raft.use((it) => it.add({ amount })), CRASH],
   pbft: [NormalCase, Normal.use((it) => it.add({ amount })), BYZANTINE],
   tendermint: [...getWorkload(tendermint), BYZANTINE],
@@ -84,7 +85,7 @@ const RUNS: { readonly [page: string]: Run } = {
   simplex: [...getWorkload(simplex), BYZANTINE],
   minimmit: [...getWorkload(minimmit), { nodes: 6, byzantine: 0 }],
   mysticeti: [...getWorkload(mysticeti), BYZANTINE],
-  hetpaxos: [hetpaxos(log), makeHetPaxosClient(log).submit(append), BYZANTINE]
+  hetpaxos: [hetpaxos(log), StateMachine.client(Log, HetPaxos).append({ text }), BYZANTINE]
 }
 
 /** By this time the nodes have elected a leader, and no heartbeat is in flight. */

@@ -1,18 +1,17 @@
 /** The protocols that the simulator's tools and tests run. */
 import type * as Effect from "effect/Effect"
 import { type Protocol, type QuorumRule, StateMachine } from "quorate"
-import { makeHetPaxosClient } from "quorate/hetpaxos"
-import { makePaxosClient, paxos } from "quorate/paxos"
-import { makePbftClient } from "quorate/pbft"
+import { HetPaxos } from "quorate/hetpaxos"
+import { Paxos, paxos } from "quorate/paxos"
+import { Pbft } from "quorate/pbft"
 import { AgreementNode } from "../../apps/blocks/agreement.ts"
 import { AvidNode } from "../../apps/blocks/avid.ts"
 import { CommonSubsetNode } from "../../apps/blocks/commonSubset.ts"
 import { log } from "../../apps/hetpaxos/log.ts"
 import { hetpaxos as hetpaxosOf } from "../../apps/hetpaxos/protocol.ts"
 import { compareAndSet, del, get, put } from "../../apps/paxos/kv/commands.ts"
-import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
+import { encodeCommand, ReplicatedStore, replicate } from "../../apps/paxos/kv/replicatedStore.ts"
 import { pbft } from "../../apps/pbft/protocol.ts"
-import { store } from "../../apps/pbft/store.ts"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { alea } from "../../examples/alea/alea.ts"
 import { CounterNode } from "../../examples/counter/counter.ts"
@@ -22,12 +21,14 @@ import * as Badger from "../../examples/honey-badger/counter.ts"
 import { honeyBadger } from "../../examples/honey-badger/honeyBadger.ts"
 import { HotStuffNode } from "../../examples/hotstuff/hotstuff.ts"
 import { minimmit } from "../../examples/minimmit/minimmit.ts"
-import { counter } from "../../examples/mysticeti/counter.ts"
+import * as Mysticeti from "../../examples/mysticeti/counter.ts"
 import { mysticeti } from "../../examples/mysticeti/mysticeti.ts"
 import { RaftNode } from "../../examples/raft/raft.ts"
 import { counter as simplexCounter, toAddition } from "../../examples/simplex/counter.ts"
 import { simplex } from "../../examples/simplex/simplex.ts"
 import { TendermintNode } from "../../examples/tendermint/tendermint.ts"
+import { Log } from "../../gen/hetpaxos/v1/log_pb.ts"
+import { Store } from "../../gen/pbft/v1/applications_pb.ts"
 import {
   encodeCalls,
   type FAULT_KINDS,
@@ -36,9 +37,22 @@ import {
   toPrograms
 } from "../../src/testing/internal.ts"
 import { Graph } from "./dagProtocol.ts"
-import { makePrematureClient, newPayments, oldPayments, type Payments } from "./payments.ts"
+import {
+  expectedThrows,
+  FAILING_VALUES,
+  failingPaxosStore,
+  failingPbftStore
+} from "./failingWrites.ts"
+import {
+  makePrematureClient,
+  NewPayments,
+  newPayments,
+  OldPayments,
+  oldPayments
+} from "./payments.ts"
+import { isLinearizableMap, pbftClients } from "./pbftClients.ts"
 import { RECOVERY_BOUNDS } from "./recoveryBounds.ts"
-import { isLinearizableStore, storeClients } from "./storeClients.ts"
+import { failingClient, isLinearizableStore, storeClients } from "./storeClients.ts"
 import { Sum } from "./sumProtocol.ts"
 import { Waiting } from "./waitingProtocol.ts"
 
@@ -58,7 +72,7 @@ export interface SimulatedProtocol
       SimulateOptions,
       "learners" | "agree" | "allowStalls" | "allowBlocking" | "programs" | "windows"
     >,
-    Pick<SimulateOptions, "previous" | "group" | "f"> {
+    Pick<SimulateOptions, "previous" | "group" | "f" | "expectedThrows"> {
   readonly nodes: number
   /** The Byzantine nodes, or their number. Default: as many as the group tolerates. */
   readonly byzantine?: SimulateOptions["byzantine"]
@@ -97,7 +111,7 @@ const texts = ["a", "b", "c"].map((text) => ({ text }))
 const amounts = [1, 20, -3].map((amount) => ({ amount }))
 const [key, value] = ["k", "v"]
 const commands = [put(key, value), get(key), compareAndSet(key, value, "w"), del(key)].map(
-  encodeCommand
+  (command) => encodeCommand(command)
 )
 /**
  * The properties that the simulator checks by default. `totality` requires every correct node to
@@ -147,16 +161,17 @@ export const PROTOCOLS: { readonly [name: string]: SimulatedProtocol } = {
     nodes: 3,
     windows: { slots: 4 },
     recoveryBound: RECOVERY_BOUNDS.paxos,
-    calls: { submit: commands, read: [encodeCommand(get(key))] }
+    calls: { submit: commands, read: [encodeCommand(get(key), "query")] }
   }
 }
 
 const operations = [
-  { case: "put", value: { key, value } },
-  { case: "get", value: key },
-  { case: "put", value: { key, value: "w" } },
-  { case: "delete", value: key }
-] as const
+  StateMachine.encodeCall(Store.method.put, { key, value }),
+  StateMachine.encodeCall(Store.method.get, { key }),
+  StateMachine.encodeCall(Store.method.put, { key, value: "w" }),
+  ...FAILING_VALUES.map((value) => StateMachine.encodeCall(Store.method.put, { key, value })),
+  StateMachine.encodeCall(Store.method.delete, { key })
+]
 
 /** Requires `needed` nodes from either one or both of two organizations (`organizations`). */
 const perOrganization = (needed: number, organizations: number): QuorumRule => ({
@@ -178,24 +193,19 @@ const hetpaxos: SimulatedProtocol = {
   nodes: 4,
   // A lagging node catches up by state transfer at the next checkpoint.
   guarantees: { totality: false, quorums: true },
-  calls: {
-    submit: texts.map(({ text: value }) =>
-      StateMachine.encodeOperation(log, { operation: { case: "append", value } })
-    )
-  }
+  calls: { submit: texts.map((entry) => StateMachine.encodeCall(Log.method.append, entry)) }
 }
 const threeOf = (...of: ReadonlyArray<number>): QuorumRule => ({ needed: 3, of })
 
 const pbftStore: SimulatedProtocol = {
-  spec: withWindow(pbft(store).spec, 8),
+  spec: withWindow(pbft(failingPbftStore).spec, 8),
+  expectedThrows,
   recoveryBound: RECOVERY_BOUNDS.pbft,
   model: "byzantine",
   nodes: 4,
   // A lagging node catches up by state transfer at the next checkpoint or view change.
   guarantees: { totality: false, quorums: true },
-  calls: {
-    submit: operations.map((operation) => StateMachine.encodeOperation(store, { operation }))
-  },
+  calls: { submit: operations },
   // View changes include certificates, so they need a larger message limit.
   limits: { bodyBytesMax: 1_048_576 }
 }
@@ -236,13 +246,15 @@ const RECONFIGURATION = { epochs: 3, decommissions: true, abandonsChanges: true 
 
 /** A rolling upgrade in which a client uses new fields too early. */
 const makeUpgradeRun = <Self>(
-  protocolOf: (application: Payments) => Protocol<Self, never>,
+  protocolOf: (application: StateMachine.StateMachine) => Protocol<Self, never>,
   client: Effect.Effect<unknown, unknown, Self>
 ) => ({
   spec: withWindow(protocolOf(newPayments).spec, 8),
   previous: protocolOf(oldPayments).spec,
   programs: toPrograms(protocolOf(newPayments), [client]),
-  calls: { submit: [1, 20].map((amount) => StateMachine.encodeOperation(oldPayments, { amount })) }
+  calls: {
+    submit: [1, 20].map((amount) => StateMachine.encodeCall(OldPayments.method.pay, { amount }))
+  }
 })
 
 /** The simulations that `npm run sim` offers, including upgrades and membership changes. */
@@ -250,16 +262,22 @@ export const RUNS: typeof PROTOCOLS = {
   ...PROTOCOLS,
   paxos: {
     ...PROTOCOLS["paxos"]!,
-    programs: toPrograms(ReplicatedStore, storeClients),
+    spec: replicate(failingPaxosStore).spec,
+    expectedThrows,
+    programs: toPrograms(ReplicatedStore, [...storeClients, failingClient]),
     property: isLinearizableStore,
     // The simulator's generated clients, which may be Byzantine, send these calls outside the
     // recorded history. They only read, because an unrecorded write would look like a violation.
     calls: {
       submit: [encodeCommand(get(key))],
-      read: [encodeCommand(get(key))]
+      read: [encodeCommand(get(key), "query")]
     }
   },
-  pbft: pbftStore,
+  pbft: {
+    ...pbftStore,
+    programs: toPrograms(pbft(failingPbftStore), pbftClients),
+    property: isLinearizableMap
+  },
   "pbft-weighted": { ...pbftStore, nodes: 5, alwaysWeighted: true },
   tendermint: {
     spec: TendermintNode.spec,
@@ -339,13 +357,13 @@ export const RUNS: typeof PROTOCOLS = {
   },
   mysticeti: {
     // With a short history, a few calls trigger garbage collection and state transfer.
-    spec: mysticeti(counter, { depth: 4, interval: 8 }).spec,
+    spec: mysticeti(Mysticeti.counter, { depth: 4, interval: 8 }).spec,
     startsAtOne: true,
     model: "byzantine",
     // A node that fell behind installs a snapshot, and blocks replace votes.
     guarantees: { totality: false, quorums: false },
     nodes: 4,
-    calls: { submit: amounts.map((amount) => StateMachine.encodeOperation(counter, amount)) },
+    calls: { submit: amounts.map(({ amount }) => Mysticeti.toAddition(amount)) },
     // The WAL's limits scale with this limit, so the nodes compact their WALs in most runs.
     limits: { bodyBytesMax: 16_384 }
   },
@@ -375,7 +393,7 @@ export const RUNS: typeof PROTOCOLS = {
   },
   "paxos-upgrade": {
     ...PROTOCOLS["paxos"]!,
-    ...makeUpgradeRun(paxos, makePrematureClient(makePaxosClient(newPayments).submit)),
+    ...makeUpgradeRun(paxos, makePrematureClient(StateMachine.client(NewPayments, Paxos).pay)),
     // A node on the old version replies to a call that uses new fields with a rejection, whereas
     // upgraded nodes execute the call. The runs therefore require every node to reach the same
     // decisions, but not to send the same replies.
@@ -383,11 +401,14 @@ export const RUNS: typeof PROTOCOLS = {
   },
   "pbft-upgrade": {
     ...pbftStore,
-    ...makeUpgradeRun(pbft, makePrematureClient(makePbftClient(newPayments).submit))
+    ...makeUpgradeRun(pbft, makePrematureClient(StateMachine.client(NewPayments, Pbft).pay))
   },
   "hetpaxos-upgrade": {
     ...hetpaxos,
-    ...makeUpgradeRun(hetpaxosOf, makePrematureClient(makeHetPaxosClient(newPayments).submit))
+    ...makeUpgradeRun(
+      hetpaxosOf,
+      makePrematureClient(StateMachine.client(NewPayments, HetPaxos).pay)
+    )
   },
   "changing-members": { ...PROTOCOLS["reliable-broadcast"]!, ...RECONFIGURATION },
   "paxos-members": { ...PROTOCOLS["paxos"]!, ...RECONFIGURATION },

@@ -24,6 +24,8 @@ import { RegisterNode } from "../../examples/register/node.ts"
 import { read, write } from "../../examples/register/register.ts"
 import { DecreeNode } from "../../examples/single-decree/decree.ts"
 import { TendermintNode } from "../../examples/tendermint/tendermint.ts"
+import { Log } from "../../gen/hetpaxos/v1/log_pb.ts"
+import { Store } from "../../gen/pbft/v1/applications_pb.ts"
 import { checkLeaseExclusive, LEASE_GROUP, LeasedLeader } from "./leasedLeader.ts"
 
 export type Progress = Parameters<NonNullable<ModelChecker.Options<never>["onProgress"]>>[0]
@@ -41,7 +43,7 @@ interface SmallGroup {
 
 const [a, b] = [{ text: "a" }, { text: "b" }]
 const puts = ["a", "b"].map((value) =>
-  StateMachine.encodeOperation(store, { operation: { case: "put", value: { key: "k", value } } })
+  StateMachine.encodeCall(Store.method.put, { key: "k", value })
 )
 /** A PBFT group whose primary is Byzantine in the first slot. */
 export const BYZANTINE_PRIMARY = {
@@ -83,7 +85,7 @@ export const TWO_LEARNERS = {
   agree: [{ learners: ["red", "blue"], while: { needed: 1, of: [1] } }],
   timers: 0,
   calls: {
-    submit: [StateMachine.encodeOperation(log, { operation: { case: "append", value: "a" } })]
+    submit: [StateMachine.encodeCall(Log.method.append, { text: "a" })]
   }
 }
 

@@ -7,7 +7,6 @@ import { linearizable, operation } from "quorate/testing"
 import {
   REVISION_QUERY,
   read,
-  readAll,
   readLeased,
   readStale,
   submit as submitted,
@@ -31,6 +30,7 @@ import {
   ResultSchema
 } from "../../gen/paxos/v1/store_pb.ts"
 import type { Property } from "../../src/testing/internal.ts"
+import { makeFailingClient } from "./failingWrites.ts"
 import { CLUSTER_ID, storeModel } from "./storeModel.ts"
 
 /** Runs a command, and records it as an operation of the history. */
@@ -53,26 +53,6 @@ const READS = [
   submit,
   ...[read, readLeased].map((by) => (it: CommandInit) => recordCommand(it, by))
 ]
-/**
- * Reads the whole store as a backup does, by paginating and then applying concurrent changes. A
- * limit of one item per page maximizes the number of pages.
- */
-const readByPages = Effect.gen(function* () {
-  const { items, ...revision } = yield* readAll((command) => {
-    const operations = command.operations?.map(({ operation }) =>
-      operation?.case === "range"
-        ? { operation: { case: operation.case, value: { ...operation.value, limit: 1 } } }
-        : { operation }
-    )
-    return read({ operations } as CommandInit)
-  })
-  items.sort((a, b) => Buffer.compare(a.key, b.key))
-  return create(ResultSchema, {
-    outcome: Result_Outcome.OK,
-    ...revision,
-    responses: [{ items }]
-  })
-})
 
 const KEYS = ["x", "y"] as const
 const everything = makeCommand({ case: "range", value: {} })
@@ -88,7 +68,6 @@ const client = (name: string) =>
         submit(compareAndSet(key, `a${i - 1}`, `${name}${i}`)),
         reading!(get(key)),
         reading!(everything),
-        recordCommand(everything, () => readByPages),
         recordCommand(everything, readStale, "readStale")
       ])
       yield* Effect.ignore(operation)
@@ -151,6 +130,12 @@ export const storeClients = [
   operator,
   Effect.ignore(watcher)
 ]
+
+/** A client of `failingPaxosStore`. */
+export const failingClient = makeFailingClient(
+  (value) => submitted(put("x", value)),
+  recordCommand(get("x"), read)
+)
 
 /**
  * Checks that the history is linearizable. A stale read may return any state that the store has

@@ -66,10 +66,6 @@ const evaluate = (
   if (kind !== "changes") return {}
   const { range, after, clusterId } = value
   if (after > 0n && clusterId !== getClusterId(revision)) return { compacted: true }
-  // A `bumpRevision` before the first change skips some revisions. A client that asks for the
-  // changes in those revisions is told that they were compacted.
-  const first = changes[0]?.revision ?? revision + 1n
-  if (after < revision && after + 1n < first) return { compacted: true }
   const later = changes.filter(({ revision }) => revision > after)
   return applyLimit(
     range ? later.filter((item) => isInRange(range, item)) : later,
@@ -77,7 +73,7 @@ const evaluate = (
   )
 }
 
-const submit = ({ revision: last, changes, seconds, ends }: State, command: Command) => {
+const submit = ({ revision: before, changes, seconds, ends }: State, command: Command) => {
   const items = latestPerKey(changes)
   const comparesHold = command.compare.every(({ key, test, clusterId }) => {
     const item = items.find((one) => bytesEqual(one.key, key))
@@ -85,10 +81,6 @@ const submit = ({ revision: last, changes, seconds, ends }: State, command: Comm
     return test.value === (item?.revision ?? 0n) && (item === undefined || clusterId === CLUSTER_ID)
   })
   const operations = comparesHold ? command.operations : command.otherwise
-  const bumpedRevisions = operations.flatMap(({ operation: it }) =>
-    it.case === "bumpRevision" ? it.value : []
-  )
-  const before = [last, ...bumpedRevisions].reduce((a, b) => (a > b ? a : b))
   const revision = before + 1n
   const advancesClock = operations.some(
     ({ operation: it }) => it.case === "tick" && it.value === seconds

@@ -6,7 +6,7 @@ import { makeLedger } from "../support/protocols/ledger.ts"
 import { jsonCodec } from "../support/stepped/jsonProtocol.ts"
 
 const AT = { lane: "slots", index: 1 }
-const CONTEXT = { ...AT, call: undefined, stateBytesMax: 0, tentative: false }
+const CONTEXT = { ...AT, call: undefined, stateBytesMax: 0, bodyBytesMax: 0, tentative: false }
 const decided = (value: string): DecidedEntry => ({
   kind: "decided",
   protocol: 1,

@@ -1,29 +1,29 @@
+import { StateMachine } from "quorate"
 import { describe, expect, it } from "vitest"
-import { makeClient as makePaxosClient } from "../../apps/paxos/client.ts"
 import { paxos } from "../../apps/paxos/protocol.ts"
-import { makeClient as makePbftClient } from "../../apps/pbft/client.ts"
 import { pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
+import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
+import { Store } from "../../gen/pbft/v1/applications_pb.ts"
+import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
 import { mutateContext } from "../support/protocols/mutateHandlers.ts"
 import { BULK_BYTES, type BulkSystem, runBulkLoad } from "./bulkLoad.ts"
 
 /** The bulk clients' own calls wait for each other. */
 const PATIENT = { timeout: 60_000 }
-const toPut = (key: string, value: string) =>
-  ({ operation: { case: "put", value: { key, value } } }) as const
 
 const PAXOS: BulkSystem = {
   protocol: paxos(store),
   nodes: 3,
   proposal: "accept",
-  put: (key, value) => makePaxosClient(store).submit(toPut(key, value), PATIENT)
+  put: (key, value) => StateMachine.client(Store, Paxos, PATIENT).put({ key, value })
 }
 const PBFT: BulkSystem = {
   protocol: pbft(store),
   nodes: 4,
   byzantine: 0,
   proposal: "prePrepare",
-  put: (key, value) => makePbftClient(store, PATIENT).submit(toPut(key, value))
+  put: (key, value) => StateMachine.client(Store, Pbft, PATIENT).put({ key, value })
 }
 const NETWORK = { mbitPerSec: 100, roundTripMs: 4, bulkInFlight: 2, durationMs: 3_000 }
 

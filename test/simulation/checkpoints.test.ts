@@ -8,10 +8,12 @@ import { expect, it } from "vitest"
 import { pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
 import { HotStuffNode } from "../../examples/hotstuff/hotstuff.ts"
-import { counter } from "../../examples/mysticeti/counter.ts"
+import * as Mysticeti from "../../examples/mysticeti/counter.ts"
 import { mysticeti } from "../../examples/mysticeti/mysticeti.ts"
 import { counter as simplexCounter, toAddition } from "../../examples/simplex/counter.ts"
 import { simplex } from "../../examples/simplex/simplex.ts"
+import { Store } from "../../gen/pbft/v1/applications_pb.ts"
+import { withWindow } from "../sim/protocols.ts"
 import { makeRequest } from "../support/stepped/jsonProtocol.ts"
 import { type InFlightMessage, SteppedGroup } from "../support/stepped/steppedGroup.ts"
 
@@ -33,8 +35,8 @@ const getRounds = (group: SteppedGroup, node: number, phase: string) =>
 
 // A stepped group never completes a state transfer.
 it("a Mysticeti node behind a stable checkpoint proposes before it has the snapshot", () => {
-  const { spec } = mysticeti(counter, { depth: 4, interval: 8 })
-  const addition = StateMachine.encodeOperation(counter, { amount: 1 })
+  const { spec } = mysticeti(Mysticeti.counter, { depth: 4, interval: 8 })
+  const addition = Mysticeti.toAddition(1)
   const group = new SteppedGroup(spec, 4, "byzantine")
   group.isolate(4)
   for (let index = 1; index <= 12; index++) {
@@ -69,24 +71,25 @@ it("a Simplex node relays the finalization that makes it take a checkpoint", () 
   expect(getRounds(group, 3, "checkpoint")[0]).toBe(1)
 })
 
-/** Returns a PBFT group in which node 4 is down, and a function that orders a backup request. */
+/** Returns a PBFT group in which node 4 is down, and a function that orders a write. */
 const startPbft = () => {
-  const group = new SteppedGroup(pbft(store).spec, 4, "byzantine")
+  // With this window, a checkpoint is due after every slot.
+  const group = new SteppedGroup(withWindow(pbft(store).spec, 2), 4, "byzantine")
   group.isolate(4)
-  const backUp = (index: number, only?: (message: InFlightMessage) => boolean) => {
-    submit(group, [1, 2, 3], index, { isBackup: true })
+  const write = (index: number, only?: (message: InFlightMessage) => boolean) => {
+    submit(group, [1, 2, 3], index, StateMachine.encodeCall(Store.method.put, { key: "k" }))
     group.pass(only)
   }
-  return { group, backUp }
+  return { group, write }
 }
 
 it("a PBFT replica keeps its snapshot until that checkpoint is stable", () => {
-  const { group, backUp } = startPbft()
+  const { group, write } = startPbft()
   // Node 3 hides its announcements, so that no checkpoint becomes stable on the other nodes.
   const deliver = ({ from, lane }: InFlightMessage) => from !== 3 || lane !== "checkpoints"
-  backUp(1, deliver)
+  write(1, deliver)
   group.lose((message) => !deliver(message))
-  backUp(2, deliver)
+  write(2, deliver)
   group.lose((message) => !deliver(message))
   group.pass(deliver)
   expect(group.sent(3).filter(({ phase }) => phase === "commit")).toHaveLength(2)
@@ -94,8 +97,8 @@ it("a PBFT replica keeps its snapshot until that checkpoint is stable", () => {
 })
 
 it("a lagging PBFT replica learns of the stable checkpoint from one replica", () => {
-  const { group, backUp } = startPbft()
-  backUp(1)
+  const { group, write } = startPbft()
+  write(1)
   group.link(2, 4)
   group.later(1_000)
   expect(group.engines.get(4)!.status.awaitsTransfer).toBe(true)

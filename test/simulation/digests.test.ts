@@ -2,12 +2,15 @@
 
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import { StateMachine } from "quorate"
 import { describe, expect, it } from "vitest"
-import { makeClient } from "../../apps/pbft/client.ts"
 import { pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
+import { Store } from "../../gen/pbft/v1/applications_pb.ts"
+import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
 import { recordMarks } from "../../src/base/coverageMark.ts"
 import { LIMITS } from "../../src/base/limits.ts"
+import { VOUCHED } from "../../src/protocol/stateMachine/client.ts"
 import { encodeCalls, type SimulateOptions, simulate } from "../../src/testing/internal.ts"
 import { PROTOCOLS } from "../sim/protocols.ts"
 import { findSeed } from "../support/seeds.ts"
@@ -16,11 +19,12 @@ import { wrapStep } from "./mutations.ts"
 const BYTES = 4096
 const CALLS = 20
 const protocol = pbft(store)
-const map = makeClient(store)
-const put = map.submit({
-  operation: { case: "put", value: { key: "k", value: "v".repeat(BYTES) } }
-})
-const get = { operation: { case: "get", value: "k" } } as const
+const map = StateMachine.client(Store, Pbft)
+const put = map.put({ key: "k", value: "v".repeat(BYTES) })
+const get = map.get({ key: "k" })
+const orderedGet = Pbft.use(({ submit }) =>
+  submit(StateMachine.encodeCall(Store.method.get, { key: "k" }), { policy: VOUCHED })
+)
 
 /** Returns the mean number of reply bytes that the client receives per call. */
 const replyBytes = (call: Effect.Effect<unknown, unknown, any>, more: Partial<SimulateOptions>) => {
@@ -58,11 +62,11 @@ const replyBytes = (call: Effect.Effect<unknown, unknown, any>, more: Partial<Si
 
 describe("a PBFT client with a large reply", () => {
   it("receives one full copy for a read", () => {
-    expect(replyBytes(map.read(get), {})).toBeLessThan(1.1 * BYTES)
+    expect(replyBytes(get, {})).toBeLessThan(1.1 * BYTES)
   })
 
   it("receives one tentative and one final full copy for an ordered operation", () => {
-    expect(replyBytes(map.submit(get), {})).toBeLessThan(2.3 * BYTES)
+    expect(replyBytes(orderedGet, {})).toBeLessThan(2.3 * BYTES)
   })
 
   it("falls back to the other nodes if the designated node is Byzantine or silent", () => {
@@ -70,7 +74,7 @@ describe("a PBFT client with a large reply", () => {
     for (const toClient of [lie, () => undefined])
       findSeed("a call that designates the faulty node", 30, (seed) => {
         const marks = recordMarks(() => {
-          const bytes = replyBytes(map.read(get), { seed, byzantine: [2], attack: { toClient } })
+          const bytes = replyBytes(get, { seed, byzantine: [2], attack: { toClient } })
           // The client designates the faulty node once and avoids it afterward.
           expect(bytes).toBeLessThan(1.5 * BYTES)
         })

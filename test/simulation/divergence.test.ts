@@ -1,9 +1,9 @@
 /** Replicas with different versions or different states, under each consensus protocol. */
 import * as Effect from "effect/Effect"
-import type { CallError, NodeId, Protocol } from "quorate"
-import { hetpaxos, makeHetPaxosClient } from "quorate/hetpaxos"
-import { makePaxosClient, paxos } from "quorate/paxos"
-import { makePbftClient, pbft } from "quorate/pbft"
+import { type NodeId, type Protocol, StateMachine } from "quorate"
+import { HetPaxos, hetpaxos } from "quorate/hetpaxos"
+import { Paxos, paxos } from "quorate/paxos"
+import { Pbft, pbft } from "quorate/pbft"
 import { describe, expect, it } from "vitest"
 import { DISPUTE_TIMEOUT_MS } from "../../apps/paxos/divergence.ts"
 import {
@@ -12,21 +12,22 @@ import {
   simulate,
   toPrograms
 } from "../../src/testing/internal.ts"
-import { newPayments, oldPayments, type Payments } from "../sim/payments.ts"
+import { NewPayments, newDefinition, newPayments, oldPayments } from "../sim/payments.ts"
 import { RUNS, withWindow } from "../sim/protocols.ts"
 import { scaleSeeds } from "../support/seeds.ts"
 
-type MakeProtocol = (application: Payments) => Protocol<any, never>
+type Version = StateMachine.StateMachine
+type MakeProtocol = (application: Version) => Protocol<any, never>
 type Client = Effect.Effect<unknown, unknown, any>
 
 /** Runs one client without faults. Node `i` runs `versions[i - 1]`. */
 const run = (
   protocolOf: MakeProtocol,
-  versions: ReadonlyArray<Payments>,
+  versions: ReadonlyArray<Version>,
   client: Client,
   more: Partial<SimulateOptions> = {}
 ) => {
-  const specOf = (version: Payments) => withWindow(protocolOf(version).spec, 8)
+  const specOf = (version: Version) => withWindow(protocolOf(version).spec, 8)
   const isCrash = protocolOf === paxos
   const halts = new Map<NodeId, string>()
   const { failure } = simulate({
@@ -51,42 +52,40 @@ const run = (
   return { failure, halts }
 }
 
-const PROTOCOLS = [
-  { name: "Paxos", protocolOf: paxos, calls: makePaxosClient(newPayments), nodes: 3 },
-  { name: "PBFT", protocolOf: pbft, calls: makePbftClient(newPayments), nodes: 4 },
+const PROTOCOLS: ReadonlyArray<{
+  readonly name: string
+  readonly protocolOf: MakeProtocol
+  readonly calls: StateMachine.Client<typeof NewPayments, Paxos | Pbft | HetPaxos>
+  readonly nodes: number
+}> = [
+  { name: "Paxos", protocolOf: paxos, calls: StateMachine.client(NewPayments, Paxos), nodes: 3 },
+  { name: "PBFT", protocolOf: pbft, calls: StateMachine.client(NewPayments, Pbft), nodes: 4 },
   {
     name: "Heterogeneous Paxos",
     protocolOf: hetpaxos,
-    calls: makeHetPaxosClient(newPayments),
+    calls: StateMachine.client(NewPayments, HetPaxos),
     nodes: 4
   }
-] as ReadonlyArray<{
-  readonly name: string
-  readonly protocolOf: MakeProtocol
-  readonly calls: Record<
-    "submit" | "read",
-    (payment: { amount?: number; tip?: number }) => Effect.Effect<{ sum: number }, CallError, any>
-  >
-  readonly nodes: number
-}>
+]
 
 /** A version whose state differs from that of `newPayments`, although its results do not. */
-const deviant = (mark: number): Payments => ({
-  ...newPayments,
-  initial: () => ({ ...newPayments.initial(), mark })
-})
+const deviant = (mark: number): Version =>
+  StateMachine.make(NewPayments, {
+    ...newDefinition,
+    initial: () => ({ ...newDefinition.initial(), mark })
+  })
 
 describe.each(PROTOCOLS)("$name", ({ protocolOf, calls, nodes }) => {
-  const versions = (first: ReadonlyArray<Payments>, rest: Payments) =>
+  const versions = (first: ReadonlyArray<Version>, rest: Version) =>
     Array.from({ length: nodes }, (_, i) => first[i] ?? rest)
 
   it("rejects a new field without halting a replica, although the leader knows it", () => {
     const seen: Array<unknown> = []
     const client = Effect.gen(function* () {
-      yield* calls.submit({ amount: 1 })
-      seen.push((yield* Effect.flip(calls.submit({ amount: 10, tip: 5 }))).message)
-      seen.push((yield* Effect.flip(calls.read({ tip: 5 }))).message)
-      seen.push((yield* calls.submit({ amount: 1 })).sum)
+      yield* calls.pay({ amount: 1 })
+      seen.push((yield* Effect.flip(calls.pay({ amount: 10, tip: 5 }))).message)
+      seen.push((yield* Effect.flip(calls.getSum({ tip: 5 }))).message)
+      seen.push((yield* calls.pay({ amount: 1 })).amount)
     })
     const upgraded = new Array(nodes - 2).fill(newPayments)
     const { failure, halts } = run(protocolOf, versions(upgraded, oldPayments), client)
@@ -95,14 +94,14 @@ describe.each(PROTOCOLS)("$name", ({ protocolOf, calls, nodes }) => {
   })
 
   it("halts only the replica whose state differs from that of a quorum", () => {
-    const client = Effect.forEach(new Array(34), () => calls.submit({ amount: 1 }))
+    const client = Effect.forEach(new Array(34), () => calls.pay({ amount: 1 }))
     const { halts } = run(protocolOf, versions([newPayments, deviant(1)], newPayments), client)
     expect([...halts]).toEqual([[2, expect.stringMatching(/^replica state diverged: .* slot \d+/)]])
   })
 })
 
 describe("Paxos", () => {
-  const { submit } = makePaxosClient(newPayments)
+  const { pay } = StateMachine.client(NewPayments, Paxos)
   /** An idle leader reaches the first checkpoint within 8 seconds of virtual time. */
   const outlastDispute = { scriptMs: 8_000 + DISPUTE_TIMEOUT_MS }
 
@@ -121,14 +120,6 @@ describe("Paxos", () => {
     expect([...halts.keys()]).toEqual([1])
   })
 
-  it("compares only what the application declares comparable", () => {
-    const versions = [1, 2, 3].map((mark) => ({
-      ...deviant(mark),
-      comparable: ({ sum }: { sum: number }) => sum
-    }))
-    expect(run(paxos, versions, Effect.void, outlastDispute).halts.size).toBe(0)
-  })
-
   it("accepts a new field as soon as the last replica has restarted with it", () => {
     const versions = [newPayments, newPayments, oldPayments]
     const seen: Array<unknown> = []
@@ -142,10 +133,10 @@ describe("Paxos", () => {
         })
     }
     const client = Effect.gen(function* () {
-      yield* submit({ amount: 0 })
-      seen.push((yield* Effect.flip(submit({ tip: 5 }))).message)
+      yield* pay({ amount: 0 })
+      seen.push((yield* Effect.flip(pay({ tip: 5 }))).message)
       upgrade()
-      seen.push((yield* Effect.retry(submit({ tip: 5 }), { times: 1_000 })).sum)
+      seen.push((yield* Effect.retry(pay({ tip: 5 }), { times: 1_000 })).amount)
     })
     expect(run(paxos, versions, client, { script }).failure).toBeUndefined()
     expect(seen).toEqual([expect.stringContaining("payments.Payment on node 3"), 105])
@@ -155,7 +146,7 @@ describe("Paxos", () => {
 describe.each(PROTOCOLS.slice(1))("$name", ({ protocolOf, calls }) => {
   it("halts a single old replica when a quorum commits a new field", () => {
     const versions = [newPayments, newPayments, newPayments, oldPayments]
-    const { halts } = run(protocolOf, versions, calls.submit({ tip: 5 }))
+    const { halts } = run(protocolOf, versions, calls.pay({ tip: 5 }))
     expect([...halts]).toEqual([[4, expect.stringContaining("cannot interpret a committed")]])
   })
 
@@ -163,8 +154,8 @@ describe.each(PROTOCOLS.slice(1))("$name", ({ protocolOf, calls }) => {
     const seen: Array<number> = []
     const client = Effect.gen(function* () {
       for (let i = 0; i < 4; i++) {
-        yield* Effect.ignore(calls.submit({ amount: 10, tip: 5 }))
-        seen.push((yield* calls.submit({ amount: 1 })).sum)
+        yield* Effect.ignore(calls.pay({ amount: 10, tip: 5 }))
+        seen.push((yield* calls.pay({ amount: 1 })).amount)
       }
     })
     const versions = [newPayments, oldPayments, oldPayments, oldPayments]

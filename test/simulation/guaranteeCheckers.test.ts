@@ -161,7 +161,7 @@ describe("P12: a handler that throws", () => {
     faults: "all",
     crash: true,
     guarantees: { totality: true, quorums: true },
-    allowHandlerThrows: true
+    expectedThrows: /planted/
   }
 
   it("fails no call if it throws on one node, because three other nodes reply", () => {

@@ -19,8 +19,8 @@ import {
 } from "./mutations.ts"
 
 const [key, value] = ["k", "v"]
-const submit = [put(key, value), get(key), compareAndSet(key, value, "w"), del(key)].map(
-  encodeCommand
+const submit = [put(key, value), get(key), compareAndSet(key, value, "w"), del(key)].map((it) =>
+  encodeCommand(it)
 )
 const OPTIONS: Omit<SimulateOptions, "seed"> = {
   spec: ReplicatedStore.spec,

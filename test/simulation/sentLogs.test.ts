@@ -1,7 +1,13 @@
 /** Simulates partitions that outlast sent logs of only a few dozen messages. */
 import { describe, expect, it } from "vitest"
+import { put } from "../../apps/paxos/kv/commands.ts"
+import { encodeCommand } from "../../apps/paxos/kv/replicatedStore.ts"
 import type { Engine } from "../../src/server/engine/engine.ts"
-import { type ScriptContext, TRIGGERED_STRATEGIES } from "../../src/testing/internal.ts"
+import {
+  encodeCalls,
+  type ScriptContext,
+  TRIGGERED_STRATEGIES
+} from "../../src/testing/internal.ts"
 import { findSeed, scaleSeeds } from "../support/seeds.ts"
 import {
   BRACHA,
@@ -62,7 +68,10 @@ describe("tiny sent logs with long partitions and all faults enabled", () => {
   })
 
   it("preserve all Paxos guarantees, because a lagging node installs a snapshot", () => {
-    const { truncated, installed } = sum(PAXOS, 2 * SEEDS, (seed) => 2 + (seed % 2), "installed")
+    // With large values, the calls during the partition exceed what the other nodes retain.
+    const submit = [encodeCommand(put("k", "a".repeat(2_000)))]
+    const group = { ...PAXOS, choices: encodeCalls(PAXOS.spec, { submit }) }
+    const { truncated, installed } = sum(group, 2 * SEEDS, (seed) => 2 + (seed % 2), "installed")
     expect(truncated).toBeGreaterThan(0)
     expect(installed).toBeGreaterThan(0)
   })

@@ -1,17 +1,19 @@
 /** Tests `Simulation.measure`, which benchmarks a group in virtual time. */
 import { it } from "@effect/vitest"
 import { Effect } from "effect"
+import { StateMachine } from "quorate"
 import { expect } from "vitest"
 import { put } from "../../apps/paxos/kv/commands.ts"
 import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { Paxos } from "../../apps/paxos/protocol.ts"
 import { ATTACKS } from "../../apps/pbft/cli/attacks.ts"
-import { makeClient } from "../../apps/pbft/client.ts"
 import { pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import world from "../../bench/world.json" with { type: "json" }
+import { Store } from "../../gen/pbft/v1/applications_pb.ts"
+import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
 import { Simulation } from "../../src/testing/index.ts"
 
 const ALL_SUCCEED = { errors: 0, unfinished: 0 }
@@ -175,7 +177,7 @@ it.effect("Simulation.measure reports a put latency that matches the delays betw
 const ordered = (options: Partial<Simulation.MeasureOptions>, tickMs = 250) =>
   Simulation.measure(
     pbft(store, { tickMs }),
-    makeClient(store).submit({ operation: { case: "put", value: { key: "key", value: "value" } } }),
+    StateMachine.client(Store, Pbft).put({ key: "key", value: "value" }),
     { ...group, inflight: 1, costUs: { message: 4 }, sites: world, seconds: 2, ...options }
   )
 
@@ -242,8 +244,8 @@ it.effect("Simulation.measure reports a call that never completes", () =>
 
 it.effect("PBFT keeps a correct primary when the load drops from 32 concurrent calls to one", () =>
   Effect.gen(function* () {
-    const { submit } = makeClient(store)
-    const one = submit({ operation: { case: "put", value: { key: "key", value: "value" } } })
+    const { put } = StateMachine.client(Store, Pbft)
+    const one = put({ key: "key", value: "value" })
     const many = Effect.replicateEffect(one, 32, { concurrency: "unbounded", discard: true })
     let calls = 0
     const call = Effect.suspend(() => (++calls <= 10 ? many : Effect.asVoid(one)))

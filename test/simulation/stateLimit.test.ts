@@ -1,29 +1,24 @@
-import type { MessageInitShape } from "@bufbuild/protobuf"
 import { assert, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
-import { Replication } from "quorate/consensus"
-import { makePaxosClient, paxos } from "quorate/paxos"
-import { makePbftClient, pbft } from "quorate/pbft"
+import { StateMachine } from "quorate"
+import { Paxos, paxos } from "quorate/paxos"
+import { Pbft, pbft } from "quorate/pbft"
 import { Simulation } from "quorate/testing"
 import { store } from "../../apps/pbft/store.ts"
-import type { StoreOperationSchema } from "../../gen/pbft/v1/applications_pb.ts"
+import { Store } from "../../gen/pbft/v1/applications_pb.ts"
 
-type Submit<R> = (
-  operation: MessageInitShape<typeof StoreOperationSchema>
-) => Effect.Effect<unknown, Error, R>
-
-/** Returns a put of 400 bytes. Two such items fit within the limit. */
-const put = (key: string) =>
-  ({ operation: { case: "put", value: { key, value: "x".repeat(400) } } }) as const
+/** Two items with this value fit within the limit. */
+const value = "x".repeat(400)
 const limits = { stateBytesMax: 1_000 }
 
-const fillAndFree = <R>(submit: Submit<R>) =>
+const fillAndFree = <Self>(consensus: StateMachine.Consensus<Self>) =>
   Effect.gen(function* () {
-    for (const key of ["a", "b", "b"]) yield* submit(put(key))
-    const failure = yield* Effect.flip(submit(put("c")))
-    assert.match(failure.message, /state is full: the write would grow it to 1251 bytes/)
-    yield* submit({ operation: { case: "delete", value: "a" } })
-    yield* submit(put("c"))
+    const client = StateMachine.client(Store, consensus)
+    for (const key of ["a", "b", "b"]) yield* client.put({ key, value })
+    const failure = yield* Effect.flip(client.put({ key: "c", value }))
+    assert.match(failure.message, /state is full: the write would grow it to 1229 bytes/)
+    yield* client.delete({ key: "a" })
+    yield* client.put({ key: "c", value })
   }).pipe(Effect.orDie)
 
 it.effect("Paxos rejects an operation that exceeds stateBytesMax until space is freed", () =>
@@ -32,7 +27,7 @@ it.effect("Paxos rejects an operation that exceeds stateBytesMax until space is 
     runs: 1,
     faults: "none",
     limits,
-    clients: [fillAndFree(makePaxosClient(store).submit)]
+    clients: [fillAndFree(Paxos)]
   })
 )
 
@@ -43,11 +38,6 @@ it.effect("PBFT rejects an operation that exceeds stateBytesMax until space is f
     runs: 1,
     faults: "none",
     limits,
-    clients: [fillAndFree(makePbftClient(store).submit)]
+    clients: [fillAndFree(Pbft)]
   })
 )
-
-it("Replication.toSpec rejects an application that defines growth without size", () => {
-  const { size: _, ...unsized } = store
-  assert.throws(() => Replication.toSpec(unsized), /"growth" requires "size"/)
-})

@@ -16,7 +16,7 @@ const value = "a".repeat(900)
 const puts = Array.from({ length: 40 }, (_, i) => put(`k${i}`, value))
 const LARGE: Group = {
   ...PAXOS,
-  choices: encodeCalls(ReplicatedStore.spec, { submit: puts.map(encodeCommand) }),
+  choices: encodeCalls(ReplicatedStore.spec, { submit: puts.map((it) => encodeCommand(it)) }),
   faults: "all",
   crash: true,
   callsPerClient: 80,

@@ -1,21 +1,19 @@
 /** Protocols in groups whose members have different weights. */
 import { expect, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
+import { StateMachine } from "quorate"
 import { allCompleted, ModelChecker, operation, Simulation } from "quorate/testing"
 import { log } from "../../apps/hetpaxos/log.ts"
 import { hetpaxos } from "../../apps/hetpaxos/protocol.ts"
-import { makeClient } from "../../apps/pbft/client.ts"
 import { pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
+import { Store } from "../../gen/pbft/v1/applications_pb.ts"
+import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
 import { RUNS } from "../sim/protocols.ts"
 import { drawWeights } from "../sim/weights.ts"
 
-const put = operation(
-  "put",
-  null,
-  makeClient(store).submit({ operation: { case: "put", value: { key: "x", value: "a" } } })
-)
+const put = operation("put", null, StateMachine.client(Store, Pbft).put({ key: "x", value: "a" }))
 const rule = { needed: 5, of: [1, 2, 2, 3, 4, 5, 6] }
 const learners = { all: { quorum: rule } }
 const agree = [{ learners: ["all"], while: rule }]

@@ -23,11 +23,10 @@ import {
   StateMachine,
   type Transport
 } from "quorate"
-import { hetpaxos, makeHetPaxosClient } from "quorate/hetpaxos"
-import { makePaxosClient, paxos } from "quorate/paxos"
-import { makePbftClient, pbft } from "quorate/pbft"
-import { pbftBackup } from "quorate/pbft/backup"
-import { ConnectRoutes, NodeGroup } from "quorate/platform-node"
+import { hetpaxos } from "quorate/hetpaxos"
+import { paxos } from "quorate/paxos"
+import { pbft } from "quorate/pbft"
+import { ConnectRoutes, NodeGroup, saveBackup } from "quorate/platform-node"
 import { WebGroup } from "quorate/platform-web"
 import { Replica } from "quorate/runtime"
 import { assert, expect, it, onTestFinished } from "vitest"
@@ -38,22 +37,15 @@ import { HetPaxos as HetPaxosService } from "../../gen/hetpaxos/v1/hetpaxos_pb.t
 import { HetPaxos } from "../../gen/hetpaxos/v1/hetpaxos_quorate.ts"
 import { Paxos as PaxosService } from "../../gen/paxos/v1/paxos_pb.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
-import { AmountSchema, SumSchema } from "../../gen/pbft/v1/normal_pb.ts"
 import { Pbft as PbftService } from "../../gen/pbft/v1/pbft_pb.ts"
 import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
+import { Backup, type Result } from "../../gen/quorate/v1/application_pb.ts"
 import type { Connection, Packet } from "../../src/base/ports.ts"
+import { NewPayments, newPayments } from "../sim/payments.ts"
 import { readColumn } from "../support/accessTable.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { type BridgeOptions, startBridge } from "../support/network/bridge.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
-
-const sum: StateMachine.StateMachine<{ sum: number }, typeof AmountSchema, typeof SumSchema> = {
-  operation: AmountSchema,
-  result: SumSchema,
-  initial: () => ({ sum: 0 }),
-  apply: (state, { amount }) => ({ sum: (state.sum += amount) }),
-  read: ({ sum }) => ({ sum })
-}
 
 /** A request that is distinctive enough to be found in recorded traffic. */
 const PROPOSAL = "a confidential proposal"
@@ -74,28 +66,22 @@ type Try = () => Promise<unknown>
 type Tries = Readonly<Record<Action, Try>>
 /** Creates an in-process client on the given links. Each action throws if it is denied. */
 const clientWith =
-  <S>(service: Layer.Layer<S, never, Group | Transport>, calls: Calls<S>) =>
+  <S>(service: Layer.Layer<S, never, Group | Transport>, consensus: StateMachine.Consensus<S>) =>
   (links: Layer.Layer<Group | Transport, unknown>): Tries => {
     const runtime = ManagedRuntime.make(
       Layer.merge(service, Admin.layer).pipe(Layer.provide(links))
     )
     onTestFinished(() => runtime.dispose())
+    const { getSum, pay } = StateMachine.client(NewPayments, consensus, LONG_TIMEOUT)
     const administer = Admin.use((it) =>
       it.read({ key: PROPOSAL }, { ...LONG_TIMEOUT, policy: Quorum.first() })
     )
     return {
-      read: () => runtime.runPromise(calls.read({}, LONG_TIMEOUT)),
-      write: () => runtime.runPromise(calls.submit({ amount: 1 }, LONG_TIMEOUT)),
+      read: () => runtime.runPromise(getSum({})),
+      write: () => runtime.runPromise(pay({ amount: 1 })),
       administer: async () => assert.equal((await runtime.runPromise(administer)).value, "ok")
     }
   }
-interface Calls<S> {
-  readonly submit: (
-    it: { amount: number },
-    options: typeof LONG_TIMEOUT
-  ) => Effect.Effect<unknown, unknown, S>
-  readonly read: (it: {}, options: typeof LONG_TIMEOUT) => Effect.Effect<unknown, unknown, S>
-}
 
 const THREE_OF_FOUR = { needed: 3, of: [1, 2, 3, 4] }
 const KINDS = [
@@ -103,16 +89,16 @@ const KINDS = [
     kind: "Crash-tolerant group",
     config: { faults: "crash" },
     size: 3,
-    protocol: paxos(sum),
-    client: clientWith(Paxos.layer, makePaxosClient(sum)),
+    protocol: paxos(newPayments),
+    client: clientWith(Paxos.layer, Paxos),
     service: PaxosService
   },
   {
     kind: "Byzantine group",
     config: { faults: "byzantine" },
     size: 4,
-    protocol: pbft(sum),
-    client: clientWith(Pbft.layer, makePbftClient(sum, LONG_TIMEOUT)),
+    protocol: pbft(newPayments),
+    client: clientWith(Pbft.layer, Pbft),
     service: PbftService
   },
   {
@@ -123,8 +109,8 @@ const KINDS = [
       agree: [{ learners: ["all"], while: THREE_OF_FOUR }]
     },
     size: 4,
-    protocol: hetpaxos(sum),
-    client: clientWith(HetPaxos.layer, makeHetPaxosClient(sum, LONG_TIMEOUT)),
+    protocol: hetpaxos(newPayments),
+    client: clientWith(HetPaxos.layer, HetPaxos),
     service: HetPaxosService
   }
 ] as const
@@ -185,12 +171,18 @@ const connectToRouter = ({ routes }: Started, token: string): ConnectTransport =
 /** Creates the same actions for a standard Connect client that has no key. */
 const makeStandardClient = (transport: ConnectTransport, service: DescService): Tries => {
   const calls = createClient(service, transport) as unknown as Readonly<
-    Record<"submit" | "read", (it: object) => Promise<unknown>>
+    Record<"submit" | "read", (it: object) => Promise<Result>>
   >
   const { read } = createClient(AdminService, transport)
+  const { getSum, pay } = NewPayments.method
   return {
-    read: () => calls.read(StateMachine.encodeOperation(sum, {})),
-    write: () => calls.submit(StateMachine.encodeOperation(sum, { amount: 1 })),
+    read: async () =>
+      StateMachine.decodeResult(getSum, await calls.read(StateMachine.encodeCall(getSum, {}))),
+    write: async () =>
+      StateMachine.decodeResult(
+        pay,
+        await calls.submit(StateMachine.encodeCall(pay, { amount: 1 }))
+      ),
     administer: async () => {
       const { value } = await read({}, { headers: { "quorate-single-node": "true" } })
       assert.equal(value, "ok")
@@ -388,15 +380,18 @@ it("only operators can back up the state, which may contain restricted data", as
   const backUp = (key?: string) => {
     const links = NodeGroup.layerFile(file, { key })
     return Effect.runPromise(
-      Effect.provide(pbftBackup("/dev/null"), Layer.provideMerge(Pbft.layer, links))
+      Effect.provide(saveBackup("/dev/null", Pbft), Layer.provideMerge(Pbft.layer, links))
     )
   }
-  const { index } = await backUp(keyOf("operator"))
-  await expect(backUp()).rejects.toThrow(/only "operators" .* may back up/)
+  const denied = /only operators may back up/
+  await backUp(keyOf("operator"))
+  await expect(backUp()).rejects.toThrow(denied)
   const transport = createConnectTransport({ baseUrl: `http://${address}`, httpVersion: "2" })
-  const parts = createClient(PbftService, transport).download({ slot: index })
-  const first = parts[Symbol.asyncIterator]().next()
-  await expect(first).rejects.toThrow(/only "operators" .* may back up/)
+  const { read } = createClient(PbftService, transport)
+  for (const method of [Backup.method.prepare, Backup.method.fetch]) {
+    const result = await read(StateMachine.encodeCall(method, { id: "backup" }))
+    expect(() => StateMachine.decodeResult(method, result)).toThrow(denied)
+  }
 })
 
 it("a former operator loses their rights once a new epoch has removed their key", async () => {

@@ -5,13 +5,13 @@
 
 import { create } from "@bufbuild/protobuf"
 import { Effect } from "effect"
-import { Proof } from "quorate"
+import { Proof, StateMachine } from "quorate"
 import { Attack } from "quorate/testing"
-import { makeClient } from "../../../apps/hetpaxos/client.ts"
 import { log } from "../../../apps/hetpaxos/log.ts"
 import { HetPaxos, hetpaxos } from "../../../apps/hetpaxos/protocol.ts"
 import { type Context, fromHex } from "../../../apps/hetpaxos/state.ts"
 import { BatchSchema } from "../../../gen/hetpaxos/v1/hetpaxos_pb.ts"
+import { Log } from "../../../gen/hetpaxos/v1/log_pb.ts"
 import { toPrograms } from "../../../src/testing/internal.ts"
 import { getMethodId, type PhaseMessage } from "../../../src/wire/messages/message.ts"
 import { mutateHandlers } from "../../support/protocols/mutateHandlers.ts"
@@ -28,8 +28,8 @@ const makeEmptyBatch = (timeMs = 0) =>
 /** Returns a client that fills `slots` slots. */
 const fillSlots = (slots: number) =>
   toPrograms(hetpaxos(log), [
-    makeClient(log, { timeout: 120_000 })
-      .submit({ operation: { case: "append", value: "entry" } })
+    StateMachine.client(Log, HetPaxos, { timeout: 120_000 })
+      .append({ text: "entry" })
       .pipe(Effect.repeat({ times: slots - 1 }), afterStartup)
   ])
 

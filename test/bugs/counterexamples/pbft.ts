@@ -2,10 +2,11 @@
 
 import { create, toBinary } from "@bufbuild/protobuf"
 import * as Effect from "effect/Effect"
+import { StateMachine } from "quorate"
 import { operation } from "quorate/testing"
-import { makeClient } from "../../../apps/pbft/client.ts"
+import { Pbft } from "../../../apps/pbft/protocol.ts"
 import { NULL_DIGEST } from "../../../apps/pbft/state.ts"
-import { store } from "../../../apps/pbft/store.ts"
+import { Store } from "../../../gen/pbft/v1/applications_pb.ts"
 import { RelayedSchema, VoteSchema } from "../../../gen/pbft/v1/pbft_pb.ts"
 import { flattenStep } from "../../../src/server/engine/types/directive.ts"
 import type { ScriptContext } from "../../../src/testing/internal.ts"
@@ -74,7 +75,7 @@ const entry = { key: "x", value: "a" }
 const patientPut = operation(
   "put",
   entry,
-  makeClient(store, { timeout: 30_000 }).submit({ operation: { case: "put", value: entry } })
+  StateMachine.client(Store, Pbft, { timeout: 30_000 }).put(entry)
 )
 
 /** Node 3 receives enough invented requests to leave no capacity for the real call. */

@@ -1,6 +1,7 @@
 import { StateMachine } from "quorate"
 import { log } from "../../../apps/hetpaxos/log.ts"
 import { hetpaxos } from "../../../apps/hetpaxos/protocol.ts"
+import { Log } from "../../../gen/hetpaxos/v1/log_pb.ts"
 import { withWindow } from "../../sim/protocols.ts"
 import { defineSuite, type Suite } from "../bug.ts"
 import * as scripts from "../counterexamples/hetpaxos.ts"
@@ -26,13 +27,14 @@ export const suite: Suite = defineSuite(
       byzantine: 1,
       mayLag: true,
       calls: {
-        submit: ["a", "b", "c"].map((value) =>
-          StateMachine.encodeOperation(log, { operation: { case: "append", value } })
-        )
+        submit: ["a", "b", "c"].map((text) => StateMachine.encodeCall(Log.method.append, { text }))
       }
     },
     property: (run) =>
-      run.agreement("submit", (result) => StateMachine.decodeResult(log, result).position)
+      run.agreement(
+        "submit",
+        (result) => StateMachine.decodeResult(Log.method.append, result).position
+      )
   },
   {
     "hetpaxos-separate-votes": {

@@ -1,5 +1,6 @@
 import { StateMachine } from "quorate"
-import { counter } from "../../../examples/mysticeti/counter.ts"
+import { counter, toAddition } from "../../../examples/mysticeti/counter.ts"
+import { Counter } from "../../../examples/mysticeti/gen/mysticeti/v1/mysticeti_pb.ts"
 import { mysticeti } from "../../../examples/mysticeti/mysticeti.ts"
 import { defineSuite, type Suite } from "../bug.ts"
 import * as scripts from "../counterexamples/mysticeti.ts"
@@ -18,11 +19,14 @@ export const suite: Suite = defineSuite(
       // The WAL's limits scale with this limit, so the nodes compact their WALs in most runs.
       limits: { bodyBytesMax: 16_384 },
       calls: {
-        submit: [1, 20, -3].map((amount) => StateMachine.encodeOperation(counter, { amount }))
+        submit: [1, 20, -3].map(toAddition)
       }
     },
     property: (run) =>
-      run.agreement("submit", (result) => StateMachine.decodeResult(counter, result).sum)
+      run.agreement(
+        "submit",
+        (result) => StateMachine.decodeResult(Counter.method.add, result).amount
+      )
   },
   {
     "mysticeti-support-by-author": {

@@ -1,11 +1,11 @@
 import { StateMachine } from "quorate"
-import { store } from "../../../apps/pbft/store.ts"
+import { Store } from "../../../gen/pbft/v1/applications_pb.ts"
 import { RECOVERY_BOUNDS } from "../../sim/recoveryBounds.ts"
 import { replicated } from "../../simulation/pbft/byzantine.ts"
 import { defineSuite } from "../bug.ts"
 
 const submit = ["v", "w"].map((value) =>
-  StateMachine.encodeOperation(store, { operation: { case: "put", value: { key: "k", value } } })
+  StateMachine.encodeCall(Store.method.put, { key: "k", value })
 )
 
 export const suite = defineSuite(

@@ -1,11 +1,11 @@
 import { StateMachine } from "quorate"
-import { store } from "../../../apps/pbft/store.ts"
+import { Store } from "../../../gen/pbft/v1/applications_pb.ts"
 import { replicated, served, writer } from "../../simulation/pbft/byzantine.ts"
 import { defineSuite } from "../bug.ts"
 import * as show from "../counterexamples/pbft.ts"
 
 const CHECKPOINTS = "apps/pbft/checkpoints.ts"
-const CLIENT = "apps/pbft/client.ts"
+const CLIENT = "src/protocol/stateMachine/client.ts"
 const ORDERING = "apps/pbft/ordering.ts"
 const PROOFS = "apps/pbft/proofs.ts"
 const STATE = "apps/pbft/state.ts"
@@ -21,7 +21,7 @@ const STALLED = /liveness/
 
 /** The history omits these calls, so they use a different key than the client programs. */
 const submit = ["v", "w"].map((value) =>
-  StateMachine.encodeOperation(store, { operation: { case: "put", value: { key: "k", value } } })
+  StateMachine.encodeCall(Store.method.put, { key: "k", value })
 )
 
 export const suite = defineSuite(
@@ -72,10 +72,7 @@ export const suite = defineSuite(
             "const decode = ",
             "const arrange = (all, { self }) => (self % 2 ? all : all.toReversed()), decode = "
           ],
-          [
-            "apply(decodeCached(batch).commands,",
-            "apply(arrange(decodeCached(batch).commands, context),"
-          ],
+          ["apply(decodeCached(batch),", "apply(arrange(decodeCached(batch), context),"],
           ["apply(commands,", "apply(arrange(commands, context),"]
         ]
       },
@@ -118,14 +115,21 @@ export const suite = defineSuite(
     "pbft-read-never-ordered": {
       summary: "A client does not order a read on which the replicas disagree",
       source: "Castro and Liskov, 1999, section 5.1",
-      edits: { [CLIENT]: [['Effect.catchTag("CallError", () => submit(operation))', ""]] },
+      edits: {
+        [CLIENT]: [
+          [
+            "yield* Effect.match(replies, { onFailure: () => {}, onSuccess: findAgreed })",
+            "findAgreed(yield* replies)"
+          ]
+        ]
+      },
       violation: STALLED,
       isRare: true
     },
     "pbft-small-read-quorum": {
       summary: "A client accepts the result of an unordered read from f + 1 replicas",
       source: "Castro and Liskov, 1999, section 5.1",
-      edits: { [CLIENT]: [["system.quorum", "system.oneCorrect"]] },
+      edits: { [CLIENT]: [["ELECT_QUORUM : MATCHING", "ELECT_QUORUM : VOUCHED"]] },
       violation: /not linearizable/,
       isRare: true
     },

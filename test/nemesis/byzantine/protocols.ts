@@ -2,15 +2,13 @@
 import { readFileSync } from "node:fs"
 import * as Effect from "effect/Effect"
 import type * as Layer from "effect/Layer"
-import type { GroupConfig } from "quorate"
+import { type GroupConfig, StateMachine } from "quorate"
 import { type Operation, operation } from "quorate/testing"
-import { makeClient as hetpaxosClientOf } from "../../../apps/hetpaxos/client.ts"
-import { log } from "../../../apps/hetpaxos/log.ts"
 import { HetPaxos } from "../../../apps/hetpaxos/protocol.ts"
 import { ATTACKS } from "../../../apps/pbft/cli/attacks.ts"
-import { makeClient as pbftClientOf } from "../../../apps/pbft/client.ts"
 import { Pbft } from "../../../apps/pbft/protocol.ts"
-import { store } from "../../../apps/pbft/store.ts"
+import { Log } from "../../../gen/hetpaxos/v1/log_pb.ts"
+import { Store } from "../../../gen/pbft/v1/applications_pb.ts"
 import type { Prng } from "../../../src/base/prng.ts"
 import { WRITE } from "../core/clients.ts"
 import { findMapAnomaly, pickKey } from "../core/keys.ts"
@@ -75,20 +73,18 @@ export const PBFT: Protocol<Pbft> = {
   client: Pbft.layer,
   status: (id) => Pbft.use((pbft) => pbft.status(id, {}, CALL)),
   workload: () => {
-    const { submit, read } = pbftClientOf(store, CALL)
+    const store = StateMachine.client(Store, Pbft, CALL)
     const keys = new Set<string>()
     const get = (key: string) => {
-      const result = read({ operation: { case: "get", value: key } })
+      const result = store.get({ key })
       return operation(
         "get",
         { key },
         Effect.map(result, ({ value }) => value ?? null)
       )
     }
-    const put = (key: string, value: string) => {
-      const result = submit({ operation: { case: "put", value: { key, value } } })
-      return operation(WRITE, { key, value }, Effect.asVoid(result))
-    }
+    const put = (key: string, value: string) =>
+      operation(WRITE, { key, value }, Effect.asVoid(store.put({ key, value })))
     return {
       next: (random, value) => {
         const key = pickKey(random, keys)
@@ -112,18 +108,17 @@ export const HETPAXOS: Protocol<HetPaxos> = {
   attacks: ["silent", "equivocate", "delay", "flood"],
   client: HetPaxos.layer,
   workload: () => {
-    const { submit, read } = hetpaxosClientOf(log, CALL)
+    const log = StateMachine.client(Log, HetPaxos, CALL)
     let length = 0
     const append = (text: string) => {
-      const result = submit({ operation: { case: "append", value: text } })
-      const appended = Effect.map(result, ({ position }) => {
+      const appended = Effect.map(log.append({ text }), ({ position }) => {
         length = Math.max(length, position)
         return position
       })
       return operation(WRITE, text, appended)
     }
     const readAt = (position: number) => {
-      const result = read({ operation: { case: "get", value: position } })
+      const result = log.get({ position })
       return operation(
         "get",
         position,

@@ -98,16 +98,12 @@ export class Run {
     return sleep(ms, undefined, { signal: AbortSignal.any([this.ended.signal]) })
   }
 
-  /** Polls `condition` until it holds. @throws Error after `timeoutMs` */
-  async until(
-    description: string,
-    condition: () => boolean | Promise<boolean>,
-    timeoutMs = STALL_MS
-  ): Promise<void> {
-    const deadlineMs = performance.now() + timeoutMs
+  /** Polls `condition` until it holds. @throws Error after `STALL_MS` */
+  async until(description: string, condition: () => boolean | Promise<boolean>): Promise<void> {
+    const deadlineMs = performance.now() + STALL_MS
     while (!(await condition())) {
       if (performance.now() > deadlineMs)
-        throw new Error(`timed out after ${timeoutMs} ms waiting for ${description}`)
+        throw new Error(`timed out after ${STALL_MS} ms waiting for ${description}`)
       await this.sleep(POLL_MS)
     }
   }

@@ -5,7 +5,7 @@ import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire"
 import { StateMachine } from "quorate"
 import { OperationSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import { WINDOW } from "../../../apps/pbft/checkpoints.ts"
-import { store } from "../../../apps/pbft/store.ts"
+import { type ItemSchema, Store } from "../../../gen/pbft/v1/applications_pb.ts"
 import { NewViewMessageSchema, ViewChangeMessageSchema } from "../../../gen/pbft/v1/pbft_pb.ts"
 import { NO_BYTES } from "../../../src/base/bytes.ts"
 import { encodeFetchRequest } from "../../../src/runtime/host/fetchMessage.ts"
@@ -60,37 +60,36 @@ export const STRANGER_ATTACKS = {
 
 // ---------------------------------------------------------------- Listed clients
 
-type Operation = MessageInitShape<typeof store.operation>
-
 /** A call that a listed client repeats as fast as flow control allows. */
 export interface ClientAttack extends Pick<Request, "method" | "body"> {
   readonly signature?: "valid" | "forged"
-  /** An operation that the client executes first. */
-  readonly setup?: Operation
+  /** An item that the client writes first. */
+  readonly setup?: MessageInitShape<typeof ItemSchema>
   /** Set if the client grants no credit, so that the node can never send the replies. */
   readonly ignoresReplies?: true
 }
-const encodeOperation = (operation: Operation) =>
-  toBinary(OperationSchema, create(OperationSchema, StateMachine.encodeOperation(store, operation)))
-const put = (bytes: number) =>
-  ({ operation: { case: "put", value: { key: "large", value: "v".repeat(bytes) } } }) as const
+const toBody = (operation: MessageInitShape<typeof OperationSchema>) =>
+  toBinary(OperationSchema, create(OperationSchema, operation))
+const makeItem = (bytes: number) => ({ key: "large", value: "v".repeat(bytes) })
+const encodePut = (bytes: number) =>
+  toBody(StateMachine.encodeCall(Store.method.put, makeItem(bytes)))
 
 export const CLIENT_ATTACKS = {
   "client-decode": () => ({ method: toId("Read"), body: makeUnknownFields(LARGE_BYTES) }),
   "client-signatures": () => ({
     method: toId("Submit"),
-    body: encodeOperation(put(1)),
+    body: encodePut(1),
     signature: "forged"
   }),
   "client-writes": () => ({
     method: toId("Submit"),
-    body: encodeOperation(put(LARGE_BYTES)),
+    body: encodePut(LARGE_BYTES),
     signature: "valid"
   }),
   "client-replies": () => ({
     method: toId("Read"),
-    body: encodeOperation({ operation: { case: "get", value: "large" } }),
-    setup: put(LARGE_BYTES),
+    body: toBody(StateMachine.encodeCall(Store.method.get, { key: "large" })),
+    setup: makeItem(LARGE_BYTES),
     ignoresReplies: true
   })
 } satisfies Record<string, () => ClientAttack>

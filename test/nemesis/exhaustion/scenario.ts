@@ -6,11 +6,11 @@ import { writeFileSync } from "node:fs"
 import { join } from "node:path"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
+import { StateMachine } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
-import { makeClient } from "../../../apps/pbft/client.ts"
 import { Pbft } from "../../../apps/pbft/protocol.ts"
-import { store } from "../../../apps/pbft/store.ts"
 import { findFreePorts } from "../../../bench/harness/host/freePorts.ts"
+import { Store } from "../../../gen/pbft/v1/applications_pb.ts"
 import { PBFT } from "../byzantine/protocols.ts"
 import { choice, integer, type ValuesOf } from "../core/options.ts"
 import { makeSourceCommand } from "../core/process.ts"
@@ -65,10 +65,9 @@ export const exhaustion: Scenario<ValuesOf<typeof OPTIONS>> = {
     let writes = 0
     const group = NodeGroup.layerFile(file, { key: join(run.dir, "client.pem") })
     const session = run.clients.connect(1, Layer.provide(Pbft.layer, group))
-    const { submit } = makeClient(store, { timeout: STALL_MS })
-    const put = (key: string) => submit({ operation: { case: "put", value: { key, value: "v" } } })
+    const { put } = StateMachine.client(Store, Pbft, { timeout: STALL_MS })
     run.clients.start(CALLS_IN_FLIGHT, (client) => {
-      const step = Effect.map(put(`key-${client}`), () => writes++)
+      const step = Effect.map(put({ key: `key-${client}`, value: "v" }), () => writes++)
       return () => session(step)
     })
     const measure = async (seconds: number) => {

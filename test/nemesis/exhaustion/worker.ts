@@ -4,11 +4,12 @@ import { randomBytes } from "node:crypto"
 import { readFileSync } from "node:fs"
 import { connect } from "node:http2"
 import { Effect, Layer, ManagedRuntime } from "effect"
+import { StateMachine } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
 import { Replica } from "quorate/runtime"
-import { makeClient } from "../../../apps/pbft/client.ts"
 import { Pbft, pbft } from "../../../apps/pbft/protocol.ts"
 import { store } from "../../../apps/pbft/store.ts"
+import { Store } from "../../../gen/pbft/v1/applications_pb.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
 import { ClientKey } from "../../../src/client/clientKey.ts"
 import { Channel } from "../../../src/link/channel.ts"
@@ -103,9 +104,8 @@ const attackAsStranger = (address: string, options: StrangerAttack): void => {
 const attackAsClient = async ({ setup, signature, ignoresReplies, ...call }: ClientAttack) => {
   const group = NodeGroup.layerFile(groupFile, { key: "hostile.pem" })
   const runtime = ManagedRuntime.make(Layer.provide(Pbft.layer, group))
-  await runtime.runPromise(
-    makeClient(store).submit(setup ?? { operation: { case: "get", value: "" } })
-  )
+  // This call also opens the channels.
+  await runtime.runPromise(StateMachine.client(Store, Pbft).put(setup ?? {}))
   if (ignoresReplies) Channel.prototype.release = () => {}
   const signer = parseSigner(readFileSync("hostile.pem", "utf8"))!
   const scope = { digest: [...channels.values()][0]!.localHello.groupDigest, epoch: 0 }

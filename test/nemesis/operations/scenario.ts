@@ -26,7 +26,7 @@ import { changeMembers } from "../kv/members.ts"
  */
 const KEYS = 10_000
 const TICK_MS = 5
-const PROGRAM = "quorate-kv.mjs"
+const PROGRAMS = { quorate: "cli/main.ts", "quorate-kv": "apps/paxos/kv/cli/main.ts" }
 const TLS_ENV = {
   QUORATE_CA: "ca.pem",
   QUORATE_CERT: "client.pem",
@@ -108,8 +108,9 @@ class Operator {
 
   private parse(line: string): ReadonlyArray<string> {
     if (this.verbose) console.error(`$ ${line}`)
-    const [program, ...args] = line.split(" ")
-    return program === "quorate-kv" ? [process.execPath, PROGRAM, ...args] : [program!, ...args]
+    const [program = "", ...args] = line.split(" ")
+    const command = program in PROGRAMS ? [process.execPath, `${program}.mjs`] : [program]
+    return [...command, ...args]
   }
 }
 
@@ -145,7 +146,7 @@ const TASKS: { readonly [name: string]: (operator: Operator) => Promise<void> } 
     await operator.change(3, { id: 3, address: operator.addresses.at(-1)! })
   },
   backup: (operator) =>
-    operator.spawn("quorate-kv backup store.backup --group group.json").succeeded(),
+    operator.spawn("quorate backup store.backup --group group.json").succeeded(),
   "remove-members": async (operator) => {
     for (const id of [4, 5]) {
       await operator.change(id, undefined)
@@ -181,7 +182,8 @@ export const operations: Scenario<ValuesOf<typeof OPTIONS>> = {
   options: OPTIONS,
   run: async (run, options) => {
     const { clients, report } = run
-    await bundle(resolveRepoPath("apps/paxos/kv/cli/main.ts"), join(run.dir, PROGRAM))
+    for (const [name, source] of Object.entries(PROGRAMS))
+      await bundle(resolveRepoPath(source), join(run.dir, `${name}.mjs`))
     const operator = new Operator(run, await findFreeAddresses(7), options.verbose)
     await operator.bootstrap()
 

@@ -1,4 +1,10 @@
-/** The clients of a simulated cluster, which run `Cluster.layerClient`, and their workload. */
+/**
+ * The clients of a simulated cluster, which run `Cluster.layerClient`, and their workload.
+ *
+ * Each attempt of a write goes through a random client. If the write has an idempotency key, it is
+ * retried until its outcome is known. The observer checks every outcome that it ever returns.
+ */
+import { Code } from "@connectrpc/connect"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Layer from "effect/Layer"
@@ -11,14 +17,31 @@ import type { SimCluster } from "./cluster.ts"
 import type { Observer } from "./observer.ts"
 import { layerProcess } from "./replica.ts"
 import { SimProcess } from "./scheduler.ts"
-import { DEFINITION, read, write } from "./workload.ts"
+import { BUGGY, CONDITIONAL, DEFINITION, read, write } from "./workload.ts"
 
 const CLIENTS = 2
 const READS_PER_MILLE = 200
-/** These attempts time out almost at once, while the cluster is still working on them. */
+/** A name that appears twice is drawn twice as often. */
+const WRITE_MIX = ["write", "write", "write", "write", CONDITIONAL, CONDITIONAL, BUGGY]
+/** A write without an idempotency key cannot be retried safely, so it gets one attempt. */
+const KEYED_PER_MILLE = 600
+/** The share of keyed writes that are sent once more after their outcome is known. */
+const REPEATED_PER_MILLE = 300
+const REPEAT_DELAY_MS_MAX = 2_000
+const RETRY_DELAY_MS = 200
+/** Far less than the lifetime of an idempotency key, which an outage can exceed. */
+const RETRY_FOR_MS = 30_000
+/** These attempts time out almost at once, so that they are still in flight during the retry. */
 const IMPATIENT_PER_MILLE = 100
 const TIMEOUT_MS = 5_000
 const BACKGROUND_CALLS_MAX = 120
+
+interface Write {
+  readonly text: string
+  readonly idempotencyKey: string | undefined
+  /** The highest position that had been observed when the write began. */
+  readonly after: number
+}
 
 class SimClient {
   readonly name: string
@@ -110,20 +133,8 @@ export class Clients {
   }
 
   /** Appends a new entry, and returns whether the write has succeeded. */
-  async write(client = this.random.pick(this.machines), timeout = TIMEOUT_MS): Promise<boolean> {
-    const { observer } = this
-    const text = `write ${++this.writes}`
-    const after = observer.newest
-    const result = await client.call(write(text, { timeout }))
-    if (result === undefined) return false
-    if (Result.isFailure(result)) {
-      this.cluster.scheduler.trace(`${client.name}: "${text}" failed: ${result.failure.message}`)
-      if (result.failure.tookEffect === "no") observer.reject(text)
-      return false
-    }
-    observer.acknowledge(text, result.success, after)
-    this.answered++
-    return true
+  async write(client = this.random.pick(this.machines)): Promise<boolean> {
+    return (await this.attempt(this.begin("write", false), client, TIMEOUT_MS)) === "succeeded"
   }
 
   /** Returns whether a linearizable read has succeeded. */
@@ -137,11 +148,59 @@ export class Clients {
   }
 
   private async callAny(): Promise<void> {
-    const { random } = this
-    const client = random.pick(this.machines)
-    const timeoutMs = random.chance(IMPATIENT_PER_MILLE) ? 1 + random.below(20) : TIMEOUT_MS
     this.inFlight++
-    await (random.chance(READS_PER_MILLE) ? this.read(client) : this.write(client, timeoutMs))
+    await (this.random.chance(READS_PER_MILLE) ? this.read() : this.writeAny())
     this.inFlight--
+  }
+
+  private async writeAny(): Promise<void> {
+    const { random } = this
+    const { scheduler } = this.cluster
+    const call = this.begin(random.pick(WRITE_MIX), random.chance(KEYED_PER_MILLE))
+    const untilMs = scheduler.wallMs + RETRY_FOR_MS
+    // A caller that has missed the response would send the write again.
+    let repeats = random.chance(REPEATED_PER_MILLE) ? 1 : 0
+    do {
+      const timeoutMs = random.chance(IMPATIENT_PER_MILLE) ? 1 + random.below(20) : TIMEOUT_MS
+      const isKnown =
+        (await this.attempt(call, random.pick(this.machines), timeoutMs)) !== "unknown"
+      if (call.idempotencyKey === undefined || (isKnown && repeats-- === 0)) return
+      await scheduler.sleep(random.below(isKnown ? REPEAT_DELAY_MS_MAX : RETRY_DELAY_MS))
+    } while (scheduler.wallMs < untilMs)
+  }
+
+  private begin(kind: string, hasKey: boolean): Write {
+    const text = `${kind} ${++this.writes}`
+    // This write must have no effect even if its caller never learns the outcome.
+    if (kind === BUGGY) this.observer.reject(text)
+    return { text, idempotencyKey: hasKey ? text : undefined, after: this.observer.newest }
+  }
+
+  private async attempt(
+    { text, idempotencyKey, after }: Write,
+    client: SimClient,
+    timeout: number
+  ): Promise<"succeeded" | "failed" | "unknown"> {
+    const { observer } = this
+    const { scheduler } = this.cluster
+    const result = await client.call(write(text, { idempotencyKey, timeout }))
+    if (result === undefined) return "unknown"
+    if (Result.isSuccess(result)) {
+      observer.acknowledge(text, result.success, after)
+      this.answered++
+      return "succeeded"
+    }
+    const { failure } = result
+    scheduler.trace(`${client.name}: "${text}" failed: ${failure.message}`)
+    if (failure._tag === "CallError" && failure.code !== "internal") {
+      // With a key, an earlier or a later attempt may still take effect.
+      if (idempotencyKey === undefined && failure.tookEffect === "no") observer.reject(text)
+      return "unknown"
+    }
+    const thrower = failure.code === Code.FailedPrecondition ? CONDITIONAL : BUGGY
+    if (!text.startsWith(thrower))
+      scheduler.fail(`"${text}" failed unexpectedly: ${failure.message}`)
+    observer.reject(text)
+    return "failed"
   }
 }

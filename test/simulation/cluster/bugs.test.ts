@@ -19,7 +19,7 @@ const BUGS = {
   "a node that sends its votes before they are durable": {
     edits: { "src/server/replicaCore.ts": [["return this.wal?.appended ?? 0", "return 0"]] },
     violation: /conflict|lost write|stale read|halted|liveness violation/,
-    seed: 17
+    seed: 23
   },
   "a node that executes a decision before its own vote is durable": {
     edits: {
@@ -28,7 +28,7 @@ const BUGS = {
       ]
     },
     violation: /conflict|stale read/,
-    seed: 17
+    seed: 41
   },
   "a node that stays a member after its start has failed": {
     edits: { [MEMBER]: [["!isJoining(this.identity) || needsNewIdentity(error)", "true"]] },

@@ -1,7 +1,6 @@
-import { StateMachine } from "quorate"
 import { OperationSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import { expect, it } from "vitest"
-import { counter } from "../../../examples/mysticeti/counter.ts"
+import { counter, toAddition } from "../../../examples/mysticeti/counter.ts"
 import type { Dag } from "../../../examples/mysticeti/dag.ts"
 import { BlockSchema } from "../../../examples/mysticeti/gen/mysticeti/v1/mysticeti_quorate.ts"
 import { mysticeti } from "../../../examples/mysticeti/mysticeti.ts"
@@ -64,7 +63,7 @@ it("correct nodes accept the versions that they have claimed, and commit", () =>
   const correct = [1, 2, 3]
   nodes.isolate(4)
   for (const id of correct) receive(nodes, id, 4, makeBlock(4, 1, id))
-  const operation = StateMachine.encodeOperation(counter, { amount: 1 })
+  const operation = toAddition(1)
   const body = getCodec(OperationSchema).encode(operation)
   const call = makeRequest("mysticeti.v1.Mysticeti", "Submit", {}, { body, proof: PROOF })
   for (const id of correct) nodes.call(id, call)

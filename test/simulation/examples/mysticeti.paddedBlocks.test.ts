@@ -1,6 +1,5 @@
-import { StateMachine } from "quorate"
 import { expect, it } from "vitest"
-import { counter } from "../../../examples/mysticeti/counter.ts"
+import { counter, toAddition } from "../../../examples/mysticeti/counter.ts"
 import { mysticeti } from "../../../examples/mysticeti/mysticeti.ts"
 import { makeRequest } from "../../support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
@@ -24,7 +23,7 @@ it("Mysticeti drops a member's padded blocks, but fetches those that others refe
     }
   }
   expect(group.counts(2)["over_budget"]).toBe(84)
-  const body = getCodec("submit").encode(StateMachine.encodeOperation(counter, { amount: 1 }))
+  const body = getCodec("submit").encode(toAddition(1))
   const request = makeRequest(spec.name, "Submit", {}, { index: 1, body, proof })
   for (const id of group.ids) group.call(id, request)
   // A full budget would grow only after a second.

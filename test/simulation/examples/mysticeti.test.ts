@@ -1,13 +1,11 @@
 import { Effect } from "effect"
 import { StateMachine } from "quorate"
 import { describe, expect, it } from "vitest"
+import { store } from "../../../apps/pbft/store.ts"
 import { add, counter } from "../../../examples/mysticeti/counter.ts"
-import {
-  Mysticeti,
-  SumSchema
-} from "../../../examples/mysticeti/gen/mysticeti/v1/mysticeti_quorate.ts"
+import { Mysticeti } from "../../../examples/mysticeti/gen/mysticeti/v1/mysticeti_quorate.ts"
 import { mysticeti } from "../../../examples/mysticeti/mysticeti.ts"
-import { OperationSchema } from "../../../gen/quorate/v1/application_pb.ts"
+import { Store } from "../../../gen/pbft/v1/applications_pb.ts"
 import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
 import { type SimulateOptions, simulate, toPrograms } from "../../../src/testing/internal.ts"
 import { RUNS } from "../../sim/protocols.ts"
@@ -90,18 +88,11 @@ describe("Mysticeti", () => {
   })
 
   it("splits a large commit across indexes, even if only one index is open at a time", () => {
-    const sink: StateMachine.StateMachine<object, typeof OperationSchema, typeof SumSchema> = {
-      operation: OperationSchema,
-      result: SumSchema,
-      initial: () => ({}),
-      apply: () => ({}),
-      read: () => ({})
-    }
-    const { spec, ...protocol } = mysticeti(sink)
+    const { spec, ...protocol } = mysticeti(store)
     const lanes = { ...spec.stateful!.lanes, log: { window: 1 } }
     const narrow = { ...protocol, spec: { ...spec, stateful: { ...spec.stateful, lanes } } }
     // Each block holds one of these requests, and each index holds two.
-    const large = StateMachine.encodeOperation(sink, { content: new Uint8Array(7_000) })
+    const large = StateMachine.encodeCall(Store.method.put, { value: "v".repeat(7_000) })
     const submit = Mysticeti.use((client) => client.submit(large))
     const calls = Effect.all(new Array<typeof submit>(8).fill(submit), { concurrency: 8 })
     findSeed("a commit that needs several indexes", 100, (seed) => {

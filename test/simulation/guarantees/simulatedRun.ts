@@ -57,7 +57,7 @@ export const runSimulated = (scenario: Scenario, seed: number): CheckedRun => {
     ...(cancels !== undefined && { behavior: { cancels } }),
     // A node whose handlers throw counts as faulty, so no other node may lose its disk.
     crash: throws === undefined,
-    allowHandlerThrows: throws !== undefined
+    expectedThrows: throws && /as planned/
   })
   for (const { counters } of engines.map(({ status }) => status)) {
     for (const [reason, count] of Object.entries(counters)) {

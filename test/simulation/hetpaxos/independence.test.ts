@@ -2,11 +2,11 @@
 
 import { readFileSync } from "node:fs"
 import { Effect } from "effect"
-import type { GroupConfig, QuorumRule } from "quorate"
+import { type GroupConfig, type QuorumRule, StateMachine } from "quorate"
 import { describe, expect, it } from "vitest"
-import { makeClient } from "../../../apps/hetpaxos/client.ts"
 import { log as application } from "../../../apps/hetpaxos/log.ts"
-import { hetpaxos } from "../../../apps/hetpaxos/protocol.ts"
+import { HetPaxos, hetpaxos } from "../../../apps/hetpaxos/protocol.ts"
+import { Log } from "../../../gen/hetpaxos/v1/log_pb.ts"
 import { wrapHandlers } from "../../../src/server/engine/handlers/wrapHandlers.ts"
 import { flattenStep } from "../../../src/server/engine/types/directive.ts"
 import { simulate, toPrograms } from "../../../src/testing/internal.ts"
@@ -39,11 +39,11 @@ const OUTAGE_MS = 10_000
 /** A checkpoint is due after half of the window. */
 const WINDOW = 4
 
-const client = makeClient(application, { timeout: 2 * OUTAGE_MS })
+const client = StateMachine.client(Log, HetPaxos, { timeout: 2 * OUTAGE_MS })
 const appendAndRead = (appends: number) =>
-  client.submit({ operation: { case: "append", value: "entry" } }).pipe(
+  client.append({ text: "entry" }).pipe(
     Effect.repeat({ times: appends - 1 }),
-    Effect.flatMap(({ position }) => client.read({ operation: { case: "get", value: position } })),
+    Effect.flatMap(({ position }) => client.get({ position })),
     Effect.filterOrFail(({ text }) => text === "entry")
   )
 

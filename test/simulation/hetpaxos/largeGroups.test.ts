@@ -1,10 +1,12 @@
 /** Runs Heterogeneous Paxos in groups that have too many quorums to enumerate. */
 import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
+import { StateMachine } from "quorate"
 import { Simulation } from "quorate/testing"
-import { makeClient } from "../../../apps/hetpaxos/client.ts"
 import { log } from "../../../apps/hetpaxos/log.ts"
 import { hetpaxos } from "../../../apps/hetpaxos/protocol.ts"
+import { HetPaxos } from "../../../gen/hetpaxos/v1/hetpaxos_quorate.ts"
+import { Log } from "../../../gen/hetpaxos/v1/log_pb.ts"
 
 const threeOf = <Part>(...of: ReadonlyArray<Part>) => ({ needed: 3, of })
 const quorum = threeOf(...[0, 4, 8, 12].map((n) => threeOf(n + 1, n + 2, n + 3, n + 4)))
@@ -22,7 +24,7 @@ it.effect.each([
 ] as const)("hetpaxos appends an entry with %s", ([, group]) =>
   Effect.gen(function* () {
     const positions: Array<number> = []
-    const append = makeClient(log).submit({ operation: { case: "append", value: "a" } })
+    const append = StateMachine.client(Log, HetPaxos).append({ text: "a" })
     const clients = [Effect.map(append, ({ position }) => positions.push(position))]
     const options = { runs: 1, clients, faults: "none", byzantine: 0, mayLag: true } as const
     yield* Simulation.check(hetpaxos(log), { ...options, ...group })

@@ -4,11 +4,11 @@ import type { Result } from "quorate/gen/quorate/v1/application_pb.js"
 import { Simulation } from "quorate/testing"
 import { log } from "../../../apps/hetpaxos/log.ts"
 import { hetpaxos } from "../../../apps/hetpaxos/protocol.ts"
+import { Log } from "../../../gen/hetpaxos/v1/log_pb.ts"
 
-const submit = ["a", "b"].map((value) =>
-  StateMachine.encodeOperation(log, { operation: { case: "append", value } })
-)
-const getPosition = (result: Result): number => StateMachine.decodeResult(log, result).position
+const submit = ["a", "b"].map((text) => StateMachine.encodeCall(Log.method.append, { text }))
+const getPosition = (result: Result): number =>
+  StateMachine.decodeResult(Log.method.append, result).position
 const calls = { submit }
 const options = { runs: 2, calls, mayLag: true }
 

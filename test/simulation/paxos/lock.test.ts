@@ -20,6 +20,7 @@ import { ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { runTtlTicker } from "../../../apps/paxos/kv/ttlTicker.ts"
 import { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
 import { CommandSchema, Result_Outcome } from "../../../gen/paxos/v1/store_pb.ts"
+import { InvocationSchema } from "../../../gen/quorate/v1/application_pb.ts"
 import type { Property } from "../../../src/testing/internal.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
 
@@ -169,7 +170,8 @@ it.effect("acquireKey rounds its TTL up to whole seconds, and rejects an invalid
   const store = Paxos.mock(
     {
       submit: ({ content }) => {
-        const { operation: write } = fromBinary(CommandSchema, content).operations[0]!
+        const { request } = fromBinary(InvocationSchema, content)
+        const { operation: write } = fromBinary(CommandSchema, request).operations[0]!
         if (write.case === "putWithTtl") ttls.push(write.value.ttlSeconds)
         return new HandlerError({ code: "unavailable", detail: "down" })
       }

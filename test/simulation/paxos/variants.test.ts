@@ -11,7 +11,9 @@ import { encodeCalls } from "../../../src/testing/internal.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
 import { findFirstFailure } from "../mutations.ts"
 
-const submit = [put("k", "v"), get("k"), compareAndSet("k", "v", "w")].map(encodeCommand)
+const submit = [put("k", "v"), get("k"), compareAndSet("k", "v", "w")].map((it) =>
+  encodeCommand(it)
+)
 
 it("Paxos with leader-based voting is correct under all faults", () => {
   const { spec } = LeaderBasedStore

@@ -4,8 +4,7 @@ import { create, toBinary } from "@bufbuild/protobuf"
 import { assert, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
-import * as Stream from "effect/Stream"
-import { Quorum } from "quorate"
+import { StateMachine } from "quorate"
 import { allCompleted, Simulation } from "quorate/testing"
 import { getWindow, WINDOW } from "../../../apps/pbft/checkpoints.ts"
 import { ATTACKS } from "../../../apps/pbft/cli/attacks.ts"
@@ -13,7 +12,7 @@ import { takeBatch } from "../../../apps/pbft/ordering.ts"
 import { pbft } from "../../../apps/pbft/protocol.ts"
 import { checkGroup, MEMBERS_MAX } from "../../../apps/pbft/state.ts"
 import { store } from "../../../apps/pbft/store.ts"
-import type { StoreOperation } from "../../../gen/pbft/v1/applications_pb.ts"
+import { Ledger } from "../../../gen/pbft/v1/applications_pb.ts"
 import {
   NewViewMessageSchema,
   ProposalSchema,
@@ -40,7 +39,6 @@ import {
   put,
   runScenario,
   startAfter,
-  withSmallWindow,
   writer
 } from "./byzantine.ts"
 
@@ -62,16 +60,12 @@ it.effect("PBFT serves no stale reads, even if the Byzantine node withholds comm
 it.effect.each(Object.keys(ATTACKS))(
   "a PBFT node that runs the %s attack handles every method without crashing",
   (name) => {
-    const options = { timeout: 500 }
     const client = Effect.gen(function* () {
       const pbft = yield* Pbft
       // A long value is returned in full by one replica, and as a digest by the others.
       for (let slot = 1; slot <= 4; slot++) yield* put("x", `${slot}`.repeat(1_000))
       yield* get("x")
-      const { slot } = yield* pbft.getSnapshot({}, { policy: Quorum.first(), to: [2] })
-      yield* Effect.ignore(pbft.getSnapshot({}, { policy: Quorum.first(), ...options, to: [1] }))
-      yield* Effect.ignore(Effect.timeout(Stream.runDrain(pbft.download(1, { slot })), 500))
-      const status = yield* Effect.option(pbft.status(1, {}, options))
+      const status = yield* Effect.option(pbft.status(1, {}, { timeout: 500 }))
       assert.strictEqual(Option.isSome(status), name !== "silent")
     })
     return expectTolerated({ attack: ATTACKS[name]!, clients: [client] })
@@ -99,9 +93,7 @@ it.effect("PBFT nodes accept each other's batches although their clocks are off 
 
 it.effect("an operation that is too large for any PBFT batch blocks no other operation", () => {
   const value = "v".repeat(bodyBytesMax - 397)
-  const tooLong = Effect.ignore(
-    map.submit({ operation: { case: "put", value: { key: "x", value } } })
-  )
+  const tooLong = Effect.ignore(map.put({ key: "x", value }))
   return expectTolerated({ node: 4, clients: [Effect.andThen(tooLong, put("x", "a"))] })
 })
 
@@ -158,22 +150,13 @@ it.effect("PBFT admits new clients while one node floods the session tables", ()
 })
 
 it("a PBFT primary cannot order an invalid operation, even if all nodes know the call", () => {
-  const isWrong = ({ operation }: StoreOperation): boolean =>
-    operation.case === "put" && operation.value.key === "wrong"
-  // `apply` assumes that `validate` has passed, as it does in the Paxos key-value store.
-  const strict: typeof store = {
-    ...store,
-    validate: (operation) => (isWrong(operation) ? "there is no such key" : undefined),
-    apply: (state, operation, about) => {
-      assert.isFalse(isWrong(operation))
-      return store.apply(state, operation, about)
-    }
-  }
   const client = new ColludingClient()
+  // The store has no such method, so a node that executed this call would halt.
+  const { content } = StateMachine.encodeCall(Ledger.method.open, { name: "ann" })
+  const invalid = client.submit(client.session(0), 1, content)
   // The valid request may be executed, so it must not write the key that the clients check.
-  const requests = ["wrong", "y"].map((key, at) => client.put(client.session(at), 1, key, "a"))
-  const protocol = withSmallWindow(pbft(strict))
-  assert.isUndefined(runScenario({ protocol, faultyProtocol: proposeFirst(...requests) }).reason)
+  const valid = client.put(client.session(1), 1, "y", "a")
+  assert.isUndefined(runScenario({ faultyProtocol: proposeFirst(invalid, valid) }).reason)
 })
 
 it.effect("PBFT replaces a primary that orders only one call at a time", () =>

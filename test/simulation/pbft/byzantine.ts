@@ -14,9 +14,9 @@ import {
   operation,
   Simulation
 } from "quorate/testing"
-import { makeClient } from "../../../apps/pbft/client.ts"
 import { pbft } from "../../../apps/pbft/protocol.ts"
 import { store } from "../../../apps/pbft/store.ts"
+import { Store } from "../../../gen/pbft/v1/applications_pb.ts"
 import { ViewChangeMessageSchema } from "../../../gen/pbft/v1/pbft_pb.ts"
 import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
 import { LIMITS, type Limits } from "../../../src/base/limits.ts"
@@ -44,18 +44,14 @@ export const withSmallWindow = (protocol: ReturnType<typeof pbft>) => ({
 })
 export const replicated = withSmallWindow(pbft(store))
 
-export const map = makeClient(store)
+export const map = StateMachine.client(Store, Pbft)
 export const put = (key: string, value: string) =>
-  operation(
-    "put",
-    { key, value },
-    map.submit({ operation: { case: "put", value: { key, value } } })
-  )
+  operation("put", { key, value }, map.put({ key, value }))
 export const get = (key: string) =>
   operation(
     "get",
     { key },
-    Effect.map(map.read({ operation: { case: "get", value: key } }), ({ value = null }) => value)
+    Effect.map(map.get({ key }), ({ value = null }) => value)
   )
 
 /** Fails the run unless node 3 is in the expected view. */
@@ -167,8 +163,8 @@ export class ColludingClient {
   }
 
   put(session: LaneKey, index: number, key: string, value: string) {
-    const operation = { case: "put", value: { key, value } } as const
-    return this.submit(session, index, StateMachine.encodeOperation(store, { operation }).content)
+    const { content } = StateMachine.encodeCall(Store.method.put, { key, value })
+    return this.submit(session, index, content)
   }
 
   sign(request: Request): Request {

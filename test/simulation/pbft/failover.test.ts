@@ -1,8 +1,8 @@
 /** The time that PBFT needs to recover does not depend on earlier view changes. */
 import * as Effect from "effect/Effect"
+import { StateMachine } from "quorate"
 import { describe, expect, it } from "vitest"
-import { makeClient } from "../../../apps/pbft/client.ts"
-import { store } from "../../../apps/pbft/store.ts"
+import { Store } from "../../../gen/pbft/v1/applications_pb.ts"
 import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
 import type { SimNetwork } from "../../../src/testing/simulator/network/simNetwork.ts"
 import { TIMELY_MS } from "../../../src/testing/simulator/run/epilogue.ts"
@@ -25,8 +25,9 @@ const slowStart = overrideHandlers({
   onTurnEnd: ({ state, wait }, correct) => (state.view < LAST_VIEW ? wait : correct())
 })
 
-const firstCall = makeClient(store, { timeout: 30_000 }).submit({
-  operation: { case: "put", value: { key: "first", value: "a" } }
+const firstCall = StateMachine.client(Store, Pbft, { timeout: 30_000 }).put({
+  key: "first",
+  value: "a"
 })
 
 /** Runs `scenario` as soon as the group has recovered from a series of view changes. */

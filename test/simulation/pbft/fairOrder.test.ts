@@ -4,6 +4,7 @@ import { expect, it } from "vitest"
 import { pbft } from "../../../apps/pbft/protocol.ts"
 import type { State } from "../../../apps/pbft/state.ts"
 import { store } from "../../../apps/pbft/store.ts"
+import { Store } from "../../../gen/pbft/v1/applications_pb.ts"
 import { makeRequest, makeSession } from "../../support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
@@ -20,7 +21,7 @@ const start = () => {
   const indexes = new Map<number, number>()
   const sendToBackups = (client: number, bytes: number): void => {
     const value = { key: "k", value: "v".repeat(bytes) }
-    const put = StateMachine.encodeOperation(store, { operation: { case: "put", value } })
+    const put = StateMachine.encodeCall(Store.method.put, value)
     const index = (indexes.get(client) ?? 0) + 1
     indexes.set(client, index)
     const fields = { index, body: input.encode(put), proof, session: makeSession(client) }

@@ -5,6 +5,7 @@ import { StateMachine } from "quorate"
 import { expect, it } from "vitest"
 import { pbft } from "../../../apps/pbft/protocol.ts"
 import { store } from "../../../apps/pbft/store.ts"
+import { Store } from "../../../gen/pbft/v1/applications_pb.ts"
 import { OperationSchema } from "../../../gen/quorate/v1/application_pb.ts"
 import { concatBytes } from "../../../src/base/bytes.ts"
 import { LIMITS, REPLY_CACHE_LIMITS } from "../../../src/base/limits.ts"
@@ -29,10 +30,8 @@ import {
 const ENDPOINT = 100_900
 const [PRIMARY, BACKUPS, ALL] = [[1], [2, 3, 4], [1, 2, 3, 4]]
 const { encode } = getCodec(OperationSchema)
-const encodePut = (value: string) => {
-  const operation = { case: "put", value: { key: "hostile", value } } as const
-  return encode(StateMachine.encodeOperation(store, { operation }))
-}
+const encodePut = (value: string) =>
+  encode(StateMachine.encodeCall(Store.method.put, { key: "hostile", value }))
 const VALID = encodePut("v")
 const INVALID = encode({ content: Uint8Array.of(0xff) })
 const limits = { sessionsMax: 16 }

@@ -5,11 +5,13 @@
 import { fromBinary } from "@bufbuild/protobuf"
 import { expect, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
+import { StateMachine } from "quorate"
 import { ATTACKS } from "../../../apps/pbft/cli/attacks.ts"
-import { makeClient } from "../../../apps/pbft/client.ts"
 import { ledger } from "../../../apps/pbft/ledger.ts"
 import { pbft } from "../../../apps/pbft/protocol.ts"
+import { Ledger } from "../../../gen/pbft/v1/applications_pb.ts"
 import { BatchSchema } from "../../../gen/pbft/v1/pbft_pb.ts"
+import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
 import type { ReplicaDecorator } from "../../../src/testing/internal.ts"
 import { ignoresRetransmits, reexecutesCalls, replyBeforeDurable, wrapStep } from "../mutations.ts"
 import {
@@ -58,7 +60,7 @@ const nothingTakenBack: ReplicaDecorator["engine"] = (engine) => {
     const { rollback } = machine
     Object.assign(machine, {
       rollback(this: any, index: number) {
-        for (const { undos } of this.tentative) undos.length = 0
+        for (const { journal } of this.tentative) journal.undo = () => {}
         rollback.call(this, index)
       }
     })
@@ -93,9 +95,7 @@ const MUTANTS: { readonly [name: string]: Mutant } = {
     mutant: { engine: nothingTakenBack },
     attack: onlyToNode3,
     protocol: withSmallWindow(pbft(ledger)),
-    clients: ["ann", "bob"].map((value) =>
-      makeClient(ledger).submit({ operation: { case: "open", value } })
-    )
+    clients: ["ann", "bob"].map((name) => StateMachine.client(Ledger, Pbft).open({ name }))
   },
   "messages that are not retransmitted after a link failure": {
     expectedFailure: /P5|never completed/,

@@ -1,20 +1,22 @@
 /** Checks that applications see the correct time even if the primary forges batch timestamps. */
 import { assert, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
+import { StateMachine } from "quorate"
 import { Simulation } from "quorate/testing"
-import { makeClient } from "../../../apps/pbft/client.ts"
 import { ledger } from "../../../apps/pbft/ledger.ts"
 import { pbft } from "../../../apps/pbft/protocol.ts"
+import { Ledger } from "../../../gen/pbft/v1/applications_pb.ts"
+import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
 import { START_MS } from "../../../src/testing/simulator/network/world.ts"
 import { mutateProposals, overrideHandlers, withSmallWindow } from "./byzantine.ts"
 
 const HOUR_MS = 3_600_000
-const bank = makeClient(ledger)
+const bank = StateMachine.client(Ledger, Pbft)
 
 const saver = (name: string) =>
   Effect.gen(function* () {
-    yield* bank.submit({ operation: { case: "open", value: name } })
-    const { changedMs } = yield* bank.submit({ operation: { case: "balance", value: name } })
+    yield* bank.open({ name })
+    const { changedMs } = yield* bank.getBalance({ name })
     assert.isBelow(Math.abs(changedMs - START_MS), HOUR_MS / 2)
   })
 

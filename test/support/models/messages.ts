@@ -255,7 +255,19 @@ export const arbEntry: fc.Arbitrary<WalEntry> = fc.oneof(
     protocol: arbUint32,
     index: arbCounter(1)
   }),
-  fc.record({ kind: fc.constant("recovered" as const), name: fc.string() })
+  fc.record({
+    kind: fc.constant("executed" as const),
+    protocol: arbUint32,
+    after: arbCounter(0),
+    index: arbCounter(1),
+    failures: fc.array(fc.record({ position: fc.nat(1_000), content: body }), { maxLength: 3 })
+  }),
+  fc.record({
+    kind: fc.constant("recovered" as const),
+    name: fc.string(),
+    timeMs: arbCounter(0),
+    service: fc.string()
+  })
 )
 
 /** Converts a message to the generated protobuf type. */

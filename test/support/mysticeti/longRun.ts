@@ -5,8 +5,7 @@
  * harness connects the production replica nodes and WALs directly, and itself retains nothing.
  */
 
-import { StateMachine } from "quorate"
-import { counter } from "../../../examples/mysticeti/counter.ts"
+import { counter, toAddition } from "../../../examples/mysticeti/counter.ts"
 import { mysticeti } from "../../../examples/mysticeti/mysticeti.ts"
 import { assert } from "../../../src/base/assert.ts"
 import { LIMITS, type Limits } from "../../../src/base/limits.ts"
@@ -155,7 +154,7 @@ class LongRun {
       ackedBelow: index,
       method: getMethodId(fullName),
       deadlineMs: 0,
-      body: input.encode(StateMachine.encodeOperation(counter, { amount: 1 }))
+      body: input.encode(toAddition(1))
     })
   }
 

@@ -41,9 +41,9 @@ class Authority {
   private readonly keys = newKeys()
   private issued = 0
 
-  constructor(issuer?: Authority) {
+  constructor() {
     process.once("exit", () => rmSync(this.folder, { recursive: true, force: true }))
-    this.pem = (issuer ?? this).certify(this.name, this.keys.publicKey, 2, [
+    this.pem = this.certify(this.name, this.keys.publicKey, 2, [
       { name: "basicConstraints", cA: true, critical: true }
     ])
     writeFileSync(this.file, this.pem)
@@ -88,8 +88,7 @@ class Authority {
   }
 }
 
-/** Creates a root CA, or an intermediate CA of `issuer`. */
-export const makeAuthority = (issuer?: Authority): Authority => new Authority(issuer)
+export const makeAuthority = (): Authority => new Authority()
 
 let known: { readonly authority: Authority; readonly certificate: Certificate } | undefined
 /** Returns a CA and a certificate for 127.0.0.1, which are generated once per process. */

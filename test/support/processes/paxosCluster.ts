@@ -6,9 +6,8 @@ import { NodeGroup } from "quorate/platform-node"
 import { submit } from "../../../apps/paxos/kv/client.ts"
 import { compareAndSet, del, get, put } from "../../../apps/paxos/kv/commands.ts"
 import { encodeCommand } from "../../../apps/paxos/kv/replicatedStore.ts"
-import { store } from "../../../apps/paxos/kv/store.ts"
 import { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
-import { type Result, Result_Outcome } from "../../../gen/paxos/v1/store_pb.ts"
+import { type Result, Result_Outcome, Store } from "../../../gen/paxos/v1/store_pb.ts"
 import { KV, type NodeCommand, ProcessGroup, type ProcessGroupOptions } from "./processGroup.ts"
 
 /** The call deadline, which outlasts any outage in these tests. */
@@ -39,7 +38,9 @@ export class PaxosCluster extends ProcessGroup {
           paxos.submit(request, { policy: Quorum.all(), timeout: CALL_MS_MAX })
         )
         const votes = await runtime.runPromise(call)
-        return votes.map(({ message }) => formatResult(StateMachine.decodeResult(store, message)))
+        return votes.map(({ message }) =>
+          formatResult(StateMachine.decodeResult(Store.method.execute, message))
+        )
       }
     }
   }

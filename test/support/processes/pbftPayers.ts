@@ -1,12 +1,12 @@
 /** Clients of the apps/pbft ledger that detect lost and duplicated payments. */
-import { makeClient } from "../../../apps/pbft/client.ts"
-import { ledger, OPENING_TOKENS, TOKENS } from "../../../apps/pbft/ledger.ts"
-import { LedgerResult_Outcome } from "../../../gen/pbft/v1/applications_pb.ts"
+import { StateMachine } from "quorate"
+import { OPENING_TOKENS, TOKENS } from "../../../apps/pbft/ledger.ts"
+import { type Balance, Ledger } from "../../../gen/pbft/v1/applications_pb.ts"
+import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
 import { LONG_TIMEOUT } from "../eventually.ts"
 import type { Client, PbftCluster } from "./pbftCluster.ts"
 
-const bank = makeClient(ledger, LONG_TIMEOUT)
-type Operation = NonNullable<Parameters<typeof bank.submit>[0]["operation"]>
+const bank = StateMachine.client(Ledger, Pbft, LONG_TIMEOUT)
 
 interface Account {
   readonly name: string
@@ -27,7 +27,7 @@ class Payer {
 
   async open(): Promise<void> {
     for (const { name, tokens } of [this.from, this.to])
-      await this.expect(tokens, { case: "open", value: name })
+      expectTokens(`new account ${name}`, await this.client(bank.open({ name })), tokens)
   }
 
   /** Transfers one token. Checking the returned balance also verifies all earlier payments. */
@@ -36,22 +36,19 @@ class Payer {
     const [from, to] = [this.from, this.to]
     from.tokens--
     to.tokens++
-    const value = { from: from.name, to: to.name, tokens: 1 }
-    await this.expect(from.tokens, { case: "transfer", value })
+    const balance = await this.client(bank.transfer({ from: from.name, to: to.name, tokens: 1 }))
+    expectTokens(`payer ${from.name}`, balance, from.tokens)
   }
 
   async check(): Promise<void> {
     for (const { name, tokens } of [this.from, this.to])
-      await this.expect(tokens, { case: "balance", value: name })
-    await this.expect(TOKENS, { case: "total", value: {} })
+      expectTokens(`account ${name}`, await this.client(bank.getBalance({ name })), tokens)
+    expectTokens("the ledger", await this.client(bank.getTotal({})), TOKENS)
   }
+}
 
-  private async expect(expected: number, operation: Operation): Promise<void> {
-    const { outcome, tokens } = await this.client(bank.submit({ operation }))
-    if (outcome === LedgerResult_Outcome.OK && tokens === expected) return
-    const what = JSON.stringify(operation)
-    throw new Error(`${what} gave outcome ${outcome}, ${tokens} tokens; expected ${expected}`)
-  }
+const expectTokens = (holder: string, { tokens }: Balance, expected: number): void => {
+  if (tokens !== expected) throw new Error(`${holder} has ${tokens} tokens; expected ${expected}`)
 }
 
 /** Eight clients that make payments until `stop` is called. */

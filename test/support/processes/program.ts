@@ -124,16 +124,6 @@ export const runSource = (
   options?: ProgramOptions
 ): Program => new Program(process.execPath, [...getProgramArgs(file), ...args], options)
 
-/** Like `runSource`, but the last line of standard error reports the peak memory usage in MiB. */
-export const runMeasured = (file: string, args: ReadonlyArray<string>): Program =>
-  new Program(process.execPath, ["--import", REPORT_MEMORY, ...getProgramArgs(file), ...args])
-/** Reads `VmHWM`, because on Linux a child's `maxRSS` starts at its parent's memory usage. */
-const REPORT_MEMORY = `data:text/javascript,${encodeURIComponent(
-  `import { readFileSync } from "node:fs"
-  const readPeakKib = () => /VmHWM:\\s*(\\d+)/.exec(readFileSync("/proc/self/status", "utf8"))[1]
-  process.on("exit", () => console.error(readPeakKib() / 1024))`
-)}`
-
 export const isAlive = (pid: number): boolean => {
   try {
     process.kill(pid, 0)

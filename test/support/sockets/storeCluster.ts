@@ -45,7 +45,7 @@ export const setUpStore = async (machines: number, secret = "") => {
       const { stdout } = await cluster.quorate(count, "status", "--json")
       expect(JSON.parse(stdout).nodes).toMatchObject(Array(count).fill({ state: "ready" }))
     }, STATUS_INTERVAL_MS)
-  return { ...cluster, connect, recover, getState, waitForMembers }
+  return { ...cluster, connectLayer: cluster.connect, connect, recover, getState, waitForMembers }
 }
 
 /** Writes distinct keys concurrently until `stop`, which rejects if any write has failed. */

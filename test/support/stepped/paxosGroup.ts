@@ -95,7 +95,7 @@ export class PaxosGroup extends SteppedGroup {
   /** Returns whether the node serves a leased read immediately, without contacting its peers. */
   answersAlone(id: number): boolean {
     const read = spec.methods.find(({ name }) => name === "read")!
-    const body = read.input.encode({ ...encodeCommand(get("k")), leased: true })
+    const body = read.input.encode({ ...encodeCommand(get("k"), "query"), leased: true })
     const index = ++this.calls
     const call = {
       ...put(index),

@@ -2,62 +2,58 @@
  * Finding 3: anonymous clients can spend each other's tokens. Finding 6: an attacker replays a
  * client's signed request before the original arrives, and receives the reply.
  */
+import type { MessageInitShape } from "@bufbuild/protobuf"
 import { StateMachine } from "quorate"
-import { makeClient } from "../../../apps/pbft/client.ts"
 import { ledger } from "../../../apps/pbft/ledger.ts"
 import { pbft } from "../../../apps/pbft/protocol.ts"
-import { type LedgerResult, LedgerResult_Outcome } from "../../../gen/pbft/v1/applications_pb.ts"
+import { type Balance, Ledger } from "../../../gen/pbft/v1/applications_pb.ts"
 import { Pbft as PbftService } from "../../../gen/pbft/v1/pbft_pb.ts"
 import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
 import { AttackedGroup, LONG_TIMEOUT, printAndExit } from "./attackedGroup.ts"
 import { delayTransport, holdMessages, thief, victim } from "./eavesdropper.ts"
 
-const bank = makeClient(ledger, LONG_TIMEOUT)
-type Operation = NonNullable<Parameters<typeof bank.submit>[0]["operation"]>
-const open = (value: string): Operation => ({ case: "open", value })
-const transfer = (from: string, to: string, tokens: number): Operation => {
-  return { case: "transfer", value: { from, to, tokens } }
-}
-const balance = (value: string): Operation => ({ case: "balance", value })
+const bank = StateMachine.client(Ledger, Pbft, LONG_TIMEOUT)
 
-const formatResult = (result: LedgerResult | string): string => {
-  if (typeof result === "string") return result
-  return result.outcome === LedgerResult_Outcome.OK ? `${result.tokens} tokens` : "refused"
-}
+const formatResult = (result: Balance | string): string =>
+  typeof result === "string" ? result : `${result.tokens} tokens`
 
 const group = await AttackedGroup.make(pbft(ledger), "byzantine")
 await group.startAll()
 
-/** Submits an operation from a client that has no key, like curl. */
-const submitAsStranger = (operation: Operation): Promise<string> =>
+const { open, transfer } = Ledger.method
+/** Submits a call from a client that has no key, like curl. */
+const submitAsStranger = <Method extends typeof open | typeof transfer>(
+  method: Method,
+  request: MessageInitShape<Method["input"]>
+): Promise<string> =>
   group
     .stranger(PbftService, 2)
-    .submit(StateMachine.encodeOperation(ledger, { operation }), LONG_TIMEOUT)
-    .then((result) => formatResult(StateMachine.decodeResult(ledger, result)))
+    .submit(StateMachine.encodeCall(method, request), LONG_TIMEOUT)
+    .then((result) => formatResult(StateMachine.decodeResult(method, result)))
     .catch(({ message }: Error) => message)
 const strangers = {
-  ann: await submitAsStranger(open("ann")),
-  bob: await submitAsStranger(open("bob")),
-  "ann pays bob": await submitAsStranger(transfer("ann", "bob", 90))
+  ann: await submitAsStranger(open, { name: "ann" }),
+  bob: await submitAsStranger(open, { name: "bob" }),
+  "ann pays bob": await submitAsStranger(transfer, { from: "ann", to: "bob", tokens: 90 })
 }
 
-const pays = (): Operation => transfer("victim", "shop", 30)
+const pays = bank.transfer({ from: "victim", to: "shop", tokens: 30 })
 const opens = group.client(Pbft.layer, victim)
-await Promise.all(["victim", "shop"].map((name) => opens(bank.submit({ operation: open(name) }))))
+await Promise.all(["victim", "shop"].map((name) => opens(bank.open({ name }))))
 
 const addresses = group.config.nodes.map(({ address }) => address)
 const calls = group.client(Pbft.layer, victim, delayTransport(addresses))
 // Establish the victim's links without opening a session with the group.
 await calls(Pbft.use((pbft) => pbft.status(1, {}, LONG_TIMEOUT)))
 const { called, release } = holdMessages()
-const first = calls(bank.submit({ operation: pays() }))
+const first = calls(pays)
 await called
 const steals = group.client(Pbft.layer, thief)
-const repeated = { thief: formatResult(await steals(bank.submit({ operation: pays() }))) }
+const repeated = { thief: formatResult(await steals(pays)) }
 release()
 Object.assign(repeated, {
   victim: formatResult(await first),
-  balance: formatResult(await opens(bank.submit({ operation: balance("victim") })))
+  balance: formatResult(await opens(bank.getBalance({ name: "victim" })))
 })
 
 printAndExit({ strangers, repeated })

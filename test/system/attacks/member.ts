@@ -3,16 +3,17 @@
  * request as if it were relaying the call, in order to receive the reply. The attacker is node 1,
  * the first primary.
  */
-import { makeClient } from "../../../apps/pbft/client.ts"
+import { StateMachine } from "quorate"
 import { ledger } from "../../../apps/pbft/ledger.ts"
 import { pbft } from "../../../apps/pbft/protocol.ts"
+import { Ledger } from "../../../gen/pbft/v1/applications_pb.ts"
 import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
 import { LinkPool } from "../../../src/link/linkPool.ts"
 import { AttackedGroup, LONG_TIMEOUT, printAndExit } from "./attackedGroup.ts"
 import { holdMessages, thief, victim } from "./eavesdropper.ts"
 
-const bank = makeClient(ledger, LONG_TIMEOUT)
-const opens = bank.submit({ operation: { case: "open", value: "victim" } })
+const bank = StateMachine.client(Ledger, Pbft, LONG_TIMEOUT)
+const opens = bank.open({ name: "victim" })
 
 /** Every client in this attack claims the victim's key in its hello. */
 const clientKey = Buffer.from(victim.publicKey, "hex")

@@ -2,9 +2,8 @@
 import { StateMachine } from "quorate"
 import type { CommandInit } from "../../../apps/paxos/kv/commands.ts"
 import { encodeCommand } from "../../../apps/paxos/kv/replicatedStore.ts"
-import { store } from "../../../apps/paxos/kv/store.ts"
 import { Paxos } from "../../../gen/paxos/v1/paxos_pb.ts"
-import { type Result, Result_Outcome } from "../../../gen/paxos/v1/store_pb.ts"
+import { type Result, Result_Outcome, Store } from "../../../gen/paxos/v1/store_pb.ts"
 import { type AttackedGroup, LONG_TIMEOUT } from "./attackedGroup.ts"
 
 /** Returns the value that a command read, "done" if there is none, or the error message. */
@@ -23,5 +22,5 @@ export const submitAnonymously = (
   group
     .stranger(Paxos, id)
     .submit(encodeCommand(command), LONG_TIMEOUT)
-    .then((result) => formatResult(StateMachine.decodeResult(store, result)))
+    .then((result) => formatResult(StateMachine.decodeResult(Store.method.execute, result)))
     .catch(({ message }: Error) => message)

@@ -41,8 +41,9 @@ it.live("the ledger page trusts neither a Byzantine node nor the bridge", () =>
       await expectNewestRow("Transfer 10 tokens", "90 tokens", "1090 tokens")
       await expectTexts("#balance", ["90 tokens"])
       await page.click("#steal")
-      await expectNewestRow("Steal 10 tokens", "Not the owner", "Not the owner (1000)")
-      await expectTexts(".result", ["Not the owner", "90 tokens", "100 tokens", "100 tokens"])
+      const denial = "account belongs to another client"
+      await expectNewestRow("Steal 10 tokens", denial, "1000 tokens")
+      await expectTexts(".result", [denial, "90 tokens", "100 tokens", "100 tokens"])
       await expectTexts(".byzantine strong", [`Node ${BYZANTINE_NODE}`])
 
       // If the page accepted these links, the Byzantine node could supply all four replies.

@@ -20,18 +20,11 @@ const POLL_MS = 1_000
 const NODE_LABEL = "app.kubernetes.io/component=node"
 const NODES = `--selector ${NODE_LABEL}`
 const WAIT = "--wait --wait-for-jobs"
-const MODEL: Model<{ readonly store: Record<string, string>; readonly bookings: number }> = {
-  initial: { store: {}, bookings: 0 },
+const MODEL: Model<Record<string, string>> = {
+  initial: {},
   operations: {
-    write: (state, entry) => ({
-      state: { ...state, store: { ...state.store, ...entry } },
-      output: ""
-    }),
-    read: (state, key) => ({ state, output: state.store[key] ?? "" }),
-    book: ({ store, bookings }) => ({
-      state: { store, bookings: bookings + 1 },
-      output: bookings + 1
-    })
+    write: (state, entry) => ({ state: { ...state, ...entry }, output: "" }),
+    read: (state, key) => ({ state, output: state[key] ?? "" })
   },
   isRead: ({ name }) => name === "read",
   // Every write that times out doubles the search, unless it belongs to another partition.
@@ -45,10 +38,9 @@ afterAll(() => kubernetes.stop())
 /** Creates a project as `npm create quorate` does, and builds its Dockerfile. */
 const buildProject = async (template: string): Promise<void> => {
   const archives = await getArchives()
-  const library = template === "service" ? "quorate-replicated" : "quorate"
   const find = (name: string) => archives.find((path) => new RegExp(`/${name}-\\d`).test(path))!
-  const [create, own] = [find("create-quorate"), find(library)]
-  const installed = `${template}/node_modules/${library}`
+  const [create, own] = [find("create-quorate"), find("quorate")]
+  const installed = `${template}/node_modules/quorate`
   await kubernetes.shell(
     `tar -xf ${create}
     node package/main.js ${template} ${template} --no-install --archives ${dirname(create)}
@@ -69,7 +61,7 @@ beforeAll(async () => {
   writeFileSync(join(context, "Dockerfile"), "FROM node:24-slim\nCOPY load.mjs /\n")
   images["load"] = await kubernetes.buildImage("load", context)
 })
-for (const template of ["service", "protocol"]) beforeAll(() => buildProject(template))
+beforeAll(() => buildProject("protocol"))
 beforeAll(() => kubernetes.loadImages())
 
 const runIn = (namespace: string, command: string, cwd?: string) => {
@@ -149,11 +141,11 @@ it.concurrent("rendered manifests can be synced repeatedly, as Argo CD does", as
   await kubernetes.run("kubectl delete namespace rendered --wait=false")
 })
 
-it.concurrent("the documented commands back up a release, and recover it", async () => {
+it.concurrent("the documented commands back up, recover and restore a release", async () => {
   const run = await enterNamespace("disaster")
   const page = readFileSync(`${ROOT}docs/operations/kubernetes.md`, "utf8")
   const blocks = Array.from(page.matchAll(/```sh\n(.*?)```/gs), ([, block]) => block!)
-  const [backup, stop, recover, replace, start] = blocks.slice(-5)
+  const [backup, stop, recover, replace, start, restore, distribute] = blocks.slice(-7)
   const retry = (command: string) => eventually(() => run(command).then(() => true), POLL_MS)
   await run(`helm install q deploy/chart --set image=${images["apps"]},replicas=2 ${WAIT}
     kubectl exec q-1 -- quorate-kv put greeting hello`)
@@ -162,24 +154,32 @@ it.concurrent("the documented commands back up a release, and recover it", async
   await expect(run(invalid)).rejects.toThrow("pre-upgrade")
   expect(await run("kubectl exec q-1 -- quorate status")).toMatch(/epoch 1\n/)
   await run(`kubectl delete pvc data-q-2 --wait=false\n${stop}`)
-  // Wait for the new pod. If the old one died during `recover`, its files would block a retry.
+  // If an old pod died during `recover`, its files would block a retry.
   const state = "{.spec.containers[0].command[0]} {.status.phase}"
-  await retry(`kubectl get pod q-1 --output 'jsonpath=${state}' | grep 'sleep Running'`)
+  const waitForMaintenance = (pod: string) =>
+    retry(`kubectl get pod ${pod} --output 'jsonpath=${state}' | grep 'sleep Running'`)
+  await waitForMaintenance("q-1")
   await retry(recover!)
   await run(`${replace}\n${start}`)
   await retry("kubectl exec q-2 -- quorate status | grep 'epoch 1001'")
+  expect(await run("kubectl exec q-2 -- quorate-kv get greeting")).toContain("hello")
+
+  await run(`kubectl exec q-2 -- quorate-kv put greeting lost\n${stop}`)
+  for (const pod of ["q-1", "q-2"]) await waitForMaintenance(pod)
+  await run(`${restore}\n${distribute}`, kubernetes.folder)
+  await run(start!)
+  await retry("kubectl exec q-2 -- quorate status")
   expect(await run("kubectl exec q-2 -- quorate-kv get greeting")).toContain("hello")
   await kubernetes.run("kubectl delete namespace disaster --wait=false")
 })
 
 /** A release of the chart, in a namespace of the same name. */
-const makeRelease = (name: string, image: string, size: number, values: string) => {
-  const cli = name === "seats" ? "quorate-replicated" : "quorate"
+const makeRelease = (name: string, size: number, values = "") => {
   const run = (command: string) => runIn(name, command)
   const helm = (verb: string, more = "") =>
-    run(`helm ${verb} ${name} deploy/chart ${values} --set image=${images[image]} \\
+    run(`helm ${verb} ${name} deploy/chart ${values} --set image=${images["apps"]} \\
       --set replicas=${size} ${more}`)
-  const runCli = (command: string) => run(`kubectl exec ${name}-1 -- ${cli} ${command}`)
+  const runCli = (command: string) => run(`kubectl exec ${name}-1 -- quorate ${command}`)
   const readHistory = async (): Promise<ReadonlyArray<Operation>> =>
     (await runIn(`${name}-client`, "kubectl logs load"))
       .split("\n")
@@ -236,8 +236,8 @@ type Release = ReturnType<typeof makeRelease>
 
 /** One release tolerates Byzantine faults, and the other tolerates crashes. */
 const RELEASES = [
-  makeRelease("pbft", "apps", 4, "--set 'command={pbft,serve,--app,store}'"),
-  makeRelease("seats", "service", 3, "--values packages/create-quorate/files/service/values.yaml")
+  makeRelease("pbft", 4, "--set 'command={pbft,serve,--app,store}'"),
+  makeRelease("kv", 3)
 ]
 
 const testReleases = (

@@ -1,10 +1,5 @@
 /** Tests the `quorate-kv` CLI against replica processes, some of which are killed. */
-import { once } from "node:events"
-import { readFileSync, writeFileSync } from "node:fs"
-import { createServer } from "node:net"
-import { join } from "node:path"
-import { assert, it, onTestFinished } from "vitest"
-import * as Backup from "../../../src/platform-node/Backup.ts"
+import { assert, it } from "vitest"
 import { PaxosCluster } from "../../support/processes/paxosCluster.ts"
 import { KV } from "../../support/processes/processGroup.ts"
 import { isAlive, type Program, runSource } from "../../support/processes/program.ts"
@@ -49,65 +44,6 @@ it("quorate-kv reports each command's outcome in its output and exit code", asyn
   assert.strictEqual(incomplete, 1)
   assert.match(status, /^node 1 \S+: .*; revision 3, 3 keys, 103 bytes; version \d+\.\d+\.\d+$/m)
   assert.match(status, /^node 3 \(\S+\): unknown \(unreachable/m)
-
-  // Without a quorum, the remaining node may be stale.
-  const file = join(cluster.folder, "backup")
-  writeFileSync(file, "the previous backup")
-  await cluster.kill(2)
-  assert.notStrictEqual((await run("backup", file))[0], 0)
-  assert.strictEqual(readFileSync(file, "utf8"), "the previous backup")
-})
-
-it("quorate-kv restores a backup taken under load and rejects a corrupt backup", async () => {
-  const from = await startCluster()
-  const client = from.cluster.client()
-  const value = "v".repeat(100_000)
-  for (let i = 0; i < 12; i++) await client.execute(`put k${i} ${value}`)
-  const file = join(from.cluster.folder, "backup")
-  const writing = (async () => {
-    for (let i = 0; i < 50; i++) await client.execute(`put changing${i % 5} ${i}`)
-  })()
-  const [code, output] = await from.run("backup", file)
-  assert.match(output, /^backed up 1\d items at revision \d+@\w+\n$/)
-  assert.strictEqual(code, 0)
-  await writing
-  const piped = await from.run("backup", "-")
-  assert.include(piped[1], readFileSync(file, "utf8").split("\n")[7]!)
-
-  const into = await startCluster()
-  const [, count] = /^backed up (\d+)/.exec(output)!
-  // Simulate an earlier restore that was interrupted after writing one item.
-  await into.run("put", "k3", value)
-  assert.deepEqual(await into.run("restore", file), [0, `restored ${count} items\n`])
-  assert.deepEqual(await into.run("get", "k7"), [0, `${value}\n`])
-  assert.deepEqual(await into.run("restore", file), [0, `restored ${count} items\n`])
-  // Revisions serve as fencing tokens, so they must exceed those issued after the backup.
-  const revision = async (cluster: typeof from) =>
-    Number(JSON.parse((await cluster.run("get", "k7", "--json"))[1]).revision)
-  await from.run("put", "k7", "later")
-  assert.isAbove(await revision(into), await revision(from))
-  await into.run("put", "k7", "another value")
-  const other =
-    "failed to restore: the store contains items that are not in the backup; use an empty store\n"
-  assert.deepEqual(await into.run("restore", file), [1, other])
-  writeFileSync(file, readFileSync(file, "utf8").replace("key", "Key"))
-  const damaged = await into.run("restore", file)
-  assert.deepEqual(damaged, [
-    1,
-    `${file}: the file is corrupt or is not a backup; use a different backup\n`
-  ])
-  Backup.writeFile(file, ['{"format":2}\n'])
-  assert.include((await into.run("restore", file))[1], "unsupported backup format version 2")
-})
-
-it("quorate-kv backup fails if SIGTERM interrupts it", async () => {
-  const { addresses, groupFile } = await PaxosCluster.make()
-  const unresponsive = createServer((socket) => socket.on("error", () => {}).resume())
-  unresponsive.listen(Number(addresses[0]!.split(":").at(-1)), "127.0.0.1")
-  onTestFinished(() => void unresponsive.close())
-  const backup = runSource(KV, ["backup", "-", "--group", groupFile])
-  await once(unresponsive, "connection")
-  assert.include(await backup.stop("SIGTERM"), { code: 143, stdout: "" })
 })
 
 it("quorate-kv watch prints each change exactly once while each replica is killed", async () => {

@@ -110,7 +110,8 @@ it("the demo reports lines that fail, continues, and exits with code 1", async (
       'error: unknown command "frob": expected one of ' +
         "get, put, del, cas, txn, range, status, trace (line 6)",
       'error: Unexpected positional argument: "b"; try --help (line 7)',
-      "error: [invalid_argument]",
+      "error: [invalid_argument] command is too large: " +
+        "786433 bytes of keys and values (limit: 524288) (line 8)",
       "error: [resource_exhausted]",
       "ok",
       "ok",

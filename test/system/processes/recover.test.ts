@@ -1,12 +1,9 @@
-/** Tests disaster recovery after permanent quorum loss, from a data directory or a backup. */
-import { readdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs"
+/** Tests disaster recovery after permanent quorum loss, from a data directory. */
+import { readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
-import { NodeGroup } from "quorate/platform-node"
 import { assert, it } from "vitest"
 import { eventually } from "../../support/eventually.ts"
 import { PaxosCluster } from "../../support/processes/paxosCluster.ts"
-import { PbftCluster } from "../../support/processes/pbftCluster.ts"
-import { Payers } from "../../support/processes/pbftPayers.ts"
 import { KV } from "../../support/processes/processGroup.ts"
 import { type ExitResult, findFreePorts, runSource } from "../../support/processes/program.ts"
 import { findExposedPaths } from "../../support/storage/filePermissions.ts"
@@ -110,60 +107,4 @@ it("quorate recover rebuilds a store from one replica, losing only writes it mis
   assert.strictEqual(more.code, 0, more.stderr)
   serve("--group", `${second}.json`, "--id", "2", "--data-dir", second)
   assert.strictEqual(await kv(`${second}.json`, "range", ""), values)
-})
-
-it("quorate recover restores a ledger from a backup taken with a Byzantine replica", async () => {
-  const cluster = await PbftCluster.make()
-  await cluster.startWithAttacker("forge")
-  const key = join(cluster.folder, "ann.pem")
-  writeFileSync(key, NodeGroup.generateKey().privateKey, { mode: 0o600 })
-  const pbft = async (...args: ReadonlyArray<string>) => {
-    const { code, stdout, stderr } = await runSource("apps/pbft/cli/main.ts", args).ended
-    assert.strictEqual(code, 0, stderr)
-    return stdout
-  }
-  const calls = (...lines: ReadonlyArray<string>) => {
-    const args = ["shell", "--group", cluster.groupFile, "--key", key]
-    const input = lines.map((line) => `${line}\n`).join("")
-    return runSource("apps/pbft/cli/main.ts", args, { input }).ended.then(({ stdout }) => stdout)
-  }
-  const payers = new Payers(cluster)
-  await payers.more(30)
-  await calls("open ann", "open bob", "transfer ann bob 30")
-  const file = join(cluster.folder, "backup")
-  assert.match(
-    await pbft("backup", "--group", cluster.groupFile, "--file", file),
-    /^backed up \d+ bytes at slot \d+\n$/
-  )
-  await payers.more(1)
-  await payers.stop()
-  await calls("transfer ann bob 70")
-  await cluster.killAll()
-
-  const restore = (id: number) =>
-    recover(
-      "--backup",
-      file,
-      "--out",
-      cluster.dataDir(id),
-      "--group",
-      cluster.groupFile,
-      `--id=${id}`
-    )
-  assert.match((await restore(1)).stderr, /is not empty/)
-  for (const id of cluster.ids) cluster.loseDisk(id)
-  assert.match((await restore(1)).stderr, /does not hold the key of node 1; create a new group/)
-  const nodes = cluster.config.nodes.map((it) => ({ ...it, key: cluster.createDataDir(it.id) }))
-  cluster.update({ nodes })
-  for (const id of cluster.ids) {
-    const made = await restore(id)
-    assert.strictEqual(made.code, 0, made.stderr)
-  }
-  renameSync(`${cluster.dataDir(1)}.json`, cluster.groupFile)
-  await cluster.startAll()
-  // The transfer after the backup is lost. The earlier balances and their owners' keys remain.
-  assert.strictEqual(
-    await calls("balance ann", "total", "transfer ann bob 10"),
-    "70 tokens\n1000000 tokens\n60 tokens\n"
-  )
 })

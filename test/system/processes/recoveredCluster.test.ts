@@ -34,13 +34,13 @@ describe.each([1, 3])("a cluster that was recovered from node %i alone", (surviv
     return { ...cluster, client }
   }
 
-  /** Checks that both sides have logged their indexes, and that the old data can be read. */
+  const expectReconnected = (cluster: StoreCluster, node: number | string) =>
+    cluster.logs(`reconnected: node ${node} .* reached index \\d+, .* recovered from index \\d+`)
+
+  /** Checks that an old member has logged both sides' indexes, and that its data can be read. */
   const expectQuarantined = async (cluster: StoreCluster, id: number, output: string) => {
     const aside = `a-${id}/${id}/quarantined-epochs`
     const path = cluster.path(aside)
-    await cluster.logs(
-      `reconnected: node ${id} .* reached index \\d+, .* recovered from index \\d+`
-    )
     expect(output).toMatch(/data quarantined: .*from index \d+\) .* was at index \d+; /)
     expect(output).toContain(`its data was moved to ${path}`)
     expect(cluster.recover(`a-${id}`, "none").stderr).toContain(`pass --data-dir ${path}`)
@@ -56,7 +56,10 @@ describe.each([1, 3])("a cluster that was recovered from node %i alone", (surviv
     const failures = await Promise.all(
       others.map((id) => cluster.start(id, 3).started.then(() => "started", String))
     )
-    for (const [i, id] of others.entries()) await expectQuarantined(cluster, id, failures[i]!)
+    for (const [i, id] of others.entries()) {
+      await expectReconnected(cluster, id)
+      await expectQuarantined(cluster, id, failures[i]!)
+    }
     // A quarantined node waits to join the cluster, like a node with an empty disk.
     await recovered.stop()
     const waiting = cluster.start(others[0]!, 3)
@@ -72,6 +75,8 @@ describe.each([1, 3])("a cluster that was recovered from node %i alone", (surviv
     for (const id of others) await eventually(async () => (await cluster.getState(id)) === "ready")
     await cluster.client.put("late")
     await cluster.start(survivor, 3, "b").started
+    // The first member to reach the survivor may tell the other one, which then has no need to.
+    await expectReconnected(cluster, `[${others.join("")}]`)
     for (const [i, id] of others.entries()) {
       const { code, stderr } = await old[i]!.ended
       expect(code, stderr).toBe(1)

@@ -13,7 +13,7 @@ import {
   writeFileSync
 } from "node:fs"
 import { tmpdir } from "node:os"
-import { join, relative } from "node:path"
+import { join } from "node:path"
 import { gzipSync } from "node:zlib"
 import { build } from "rolldown"
 import { afterAll, expect, it } from "vitest"
@@ -46,7 +46,8 @@ const project = join(newcomer.shell.cwd, "my-protocol")
 const installed = join(project, "node_modules/quorate")
 const inProject = (commands: string) => sh(commands, { ...newcomer.shell, cwd: project })
 
-it("a generated service project passes its tests and books a seat", () => newcomer.service())
+it("a generated service project passes its tests and follows its tutorial", () =>
+  newcomer.service())
 
 it("a generated protocol project passes its tests and starts its nodes", async () => {
   await newcomer.protocol()
@@ -66,20 +67,6 @@ it("a generated protocol project plots its protocol beside two baselines", async
   const [, directory] = /^Report: (.*)report.html/m.exec(await inProject(code))!
   const plot = readFileSync(join(project, directory!, "plots/01-opsPerSec-by-system.svg"), "utf8")
   for (const text of ["bracha", "pbft", "hotstuff", "crash:f"]) expect(plot).toContain(text)
-})
-
-it("a new project tests and runs the state machine replication guide's PBFT group", async () => {
-  const blocks = parseCodeBlocks(readSource("docs/guides/state-machine-replication.md").text)
-  const shown = (language: string) =>
-    blocks.flatMap((block) => (block.language === language ? [block.code] : []))
-  const [create, test, ...run] = shown("sh")
-  await sh(create!, newcomer.shell)
-  const cwd = join(newcomer.shell.cwd, "my-names")
-  for (const { file, code } of blocks)
-    if (file !== undefined) writeFileSync(join(cwd, relative("examples/names", file)), code)
-  expect(await sh(test!, { ...newcomer.shell, cwd })).toMatch(/Tests +1 passed/)
-  const printed = await newcomer.runInNamespace("my-names", run)
-  expect(printed.match(/^shop: .*/gm)?.join("\n")).toBe(shown("text")[0])
 })
 
 it.each([

@@ -1,6 +1,5 @@
 /** Tests role-based access control in the key-value store. */
 
-import { join } from "node:path"
 import { assert, it } from "vitest"
 import { keygenWith } from "../../support/cli.ts"
 import { PaxosCluster } from "../../support/processes/paxosCluster.ts"
@@ -55,10 +54,6 @@ it("quorate-kv enforces roles that operators grant and revoke at runtime", async
   for (const [i, line] of shell.stdout.trimEnd().split("\n").entries())
     assert.include(line, lines[i]![1])
   assert.include(await run("ann", "watch", "b/1"), denied('read "b/1"'))
-  assert.include(
-    await run("ann", "backup", join(cluster.folder, "backup")),
-    denied("read all keys")
-  )
   assert.match(
     await run("oleg", "get", "a/1"),
     new RegExp(`^1 permission denied: client ${oleg} may not read`)
