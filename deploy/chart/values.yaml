@@ -1,10 +1,10 @@
-# The image, with a tag. Its program must run `Cluster.layer` or a replicated service's `start`.
+# The image, with a tag. Its program must run `Cluster.layer`.
 image: ""
 imagePullPolicy: ""
 imagePullSecrets: []
 # The command that runs a node. By default, it is the image's.
 command: []
-# The image's command for `bootstrap`, `status` and `remove`: quorate or quorate-replicated.
+# The command that runs `quorate` in the image.
 cli: [quorate]
 env: []
 # Overrides of each node's limits. Example: { clientBytesMax: 8388608 }

@@ -42,10 +42,6 @@ spec:
           {{- end }}
           terminationMessagePolicy: FallbackToLogsOnError
           env:
-            {{- if .Values.durable }}
-            # A backup needs a temporary file. /tmp is read-only, and an emptyDir would block drains.
-            - { name: TMPDIR, value: /var/lib/quorate }
-            {{- end }}
             - name: QUORATE_ID
               valueFrom:
                 fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
