@@ -23,7 +23,7 @@ Prompts for any argument that you omit.
 
 Templates:
   protocol   A multiparty protocol with a deterministic simulation test (default)
-  service    A Node.js service whose state is replicated by quorate-replicated
+  service    A Connect service that is replicated with Multi-Paxos or PBFT
 
 Options:
   --no-install     Write the files without installing dependencies or running tests
@@ -102,8 +102,7 @@ const allowInstallScripts = (project, folder) => {
     // A second workspace file would separate the project from the workspace that contains it.
     const workspace = findUp("pnpm-workspace.yaml", folder)
     if (workspace === undefined) writeFileSync(join(folder, "pnpm-workspace.yaml"), setting)
-    else if (programs.length > 0)
-      console.log(`The project requires this in ${workspace}:\n${setting}`)
+    else console.log(`The project requires this in ${workspace}:\n${setting}`)
   }
   if (MANAGER === "yarn") {
     project.dependenciesMeta = Object.fromEntries(programs.map((name) => [name, { built: true }]))

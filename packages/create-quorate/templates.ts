@@ -11,11 +11,29 @@ const resolvePath = (...parts: ReadonlyArray<string>): string => join(import.met
 const VERSIONS: Record<string, string> = {
   ...manifest.devDependencies,
   quorate: manifest.version,
-  "quorate-replicated": manifest.version,
   "protoc-gen-quorate": manifest.version
 }
 const pinVersions = (...names: ReadonlyArray<string>) =>
   Object.fromEntries(names.toSorted().map((name) => [name, VERSIONS[name]]))
+
+const DEPENDENCIES = [
+  "quorate",
+  "effect",
+  "@bufbuild/protobuf",
+  "@connectrpc/connect",
+  "@connectrpc/connect-node"
+]
+const TOOLS = [
+  // main.js removes `node` if the user's Node.js is recent enough.
+  "node",
+  "typescript",
+  "@types/node",
+  "@bufbuild/buf",
+  "@bufbuild/protoc-gen-es",
+  "vite",
+  "vitest",
+  "@effect/vitest"
+]
 
 const GENERATE = "node copyProtos.js && buf generate"
 
@@ -40,33 +58,22 @@ const TEMPLATES = {
       start: `${GENERATE} && node start.ts`,
       test: `${GENERATE} && tsc && vitest run`
     },
-    dependencies: [
-      "quorate",
-      "effect",
-      "@bufbuild/protobuf",
-      "@connectrpc/connect",
-      "@connectrpc/connect-node"
-    ],
-    tools: [
-      "@bufbuild/buf",
-      "@bufbuild/protoc-gen-es",
-      "protoc-gen-quorate",
-      "@effect/vitest",
-      "echarts",
-      "rolldown"
-    ]
+    tools: ["protoc-gen-quorate", "echarts", "rolldown"]
   },
   service: {
-    source: "examples/booking",
-    files: ["seats.ts", "booking.test.ts", "server.ts", "page.html", "demo.ts"],
-    scripts: { start: "node demo.ts", test: "tsc && vitest run" },
-    dependencies: ["quorate-replicated"],
+    source: "examples/seats",
+    files: ["proto", "seats.ts", "seats.test.ts", "server.ts", "http.ts", "start.ts"],
+    scripts: {
+      generate: "buf generate",
+      start: "buf generate && node start.ts",
+      test: "buf generate && tsc && vitest run"
+    },
     tools: []
   }
 }
 
 rmSync(resolvePath("dist"), { recursive: true, force: true })
-for (const [kind, { source, files, scripts, dependencies, tools }] of Object.entries(TEMPLATES)) {
+for (const [kind, { source, files, scripts, tools }] of Object.entries(TEMPLATES)) {
   const recursive = true
   for (const directory of ["common", kind])
     cpSync(resolvePath("files", directory), resolvePath("dist", kind), { recursive })
@@ -78,9 +85,8 @@ for (const [kind, { source, files, scripts, dependencies, tools }] of Object.ent
     private: true,
     type: "module",
     scripts,
-    dependencies: pinVersions(...dependencies),
-    // main.js removes `node` if the user's Node.js is recent enough.
-    devDependencies: pinVersions("node", "typescript", "@types/node", "vite", "vitest", ...tools),
+    dependencies: pinVersions(...DEPENDENCIES),
+    devDependencies: pinVersions(...TOOLS, ...tools),
     engines: manifest.engines
   }
   writeFileSync(resolvePath("dist", kind, "package.json"), JSON.stringify(project))

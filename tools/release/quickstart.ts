@@ -28,6 +28,14 @@ const DOWNLOADS = join(process.env["npm_config_cache"] ?? join(homedir(), ".npm"
 /** The examples whose code appears in the guides. */
 const EXAMPLES = ["bus", "counter", "register", "single-decree", "ben-or", "tendermint"]
 
+/** Returns a tutorial's code blocks in one language. */
+const readBlocks = (page: string, language: string): ReadonlyArray<string> => {
+  const text = readFileSync(join(ROOT, "docs/tutorials", page), "utf8")
+  return Array.from(text.matchAll(/^```(\w+)\n(.*?)\n```$/gms)).flatMap(([, name, code]) =>
+    name === language ? [code!] : []
+  )
+}
+
 export class FreshInstall {
   readonly shell: Shell
   private readonly manager: string
@@ -55,19 +63,35 @@ export class FreshInstall {
     this.manager = manager
   }
 
-  /** Follows "Replicate a Node.js service". Returns the seconds until the first tests passed. */
+  /** Follows "Replicate a Connect service". Returns the seconds until the first tests passed. */
   async service(): Promise<number> {
-    const [create, start, book] = this.commandsOf("replicated-service.md")
+    const [create, start, startPbft] = this.commandsOf("replicated-service.md")
     const seconds = await this.create(create!)
-    const isUp = (port: number) => `until curl -s 127.0.0.1:${port}; do sleep 0.2; done >/dev/null`
-    const booked = await this.runInNamespace("my-seats", [
-      `${start} &`,
-      isUp(8001),
-      isUp(8002),
-      book!
-    ])
-    assert.match(booked, /{"seat":"A1","number":1}.*{"error":"A1 is taken"}/s)
+    const [book, retry, expire, read] = readBlocks("replicated-service.md", "console")
+    const crash = "$ $(grep --only-matching --max-count 1 'kill -9 .*' start.log)"
+    await this.checkSession(start!, 3, [book, retry, expire, crash, read].join("\n"))
+    await this.checkSession(startPbft!, 4, book!)
     return seconds
+  }
+
+  /**
+   * Starts the service's nodes, runs the lines of `session` that start with a prompt, and checks
+   * that they print the other lines.
+   */
+  private async checkSession(start: string, nodes: number, session: string): Promise<void> {
+    const commands = session.match(/(?<=^\$ ).*/gm)!
+    await this.runInNamespace("my-seats", [
+      "rm -f start.log session.log",
+      "trap 'cat start.log' EXIT",
+      `${start} > start.log 2>&1 &`,
+      `until [ "$(grep --count 'serving HTTP' start.log)" = ${nodes} ]; do`,
+      "  kill -0 $! && sleep 0.2 || exit 1",
+      "done",
+      ...commands.map((command) => `${command} >> session.log`)
+    ])
+    const printed = readFileSync(join(this.shell.cwd, "my-seats/session.log"), "utf8")
+    // curl does not end its output with a line break.
+    assert.equal(printed.replaceAll("\n", ""), session.replaceAll(/^\$ .*|\n/gm, ""))
   }
 
   /** Follows "Write your first protocol". Returns the seconds until the first tests passed. */
@@ -95,10 +119,7 @@ export class FreshInstall {
   }
 
   private commandsOf(page: string): ReadonlyArray<string> {
-    const text = readFileSync(join(ROOT, "docs/tutorials", page), "utf8")
-    return Array.from(text.matchAll(/^```sh\n(.*?)\n```$/gms), ([, commands]) =>
-      commands!.replace(/^npm /gm, `${this.manager} `)
-    )
+    return readBlocks(page, "sh").map((it) => it.replace(/^npm /gm, `${this.manager} `))
   }
 
   private async create(commands: string): Promise<number> {
