@@ -16,7 +16,7 @@ const FILES = {
   "negativeDirectives.ts": 6,
   "negativeTimers.ts": 11,
   "negativeStateMachines.ts": 12,
-  "negativeServices.ts": 10,
+  "negativeServices.ts": 12,
   "negativeRecords.ts": 11,
   "negativeProofs.ts": 9
 }
