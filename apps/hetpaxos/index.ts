@@ -2,8 +2,7 @@
  * Heterogeneous Paxos, for learners with different trust assumptions. {@link hetpaxos} replicates
  * any `StateMachine` from `quorate`, and `StateMachine.client` calls it.
  *
- * A client needs only {@link HetPaxos} and the generated Protobuf service. This entry point imports
- * no Node.js module, so a page can use it with `quorate/platform-web`.
+ * A client needs only {@link HetPaxos} and the generated Protobuf service.
  *
  * @packageDocumentation
  */

@@ -2,8 +2,7 @@
  * Multi-Paxos, which tolerates f crashes among 2f + 1 nodes. {@link paxos} replicates any
  * `StateMachine` from `quorate`, and `StateMachine.client` calls it.
  *
- * A client needs only {@link Paxos} and the generated Protobuf service. This entry point imports
- * no Node.js module, so a page can use it with `quorate/platform-web`.
+ * A client needs only {@link Paxos} and the generated Protobuf service.
  *
  * @packageDocumentation
  */

@@ -3,7 +3,6 @@ import { createHash, createPrivateKey } from "node:crypto"
 import { ED25519_TORSION_SUBGROUP, ed25519 } from "@noble/curves/ed25519.js"
 import { describe, expect, it } from "vitest"
 import { generateKey, parseSigner, verify } from "../platform-node/keys/nodeKeys.ts"
-import { webCrypto } from "../platform-web/webCrypto.ts"
 import { encodeLane, makeSessionKey } from "../wire/messages/laneKey.ts"
 import { computeSessionDigest, makePhaseJob, makeProofJobs } from "../wire/signedBytes.ts"
 import { isSmallOrder } from "./ed25519.ts"
@@ -52,6 +51,15 @@ const signWithR = (seed: Uint8Array, message: Uint8Array, r = makeBytes(1n), non
   return { signer, signature: new Uint8Array([...r, ...s]) }
 }
 
+const verifyWithNoble: typeof verify = (key, message, signature) => {
+  try {
+    // Without `zip215: false`, noble accepts the non-canonical encodings that RFC 8032 rejects.
+    return ed25519.verify(signature, message, key, { zip215: false })
+  } catch {
+    return false
+  }
+}
+
 const scope = { digest: new Uint8Array(32).fill(7), epoch: 0 }
 const seed = new Uint8Array(32).fill(5)
 
@@ -97,7 +105,7 @@ describe("small-order points", () => {
 
 describe.each([
   ["node:crypto", verify],
-  ["noble", webCrypto.verifySync]
+  ["noble", verifyWithNoble]
 ])("verification with %s", (_, verify) => {
   const message = scope.digest
   const { signer } = signWithR(seed, message)
@@ -138,14 +146,13 @@ describe.each([
 describe("noble, unlike node:crypto,", () => {
   const torsion = ED25519_TORSION_SUBGROUP.map((hex) => ed25519.Point.fromHex(hex))
 
-  // Only the key's owner can create such a signature, so it proves the owner's identity in a
-  // handshake. Nodes must agree on every verdict, and therefore must not verify with noble.
+  // Nodes must agree on every verdict, and therefore must not verify with noble.
   it("accepts an R with a small-order component", () => {
     for (const point of torsion.filter((it) => !it.is0())) {
       const r = ed25519.Point.BASE.multiply(7n).add(point).toBytes()
       const { signer, signature } = signWithR(seed, scope.digest, r, 7n)
       expect(verify(signer.publicKey, scope.digest, signature)).toBe(false)
-      expect(webCrypto.verifySync(signer.publicKey, scope.digest, signature)).toBe(true)
+      expect(verifyWithNoble(signer.publicKey, scope.digest, signature)).toBe(true)
     }
   })
 
@@ -153,7 +160,7 @@ describe("noble, unlike node:crypto,", () => {
     const forged = new Uint8Array([...ed25519.Point.BASE.toBytes(), ...makeBytes(1n)])
     for (const key of torsion.map((point) => point.toBytes())) {
       expect(isSmallOrder(key)).toBe(true)
-      expect(webCrypto.verifySync(key, scope.digest, forged)).toBe(false)
+      expect(verifyWithNoble(key, scope.digest, forged)).toBe(false)
     }
   })
 })

@@ -290,11 +290,6 @@ export interface Connection {
    * consume.
    */
   readonly markAuthenticated: () => void
-  /**
-   * Stops or resumes reading from the socket, which applies backpressure to the peer. Packets that
-   * have already been read are still delivered. Only a relay needs it, because links use credit.
-   */
-  readonly setPaused?: (isPaused: boolean) => void
   /** Flushes the queued packets, then closes the connection. */
   readonly close: () => void
 }

@@ -14,8 +14,7 @@ import {
   canConnect,
   checkListenAddress,
   getCaller,
-  getPlaintextWarning,
-  requireEncryptedLinks
+  getPlaintextWarning
 } from "./linkPolicy.ts"
 
 const config: GroupConfig = {
@@ -483,9 +482,4 @@ it("getPlaintextWarning describes the exposure of plaintext links", () => {
   const { nodes, ...plain } = makeConfig(remote, true, { security: "plaintext" })
   const tls = { ...plain, nodes: nodes.map((node) => ({ ...node, tls: true })) }
   assert.match(getPlaintextWarning(parsed(tls))!, /^links are protected only by TLS, /)
-})
-
-it("requireEncryptedLinks rejects only plaintext links", () => {
-  assert.match(requireEncryptedLinks({ security: "plaintext" })!.reason, /plaintext links/)
-  assert.isUndefined(requireEncryptedLinks({ security: "encrypted" }))
 })

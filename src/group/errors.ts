@@ -32,7 +32,7 @@ export class GroupConfigError extends Schema.TaggedError<GroupConfigError>()(
 export const makeConfigError = (location: string, reason: string, hint: string): GroupConfigError =>
   new GroupConfigError({ location, reason, hint })
 
-// The annotations keep the errors of nodes out of browser bundles.
+// The annotations keep the errors of nodes out of a client's bundle.
 const REPLICA_ERROR_FIELDS = /* @__PURE__ */ (() => ({
   ...ERROR_FIELDS,
   /**

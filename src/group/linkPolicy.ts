@@ -129,16 +129,3 @@ export const getPlaintextWarning = (
   const actor = isLocal ? "any process on this machine" : "anyone with network access to the nodes"
   return `links are plaintext: ${actor} can read all messages and impersonate any member or client`
 }
-
-/** Rejects a group whose links a relay, such as the bridge for browsers, could read and forge. */
-export const requireEncryptedLinks = ({
-  security
-}: Pick<AccessConfig, "security">):
-  | { readonly reason: string; readonly hint: string }
-  | undefined =>
-  security === "plaintext"
-    ? {
-        reason: "browser clients require encrypted links, but the group has plaintext links",
-        hint: 'give every node a "key" and set "security": "encrypted" in the group file'
-      }
-    : undefined

@@ -18,11 +18,10 @@
  *   `quorate debug` fetches.
  * - saveBackup.ts takes backups, in the format of Backup.ts.
  *
- * Three modules integrate Quorate with other servers:
+ * Two modules integrate Quorate with other servers:
  *
  * - ConnectRoutes.ts mounts a service on an application's Connect router.
  * - ConnectQuorum.ts calls ordinary Connect servers as a quorum.
- * - bridge/ relays the WebSockets of browser clients to the nodes.
  */
 import { existsSync } from "node:fs"
 import { dirname, join, resolve } from "node:path"
@@ -304,7 +303,7 @@ export interface MemberOptions
    */
   readonly tls?: DialTlsFiles | undefined
   /**
-   * The IP addresses or CIDR ranges of the proxies and bridges in front of the node, such as
+   * The IP addresses or CIDR ranges of the proxies in front of the node, such as
    * `["10.0.0.0/24"]`. For their connections, the limits per address apply to the rightmost address
    * in `X-Forwarded-For` that is not in this list. Without such an address, as behind a TCP proxy,
    * the limits apply to each connection.

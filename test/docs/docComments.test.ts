@@ -58,8 +58,6 @@ const MOST_USED: { readonly [entry: string]: ReadonlyArray<string> } = {
     "NodeGroup.layerMember",
     "runMain"
   ],
-  "quorate/platform-node/bridge": ["WebBridge.layer"],
-  "quorate/platform-web": ["WebGroup.layer"],
   "quorate/bls": ["Bls.deal", "Bls.layer"],
   "quorate/paxos": ["paxos"],
   "quorate/pbft": ["pbft"],

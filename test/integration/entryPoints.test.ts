@@ -4,7 +4,6 @@
  */
 
 import { once } from "node:events"
-import { readFileSync } from "node:fs"
 import { createServer } from "node:http"
 import type { AddressInfo } from "node:net"
 import { inspect } from "node:util"
@@ -27,7 +26,6 @@ import {
   type Transport
 } from "quorate"
 import { ConnectRoutes, NodeGroup } from "quorate/platform-node"
-import { WebGroup } from "quorate/platform-web"
 import { Replica } from "quorate/runtime"
 import { afterAll, beforeAll, describe, expect, it } from "vitest"
 import type { Outcome } from "../../src/runtime/client/interceptedCall.ts"
@@ -35,7 +33,6 @@ import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { Feed as FeedService } from "../support/golden/ts/feed/v1/feed_pb.ts"
 import { Feed } from "../support/golden/ts/feed/v1/feed_quorate.ts"
 import { Kv as KvService } from "../support/golden/ts/kv/v1/kv_pb.ts"
-import { startBridge } from "../support/network/bridge.ts"
 import { Kv, unusedHandlers } from "../support/protocols/services.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
@@ -78,7 +75,6 @@ interface Form {
 
 const ENTRIES = [
   { entry: "a link", isStandard: false },
-  { entry: "the bridge", isStandard: false },
   { entry: "a node's port with HTTP/2", isStandard: true },
   { entry: "a node's port with HTTP/1.1", isStandard: true },
   { entry: "a mounted router", isStandard: true }
@@ -320,22 +316,16 @@ const router = createServer(
 beforeAll(async () => {
   const mounted = { keys: true, security: "encrypted", allowAnonymous: "mounted" } as const
   const group = await SocketGroup.make({ ...mounted, autoClose: false })
-  group.update({ clients: [group.makeKey("client"), group.makeKey("page")] })
+  group.update({ clients: [group.makeKey("client")] })
   // Mounted routes close the nodes' own ports, so those ports need a second group.
   const plaintext = await SocketGroup.make({ allowAnonymous: true, autoClose: false })
   groups.push(group, plaintext)
   await Promise.all([startNodes(group, routes), startNodes(plaintext, [])])
   await once(router.listen(0, "127.0.0.1"), "listening")
-  const { url } = await startBridge(group)
   const link = NodeGroup.layerFile(group.groupFile, { key: group.keyFile("client") })
-  const page = WebGroup.layer(group.config, {
-    url,
-    key: readFileSync(group.keyFile("page"), "utf8")
-  })
   const { port } = router.address() as AddressInfo
   clients = {
     "a link": await makeQuorateClient(group, link),
-    "the bridge": await makeQuorateClient(group, page),
     "a node's port with HTTP/2": makeStandardClient(plaintext.address(1), "2", [atConnectEntry]),
     "a node's port with HTTP/1.1": makeStandardClient(plaintext.address(1), "1.1", [
       atConnectEntry

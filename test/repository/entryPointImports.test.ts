@@ -20,7 +20,7 @@ it("optional peer dependencies and Node.js modules load only where they are need
     input,
     write: false,
     logLevel: "silent",
-    external: /^(node:|@|effect|ws$|mcl-wasm|multicast-dns)/,
+    external: /^(node:|@|effect|mcl-wasm|multicast-dns)/,
     resolve: { conditionNames: ["quorate-source"] },
     plugins: [
       {
@@ -39,14 +39,13 @@ it("optional peer dependencies and Node.js modules load only where they are need
       for (const id of reached) for (const next of imports.get(id) ?? []) reached.add(next)
       return [...reached].some((id) => pattern.test(id))
     })
-  expect(listImporters(/^ws$/)).toEqual(["quorate/platform-node/bridge"])
-  expect(listImporters(/^@noble\/(curves|ciphers)/)).toEqual(["quorate/platform-web"])
+  // @noble/curves is only a development dependency.
+  expect(listImporters(/^@noble\/curves/)).toEqual([])
   expect(listImporters(/^mcl-wasm$/)).toEqual(["quorate/bls"])
   const needNode = listImporters(/^node:/)
   expect(needNode).toContain("quorate/platform-node")
   for (const name of [
     "quorate",
-    "quorate/platform-web",
     "quorate/consensus",
     "quorate/paxos",
     "quorate/pbft",

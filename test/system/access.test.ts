@@ -1,7 +1,6 @@
 /** Verifies the access table in SECURITY.md: what each caller can do in each kind of group. */
 
 import { once } from "node:events"
-import { readFileSync } from "node:fs"
 import { request as requestHttp1 } from "node:http"
 import { connect as connectHttp2, type OutgoingHttpHeaders } from "node:http2"
 import type { DescService } from "@bufbuild/protobuf"
@@ -21,16 +20,14 @@ import {
   type Protocol,
   Quorum,
   StateMachine,
-  type Transport
+  Transport
 } from "quorate"
 import { hetpaxos } from "quorate/hetpaxos"
 import { paxos } from "quorate/paxos"
 import { pbft } from "quorate/pbft"
 import { ConnectRoutes, NodeGroup, saveBackup } from "quorate/platform-node"
-import { WebGroup } from "quorate/platform-web"
 import { Replica } from "quorate/runtime"
 import { assert, expect, it, onTestFinished } from "vitest"
-import { WebSocket } from "ws"
 import { Storage as AdminService } from "../../examples/storage/gen/storage/v1/storage_pb.ts"
 import { Storage as Admin } from "../../examples/storage/gen/storage/v1/storage_quorate.ts"
 import { HetPaxos as HetPaxosService } from "../../gen/hetpaxos/v1/hetpaxos_pb.ts"
@@ -44,7 +41,6 @@ import type { Connection, Packet } from "../../src/base/ports.ts"
 import { NewPayments, newPayments } from "../sim/payments.ts"
 import { readColumn } from "../support/accessTable.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
-import { type BridgeOptions, startBridge } from "../support/network/bridge.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 /** A request that is distinctive enough to be found in recorded traffic. */
@@ -146,10 +142,13 @@ type Started = Awaited<ReturnType<typeof start>>
 const linksAs = ({ file, keyOf }: Started, name?: number | string) =>
   NodeGroup.layerFile(file, { key: name === undefined ? name : keyOf(name) })
 
-/** Returns the same for a browser client, which connects through a new bridge. */
-const webLinksAs = async ({ group, keyOf }: Started, name?: string, bridge?: BridgeOptions) => {
-  const { url } = await startBridge(group, bridge)
-  return WebGroup.layer(group.config, { url, key: name && readFileSync(keyOf(name), "utf8") })
+type Dial = Transport["Service"]["dial"]
+
+/** Returns the links of an operator, whose packets pass through `wrapDial`. */
+const relayedLinks = (started: Started, wrapDial: (dial: Dial) => Dial) => {
+  const links = linksAs(started, "operator")
+  const relayed = Effect.map(Transport, (it) => ({ ...it, dial: wrapDial(it.dial) }))
+  return Layer.provideMerge(Layer.effect(Transport, relayed), links)
 }
 
 const authenticate: Interceptor = (next) => (request) => {
@@ -226,7 +225,7 @@ const OTHER_ORIGIN = "https://evil.example"
  * page send GET requests and simple POST requests. For any other request, and to read a response,
  * the page needs a CORS header from the server.
  */
-const listAllowedForPage = async ({ group, address }: Started, service: DescService) => {
+const listAllowedForPage = async ({ address }: Started, service: DescService) => {
   const session = connectHttp2(`http://${address}`)
   onTestFinished(() => session.destroy())
   const senders = {
@@ -259,19 +258,14 @@ const listAllowedForPage = async ({ group, address }: Started, service: DescServ
       }
     }
   }
-  const { url } = await startBridge(group)
-  const socket = new WebSocket(`${url}?node=${group.config.nodes[0]!.key}`, { origin })
-  const outcome = await once(socket, "open").then(() => "open", String)
-  if (!outcome.includes("403")) allowed.push("bridge")
   return allowed.join(", ") || "nothing"
 }
 
 /**
- * Returns what a bridge, like any other on-path attacker, gains from relaying an operator's calls.
- * It searches the packets for plaintext, replays them, and modifies the packets of another page.
+ * Returns what a proxy, like any other on-path attacker, gains from relaying an operator's calls.
+ * It searches the packets for plaintext, replays them, and modifies the packets of another client.
  */
-const listAllowedForBridge = async (started: Started, { client }: Kind): Promise<string> => {
-  type Dial = Transport["Service"]["dial"]
+const listAllowedForProxy = async (started: Started, { client }: Kind): Promise<string> => {
   const recorded: Array<{ dial: Dial; address: string; sent: Array<Packet> }> = []
   const frames: Array<Uint8Array> = []
   const record = (packet: Packet): Packet => {
@@ -291,7 +285,7 @@ const listAllowedForBridge = async (started: Started, { client }: Kind): Promise
         return packet
       })
     }
-  const victim = client(await webLinksAs(started, "operator", { wrapDial }))
+  const victim = client(relayedLinks(started, wrapDial))
   assert.equal(await listAllowed(victim), "read, write, administer")
   const before = await victim.read()
   const canRead = Buffer.concat(frames).includes(PROPOSAL)
@@ -318,7 +312,7 @@ const listAllowedForBridge = async (started: Started, { client }: Kind): Promise
         tag ? { frame: frame.map((byte) => byte ^ 1), tag } : { frame }
       )
     }
-  const forger = client(await webLinksAs(started, "operator", { wrapDial: tamper }))
+  const forger = client(relayedLinks(started, tamper))
   const forged: Array<string> = []
   for (const [name, attempt] of Object.entries(forger)) {
     attempt().then(
@@ -349,27 +343,19 @@ it.each(KINDS)("$kind enforces the access table in SECURITY.md", async (kind) =>
     "Anyone with network access, with an unlisted key": await agree(
       [closed, mounted].map((it) => listAllowed(client(linksAs(it))))
     ),
-    "An on-path attacker, such as a proxy or a malicious bridge": await listAllowedForBridge(
-      closed,
-      kind
-    ),
+    "An on-path attacker, such as a proxy": await listAllowedForProxy(closed, kind),
     "A listed client": await listAllowed(client(linksAs(closed, "listed"))),
     "An operator": await listAllowed(client(linksAs(closed, "operator"))),
     "A member or replica": await listAllowed(client(linksAs(closed, 2))),
-    'Any client with a key, if the file has `"clients": "any"`': await agree([
-      listAllowed(client(linksAs(open))),
-      listAllowed(client(await webLinksAs(open)))
-    ]),
+    'Any client with a key, if the file has `"clients": "any"`': await listAllowed(
+      client(linksAs(open))
+    ),
     'A standard gRPC or Connect client, if the file also has `"allowAnonymous": true`':
       await listAllowedOnPort(open, service),
     'A standard client on a node\'s port, if the file has `"allowAnonymous": "mounted"`':
       await listAllowedOnPort(mounted, service),
     "A caller that a mounted router's interceptors accept": await throughRouter("valid"),
     "A caller that a mounted router's interceptors reject": await throughRouter("invalid"),
-    "A browser client with a listed key": await listAllowed(
-      client(await webLinksAs(closed, "listed"))
-    ),
-    "A browser client with an unlisted key": await listAllowed(client(await webLinksAs(closed))),
     "A web page from another origin, even in an open group": await listAllowedForPage(open, service)
   }
   assert.deepEqual(found, readColumn(kind.kind))

@@ -97,7 +97,7 @@ export const withDiscovery = Effect.fnUntraced(function* (
   yield* scheduleLookups(session)
   return {
     ...transport,
-    dial: (target, events, key, forwardedFor) => resolver.dial(target, events, key!, forwardedFor),
+    dial: (target, events, key) => resolver.dial(target, events, key!),
     listen: (address, host) =>
       Effect.tap(transport.listen(address, host), () =>
         Effect.sync(() => session.announce?.(() => makeAnnouncements(group.name, address, signer)))
@@ -183,12 +183,7 @@ class Resolver {
     }
   }
 
-  dial(
-    target: string,
-    events: ConnectionEvents,
-    key: Uint8Array,
-    forwardedFor?: string
-  ): Connection {
+  dial(target: string, events: ConnectionEvents, key: Uint8Array): Connection {
     const found = this.resolve(target, key)
     if (found === undefined) {
       setImmediate(events.onClose, NOT_FOUND)
@@ -203,7 +198,7 @@ class Resolver {
     this.connections.set(events, toHex(key))
     const onClose = (reason: string): void =>
       void (this.connections.delete(events) && events.onClose(reason))
-    return this.transport.dial(found, { ...events, onClose }, undefined, forwardedFor)
+    return this.transport.dial(found, { ...events, onClose })
   }
 
   close(): void {

@@ -41,7 +41,6 @@ import {
   type Transport,
   type UnaryHandler
 } from "../../runtime/transport/Transport.ts"
-import { NODE_TASKS } from "../../runtime/transport/turn.ts"
 import { getListenHint } from "../files/systemError.ts"
 import { nodeCrypto } from "../keys/nodeCrypto.ts"
 import { makeSigner } from "../keys/nodeKeys.ts"
@@ -66,7 +65,7 @@ import {
 } from "./http2Sessions.ts"
 import { type HandshakeCallback, isMemberCall, UnaryLinks } from "./memberCallServer.ts"
 import { PartialRequests } from "./partialRequests.ts"
-import { dialTcp, isTcp, makeMuxServer, toHttp2 } from "./tcpLinks.ts"
+import { dialTcp, isTcp, makeMuxServer } from "./tcpLinks.ts"
 import {
   type DialTls,
   isPathAllowed,
@@ -95,11 +94,10 @@ export const makeConnectTransport = (
   checkRuntime()
   const unary = new UnaryLinks(limits, options.dial)
   return {
-    // A TCP link has no headers in which to report a client. Every node also accepts HTTP/2.
-    dial: (address, events, _key, forwardedFor) =>
-      isTcp(address) && forwardedFor === undefined
+    dial: (address, events) =>
+      isTcp(address)
         ? dialTcp(address, events, limits)
-        : dial(toHttp2(address), events, limits, { tls: options.dial, forwardedFor }),
+        : dial(address, events, limits, options.dial),
     dialUnary: (peer, events) => unary.dial(peer, events),
     listen: (address, host) =>
       Effect.callback((resume) => {
@@ -109,8 +107,7 @@ export const makeConnectTransport = (
         )
       }),
     makeKey: makeSigner,
-    crypto: nodeCrypto,
-    tasks: NODE_TASKS
+    crypto: nodeCrypto
   }
 }
 
@@ -118,7 +115,7 @@ const dial = (
   address: string,
   events: ConnectionEvents,
   limits: Limits,
-  { tls, forwardedFor }: { tls: DialTls | undefined; forwardedFor: string | undefined }
+  tls: DialTls | undefined
 ): Connection => {
   const sessions = new ClientSessions({
     address,
@@ -130,8 +127,7 @@ const dial = (
     ":method": "POST",
     ":path": LINK_PATH,
     "content-type": LINK_CONTENT_TYPE,
-    "connect-protocol-version": "1",
-    ...(forwardedFor !== undefined && { [FORWARDED_FOR]: forwardedFor })
+    "connect-protocol-version": "1"
   })
   const frames = new FrameStream(stream, {
     isServer: false,

@@ -67,7 +67,6 @@ export class FrameStream implements Connection {
   private closing = false
   private isDraining = false
   private isEnded = false
-  private wasPaused = false
   private isHandshakeSettled = false
   /** The number of bytes that the peer may still send before it is authenticated. */
   private allowance: number
@@ -140,23 +139,16 @@ export class FrameStream implements Connection {
 
   /**
    * Takes the chunks that a flowing stream would emit at once. `Readable` would otherwise schedule
-   * a task after each chunk, only to ask a source that never stopped reading to resume. A
-   * paused source does need that request, so the shortcut ends with the first pause.
+   * a task after each chunk, only to ask a source that never stopped reading to resume.
    */
   private readDirectly(): void {
     const { stream, reader } = this
     const push = stream.push.bind(stream)
     stream.push = (chunk: Uint8Array | null) => {
-      if (chunk === null || this.wasPaused || stream.readableLength > 0) return push(chunk)
+      if (chunk === null || stream.readableLength > 0) return push(chunk)
       reader.push(chunk)
       return true
     }
-  }
-
-  setPaused(isPaused: boolean): void {
-    this.wasPaused ||= isPaused
-    if (isPaused) this.stream.pause()
-    else this.stream.resume()
   }
 
   close(): void {

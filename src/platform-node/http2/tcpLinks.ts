@@ -14,12 +14,11 @@ const FIRST_BYTE = 0
 
 const TCP = "tcp://"
 export const isTcp = (address: string): boolean => address.startsWith(TCP)
-export const toHttp2 = (address: string): string => address.replace(TCP, "")
 
 /** Makes a transport dial HTTP/2 even if the group file says TCP, as needed behind a proxy. */
 export const forceHttp2 = (transport: Transport["Service"]): Transport["Service"] => ({
   ...transport,
-  dial: (address, ...rest) => transport.dial(toHttp2(address), ...rest)
+  dial: (address, ...rest) => transport.dial(address.replace(TCP, ""), ...rest)
 })
 
 /** Opens a link's connection over plain TCP. */

@@ -8,7 +8,6 @@
  */
 
 import type { DescService } from "@bufbuild/protobuf"
-import * as Channel from "effect/Channel"
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import * as Scope from "effect/Scope"
@@ -246,10 +245,7 @@ class MethodCaller {
         // interceptors.
         const pull = Effect.flatMap(Effect.scope, (scope) =>
           this.intercept(interceptors, args, (changed) =>
-            Scope.provide(
-              Effect.flatMap(open(changed), (stream) => toSerialPull(stream, scope)),
-              scope
-            )
+            Scope.provide(Effect.flatMap(open(changed), Stream.toPull), scope)
           )
         )
         return Effect.map(pull, (started) => Stream.fromPull(Effect.succeed(started)))
@@ -468,15 +464,3 @@ class TargetResolver {
     return system
   }
 }
-
-/**
- * Like `Stream.toPull`, for one consumer that never pulls concurrently. It needs no semaphore,
- * which keeps that module out of browser bundles.
- */
-const toSerialPull = <A, E>(stream: Stream.Stream<A, E>, scope: Scope.Scope) =>
-  Effect.flatMap(Effect.context(), (context) =>
-    Effect.matchCause(Channel.toPullScoped(Stream.toChannel(stream), scope), {
-      onSuccess: (pull) => Effect.provideContext(pull, context),
-      onFailure: Effect.failCause
-    })
-  )

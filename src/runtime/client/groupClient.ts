@@ -28,7 +28,7 @@ import { NO_OBSERVERS, type Observers } from "../telemetry/attachObservers.ts"
 import { makeClock, randomBytes, randomInt } from "../transport/clocks.ts"
 import type { Transport } from "../transport/Transport.ts"
 import { Ticker } from "../transport/ticker.ts"
-import { PORTABLE_TASKS, TurnScheduler } from "../transport/turn.ts"
+import { TurnScheduler } from "../transport/turn.ts"
 import { type ChannelOpener, type ClientDeps, EpochClient } from "./epochClient.ts"
 import { CLIENT_CLOSING, LinkChannel } from "./linkChannel.ts"
 
@@ -60,7 +60,6 @@ export class GroupClient implements CallPort {
   /** The epoch in a newer group file, and the connections that test whether it runs. */
   private announced: { readonly plan: GroupPlan; probe?: EpochClient } | undefined
   private readonly ticker: Ticker
-  private readonly unsubscribeTicks: (() => void) | undefined
   /**
    * Makes a later epoch's group use the quorums of the client's current learner, so that a
    * membership change does not alter whom the client trusts.
@@ -78,7 +77,7 @@ export class GroupClient implements CallPort {
     const explicitKey = options.publicKey
     const signer = explicitKey === undefined ? (options.signer ?? transport.makeKey?.()) : undefined
     const clock = makeClock()
-    this.turn = new TurnScheduler(() => this.runTurn(), transport.tasks ?? PORTABLE_TASKS)
+    this.turn = new TurnScheduler(() => this.runTurn())
     this.links = new LinkPool({
       limits,
       clock,
@@ -112,7 +111,6 @@ export class GroupClient implements CallPort {
       () => this.isIdle
     )
     this.ticker.start()
-    this.unsubscribeTicks = transport.subscribeTicks?.(() => this.tick())
   }
 
   /** The quorum system of the newest epoch. */
@@ -154,7 +152,6 @@ export class GroupClient implements CallPort {
   /** Fails pending calls with `canceled` and closes all links. */
   close(): void {
     this.ticker.stop()
-    this.unsubscribeTicks?.()
     this.announce(undefined)
     for (const { calls } of this.epochs.live.values()) {
       calls.core.close()

@@ -21,7 +21,6 @@ import type {
 } from "../../base/ports.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { MethodId } from "../../wire/messages/message.ts"
-import type { TaskQueues } from "./turn.ts"
 
 /** A standard client's call, which arrives at a node as a unary RPC instead of over a link. */
 export interface UnaryCall {
@@ -175,14 +174,8 @@ export class Transport extends Context.Service<
      * @param address the remote `host:port`, with the prefix `https://` or `tcp://` if needed
      * @param key the remote member's public key, which service discovery can use to find its
      * address
-     * @param forwardedFor the `X-Forwarded-For` header, if a bridge relays a client's connection
      */
-    readonly dial: (
-      address: string,
-      events: ConnectionEvents,
-      key?: Uint8Array,
-      forwardedFor?: string
-    ) => Connection
+    readonly dial: (address: string, events: ConnectionEvents, key?: Uint8Array) => Connection
     /**
      * Opens a connection to a member that is tunneled through unary calls. Absent if the transport
      * does not support unary calls.
@@ -196,19 +189,5 @@ export class Transport extends Context.Service<
     readonly makeKey?: () => Signer
     /** The cryptographic primitives for encrypted links. If absent, only plaintext links work. */
     readonly crypto?: Crypto
-    /**
-     * The task queues with which a client batches its outgoing messages.
-     *
-     * @defaultValue `queueMicrotask` and `MessageChannel`, which exist on every platform
-     */
-    readonly tasks?: TaskQueues
-    /**
-     * Registers a client's periodic work, such as sending keepalives and reconnecting. A transport
-     * provides this function if its platform throttles interval timers, and then calls `tick` on
-     * network events as well.
-     *
-     * @returns a function that cancels the registration
-     */
-    readonly subscribeTicks?: (tick: () => void) => () => void
   }
 >()("quorate/Transport") {}

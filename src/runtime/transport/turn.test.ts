@@ -1,5 +1,5 @@
 import { expect, it, onTestFinished, vi } from "vitest"
-import { PORTABLE_TASKS, TurnScheduler } from "../../../src/runtime/transport/turn.ts"
+import { TurnScheduler } from "./turn.ts"
 
 const eventLoopRound = (): Promise<void> => new Promise((done) => setImmediate(done))
 
@@ -36,14 +36,4 @@ it("TurnScheduler batches the wakeups that closely follow a turn into one more t
   }
   await eventLoopRound()
   expect(turns).toBe(2)
-})
-
-it("TurnScheduler with portable tasks yields when a turn keeps waking itself", async () => {
-  const { promise, resolve } = Promise.withResolvers<void>()
-  let isBusy = true
-  const turn = new TurnScheduler(() => (isBusy ? turn.wake() : resolve()), PORTABLE_TASKS)
-  turn.wake()
-  await eventLoopRound()
-  isBusy = false
-  await promise
 })

@@ -13,7 +13,6 @@ import type { Transport } from "quorate"
 import { Cluster } from "../../../gen/quorate/v1/cluster_pb.ts"
 import type { Prng } from "../../../src/base/prng.ts"
 import { type CallNode, getTimeoutMs } from "../../../src/platform-node/cluster/service.ts"
-import { NODE_TASKS } from "../../../src/runtime/transport/turn.ts"
 import type { Scheduler, SimProcess } from "./scheduler.ts"
 
 type Connection = ReturnType<Transport["Service"]["dial"]>
@@ -89,7 +88,6 @@ export class SimNetwork {
   transport(local: Endpoint): Transport["Service"] {
     return {
       // The simulation controls the task queues of Node.js, but not `MessageChannel`.
-      tasks: NODE_TASKS,
       dial: (address, events) => this.dial(local, this.resolve(address), events),
       listen: (_, host) =>
         Effect.sync(() => {

@@ -13,7 +13,6 @@ import type {
   ListenFailure,
   Transport
 } from "../../../src/runtime/transport/Transport.ts"
-import { NODE_TASKS } from "../../../src/runtime/transport/turn.ts"
 
 export interface MemoryNetwork {
   readonly transport: Transport["Service"]
@@ -172,8 +171,7 @@ export const makeMemoryNetwork = (): MemoryNetwork => {
         Effect.suspend(() => {
           const listener = network.listen(address, host)
           return "reason" in listener ? Effect.fail(listener) : Effect.succeed(listener)
-        }),
-      tasks: NODE_TASKS
+        })
     },
     cut: (address) => network.cut(address),
     goAway: (address, reason) => network.goAway(address, reason),

@@ -226,7 +226,7 @@ it("the package is smaller than 5 MB, and than 110 MB with its dependencies", ()
   expect(sizes[1]).toBeLessThan(110)
 })
 
-it("a client bundles for browsers without Node.js imports in under 130 kB gzipped", async () => {
+it("a client bundles without Node.js imports in under 130 kB gzipped", async () => {
   const { output } = await build({
     input: join(project, "gen/rb/v1/broadcast_quorate.ts"),
     platform: "browser",
