@@ -6,8 +6,8 @@ import { PATHS, readSource } from "../repository/sources.ts"
 /** Strips comments, because the playground omits the comments of the .proto file. */
 const code = (text: string): string => text.replace(/^ *(\/\/|\/?\*).*\n/gm, "")
 
-/** The Fastify example imports protovalidate's schema, which the playground does not support. */
-const PROTO = /^((apps|examples)\/(?!fastify\/)[^/]+|test\/support\/golden)\/proto\/(?!kv\/v1\/kv)/
+/** The browser example imports protovalidate's schema, which the playground does not support. */
+const PROTO = /^((apps|examples)\/(?!browser\/)[^/]+|test\/support\/golden)\/proto\/(?!kv\/v1\/kv)/
 
 it.each(PATHS.filter((path) => PROTO.test(path)))("output matches Buf's for %s", (path) => {
   const [project, protoPath] = path.split(/\/(?=proto\/)/) as [string, string]

@@ -22,7 +22,7 @@ export const ROOT = fileURLToPath(new URL("../../", import.meta.url))
 const SKIPPED = new Set(["node_modules", ".git", "dist", "tmp", ".temp"])
 
 /** Third-party code, which does not follow this repository's conventions. */
-const VENDORED = "examples/fastify/vendor/buf"
+const VENDORED = "examples/browser/vendor/buf"
 
 const walk = (folder: string): ReadonlyArray<string> =>
   readdirSync(ROOT + folder, { withFileTypes: true }).flatMap((entry) => {

@@ -20,7 +20,7 @@ describe("the shipped group files", () => {
     )
     const entries = Object.keys(GROUP_FILES).filter((name) => !GROUP_FILES[name]!.generated)
     // These inputs of `quorate keygen` admit only mounted routes, which the simulator lacks.
-    const notSimulated = ["examples/approval/template.json", "examples/fastify/template.json"]
+    const notSimulated = ["examples/approval/template.json", "examples/browser/template.json"]
     expect([...entries, ...notSimulated].toSorted()).toEqual(files)
   })
 

@@ -1,4 +1,4 @@
-/** Tests examples/fastify with the commands in its README, and with connect-web in Chromium. */
+/** Tests examples/browser with the commands in its README, and with connect-web in Chromium. */
 import { once } from "node:events"
 import { writeFileSync } from "node:fs"
 import { createServer } from "node:http"
@@ -8,8 +8,8 @@ import { Layer } from "effect"
 import { Replica } from "quorate/runtime"
 import { rolldown } from "rolldown"
 import { afterAll, expect, it, onTestFinished } from "vitest"
-import { makeApp } from "../../../examples/fastify/app.ts"
-import { GuestbookNode } from "../../../examples/fastify/node.ts"
+import { makeApp } from "../../../examples/browser/app.ts"
+import { GuestbookNode } from "../../../examples/browser/node.ts"
 import { ROOT, readSource } from "../../repository/sources.ts"
 import { closeBrowser, openUrl } from "../../support/browser.ts"
 import { eventually } from "../../support/eventually.ts"
@@ -18,16 +18,16 @@ import { SocketGroup } from "../../support/sockets/socketGroup.ts"
 
 afterAll(closeBrowser)
 
-const EXAMPLE = join(ROOT, "examples/fastify")
+const EXAMPLE = join(ROOT, "examples/browser")
 
-it("the commands in the README of examples/fastify print what it shows", async () => {
+it("the commands in the README of examples/browser print what it shows", async () => {
   const documented = ["7901", "7902", "7903", "8081", "8082", "8083"]
   const ports = await findFreePorts(documented.length)
   const withPorts = (text: string) =>
     text.replace(/\b(790|808)[1-3]\b/g, (port) => `${ports[documented.indexOf(port)]}`)
-  const readme = readSource("examples/fastify/README.md").text
+  const readme = readSource("examples/browser/README.md").text
   const cwd = makeTempDir()
-  const template = readSource("examples/fastify/template.json").text
+  const template = readSource("examples/browser/template.json").text
   writeFileSync(join(cwd, "template.json"), withPorts(template))
   // The commands run in a temporary directory, so that they leave no keys in the repository.
   const toArgs = (command: string) =>

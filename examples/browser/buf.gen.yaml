@@ -1,9 +1,9 @@
 version: v2
 inputs:
-  - directory: examples/fastify/proto
+  - directory: examples/browser/proto
 plugins:
   - local: protoc-gen-es
-    out: examples/fastify/gen
+    out: examples/browser/gen
     opt:
       - target=ts
       - import_extension=ts
@@ -11,5 +11,5 @@ plugins:
       - map_imports=quorate/v1/:quorate/gen
       - map_imports=buf/validate/:@bufbuild/protovalidate/gen
   - local: protoc-gen-quorate
-    out: examples/fastify/gen
+    out: examples/browser/gen
     opt: [target=ts, import_extension=ts]
