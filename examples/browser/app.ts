@@ -3,7 +3,8 @@ import { Code, ConnectError, cors, createContextKey, type Interceptor } from "@c
 import { fastifyConnectPlugin } from "@connectrpc/connect-fastify"
 import { createValidateInterceptor } from "@connectrpc/validate"
 import { fastifyCors } from "@fastify/cors"
-import { fastify } from "fastify"
+import { Effect } from "effect"
+import { type FastifyInstance, fastify } from "fastify"
 import { ConnectRoutes } from "quorate/platform-node"
 import { Account } from "./gen/guestbook/v1/guestbook_pb.ts"
 import { GuestbookNode } from "./node.ts"
@@ -36,7 +37,9 @@ export const makeApp = (origin: string) => {
     origin: [origin],
     methods: [...cors.allowedMethods],
     allowedHeaders: [...cors.allowedHeaders, "Authorization"],
-    exposedHeaders: [...cors.exposedHeaders]
+    exposedHeaders: [...cors.exposedHeaders],
+    // Browsers may cache the response to a preflight request for two hours.
+    maxAge: 7_200
   })
   app.register(fastifyConnectPlugin, {
     interceptors: [authenticate, createValidateInterceptor()],
@@ -49,3 +52,15 @@ export const makeApp = (origin: string) => {
   })
   return { app, guestbook }
 }
+
+/** Serves an application on a loopback port until the scope closes. */
+export const listen = (app: FastifyInstance, port: number) =>
+  Effect.acquireRelease(
+    Effect.promise(() => app.listen({ host: "127.0.0.1", port })),
+    () =>
+      Effect.promise(() => {
+        // A browser's open connection would otherwise delay the shutdown.
+        AbortSignal.timeout(2_000).onabort = () => app.server.closeAllConnections()
+        return app.close()
+      })
+  )

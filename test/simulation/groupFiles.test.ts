@@ -19,8 +19,8 @@ describe("the shipped group files", () => {
       (path) => /^(?!test\/|gen\/|.*\/testdata\/).*\.json$/.test(path) && isGroupFile(path)
     )
     const entries = Object.keys(GROUP_FILES).filter((name) => !GROUP_FILES[name]!.generated)
-    // These inputs of `quorate keygen` admit only mounted routes, which the simulator lacks.
-    const notSimulated = ["examples/approval/template.json", "examples/browser/template.json"]
+    // This input of `quorate keygen` admits only mounted routes, which the simulator lacks.
+    const notSimulated = ["examples/approval/template.json"]
     expect([...entries, ...notSimulated].toSorted()).toEqual(files)
   })
 

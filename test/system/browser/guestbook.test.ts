@@ -1,93 +1,105 @@
-/** Tests examples/browser with the commands in its README, and with connect-web in Chromium. */
-import { once } from "node:events"
-import { writeFileSync } from "node:fs"
-import { createServer } from "node:http"
-import type { AddressInfo } from "node:net"
-import { join } from "node:path"
-import { Layer } from "effect"
-import { Replica } from "quorate/runtime"
-import { rolldown } from "rolldown"
+/** Tests examples/browser with the commands in its README, and its page in Chromium. */
+import { Effect, Exit, Scope } from "effect"
+import type { Page } from "playwright-core"
 import { afterAll, expect, it, onTestFinished } from "vitest"
-import { makeApp } from "../../../examples/browser/app.ts"
-import { GuestbookNode } from "../../../examples/browser/node.ts"
-import { ROOT, readSource } from "../../repository/sources.ts"
+import { serveSite } from "../../../examples/browser/site.ts"
+import { readSource } from "../../repository/sources.ts"
 import { closeBrowser, openUrl } from "../../support/browser.ts"
 import { eventually } from "../../support/eventually.ts"
-import { execute, findFreePorts, makeTempDir, Program } from "../../support/processes/program.ts"
-import { SocketGroup } from "../../support/sockets/socketGroup.ts"
+import { readScripts } from "../../support/processes/exampleTerminal.ts"
+import { execute, findFreePorts, Program } from "../../support/processes/program.ts"
 
 afterAll(closeBrowser)
 
-const EXAMPLE = join(ROOT, "examples/browser")
+const DOCUMENTED_PORT = 8100
 
-it("the commands in the README of examples/browser print what it shows", async () => {
-  const documented = ["7901", "7902", "7903", "8081", "8082", "8083"]
-  const ports = await findFreePorts(documented.length)
-  const withPorts = (text: string) =>
-    text.replace(/\b(790|808)[1-3]\b/g, (port) => `${ports[documented.indexOf(port)]}`)
-  const readme = readSource("examples/browser/README.md").text
-  const cwd = makeTempDir()
-  const template = readSource("examples/browser/template.json").text
-  writeFileSync(join(cwd, "template.json"), withPorts(template))
-  // The commands run in a temporary directory, so that they leave no keys in the repository.
-  const toArgs = (command: string) =>
-    withPorts(command)
-      .split(" ")
-      .map((word) => (word.endsWith(".ts") ? join(EXAMPLE, word) : word))
-  const [keygen, serve] = Array.from(readme.matchAll(/^ +node (.*)$/gm), ([, args]) => args!)
-  await execute(process.execPath, toArgs(keygen!), { cwd })
-  const nodes = ["1", "2", "3"].map(
-    (id) => new Program(process.execPath, toArgs(serve!.replaceAll("N", id)), { cwd })
+/** Returns the first of `count` consecutive free ports. */
+const findPortRange = async (count: number): Promise<number> => {
+  const ports = await findFreePorts(count)
+  return ports.every((port, i) => port === ports[0]! + i) ? ports[0]! : findPortRange(count)
+}
+
+const startDemo = async () => {
+  const port = await findPortRange(7)
+  // Bash replaces itself with a script's last command, so signals reach the demo.
+  const demo = new Program("bash", ["-c", readScripts("examples/browser")[0]!], {
+    env: { PORT: `${port}` }
+  })
+  const [, origin] = await demo.prints(/^Open (.*)\n/m)
+  const nodes = [1, 2, 3].map((id) => `http://127.0.0.1:${port + id}`)
+  return { demo, port, origin: origin!, nodes }
+}
+
+const expectTexts = (page: Page, selector: string, texts: ReadonlyArray<unknown>) =>
+  eventually(async () => expect(await page.locator(selector).allTextContents()).toEqual(texts))
+
+const sign = async (page: Page, text: string): Promise<void> => {
+  await page.fill("input", text)
+  await page.click("button")
+}
+
+it("the curl commands in the README of examples/browser print what it shows", async () => {
+  const { port } = await startDemo()
+  const readme = readSource("examples/browser/README.md").text.replace(
+    /\b810\d\b/g,
+    (documented) => `${Number(documented) - DOCUMENTED_PORT + port}`
   )
-  await Promise.all(nodes.map((node) => node.prints(/serving http/)))
-
-  const calls = [...withPorts(readme).matchAll(/^\$ (curl .*)\n(.*)$/gm)]
+  const calls = [...readme.matchAll(/^\$ (curl .*)\n(.*)$/gm)]
   expect(calls).toHaveLength(5)
   for (const [, command, shown] of calls) {
     const printed = await execute("sh", ["-c", command!])
     expect(printed.replace(/"details":.*\}$/, "...}")).toBe(shown)
   }
-  for (const node of nodes) expect((await node.stop("SIGTERM")).stderr).not.toMatch(/error/i)
 })
 
-it("connect-web in Chromium calls the mounted service from an allowed origin only", async () => {
-  const bundle = await rolldown({
-    input: join(EXAMPLE, "page.ts"),
-    platform: "browser",
-    resolve: { conditionNames: ["quorate-source", "browser", "import"] }
-  })
-  const { output } = await bundle.generate({ format: "iife", name: "example" })
-  const servePage = async (): Promise<string> => {
-    const server = createServer(({ url }, response) => {
-      const isScript = url === "/page.js"
-      const type = isScript ? "text/javascript" : "text/html"
-      response.setHeader("content-type", `${type}; charset=utf-8`)
-      response.end(isScript ? output[0].code : '<script src="/page.js"></script>')
-    }).listen(0, "127.0.0.1")
-    onTestFinished(() => void server.close())
-    await once(server, "listening")
-    return `http://127.0.0.1:${(server.address() as AddressInfo).port}`
-  }
-  const [allowed, other] = [await servePage(), await servePage()]
-  const { app, guestbook } = makeApp(allowed)
-  const baseUrl = await app.listen({ host: "127.0.0.1", port: 0 })
-  onTestFinished(() => app.close())
-  const page = await openUrl(allowed)
-  const sign = (token: string, text: string) =>
-    page.evaluate(`example.sign(...${JSON.stringify([baseUrl, token, text])}).catch(String)`)
+it("the page signs, streams the entries of other users, and shows error codes", async () => {
+  const { demo, origin, nodes } = await startDemo()
+  const [ann, bob] = [await openUrl(origin), await openUrl(origin)]
+  await bob.selectOption("#node", nodes[2]!)
+  await bob.selectOption("#token", "bob-token")
+  await expectTexts(ann, "#status", [`Watching ${nodes[0]}`])
+  await expectTexts(bob, "#status", [`Watching ${nodes[2]}`])
+  const laterRequests: Array<string> = []
+  ann.on("request", (request) => laterRequests.push(request.url()))
 
-  expect(await sign("ann-token", "early")).toMatch(/\[unavailable\] node is not running/)
-  const group = await SocketGroup.make({ keys: true, allowAnonymous: "mounted" })
-  const node = Layer.provide(Replica.layer(GuestbookNode), [guestbook.layer, group.member(1)])
-  await group.run(1, node)
-  for (const id of [2, 3]) await group.run(id, group.node(id, GuestbookNode))
+  await sign(bob, "<b>hello</b>")
+  for (const page of [ann, bob]) await expectTexts(page, "li", ["bob: <b>hello</b>"])
+  // The entry arrived on the stream that was already open.
+  expect(laterRequests).toEqual([])
 
-  await sign("ann-token", "hello")
-  // Any node's reply completes the call, so the entry may reach node 1 slightly later.
-  const list = () => page.evaluate(`example.list(${JSON.stringify(baseUrl)}, "bob-token")`)
-  await eventually(async () => expect(await list()).toEqual(["ann: hello"]))
-  expect(await sign("eve-token", "hello")).toMatch(/\[unauthenticated\] missing or invalid token/)
-  expect(await sign("ann-token", "")).toMatch(/\[invalid_argument\] text: /)
-  await page.goto(other)
-  expect(await sign("ann-token", "hello")).toMatch(/Failed to fetch/)
+  await sign(ann, "")
+  await expectTexts(ann, "#error", [expect.stringMatching(/^\[invalid_argument\] text: /)])
+  await sign(ann, "hi")
+  await expectTexts(ann, "#error", [""])
+  await expectTexts(bob, "li", ["bob: <b>hello</b>", "ann: hi"])
+
+  await bob.selectOption("#token", "eve-token")
+  await sign(bob, "forged")
+  for (const selector of ["#error", "#status"])
+    await expectTexts(bob, selector, ["[unauthenticated] missing or invalid token"])
+
+  // An open stream must not prevent the shutdown.
+  const { code, stderr } = await demo.stop("SIGTERM")
+  expect(stderr).not.toMatch(/error/i)
+  expect(code).toBe(0)
+})
+
+it("the same page on another origin can neither read nor write", async () => {
+  const { origin, nodes } = await startDemo()
+  const scope = Scope.makeUnsafe()
+  onTestFinished(() => Effect.runPromise(Scope.close(scope, Exit.void)))
+  const site = serveSite(await findPortRange(1), nodes)
+  const foreign = await openUrl(await Effect.runPromise(Scope.provide(site, scope)))
+  const messages: Array<string> = []
+  foreign.on("console", (message) => messages.push(message.text()))
+
+  await expectTexts(foreign, "#status", ["[unknown] Failed to fetch"])
+  await sign(foreign, "foreign")
+  await expectTexts(foreign, "#error", ["[unknown] Failed to fetch"])
+  await eventually(() => expect(messages.join("\n")).toMatch(/Sign.*blocked by CORS policy/))
+
+  const page = await openUrl(origin)
+  await expectTexts(page, "#status", [`Watching ${nodes[0]}`])
+  await sign(page, "allowed")
+  await expectTexts(page, "li", ["ann: allowed"])
 })

@@ -63,6 +63,7 @@ export const SEARCH_QUERIES: Readonly<Record<string, ReadonlyArray<string>>> = {
   pubsub: ["source/examples/bus/"],
   "python client": ["getting-started/choosing-an-api"],
   "how do I add a node": ["operations/group-files", "operations/clusters"],
+  websocket: ["guides/browser"],
   CORS: ["guides/browser"],
   // A misspelled word and an incomplete word.
   linearizabilty: ["guides/linearizability"],

@@ -14,7 +14,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file guestbook/v1/guestbook.proto.
  */
 export const file_guestbook_v1_guestbook: GenFile = /*@__PURE__*/
-  fileDesc("ChxndWVzdGJvb2svdjEvZ3Vlc3Rib29rLnByb3RvEgxndWVzdGJvb2sudjEiJwoLU2lnblJlcXVlc3QSGAoEdGV4dBgBIAEoCUIKukgHcgUQARiMASIjCgVFbnRyeRIMCgR1c2VyGAEgASgJEgwKBHRleHQYAiABKAkiFAoEVXNlchIMCgRuYW1lGAEgASgJMskBCglHdWVzdGJvb2sSPAoEU2lnbhIZLmd1ZXN0Ym9vay52MS5TaWduUmVxdWVzdBoTLmd1ZXN0Ym9vay52MS5FbnRyeSIE+OMYBRI7CgRMaXN0EhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhMuZ3Vlc3Rib29rLnYxLkVudHJ5IgT44xgBMAESQQoERWNobxITLmd1ZXN0Ym9vay52MS5FbnRyeRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lMkAKB0FjY291bnQSNQoHR2V0VXNlchIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoSLmd1ZXN0Ym9vay52MS5Vc2VyYgZwcm90bzM", [file_buf_validate_validate, file_google_protobuf_empty, file_quorate_v1_options]);
+  fileDesc("ChxndWVzdGJvb2svdjEvZ3Vlc3Rib29rLnByb3RvEgxndWVzdGJvb2sudjEiJwoLU2lnblJlcXVlc3QSGAoEdGV4dBgBIAEoCUIKukgHcgUQARiMASIjCgVFbnRyeRIMCgR1c2VyGAEgASgJEgwKBHRleHQYAiABKAkiLwoHRW50cmllcxIkCgdlbnRyaWVzGAEgAygLMhMuZ3Vlc3Rib29rLnYxLkVudHJ5IhQKBFVzZXISDAoEbmFtZRgBIAEoCTLMAQoJR3Vlc3Rib29rEjwKBFNpZ24SGS5ndWVzdGJvb2sudjEuU2lnblJlcXVlc3QaEy5ndWVzdGJvb2sudjEuRW50cnkiBPjjGAUSPgoFV2F0Y2gSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaFS5ndWVzdGJvb2sudjEuRW50cmllcyIE+OMYATABEkEKBEVjaG8SEy5ndWVzdGJvb2sudjEuRW50cnkaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEbm9uZTJACgdBY2NvdW50EjUKB0dldFVzZXISFi5nb29nbGUucHJvdG9idWYuRW1wdHkaEi5ndWVzdGJvb2sudjEuVXNlcmIGcHJvdG8z", [file_buf_validate_validate, file_google_protobuf_empty, file_quorate_v1_options]);
 
 /**
  * @generated from message guestbook.v1.SignRequest
@@ -56,6 +56,23 @@ export const EntrySchema: GenMessage<Entry> = /*@__PURE__*/
   messageDesc(file_guestbook_v1_guestbook, 1);
 
 /**
+ * @generated from message guestbook.v1.Entries
+ */
+export type Entries = Message<"guestbook.v1.Entries"> & {
+  /**
+   * @generated from field: repeated guestbook.v1.Entry entries = 1;
+   */
+  entries: Entry[];
+};
+
+/**
+ * Describes the message guestbook.v1.Entries.
+ * Use `create(EntriesSchema)` to create a new message.
+ */
+export const EntriesSchema: GenMessage<Entries> = /*@__PURE__*/
+  messageDesc(file_guestbook_v1_guestbook, 2);
+
+/**
  * @generated from message guestbook.v1.User
  */
 export type User = Message<"guestbook.v1.User"> & {
@@ -70,7 +87,7 @@ export type User = Message<"guestbook.v1.User"> & {
  * Use `create(UserSchema)` to create a new message.
  */
 export const UserSchema: GenMessage<User> = /*@__PURE__*/
-  messageDesc(file_guestbook_v1_guestbook, 2);
+  messageDesc(file_guestbook_v1_guestbook, 3);
 
 /**
  * A guestbook of which every node keeps a copy.
@@ -89,14 +106,14 @@ export const Guestbook: GenService<{
     output: typeof EntrySchema;
   },
   /**
-   * Streams the entries of the node that receives the call.
+   * Streams the called node's latest entries, at once and after each change.
    *
-   * @generated from rpc guestbook.v1.Guestbook.List
+   * @generated from rpc guestbook.v1.Guestbook.Watch
    */
-  list: {
+  watch: {
     methodKind: "server_streaming";
     input: typeof EmptySchema;
-    output: typeof EntrySchema;
+    output: typeof EntriesSchema;
   },
   /**
    * A node has received this entry.

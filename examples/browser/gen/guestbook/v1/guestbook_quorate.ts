@@ -3,7 +3,7 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { Entry, SignRequest } from "./guestbook_pb.ts";
+import type { Entries, Entry, SignRequest } from "./guestbook_pb.ts";
 import { Guestbook as Guestbook$1 } from "./guestbook_pb.ts";
 import type { Empty } from "@bufbuild/protobuf/wkt";
 
@@ -28,11 +28,11 @@ export interface GuestbookClient {
    */
   readonly sign: Service.MultipartyCall<SignRequest, Entry>;
   /**
-   * Streams the entries of the node that receives the call.
+   * Streams the called node's latest entries, at once and after each change.
    *
-   * @generated from rpc guestbook.v1.Guestbook.List
+   * @generated from rpc guestbook.v1.Guestbook.Watch
    */
-  readonly list: Service.RpcStream<Empty, Entry>;
+  readonly watch: Service.RpcStream<Empty, Entries>;
 }
 
 /**
@@ -47,11 +47,11 @@ export interface GuestbookMethods {
    */
   readonly sign: Service.Multiparty<SignRequest, Entry, "echo">;
   /**
-   * Streams the entries of the node that receives the call.
+   * Streams the called node's latest entries, at once and after each change.
    *
-   * @generated from rpc guestbook.v1.Guestbook.List
+   * @generated from rpc guestbook.v1.Guestbook.Watch
    */
-  readonly list: Service.Streaming<Empty, Entry>;
+  readonly watch: Service.Streaming<Empty, Entries>;
   /**
    * A node has received this entry.
    *
