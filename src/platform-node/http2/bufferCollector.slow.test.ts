@@ -2,14 +2,14 @@ import { execFileSync } from "node:child_process"
 import { expect, it } from "vitest"
 
 /** Allocates 256 MiB of buffers in a new process, and prints what the application can observe. */
-const makeScript = (recordedBytes: number) => `
+const makeScript = (recordedBytes: number, frameBytes = 2 ** 20) => `
   import { GCProfiler } from "node:v8"
   import { runInNewContext } from "node:vm"
   import { recordLargeFrame } from "${new URL("bufferCollector.ts", import.meta.url)}"
   const profiler = new GCProfiler()
   profiler.start()
-  for (let i = 0; i < 256; i++) {
-    globalThis.frame = new Uint8Array(2 ** 20)
+  for (let i = 0; i < 2 ** 28 / ${frameBytes}; i++) {
+    globalThis.frame = new Uint8Array(${frameBytes})
     recordLargeFrame(${recordedBytes})
     await new Promise(setImmediate)
   }
@@ -31,4 +31,16 @@ it("recordLargeFrame prevents full collections without exposing gc", () => {
 
 it("recordLargeFrame leaves --expose-gc on if the application has set it", () => {
   expect(run(2 ** 20, "--expose-gc")).toEqual({ full: 0, gc: ["function", "function"] })
+})
+
+it("recordLargeFrame prevents full collections of a small heap", () => {
+  // These are the sizes that `limitHeap` sets. They take effect at the first full collection.
+  const sizes = ["--heap-growing-percent=50", "--min-semi-space-size=8", "--expose-gc"]
+  const args = [...sizes, "--single-threaded-gc", "--no-memory-reducer", "--input-type=module"]
+  const countFull = (recordedBytes: number): number => {
+    const input = `gc()\n${makeScript(recordedBytes, 2 ** 14)}`
+    return JSON.parse(execFileSync(process.execPath, args, { input, encoding: "utf8" })).full
+  }
+  expect(countFull(0)).toBeGreaterThan(0)
+  expect(countFull(2 ** 14)).toBe(0)
 })

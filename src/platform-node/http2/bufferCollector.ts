@@ -2,17 +2,19 @@
  * Frees dead network buffers with a minor garbage collection before they cause a full collection.
  *
  * V8 starts a minor collection when its young generation is full, which does not count the contents
- * of `ArrayBuffer`s. It starts a full collection when those contents have grown by 64 MiB. With
- * large messages, the second condition is always met first, so every collection would be a full
- * collection.
+ * of `ArrayBuffer`s. It starts a full collection when those contents have grown by 64 MiB, or by a
+ * fraction of the heap's size, which is only about 5 MiB in a small process. With large messages,
+ * that always happens first, so every collection would be a full collection.
  */
 import { getHeapStatistics, setFlagsFromString } from "node:v8"
 import { runInNewContext } from "node:vm"
 
 /** The amount of traffic between two checks of the heap. */
-const CHECK_BYTES = 2 ** 20
+const CHECK_BYTES = 2 ** 18
 /** The growth that triggers a collection. The rest of V8's 64 MiB is left for surviving buffers. */
 const GROWTH_BYTES_MAX = 24 * 2 ** 20
+/** The growth that triggers a collection in a small heap, as a share of that heap. */
+const GROWTH_SHARE_MAX = 1 / 4
 
 type Collect = (options: { readonly type: "minor" }) => void
 
@@ -26,9 +28,10 @@ export const recordLargeFrame = (bytes: number): void => {
   uncheckedBytes += bytes
   if (uncheckedBytes < CHECK_BYTES) return
   uncheckedBytes = 0
-  const externalBytes = getHeapStatistics().external_memory
+  const { external_memory: externalBytes, used_heap_size: heapBytes } = getHeapStatistics()
   lowestBytes = Math.min(lowestBytes, externalBytes)
-  if (externalBytes - lowestBytes < GROWTH_BYTES_MAX) return
+  const growthBytesMax = Math.min(GROWTH_BYTES_MAX, GROWTH_SHARE_MAX * heapBytes)
+  if (externalBytes - lowestBytes < growthBytesMax) return
   lowestBytes = externalBytes
   collect ??= findCollector() ?? exposeCollector() ?? (() => {})
   collect({ type: "minor" })
