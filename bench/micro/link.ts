@@ -7,13 +7,14 @@
 import * as Effect from "effect/Effect"
 import { defineExperiment, defineSystem } from "quorate/bench"
 import { LIMITS } from "../../src/base/limits.ts"
+import type { Encryption } from "../../src/base/ports.ts"
 import type { Channel, ChannelPort } from "../../src/link/channel.ts"
+import { makeAcceptorHandshake, makeDialerHandshake } from "../../src/link/handshake.ts"
 import { LinkPool, type LinkPoolOptions } from "../../src/link/linkPool.ts"
-import { makeAcceptorHandshake, makeDialerHandshake } from "../../src/link/security/handshake.ts"
 import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
-import { nodeCrypto } from "../../src/platform-node/keys/nodeCrypto.ts"
 import { makeSigner } from "../../src/platform-node/keys/nodeKeys.ts"
 import { makeClock } from "../../src/runtime/transport/clocks.ts"
+import { getEncryption } from "../../src/runtime/transport/Transport.ts"
 import { TurnScheduler } from "../../src/runtime/transport/turn.ts"
 import { type Hello, LINK_VERSION } from "../../src/wire/channelHello.ts"
 import { makeSessionKey } from "../../src/wire/messages/laneKey.ts"
@@ -35,7 +36,7 @@ const makeHello = (node: number): Hello => ({
   clockMs: 0
 })
 
-const credentials = { crypto: nodeCrypto, signer: makeSigner() }
+const signer = makeSigner()
 
 /** Creates a link pool that flushes once per event loop iteration, as a real node does. */
 const makeLinkPool = (overrides: Partial<LinkPoolOptions>): LinkPool => {
@@ -49,6 +50,7 @@ const makeLinkPool = (overrides: Partial<LinkPoolOptions>): LinkPool => {
     clock: makeClock(),
     random: (below) => Math.floor(Math.random() * below),
     dial: (address, events) => transport.dial(address, events),
+    encryption: getEncryption(transport, signer) as Encryption,
     scheduleFlush: () => turn.wake(),
     onLinkEnd: () => {},
     ...overrides
@@ -77,7 +79,7 @@ type Security = "plaintext" | "encrypted"
 
 const serve = async (security: Security, { id, listen }: NodePlacement) => {
   const makeAcceptHandshake = () =>
-    makeAcceptorHandshake({ ...credentials, securityLevels: [security], allow: () => undefined })
+    makeAcceptorHandshake({ securityLevels: [security], allow: () => undefined })
   const links = makeLinkPool({ makeAcceptHandshake })
   const echo = makePort(id, (channel, message) => {
     if (message.kind !== "request") return
@@ -112,12 +114,13 @@ const connect = async (security: Security, { addresses, payloadBytes }: Placemen
     call.done(false)
   }
   const links = makeLinkPool({})
-  const handshake = () => makeDialerHandshake({ ...credentials, security })
+  const handshake = () => makeDialerHandshake({ security })
+  const key = security === "plaintext" ? undefined : signer.publicKey
   const open = (address: string) =>
     new Promise<Channel>((resolve, reject) => {
       const onDialFailed = (end: { readonly text: string }) => reject(new Error(end.text))
       const port = { ...makePort(0, echoed, resolve), onDialFailed }
-      links.openPersistentChannel({ name: address, address, handshake }, port)
+      links.openPersistentChannel({ name: address, address, key, handshake }, port)
     })
   const opened = await Promise.all(addresses.map(open))
   return (done: Call["done"]) => {

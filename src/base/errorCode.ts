@@ -88,8 +88,6 @@ export const ERROR_CODES = {
   wrong_store: { number: 35, retry: false, code: "failed_precondition" },
   /** The sender's own write-ahead log lacks messages that the recipient has received. */
   stale_store: { number: 36, retry: false, code: "failed_precondition" },
-  /** A frame was modified or injected in transit. The peer is not at fault. */
-  integrity_failure: { number: 37, retry: true, code: "unavailable" },
   /** The node will execute this call, but later calls belong to the next epoch. */
   epoch_closing: { number: 45, retry: true, code: "unavailable" },
   /** The call's epoch has ended on this node, which will never execute the call. */

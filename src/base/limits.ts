@@ -232,8 +232,8 @@ export const LIMITS = {
   linkRenewMs: 79_200_000,
   /** The age at which either host closes a link, in case a faulty peer has not renewed it. */
   linkAgeMsMax: 86_400_000,
-  /** The number of sent bytes after which the dialing host replaces a link to renew its keys. */
-  linkSentBytesMax: 1_073_741_824,
+  /** The traffic, in both directions, after which the dialing host replaces a link and its keys. */
+  linkBytesMax: 1_073_741_824,
   /** The minimum backoff before a host reconnects to another host. */
   redialMsMin: 50,
   /** The maximum backoff before a host reconnects to another host. */

@@ -106,52 +106,35 @@ export interface Disk {
   readonly close: (onReleased?: () => void) => void
 }
 
-/** The cryptographic primitives for encrypted links. All functions are synchronous. */
-export interface Crypto {
-  /** Returns `length` cryptographically secure random bytes. */
-  readonly random: (length: number) => Uint8Array
-  /** Generates an ephemeral X25519 key pair (RFC 7748) for one handshake. */
-  readonly makeKeyExchange: () => KeyExchange
-  /** Computes an HMAC-SHA256 (RFC 2104), which is 32 bytes long. */
-  readonly hmac: (key: Uint8Array, bytes: Uint8Array) => Uint8Array
-  /** Creates an AES-256-GCM cipher from a 32-byte key. */
-  readonly cipher: (key: Uint8Array) => Cipher
+/**
+ * Encrypts a host's connections and authenticates them with its key. Each encrypted connection runs
+ * inside an ordinary one, and reports the other host's key as `peerKey`.
+ */
+export interface Encryption {
+  /** Returns an encrypted connection inside the one that `open` returns. */
+  readonly dial: (
+    events: ConnectionEvents,
+    open: (events: ConnectionEvents) => Connection
+  ) => Connection
   /**
-   * Verifies an Ed25519 signature (RFC 8032), which takes about 0.1 ms. Returns false if the key or
-   * the signature is invalid.
+   * Passes a connection to `accept`, which is encrypted if the dialer of `outer` asks for that.
+   * Returns the callbacks for `outer`.
    */
-  readonly verifySync: (key: Uint8Array, message: Uint8Array, signature: Uint8Array) => boolean
+  readonly accept: (
+    outer: Connection,
+    accept: (connection: Connection) => ConnectionEvents
+  ) => ConnectionEvents
 }
 
-/** One side of an X25519 key exchange. */
-export interface KeyExchange {
-  /** The ephemeral public key (32 bytes). */
-  readonly publicKey: Uint8Array
-  /**
-   * Returns the shared secret (32 bytes), or `undefined` if the peer's key is a low-order point,
-   * which would make the secret predictable.
-   */
-  readonly deriveSecret: (peerPublicKey: Uint8Array) => Uint8Array | undefined
-}
-
-export const NONCE_BYTES = 12
-export const TAG_BYTES = 16
-
-/** An authenticated cipher with a fixed key. Never use a nonce twice with the same key. */
-export interface Cipher {
-  /** Encrypts and authenticates `bytes` under a 12-byte nonce, without retaining them. */
-  readonly encrypt: (nonce: Uint8Array, bytes: Uint8Array) => SealedFrame
-  /** Returns the plaintext, or `undefined` if the authentication tag is invalid. */
-  readonly decrypt: (nonce: Uint8Array, sealed: SealedFrame) => Uint8Array | undefined
-}
-
-/** An encrypted frame and its authentication tag. */
-export interface SealedFrame {
-  /** The ciphertext. */
-  readonly frame: Uint8Array
-  /** The authentication tag (16 bytes). */
-  readonly tag: Uint8Array
-}
+/**
+ * Verifies an Ed25519 signature (RFC 8032), which takes about 0.1 ms. Returns false if the key or
+ * the signature is invalid.
+ */
+export type VerifySignature = (
+  key: Uint8Array,
+  message: Uint8Array,
+  signature: Uint8Array
+) => boolean
 
 /** Signs messages with one Ed25519 private key (RFC 8032). */
 export interface Signer {
@@ -159,6 +142,8 @@ export interface Signer {
   readonly publicKey: Uint8Array
   /** Returns the signature (64 bytes), which is always the same for the same message. */
   readonly sign: (message: Uint8Array) => Uint8Array
+  /** Returns the private key in PKCS #8 PEM format. Encrypted links need it for TLS. */
+  readonly exportPrivateKey?: () => string
 }
 
 /** A signature to verify. It is an Ed25519 signature, except in a {@link ThresholdScheme}. */
@@ -226,12 +211,10 @@ export interface ThresholdScheme {
   ) => void
 }
 
-/** The unit of data that a {@link Connection} carries: one frame and its authentication tag. */
+/** The unit of data that a {@link Connection} carries. */
 export interface Packet {
-  /** The serialized frame, which is ciphertext on an encrypted link. */
+  /** A serialized frame, or the next bytes of an encrypted connection that runs inside. */
   readonly frame: Uint8Array
-  /** The AES-GCM authentication tag (16 bytes). Absent on plaintext links and in the handshake. */
-  readonly tag?: Uint8Array
 }
 
 /** The callbacks through which a transport reports the events of one {@link Connection}. */
@@ -274,14 +257,16 @@ export interface Connection {
   /** The peer's address, for logs and errors. */
   readonly remote: string
   /** The connection's endpoints, if it is tunneled through unary calls with one packet per call. */
-  readonly unary?: UnaryEndpoints
+  readonly unary?: UnaryEndpoints | undefined
+  /** The key that the peer has proved to hold. It is set before the first packet, or never. */
+  readonly peerKey?: Uint8Array | undefined
   /** The number of bytes that are queued but not yet written to the socket. */
   readonly backlogBytes: number
   /** Queues a packet. Packets are sent in order. Has no effect after `close`. */
   readonly send: (packet: Packet) => void
   /**
-   * Like `send`, for an unencrypted frame that is the concatenation of `parts`, which must not be
-   * modified. Without this method, the link joins the parts, which copies large messages.
+   * Like `send`, for a frame that is the concatenation of `parts`, which must not be modified.
+   * Without this method, the link joins the parts, which copies large messages.
    */
   readonly sendParts?: (parts: ReadonlyArray<Uint8Array>) => void
   /**

@@ -2,21 +2,19 @@
  * Checks that hosts are the members or clients that they claim to be.
  *
  * Authentication has two steps. First, two hosts establish a link, which all of their groups share.
- * On an encrypted link, the handshake in src/link/security/handshake.ts proves which key each host
- * holds. Second, each group opens a channel on the link with a hello message that claims an
- * identity: a node ID, or 0 and a key for a client. {@link checkIdentity} compares that claim with
- * the key that the handshake proved.
+ * On an encrypted link, TLS proves which key each host holds. Second, each group opens a channel on
+ * the link with a hello message that claims an identity: a node ID, or 0 and a key for a client.
+ * {@link checkIdentity} compares that claim with the key that TLS proved.
  */
 import { bytesEqual, toHex } from "../base/bytes.ts"
 import type { NodeId } from "../base/NodeId.ts"
-import type { Crypto, Signer } from "../base/ports.ts"
-import type { LinkTarget } from "../link/linkPool.ts"
 import {
   type Handshake,
   type LinkSession,
   makeAcceptorHandshake,
   makeDialerHandshake
-} from "../link/security/handshake.ts"
+} from "../link/handshake.ts"
+import type { LinkTarget } from "../link/linkPool.ts"
 import type { Hello } from "../wire/channelHello.ts"
 import type { Goodbye } from "../wire/goodbye.ts"
 import { deriveAnonymousKey } from "../wire/signedBytes.ts"
@@ -28,17 +26,6 @@ import {
   canConnect,
   isMember
 } from "./linkPolicy.ts"
-
-/** The key and primitives that authenticate a host. Without them, only plaintext links work. */
-export interface Identity {
-  readonly signer?: Signer | undefined
-  readonly crypto?: Crypto | undefined
-}
-
-const toKeyOptions = ({ signer, crypto }: Identity) => ({
-  ...(signer && { signer }),
-  ...(crypto && { crypto })
-})
 
 /**
  * Returns the target to dial for a member. The address is `host:port`, prefixed with `https://` for
@@ -60,29 +47,17 @@ export const getLinkTarget = (
  */
 export const makeAcceptHandshake = (
   groups: ReadonlyArray<AccessConfig>,
-  identity: Identity,
   allow = (key: Uint8Array): Goodbye | undefined =>
     groups.some((group) => canConnect(group, key)) ? undefined : rejectUnlistedKey(key)
 ): Handshake =>
   makeAcceptorHandshake({
-    ...toKeyOptions(identity),
     securityLevels: [...new Set(groups.map(({ security }) => security))],
     allow
   })
 
 /** Creates the handshake for an outgoing link, which expects the member's listed key. */
-export const makeDialHandshake = (
-  group: AccessConfig,
-  node: NodeId,
-  identity: Identity
-): Handshake => {
-  const expectedKey = group.keys.get(node)
-  return makeDialerHandshake({
-    ...toKeyOptions(identity),
-    security: group.security,
-    ...(expectedKey && { expectedKey })
-  })
-}
+export const makeDialHandshake = ({ security, keys }: AccessConfig, node: NodeId): Handshake =>
+  makeDialerHandshake({ security, expectedKey: keys.get(node) })
 
 /**
  * Returns the reason why the group rejects the remote host, or `undefined` if it admits the host.
@@ -113,7 +88,7 @@ export const checkIdentity = (
   session: LinkSession | undefined
 ): Goodbye | undefined => {
   if (group.security === "plaintext") return undefined
-  const peerKey = session?.auth?.peerKey
+  const peerKey = session?.peerKey
   const rejected = checkAdmitted(group, peerKey)
   if (rejected !== undefined || peerKey === undefined) return rejected
   if (peerHello.node === 0) {

@@ -3,7 +3,7 @@
  *
  * Anyone on the local network can send, replay or flood announcements, and DNS answers can be
  * stale. The book therefore treats a hint only as a reason to *probe* an address: to connect, run
- * the handshake (security/handshake.ts), and see which key the host authenticates with. Members are
+ * the handshake (handshake.ts), and see which key the host authenticates with. Members are
  * identified by key, and only the book's owner adds keys, so no hint can change the membership or a
  * quorum.
  *
@@ -18,7 +18,7 @@
  */
 import { toHex } from "../base/bytes.ts"
 import { LIMITS } from "../base/limits.ts"
-import type { Clock, Crypto } from "../base/ports.ts"
+import type { Clock, VerifySignature } from "../base/ports.ts"
 import { encodeAnnouncementPreimage } from "../wire/signedBytes.ts"
 
 /**
@@ -40,7 +40,7 @@ export interface AddressBookOptions {
   readonly clock: Clock
   /** Returns a whole number from 0 to `below` - 1. */
   readonly random: (below: number) => number
-  readonly verify: Crypto["verifySync"]
+  readonly verify: VerifySignature
   /** Calls `done` once, never synchronously, with the key that the host proved, if any. */
   readonly probe: (address: string, done: (key: Uint8Array | undefined) => void) => void
   /** Called when a member, given by its key in hexadecimal, gets its first or a new address. */

@@ -23,8 +23,8 @@ import { decodeMessage, IDENTITY_BYTES_MAX } from "../wire/envelope.ts"
 import type { FrameContent } from "../wire/frame.ts"
 import type { Goodbye } from "../wire/goodbye.ts"
 import type { Message } from "../wire/messages/message.ts"
+import type { LinkSession } from "./handshake.ts"
 import { Reassembler } from "./reassembler.ts"
-import type { LinkSession } from "./security/handshake.ts"
 import { costsCredit, type EncodedBatch, SendQueue } from "./sendQueue.ts"
 
 /** The callbacks through which a node or client uses a channel. They must not throw. */
@@ -364,6 +364,6 @@ export const isPeerViolation = (
   { session }: Pick<Channel, "session">,
   { scope, by, goodbye }: LinkEnd
 ): boolean => {
-  const closedLocally = scope === "link" && by === "us" && session?.auth !== undefined
+  const closedLocally = scope === "link" && by === "us" && session?.peerKey !== undefined
   return closedLocally && goodbye?.code === "malformed"
 }

@@ -59,11 +59,6 @@ describe("Link closes with a goodbye on receiving", () => {
     ["garbage", { frame: Uint8Array.of(1, 2, 3) }, "malformed frame"],
     ["a second handshake", makePacket(3, linkHello()), "duplicate handshake"],
     [
-      "an unexpected authentication tag",
-      { frame: new Uint8Array(4), tag: new Uint8Array(16) },
-      "unexpected authentication tag"
-    ],
-    [
       "a channel that is opened twice",
       makePacket(3, { kind: "open", channel: 1, hello: makeHello(2) }),
       "channel was opened twice"

@@ -250,20 +250,22 @@ describe("LinkPool reconnection", () => {
 })
 
 describe("LinkPool link renewal", () => {
-  it.each<[string, Partial<Limits>]>([
-    ["by age", { linkRenewMs: 5_000 }],
-    ["by bytes", { linkSentBytesMax: 4_000 }]
-  ])("migrates channels without losing messages when a link expires (%s)", (_, limits) => {
+  it.each<[string, Partial<Limits>, "dialer" | "acceptor"]>([
+    ["by age", { linkRenewMs: 5_000 }, "dialer"],
+    ["by sent bytes", { linkBytesMax: 4_000 }, "dialer"],
+    ["by received bytes", { linkBytesMax: 4_000 }, "acceptor"]
+  ])("migrates channels without losing messages when a link expires (%s)", (_, limits, side) => {
     const marks = recordMarks(() => {
       const { hosts, hostA, a, b } = connectTwoHosts(limits)
+      const [sender, receiver] = side === "dialer" ? [a, b] : [b, a]
       const first = a.channel
       for (let i = 1; i <= 80; i++) {
-        a.channel!.send(phaseMessage(i, 100))
+        sender.channel!.send(phaseMessage(i, 100))
         hosts.pass(100)
-        b.channel?.release()
+        receiver.channel?.release()
       }
       expect(a.channel).not.toBe(first)
-      expect(receivedSequences(b)).toEqual(Array.from({ length: 80 }, (_, i) => i + 1))
+      expect(receivedSequences(receiver)).toEqual(Array.from({ length: 80 }, (_, i) => i + 1))
       for (const end of a.ends) expect(end.goodbye?.code).toBe("replaced")
       expect(hostA.size.links).toBe(1)
     })

@@ -13,12 +13,18 @@ import { mark } from "../base/coverageMark.ts"
 import { isRetryable } from "../base/errorCode.ts"
 import { Fifo } from "../base/fifo.ts"
 import type { Limits } from "../base/limits.ts"
-import type { Clock, Connection, ConnectionEvents, UnaryEndpoints } from "../base/ports.ts"
+import type {
+  Clock,
+  Connection,
+  ConnectionEvents,
+  Encryption,
+  UnaryEndpoints
+} from "../base/ports.ts"
 import type { Hello } from "../wire/channelHello.ts"
 import type { Goodbye } from "../wire/goodbye.ts"
 import { type Channel, type ChannelPort, formatGoodbye, type LinkEnd } from "./channel.ts"
+import type { Handshake } from "./handshake.ts"
 import { LinkDriver } from "./link.ts"
-import type { Handshake } from "./security/handshake.ts"
 import { toUnaryLimits } from "./unary/unaryLink.ts"
 
 /** A host to dial. Targets with the same `name` share a link. */
@@ -36,6 +42,8 @@ export interface LinkTarget {
 export interface LinkPoolOptions extends BackoffOptions {
   /** Opens a connection. Failures are reported to `events.onClose`, and never synchronously. */
   readonly dial: (address: string, events: ConnectionEvents, target: LinkTarget) => Connection
+  /** Absent on a host that supports only plaintext links. */
+  readonly encryption?: Encryption | undefined
   /** Creates the handshake for an incoming link. It is absent on a host that only dials. */
   readonly makeAcceptHandshake?: () => Handshake
   /** Requests a call to {@link LinkPool.flush} after the host's current turn. */
@@ -121,6 +129,11 @@ export class LinkPool {
 
   /** Starts a link on an incoming connection. */
   accept(connection: Connection): ConnectionEvents {
+    const accept = (inner: Connection): ConnectionEvents => this.acceptLink(inner)
+    return this.options.encryption?.accept(connection, accept) ?? accept(connection)
+  }
+
+  private acceptLink(connection: Connection): ConnectionEvents {
     const { makeAcceptHandshake } = this.options
     assert(makeAcceptHandshake !== undefined, "a dial-only host cannot accept links")
     const link = this.makeLink(undefined, makeAcceptHandshake(), connection)
@@ -174,7 +187,11 @@ export class LinkPool {
   private dial(host: PooledLink, target: LinkTarget): LinkDriver {
     const { address, unary } = target
     const link = this.makeLink(host, target.handshake(), { remote: address, unary })
-    link.begin(this.options.dial(address, link.events, target))
+    const { dial, encryption } = this.options
+    const open = (events: ConnectionEvents): Connection => dial(address, events, target)
+    // Without encryption, the connection has no key, so a handshake that expects one rejects it.
+    const isPlaintext = target.key === undefined || encryption === undefined
+    link.begin(isPlaintext ? open(link.events) : encryption.dial(link.events, open))
     return link
   }
 
@@ -192,8 +209,7 @@ export class LinkPool {
       handshake,
       unary,
       nowMs: clock.nowMs,
-      onChannelOffer: (theirs) =>
-        this.routeChannel(theirs, link.core.session?.auth?.peerKey, remote),
+      onChannelOffer: (theirs) => this.routeChannel(theirs, link.core.session?.peerKey, remote),
       onOpen: () => {
         wasOpen = true
         host?.onOpen(link)

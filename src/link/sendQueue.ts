@@ -208,7 +208,6 @@ export class SendQueue {
       for (const message of this.control.values()) appendMessage(this.batch, ENVELOPE_TAG, message)
       this.control.clear()
     }
-    // An encrypted link returns a large batch to the pool as soon as it has sealed it.
     const { batch } = this
     const bytes = batch.length < LARGE_BYTES_MIN ? batch.take() : acquireBytes(batch.length)
     // After `take`, nothing is left to copy.

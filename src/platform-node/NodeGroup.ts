@@ -8,7 +8,7 @@
  * - http2/ implements `Transport`. Start with http2/connectTransport.ts.
  * - files/ implements the locked data directory (fileDisk.ts). It also reads group files, keys and
  *   certificates, and reloads them when they change (watchGroup.ts and watchTls.ts).
- * - keys/ implements signatures, link encryption and shared secrets with `node:crypto`.
+ * - keys/ implements keys, their certificates and signatures with `node:crypto`.
  * - discovery/ wraps a transport so that it dials addresses found through mDNS or DNS SRV.
  * - hostPorts.ts is the seam between the layers and their I/O, which a simulator can replace.
  *

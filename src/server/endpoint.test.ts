@@ -12,8 +12,8 @@ import { MemoryDisk } from "../../test/support/storage/memoryDisk.ts"
 import { LIMITS } from "../base/limits.ts"
 import { runToEnd } from "../base/runToEnd.ts"
 import { ClientKey } from "../client/clientKey.ts"
-import { nodeCrypto } from "../platform-node/keys/nodeCrypto.ts"
 import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
+import { randomBytes as random } from "../runtime/transport/clocks.ts"
 import type { Goodbye } from "../wire/goodbye.ts"
 import type { LaneKey } from "../wire/messages/laneKey.ts"
 import type { Cancel, Message, Reply, Request } from "../wire/messages/message.ts"
@@ -313,14 +313,13 @@ describe("session ownership", () => {
   /** Connects a client that has its own key, over a link that has authenticated that key. */
   const client = (node: ReturnType<typeof start>, fill: number) => {
     const publicKey = new Uint8Array(32).fill(fill)
-    const { random } = nodeCrypto
     const scope = { digest, epoch: 0 }
     const key = new ClientKey({ scope, publicKey, signer: undefined, random, members: 1 })
     const replies: Array<Reply> = []
     const peerHello = { ...makeHello(0), clientKey: publicKey }
     const channel = {
       peerHello,
-      session: { version: peerHello.version, security: "encrypted", auth: { peerKey: publicKey } },
+      session: { version: peerHello.version, peerKey: publicKey },
       send: (reply: Reply) => replies.push(reply),
       release: () => {}
     } as never

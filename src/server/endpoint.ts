@@ -31,7 +31,7 @@ import {
   checkStoreId,
   describeOtherStore
 } from "../link/checkHello.ts"
-import type { LinkSession } from "../link/security/handshake.ts"
+import type { LinkSession } from "../link/handshake.ts"
 import { ClusterClock } from "../quorum/clusterClock.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import {
@@ -475,13 +475,13 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     const isRelay = client.startsWith(ANONYMOUS_CLIENTS)
     // A member with a different group file may serve standard clients on its own port.
     if (identity === undefined) return isRelay ? NOT_MOUNTED : undefined
-    if (isRelay && bytesEqual(session!.auth!.peerKey, keys.get(identity.by) ?? NO_BYTES))
+    if (isRelay && bytesEqual(session!.peerKey!, keys.get(identity.by) ?? NO_BYTES))
       return undefined
     return `forged identity: the call did not arrive on the relay channel of node ${identity.by}`
   }
 
   private isAuthenticated(link: LinkSession | undefined): boolean {
-    return link?.auth !== undefined && this.options.checkLink !== undefined
+    return link?.peerKey !== undefined && this.options.checkLink !== undefined
   }
 
   /**
@@ -490,7 +490,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
    */
   private hasClientKey({ session }: C, clientKey: Uint8Array): boolean {
     if (!this.isAuthenticated(session)) return true
-    return bytesEqual(session!.auth!.peerKey, clientKey)
+    return bytesEqual(session!.peerKey!, clientKey)
   }
 
   /**

@@ -26,7 +26,7 @@ describe("decodeStrict", () => {
 
   it("checks each element of a packed list", () => {
     const versions = (...bytes: ReadonlyArray<number>) =>
-      decodeStrict(LinkHelloSchema, Uint8Array.of(0x32, ...bytes))?.versions
+      decodeStrict(LinkHelloSchema, Uint8Array.of(0x0a, ...bytes))?.versions
     expect(versions(3, 2, 0x80, 1)).toEqual([2, 128])
     expect(versions(5, 0x81, 0x80, 0x80, 0x80, 0x10)).toBeUndefined()
     expect(versions(1, 0x80, 1)).toBeUndefined()

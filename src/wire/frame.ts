@@ -1,20 +1,20 @@
 /**
  * Encodes and decodes `quorate.v1.Frame` and `quorate.v1.Packet`.
  *
- * A frame belongs either to one channel or to the link itself. A packet pairs a frame with its
- * authentication tag. Like the envelope codec, these codecs are handwritten because they run for
- * all traffic.
+ * A frame belongs either to one channel or to the link itself. A packet carries a frame, or part of
+ * a TLS stream. Like the envelope codec, these codecs are handwritten because they run for all
+ * traffic.
  */
 import { assert } from "../base/assert.ts"
 import { Reader, Writer } from "../base/binary.ts"
 import { concatAll } from "../base/bytes.ts"
 import { LIMITS, type Limits } from "../base/limits.ts"
-import { type Packet, TAG_BYTES } from "../base/ports.ts"
+import type { Packet } from "../base/ports.ts"
 import { WrappingWriter } from "../base/wrappingWriter.ts"
 import { decodeHello, encodeHello, type Hello } from "./channelHello.ts"
 import { appendMessage, type DecodeOptions, decodeMessage } from "./envelope.ts"
 import { decodeGoodbye, encodeGoodbye, type Goodbye } from "./goodbye.ts"
-import type { HandshakeParts } from "./linkHello.ts"
+import { decodeLinkHello, encodeLinkHello, type LinkHello } from "./linkHello.ts"
 import type { Message } from "./messages/message.ts"
 
 /** The channel number that addresses the link itself. Real channels are numbered from 1. */
@@ -25,7 +25,7 @@ export const LINK_CHANNEL = 0
  * acts as a keepalive.
  */
 export type FrameContent =
-  | { readonly kind: "handshake"; readonly parts: HandshakeParts }
+  | { readonly kind: "handshake"; readonly hello: LinkHello }
   | { readonly kind: "open"; readonly channel: number; readonly hello: Hello }
   | {
       readonly kind: "messages"
@@ -62,18 +62,11 @@ const TAG = {
   goodbye: 0x32,
   fragment: 0x3a,
   fragmentLeft: 0x40,
-  hello: 0x4a,
-  proof: 0x52
+  hello: 0x4a
 } as const
-const FIELD_MAX = 10
-/** The fields of which a frame may contain only one, except that `hello` may accompany `proof`. */
-const CONTENT_TAGS: ReadonlySet<number> = new Set([
-  TAG.open,
-  TAG.goodbye,
-  TAG.fragment,
-  TAG.hello,
-  TAG.proof
-])
+const FIELD_MAX = 9
+/** The fields of which a frame may contain only one. */
+const CONTENT_TAGS: ReadonlySet<number> = new Set([TAG.open, TAG.goodbye, TAG.fragment, TAG.hello])
 export const ENVELOPE_TAG = TAG.envelope
 /** The maximum encoded size of the sequence, channel and credit fields together. */
 export const FRAME_HEADER_BYTES_MAX = 27
@@ -95,8 +88,7 @@ export const encodeFrameParts = ({ sequence, credit, content }: Frame): FramePar
   writeHeader(scratch, sequence, channel, credit)
   switch (content.kind) {
     case "handshake":
-      if (content.parts.hello !== undefined) writeBytesField(TAG.hello, content.parts.hello)
-      if (content.parts.proof !== undefined) writeBytesField(TAG.proof, content.parts.proof)
+      writeBytesField(TAG.hello, encodeLinkHello(content.hello))
       break
     case "open":
       writeBytesField(TAG.open, encodeHello(content.hello))
@@ -201,17 +193,16 @@ const decodeContent = (
   blocks: ReadonlyMap<number, Uint8Array>,
   left: number
 ): FrameContent | undefined => {
-  const [hello, proof] = [blocks.get(TAG.hello), blocks.get(TAG.proof)]
-  const isValidCombination = blocks.size === (hello && proof ? 2 : 1)
-  if (!isValidCombination) return undefined
+  if (blocks.size !== 1) return undefined
   const goodbye = blocks.get(TAG.goodbye)
   if (goodbye !== undefined) {
     const decoded = decodeGoodbye(goodbye)
     return decoded && { kind: "goodbye", channel, goodbye: decoded }
   }
-  if (hello !== undefined || proof !== undefined) {
-    if (channel !== LINK_CHANNEL) return undefined
-    return { kind: "handshake", parts: { ...(hello && { hello }), ...(proof && { proof }) } }
+  const hello = blocks.get(TAG.hello)
+  if (hello !== undefined) {
+    const decoded = channel === LINK_CHANNEL ? decodeLinkHello(hello) : undefined
+    return decoded && { kind: "handshake", hello: decoded }
   }
   if (channel === LINK_CHANNEL) return undefined
   const open = blocks.get(TAG.open)
@@ -246,21 +237,19 @@ const readMessages = (reader: Reader, { bodyBytesMax }: Limits): Array<Message> 
 
 /** Protobuf tags: field number * 8 + wire type. */
 export const PACKET_FRAME_FIELD = 0x0a
-export const PACKET_TAG_FIELD = 0x12
 /** The maximum number of bytes that a packet adds to its frame. */
-export const PACKET_EXTRA_BYTES_MAX = 6 + 2 + TAG_BYTES
+export const PACKET_EXTRA_BYTES_MAX = 6
+
+/** Tells a TLS alert or handshake record from a frame, whose first byte is a field's tag. */
+export const isTlsRecord = (bytes: Uint8Array): boolean => bytes[0] === 0x15 || bytes[0] === 0x16
 
 const writer = new Writer(1024)
 
-export const encodePacket = ({ frame, tag }: Packet): Uint8Array => {
+export const encodePacket = ({ frame }: Packet): Uint8Array => {
   writer.clear()
   writer.reserve(frame.length + PACKET_EXTRA_BYTES_MAX)
   writer.byte(PACKET_FRAME_FIELD)
   writer.block(frame)
-  if (tag !== undefined) {
-    writer.byte(PACKET_TAG_FIELD)
-    writer.block(tag)
-  }
   return writer.take()
 }
 
@@ -271,10 +260,5 @@ export const decodePacket = (bytes: Uint8Array): Packet | undefined => {
   reader.set(bytes, 0, bytes.length)
   if (reader.byte() !== PACKET_FRAME_FIELD) return undefined
   const frame = reader.view(reader.blockLength(bytes.length))
-  if (!reader.hasMore) return reader.ok ? { frame } : undefined
-  if (reader.byte() !== PACKET_TAG_FIELD || reader.blockLength(TAG_BYTES) !== TAG_BYTES) {
-    return undefined
-  }
-  const tag = reader.view(TAG_BYTES)
-  return reader.hasMore ? undefined : { frame, tag }
+  return reader.ok && !reader.hasMore ? { frame } : undefined
 }

@@ -18,7 +18,7 @@ import {
 } from "../../gen/quorate/v1/membership_pb.ts"
 import { bytesEqual, concatAll, encodeAscii, toBigEndian, toHex } from "../base/bytes.ts"
 import type { NodeId } from "../base/NodeId.ts"
-import type { Crypto, Signer } from "../base/ports.ts"
+import type { Signer, VerifySignature } from "../base/ports.ts"
 import { sha256 } from "../base/sha256.ts"
 import { tryOrUndefined } from "../base/tryOrUndefined.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
@@ -89,7 +89,7 @@ export const mergeStatements = (statements: Iterable<Statement>): ReadonlyArray<
 export interface ChainPorts<Plan extends EpochPlan = EpochPlan> {
   /** Returns `undefined` unless the bytes are a valid configuration of this group. */
   readonly parsePlan: (config: Uint8Array) => Plan | undefined
-  readonly verify: Crypto["verifySync"] | undefined
+  readonly verify: VerifySignature | undefined
 }
 
 /** Returns true if the statement is about this epoch, and its signers are members and genuine. */

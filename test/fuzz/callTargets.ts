@@ -16,6 +16,8 @@ const CORPUS = 100
 const METHOD = "kv.v1.Store/Get"
 const LINK = "0123456789abcdef".repeat(2)
 const makeOptions = (sequence: number, method: string) => ({
+  isHandshake: false,
+  isEncrypted: false,
   route: { link: LINK, group: "g", from: 1, to: 2 },
   limits: LIMITS,
   sequence,
@@ -58,8 +60,8 @@ const call = (random: Prng): Uint8Array => {
   const content = { kind: "messages", channel: messages.length, messages } as const
   const credit = messages.length * random.below(5)
   const frame = encodeFrame({ sequence, credit, content })
-  const tag = random.chance(500) ? { tag: random.bytes(16) } : {}
-  return encodeCall(encodeLinkCall({ frame, ...tag }, makeOptions(sequence, METHOD)))
+  const isEncrypted = random.chance(500)
+  return encodeCall(encodeLinkCall({ frame }, { ...makeOptions(sequence, METHOD), isEncrypted }))
 }
 
 /** Checks that the frame of an accepted call survives being encoded and decoded again. */

@@ -1,13 +1,6 @@
-/** Fuzzes the decoders for the two handshake messages, which unauthenticated hosts can send. */
+/** Fuzzes the decoder for the link hello, which unauthenticated hosts can send. */
 import { Prng } from "../../src/base/prng.ts"
-import {
-  decodeLinkHello,
-  decodeLinkProof,
-  encodeLinkHello,
-  encodeLinkProof,
-  type LinkHello,
-  SECURITY_LEVELS
-} from "../../src/wire/linkHello.ts"
+import { decodeLinkHello, encodeLinkHello, type LinkHello } from "../../src/wire/linkHello.ts"
 import type { Target } from "./fuzz.ts"
 import { roundTrip } from "./roundTrip.ts"
 
@@ -21,18 +14,9 @@ const makeCorpus = (
   return Array.from({ length: CORPUS }, () => generate(random))
 }
 
-const makeRandomHello = (random: Prng): LinkHello => {
-  const security = random.pick(SECURITY_LEVELS)
-  const bytes = (): Uint8Array => random.bytes(security === "plaintext" ? 0 : 32)
-  return {
-    version: 1 + random.below(300),
-    security,
-    hostKey: bytes(),
-    nonce: bytes(),
-    ephemeralKey: bytes(),
-    versions: Array.from({ length: random.below(16) }, () => 1 + random.below(2 ** 32 - 1))
-  }
-}
+const makeRandomHello = (random: Prng): LinkHello => ({
+  versions: Array.from({ length: random.below(16) }, () => 1 + random.below(2 ** 32 - 1))
+})
 
 const hellos: Target = {
   name: "link hello",
@@ -41,14 +25,4 @@ const hellos: Target = {
   run: (bytes) => roundTrip(bytes, decodeLinkHello, encodeLinkHello)
 }
 
-const proofs: Target = {
-  name: "link proof",
-  cost: 1,
-  corpus: (seed) =>
-    makeCorpus(seed, (random) =>
-      encodeLinkProof({ signature: random.bytes(64), mac: random.bytes(32) })
-    ),
-  run: (bytes) => roundTrip(bytes, decodeLinkProof, encodeLinkProof)
-}
-
-export const LINK_TARGETS: ReadonlyArray<Target> = [hellos, proofs]
+export const LINK_TARGETS: ReadonlyArray<Target> = [hellos]

@@ -2,7 +2,6 @@
 import type { Packet } from "../../src/base/ports.ts"
 import { Prng } from "../../src/base/prng.ts"
 import { decodeFrame, encodeFrame, type Frame } from "../../src/wire/frame.ts"
-import { makeAcceptor, makeDialer } from "../support/harnesses/handshake.ts"
 import {
   makeHello,
   phaseMessage,
@@ -84,7 +83,7 @@ const mutateFrames = (random: Prng, bytes: Uint8Array): Uint8Array => {
 const changed = (random: Prng, content: Frame["content"]): Frame["content"] => {
   switch (content.kind) {
     case "handshake":
-      return { kind: "handshake", parts: { ...content.parts, proof: random.bytes(40) } }
+      return { kind: "handshake", hello: { versions: [random.below(3)] } }
     case "fragment": {
       const left = random.pick([1, content.left + 1, 2 * content.left, 3_000, 2 ** 31])
       return { ...content, left, channel: 1 + random.below(3) }
@@ -117,22 +116,4 @@ const link: Target = {
   }
 }
 
-/** Fuzzes the first frame of an authenticated handshake. */
-const handshake: Target = {
-  name: "handshake",
-  cost: 90,
-  corpus: () =>
-    Array.from({ length: 20 }, () => {
-      const side = new TestLink({ handshake: makeDialer(), hello: makeHello(1) })
-      return side.flushAll()[0]!.frame
-    }),
-  run: (bytes) => {
-    const side = new TestLink({ handshake: makeAcceptor(), hello: makeHello(2) })
-    side.take([{ frame: bytes }])
-    const sent = side.flushAll()
-    if (side.core.isOpen) throw new Error("a link is open without a proof")
-    return !side.core.isClosed && sent.length === 1
-  }
-}
-
-export const SESSION_TARGETS: ReadonlyArray<Target> = [link, handshake]
+export const SESSION_TARGETS: ReadonlyArray<Target> = [link]

@@ -52,8 +52,6 @@ const frames: Target = {
   run: (bytes) => roundTrip(bytes, decodeFrame, encodeFrame)
 }
 
-const NONE = new Uint8Array(0)
-
 /** The parts of an HTTP/2 stream that a connection uses. */
 class FakeStream extends EventEmitter {
   readonly written: Array<Uint8Array> = []
@@ -107,8 +105,7 @@ const readPackets = (bytes: Uint8Array, pieces: ReadonlyArray<number>): Received
   return { packets, garbage }
 }
 
-const isSame = (a: Packet, b: Packet): boolean =>
-  Buffer.compare(a.frame, b.frame) === 0 && Buffer.compare(a.tag ?? NONE, b.tag ?? NONE) === 0
+const isSame = (a: Packet, b: Packet): boolean => Buffer.compare(a.frame, b.frame) === 0
 
 const writePackets = (packets: ReadonlyArray<Packet>): Uint8Array => {
   const stream = new FakeStream()
@@ -127,9 +124,7 @@ const batches: Target = {
   cost: 4,
   corpus: (seed) => {
     const all = sample(arbFrame, seed).map(encodeFrameProtobuf)
-    const small = all
-      .filter((it) => it.length < 2_000)
-      .map((it, at): Packet => (at % 2 ? { frame: it } : { frame: it, tag: new Uint8Array(16) }))
+    const small = all.filter((it) => it.length < 2_000).map((frame): Packet => ({ frame }))
     return small.map((it, at) => writePackets([it, ...small.slice(at, at + (at % 4))]))
   },
   run: (bytes) => {

@@ -2,14 +2,18 @@
  * Encrypted links over real sockets: authentication, eavesdropping, tampering and impersonation.
  */
 
+import { readFileSync } from "node:fs"
 import { connect, createServer, type Server } from "node:net"
 import { Cause, Effect, Exit, Layer, ManagedRuntime } from "effect"
-import { describe, expect, it, onTestFinished } from "vitest"
+import { describe, expect, it, type MockInstance, onTestFinished, vi } from "vitest"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
-import { Quorum } from "../../src/index.ts"
+import { Group, Quorum, Transport } from "../../src/index.ts"
+import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
 import { NodeGroup } from "../../src/platform-node/index.ts"
+import { parseSigner } from "../../src/platform-node/keys/nodeKeys.ts"
 import type { Protocol } from "../../src/protocol/protocol.ts"
+import { Replica } from "../../src/runtime/index.ts"
 import { FaultProxy } from "../../tools/lib/faultProxy.ts"
 import { keygenWith } from "../support/cli.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
@@ -87,6 +91,53 @@ describe("a group with encrypted links", () => {
     )
     expect(failure).toContain("the remote peer uses plaintext links, but this host uses encrypted")
   })
+
+  it.each(["with", "without"])(
+    "is explained to its client by plaintext nodes %s keys",
+    async (has) => {
+      const group = await makeGroup("--clients", "any")
+      const { nodes: keyed } = group.config
+      const nodes = has === "with" ? keyed : keyed.map(({ key: _, ...node }) => node)
+      const groupFile = group.copyGroupFile({ security: "plaintext", nodes })
+      for (const id of group.ids)
+        await group.deploy(id, Bracha, { groupFile, ...(has === "without" && { key: undefined }) })
+      const failure = await caller(group.groupFile)(TEXT)
+      expect(failure).toContain(
+        "the remote peer uses encrypted links, but this host uses plaintext"
+      )
+    }
+  )
+
+  it("is sent a client's last frames before that client may exit", async () => {
+    const group = await makeGroup("--clients", "any")
+    await startAll(group)
+    const transport = makeConnectTransport()
+    const closes: Array<MockInstance> = []
+    // TLS closes the outer connection after it has written the link's last frame.
+    const dial: typeof transport.dial = (...args) => {
+      const connection = transport.dial(...args)
+      closes.push(vi.spyOn(connection, "close"))
+      return connection
+    }
+    const ports = Layer.merge(
+      Layer.succeed(Group, group.parsed),
+      Layer.succeed(Transport, { ...transport, dial })
+    )
+    await ReliableBroadcast.use((rb) =>
+      rb.broadcast({ text: TEXT }, { policy: Quorum.all(), ...LONG_TIMEOUT })
+    ).pipe(Effect.provide(Layer.provide(ReliableBroadcast.layer, ports)), Effect.runPromise)
+    expect(closes.map(({ mock }) => mock.calls.length > 0)).toEqual([true, true, true, true])
+  })
+
+  it("does not start a node or a client whose signer cannot serve TLS", async () => {
+    const group = await makeGroup("--clients", "any")
+    const { publicKey, sign } = parseSigner(readFileSync(group.keyFile(1), "utf8"))!
+    const signer = { publicKey, sign }
+    const reason = /cannot encrypt links: TLS needs the private key, .* no exportPrivateKey/
+    const node = Layer.provide(Replica.layer(Bracha), group.member(1, { signer }))
+    await expect(group.run(1, node)).rejects.toThrow(reason)
+    expect(() => group.makeGroupClient({ transport: { makeKey: () => signer } })).toThrow(reason)
+  })
 })
 
 /** Starts a proxy that records all traffic in both directions. */
@@ -146,7 +197,7 @@ describe("an on-path attacker who flips bits", () => {
           target,
           seed,
           draw: (random, connection) =>
-            connection > 3 ? {} : { up: { flipAt: 900 + random.below(3000) } }
+            connection > 3 ? {} : { up: { flipAt: 2_600 + random.below(3000) } }
         })
       )
     )

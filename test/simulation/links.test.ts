@@ -5,7 +5,6 @@
 import { afterEach, describe, expect, it, TestRunner } from "vitest"
 import { recordMarks } from "../../src/base/coverageMark.ts"
 import { LIMITS } from "../../src/base/limits.ts"
-import type { Cipher } from "../../src/base/ports.ts"
 import { runToEnd } from "../../src/base/runToEnd.ts"
 import { Channel } from "../../src/link/channel.ts"
 import { KeepAlive } from "../../src/link/keepAlive.ts"
@@ -20,7 +19,6 @@ import {
   simulate,
   TRIGGERED_STRATEGIES
 } from "../../src/testing/internal.ts"
-import { SimCrypto } from "../../src/testing/simulator/network/simCrypto.ts"
 import type { SimLinks } from "../../src/testing/simulator/network/simLinks.ts"
 import { decodeFrame } from "../../src/wire/frame.ts"
 import { PROTOCOLS } from "../sim/protocols.ts"
@@ -49,7 +47,7 @@ describe("simulation over links", () => {
   })
 
   it("exercises tampering, sequence gaps, silent failures and link replacement", () => {
-    for (const mark of ["link: forged", "link: gap", "link: silent", "links: channels migrated"])
+    for (const mark of ["link: gap", "link: silent", "links: channels migrated"])
       findKnownSeed(`the mark "${mark}"`, 60, (seed) =>
         recordMarks(() => simulate({ ...RB, seed })).has(mark)
       )
@@ -63,8 +61,8 @@ describe("simulation over links", () => {
       breaks += run.breaks
     }
     expect(breaks).toBeGreaterThan(0)
-    const { linkRenewMs, linkAgeMsMax, linkSentBytesMax } = LIMITS
-    const limits = { linkRenewMs, linkAgeMsMax, linkSentBytesMax }
+    const { linkRenewMs, linkAgeMsMax, linkBytesMax } = LIMITS
+    const limits = { linkRenewMs, linkAgeMsMax, linkBytesMax }
     const run = simulate({ ...CALM, seed: 3, limits })
     expect(run.breaks, "no link is replaced").toBe(0)
   })
@@ -72,8 +70,8 @@ describe("simulation over links", () => {
 
 /** Returns the mean and maximum call latency in virtual milliseconds. */
 const measureLatency = (options: Partial<SimulateOptions>): { mean: number; max: number } => {
-  const { linkRenewMs, linkAgeMsMax, linkSentBytesMax } = LIMITS
-  const limits = { linkRenewMs, linkAgeMsMax, linkSentBytesMax }
+  const { linkRenewMs, linkAgeMsMax, linkBytesMax } = LIMITS
+  const limits = { linkRenewMs, linkAgeMsMax, linkBytesMax }
   const all = [1, 2, 3].flatMap((seed) => {
     const run = simulate({ ...CALM, limits, seed, ...options })
     expect(run.failure).toBeUndefined()
@@ -165,8 +163,7 @@ describe("the simulator with an injected link bug", () => {
       (old) =>
         function (this: any, packet: any) {
           const frame = decodeFrame(packet.frame)
-          if (frame !== undefined && this.session?.security === "plaintext")
-            this.received = frame.sequence - 1
+          if (frame !== undefined && this.isOpen) this.received = frame.sequence - 1
           return old.call(this, packet)
         }
     )
@@ -212,31 +209,6 @@ describe("the simulator with an injected link bug", () => {
     expect(
       findFailure(100, { byzantine: 0, without: TRIGGERED_STRATEGIES, limits, script })
     ).toMatch(/closed as idle although received packets were still queued/)
-  })
-
-  it("detects a cipher that does not verify authentication tags", () => {
-    const unchecked = (cipher: Cipher): Cipher => ({
-      encrypt: (nonce, bytes) => cipher.encrypt(nonce, bytes),
-      // The simulated cipher masks with XOR, so encrypting again restores the frame.
-      decrypt: (nonce, { frame }) => cipher.encrypt(nonce, frame).frame
-    })
-    mutate(
-      SimCrypto.prototype,
-      "cipher",
-      (old) =>
-        function (this: any, key: Uint8Array) {
-          return unchecked(old.call(this, key))
-        }
-    )
-    const links = { security: "encrypted", noise: true } as const
-    const script = ({ world }: ScriptContext): void => {
-      const network = world.network as SimLinks
-      for (const to of [2, 3, 4]) {
-        network.injectFault({ kind: "tamper", between: [1, to], forMs: 3000 })
-      }
-    }
-    // The tampered frame may be a hello, in which case it names the wrong group.
-    expect(findFailure(50, { links, script })).toMatch(/FIFO|sent what no|wrong_group/)
   })
 
   it("detects superseded links that stay open", () => {

@@ -308,9 +308,10 @@ const listAllowedForProxy = async (started: Started, { client }: Kind): Promise<
         closed.add(address)
         events.onClose(...args)
       }
-      return onSend(dial(address, { ...events, onClose }), ({ frame, tag }) =>
-        tag ? { frame: frame.map((byte) => byte ^ 1), tag } : { frame }
-      )
+      return onSend(dial(address, { ...events, onClose }), ({ frame }) => ({
+        // A record of type 23 is encrypted.
+        frame: frame[0] === 23 ? frame.with(-1, frame.at(-1)! ^ 1) : frame
+      }))
     }
   const forger = client(relayedLinks(started, tamper))
   const forged: Array<string> = []

@@ -16,6 +16,7 @@ import type { GroupClient } from "../../src/runtime/client/groupClient.ts"
 import { getMethodId } from "../../src/wire/messages/message.ts"
 import { eventually } from "../support/eventually.ts"
 import { BYZANTINE } from "../support/groupFiles.ts"
+import { CLIENT_HELLO, isServerHello, wrapRecords } from "../support/network/clientHello.ts"
 import { Program } from "../support/processes/program.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
 import { SHORT_TIMEOUTS } from "../support/sockets/testNetwork.ts"
@@ -87,34 +88,59 @@ const stallConnection = (bytes: Uint8Array): Promise<void> =>
     socket.resume()
     socket.write(bytes)
   })
-/** Sends `bytes` on a link's HTTP/2 stream, and then stays silent until the node closes it. */
-const stallStream = (bytes: Uint8Array): Promise<void> =>
+/**
+ * Sends `bytes` on a link's HTTP/2 stream, and then stays silent until the node closes it. Resolves
+ * to the node's reply.
+ */
+const stallStream = (bytes: Uint8Array, localAddress = "127.0.0.1"): Promise<Buffer> =>
   new Promise((ended) => {
-    const session = connectHttp2(`http://127.0.0.1:${port()}`)
+    const createConnection = () => connect({ host: "127.0.0.1", port: port(), localAddress })
+    const session = connectHttp2(`http://127.0.0.1:${port()}`, { createConnection })
     onTestFinished(() => session.destroy())
     session.on("error", () => {})
     const stream = session.request(LINK)
     stream.on("error", () => {})
-    stream.once("close", () => ended())
-    stream.resume()
+    const reply: Array<Buffer> = []
+    stream.on("data", (chunk: Buffer) => reply.push(chunk))
+    stream.once("close", () => ended(Buffer.concat(reply)))
     if (bytes.length > 0) stream.write(bytes)
   })
 
 describe("a node under a stalled-handshake attack", () => {
   const half = Buffer.from([0, 0, 0, 1, 0, 0x0a, 0xfd, 1, 8, 1])
-  it.each<[string, (bytes: Uint8Array) => Promise<void>, Uint8Array]>([
+  it.each<[string, (bytes: Uint8Array) => Promise<unknown>, Uint8Array]>([
     ["connecting", stallConnection, Buffer.alloc(0)],
     ["a partial preface", stallConnection, PREFACE.subarray(0, 9)],
     ["the preface", stallConnection, PREFACE],
     ["opening a stream", stallStream, Buffer.alloc(0)],
     ["a partial length prefix", stallStream, half.subarray(0, 3)],
-    ["a partial hello", stallStream, half]
+    ["a partial packet", stallStream, half]
   ])("closes and counts 40 connections that stall after %s", async (_, attack, bytes) => {
     await assertServes()
     const before = countRejections()
     const attacks = Array.from({ length: 40 }, () => attack(bytes))
     await assertServes()
     await Promise.all(attacks)
+    await eventually(() => assert.isAtLeast(countRejections() - before, 40))
+    await assertServes()
+  })
+})
+
+// Each of these attacks has its own address, so that no rate limit refuses it before TLS does.
+describe("a node under attack in the TLS handshake", () => {
+  const random = new Prng(10)
+  /** The headers of a record and of its ClientHello, which announce 1,000 and 996 bytes. */
+  const headers = Buffer.from("16030103e8010003e4", "hex")
+  const makeGarbage = (bytes: number) => wrapRecords(Buffer.concat([headers, random.bytes(bytes)]))
+  it.each([
+    ["stall after a valid ClientHello", "127.0.0.2", () => CLIENT_HELLO, 40],
+    ["stall inside a record", "127.0.0.3", () => makeGarbage(500), 0],
+    ["send a random ClientHello", "127.0.0.4", () => makeGarbage(996), 0]
+  ])("closes and counts 40 streams that %s", async (_, address, makeBytes, signed) => {
+    const before = countRejections()
+    const attacks = Array.from({ length: 40 }, () => stallStream(makeBytes(), address))
+    await assertServes()
+    assert.lengthOf((await Promise.all(attacks)).filter(isServerHello), signed)
     await eventually(() => assert.isAtLeast(countRejections() - before, 40))
     await assertServes()
   })

@@ -16,7 +16,7 @@ export const AREAS: { readonly [area: string]: ReadonlyArray<Target> } = {
   ],
   authorization: [
     ["src/group/linkPolicy.ts"],
-    ["src/link/{checkHello,security/handshake}.ts"],
+    ["src/link/{checkHello,handshake}.ts"],
     ["apps/paxos/kv/roles.ts"],
     ["src/platform-node/http2/tls.ts", /^isPathAllowed$/]
   ],

@@ -12,7 +12,7 @@ import type { Message, UnknownEnum } from "@bufbuild/protobuf";
  * Describes the file quorate/v1/link.proto.
  */
 export const file_quorate_v1_link: GenFile = /*@__PURE__*/
-  fileDesc("ChVxdW9yYXRlL3YxL2xpbmsucHJvdG8SCnF1b3JhdGUudjEiJAoGUGFja2V0Eg0KBWZyYW1lGAEgASgMEgsKA3RhZxgCIAEoDCKfAgoFRnJhbWUSEAoIc2VxdWVuY2UYASABKAQSDwoHY2hhbm5lbBgCIAEoBBIOCgZjcmVkaXQYAyABKAQSJwoJZW52ZWxvcGVzGAQgAygLMhQucXVvcmF0ZS52MS5FbnZlbG9wZRIfCgRvcGVuGAUgASgLMhEucXVvcmF0ZS52MS5IZWxsbxIkCgdnb29kYnllGAYgASgLMhMucXVvcmF0ZS52MS5Hb29kYnllEhAKCGZyYWdtZW50GAcgASgMEhUKDWZyYWdtZW50X2xlZnQYCCABKA0SJAoFaGVsbG8YCSABKAsyFS5xdW9yYXRlLnYxLkxpbmtIZWxsbxIkCgVwcm9vZhgKIAEoCzIVLnF1b3JhdGUudjEuTGlua1Byb29mIvUBCgVIZWxsbxIPCgd2ZXJzaW9uGAEgASgNEg0KBWdyb3VwGAIgASgJEhQKDGdyb3VwX2RpZ2VzdBgDIAEoDBIMCgRub2RlGAQgASgNEhIKCmNsaWVudF9rZXkYBSABKAwSEAoIc3RvcmVfaWQYBiABKAwSEwoLaW5jYXJuYXRpb24YByABKAwSGwoTZXhwaXJ5X3dhdGVybWFya19tcxgIIAEoBBIQCgh0cmFuc2ZlchgJIAEoCBIRCglwcm90b2NvbHMYCiABKAwSGQoRcmVjZWl2ZWRfc2VxdWVuY2UYCyABKAQSEAoIY2xvY2tfbXMYDCABKAQiaQoHR29vZGJ5ZRIjCgRjb2RlGAEgASgOMhUucXVvcmF0ZS52MS5FcnJvckNvZGUSDgoGZGV0YWlsGAIgASgJEg0KBWNoYWluGAMgASgMEhoKEmdyb3VwX2ZpbGVfZGlmZmVycxgFIAEoCCLsAQoJTGlua0hlbGxvEg8KB3ZlcnNpb24YASABKA0SNQoIc2VjdXJpdHkYAiABKA4yIy5xdW9yYXRlLnYxLkxpbmtIZWxsby5TZWN1cml0eUxldmVsEhAKCGhvc3Rfa2V5GAMgASgMEg0KBW5vbmNlGAQgASgMEhUKDWVwaGVtZXJhbF9rZXkYBSABKAwSEAoIdmVyc2lvbnMYBiADKA0iTQoNU2VjdXJpdHlMZXZlbBIeChpTRUNVUklUWV9MRVZFTF9VTlNQRUNJRklFRBAAEg0KCVBMQUlOVEVYVBABEg0KCUVOQ1JZUFRFRBACIisKCUxpbmtQcm9vZhIRCglzaWduYXR1cmUYASABKAwSCwoDbWFjGAIgASgMIuAFCghFbnZlbG9wZRInCgRraW5kGAEgASgOMhkucXVvcmF0ZS52MS5FbnZlbG9wZS5LaW5kEhAKCHNlcXVlbmNlGAIgASgEEhAKCGZpbmlzaGVkGAMgASgEEgwKBGxhbmUYBCABKAwSDQoFaW5kZXgYBSABKAQSEQoJaW5kZXhfZW5kGAYgASgEEg4KBm1ldGhvZBgHIAEoBxINCgVyb3VuZBgIIAEoBBIaChJhY2tub3dsZWRnZWRfYmVsb3cYCSABKAQSEwoLZGVhZGxpbmVfbXMYCiABKA0SDAoEYm9keRgLIAEoDBIjCgRjb2RlGAwgASgOMhUucXVvcmF0ZS52MS5FcnJvckNvZGUSDgoGZGV0YWlsGA0gASgJEgwKBG5vZGUYDiABKA0SGwoTZXhwaXJ5X3dhdGVybWFya19tcxgPIAEoBBIXCg90ZW50YXRpdmVfaW5kZXgYECABKAQSDgoGYXV0aG9yGBEgASgNEhEKCXNpZ25hdHVyZRgSIAEoDBISCgpjbGllbnRfa2V5GBQgASgMEg0KBW5vbmNlGBUgASgMEg0KBXRyYWNlGBYgASgMEhAKCG1ldGFkYXRhGBcgASgMEg4KBnN0YXR1cxgaIAEoDBIQCghpZGVudGl0eRgeIAEoDBIOCgZsZWFkZXIYHyABKA0i5gEKBEtpbmQSFAoQS0lORF9VTlNQRUNJRklFRBAAEgkKBVBIQVNFEAESDgoKUkVUUkFOU01JVBACEhMKD1JFVFJBTlNNSVRfTEFORRADEgwKCFBST0dSRVNTEAQSCwoHUkVRVUVTVBAFEgsKB09ORV9XQVkQBhIKCgZDQU5DRUwQBxIJCgVSRVBMWRAIEgoKBlJFV0lORBAJEg0KCVRSVU5DQVRFRBAKEgsKB0xBR0dJTkcQCxIJCgVFUE9DSBAMEhgKFFJFVFJBTlNNSVRfQllfRElHRVNUEA0SDAoIVFJBTlNGRVIQDiJuCghNZXRhZGF0YRIyCgdlbnRyaWVzGAEgAygLMiEucXVvcmF0ZS52MS5NZXRhZGF0YS5FbnRyaWVzRW50cnkaLgoMRW50cmllc0VudHJ5EgsKA2tleRgBIAEoCRINCgV2YWx1ZRgCIAEoCToCOAEi6QEKBlN0YXR1cxIMCgRjb2RlGAEgASgNEioKB2RldGFpbHMYAiADKAsyGS5xdW9yYXRlLnYxLlN0YXR1cy5EZXRhaWwSKgoHaGVhZGVycxgDIAMoCzIZLnF1b3JhdGUudjEuU3RhdHVzLkhlYWRlchIrCgh0cmFpbGVycxgEIAMoCzIZLnF1b3JhdGUudjEuU3RhdHVzLkhlYWRlcholCgZEZXRhaWwSDAoEdHlwZRgBIAEoCRINCgV2YWx1ZRgCIAEoDBolCgZIZWFkZXISDAoEbmFtZRgBIAEoCRINCgV2YWx1ZRgCIAEoCSJQCgxGZXRjaFJlcXVlc3QSDgoGZGlnZXN0GAEgASgMEhAKCG1hbmlmZXN0GAIgASgIEg4KBm9mZnNldBgDIAEoBBIOCgZsZW5ndGgYBCABKA0iqQEKCkZldGNoUmVwbHkSLwoHb3V0Y29tZRgBIAEoDjIeLnF1b3JhdGUudjEuRmV0Y2hSZXBseS5PdXRjb21lEg0KBWJ5dGVzGAIgASgMEg8KB3dhaXRfbXMYAyABKA0iSgoHT3V0Y29tZRIXChNPVVRDT01FX1VOU1BFQ0lGSUVEEAASBgoCT0sQARIPCgtOT1RfT0ZGRVJFRBACEg0KCVRIUk9UVExFRBADMp8BCgRQZWVyEjIKBExpbmsSEi5xdW9yYXRlLnYxLlBhY2tldBoSLnF1b3JhdGUudjEuUGFja2V0KAEwARIzCglIYW5kc2hha2USEi5xdW9yYXRlLnYxLlBhY2tldBoSLnF1b3JhdGUudjEuUGFja2V0Ei4KBFNlbmQSEi5xdW9yYXRlLnYxLlBhY2tldBoSLnF1b3JhdGUudjEuUGFja2V0QiJaIHF1b3JhdGUvZ2VuL3F1b3JhdGUvdjE7cXVvcmF0ZXYxYgZwcm90bzM", [file_quorate_v1_error]);
+  fileDesc("ChVxdW9yYXRlL3YxL2xpbmsucHJvdG8SCnF1b3JhdGUudjEiFwoGUGFja2V0Eg0KBWZyYW1lGAEgASgMIvkBCgVGcmFtZRIQCghzZXF1ZW5jZRgBIAEoBBIPCgdjaGFubmVsGAIgASgEEg4KBmNyZWRpdBgDIAEoBBInCgllbnZlbG9wZXMYBCADKAsyFC5xdW9yYXRlLnYxLkVudmVsb3BlEh8KBG9wZW4YBSABKAsyES5xdW9yYXRlLnYxLkhlbGxvEiQKB2dvb2RieWUYBiABKAsyEy5xdW9yYXRlLnYxLkdvb2RieWUSEAoIZnJhZ21lbnQYByABKAwSFQoNZnJhZ21lbnRfbGVmdBgIIAEoDRIkCgVoZWxsbxgJIAEoCzIVLnF1b3JhdGUudjEuTGlua0hlbGxvIvUBCgVIZWxsbxIPCgd2ZXJzaW9uGAEgASgNEg0KBWdyb3VwGAIgASgJEhQKDGdyb3VwX2RpZ2VzdBgDIAEoDBIMCgRub2RlGAQgASgNEhIKCmNsaWVudF9rZXkYBSABKAwSEAoIc3RvcmVfaWQYBiABKAwSEwoLaW5jYXJuYXRpb24YByABKAwSGwoTZXhwaXJ5X3dhdGVybWFya19tcxgIIAEoBBIQCgh0cmFuc2ZlchgJIAEoCBIRCglwcm90b2NvbHMYCiABKAwSGQoRcmVjZWl2ZWRfc2VxdWVuY2UYCyABKAQSEAoIY2xvY2tfbXMYDCABKAQiaQoHR29vZGJ5ZRIjCgRjb2RlGAEgASgOMhUucXVvcmF0ZS52MS5FcnJvckNvZGUSDgoGZGV0YWlsGAIgASgJEg0KBWNoYWluGAMgASgMEhoKEmdyb3VwX2ZpbGVfZGlmZmVycxgFIAEoCCIdCglMaW5rSGVsbG8SEAoIdmVyc2lvbnMYASADKA0i4AUKCEVudmVsb3BlEicKBGtpbmQYASABKA4yGS5xdW9yYXRlLnYxLkVudmVsb3BlLktpbmQSEAoIc2VxdWVuY2UYAiABKAQSEAoIZmluaXNoZWQYAyABKAQSDAoEbGFuZRgEIAEoDBINCgVpbmRleBgFIAEoBBIRCglpbmRleF9lbmQYBiABKAQSDgoGbWV0aG9kGAcgASgHEg0KBXJvdW5kGAggASgEEhoKEmFja25vd2xlZGdlZF9iZWxvdxgJIAEoBBITCgtkZWFkbGluZV9tcxgKIAEoDRIMCgRib2R5GAsgASgMEiMKBGNvZGUYDCABKA4yFS5xdW9yYXRlLnYxLkVycm9yQ29kZRIOCgZkZXRhaWwYDSABKAkSDAoEbm9kZRgOIAEoDRIbChNleHBpcnlfd2F0ZXJtYXJrX21zGA8gASgEEhcKD3RlbnRhdGl2ZV9pbmRleBgQIAEoBBIOCgZhdXRob3IYESABKA0SEQoJc2lnbmF0dXJlGBIgASgMEhIKCmNsaWVudF9rZXkYFCABKAwSDQoFbm9uY2UYFSABKAwSDQoFdHJhY2UYFiABKAwSEAoIbWV0YWRhdGEYFyABKAwSDgoGc3RhdHVzGBogASgMEhAKCGlkZW50aXR5GB4gASgMEg4KBmxlYWRlchgfIAEoDSLmAQoES2luZBIUChBLSU5EX1VOU1BFQ0lGSUVEEAASCQoFUEhBU0UQARIOCgpSRVRSQU5TTUlUEAISEwoPUkVUUkFOU01JVF9MQU5FEAMSDAoIUFJPR1JFU1MQBBILCgdSRVFVRVNUEAUSCwoHT05FX1dBWRAGEgoKBkNBTkNFTBAHEgkKBVJFUExZEAgSCgoGUkVXSU5EEAkSDQoJVFJVTkNBVEVEEAoSCwoHTEFHR0lORxALEgkKBUVQT0NIEAwSGAoUUkVUUkFOU01JVF9CWV9ESUdFU1QQDRIMCghUUkFOU0ZFUhAOIm4KCE1ldGFkYXRhEjIKB2VudHJpZXMYASADKAsyIS5xdW9yYXRlLnYxLk1ldGFkYXRhLkVudHJpZXNFbnRyeRouCgxFbnRyaWVzRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ASLpAQoGU3RhdHVzEgwKBGNvZGUYASABKA0SKgoHZGV0YWlscxgCIAMoCzIZLnF1b3JhdGUudjEuU3RhdHVzLkRldGFpbBIqCgdoZWFkZXJzGAMgAygLMhkucXVvcmF0ZS52MS5TdGF0dXMuSGVhZGVyEisKCHRyYWlsZXJzGAQgAygLMhkucXVvcmF0ZS52MS5TdGF0dXMuSGVhZGVyGiUKBkRldGFpbBIMCgR0eXBlGAEgASgJEg0KBXZhbHVlGAIgASgMGiUKBkhlYWRlchIMCgRuYW1lGAEgASgJEg0KBXZhbHVlGAIgASgJIlAKDEZldGNoUmVxdWVzdBIOCgZkaWdlc3QYASABKAwSEAoIbWFuaWZlc3QYAiABKAgSDgoGb2Zmc2V0GAMgASgEEg4KBmxlbmd0aBgEIAEoDSKpAQoKRmV0Y2hSZXBseRIvCgdvdXRjb21lGAEgASgOMh4ucXVvcmF0ZS52MS5GZXRjaFJlcGx5Lk91dGNvbWUSDQoFYnl0ZXMYAiABKAwSDwoHd2FpdF9tcxgDIAEoDSJKCgdPdXRjb21lEhcKE09VVENPTUVfVU5TUEVDSUZJRUQQABIGCgJPSxABEg8KC05PVF9PRkZFUkVEEAISDQoJVEhST1RUTEVEEAMynwEKBFBlZXISMgoETGluaxISLnF1b3JhdGUudjEuUGFja2V0GhIucXVvcmF0ZS52MS5QYWNrZXQoATABEjMKCUhhbmRzaGFrZRISLnF1b3JhdGUudjEuUGFja2V0GhIucXVvcmF0ZS52MS5QYWNrZXQSLgoEU2VuZBISLnF1b3JhdGUudjEuUGFja2V0GhIucXVvcmF0ZS52MS5QYWNrZXRCIlogcXVvcmF0ZS9nZW4vcXVvcmF0ZS92MTtxdW9yYXRldjFiBnByb3RvMw", [file_quorate_v1_error]);
 
 /**
  * One message on a link's stream.
@@ -21,18 +21,11 @@ export const file_quorate_v1_link: GenFile = /*@__PURE__*/
  */
 export type Packet = Message<"quorate.v1.Packet"> & {
   /**
-   * A serialized `Frame`, which is ciphertext on an encrypted link.
+   * A serialized `Frame`, or on an encrypted link, the next bytes of its TLS stream.
    *
    * @generated from field: bytes frame = 1;
    */
   frame: Uint8Array;
-
-  /**
-   * The frame's authentication tag (16 bytes). Present once an encrypted link is established.
-   *
-   * @generated from field: bytes tag = 2;
-   */
-  tag: Uint8Array;
 };
 
 /**
@@ -43,9 +36,8 @@ export const PacketSchema: GenMessage<Packet> = /*@__PURE__*/
   messageDesc(file_quorate_v1_link, 0);
 
 /**
- * The unit of transmission on a link. A frame contains handshake messages (`hello`, `proof`), or
- * one of `open`, `goodbye` and `fragment`, or envelopes, or no payload. Integers must not exceed
- * 2^53 - 1.
+ * The unit of transmission on a link. A frame contains one of `hello`, `open`, `goodbye` and
+ * `fragment`, or envelopes, or no payload. Integers must not exceed 2^53 - 1.
  *
  * @generated from message quorate.v1.Frame
  */
@@ -108,18 +100,11 @@ export type Frame = Message<"quorate.v1.Frame"> & {
   fragmentLeft: number;
 
   /**
-   * The first handshake message, which carries the sender's key.
+   * Opens the link.
    *
    * @generated from field: quorate.v1.LinkHello hello = 9;
    */
   hello?: LinkHello | undefined;
-
-  /**
-   * The second handshake message, which proves possession of that key.
-   *
-   * @generated from field: quorate.v1.LinkProof proof = 10;
-   */
-  proof?: LinkProof | undefined;
 };
 
 /**
@@ -275,50 +260,15 @@ export const GoodbyeSchema: GenMessage<Goodbye> = /*@__PURE__*/
   messageDesc(file_quorate_v1_link, 3);
 
 /**
- * The first message that each host sends on a link. Both hosts sign its exact encoded bytes.
+ * The first message that each host sends on a link.
  *
  * @generated from message quorate.v1.LinkHello
  */
 export type LinkHello = Message<"quorate.v1.LinkHello"> & {
   /**
-   * The wire protocol version that the dialer prefers, or that the acceptor has chosen.
+   * The wire protocol versions that the dialer supports, or the one that the acceptor has chosen.
    *
-   * @generated from field: uint32 version = 1;
-   */
-  version: number;
-
-  /**
-   * The security level that the dialer requests. The acceptor echoes it or rejects the link.
-   *
-   * @generated from field: quorate.v1.LinkHello.SecurityLevel security = 2;
-   */
-  security: LinkHello_SecurityLevel;
-
-  /**
-   * The sender's Ed25519 public key (32 bytes).
-   *
-   * @generated from field: bytes host_key = 3;
-   */
-  hostKey: Uint8Array;
-
-  /**
-   * A random nonce (32 bytes).
-   *
-   * @generated from field: bytes nonce = 4;
-   */
-  nonce: Uint8Array;
-
-  /**
-   * An ephemeral X25519 public key (32 bytes), used only for this link.
-   *
-   * @generated from field: bytes ephemeral_key = 5;
-   */
-  ephemeralKey: Uint8Array;
-
-  /**
-   * The other wire protocol versions that the dialer supports.
-   *
-   * @generated from field: repeated uint32 versions = 6;
+   * @generated from field: repeated uint32 versions = 1;
    */
   versions: number[];
 };
@@ -329,76 +279,6 @@ export type LinkHello = Message<"quorate.v1.LinkHello"> & {
  */
 export const LinkHelloSchema: GenMessage<LinkHello> = /*@__PURE__*/
   messageDesc(file_quorate_v1_link, 4);
-
-/**
- * How a link is protected.
- *
- * @generated from enum quorate.v1.LinkHello.SecurityLevel
- */
-export const LinkHello_SecurityLevel = {
-  /**
-   * The level is not set.
-   *
-   * @generated from enum value: SECURITY_LEVEL_UNSPECIFIED = 0;
-   */
-  SECURITY_LEVEL_UNSPECIFIED: 0,
-
-  /**
-   * No authentication or encryption. `host_key`, `nonce` and `ephemeral_key` are absent.
-   *
-   * @generated from enum value: PLAINTEXT = 1;
-   */
-  PLAINTEXT: 1,
-
-  /**
-   * Both hosts authenticate, and every packet is encrypted.
-   *
-   * @generated from enum value: ENCRYPTED = 2;
-   */
-  ENCRYPTED: 2,
-} as const;
-
-/**
- * How a link is protected.
- *
- * @generated from enum quorate.v1.LinkHello.SecurityLevel
- */
-export type LinkHello_SecurityLevel = (typeof LinkHello_SecurityLevel)[keyof typeof LinkHello_SecurityLevel] | UnknownEnum;
-
-/**
- * Describes the enum quorate.v1.LinkHello.SecurityLevel.
- */
-export const LinkHello_SecurityLevelSchema: GenEnum<LinkHello_SecurityLevel> = /*@__PURE__*/
-  enumDesc(file_quorate_v1_link, 4, 0);
-
-/**
- * Proves that the sender holds the private key for its `LinkHello` and knows the link's shared
- * secret.
- *
- * @generated from message quorate.v1.LinkProof
- */
-export type LinkProof = Message<"quorate.v1.LinkProof"> & {
-  /**
-   * An Ed25519 signature of the handshake (64 bytes).
-   *
-   * @generated from field: bytes signature = 1;
-   */
-  signature: Uint8Array;
-
-  /**
-   * An HMAC-SHA256 tag (32 bytes) that confirms the shared secret.
-   *
-   * @generated from field: bytes mac = 2;
-   */
-  mac: Uint8Array;
-};
-
-/**
- * Describes the message quorate.v1.LinkProof.
- * Use `create(LinkProofSchema)` to create a new message.
- */
-export const LinkProofSchema: GenMessage<LinkProof> = /*@__PURE__*/
-  messageDesc(file_quorate_v1_link, 5);
 
 /**
  * One protocol message. `kind` determines which other fields are set.
@@ -601,7 +481,7 @@ export type Envelope = Message<"quorate.v1.Envelope"> & {
  * Use `create(EnvelopeSchema)` to create a new message.
  */
 export const EnvelopeSchema: GenMessage<Envelope> = /*@__PURE__*/
-  messageDesc(file_quorate_v1_link, 6);
+  messageDesc(file_quorate_v1_link, 5);
 
 /**
  * The type of message.
@@ -726,7 +606,7 @@ export type Envelope_Kind = (typeof Envelope_Kind)[keyof typeof Envelope_Kind] |
  * Describes the enum quorate.v1.Envelope.Kind.
  */
 export const Envelope_KindSchema: GenEnum<Envelope_Kind> = /*@__PURE__*/
-  enumDesc(file_quorate_v1_link, 6, 0);
+  enumDesc(file_quorate_v1_link, 5, 0);
 
 /**
  * The key-value pairs that accompany a call.
@@ -747,7 +627,7 @@ export type Metadata = Message<"quorate.v1.Metadata"> & {
  * Use `create(MetadataSchema)` to create a new message.
  */
 export const MetadataSchema: GenMessage<Metadata> = /*@__PURE__*/
-  messageDesc(file_quorate_v1_link, 7);
+  messageDesc(file_quorate_v1_link, 6);
 
 /**
  * What a handler sends besides its message and its error text.
@@ -789,7 +669,7 @@ export type Status = Message<"quorate.v1.Status"> & {
  * Use `create(StatusSchema)` to create a new message.
  */
 export const StatusSchema: GenMessage<Status> = /*@__PURE__*/
-  messageDesc(file_quorate_v1_link, 8);
+  messageDesc(file_quorate_v1_link, 7);
 
 /**
  * A Protobuf message that describes an error to programs.
@@ -817,7 +697,7 @@ export type Status_Detail = Message<"quorate.v1.Status.Detail"> & {
  * Use `create(Status_DetailSchema)` to create a new message.
  */
 export const Status_DetailSchema: GenMessage<Status_Detail> = /*@__PURE__*/
-  messageDesc(file_quorate_v1_link, 8, 0);
+  messageDesc(file_quorate_v1_link, 7, 0);
 
 /**
  * One value of a response header or trailer.
@@ -845,7 +725,7 @@ export type Status_Header = Message<"quorate.v1.Status.Header"> & {
  * Use `create(Status_HeaderSchema)` to create a new message.
  */
 export const Status_HeaderSchema: GenMessage<Status_Header> = /*@__PURE__*/
-  messageDesc(file_quorate_v1_link, 8, 1);
+  messageDesc(file_quorate_v1_link, 7, 1);
 
 /**
  * Requests a byte range of a blob, or of the blob's manifest (its list of chunk digests).
@@ -887,7 +767,7 @@ export type FetchRequest = Message<"quorate.v1.FetchRequest"> & {
  * Use `create(FetchRequestSchema)` to create a new message.
  */
 export const FetchRequestSchema: GenMessage<FetchRequest> = /*@__PURE__*/
-  messageDesc(file_quorate_v1_link, 9);
+  messageDesc(file_quorate_v1_link, 8);
 
 /**
  * The response to a `FetchRequest`.
@@ -922,7 +802,7 @@ export type FetchReply = Message<"quorate.v1.FetchReply"> & {
  * Use `create(FetchReplySchema)` to create a new message.
  */
 export const FetchReplySchema: GenMessage<FetchReply> = /*@__PURE__*/
-  messageDesc(file_quorate_v1_link, 10);
+  messageDesc(file_quorate_v1_link, 9);
 
 /**
  * Whether the range was served.
@@ -970,7 +850,7 @@ export type FetchReply_Outcome = (typeof FetchReply_Outcome)[keyof typeof FetchR
  * Describes the enum quorate.v1.FetchReply.Outcome.
  */
 export const FetchReply_OutcomeSchema: GenEnum<FetchReply_Outcome> = /*@__PURE__*/
-  enumDesc(file_quorate_v1_link, 10, 0);
+  enumDesc(file_quorate_v1_link, 9, 0);
 
 /**
  * The internal service that every node exposes to its peers and to Quorate clients.
@@ -989,7 +869,7 @@ export const Peer: GenService<{
     output: typeof PacketSchema;
   },
   /**
-   * Carries a handshake frame on the unary transport, which sends each frame of a link as an RPC.
+   * Carries a handshake packet on the unary transport, which sends each packet as an RPC.
    *
    * @generated from rpc quorate.v1.Peer.Handshake
    */
@@ -999,7 +879,7 @@ export const Peer: GenService<{
     output: typeof PacketSchema;
   },
   /**
-   * Carries any later frame on the unary transport, unless the frame is a single phase message.
+   * Carries any later packet on the unary transport, unless it is a single plaintext phase message.
    *
    * @generated from rpc quorate.v1.Peer.Send
    */

@@ -10,6 +10,8 @@ import { decodeLinkCall, encodeLinkCall, LINK_HEADER, parseRoute } from "./unary
 const NAME = "kv.v1.Store/Get"
 const route = { link: "ab".repeat(16), group: "demo", from: 1, to: 2 }
 const options = {
+  isHandshake: false,
+  isEncrypted: false,
   route,
   limits: LIMITS,
   sequence: 3,
@@ -74,8 +76,8 @@ describe("encodeLinkCall", () => {
   it("falls back to Peer/Send for an unknown method or an encrypted packet", () => {
     const frame = makeFrame(messageWith({ method: 7 }))
     expect(encodeLinkCall({ frame }, options)).toMatchObject({ method: "quorate.v1.Peer/Send" })
-    const packet = { frame: makeFrame(messageWith()), tag: new Uint8Array(16) }
-    const call = encodeLinkCall(packet, options)
+    const packet = { frame: makeFrame(messageWith()) }
+    const call = encodeLinkCall(packet, { ...options, isEncrypted: true })
     expect(call.method).toBe("quorate.v1.Peer/Send")
     expect(decodeLinkCall(call, LIMITS)).toEqual({ sequence: 3, packet })
   })

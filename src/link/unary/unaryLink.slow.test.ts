@@ -1,7 +1,6 @@
 /** Tests that links over unary calls preserve message order and reconnect after a failure. */
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
-import { makeAcceptor, makeDialer } from "../../../test/support/harnesses/handshake.ts"
 import {
   phaseMessage,
   receivedSequences,
@@ -10,10 +9,11 @@ import {
 import { PHASE, UnaryNet, type UnaryNetOptions } from "../../../test/support/harnesses/unaryLink.ts"
 import { recordMarks } from "../../base/coverageMark.ts"
 import { LIMITS } from "../../base/limits.ts"
+import { HANDSHAKE_FRAMES_MAX } from "../../base/ports.ts"
 import { Prng } from "../../base/prng.ts"
-import type { SecurityLevel } from "../../wire/linkHello.ts"
 import { getMethodId, type Message } from "../../wire/messages/message.ts"
 import type { Channel } from "../channel.ts"
+import { makeDialerHandshake } from "../handshake.ts"
 import type { LinkCall } from "./unaryHeaders.ts"
 import { UNARY_IN_FLIGHT } from "./unaryLink.ts"
 
@@ -27,39 +27,33 @@ const open = (options: UnaryNetOptions = {}, seed = 7): UnaryNet => {
   net.settle()
   return net
 }
-const proven = (security: SecurityLevel): UnaryNetOptions =>
-  security === "plaintext" ? {} : { dialer: () => makeDialer({ security }), acceptor: makeAcceptor }
 const kinds = (net: UnaryNet): ReadonlyArray<string> =>
   net.made.map(({ headers }) => `${headers["quorate-from"]} ${headers["quorate-call"]}`)
 
-describe.each(["plaintext", "encrypted"] as const)("UnaryLink (%s)", (security) => {
+describe("UnaryLink", () => {
   it("uses only the dialer's calls for the handshake, after which both sides call", () => {
-    const net = open(proven(security))
-    const handshakes = security === "plaintext" ? ["1 handshake"] : ["1 handshake", "1 handshake"]
-    expect(kinds(net).toSorted()).toEqual([...handshakes, "1 send", "2 send"].toSorted())
+    const net = open()
+    expect(kinds(net).toSorted()).toEqual(["1 handshake", "1 send", "2 send"])
     expect(net.hosts.map(({ opened }) => opened.map(({ node }) => node))).toEqual([[2], [1]])
   })
 
   it("sends a phase message as a single call, which the response acknowledges", () => {
-    const net = open(proven(security))
+    const net = open()
     net.made.splice(0)
     net.dialer.channel!.send(makeMessage(1, 2000))
     net.pass(500)
     expect(receivedSequences(net.acceptor)).toEqual([1])
     expect(net.made.length, "the answer acknowledges").toBe(1)
     const [call] = net.made
-    if (security === "encrypted") expect(call!.method).toBe("quorate.v1.Peer/Send")
-    else {
-      expect(call!.method).toBe(PHASE)
-      expect(call!.body).toEqual(new Uint8Array(2000))
-    }
+    expect(call!.method).toBe(PHASE)
+    expect(call!.body).toEqual(new Uint8Array(2000))
     expect(net.dialer.channel!.queuedBytes).toBe(0)
   })
 
   it("delivers each message exactly once and in order under random schedules", () => {
     const marks = recordMarks(() =>
       fc.assert(
-        fc.property(fc.integer(), (seed) => runSchedule(seed, security)),
+        fc.property(fc.integer(), runSchedule),
         // In this regression example, an older link opens after a newer link.
         { numRuns: 40, examples: [[-1490079546]] }
       )
@@ -74,9 +68,9 @@ describe.each(["plaintext", "encrypted"] as const)("UnaryLink (%s)", (security) 
  * Lets both sides send while calls are reordered, duplicated, lost or delivered after their caller
  * has timed out. The messages of each channel are numbered from 1.
  */
-const runSchedule = (seed: number, security: SecurityLevel): void => {
+const runSchedule = (seed: number): void => {
   const prng = new Prng(seed)
-  const net = new UnaryNet(prng, proven(security))
+  const net = new UnaryNet(prng)
   const latest = new Map<Channel, number>()
   for (let step = 0; step < 300; step++) {
     const { channel } = net.hosts[prng.below(2)]!
@@ -136,7 +130,7 @@ const checkHealed = (net: UnaryNet): void => {
   }
 }
 
-describe("UnaryLink", () => {
+describe("UnaryLink at its limits", () => {
   it("keeps at most UNARY_IN_FLIGHT calls in flight", () => {
     const net = open()
     net.made.splice(0)
@@ -219,9 +213,24 @@ describe("UnaryLink", () => {
   })
 
   it("returns the reason for a rejected handshake in the response", () => {
-    const net = open({ dialer: () => makeDialer({ security: "encrypted" }) })
+    const net = open({
+      dialer: () => makeDialerHandshake({ security: "plaintext", versions: [2] })
+    })
     expect(kinds(net)).toEqual(["1 handshake"])
-    expect(net.broke.some((text) => text.startsWith("unauthenticated"))).toBe(true)
+    expect(net.broke.some((text) => text.startsWith("unsupported_version"))).toBe(true)
+  })
+
+  it("limits the number of calls that a handshake may take", () => {
+    const net = new UnaryNet(new Prng(7))
+    const { call } = net.inFlight[0]!
+    // Without a link to close it, this connection would take any number of handshake calls.
+    const link = net.dial(net.acceptor, undefined, { group: "g", from: 2, to: 1 })
+    const codes: Array<string | undefined> = []
+    for (let frame = 1; frame <= HANDSHAKE_FRAMES_MAX + 1; frame++) {
+      const headers = { ...call.headers, "quorate-frame": `${frame}` }
+      link.handleCall({ ...call, headers }, ({ code }) => codes.push(code))
+    }
+    expect(codes).toEqual(["resource_exhausted"])
   })
 
   it("reports a rejection that precedes the handshake, and backs off", () => {
@@ -249,18 +258,5 @@ describe("UnaryLink", () => {
     expect(replies).toEqual(["resource_exhausted", ...Array(6).fill("malformed")])
     net.settle()
     expect(receivedSequences(net.acceptor)).toEqual([1])
-  })
-
-  it("closes when an encrypted call is modified in transit", () => {
-    const net = open(proven("encrypted"))
-    net.dialer.channel!.send(makeMessage(1))
-    net.turn()
-    const { call } = net.inFlight.shift()!
-    const link = [...net.acceptor.unary.values()][0]!
-    const body = call.body.slice()
-    body[body.length >> 1]! ^= 1
-    link.handleCall({ ...call, body }, () => {})
-    expect(receivedSequences(net.acceptor)).toEqual([])
-    expect(net.acceptor.ends.map(({ goodbye }) => goodbye?.code)).toEqual(["integrity_failure"])
   })
 })

@@ -2,11 +2,11 @@
  * Emulates an ordered, bidirectional connection by sending each packet as a unary call.
  *
  * Both sides make calls. Because concurrent calls can arrive in any order, the receiver reorders
- * them by frame sequence number. It responds to a call only after delivering the frame, so the
+ * them by sequence number. It responds to a call only after delivering the packet, so the
  * limit on calls in flight provides backpressure. Any failed call closes the connection.
  *
  * The acceptor cannot call the dialer until the handshake has completed. The acceptor's first
- * frame, and any other frame before that point, therefore travels in the response to a handshake
+ * packet, and any other packet before that point, therefore travels in the response to a handshake
  * call.
  */
 import { NO_BYTES } from "../../base/bytes.ts"
@@ -25,6 +25,7 @@ import {
   decodePacket,
   encodeFrame,
   encodePacket,
+  isTlsRecord,
   LINK_CHANNEL,
   PACKET_EXTRA_BYTES_MAX
 } from "../../wire/frame.ts"
@@ -98,6 +99,8 @@ export class UnaryLink implements Connection {
   isAuthenticated = false
   /** The sequence number of the last frame that was passed to `send`. */
   private sent = 0
+  /** Whether this side sends a TLS stream instead of frames. Its first packet decides. */
+  private isEncrypted = false
   private readonly queue = new Fifo<{ readonly sequence: number; readonly packet: Packet }>()
   private inFlight = 0
   /** The sequence number of the last delivered frame. Calls after a gap are held in `waiting`. */
@@ -106,7 +109,7 @@ export class UnaryLink implements Connection {
   private waitingBytes = 0
   /** The acceptor's packets that must travel in responses to handshake calls. */
   private readonly replyPackets = new Fifo<Packet>()
-  private pendingHandshake: Responder | undefined
+  private readonly pendingHandshakes = new Fifo<Responder>()
 
   constructor(options: UnaryLinkOptions) {
     this.options = options
@@ -130,6 +133,7 @@ export class UnaryLink implements Connection {
   send(packet: Packet): void {
     if (this.state !== "open") return
     this.sent++
+    if (this.sent === 1) this.isEncrypted = isTlsRecord(packet.frame)
     if (!this.options.isDialer && (this.sent === 1 || !this.isAuthenticated)) {
       this.replyPackets.push(packet)
       this.replyToHandshake()
@@ -163,11 +167,14 @@ export class UnaryLink implements Connection {
     // A proxy may retry a call whose frame was already delivered.
     if (sequence <= this.received) return respond(OK_REPLY)
     if (this.state !== "open") return respond(CLOSED_REPLY)
-    const windowSize = this.isAuthenticated ? UNARY_IN_FLIGHT : HANDSHAKE_FRAMES_MAX
-    if (sequence > this.received + windowSize) {
+    if (!this.isAuthenticated && sequence > HANDSHAKE_FRAMES_MAX) {
+      const reason = `too many handshake calls (limit: ${HANDSHAKE_FRAMES_MAX})`
+      return respond(makeErrorReply("resource_exhausted", reason))
+    }
+    if (sequence > this.received + UNARY_IN_FLIGHT) {
       const reason = `frame ${sequence} is too far ahead of frame ${this.received + 1}`
       return respond(
-        makeErrorReply("resource_exhausted", `${reason} (limit: ${windowSize} in flight)`)
+        makeErrorReply("resource_exhausted", `${reason} (limit: ${UNARY_IN_FLIGHT} in flight)`)
       )
     }
     const duplicate = this.waiting.get(sequence)
@@ -201,9 +208,11 @@ export class UnaryLink implements Connection {
       const next = this.queue.shift()
       if (next === undefined) return
       const { sequence, packet } = next
-      const { route, methodName } = this.options
-      const call = encodeLinkCall(packet, { route, limits: this.limits, sequence, methodName })
-      const isHandshake = call.headers[LINK_HEADER.call] === "handshake"
+      const { route, methodName, limits } = this.options
+      const { isEncrypted } = this
+      const isHandshake = !this.isAuthenticated
+      const options = { route, limits, sequence, methodName, isHandshake, isEncrypted }
+      const call = encodeLinkCall(packet, options)
       this.inFlight++
       this.options.call(call, (reply) => this.handleReply(sequence, isHandshake, reply))
     }
@@ -212,13 +221,15 @@ export class UnaryLink implements Connection {
   private handleReply(sequence: number, isHandshake: boolean, reply: LinkReply): void {
     if (this.state === "over") return
     if (reply.code !== undefined) {
-      if (isHandshake && reply.lost !== true) this.handleRejection(reply.code, reply.detail ?? "")
+      // After the first packet, the connection may expect TLS records instead of a frame.
+      const isRejection = isHandshake && sequence === 1 && reply.lost !== true
+      if (isRejection) this.handleRejection(reply.code, reply.detail ?? "")
       return this.end(`unary call failed: ${reply.detail ?? reply.code}`)
     }
     const wasFull = this.full
     this.inFlight--
     const packet = isHandshake && reply.body.length > 0 ? decodePacket(reply.body) : undefined
-    // The response to the dialer's nth handshake call carries the acceptor's nth frame.
+    // The response to the dialer's nth handshake call carries the acceptor's nth packet.
     if (this.state === "open" && packet !== undefined && sequence > this.received) {
       this.bufferCall(sequence, { packet, isHandshake: false, respond: () => {} })
       this.deliver()
@@ -251,26 +262,26 @@ export class UnaryLink implements Connection {
       const next = this.waiting.get(this.received + 1)
       if (next === undefined || this.state !== "open") return
       this.unbufferCall(++this.received, next)
-      if (next.isHandshake && !this.options.isDialer) this.pendingHandshake = next.respond
+      const carriesReply = next.isHandshake && !this.options.isDialer
+      if (carriesReply) this.pendingHandshakes.push(next.respond)
       this.events?.onPacket(next.packet)
-      if (this.pendingHandshake === next.respond) this.replyToHandshake()
-      else if (!next.isHandshake || this.options.isDialer) next.respond(OK_REPLY)
+      if (carriesReply) this.replyToHandshake()
+      else next.respond(OK_REPLY)
     }
   }
 
   private replyToHandshake(): void {
-    const { pendingHandshake } = this
-    if (pendingHandshake === undefined) return
-    const packet = this.replyPackets.shift()
-    // The first response must carry the acceptor's hello, but the final response may be empty.
-    if (packet === undefined && (this.sent === 0 || !this.isAuthenticated)) return
-    this.pendingHandshake = undefined
-    pendingHandshake(packet === undefined ? OK_REPLY : { body: encodePacket(packet) })
+    while (this.pendingHandshakes.length > 0) {
+      const packet = this.replyPackets.shift()
+      // The first response must carry the acceptor's first packet, but later ones may be empty.
+      if (packet === undefined && (this.sent === 0 || !this.isAuthenticated)) return
+      const respond = this.pendingHandshakes.shift()!
+      respond(packet === undefined ? OK_REPLY : { body: encodePacket(packet) })
+    }
   }
 
   private rejectWaiting(): void {
-    this.pendingHandshake?.(CLOSED_REPLY)
-    this.pendingHandshake = undefined
+    while (this.pendingHandshakes.length > 0) this.pendingHandshakes.shift()!(CLOSED_REPLY)
     for (const [sequence, call] of this.waiting) {
       this.unbufferCall(sequence, call)
       call.respond(CLOSED_REPLY)

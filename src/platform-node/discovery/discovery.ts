@@ -14,7 +14,7 @@ import type * as Scope from "effect/Scope"
 import { toHex } from "../../base/bytes.ts"
 import { LIMITS } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import type { Connection, ConnectionEvents, Signer } from "../../base/ports.ts"
+import type { Connection, ConnectionEvents, Encryption, Signer } from "../../base/ports.ts"
 import { type GroupConfigError, makeConfigError } from "../../group/errors.ts"
 import { type Group, isAddress } from "../../group/Group.ts"
 import { getLinkTarget } from "../../group/hostIdentity.ts"
@@ -22,7 +22,11 @@ import { AddressBook, type Announcement } from "../../link/addressBook.ts"
 import type { LogPrinter } from "../../runtime/telemetry/operatorLog.ts"
 import { RateLimitedLogger } from "../../runtime/telemetry/rateLimitedLog.ts"
 import { makeClock, randomInt } from "../../runtime/transport/clocks.ts"
-import type { Transport } from "../../runtime/transport/Transport.ts"
+import {
+  ENCRYPTION_HINT,
+  getEncryption,
+  type Transport
+} from "../../runtime/transport/Transport.ts"
 import { encodeAnnouncementPreimage } from "../../wire/signedBytes.ts"
 import { splitHostPort } from "../http2/http2Sessions.ts"
 import { isTlsAddress } from "../http2/tls.ts"
@@ -89,8 +93,11 @@ export const withDiscovery = Effect.fnUntraced(function* (
 ): Effect.fn.Return<Transport["Service"], GroupConfigError, Scope.Scope> {
   const { discovery, group, location, signer } = options
   yield* checkGroup(group, location)
+  const encryption = getEncryption(transport, signer)
+  if (typeof encryption === "string")
+    return yield* makeConfigError(location, `cannot encrypt links: ${encryption}`, ENCRYPTION_HINT)
   const resolver = yield* Effect.acquireRelease(
-    Effect.sync(() => new Resolver(transport, options)),
+    Effect.sync(() => new Resolver(transport, encryption, options)),
     (it) => Effect.sync(() => it.close())
   )
   const session = yield* discovery.open(resolver.listener)
@@ -153,19 +160,23 @@ class Resolver {
   /** The open connections, each with the key of its member in hexadecimal. */
   private readonly connections = new Map<ConnectionEvents, string>()
 
-  constructor(transport: Transport["Service"], { group, signer, self, print }: DiscoveryOptions) {
+  constructor(
+    transport: Transport["Service"],
+    encryption: Encryption,
+    { group, self, print }: DiscoveryOptions
+  ) {
     const clock = makeClock()
     const reporter = new RateLimitedLogger((line, about) => print("Warn", line, about), clock.nowMs)
     const onWarning = (message: string) => reporter.log(message, { reason: "discovery" })
     const scheme = getScheme(getLinkTarget(group, group.system.members[0]!).address)
     const ids = new Map([...group.keys].map(([id, key]) => [toHex(key), id]))
     this.transport = transport
-    this.prober = new Prober({ transport, signer, clock, limits: LIMITS, onWarning })
+    this.prober = new Prober({ transport, encryption, clock, limits: LIMITS, onWarning })
     this.book = new AddressBook({
       group: group.name,
       clock,
       random: randomInt,
-      verify: transport.crypto!.verifySync,
+      verify: transport.verify!,
       probe: (address, done) => this.prober.probe(scheme + address, done),
       onAddressChange: (key, address) => {
         this.disconnect(key, `the node has moved to ${address}`)

@@ -3,7 +3,7 @@
  *
  * A host serves all traffic on one port, and `NodeServer` dispatches it as follows:
  * - A link is one bidirectional stream (frameStream.ts). It runs in its own HTTP/2 session or
- *   directly on a TCP socket (tcpLinks.ts).
+ *   directly on a TCP socket (tcpLinks.ts). An encrypted link runs TLS inside it (encryption.ts).
  * - The *unary transport* is for networks that block streaming. Members send link frames as unary
  *   calls (memberCallServer.ts).
  * - All other requests come from standard Connect and gRPC clients (anonymousRoutes.ts), which
@@ -42,10 +42,10 @@ import {
   type UnaryHandler
 } from "../../runtime/transport/Transport.ts"
 import { getListenHint } from "../files/systemError.ts"
-import { nodeCrypto } from "../keys/nodeCrypto.ts"
-import { makeSigner } from "../keys/nodeKeys.ts"
+import { makeSigner, verify } from "../keys/nodeKeys.ts"
 import type { AnonymousServer, HttpRequest, HttpResponse } from "./anonymousRoutes.ts"
 import { ClientSessions } from "./clientSessions.ts"
+import { makeEncryption } from "./encryption.ts"
 import { FrameStream, LINK_CONTENT_TYPE, LINK_PATH } from "./frameStream.ts"
 import {
   checkBrowserRequest,
@@ -107,7 +107,8 @@ export const makeConnectTransport = (
         )
       }),
     makeKey: makeSigner,
-    crypto: nodeCrypto
+    verify,
+    makeEncryption: (signer, onProtocolError) => makeEncryption(limits, signer, onProtocolError)
   }
 }
 

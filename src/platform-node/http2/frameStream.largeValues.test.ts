@@ -2,14 +2,7 @@
 import type { Socket } from "node:net"
 import { Duplex } from "node:stream"
 import { expect, it, vi } from "vitest"
-import { makeAcceptor, makeDialer } from "../../../test/support/harnesses/handshake.ts"
-import {
-  linkMembers,
-  makeHello,
-  makeLinkPair,
-  phaseMessage,
-  type TestLink
-} from "../../../test/support/harnesses/link.ts"
+import { linkMembers, phaseMessage, type TestLink } from "../../../test/support/harnesses/link.ts"
 import { bytesEqual } from "../../base/bytes.ts"
 import { LIMITS } from "../../base/limits.ts"
 import { Prng } from "../../base/prng.ts"
@@ -17,12 +10,6 @@ import { WrappingWriter } from "../../base/wrappingWriter.ts"
 import { encodeRecord } from "../../server/wal/recordCodec.ts"
 import type { PhaseMessage } from "../../wire/messages/message.ts"
 import { FrameStream } from "./frameStream.ts"
-
-const linkEncrypted = () =>
-  makeLinkPair(
-    { hello: makeHello(1), handshake: makeDialer({ security: "encrypted" }) },
-    { hello: makeHello(2), handshake: makeAcceptor({ securityLevels: ["encrypted"] }) }
-  )
 
 /** Delivers the sender's packets in chunks of random sizes. */
 const transmit = (random: Prng, sender: TestLink, receiver: TestLink) => {
@@ -73,7 +60,7 @@ it.each([1, 2, 3])("keeps sent and received bytes intact across retransmissions 
     .shuffled([0, 4_000, 16_300, 16_384, 40_000, 65_400, 65_536, 140_000])
     .map((length, at) => makeMessage(random, at + 1, length + random.below(130)))
   const expected = sent.map(({ body }) => body.slice())
-  const copies = [linkMembers(), linkEncrypted(), linkMembers()].map(([sender, receiver]) => {
+  const copies = [linkMembers(), linkMembers()].map(([sender, receiver]) => {
     for (const message of sent) {
       // A relayed message has the same body in a different envelope.
       const relayed = { ...(phaseMessage(999, 0) as PhaseMessage), body: message.body }

@@ -23,12 +23,7 @@ import {
   HANDSHAKE_FRAMES_MAX,
   type Packet
 } from "../../base/ports.ts"
-import {
-  decodePacket,
-  PACKET_EXTRA_BYTES_MAX,
-  PACKET_FRAME_FIELD,
-  PACKET_TAG_FIELD
-} from "../../wire/frame.ts"
+import { decodePacket, PACKET_EXTRA_BYTES_MAX, PACKET_FRAME_FIELD } from "../../wire/frame.ts"
 import { recordLargeFrame } from "./bufferCollector.ts"
 import { formatHttp2Code, formatNetworkError, isNetworkError } from "./http2Sessions.ts"
 
@@ -112,20 +107,18 @@ export class FrameStream implements Connection {
     return this.backlogBytes === 0 ? Buffer.allocUnsafe : Buffer.allocUnsafeSlow
   }
 
-  send({ frame, tag }: Packet): void {
-    if (frame.length > COPIED_BYTES_MAX) return this.sendParts([frame], tag)
+  send({ frame }: Packet): void {
+    if (frame.length > COPIED_BYTES_MAX) return this.sendParts([frame])
     if (this.closing || this.isEnded) return
-    this.stream.write(encodeMessage(this.allocate, frame.length, tag, frame), this.onWritten)
+    this.stream.write(encodeMessage(this.allocate, frame.length, frame), this.onWritten)
   }
 
-  sendParts(parts: ReadonlyArray<Uint8Array>, tag?: Uint8Array): void {
+  sendParts(parts: ReadonlyArray<Uint8Array>): void {
     if (this.closing || this.isEnded) return
     const { stream, onWritten } = this
     stream.cork()
-    stream.write(encodeMessage(this.allocate, sumLengths(parts), tag))
+    stream.write(encodeMessage(this.allocate, sumLengths(parts)))
     for (const part of parts) stream.write(part, onWritten)
-    if (tag !== undefined)
-      stream.write(Uint8Array.of(PACKET_TAG_FIELD, tag.length, ...tag), onWritten)
     stream.uncork()
     recordLargeFrame(sumLengths(parts))
   }
@@ -193,8 +186,7 @@ export class FrameStream implements Connection {
 
   private onMessage(flags: number, bytes: Uint8Array, release?: () => void): void {
     if (this.isEnded) return
-    if (flags === FLAG_END && !this.options.isServer)
-      return this.setReason(describeEndOfStream(bytes))
+    if (flags === FLAG_END && !this.options.isServer) return this.end(describeEndOfStream(bytes))
     if (flags !== 0) return this.fail(`unexpected message flags ${flags}`)
     if (bytes.length >= LARGE_BYTES_MIN) recordLargeFrame(bytes.length)
     const packet = decodePacket(bytes)
@@ -239,15 +231,9 @@ const COPIED_BYTES_MAX = 4_000
 type Allocator = (bytes: number) => Buffer
 
 /** Encodes a packet with its Connect prefix. Without `frame`, it stops before the frame. */
-const encodeMessage = (
-  allocate: Allocator,
-  frameBytes: number,
-  tag?: Uint8Array,
-  frame?: Uint8Array
-): Uint8Array => {
+const encodeMessage = (allocate: Allocator, frameBytes: number, frame?: Uint8Array): Uint8Array => {
   const lengthBytes = getVarintSize(frameBytes)
-  const tagBytes = tag === undefined ? 0 : 2 + tag.length
-  const length = 1 + lengthBytes + frameBytes + tagBytes
+  const length = 1 + lengthBytes + frameBytes
   const bytes = allocate(PREFIX_BYTES + (frame ? length : 1 + lengthBytes))
   bytes[0] = 0
   bytes.writeUInt32BE(length, 1)
@@ -262,11 +248,6 @@ const encodeMessage = (
   }
   if (frame === undefined) return bytes
   bytes.set(frame, at)
-  if (tag === undefined) return bytes
-  at += frame.length
-  bytes[at++] = PACKET_TAG_FIELD
-  bytes[at++] = tag.length
-  bytes.set(tag, at)
   return bytes
 }
 

@@ -1,8 +1,8 @@
 /**
- * TLS options for the transport, and operator-facing messages for TLS errors.
+ * Options for the outer TLS, and operator-facing messages for its errors.
  *
- * TLS protects traffic as far as the node or its reverse proxy. It does not establish a host's
- * identity within a group. Quorate's own handshake (src/link/security) does, with or without TLS.
+ * The outer TLS protects traffic as far as the node or its reverse proxy. It does not establish a
+ * host's identity within a group. The inner TLS of each link (encryption.ts) does.
  */
 import { X509Certificate } from "node:crypto"
 import { isIP, type Socket } from "node:net"

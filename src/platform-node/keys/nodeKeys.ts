@@ -80,7 +80,8 @@ export const parseSigner = (pem: string): Signer | undefined => {
 
 const toSigner = (key: KeyObject): Signer => ({
   publicKey: exportRawKey(createPublicKey(key)),
-  sign: (message) => new Uint8Array(sign(null, message, key))
+  sign: (message) => new Uint8Array(sign(null, message, key)),
+  exportPrivateKey: () => key.export({ type: "pkcs8", format: "pem" }).toString()
 })
 
 /**

@@ -7,7 +7,7 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { Group } from "../../group/Group.ts"
 import { currentObservers } from "../telemetry/attachObservers.ts"
-import { Transport } from "../transport/Transport.ts"
+import { flushClosedLinks, Transport } from "../transport/Transport.ts"
 import { GroupClient } from "./groupClient.ts"
 
 export class ClientLinks extends Context.Service<ClientLinks, GroupClient>()(
@@ -25,7 +25,11 @@ export class ClientLinks extends Context.Service<ClientLinks, GroupClient>()(
       const telemetry = yield* currentObservers
       const client = yield* Effect.acquireRelease(
         Effect.sync(() => new GroupClient({ group, transport, observers: telemetry })),
-        (it) => Effect.sync(() => it.close())
+        (it) =>
+          Effect.andThen(
+            Effect.sync(() => it.close()),
+            flushClosedLinks
+          )
       )
       if (group.watch !== undefined) {
         yield* Effect.forkScoped(group.watch((changed) => client.follow(changed)))

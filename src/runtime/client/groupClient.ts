@@ -26,7 +26,7 @@ import type { MethodId } from "../../wire/messages/message.ts"
 import { KEY_BYTES } from "../../wire/signedBytes.ts"
 import { NO_OBSERVERS, type Observers } from "../telemetry/attachObservers.ts"
 import { makeClock, randomBytes, randomInt } from "../transport/clocks.ts"
-import type { Transport } from "../transport/Transport.ts"
+import { ENCRYPTION_HINT, getEncryption, type Transport } from "../transport/Transport.ts"
 import { Ticker } from "../transport/ticker.ts"
 import { TurnScheduler } from "../transport/turn.ts"
 import { type ChannelOpener, type ClientDeps, EpochClient } from "./epochClient.ts"
@@ -78,8 +78,12 @@ export class GroupClient implements CallPort {
     const signer = explicitKey === undefined ? (options.signer ?? transport.makeKey?.()) : undefined
     const clock = makeClock()
     this.turn = new TurnScheduler(() => this.runTurn())
+    const encryption = options.open === undefined ? getEncryption(transport, signer) : undefined
+    if (typeof encryption === "string" && group.security === "encrypted")
+      throw new TypeError(`cannot encrypt links: ${encryption}; ${ENCRYPTION_HINT}`)
     this.links = new LinkPool({
       limits,
+      encryption: typeof encryption === "string" ? undefined : encryption,
       clock,
       random: randomInt,
       dial: (address, events, { key }) => transport.dial(address, events, key),
@@ -95,12 +99,12 @@ export class GroupClient implements CallPort {
       signer,
       publicKey,
       wake: this.turn.wake,
-      open: options.open ?? makeDialingOpener(this.links, transport, signer),
+      open: options.open ?? makeDialingOpener(this.links),
       isSigned: (method) => this.signed.has(method)
     }
     this.epochs = new ClientEpochs(toEpochPlan(group), {
       clock,
-      verify: transport.crypto?.verifySync,
+      verify: transport.verify,
       parsePlan: (text) => (followsEpochs ? decodePlan(text, group.name, this.view) : undefined),
       // Every plan comes from `toEpochPlan` or `parsePlan`, so it is a GroupPlan.
       open: (plan) => this.open(plan as GroupPlan)
@@ -220,9 +224,9 @@ const listConnected = (calls: CallTable) =>
 
 /** Opens channels on links that the client dials. */
 const makeDialingOpener =
-  (links: LinkPool, transport: Transport["Service"], signer: Signer | undefined): ChannelOpener =>
+  (links: LinkPool): ChannelOpener =>
   (group, node, options) => {
-    const handshake = () => makeDialHandshake(group, node, { signer, crypto: transport.crypto })
+    const handshake = () => makeDialHandshake(group, node)
     const target = { ...getLinkTarget(group, node), handshake }
     return new LinkChannel({
       ...options,

@@ -63,7 +63,10 @@ export class Member extends Context.Service<
      * @internal
      */
     readonly operators?: ReadonlySet<string> | undefined
-    /** Signs with the node's private key. Encrypted links and signed methods require it. */
+    /**
+     * Signs with the node's private key. Signed methods require it, and encrypted links also
+     * require its `exportPrivateKey`.
+     */
     readonly signer?: Signer | undefined
     /** Verifies the signatures of other nodes and of clients. Signed methods require it. */
     readonly verifier?: Verifier

@@ -5,7 +5,12 @@ import type * as Scope from "effect/Scope"
 import { LIMITS } from "../../base/limits.ts"
 import type { Signer } from "../../base/ports.ts"
 import { STOPPING } from "../../server/endpoint.ts"
-import type { Listener, ListenFailure, Transport } from "../transport/Transport.ts"
+import {
+  flushClosedLinks,
+  type Listener,
+  type ListenFailure,
+  type Transport
+} from "../transport/Transport.ts"
 import { CallRouter, type ReplicaServices } from "./callRouter.ts"
 import { Host, type HostOptions } from "./host.ts"
 
@@ -63,7 +68,7 @@ export const makeSharedHost = Effect.fnUntraced(function* (
     Effect.suspend(() => {
       stopAccepting()
       host.close(STOPPING)
-      return listener?.close ?? Effect.void
+      return Effect.andThen(flushClosedLinks, listener?.close ?? Effect.void)
     })
   )
   const open = (node: ReplicaServices): Effect.Effect<() => void, ListenFailure> =>

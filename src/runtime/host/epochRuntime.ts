@@ -292,14 +292,14 @@ export class EpochRuntime {
 
   private connect(): void {
     const { deps, group, ports } = this.options
-    const { links, identity } = deps.sharedHost.host
+    const { links } = deps.sharedHost.host
     const { endpoint } = this.node
     const getPort = (hello: Hello) =>
       hello.transfer ? this.fetches.uploadPort : endpoint.makePort()
     this.cleanups.push(links.offer(group, getPort, (key) => checkAdmitted(group, key)))
     for (const [node, address] of group.addresses) {
       if (node === deps.member.id || !shouldDial(group.keys, deps.member.id, node)) continue
-      const handshake = () => makeDialHandshake(group, node, identity)
+      const handshake = () => makeDialHandshake(group, node)
       const target = { ...this.dialer.getTarget(node, address), handshake }
       const port = { ...endpoint.makePort({ node, address }), onDialFailed: () => {} }
       this.dialed.set(node, links.openPersistentChannel(target, port))

@@ -480,7 +480,7 @@ export class GroupNode implements Reconfigurator, HostedReplica {
     const report = (failure: string | undefined) => void (failure && this.log("Warn", failure))
     return {
       clock,
-      verify: transport.crypto?.verifySync,
+      verify: transport.verify,
       parsePlan: (config) => decodePlan(config, this.file.group.name, this.view),
       getLinkSettings: ({ group }) => `${group.transport} ${group.security}`,
       requestStatus: links.requestStatus,

@@ -13,14 +13,14 @@ import { assert } from "../../base/assert.ts"
 import type { Limits } from "../../base/limits.ts"
 import type { Connection, ConnectionEvents, Signer, UnaryEndpoints } from "../../base/ports.ts"
 import type { Group } from "../../group/Group.ts"
-import { type Identity, makeAcceptHandshake } from "../../group/hostIdentity.ts"
+import { makeAcceptHandshake } from "../../group/hostIdentity.ts"
 import type { LinkEnd } from "../../link/channel.ts"
 import { isGraceful, LinkPool } from "../../link/linkPool.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { LogAnnotations, LogPrinter } from "../telemetry/operatorLog.ts"
 import { RateLimitedLogger } from "../telemetry/rateLimitedLog.ts"
 import { makeClock, randomInt } from "../transport/clocks.ts"
-import type { Transport } from "../transport/Transport.ts"
+import { getEncryption, type Transport } from "../transport/Transport.ts"
 import { Ticker } from "../transport/ticker.ts"
 import { TurnScheduler } from "../transport/turn.ts"
 import type { PeerDialer } from "./peerDialer.ts"
@@ -55,7 +55,6 @@ export interface HostedReplica {
 
 export class Host {
   readonly links: LinkPool
-  readonly identity: Identity
   readonly reporter: RateLimitedLogger
   /** Prints a warning without the rate limit of {@link reporter}. */
   readonly warn: (line: string, about: LogAnnotations) => void
@@ -75,11 +74,15 @@ export class Host {
       () => this.tick(),
       () => this.isIdle
     )
-    this.identity = { signer, crypto: transport.crypto }
     this.warn = (line, about) => print("Warn", `${name}: ${line}`, about)
     this.reporter = new RateLimitedLogger(this.warn, clock.nowMs)
+    const encryption = getEncryption(transport, signer, (...error) =>
+      this.onProtocolError(...error)
+    )
     this.links = new LinkPool({
       limits,
+      // A node of an encrypted group checks this when it starts, and reports the reason.
+      encryption: typeof encryption === "string" ? undefined : encryption,
       clock,
       random: randomInt,
       dial: (address, events, { key, unary }) =>
@@ -87,7 +90,7 @@ export class Host {
           ? transport.dial(address, events, key)
           : this.getGroupDialer(unary)(address, events, unary),
       makeAcceptHandshake: () =>
-        makeAcceptHandshake(this.groups, this.identity, (key) => this.links.checkHost(key)),
+        makeAcceptHandshake(this.groups, (key) => this.links.checkHost(key)),
       scheduleFlush: this.turn.wake,
       onLinkEnd: (remote, end, wasOpen) => this.onLinkEnd(remote, end, wasOpen)
     })

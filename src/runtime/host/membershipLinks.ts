@@ -188,7 +188,7 @@ export class MembershipLinks {
       void setImmediate(() => this.fail(out, goodbye?.detail ?? text))
     const target = {
       ...getLinkTarget(group, id),
-      handshake: () => makeDialHandshake(group, id, host.identity)
+      handshake: () => makeDialHandshake(group, id)
     }
     const channel = host.links.openPersistentChannel(target, {
       hello: () => this.hello,

@@ -40,9 +40,10 @@ export class PeerDialer {
    */
   getTarget(node: NodeId, address: string): Omit<LinkTarget, "handshake"> {
     const { group, self } = this.options
-    if (group.transport !== "unary") return getLinkTarget(group, node)
+    const target = getLinkTarget(group, node)
+    if (group.transport !== "unary") return target
     const unary = { group: group.name, from: self, to: node }
-    return { name: `${address} unary ${group.name}`, address, unary }
+    return { ...target, name: `${address} unary ${group.name}`, address, unary }
   }
 
   /** Opens a connection to a member that is tunneled through unary calls. */

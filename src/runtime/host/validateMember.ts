@@ -10,7 +10,7 @@ import type { Protocol } from "../../protocol/protocol.ts"
 import { checkIntersection } from "../../quorum/QuorumSystem.ts"
 import { findThresholdPhase, type GroupProblem } from "../../server/engine/types/protocol.ts"
 import type { ThresholdKeyring } from "../../wire/signedBytes.ts"
-import type { Transport } from "../transport/Transport.ts"
+import { ENCRYPTION_HINT, getEncryption, type Transport } from "../transport/Transport.ts"
 import type { Member } from "./Member.ts"
 
 /** The protocols that a node runs, its member configuration and its transport. */
@@ -95,12 +95,9 @@ export const validateMember = (
       const reason = `missing private key, which ${group.security} links require`
       return fail(reason, keyHint)
     }
-    if (transport.crypto === undefined) {
-      return fail(
-        `the transport does not support ${group.security} links`,
-        "use a different transport"
-      )
-    }
+    const encryption = getEncryption(transport, member.signer)
+    if (typeof encryption === "string")
+      return fail(`cannot encrypt links: ${encryption}`, ENCRYPTION_HINT)
   }
   if (group.transport === "unary" && transport.dialUnary === undefined) {
     return fail(

@@ -9,15 +9,16 @@
  */
 import type { DescService } from "@bufbuild/protobuf"
 import * as Context from "effect/Context"
-import type * as Effect from "effect/Effect"
+import * as Effect from "effect/Effect"
 import { NO_BYTES } from "../../base/bytes.ts"
 import type { ErrorCode } from "../../base/errorCode.ts"
 import type {
   Connection,
   ConnectionEvents,
-  Crypto,
+  Encryption,
   Signer,
-  UnaryEndpoints
+  UnaryEndpoints,
+  VerifySignature
 } from "../../base/ports.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { MethodId } from "../../wire/messages/message.ts"
@@ -187,7 +188,38 @@ export class Transport extends Context.Service<
     readonly listen: (address: string, host: HostServices) => Effect.Effect<Listener, ListenFailure>
     /** Generates an Ed25519 key for a client. If absent, clients cannot sign requests. */
     readonly makeKey?: () => Signer
-    /** The cryptographic primitives for encrypted links. If absent, only plaintext links work. */
-    readonly crypto?: Crypto
+    /** Verifies the members' statements about epochs. If absent, signed statements are rejected. */
+    readonly verify?: VerifySignature
+    /**
+     * Returns the encryption for a host with this key, or the reason why it cannot use the signer.
+     * If absent, only plaintext links work.
+     *
+     * @param onProtocolError is called when a connection is dropped because of invalid data
+     */
+    readonly makeEncryption?: (
+      signer: Signer,
+      onProtocolError: HostServices["onProtocolError"]
+    ) => Encryption | string
   }
 >()("quorate/Transport") {}
+
+export const ENCRYPTION_HINT = "use a key file, and the transport of quorate/platform-node"
+
+/** Returns the encryption for a host, or the reason why it supports only plaintext links. */
+export const getEncryption = (
+  { makeEncryption }: Transport["Service"],
+  signer: Signer | undefined,
+  onProtocolError: HostServices["onProtocolError"] = () => {}
+): Encryption | string => {
+  if (makeEncryption === undefined) return "the transport has no makeEncryption function"
+  return signer === undefined ? "there is no private key" : makeEncryption(signer, onProtocolError)
+}
+
+/**
+ * Lets links that were just closed write their last frames, before the process may exit. TLS and
+ * HTTP/2 each hold a write until a later iteration of the event loop. It never waits for a peer.
+ */
+export const flushClosedLinks: Effect.Effect<void> = Effect.repeat(
+  Effect.callback<void>((resume) => void setImmediate(resume, Effect.void)),
+  { times: 3 }
+)

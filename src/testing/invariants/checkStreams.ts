@@ -21,8 +21,6 @@ import type { Side, SimStream } from "../simulator/network/simStream.ts"
 export interface StreamCheckerOptions {
   readonly limits: Limits
   readonly name: string
-  /** Whether frames are unencrypted, so that the checker can decode them. */
-  readonly isPlaintext: boolean
   readonly nowMs: () => number
   readonly fail: (reason: string) => void
 }
@@ -56,12 +54,7 @@ const makeDirection = (): Direction => ({
  * The close reasons that accuse the peer of violating the protocol. Both sides run correct code, so
  * these reasons indicate a bug unless the simulator has tampered with the stream.
  */
-const FAULT_CODES: ReadonlySet<string> = new Set([
-  "malformed",
-  "too_large",
-  "unauthenticated",
-  "integrity_failure"
-])
+const FAULT_CODES: ReadonlySet<string> = new Set(["malformed", "too_large", "unauthenticated"])
 
 export class StreamChecker {
   private readonly options: StreamCheckerOptions
@@ -81,8 +74,8 @@ export class StreamChecker {
 
   /** Checks the frame's sequence number, and that its sender respects flow control. */
   onPacketSent(from: Side, packet: Packet): void {
-    const { isPlaintext, limits } = this.options
-    if (!isPlaintext || this.stream?.tampered !== false) return
+    const { limits } = this.options
+    if (this.stream?.tampered !== false) return
     const frame = decodeFrame(packet.frame, limits)
     if (frame === undefined) return this.fail("a sent frame cannot be decoded")
     this.frames.set(packet, frame)

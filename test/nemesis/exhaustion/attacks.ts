@@ -37,7 +37,7 @@ const makeUnknownFields = (bytes: number) => repeatField(15, WireType.Varint, by
 export interface StrangerAttack {
   readonly path: string
   readonly contentType: string
-  /** Without a body, the request never completes. */
+  /** Without a body, the request starts a TLS handshake and never completes. */
   readonly body?: Uint8Array
   readonly streams: number
   /** The flow-control window for replies. With 0, the node can never send them. */

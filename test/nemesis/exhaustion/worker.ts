@@ -18,6 +18,7 @@ import { Member } from "../../../src/runtime/host/Member.ts"
 import type { CoreOptions } from "../../../src/server/node.ts"
 import type { Message, Request } from "../../../src/wire/messages/message.ts"
 import { encodePhasePreimage } from "../../../src/wire/signedBytes.ts"
+import { CLIENT_HELLO, isServerHello } from "../../support/network/clientHello.ts"
 import { serve } from "../core/workerApi.ts"
 import { measureMemory } from "../soak/memory.ts"
 import {
@@ -87,7 +88,6 @@ const attackAsStranger = (address: string, options: StrangerAttack): void => {
   session.once("close", () => setTimeout(attackAsStranger, PAUSE_MS, address, options))
   const request = (): void => {
     if (session.closed || session.destroyed) return
-    sent++
     const stream = session.request({
       ":method": "POST",
       ":path": path,
@@ -95,8 +95,14 @@ const attackAsStranger = (address: string, options: StrangerAttack): void => {
     })
     stream.on("error", () => {}).once("close", () => setTimeout(request, PAUSE_MS))
     stream.resume()
-    if (body !== undefined) stream.end(body)
-    else stream.once("response", (headers) => headers[":status"] === 200 || stream.close())
+    if (body !== undefined) {
+      sent++
+      return void stream.end(body)
+    }
+    stream.write(CLIENT_HELLO)
+    stream.once("response", (headers) => headers[":status"] === 200 || stream.close())
+    // Count only the handshakes that cost the node a key exchange and a signature.
+    stream.once("data", (reply: Buffer) => isServerHello(reply) && sent++)
   }
   for (let i = 0; i < streams; i++) request()
 }

@@ -11,7 +11,6 @@ import {
   removeMembers
 } from "../../../src/platform-node/cluster/operator.ts"
 import { EpochStore } from "../../../src/runtime/host/epochStore.ts"
-import { SimCrypto } from "../../../src/testing/simulator/network/simCrypto.ts"
 import { SimKeys } from "../../../src/testing/simulator/network/simKeys.ts"
 import { SimNetwork } from "./network.ts"
 import { type Release, type SimEnvironment, SimReplica } from "./replica.ts"
@@ -44,7 +43,6 @@ export class SimCluster {
       ...options,
       network: this.network,
       keys,
-      crypto: new SimCrypto(scheduler.random.fork(), keys),
       listNodes: (replica) => [...new Set([...this.members, replica])]
     }
     this.environment = environment

@@ -89,6 +89,11 @@ export class SimNetwork {
     return {
       // The simulation controls the task queues of Node.js, but not `MessageChannel`.
       dial: (address, events) => this.dial(local, this.resolve(address), events),
+      // We model TLS by its guarantee: each end learns the key of the other.
+      makeEncryption: ({ publicKey }) => ({
+        dial: (events, open) => Object.assign(open(events), { key: publicKey }),
+        accept: (outer, accept) => accept(Object.assign(outer, { key: publicKey }))
+      }),
       listen: (_, host) =>
         Effect.sync(() => {
           const stopAccepting = this.listen({ ...local, host })
@@ -203,6 +208,8 @@ class Socket implements Connection {
   readonly backlogBytes = 0
   events: ConnectionEvents | undefined
   peer: Socket | undefined
+  /** The local host's key, if it encrypts this connection. */
+  key: Uint8Array | undefined
   /** The server that accepted this connection. */
   host: HostServices | undefined
   private readonly stream: Stream
@@ -216,10 +223,14 @@ class Socket implements Connection {
     open.add(this)
   }
 
-  send({ frame, tag }: Packet): void {
+  get peerKey(): Uint8Array | undefined {
+    return this.key && this.peer?.key
+  }
+
+  send({ frame }: Packet): void {
     if (!this.open.has(this)) return
     this.local.process.scheduler.hash.bytes(frame)
-    const copy = { frame: new Uint8Array(frame), ...(tag && { tag: new Uint8Array(tag) }) }
+    const copy = { frame: new Uint8Array(frame) }
     this.transmit(() => this.peer?.receive(copy))
   }
   markAuthenticated(): void {}

@@ -17,7 +17,6 @@ import { Replica } from "quorate/runtime"
 import { getErrorMessage } from "../../../src/base/errorMessage.ts"
 import type { CallNode } from "../../../src/platform-node/cluster/service.ts"
 import { ClusterPorts } from "../../../src/platform-node/cluster/settings.ts"
-import type { SimCrypto } from "../../../src/testing/simulator/network/simCrypto.ts"
 import type { SimKeys } from "../../../src/testing/simulator/network/simKeys.ts"
 import { SimFileSystem } from "./fileSystem.ts"
 import type { Endpoint, SimNetwork } from "./network.ts"
@@ -32,7 +31,6 @@ export interface SimEnvironment {
   readonly scheduler: Scheduler
   readonly network: SimNetwork
   readonly keys: SimKeys
-  readonly crypto: SimCrypto
   readonly member: NonNullable<ClusterPorts["member"]>
   /** Returns the replicas that `QUORATE_NODES` lists when this replica starts. */
   readonly listNodes: (replica: SimReplica) => ReadonlyArray<SimReplica>
@@ -47,18 +45,19 @@ const unavailable = (): never => {
 
 /** Provides a process with its variables, its logger and its simulated ports. */
 export const layerProcess = (
-  { scheduler, network, keys, crypto, member }: SimEnvironment,
+  { scheduler, network, keys, member }: SimEnvironment,
   endpoint: Endpoint,
   variables: Record<string, string>,
   ports?: Partial<ClusterPorts>
 ) => {
   const { name, random } = endpoint.process
   const makeKey = () => keys.signer(`client ${random.below(2 ** 32)}`)
+  const verify = keys.verifySync.bind(keys)
   return Layer.mergeAll(
     ConfigProvider.layer(ConfigProvider.fromUnknown(variables)),
     Logger.layer([Logger.make(({ message }) => scheduler.trace(`${name}: ${message}`))]),
     Layer.succeed(ClusterPorts, {
-      makeTransport: () => ({ ...network.transport(endpoint), crypto, makeKey }),
+      makeTransport: () => ({ ...network.transport(endpoint), verify, makeKey }),
       makeCaller: () => network.caller(endpoint),
       makeSigner: (seed) => keys.signer(seed),
       openDirectory: unavailable,

@@ -4,16 +4,15 @@ import { LIMITS, type Limits } from "../../../src/base/limits.ts"
 import type { Packet } from "../../../src/base/ports.ts"
 import type { Channel, ChannelPort, LinkEnd } from "../../../src/link/channel.ts"
 import { checkHello } from "../../../src/link/checkHello.ts"
-import { LinkCore, toPacket } from "../../../src/link/link.ts"
 import {
   type Handshake,
   makeAcceptorHandshake,
   makeDialerHandshake
-} from "../../../src/link/security/handshake.ts"
+} from "../../../src/link/handshake.ts"
+import { LinkCore, toPacket } from "../../../src/link/link.ts"
 import { type Hello, LINK_VERSION } from "../../../src/wire/channelHello.ts"
 import { decodeFrame, encodeFrame, type FrameContent } from "../../../src/wire/frame.ts"
 import type { Goodbye } from "../../../src/wire/goodbye.ts"
-import { encodeLinkHello } from "../../../src/wire/linkHello.ts"
 import type { Message } from "../../../src/wire/messages/message.ts"
 
 export const makeHello = (node: number, more: Partial<Hello> = {}): Hello => ({
@@ -154,12 +153,10 @@ export const linkMembers = (
 ): [TestLink, TestLink] =>
   makeLinkPair({ hello: makeHello(1), limits }, { hello: makeHello(2), limits, ...more })
 
-export const linkHello = (version = LINK_VERSION): FrameContent => {
-  const none = new Uint8Array(0)
-  const keys = { hostKey: none, nonce: none, ephemeralKey: none, versions: [] }
-  const hello = encodeLinkHello({ version, security: "plaintext", ...keys })
-  return { kind: "handshake", parts: { hello } }
-}
+export const linkHello = (version = LINK_VERSION): FrameContent => ({
+  kind: "handshake",
+  hello: { versions: [version] }
+})
 /** Returns handcrafted packets that open a link and then a channel with `hello`. */
 export const openingPackets = (hello: Hello): [Packet, Packet] => [
   makePacket(1, linkHello()),

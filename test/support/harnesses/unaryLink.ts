@@ -3,11 +3,11 @@
  * responses, and can reorder, duplicate, delay or drop them.
  */
 import { LIMITS, type Limits } from "../../../src/base/limits.ts"
-import type { Connection, ConnectionEvents, UnaryEndpoints } from "../../../src/base/ports.ts"
+import type { ConnectionEvents, Encryption, UnaryEndpoints } from "../../../src/base/ports.ts"
 import type { Prng } from "../../../src/base/prng.ts"
 import type { Channel } from "../../../src/link/channel.ts"
+import type { Handshake } from "../../../src/link/handshake.ts"
 import { LinkPool, type PersistentChannel, REPLACED } from "../../../src/link/linkPool.ts"
-import type { Handshake } from "../../../src/link/security/handshake.ts"
 import type { LinkCall } from "../../../src/link/unary/unaryHeaders.ts"
 import { type LinkReply, UnaryLink } from "../../../src/link/unary/unaryLink.ts"
 import type { Goodbye } from "../../../src/wire/goodbye.ts"
@@ -30,6 +30,8 @@ export interface UnaryNetOptions {
   readonly limits?: Partial<Limits>
   readonly dialer?: () => Handshake
   readonly acceptor?: () => Handshake
+  /** The encryption of the dialer and of the acceptor, which makes the hosts asynchronous. */
+  readonly encryption?: readonly [Encryption, Encryption]
   /** If set, the acceptor rejects the first call with this error. */
   readonly refusal?: Goodbye
 }
@@ -61,6 +63,7 @@ export class Host extends ChannelRecorder {
       clock: { nowMs: () => net.nowMs },
       random: (below) => net.prng.below(below),
       dial: (_, events, { unary }) => net.dial(this, events, unary!),
+      encryption: net.options.encryption?.[node - 1],
       makeAcceptHandshake: () => net.options.acceptor?.() ?? plaintextAcceptor(),
       scheduleFlush: () => {},
       onLinkEnd: (_, end) => net.broke.push(end.text)
@@ -95,6 +98,7 @@ export class UnaryNet {
       {
         name: "2",
         address: "2",
+        key: options.encryption && new Uint8Array(32),
         unary: { group: "g", from: 1, to: 2 },
         handshake: () => options.dialer?.() ?? plaintextDialer()
       },
@@ -106,7 +110,7 @@ export class UnaryNet {
     return [this.dialer, this.acceptor]
   }
 
-  dial(host: Host, events: ConnectionEvents, unary: UnaryEndpoints): Connection {
+  dial(host: Host, events: ConnectionEvents | undefined, unary: UnaryEndpoints): UnaryLink {
     const link = (++this.linkCount).toString(16).padStart(32, "0")
     return this.linkOf(host, { ...unary, link }, events)
   }

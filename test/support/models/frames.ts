@@ -1,27 +1,13 @@
 /** Generators of random frames, and a reference encoder that uses protobuf-es. */
-import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
+import { create, toBinary } from "@bufbuild/protobuf"
 import fc from "fast-check"
-import {
-  FrameSchema,
-  GoodbyeSchema,
-  HelloSchema,
-  LinkHelloSchema,
-  LinkProofSchema
-} from "../../../gen/quorate/v1/link_pb.ts"
+import { FrameSchema, GoodbyeSchema, HelloSchema } from "../../../gen/quorate/v1/link_pb.ts"
 import type { Frame } from "../../../src/wire/frame.ts"
 import {
-  encodeLinkHello,
-  encodeLinkProof,
-  type HandshakeParts
-} from "../../../src/wire/linkHello.ts"
-import {
-  arbBytes,
   arbCounter,
-  arbEmpty,
   arbGoodbye,
   arbHello,
   arbMessage,
-  arbSignature,
   arbUint32,
   toProtobuf,
   toWireCode
@@ -29,33 +15,13 @@ import {
 
 const channel = arbCounter(1)
 const anyChannel = fc.oneof(channel, fc.constant(0))
-const linkHello = fc.constantFrom("plaintext" as const, "encrypted" as const).chain((security) => {
-  const keyed = security === "plaintext" ? arbEmpty : arbBytes(32)
-  return fc.record({
-    version: fc.integer({ min: 1, max: 9 }),
-    security: fc.constant(security),
-    hostKey: keyed,
-    nonce: keyed,
-    ephemeralKey: keyed,
-    versions: fc.array(fc.integer({ min: 1, max: 300 }), { maxLength: 3 })
-  })
-})
-const parts = fc.oneof(
-  fc.record({ hello: linkHello.map(encodeLinkHello) }),
-  fc.record({
-    proof: fc.record({ signature: arbSignature, mac: arbBytes(32) }).map(encodeLinkProof)
-  }),
-  fc.record({
-    hello: linkHello.map(encodeLinkHello),
-    proof: fc.record({ signature: arbSignature, mac: arbBytes(32) }).map(encodeLinkProof)
-  })
-)
+const hello = fc.record({ versions: fc.array(fc.integer({ min: 1, max: 300 }), { maxLength: 3 }) })
 
 const arbPlaintextFrame: fc.Arbitrary<Frame> = fc.record({
   sequence: arbCounter(1),
   credit: fc.constant(0),
   content: fc.oneof(
-    fc.record({ kind: fc.constant("handshake" as const), parts }),
+    fc.record({ kind: fc.constant("handshake" as const), hello }),
     fc.record({ kind: fc.constant("open" as const), channel, hello: arbHello }),
     fc.record({ kind: fc.constant("goodbye" as const), channel: anyChannel, goodbye: arbGoodbye }),
     fc.record({
@@ -81,11 +47,6 @@ export const arbFrame: fc.Arbitrary<Frame> = fc
     return { ...plain, credit: ofLink ? 0 : credit }
   })
 
-const handshakeProtobuf = ({ hello, proof }: HandshakeParts) => ({
-  ...(hello && { hello: fromBinary(LinkHelloSchema, hello) }),
-  ...(proof && { proof: fromBinary(LinkProofSchema, proof) })
-})
-
 export const encodeFrameProtobuf = ({ sequence, credit, content }: Frame): Uint8Array =>
   toBinary(
     FrameSchema,
@@ -106,7 +67,7 @@ export const encodeFrameProtobuf = ({ sequence, credit, content }: Frame): Uint8
             })
           }
         : {}),
-      ...(content.kind === "handshake" ? handshakeProtobuf(content.parts) : {}),
+      ...(content.kind === "handshake" ? { hello: { versions: [...content.hello.versions] } } : {}),
       ...(content.kind === "open"
         ? {
             open: create(HelloSchema, {

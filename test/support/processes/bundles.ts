@@ -24,7 +24,8 @@ const PROGRAMS = [
   "test/linearizability/main.ts",
   "test/nemesis/exhaustion/worker.ts",
   "test/nemesis/soak/worker.ts",
-  "test/sim/main.ts"
+  "test/sim/main.ts",
+  "test/support/programs/keyedNode.ts"
 ]
 
 /** The arguments that run a program from its sources, never from a bundle. */

@@ -20,7 +20,7 @@ import type { NodeId } from "../../../src/base/NodeId.ts"
 import type { GroupConfig } from "../../../src/group/Group.ts"
 import { ROOT } from "../../repository/sources.ts"
 import { GroupFiles, type GroupOptions } from "../groupFiles.ts"
-import { type Program, type ProgramOptions, runSource } from "./program.ts"
+import { type Program, runSource, type SourceOptions } from "./program.ts"
 
 export const SERVER = "apps/reliable-broadcast/server.ts"
 export const CLIENT = "apps/reliable-broadcast/client.ts"
@@ -35,7 +35,7 @@ export interface ProcessGroupOptions extends GroupOptions {
 }
 
 /** The arguments and environment of one node's process. */
-export interface NodeCommand extends ProgramOptions {
+export interface NodeCommand extends SourceOptions {
   readonly args: ReadonlyArray<string>
 }
 

@@ -117,12 +117,17 @@ export const execute = async (
   throw new Error(`${[command, ...args].join(" ")} exited with ${code}\n${stdout}\n${stderr}`)
 }
 
-/** Runs one of this repository's programs with the Node.js binary that is running the tests. */
+export interface SourceOptions extends ProgramOptions {
+  /** The runtime's executable. Defaults to the Node.js binary that is running the tests. */
+  readonly runtime?: string
+}
+
+/** Runs one of this repository's programs. */
 export const runSource = (
   file: string,
   args: ReadonlyArray<string>,
-  options?: ProgramOptions
-): Program => new Program(process.execPath, [...getProgramArgs(file), ...args], options)
+  { runtime = process.execPath, ...options }: SourceOptions = {}
+): Program => new Program(runtime, [...getProgramArgs(file), ...args], options)
 
 export const isAlive = (pid: number): boolean => {
   try {

@@ -6,6 +6,7 @@ import { Bracha } from "../../../apps/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { Quorum } from "../../../src/index.ts"
 import { NodeGroup } from "../../../src/platform-node/index.ts"
+import type { SecurityLevel } from "../../../src/wire/linkHello.ts"
 import { BYZANTINE } from "../groupFiles.ts"
 import { SocketGroup } from "./socketGroup.ts"
 
@@ -20,7 +21,7 @@ export interface BroadcastGroupOptions {
   readonly tls?: { readonly peers?: boolean; readonly clients?: boolean }
   readonly member?: NodeGroup.MemberOptions
   /** The security level of links. Defaults to plaintext. */
-  readonly security?: "encrypted"
+  readonly security?: SecurityLevel
   /** The transport between members. Defaults to links. */
   readonly transport?: "unary"
 }
@@ -28,7 +29,7 @@ export interface BroadcastGroupOptions {
 /** Starts four nodes, and returns their addresses and a function that creates a client. */
 export const startBroadcastGroup = async (options: BroadcastGroupOptions = {}) => {
   const { peerAddresses, clientAddresses = peerAddresses, tls, member, ...rest } = options
-  const keys = rest.security !== undefined
+  const keys = rest.security === "encrypted"
   const group = await SocketGroup.make({ ...BYZANTINE, clients: "any", keys, ...rest })
   const writeGroupFile = (addresses = group.addresses, usesTls = false): string =>
     group.copyGroupFile({

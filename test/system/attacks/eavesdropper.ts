@@ -63,6 +63,8 @@ export const delayTransport =
       if (!addresses.includes(address)) return connection
       const send = connection.send.bind(connection)
       const later = (packet: Packet): void => void passes.then(() => send(packet))
-      return Object.assign(connection, { send: later }) satisfies Connection
+      // TLS writes several records as parts, which must not overtake the delayed packets.
+      const sendParts = (parts: ReadonlyArray<Uint8Array>) => later({ frame: Buffer.concat(parts) })
+      return Object.assign(connection, { send: later, sendParts }) satisfies Connection
     }
   })

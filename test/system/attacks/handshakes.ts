@@ -11,4 +11,5 @@ const group = await AttackedGroup.make(ReplicatedStore, "crash")
 await group.startAll()
 const [, port] = group.config.nodes[0]!.address.split(":")
 const { signed, refused } = await floodHandshakes(Number(port), TRIES)
-printAndExit({ served: signed > 0.9 * TRIES ? "all" : "some", refused: [...new Set(refused)] })
+const served = signed === 0 ? "none" : signed > 0.9 * TRIES ? "all" : "some"
+printAndExit({ served, refused: [...new Set(refused)] })

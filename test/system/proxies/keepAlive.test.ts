@@ -1,8 +1,8 @@
 /** Keep-alive frames keep an idle link open through a proxy that closes idle streams. */
 import { assert, describe, it } from "vitest"
 import { LIMITS, type Limits } from "../../../src/base/limits.ts"
+import type { Handshake } from "../../../src/link/handshake.ts"
 import { LinkDriver } from "../../../src/link/link.ts"
-import type { Handshake } from "../../../src/link/security/handshake.ts"
 import { makeConnectTransport } from "../../../src/platform-node/http2/connectTransport.ts"
 import { eventually } from "../../support/eventually.ts"
 import { plaintextAcceptor, plaintextDialer } from "../../support/harnesses/link.ts"

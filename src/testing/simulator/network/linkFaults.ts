@@ -37,7 +37,7 @@ export const drawLinkLimits = (random: Prng, limits: Limits): Partial<Limits> =>
     silenceMsMax: 2 * keepAliveMs + 800 + random.below(1000),
     helloTimeoutMs: 1500 + random.below(2000),
     linkRenewMs: random.chance(400) ? 400 + random.below(4000) : LIMITS.linkRenewMs,
-    linkSentBytesMax: random.chance(300) ? 2000 + random.below(60_000) : LIMITS.linkSentBytesMax,
+    linkBytesMax: random.chance(300) ? 2000 + random.below(60_000) : LIMITS.linkBytesMax,
     fragmentBytes,
     creditBytes: random.chance(500) ? creditBytes : creditBytesMin,
     backlogBytesMax: random.pick([1, 1000, LIMITS.backlogBytesMax]),
@@ -59,7 +59,7 @@ export type LinkFault =
     }
   /** A process is paused, so its incoming packets queue up and its timers fire late. */
   | { readonly kind: "suspend"; readonly node: Endpoint; readonly forMs: number }
-  /** An on-path attacker modifies, drops, replays and forges packets between two endpoints. */
+  /** An on-path attacker drops and replays packets, which breaks an encrypted link at once. */
   | {
       readonly kind: "tamper"
       readonly between: readonly [Endpoint, Endpoint]

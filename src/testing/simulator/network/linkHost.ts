@@ -9,13 +9,13 @@ import type { Limits } from "../../../base/limits.ts"
 import type { Connection, ConnectionEvents, Signer } from "../../../base/ports.ts"
 import type { Prng } from "../../../base/prng.ts"
 import type { Channel, ChannelPort } from "../../../link/channel.ts"
-import { LinkPool } from "../../../link/linkPool.ts"
 import {
   type Handshake,
   type LinkSession,
   makeAcceptorHandshake,
   makeDialerHandshake
-} from "../../../link/security/handshake.ts"
+} from "../../../link/handshake.ts"
+import { LinkPool } from "../../../link/linkPool.ts"
 import type { Hello } from "../../../wire/channelHello.ts"
 import type { Goodbye } from "../../../wire/goodbye.ts"
 import type { SecurityLevel } from "../../../wire/linkHello.ts"
@@ -23,7 +23,6 @@ import type { Message } from "../../../wire/messages/message.ts"
 import type { StreamChecker } from "../../invariants/checkStreams.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
 import { type Endpoint, GROUP, getEndpoint, isNode, type PortFactory } from "./endpoints.ts"
-import type { SimCrypto } from "./simCrypto.ts"
 import type { Side, SimStream } from "./simStream.ts"
 import { START_MS } from "./world.ts"
 
@@ -39,7 +38,6 @@ export interface LinkWorld {
   readonly time: VirtualTime
   readonly limits: Limits
   readonly security: SecurityLevel
-  readonly crypto: SimCrypto
   readonly getSigner: (endpoint: Endpoint) => Signer
   /** Returns the endpoint that owns a public key. */
   readonly findKeyOwner: (key: Uint8Array) => Endpoint | undefined
@@ -102,14 +100,11 @@ export class LinkHost {
 
   /** Maintains a channel to a node. The default port belongs to the group under test. */
   keepChannel(peer: Endpoint, port: Port = this.portTo(peer)): void {
-    const { security, crypto, getSigner } = this.world
+    const { security, getSigner } = this.world
     const expectedKey = getSigner(peer).publicKey
-    const keys = { crypto, signer: getSigner(this.endpoint), expectedKey }
     const handshake = (): Handshake => {
       this.connecting = { stream: undefined }
-      return this.trackSession(
-        makeDialerHandshake({ security, ...(security !== "plaintext" && keys) })
-      )
+      return this.trackSession(makeDialerHandshake({ security, expectedKey }))
     }
     const onDialFailed = (): void => {
       if (!this.dead) port.failed?.()
@@ -196,32 +191,30 @@ export class LinkHost {
   }
 
   private checkKey(peerHello: Hello, { session }: Channel): Goodbye | undefined {
-    const auth = session?.auth
-    if (auth === undefined) return undefined
-    if (this.world.findKeyOwner(auth.peerKey) === getEndpoint(peerHello)) return undefined
+    const peerKey = session?.peerKey
+    if (peerKey === undefined) return undefined
+    if (this.world.findKeyOwner(peerKey) === getEndpoint(peerHello)) return undefined
     return { code: "unauthenticated", detail: "the host key belongs to a different endpoint" }
   }
 
   private makeAcceptorHandshake(): Handshake {
-    const { security, crypto, getSigner, findKeyOwner } = this.world
+    const { security, findKeyOwner } = this.world
     const unknown: Goodbye = { code: "unauthenticated", detail: "unknown host key" }
     return makeAcceptorHandshake({
       securityLevels: [security],
-      allow: (key) => (findKeyOwner(key) === undefined ? unknown : undefined),
-      ...(security !== "plaintext" && { crypto, signer: getSigner(this.endpoint) })
+      allow: (key) => (findKeyOwner(key) === undefined ? unknown : undefined)
     })
   }
 
   /** Wraps a handshake to associate the resulting session with the stream that is connecting. */
-  private trackSession({ start, receive }: Handshake): Handshake {
+  private trackSession(handshake: Handshake): Handshake {
     const connecting = this.connecting
     return {
-      start,
-      receive: (parts) => {
-        const step = receive(parts)
-        if ("session" in step && step.session !== undefined)
-          this.streams.set(step.session, connecting.stream!)
-        return step
+      ...handshake,
+      receive: (hello, peerKey) => {
+        const session = handshake.receive(hello, peerKey)
+        if (!("code" in session)) this.streams.set(session, connecting.stream!)
+        return session
       }
     }
   }

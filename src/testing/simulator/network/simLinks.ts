@@ -19,9 +19,7 @@ import { type LinkDelay, NO_DELAY } from "./linkDelay.ts"
 import type { LinkFault, LinkPlan } from "./linkFaults.ts"
 import { LinkGate } from "./linkGate.ts"
 import { LinkHost, type LinkWorld, type StreamEnd } from "./linkHost.ts"
-import { ManInTheMiddle } from "./manInTheMiddle.ts"
 import { NoisyGroup } from "./noisyNeighbor.ts"
-import { SimCrypto } from "./simCrypto.ts"
 import { SimKeys } from "./simKeys.ts"
 import { makePath, type Network, type NetworkTiming } from "./simNetwork.ts"
 import { type Side, SimStream } from "./simStream.ts"
@@ -60,6 +58,9 @@ const STOPPING: Goodbye = { code: "not_ready", detail: "the process is shutting 
 /** The probability that a failed dial times out instead of being refused. */
 const DIAL_TIMEOUT_PER_MILLE = 300
 
+/** The share of packets that a `tamper` fault strikes. */
+const TAMPERED_PER_MILLE = 200
+
 export class SimLinks implements Network {
   private readonly options: SimLinksOptions
   private readonly world: LinkWorld
@@ -73,20 +74,17 @@ export class SimLinks implements Network {
   >()
   /** Endpoints that have been attached at least once. */
   private readonly known = new Set<Endpoint>()
-  private readonly manInTheMiddle: ManInTheMiddle
   private streams = 0
   /** The number of times that an endpoint lost its last channel to another one. */
   breaks = 0
 
   constructor(options: SimLinksOptions) {
     this.options = options
-    const { random, limits, plan, time } = options
-    this.manInTheMiddle = new ManInTheMiddle(random.fork(), plan.security === "plaintext")
+    const { limits, plan, time } = options
     this.world = {
       time,
       limits,
       security: plan.security,
-      crypto: new SimCrypto(random.fork(), this.keys),
       getSigner: (endpoint) => this.getSigner(endpoint),
       findKeyOwner: (key) => this.owners.get(toHex(key)),
       dial: (from, to, events) => this.dial(from, to, events),
@@ -316,8 +314,7 @@ export class SimLinks implements Network {
     const { time, random, timing, limits, plan, fail } = this.options
     const [a, b] = pair.ends
     const name = `${++this.streams} between ${a} and ${b}`
-    const isPlaintext = plan.security !== "encrypted"
-    const checker = new StreamChecker({ limits, name, isPlaintext, nowMs: () => time.nowMs, fail })
+    const checker = new StreamChecker({ limits, name, nowMs: () => time.nowMs, fail })
     const stream: SimStream = new SimStream({
       time,
       random,
@@ -334,6 +331,11 @@ export class SimLinks implements Network {
       onEnded: () => void pair.streams.delete(end)
     })
     checker.stream = stream
+    // We model TLS by its guarantees: each end knows the other's key, and tampering ends a stream.
+    if (plan.security === "encrypted") {
+      stream.ends[0].peerKey = this.getSigner(b).publicKey
+      stream.ends[1].peerKey = this.getSigner(a).publicKey
+    }
     const end: StreamEnd = { stream, side: 0, checker }
     return end
   }
@@ -345,8 +347,15 @@ export class SimLinks implements Network {
     packet: Packet
   ): ReadonlyArray<Packet> {
     checker.onPacketArrived(to, packet)
-    if (this.options.time.nowMs >= pair.tamperedUntilMs) return [packet]
-    return this.manInTheMiddle.replace(stream, packet)
+    const { time, random, plan } = this.options
+    if (time.nowMs >= pair.tamperedUntilMs || !random.chance(TAMPERED_PER_MILLE)) return [packet]
+    if (plan.security === "encrypted") {
+      stream.abort(to)
+      return []
+    }
+    // A plaintext link can detect no other change.
+    stream.tampered = true
+    return random.chance(500) ? [] : [packet, packet]
   }
 
   private drain(node: Endpoint, endsMs: number): void {

@@ -60,8 +60,7 @@ const SPLIT_PER_MILLE = 200
 /** The probability that TCP retransmits a burst after a one-way partition instead of losing it. */
 const RETRANSMIT_PER_MILLE = 400
 
-const getPacketSize = ({ frame, tag }: Packet): number =>
-  frame.length + (tag?.length ?? 0) + PACKET_EXTRA_BYTES
+const getPacketSize = ({ frame }: Packet): number => frame.length + PACKET_EXTRA_BYTES
 
 const sum = (sizes: ReadonlyArray<number>): number => sizes.reduce((all, size) => all + size, 0)
 
@@ -75,6 +74,7 @@ class SimConnection implements Connection {
   closing = false
   draining = false
   isAuthenticated = false
+  peerKey: Uint8Array | undefined
   private readonly scheduleFlush: () => void
   private readonly onSent: (packet: Packet) => void
 
@@ -168,6 +168,12 @@ export class SimStream {
       const delayMs = random.chance(500) ? 0 : random.below(timing.noticeMsMax)
       time.after(delayMs, () => this.finishClose(side, "connection reset"))
     }
+  }
+
+  /** Closes one end at once, as TLS does after a forged record. The peer then sees a reset. */
+  abort(side: Side): void {
+    this.break()
+    this.finishClose(side, "a TLS record was forged")
   }
 
   /** Handles a process exit. The peer sees either a reset or, as after a power loss, nothing. */
