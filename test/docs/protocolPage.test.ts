@@ -1,4 +1,5 @@
 /** Checks the examples, limits and codes in docs/reference/wire-protocol.md against the code. */
+import { createPrivateKey, createPublicKey, sign, X509Certificate } from "node:crypto"
 import { describe, expect, it } from "vitest"
 import { Envelope_KindSchema } from "../../gen/quorate/v1/link_pb.ts"
 import { ERROR_CODES } from "../../src/base/errorCode.ts"
@@ -7,12 +8,15 @@ import { parseGroup } from "../../src/group/Group.ts"
 import { toEpochPlan } from "../../src/group/groupPlan.ts"
 import { LINK_HEADER } from "../../src/link/unary/unaryHeaders.ts"
 import { HEADER } from "../../src/platform-node/http2/callHeaders.ts"
+import { makeCertificate } from "../../src/platform-node/keys/certificate.ts"
+import { exportRawKey } from "../../src/platform-node/keys/nodeKeys.ts"
 import { decodeFrame, encodeFrame } from "../../src/wire/frame.ts"
 import { makeSessionKey } from "../../src/wire/messages/laneKey.ts"
 import { getMethodId } from "../../src/wire/messages/message.ts"
 import { readSource } from "../repository/sources.ts"
 import { linkHello } from "../support/harnesses/link.ts"
 import { RED_AND_BLUE } from "../support/hetpaxos/learners.ts"
+import { readTestVectors } from "../support/models/wireVectors.ts"
 import { DOCUMENTED_LIMITS } from "./documentedLimits.ts"
 
 const { text } = readSource("docs/reference/wire-protocol.md")
@@ -59,6 +63,15 @@ describe("the wire protocol page", () => {
     })
     expect(examples.map((bytes) => encodeFrame(decodeFrame(bytes)!))).toEqual(examples)
     expect(text).toContain(method.toString(16))
+  })
+
+  it("shows the certificate that a host presents", () => {
+    const vectors = readTestVectors("16.")
+    const der = Buffer.from(`302e020100300506032b657004220420${vectors["private host key"]}`, "hex")
+    const key = createPrivateKey({ key: der, format: "der", type: "pkcs8" })
+    const publicKey = exportRawKey(createPublicKey(key))
+    const pem = makeCertificate({ publicKey, sign: (message) => sign(null, message, key) })
+    expect(new X509Certificate(pem).raw.toString("hex")).toBe(vectors.certificate)
   })
 
   it("lists the current values of the limits", () => {
