@@ -11,21 +11,33 @@ import {
 } from "../../../apps/reliable-broadcast/gen/rb/v1/broadcast_pb.ts"
 import { makeAuthority } from "../../support/network/certificates.ts"
 import { PROXIES, type ProxyName, StockProxy } from "../../support/network/reverseProxies.ts"
-import { startBroadcastGroup } from "../../support/sockets/broadcastGroup.ts"
+import {
+  type BroadcastGroupOptions,
+  startBroadcastGroup
+} from "../../support/sockets/broadcastGroup.ts"
 
 const authority = makeAuthority()
 const HOSTS = ["127.0.0.1", "127.0.0.2", "127.0.0.3", "127.0.0.4"]
 const certificate = authority.issue(["localhost", ...HOSTS])
 
-const fronted = async (name: ProxyName) => {
+const fronted = async (
+  name: ProxyName,
+  options: BroadcastGroupOptions = {},
+  isBetweenPeers = false
+) => {
   const proxy = await StockProxy.start(name, "before", {
     files: { "front.pem": certificate.pem.cert, "front.pem.key": certificate.pem.key }
   })
   const group = await startBroadcastGroup({
     addresses: proxy.addresses(7000),
     clientAddresses: proxy.addresses(7400),
-    tls: { clients: true },
-    member: { trustedProxies: ["127.0.0.1"] }
+    ...(isBetweenPeers && { peerAddresses: proxy.addresses(7400) }),
+    tls: { clients: true, peers: isBetweenPeers },
+    member: {
+      trustedProxies: ["127.0.0.1"],
+      ...(isBetweenPeers && { tls: { ca: authority.file } })
+    },
+    ...options
   })
   const front = `localhost:${proxy.address(7400).split(":")[1]}`
   return { group, front }
@@ -48,9 +60,14 @@ const grpcCall = async (address: string, text: string): Promise<string> => {
 }
 
 describe.each(PROXIES)("%s as a reverse proxy", (name) => {
-  it("forwards TLS calls over links", async () => {
-    const { group } = await fronted(name)
+  it("terminates TLS around encrypted links", async () => {
+    const { group } = await fronted(name, { security: "encrypted" })
     await group.client({ tls: { ca: authority.file } }).load(50)
+  })
+
+  it("terminates TLS around members' encrypted unary calls", async () => {
+    const { group } = await fronted(name, { security: "encrypted", transport: "unary" }, true)
+    await group.client({ tls: { ca: authority.file } }).load(20)
   })
 
   it("forwards calls from Connect and gRPC clients", async () => {

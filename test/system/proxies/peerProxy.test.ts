@@ -1,6 +1,7 @@
 /** Every node is behind its own proxy listener, through which both peers and clients connect. */
 import { assert, describe, it } from "vitest"
 import { makeConnectTransport } from "../../../src/platform-node/http2/connectTransport.ts"
+import { SECURITY_LEVELS } from "../../../src/wire/linkHello.ts"
 import { eventually } from "../../support/eventually.ts"
 import { makeAuthority } from "../../support/network/certificates.ts"
 import { ConnectionRecorder, listen } from "../../support/network/connections.ts"
@@ -21,6 +22,10 @@ import {
 /** The options for a node that is reachable only through a proxy. */
 const BEHIND = { trustedProxies: ["127.0.0.1"] }
 
+/** A message of this size spans several TLS records. */
+const LARGE_BYTES = 60_000
+
+/** Starts a group behind a proxy. Its links are encrypted, unless the options say otherwise. */
 const proxied = async (
   name: ProxyName,
   changes: ConfigEdits = [],
@@ -29,16 +34,23 @@ const proxied = async (
   const proxy = await StockProxy.start(name, "between", { changes })
   const peerAddresses = proxy.addresses(7000)
   const addresses = proxy.addresses(7100)
-  const group = await startBroadcastGroup({ peerAddresses, addresses, member: BEHIND, ...options })
+  const group = await startBroadcastGroup({
+    peerAddresses,
+    addresses,
+    member: BEHIND,
+    security: "encrypted",
+    ...options
+  })
   return { proxy, group }
 }
 /** The number of links between four nodes, and from one client to them. */
 const LINKS = 6 + 4
 
 describe.each(PROXIES)("%s between the nodes", (name) => {
-  it("forwards calls", async () => {
-    const { group } = await proxied(name)
-    await group.client().load(100)
+  it.each(SECURITY_LEVELS)("forwards calls over %s links", async (security) => {
+    const client = (await proxied(name, [], { security })).group.client()
+    await client.load(100)
+    await client.load(2, { bytes: LARGE_BYTES })
   })
 
   it("closes only idle links, without failing any call", async () => {
@@ -96,25 +108,16 @@ describe.each(RELOADABLE)("reloading %s", (name) => {
   })
 })
 
-it.each(PROXIES)("%s forwards members' unary calls", async (name) => {
-  const { proxy, group } = await proxied(name, [], { transport: "unary" })
-  const client = group.client()
-  await client.load(30)
-  await proxy.restart()
-  await client.load(30)
-})
-
-it.each([
-  ["nginx", "encrypted"],
-  ["haproxy", "encrypted"],
-  ["nghttpx", "encrypted"],
-  ["envoy", "encrypted"]
-] as const)("%s forwards %s links", async (name, security) => {
-  const proxy = await StockProxy.start(name, "between")
-  const addresses = proxy.addresses(7100)
-  const peerAddresses = proxy.addresses(7000)
-  const group = await startBroadcastGroup({ peerAddresses, addresses, security, member: BEHIND })
-  await group.client().load(100, { bytes: 5_000 })
+describe.each(PROXIES)("%s between the members", (name) => {
+  // Plaintext members call each phase's method, and encrypted members send TLS records to one.
+  it.each(SECURITY_LEVELS)("forwards their %s unary calls", async (security) => {
+    const { proxy, group } = await proxied(name, [], { transport: "unary", security })
+    const client = group.client()
+    await client.load(30)
+    await client.load(2, { bytes: LARGE_BYTES })
+    await proxy.restart()
+    await client.load(30)
+  })
 })
 
 describe.each(PROXIES)("a dialer through %s", (name) => {
@@ -136,35 +139,48 @@ describe("nginx with its defaults", () => {
     await client.load(20)
   })
 
-  it("closes connections at its request limit, without failing any call", async () => {
-    const edit = ["keepalive_requests 1000000000;", "keepalive_requests 50;"] as const
-    const { group } = await proxied("nginx", [edit], { transport: "unary" })
-    await group.client().load(100)
-  })
+  it.each(SECURITY_LEVELS)(
+    "closes connections at its request limit, but no %s call fails",
+    async (security) => {
+      const edit = ["keepalive_requests 1000000000;", "keepalive_requests 50;"] as const
+      const { group } = await proxied("nginx", [edit], { transport: "unary", security })
+      // Encrypted members would send concurrent messages in one request.
+      const [count, atOnce] = security === "encrypted" ? [30, 1] : [100, 16]
+      await group.client().load(count, { atOnce })
+    }
+  )
 })
 
-it("haproxy forwards calls with TLS from clients and mutual TLS to the nodes", async () => {
-  const authority = makeAuthority()
-  const [front, node, proxy] = [authority.issue(), authority.issue(), authority.issue()]
-  const haproxy = await StockProxy.start("haproxy", "secure", {
-    files: {
-      "front.pem": front.pem.cert,
-      "front.pem.key": front.pem.key,
-      "proxy.pem": proxy.pem.cert,
-      "proxy.pem.key": proxy.pem.key,
-      "ca.pem": authority.pem
-    }
-  })
-  const tls = { ca: authority.file }
-  const group = await startBroadcastGroup({
-    peerAddresses: haproxy.addresses(7400),
-    addresses: haproxy.addresses(7100),
-    tls: { peers: true, clients: true },
-    member: {
-      ...BEHIND,
-      tls,
-      listenTls: { cert: node.cert, key: node.key, clientCa: authority.file }
-    }
-  })
-  await group.client({ tls }).load(50)
-})
+it.each([
+  ["streams", {}],
+  ["unary calls", { transport: "unary" }]
+] as const)(
+  "haproxy terminates TLS around encrypted %s, with mutual TLS to the nodes",
+  async (_, options) => {
+    const authority = makeAuthority()
+    const [front, node, proxy] = [authority.issue(), authority.issue(), authority.issue()]
+    const haproxy = await StockProxy.start("haproxy", "secure", {
+      files: {
+        "front.pem": front.pem.cert,
+        "front.pem.key": front.pem.key,
+        "proxy.pem": proxy.pem.cert,
+        "proxy.pem.key": proxy.pem.key,
+        "ca.pem": authority.pem
+      }
+    })
+    const tls = { ca: authority.file }
+    const group = await startBroadcastGroup({
+      ...options,
+      security: "encrypted",
+      peerAddresses: haproxy.addresses(7400),
+      addresses: haproxy.addresses(7100),
+      tls: { peers: true, clients: true },
+      member: {
+        ...BEHIND,
+        tls,
+        listenTls: { cert: node.cert, key: node.key, clientCa: authority.file }
+      }
+    })
+    await group.client({ tls }).load(50)
+  }
+)
