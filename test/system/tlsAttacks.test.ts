@@ -30,7 +30,8 @@ const attack = async (group: RuntimeGroup, name: string) => {
   return JSON.parse(output) as { readonly address: string }
 }
 
-const TOO_LARGE = "the TLS handshake is too large: a host may present only one certificate"
+const TOO_LARGE = "the TLS handshake is too large"
+const FOREIGN = "the peer must present only the certificate of a host key"
 const FORGED = "a TLS record was forged, replayed or damaged"
 
 /**
@@ -45,9 +46,9 @@ const ROUNDS: ReadonlyArray<[string, GroupOptions, Record<string, string>]> = [
       "an unlisted key": "unauthenticated: unauthorized key",
       "a member's certificate without its private key":
         "the peer does not hold the private key of its certificate",
-      "session resumption":
-        "the peer presented no Ed25519 certificate, and TLS sessions are never resumed",
+      "session resumption": "the peer presented no certificate, and TLS sessions are never resumed",
       "a chain of 80 certificates": TOO_LARGE,
+      "a certificate that OpenSSL must not parse": FOREIGN,
       "a forged record": FORGED
     }
   ],
@@ -67,8 +68,7 @@ const ROUNDS: ReadonlyArray<[string, GroupOptions, Record<string, string>]> = [
     { clients: "any" },
     {
       "a small-order key": "insecure host key: it has a small order, so anyone can use it",
-      // This handshake is small enough in total. Only the limit on its second flight refuses it.
-      "a chain of 2 certificates": TOO_LARGE,
+      "a chain of 2 certificates": FOREIGN,
       "a replayed record": FORGED,
       "a truncated record": "truncated TLS record"
     }

@@ -2,9 +2,9 @@
  * Tests the connection that TLS provides, and what an on-path attacker achieves against it. Attacks
  * on the handshake come from an independent client, in test/system/tlsAttacks.test.ts.
  */
-import { createCipheriv, createHmac } from "node:crypto"
+import { createCipheriv } from "node:crypto"
 import { Duplex } from "node:stream"
-import { type ConnectionOptions, connect } from "node:tls"
+import { type ConnectionOptions, connect, createSecureContext, TLSSocket } from "node:tls"
 import { describe, expect, it, vi } from "vitest"
 import { phaseMessage, receivedSequences } from "../../../test/support/harnesses/link.ts"
 import { UnaryNet } from "../../../test/support/harnesses/unaryLink.ts"
@@ -17,6 +17,7 @@ import { makeAcceptorHandshake, makeDialerHandshake } from "../../link/handshake
 import type { Goodbye } from "../../wire/goodbye.ts"
 import { makeCertificate } from "../keys/certificate.ts"
 import { deriveSigner, makeSigner, verify } from "../keys/nodeKeys.ts"
+import { expandLabel } from "./certificateFilter.ts"
 import { makeEncryption } from "./encryption.ts"
 
 const [alice, bob] = [makeSigner(), makeSigner()]
@@ -202,7 +203,7 @@ describe("an encrypted connection", () => {
     const { dialer, acceptor, exchange } = makePair()
     dialer.send("hello")
     await until(() => acceptor.received.length > 0, exchange)
-    dialer.send("x".repeat(300))
+    dialer.send("x".repeat(2_000))
     await until(() => acceptor.closeReasons.length > 0, exchange)
     expect(acceptor.texts).toEqual(["hello"])
     expect(acceptor.protocolErrors).toEqual([expect.stringContaining("handshake is too large")])
@@ -266,7 +267,7 @@ describe("a TLS client that is not ours", () => {
     const credentials = { key: alice.exportPrivateKey!(), cert: makeCertificate(alice) }
     const defaults = { socket, rejectUnauthorized: false, ALPNProtocols: ["quorate/1"] }
     const client = connect({ ...defaults, ...credentials, ...options })
-    let secret = Buffer.alloc(0)
+    let secret: Buffer = Buffer.alloc(0)
     client.on("keylog", (line) => {
       const [label, , hex] = String(line).trim().split(" ")
       if (label === "CLIENT_TRAFFIC_SECRET_0") secret = Buffer.from(hex!, "hex")
@@ -279,12 +280,8 @@ describe("a TLS client that is not ours", () => {
     return { acceptor, client, secret }
   }
 
-  /** `HKDF-Expand-Label` for TLS_AES_256_GCM_SHA384 (RFC 8446, section 7.1). */
-  const expand = (secret: Buffer, name: string, length: number) => {
-    const label = Buffer.from(`tls13 ${name}`)
-    const info = Buffer.of(0, length, label.length, ...label, 0, 1)
-    return createHmac("sha384", secret).update(info).digest().subarray(0, length)
-  }
+  const expand = (secret: Buffer, name: string, length: number): Buffer =>
+    expandLabel("sha384", secret, name, length)
 
   /** Returns a record that requests a key update (RFC 8446, section 4.6.3). */
   const sealKeyUpdate = (secret: Buffer, sequence: number): Buffer => {
@@ -295,8 +292,12 @@ describe("a TLS client that is not ours", () => {
     return Buffer.concat([header, cipher.update(content), cipher.final(), cipher.getAuthTag()])
   }
 
-  it("may need a second attempt to offer a key share that we support", async () => {
-    const { acceptor } = await connectClient({ ecdhCurve: "P-256:X25519" })
+  it.each<[string, ConnectionOptions]>([
+    ["needs a second attempt to offer a key share", { ecdhCurve: "P-256:X25519" }],
+    ["has only AES-128", { ciphers: "TLS_AES_128_GCM_SHA256" }],
+    ["has only ChaCha20", { ciphers: "TLS_CHACHA20_POLY1305_SHA256" }]
+  ])("is accepted if it %s", async (_, options) => {
+    const { acceptor } = await connectClient(options)
     expect([acceptor.texts, acceptor.protocolErrors]).toEqual([["x"], []])
   })
 
@@ -323,6 +324,26 @@ describe("a TLS client that is not ours", () => {
     await until(() => acceptor.closeReasons.length > 0)
     expect(acceptor.closeReasons).toEqual([expect.stringContaining("the peer ended the stream")])
   })
+})
+
+it("a dialer refuses an acceptor that presents more than its own certificate", async () => {
+  const { dialer } = makePair()
+  const socket = new Duplex({
+    read: ignore,
+    // Single bytes show that the check does not depend on where packets end.
+    write: (bytes: Buffer, _, done) => {
+      dialer.take(Array.from(bytes, (byte) => Uint8Array.of(byte)))
+      done()
+    }
+  })
+  const cert = makeCertificate(bob) + makeCertificate(alice)
+  const secureContext = createSecureContext({ key: bob.exportPrivateKey!(), cert })
+  new TLSSocket(socket, { isServer: true, secureContext, ALPNProtocols: ["quorate/1"] }).resume()
+  const reply = (): void => dialer.inFlight.splice(0).forEach((bytes) => void socket.push(bytes))
+  await until(() => dialer.closeReasons.length > 0, reply)
+  expect(dialer.protocolErrors).toEqual([
+    "the peer must present only the certificate of a host key"
+  ])
 })
 
 describe("an encrypted link over unary calls", () => {

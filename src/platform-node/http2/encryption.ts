@@ -7,7 +7,8 @@
  *
  * Invariants:
  * - `peerKey` is set before the first packet is delivered, or never.
- * - Until the link has accepted that key, OpenSSL parses only a few kilobytes from the peer.
+ * - Until the link has accepted that key, OpenSSL parses only a few kilobytes from the peer, and
+ *   only one kind of certificate (certificateFilter.ts).
  * - Afterward, it processes only a few kilobytes that are not packets, and so escape flow control.
  *
  * See section 16 of docs/reference/wire-protocol.md, and docs/decisions/0017-identity.md.
@@ -30,18 +31,13 @@ import type {
 import { isTlsRecord } from "../../wire/frame.ts"
 import { makeCertificate } from "../keys/certificate.ts"
 import { exportRawKey } from "../keys/nodeKeys.ts"
+import { CertificateFilter, RECORD_HEADER_BYTES, TAG_BYTES } from "./certificateFilter.ts"
 import { FrameStream } from "./frameStream.ts"
 
 const ALPN = "quorate/1"
 
-/**
- * The bytes that a peer may send before its key is accepted, and the bytes that may follow
- * a flight of the acceptor. OpenSSL verifies every signature in a peer's chain, although we
- * trust none, and a crafted chain of 28 KiB takes 100 ms. The second limit leaves room for little
- * more than one certificate.
- */
+/** The bytes that a peer may send before its key is accepted. A handshake takes about 2,000. */
 const HANDSHAKE_BYTES_MAX = 3_072
-const SECOND_FLIGHT_BYTES_MAX = 640
 
 /**
  * The total size of a peer's TLS messages that are not application data. OpenSSL answers every key
@@ -108,6 +104,7 @@ interface TlsSession {
   /** The TLS stream, as it crosses the outer connection. */
   readonly records: Duplex
   readonly socket: TLSSocket
+  readonly filter: CertificateFilter
   readonly packets: FrameStream
 }
 
@@ -209,8 +206,19 @@ class TlsConnection implements Connection {
   private receiveRecords(bytes: Uint8Array, release: (() => void) | undefined): void {
     this.allowance -= bytes.length
     if (this.allowance < 0)
-      return this.fail("the TLS handshake is too large: a host may present only one certificate")
-    const { records, socket } = this.tls ?? this.startTls({ isServer: true })
+      return this.fail(`the TLS handshake is too large (limit: ${HANDSHAKE_BYTES_MAX} bytes)`)
+    const { records, filter } = this.tls ?? this.startTls({ isServer: true })
+    if (filter.isDone) this.decrypt(bytes)
+    else {
+      const problem = filter.receive(bytes, (checked) => this.decrypt(checked))
+      if (problem !== undefined) return this.fail(problem)
+    }
+    // OpenSSL has copied the bytes, unless they are still queued.
+    if (records.readableLength === 0) release?.()
+  }
+
+  private decrypt(bytes: Uint8Array): void {
+    const { records, socket } = this.tls!
     for (let at = 0; at < bytes.length && !this.isClosing; at += SLICE_BYTES) {
       const slice = bytes.length <= SLICE_BYTES ? bytes : bytes.subarray(at, at + SLICE_BYTES)
       this.counter.add(slice)
@@ -219,8 +227,6 @@ class TlsConnection implements Connection {
       if (isProcessed && this.counter.contentBytes - socket.bytesRead > CONTROL_BYTES_MAX)
         this.fail("too many TLS key updates, session tickets or padding bytes")
     }
-    // OpenSSL has copied the bytes, unless they are still queued.
-    if (records.readableLength === 0) release?.()
   }
 
   private sendRecords(parts: ReadonlyArray<Uint8Array>): void {
@@ -238,8 +244,6 @@ class TlsConnection implements Connection {
       read: () => {},
       // The link applies backpressure, because `backlogBytes` includes the outer connection's.
       writev: (chunks, done) => {
-        // This happens twice if OpenSSL asks for another key share, which it does at most once.
-        if (isServer && this.peerKey === undefined) this.allowance = SECOND_FLIGHT_BYTES_MAX
         this.sendRecords(chunks.map(({ chunk }) => chunk))
         done()
       },
@@ -274,7 +278,8 @@ class TlsConnection implements Connection {
       onDrain: this.onDrain,
       onClose: (reason) => this.end(reason)
     }
-    return (this.tls = { records, socket, packets })
+    const filter = new CertificateFilter(socket, isServer ? "CLIENT" : "SERVER")
+    return (this.tls = { records, socket, filter, packets })
   }
 
   private fail(problem: string): void {
@@ -301,8 +306,7 @@ const sendParts = (connection: Connection, parts: ReadonlyArray<Uint8Array>): vo
 const getPeerKey = (socket: TLSSocket): Uint8Array | string => {
   if (socket.alpnProtocol !== ALPN) return `the peer did not select the TLS protocol ${ALPN}`
   const key = socket.getPeerX509Certificate()?.publicKey
-  if (key?.asymmetricKeyType !== "ed25519")
-    return "the peer presented no Ed25519 certificate, and TLS sessions are never resumed"
+  if (key?.asymmetricKeyType !== "ed25519") return "the peer presented no host key"
   const raw = exportRawKey(key)
   // OpenSSL accepts signatures for such a key, which anyone can produce.
   return isSmallOrder(raw) ? "insecure host key: it has a small order, so anyone can use it" : raw
@@ -326,11 +330,8 @@ const TLS_ERROR_MESSAGES: Readonly<Record<string, string>> = {
 const describeTlsError = (error: Error & { code?: string; reason?: string }): string =>
   TLS_ERROR_MESSAGES[error.code ?? ""] ?? `TLS failed: ${error.reason ?? error.message}`
 
-/** The content type, the version and the length of a TLS record (RFC 8446, section 5.1). */
-const RECORD_HEADER_BYTES = 5
-
 /** The content type and the authentication tag of an encrypted record. */
-const RECORD_TRAILER_BYTES = 17
+const RECORD_TRAILER_BYTES = 1 + TAG_BYTES
 
 /** Follows the records of a TLS stream, which Node.js does not expose. */
 class RecordCounter {

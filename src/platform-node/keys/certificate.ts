@@ -14,10 +14,23 @@ const VALIDITY = "3020170d3730303130313030303030305a180f393939393132333132333539
 /** A version 1 `TBSCertificate` with serial number 1, up to its public key. */
 const BODY_PREFIX = `308180020101${ED25519}${NAME}${VALIDITY}${NAME}302a${ED25519}032100`
 
+const HEADER = "3081cd"
+const SIGNATURE_PREFIX = `${ED25519}034100`
+const TEMPLATE = new RegExp(`^${HEADER}${BODY_PREFIX}.{64}${SIGNATURE_PREFIX}.{128}$`)
+
+const decodeHex = (text: string): Buffer => Buffer.from(text, "hex")
+
 /** Returns the certificate in PEM format. */
-export const makeCertificate = ({ publicKey, sign }: Signer): string => {
-  const hex = (text: string): Buffer => Buffer.from(text, "hex")
-  const body = Buffer.concat([hex(BODY_PREFIX), publicKey])
-  const der = Buffer.concat([hex("3081cd"), body, hex(`${ED25519}034100`), sign(body)])
+export const makeCertificate = (signer: Signer): string => {
+  const body = Buffer.concat([decodeHex(BODY_PREFIX), signer.publicKey])
+  const der = Buffer.concat([
+    decodeHex(HEADER),
+    body,
+    decodeHex(SIGNATURE_PREFIX),
+    signer.sign(body)
+  ])
   return `-----BEGIN CERTIFICATE-----\n${der.toString("base64")}\n-----END CERTIFICATE-----\n`
 }
+
+/** Returns true if a DER certificate differs from ours only in its key and its signature. */
+export const isHostCertificate = (der: Buffer): boolean => TEMPLATE.test(der.toString("hex"))

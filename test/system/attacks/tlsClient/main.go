@@ -15,6 +15,7 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/binary"
+	"encoding/hex"
 	"encoding/json"
 	"encoding/pem"
 	"fmt"
@@ -119,6 +120,14 @@ func makeCertificate(name, issuer int, key crypto.PublicKey, signer crypto.Signe
 	return must(x509.CreateCertificate(rand.Reader, describe(name), describe(issuer), key, signer))
 }
 
+// Fills in the template from section 16 of the wire protocol. Nobody verifies its signature.
+func makeHostCertificate(key crypto.PublicKey) []byte {
+	const ed25519ID, name = "300506032b6570", "30123110300e06035504030c0771756f72617465"
+	const validity = "3020170d3730303130313030303030305a180f39393939313233313233353935395a"
+	const prefix = "3081cd308180020101" + ed25519ID + name + validity + name + "302a" + ed25519ID + "032100"
+	return must(hex.DecodeString(fmt.Sprintf("%s%x%s034100%0128x", prefix, key, ed25519ID, 0)))
+}
+
 // Returns a chain for `key` whose signatures are valid, so that OpenSSL would verify them all.
 func makeChain(key crypto.PublicKey, length int, curve elliptic.Curve) (chain [][]byte) {
 	for i := range length {
@@ -148,7 +157,7 @@ func attack(name string, listed ed25519.PrivateKey) *link {
 			return &tls.Certificate{Certificate: chain, PrivateKey: key}, nil
 		}
 	}
-	presentOwn := func(key crypto.Signer) { present(key, makeCertificate(0, 0, key.Public(), listed)) }
+	presentOwn := func(key crypto.Signer) { present(key, makeHostCertificate(key.Public())) }
 	// Sends one more frame on an open link, and waits until the node closes the link.
 	tamper := func(change func(socket *net.TCPConn, record []byte) []byte) *link {
 		link := dial(config)
@@ -171,7 +180,12 @@ func attack(name string, listed ed25519.PrivateKey) *link {
 	case "a small-order key":
 		presentOwn(smallOrderKey{})
 	case "a chain of 2 certificates":
-		present(listed, makeChain(listed.Public(), 2, elliptic.P521())...)
+		present(listed, makeHostCertificate(listed.Public()), makeChain(listed.Public(), 1, elliptic.P521())[0])
+	case "a certificate that OpenSSL must not parse":
+		// OpenSSL would report an error of its own for this broken length.
+		certificate := makeHostCertificate(listed.Public())
+		certificate[5]++
+		present(listed, certificate)
 	case "a chain of 80 certificates":
 		present(listed, makeChain(listed.Public(), 80, elliptic.P256())...)
 	case "a ClientHello of 3.5 KiB":
