@@ -17,7 +17,7 @@ import { CALL_TIMEOUT_MS, CALL_TIMEOUT_MS_MAX } from "../../wire/messages/messag
 import type { QuorumCallOptions } from "../call.ts"
 import {
   decodeOutcome,
-  encodeCall,
+  encodeInvocation,
   formatMethod,
   isRead,
   type MethodError,
@@ -196,7 +196,7 @@ const call = (
   const { idempotencyKey: _key, isRelayed: _relayed, stale, ...options } = allOptions
   let request: { readonly content: Uint8Array }
   try {
-    request = encodeCall(method, init, allOptions)
+    request = { content: encodeInvocation(method, init, allOptions) }
   } catch (error) {
     return fail(method, "invalid_argument", getErrorMessage(error))
   }

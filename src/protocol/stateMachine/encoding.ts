@@ -48,15 +48,18 @@ export const encodeCall = <Method extends DescMethod>(
   method: Method,
   request: MessageInitShape<Method["input"]>,
   options?: { readonly idempotencyKey?: string | undefined; readonly isRelayed?: boolean }
-): { content: Uint8Array } => {
-  const content = getCodec(InvocationSchema).encode({
+): { content: Uint8Array } => ({ content: disown(encodeInvocation(method, request, options)) })
+
+/** A call wraps the result in place, so it must not reach code that may modify it. */
+export const encodeInvocation = (
+  ...[method, request, options]: Parameters<typeof encodeCall<DescMethod>>
+): Uint8Array =>
+  getCodec(InvocationSchema).encode({
     method: getId(method),
     request: getCodec(method.input).encode(request),
     idempotencyKey: options?.idempotencyKey ?? "",
     isRelayed: options?.isRelayed ?? false
   })
-  return { content: disown(content) }
-}
 
 /**
  * Decodes the response of a protocol's `Submit` or `Read`.
