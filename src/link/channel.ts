@@ -356,9 +356,8 @@ const getPeerRole = (local: Hello, peer: Hello): Role => {
 export const formatGoodbye = ({ code, detail }: Goodbye): string => `${code}: ${detail}`
 
 /**
- * Returns true if an authenticated host sent a frame that no correct host sends. An oversized frame
- * does not count. It is rejected before it is authenticated, so it may have come from an on-path
- * attacker instead of the peer.
+ * Returns true if an authenticated host sent a frame that no correct host sends. An on-path
+ * attacker cannot cause that, because a forged record only ends the connection.
  */
 export const isPeerViolation = (
   { session }: Pick<Channel, "session">,

@@ -26,6 +26,8 @@ import { Prng } from "../base/prng.ts"
 import { IDENTITY_BYTES_MAX } from "../wire/envelope.ts"
 import type { Frame, FrameContent } from "../wire/frame.ts"
 import type { Message } from "../wire/messages/message.ts"
+import { isPeerViolation } from "./channel.ts"
+import { makeAcceptorHandshake } from "./handshake.ts"
 
 describe("Link closes with a goodbye on receiving", () => {
   const body = new Uint8Array(0)
@@ -171,3 +173,27 @@ describe("Link closes with a goodbye on receiving", () => {
 
 const isShort = (f: Frame): boolean =>
   f.content.kind !== "messages" || f.content.messages.length < 3
+
+describe("isPeerViolation", () => {
+  const isBlamed = (peerKey: Uint8Array | undefined, end: (link: TestLink) => void): boolean => {
+    const securityLevels = ["plaintext", "encrypted"] as const
+    const handshake = makeAcceptorHandshake({ securityLevels, allow: () => undefined })
+    const link = new TestLink({ hello: makeHello(2), handshake, peerKey })
+    link.take(openingPackets(makeHello(1)))
+    end(link)
+    return isPeerViolation(link.channel!, link.core.end!)
+  }
+  const peerKey = new Uint8Array(32)
+  const sendGarbage = (link: TestLink): void => link.take([{ frame: Uint8Array.of(0xff) }])
+
+  it("blames a peer for a malformed frame only on an encrypted link", () => {
+    expect([isBlamed(peerKey, sendGarbage), isBlamed(undefined, sendGarbage)]).toEqual([
+      true,
+      false
+    ])
+  })
+
+  it("does not blame a peer whose connection an attacker has broken", () => {
+    expect(isBlamed(peerKey, ({ core }) => core.handleDisconnect("forged record"))).toBe(false)
+  })
+})

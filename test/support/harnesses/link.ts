@@ -42,6 +42,8 @@ export const SMALL_LIMITS: Limits = {
 checkLimits(SMALL_LIMITS)
 
 export interface TestLinkOptions {
+  /** The key that the connection has authenticated. */
+  readonly peerKey?: Uint8Array | undefined
   readonly hello: Hello
   readonly limits?: Limits
   readonly handshake?: Handshake
@@ -89,6 +91,7 @@ export class TestLink extends ChannelRecorder {
       limits,
       remote: "the other side",
       handshake: options.handshake ?? plaintextAcceptor(),
+      getPeerKey: () => options.peerKey,
       onOpen: () => {},
       onChannelOffer: (theirs) => offered?.(theirs) ?? this.port,
       scheduleFlush: () => {},
