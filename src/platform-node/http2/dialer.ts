@@ -7,8 +7,10 @@
  * `ClientSessions`. Both keep their listeners for the lifetime of the connection. The repository
  * checks reject any other way to dial.
  */
+
 import { connect, type Socket } from "node:net"
-import { connect as connectTls } from "node:tls"
+import type { Duplex } from "node:stream"
+import { type ConnectionOptions, connect as connectTls, type TLSSocket } from "node:tls"
 import { splitHostPort } from "./http2Sessions.ts"
 import { type DialTls, makeTlsDialOptions } from "./tls.ts"
 
@@ -22,3 +24,7 @@ export const dialSocket = (address: string, tls?: DialTls): Socket => {
   // The socket's owner reports errors. This listener covers the time after the owner has let go.
   return socket.on("error", () => {})
 }
+
+/** Starts a TLS client on a stream that already exists. Its owner reports its errors. */
+export const startTlsClient = (socket: Duplex, options: ConnectionOptions): TLSSocket =>
+  connectTls({ ...options, socket }).on("error", () => {})

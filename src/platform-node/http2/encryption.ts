@@ -15,7 +15,7 @@
  */
 import { constants } from "node:crypto"
 import { Duplex } from "node:stream"
-import { connect, createSecureContext, type SecureContext, TLSSocket } from "node:tls"
+import { createSecureContext, type SecureContext, TLSSocket } from "node:tls"
 import { sumLengths } from "../../base/bytes.ts"
 import { isSmallOrder } from "../../base/ed25519.ts"
 import { getErrorMessage } from "../../base/errorMessage.ts"
@@ -32,6 +32,7 @@ import { isTlsRecord } from "../../wire/frame.ts"
 import { makeCertificate } from "../keys/certificate.ts"
 import { exportRawKey } from "../keys/nodeKeys.ts"
 import { CertificateFilter, RECORD_HEADER_BYTES, TAG_BYTES } from "./certificateFilter.ts"
+import { startTlsClient } from "./dialer.ts"
 import { FrameStream } from "./frameStream.ts"
 
 const ALPN = "quorate/1"
@@ -255,7 +256,7 @@ class TlsConnection implements Connection {
     const options = { secureContext, ALPNProtocols: [ALPN], rejectUnauthorized: false }
     const socket = isServer
       ? new TLSSocket(records, { ...options, isServer, requestCert: true })
-      : connect({ ...options, socket: records })
+      : startTlsClient(records, options)
     socket.once("secure", () => {
       const key = getPeerKey(socket)
       if (typeof key === "string") this.fail(key)
