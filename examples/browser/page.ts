@@ -1,4 +1,5 @@
 /** The guestbook's page. It needs only connect-web and the code from protoc-gen-es. */
+/// <reference lib="dom" />
 import { ConnectError, createClient } from "@connectrpc/connect"
 import { createConnectTransport } from "@connectrpc/connect-web"
 import { type Entry, Guestbook } from "./gen/guestbook/v1/guestbook_pb.ts"
