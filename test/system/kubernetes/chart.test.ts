@@ -313,13 +313,10 @@ step(
   "survives the drain of a node",
   async ({ name, run, waitForProgress }) => {
     // A drain evicts a second pod only after the first is back, which a local volume prevents.
-    const hosts = (
-      await run(`kubectl get pods ${NODES} --output jsonpath={.items[*].spec.nodeName}`)
-    ).split(" ")
-    const host = hosts.find((it) => hosts.indexOf(it) === hosts.lastIndexOf(it))
+    // The scheduler may have put two pods on every host, so select one.
+    const host = await run(`kubectl get pod ${name}-1 --output jsonpath={.spec.nodeName}`)
     onTestFinished(() => run(`kubectl uncordon ${host}`).then(() => {}))
-    const pods = `${NODE_LABEL},app.kubernetes.io/instance=${name}`
-    await run(`kubectl drain ${host} --pod-selector ${pods}`)
+    await run(`kubectl drain ${host} --pod-selector statefulset.kubernetes.io/pod-name=${name}-1`)
     await waitForProgress()
     await run(`kubectl uncordon ${host}`)
   },
