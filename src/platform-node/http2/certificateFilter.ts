@@ -7,6 +7,9 @@
  * therefore decrypts a copy of the peer's first records. It only ever refuses them: OpenSSL still
  * decrypts and authenticates everything itself.
  *
+ * This is sound only while both read the same records. If a client offers early data, OpenSSL skips
+ * the records that it cannot decrypt, so the filter must refuse all of those.
+ *
  * @source RFC 8446, sections 4.4.2, 5 and 7
  */
 import { type CipherGCMTypes, createDecipheriv, createHmac } from "node:crypto"
@@ -17,6 +20,8 @@ import { isHostCertificate } from "../keys/certificate.ts"
 export const RECORD_HEADER_BYTES = 5
 export const TAG_BYTES = 16
 const RECORD = { changeCipherSpec: 20, alert: 21, handshake: 22 } as const
+/** Each record costs a decryption, however short it is. A certificate is in the first seven. */
+const RECORDS_MAX = 16
 
 /** The type and the length of a handshake message. */
 const MESSAGE_HEADER_BYTES = 4
@@ -38,6 +43,7 @@ export class CertificateFilter {
   /** The peer's handshake traffic secret, once the hellos have been exchanged. */
   private secret: Buffer | undefined
   private sequence = 0
+  private recordCount = 0
   /** The incomplete record and the incomplete message. The handshake's size limit bounds them. */
   private records = Buffer.alloc(0)
   private messages = Buffer.alloc(0)
@@ -68,6 +74,7 @@ export class CertificateFilter {
   }
 
   private checkRecord(record: Buffer): string | undefined {
+    if (++this.recordCount > RECORDS_MAX) return "the TLS handshake has too many records"
     const [type] = record
     if (type === RECORD.changeCipherSpec || type === RECORD.alert) return undefined
     if (type === RECORD.handshake && this.secret === undefined) return undefined
@@ -75,6 +82,8 @@ export class CertificateFilter {
     if (content === undefined) return "a record of the TLS handshake cannot be decrypted"
     // The content's type follows it, and may be followed by zeros.
     const end = content.findLastIndex((byte) => byte !== 0)
+    // OpenSSL treats a record without a content type as one that it cannot decrypt.
+    if (end <= 0) return "a record of the TLS handshake is empty"
     if (content[end] !== RECORD.handshake) return undefined
     this.messages = Buffer.concat([this.messages, content.subarray(0, end)])
     return this.checkMessages()

@@ -17,7 +17,7 @@ import { makeAcceptorHandshake, makeDialerHandshake } from "../../link/handshake
 import type { Goodbye } from "../../wire/goodbye.ts"
 import { makeCertificate } from "../keys/certificate.ts"
 import { deriveSigner, makeSigner, verify } from "../keys/nodeKeys.ts"
-import { expandLabel } from "./certificateFilter.ts"
+import { expandLabel, TAG_BYTES } from "./certificateFilter.ts"
 import { makeEncryption } from "./encryption.ts"
 
 const [alice, bob] = [makeSigner(), makeSigner()]
@@ -213,12 +213,14 @@ describe("an encrypted connection", () => {
 describe.each(["dialer", "acceptor"] as const)("an on-path attacker in front of the %s", (side) => {
   type Attack = (records: Array<Uint8Array>) => ReadonlyArray<Uint8Array>
   const flip = (bytes: Uint8Array) => bytes.with(-1, bytes.at(-1)! ^ 1)
+  /** The next record would supply a single missing byte correctly once in 256 runs. */
+  const shorten = (bytes: Uint8Array) => bytes.subarray(0, -TAG_BYTES)
 
   it.each<[string, Attack, RegExp]>([
     ["modifies", ([a, b, c]) => [a!, flip(b!), c!], /forged, replayed or damaged/],
     ["replays", ([a, b]) => [a!, a!, b!], /forged, replayed or damaged/],
     ["drops", ([a, , c]) => [a!, c!], /forged, replayed or damaged/],
-    ["shortens", ([a, b, c]) => [a!, b!.subarray(0, -1), c!], /forged, replayed or damaged/],
+    ["shortens", ([a, b, c]) => [a!, shorten(b!), c!], /forged, replayed or damaged/],
     ["cuts off", ([a, b]) => [a!, b!.subarray(0, -1)], /^truncated TLS record: reset/],
     ["cuts the header of", ([a, b]) => [a!, b!.subarray(0, 3)], /^truncated TLS record: reset/],
     ["puts a frame in place of", ([a]) => [a!, Uint8Array.of(8, 2, 0x32, 2, 8, 1)], /^TLS failed/]
@@ -257,6 +259,15 @@ describe.each(["dialer", "acceptor"] as const)("an on-path attacker in front of 
 })
 
 describe("a TLS client that is not ours", () => {
+  const recordSecrets = (client: TLSSocket): ReadonlyMap<string, Buffer> => {
+    const secrets = new Map<string, Buffer>()
+    client.on("keylog", (line) => {
+      const [label, , hex] = String(line).trim().split(" ")
+      secrets.set(label!, Buffer.from(hex!, "hex"))
+    })
+    return secrets
+  }
+
   /** Connects to an acceptor, which accepts its key, and returns the secret of its records. */
   const connectClient = async (options: ConnectionOptions = {}) => {
     const { acceptor } = makePair()
@@ -267,30 +278,28 @@ describe("a TLS client that is not ours", () => {
     const credentials = { key: alice.exportPrivateKey!(), cert: makeCertificate(alice) }
     const defaults = { socket, rejectUnauthorized: false, ALPNProtocols: ["quorate/1"] }
     const client = connect({ ...defaults, ...credentials, ...options })
-    let secret: Buffer = Buffer.alloc(0)
-    client.on("keylog", (line) => {
-      const [label, , hex] = String(line).trim().split(" ")
-      if (label === "CLIENT_TRAFFIC_SECRET_0") secret = Buffer.from(hex!, "hex")
-    })
+    const secrets = recordSecrets(client)
     client.write(Uint8Array.of(0, 0, 0, 0, 3, 0x0a, 1, 0x78))
     const reply = (): void =>
       acceptor.inFlight.splice(0).forEach((bytes) => void socket.push(bytes))
     await until(() => acceptor.received.length > 0, reply)
     acceptor.connection.markAuthenticated()
-    return { acceptor, client, secret }
+    return { acceptor, client, secret: secrets.get("CLIENT_TRAFFIC_SECRET_0")! }
   }
 
   const expand = (secret: Buffer, name: string, length: number): Buffer =>
     expandLabel("sha384", secret, name, length)
 
-  /** Returns a record that requests a key update (RFC 8446, section 4.6.3). */
-  const sealKeyUpdate = (secret: Buffer, sequence: number): Buffer => {
-    const [header, content] = [Buffer.of(23, 3, 3, 0, 22), Buffer.of(24, 0, 0, 1, 1, 22)]
+  const seal = (secret: Buffer, sequence: number, content: Buffer): Buffer => {
+    const header = Buffer.of(23, 3, 3, 0, content.length + TAG_BYTES)
     const nonce = expand(secret, "iv", 12)
     nonce[11]! ^= sequence
     const cipher = createCipheriv("aes-256-gcm", expand(secret, "key", 32), nonce).setAAD(header)
     return Buffer.concat([header, cipher.update(content), cipher.final(), cipher.getAuthTag()])
   }
+
+  /** RFC 8446, section 4.6.3. */
+  const KEY_UPDATE = Buffer.of(24, 0, 0, 1, 1, 22)
 
   it.each<[string, ConnectionOptions]>([
     ["needs a second attempt to offer a key share", { ecdhCurve: "P-256:X25519" }],
@@ -308,7 +317,7 @@ describe("a TLS client that is not ours", () => {
     let { acceptor, secret } = await connectClient()
     const updates = Array.from({ length: count }, (_, i) => {
       // The first key has already protected one record.
-      const update = sealKeyUpdate(secret, i === 0 ? 1 : 0)
+      const update = seal(secret, i === 0 ? 1 : 0, KEY_UPDATE)
       secret = expand(secret, "traffic upd", 48)
       return update
     })
@@ -316,6 +325,34 @@ describe("a TLS client that is not ours", () => {
     expect(acceptor.protocolErrors).toEqual(errors)
     await nextIteration()
     expect(Buffer.concat(acceptor.inFlight).length).toBeLessThan(50_000)
+  })
+
+  // OpenSSL may skip an empty record, and would then parse a certificate that the filter never saw.
+  it.each([
+    ["an empty record", [Buffer.of()], "a record of the TLS handshake is empty"],
+    [
+      "a message in tiny records",
+      [11, 0, 1, ...new Uint8Array(20)].map((byte) => Buffer.of(byte, 22)),
+      "the TLS handshake has too many records"
+    ]
+  ])("is refused if it sends %s instead of its certificate", async (_, contents, problem) => {
+    const { acceptor } = makePair()
+    const sent: Array<Buffer> = []
+    const socket = new Duplex({
+      read: ignore,
+      write: (bytes, _, done) => done(void sent.push(bytes))
+    })
+    const client = connect({ socket, rejectUnauthorized: false, ALPNProtocols: ["quorate/1"] })
+    const secrets = recordSecrets(client)
+    await until(() => sent.length > 0)
+    acceptor.take(sent)
+    const label = "CLIENT_HANDSHAKE_TRAFFIC_SECRET"
+    await until(
+      () => secrets.has(label),
+      () => void socket.push(Buffer.concat(acceptor.inFlight.splice(0)))
+    )
+    acceptor.take(contents.map((content, i) => seal(secrets.get(label)!, i, content)))
+    expect(acceptor.protocolErrors).toEqual([problem])
   })
 
   it("ends the connection with its first end-of-stream message", async () => {
@@ -344,6 +381,15 @@ it("a dialer refuses an acceptor that presents more than its own certificate", a
   expect(dialer.protocolErrors).toEqual([
     "the peer must present only the certificate of a host key"
   ])
+})
+
+it("a dialer reports a handshake that TLS refuses", async () => {
+  const { dialer } = makePair()
+  const handshakeFailure = Uint8Array.of(21, 3, 3, 0, 2, 2, 40)
+  await until(() => dialer.inFlight.length > 0)
+  dialer.take([handshakeFailure])
+  await until(() => dialer.closeReasons.length > 0)
+  expect(dialer.protocolErrors).toEqual([expect.stringMatching(/^TLS failed: .*handshake failure/)])
 })
 
 describe("an encrypted link over unary calls", () => {

@@ -264,7 +264,8 @@ class TlsConnection implements Connection {
     })
     // A server socket that no `tls.Server` owns emits no `error` for a forged record. It emits only
     // this undocumented event, which test/system/tlsAttacks.test.ts checks on each Node.js version.
-    socket.on("_tlsError", (error: Error) => this.fail(describeTlsError(error)))
+    for (const event of ["error", "_tlsError"])
+      socket.on(event, (error: Error) => this.fail(describeTlsError(error)))
     const packets = new FrameStream(socket, {
       isServer: false,
       remote: this.remote,
