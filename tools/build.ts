@@ -72,9 +72,8 @@ const GENERATED_TAG = /^(?: *\*\n)? *\* @generated .*\n/gm
 
 /** Matches a module's own comment. Editors show it only for a module that users can import. */
 const MODULE_COMMENT = /^\/\*\*(?:(?!\*\/).)*\*\/\n(?=import )/s
-const importable = new Set(
-  [...indexes, ...namespaces].map((path) => resolve("dist", relative(".", path).slice(0, -3)))
-)
+/** Matches a reference that exposes all of a module's exports. */
+const WHOLE_MODULE = /(?:\*(?: as \w+)? from |typeof import\()"(\..+?)\.ts"/g
 
 /** Users cannot access private members. One suffices to keep a class from matching other types. */
 const omitPrivateMembers = (declaration: string): string => {
@@ -84,17 +83,36 @@ const omitPrivateMembers = (declaration: string): string => {
   )
 }
 
-for (const path of globSync("dist/**/*.d.ts")) {
-  if (!reachable.has(resolve(path))) rmSync(path)
-  else {
-    // The compiler indents by four spaces, and the sources by two, which makes the package smaller.
-    const isImportable = importable.has(resolve(path.slice(0, -".d.ts".length)))
-    const text = readFileSync(path, "utf8")
-      .replace(MODULE_COMMENT, (comment) => (isImportable ? comment : ""))
-      .replaceAll(/^( {4})+/gm, (it) => it.slice(it.length / 2))
-      .replaceAll(CLASS, omitPrivateMembers)
-      .replaceAll(GENERATED_TAG, "")
-    // The compiler spells out this default type argument, which TypeScript 5.6 rejects.
-    writeFileSync(path, text.replaceAll("Uint8Array<ArrayBufferLike>", "Uint8Array"))
-  }
+/** Matches the declaration of a constant or a function, with its comment. */
+const CONSTANT =
+  /^(?:\/\*\*(?:(?!\*\/).)*\*\/\n)?export declare const (\w+)[^\n]*\n(?:[ })\]][^\n]*\n)*/gms
+
+for (const path of globSync("dist/**/*.d.ts")) if (!reachable.has(resolve(path))) rmSync(path)
+const declarations = globSync("dist/**/*.d.ts").map((path) => ({
+  path,
+  text: readFileSync(path, "utf8")
+}))
+const importable = new Set([
+  ...entryPoints.map((path) => resolve(path)),
+  ...declarations.flatMap(({ path, text }) =>
+    Array.from(text.matchAll(WHOLE_MODULE), ([, module]) => resolve(path, "..", `${module}.d.ts`))
+  )
+])
+const words = declarations.flatMap(({ text }) => text.match(/\w+/g) ?? [])
+const mentions = Map.groupBy(words, (word) => word)
+
+/** Users can reach an internal module's constant only if another declaration mentions it. */
+const omitInternals = (text: string): string =>
+  text
+    .replace(MODULE_COMMENT, "")
+    .replaceAll(CONSTANT, (all, name) => (mentions.get(name)!.length > 1 ? all : ""))
+
+for (const { path, text: compiled } of declarations) {
+  // The compiler indents by four spaces, and the sources by two, which makes the package smaller.
+  const text = (importable.has(resolve(path)) ? compiled : omitInternals(compiled))
+    .replaceAll(/^( {4})+/gm, (it) => it.slice(it.length / 2))
+    .replaceAll(CLASS, omitPrivateMembers)
+    .replaceAll(GENERATED_TAG, "")
+  // The compiler spells out this default type argument, which TypeScript 5.6 rejects.
+  writeFileSync(path, text.replaceAll("Uint8Array<ArrayBufferLike>", "Uint8Array"))
 }
