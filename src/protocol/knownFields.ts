@@ -14,7 +14,7 @@
 import { type DescEnum, type DescField, type DescMessage, ScalarType } from "@bufbuild/protobuf"
 import { WireType } from "@bufbuild/protobuf/wire"
 import { Reader } from "../base/binary.ts"
-import { encodeAscii } from "../base/bytes.ts"
+import { encodeAscii, NO_BYTES } from "../base/bytes.ts"
 import { crc32 } from "../base/crc32.ts"
 import { getErrorMessage } from "../base/errorMessage.ts"
 import { DECODING_LIMITS } from "../base/limits.ts"
@@ -54,7 +54,7 @@ export const findUnknown = (
   excluded?: ReadonlySet<number>
 ): string | undefined => {
   try {
-    new Scanner(bytes, excluded).message(schema, bytes.length, 1)
+    scanner.scan(schema, bytes, excluded)
     return undefined
   } catch (error) {
     return error instanceof UnknownFieldError
@@ -68,11 +68,8 @@ export const findUnknown = (
  * @returns a size in bytes
  * @throws Error if the message exceeds {@link DECODING_LIMITS}, or is malformed
  */
-export const measureElements = (schema: DescMessage, bytes: Uint8Array): number => {
-  const scanner = new Scanner(bytes, "skip")
-  scanner.message(schema, bytes.length, 1)
-  return scanner.elementBytes
-}
+export const measureElements = (schema: DescMessage, bytes: Uint8Array): number =>
+  scanner.scan(schema, bytes, "skip")
 
 /**
  * Like {@link measureElements}, but for JSON. It counts every value, because any of them may decode
@@ -148,16 +145,26 @@ const DEPTH_MAX = 100
 
 class Scanner {
   private readonly reader = new Reader()
-  private readonly skipsUnknown: boolean
-  private readonly excluded: ReadonlySet<number> | undefined
+  private skipsUnknown = false
+  private excluded: ReadonlySet<number> | undefined
   private elements = 0
-  elementBytes = 0
+  private elementBytes = 0
 
-  /** @param unknown further field IDs to treat as unknown, or "skip" to accept unknown fields */
-  constructor(bytes: Uint8Array, unknown: ReadonlySet<number> | "skip" | undefined) {
+  /**
+   * Returns the estimated memory of the message's elements.
+   * @param unknown further field IDs to treat as unknown, or "skip" to accept unknown fields
+   */
+  scan(schema: DescMessage, bytes: Uint8Array, unknown: ReadonlySet<number> | "skip" | undefined) {
     this.reader.set(bytes, 0, bytes.length)
     this.skipsUnknown = unknown === "skip"
     this.excluded = unknown === "skip" ? undefined : unknown
+    this.elements = this.elementBytes = 0
+    try {
+      this.message(schema, bytes.length, 1)
+      return this.elementBytes
+    } finally {
+      this.reader.bytes = NO_BYTES
+    }
   }
 
   private countElement(bytes: number, elements = 1): void {
@@ -168,7 +175,7 @@ class Scanner {
   }
 
   /** Scans up to `end`, or up to the end-group tag of a message with delimited encoding. */
-  message(schema: DescMessage, end: number | "group", depth: number): void {
+  private message(schema: DescMessage, end: number | "group", depth: number): void {
     if (depth > DEPTH_MAX) throw new RangeError(`more than ${DEPTH_MAX} levels of nesting`)
     let highestIndexes: Map<DescField, number> | undefined
     let singularsLeft = schema.fields.length
@@ -295,6 +302,8 @@ class Scanner {
     if (!this.reader.ok) throw new RangeError("truncated or invalid value")
   }
 }
+/** Every replica scans every operation, so scans share one scanner. They run no other code. */
+const scanner = new Scanner()
 
 /**
  * Rejects a field whose wire type differs from the schema's. The Protobuf decoder does not check

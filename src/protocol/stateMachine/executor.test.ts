@@ -129,6 +129,7 @@ describe.each([
     ["stores a function", ({ items }) => void items.set("f", { run: () => {} })],
     ["stores an instance", ({ items }) => void items.set("f", [new URL("http://a")])],
     ["stores a cycle", ({ items }) => void items.set("f", cyclic)],
+    ["appends a function", ({ items }) => void items.set("f", [1]).set("f", [1, () => {}])],
     ["assigns a function", (state) => void Object.assign(state, { note: () => {} })],
     ["replaces a table", (state) => void Object.assign(state, { items: new Table() })],
     ["sets an invalid expiry", (_, { setUntil }) => setUntil("items", "a", 1, Number.NaN)]

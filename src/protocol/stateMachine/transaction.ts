@@ -85,14 +85,21 @@ export class Transaction {
     const { state } = this
     const { fields } = this.journal
     let growth = 0
-    for (const name in fields) {
-      if (!(name in state)) growth += this.settleField(name, { value: fields[name] }, undefined)
-    }
+    // Counting the fields is several times as fast as looking each of them up in the other object.
+    let deleted = 0
+    for (const _ in fields) deleted++
     for (const name in state) {
       const value = state[name]
-      if (!(name in fields)) growth += this.settleField(name, undefined, { value })
-      else if (value !== fields[name])
-        growth += this.settleField(name, { value: fields[name] }, { value })
+      const before = fields[name]
+      const existed = before !== undefined || name in fields
+      if (existed) deleted--
+      if (existed && value === before) continue
+      // Counters change in most transactions, and need no check unless they are measured.
+      if (!this.isMeasured && typeof value === "number" && typeof before === "number") continue
+      growth += this.settleField(name, existed ? { value: before } : undefined, { value })
+    }
+    for (const name in deleted > 0 ? fields : undefined) {
+      if (!(name in state)) growth += this.settleField(name, { value: fields[name] }, undefined)
     }
     return growth
   }
@@ -131,7 +138,7 @@ export class Transaction {
     if (this.isMeasured || isOwnField(table ?? ""))
       return measure(table, key, after) - measure(table, key, before)
     // Measuring also shows that the value can be encoded.
-    if (!isSimpleData(after?.value)) measure(table, key, after)
+    if (!isSimpleChange(before?.value, after?.value)) measure(table, key, after)
     return 0
   }
 
@@ -145,6 +152,17 @@ export class Transaction {
     expiries.set(name, expiresMs)
     deadlines.set(toTimeKey(expiresMs, name), [table, key])
   }
+}
+
+/** Appending to a list is common, and its earlier items were checked when they were stored. */
+const isSimpleChange = (before: unknown, after: unknown): boolean => {
+  if (!Array.isArray(before) || !Array.isArray(after) || before === after)
+    return isSimpleData(after)
+  for (let i = 0; i < after.length; i++) {
+    const item = after[i]
+    if (item === undefined || (item !== before[i] && !isSimpleData(item))) return false
+  }
+  return true
 }
 
 const measure = (table: string | undefined, key: string, entry: ChangedEntry | undefined) =>
