@@ -43,7 +43,6 @@ const startSystem =
   }
 
 const loadPaxos = async () => (await import("../workloads/paxos.ts")).paxos
-const loadStoreClient = async () => (await import("../workloads/paxos.ts")).storeClient
 
 export const WORKLOADS: { readonly [name: string]: Workload } = {
   "quorum-call": {
@@ -59,7 +58,7 @@ export const WORKLOADS: { readonly [name: string]: Workload } = {
     budget: { allocated: 37_000, promoted: 2_100, external: 2_000 }
   },
   "large-put": {
-    start: startSystem(loadStoreClient, 3, 16_384),
+    start: startSystem(loadPaxos, 3, 16_384),
     waveSize: 64,
     waves: 50,
     budget: { allocated: 125_000, promoted: 59_000, external: 320_000 }

@@ -78,8 +78,8 @@ for (const program of [QUORATE, KV]) await run(program, "--help")
 
 const [address = ""] = await findFreeAddresses(1)
 const group = { group: "kv", faults: "crash", f: 0, durable: true, stateBytesMax: STATE_BYTES_MAX }
-writeFileSync("group.json", JSON.stringify({ ...group, nodes: [{ id: 1, address }] }))
-NodeGroup.createDataDir("data")
+const nodes = [{ id: 1, address, key: NodeGroup.createDataDir("data") }]
+writeFileSync("group.json", JSON.stringify({ ...group, security: "plaintext", nodes }))
 const kv = await serve(KV, "serve", "--id=1", "--data-dir=data", "--group=group.json")
 const fill = Effect.forEach(KEYS, (key) => submit(put(key, VALUE), OPTIONS))
 await Effect.runPromise(Effect.provide(fill, layer("group.json")))

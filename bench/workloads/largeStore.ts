@@ -75,9 +75,7 @@ class NodeProcess {
   private readonly args: ReadonlyArray<string>
 
   constructor(group: GroupConfig, id: number, folder: string) {
-    const dataDir = join(folder, `node-${id}`)
-    NodeGroup.createDataDir(dataDir)
-    this.args = [NODE_FLAG, JSON.stringify(group), String(id), dataDir]
+    this.args = [NODE_FLAG, JSON.stringify(group), String(id), join(folder, `node-${id}`)]
   }
   async start(): Promise<void> {
     const execArgv = ["--conditions=quorate-source", ...process.execArgv.slice(1)]
@@ -108,9 +106,14 @@ const main = async (): Promise<void> => {
     group: "large",
     faults: "crash",
     durable: true,
+    security: "plaintext",
     ...(size < 3 && { f: 0 }),
     stateBytesMax: Math.max(2 ** 20, Math.ceil(1.1 * keys * (valueBytes + 64))),
-    nodes: ports.map((port, i) => ({ id: i + 1, address: `127.0.0.1:${port}` }))
+    nodes: ports.map((port, i) => ({
+      id: i + 1,
+      address: `127.0.0.1:${port}`,
+      key: NodeGroup.createDataDir(join(folder, `node-${i + 1}`))
+    }))
   }
   const nodes = group.nodes.map(({ id }) => new NodeProcess(group, id, folder))
   const report = async (label: string, targets = nodes): Promise<void> => {

@@ -1,7 +1,6 @@
 /** Puts to the replicated key-value store. Each is ordered, persisted by a majority and applied. */
 import * as Effect from "effect/Effect"
 import { defineSystem } from "quorate/bench"
-import { submit } from "../../apps/paxos/kv/client.ts"
 import { put } from "../../apps/paxos/kv/commands.ts"
 import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { Paxos } from "../../apps/paxos/protocol.ts"
@@ -30,13 +29,3 @@ export const paxos = defineSystem({
     return Paxos.use((paxos) => paxos.submit(encodeCommand(put(`key-${++last % KEYS}`, value))))
   }
 })
-
-/** The same puts through the store's client, which saves one copy of a large value. */
-export const storeClient: typeof paxos = {
-  ...paxos,
-  call: ({ payloadBytes }) => {
-    const value = makeValue(payloadBytes)
-    let last = 0
-    return Effect.suspend(() => submit(put(`key-${++last % KEYS}`, value)))
-  }
-}

@@ -92,19 +92,25 @@ const queryChanges = (
   const { range, after, clusterId } = request
   if (after > 0n && clusterId !== state.clusterId) return { compacted: true }
   if (after >= state.revision) return {}
-  const [[, [oldest]] = ["", []]] = state.changes.entries()
+  const [[oldest] = []] = listBlocks(state, 0)
   if (oldest === undefined || after + 1n < oldest.revision) return { compacted: true }
   const limit = Math.min(range?.limit || Infinity, CHANGES_ITEMS_MAX)
   return takePage(scanChanges(state, Number(after) + 1, range), limit, budget)
 }
 
+/** Yields the blocks of the history, starting with the first one that reaches a revision. */
+function* listBlocks({ changes, openBlock }: ReadOnly<State>, revision: number) {
+  for (const [, block] of changes.entries(getBlockKey(revision))) yield block
+  yield openBlock
+}
+
 function* scanChanges(
-  { changes }: ReadOnly<State>,
+  state: ReadOnly<State>,
   first: number,
   range: Range | undefined
 ): Generator<RevisionGroup> {
   const isInRange = range === undefined ? () => true : makeRangeFilter(range)
-  for (const [, block] of changes.entries(getBlockKey(first))) {
+  for (const block of listBlocks(state, first)) {
     const matching = block.filter(({ key, revision }) => revision >= first && isInRange(key))
     if (matching.length > 0) yield* Map.groupBy(matching, ({ revision }) => revision).values()
   }
@@ -143,8 +149,5 @@ const ITEM_BYTES = 32
 export const getItemBytes = (key: string, value = ""): number =>
   ITEM_BYTES + key.length + value.length
 
-/** The number of revisions per history block. Blocks are faster than one entry per revision. */
-const BLOCK_REVISIONS = 16
-/** Returns the key of a revision's block. The fixed width makes the keys sort numerically. */
-export const getBlockKey = (revision: number): string =>
-  String(1_000_000_000_000_000 + Math.floor(revision / BLOCK_REVISIONS))
+/** Returns the key of the block that ends at a revision. The fixed width sorts keys numerically. */
+export const getBlockKey = (revision: number): string => String(1_000_000_000_000_000 + revision)

@@ -20,7 +20,9 @@ export interface State {
    * are not always consecutive, because a recovery skips revision numbers.
    */
   readonly changes: Table<ReadonlyArray<Change>>
-  /** The size of `changes`. */
+  /** The latest changes, which are too few and too small to be worth an entry in `changes`. */
+  openBlock: ReadonlyArray<Change>
+  /** The size of `changes` and `openBlock`. */
   changesBytes: number
   /** The logical clock by which keys expire; see ttl.ts. */
   seconds: number
@@ -54,6 +56,7 @@ export const initialState = (): State => ({
   items: new Table(),
   bytes: 0,
   changes: new Table(),
+  openBlock: [],
   changesBytes: 0,
   seconds: 0,
   expiryIndex: new Table()

@@ -22,11 +22,12 @@ import { applyRoleChanges, checkAccess } from "./roles.ts"
 import { type Change, initialState, type State } from "./state.ts"
 import { deleteItem, getExpiredKeys, putItem, renewTtl } from "./ttl.ts"
 
-/**
- * The minimum size of the retained history, which covers a few seconds on a busy store. History is
- * compacted one block at a time, and a block holds at most 8 MiB.
- */
+/** The minimum size of the retained history, which covers a few seconds on a busy store. */
 export const CHANGES_BYTES_MIN = 4 * 1_048_576
+/** The number of changes that fill a history block. Blocks are faster than one entry each. */
+const BLOCK_CHANGES = 16
+/** A write of this size closes its block, because encoding a large block would pause the node. */
+const SMALL_WRITE_BYTES = 1_024
 /**
  * The maximum size of a result's items, chosen so that the result fits in a 1 MiB message. It
  * exceeds what a command may write, so a result can hold any item and all changes of a revision.
@@ -195,11 +196,13 @@ const getStoredBytes = (
 
 /** Appends to the history, and drops old blocks as long as `CHANGES_BYTES_MIN` bytes remain. */
 const appendHistory = (state: State, changes: ReadonlyArray<Change>): void => {
-  const key = getBlockKey(state.revision)
-  const before = state.changes.get(key)
-  state.changes.set(key, before === undefined ? changes : before.concat(changes))
-  state.changesBytes += getChangesBytes(changes)
-  if (before !== undefined) return
+  const block = state.openBlock.concat(changes)
+  const bytes = getChangesBytes(changes)
+  const staysOpen = block.length < BLOCK_CHANGES && bytes < SMALL_WRITE_BYTES
+  state.changesBytes += bytes
+  state.openBlock = staysOpen ? block : []
+  if (staysOpen) return
+  state.changes.set(getBlockKey(state.revision), block)
   for (;;) {
     const [first] = state.changes.entries()
     // In a corrupt state, `changesBytes` may stay too high even when no block is left.
