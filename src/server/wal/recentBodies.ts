@@ -33,6 +33,11 @@ const VIEW_BYTES_MIN = 65
 const PROBE = { start: 128, end: BODY_BYTES_MIN }
 /** How far a search looks into an earlier body, which bounds the cost of a miss. */
 const SEARCH_BYTES = 8_192
+/**
+ * The newest bodies in which a message is searched for. A node logs a message's copies almost at
+ * once, whereas its decision may follow many other proposals.
+ */
+const SEARCHED_BODIES = 4
 
 interface Source {
   readonly bytes: Uint8Array
@@ -63,10 +68,10 @@ export class RecentBodies {
   /** Returns a reference that stands for `body`, if an earlier body contains most of it. */
   refer(body: Uint8Array): Reference | undefined {
     if (body.length < VIEW_BYTES_MIN) return undefined
-    const view = this.hasMissedView ? undefined : this.find(body, matchView)
+    const view = this.hasMissedView ? undefined : this.find(body, matchView, BODIES_MAX)
     this.hasMissedView = view === undefined
     if (view !== undefined || body.length < BODY_BYTES_MIN || this.hasMissedCopy) return view
-    const copy = this.find(body, matchCopy)
+    const copy = this.find(body, matchCopy, this.kind === "decided" ? BODIES_MAX : SEARCHED_BODIES)
     this.hasMissedCopy = copy === undefined
     return copy
   }
@@ -100,12 +105,14 @@ export class RecentBodies {
     this.sources = []
   }
 
-  private find(body: Uint8Array, match: Match): Reference | undefined {
+  private find(body: Uint8Array, match: Match, distanceMax: number): Reference | undefined {
     const { sources } = this
     for (let i = 0; i < sources.length; i++) {
       const at = (this.matchedAt + i) % sources.length
       const source = sources[at]!
-      const found = source.kind === this.kind ? undefined : match(body, source, sources.length - at)
+      const distance = sources.length - at
+      if (source.kind === this.kind || distance > distanceMax) continue
+      const found = match(body, source, distance)
       if (found === undefined) continue
       this.matchedAt = at
       source.usedUpTo = found.start + found.length
@@ -127,6 +134,7 @@ const matchView: Match = (body, { bytes }, distance) => {
 
 /** The commands of a decision are in the order of their batch, so a search follows the last. */
 const matchCopy: Match = (body, { bytes, usedUpTo }, distance) => {
+  if (2 * bytes.length < body.length) return undefined
   const searched = bytes.subarray(0, usedUpTo + SEARCH_BYTES)
   const found = findBytes(searched, body.subarray(PROBE.start, PROBE.end), usedUpTo)
   if (found < 0) return undefined

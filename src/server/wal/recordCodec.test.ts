@@ -232,6 +232,25 @@ describe("references to earlier bodies", () => {
     }
   })
 
+  it("omits a call's session and method only if the previous command has both", () => {
+    const [other, renamed] = [{ session: decodeLane(random(SESSION_BYTES)) }, { method: "get" }]
+    const withCalls = (...changes: ReadonlyArray<object | undefined>): WalEntry => {
+      const items = changes.map((change, i) => ({
+        command: NO_BYTES,
+        ...(change && { call: { ...call, index: i + 1, ...change } })
+      }))
+      return { kind: "decided", protocol: 1, lane: "slots", index: 9, items }
+    }
+    const written = [
+      withCalls({}),
+      withCalls({}, {}),
+      withCalls({}, other, other, {}, { ...other, ...renamed }, other, undefined, other)
+    ]
+    const { records, entries } = roundTrip(written)
+    expect(entries).toEqual(written)
+    expect(records[1]!.length - records[0]!.length).toBeLessThan(SESSION_BYTES)
+  })
+
   it("forgets a payload once it is decided, and still references the others", () => {
     const next = { ...stored, body: random(3000) }
     const written = [stored, next, decided(next.body), batch, batch, decided(NO_BYTES)]

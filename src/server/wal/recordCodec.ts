@@ -5,6 +5,7 @@
  */
 import { assert } from "../../base/assert.ts"
 import { Reader, SHARED_BYTES_MAX, Writer } from "../../base/binary.ts"
+import { acquireBytes } from "../../base/buffers.ts"
 import { concatAll, NO_BYTES } from "../../base/bytes.ts"
 import { type ErrorCode, fromErrorNumber, toErrorNumber } from "../../base/errorCode.ts"
 import { isNodeId, type NodeId } from "../../base/NodeId.ts"
@@ -179,30 +180,46 @@ const ascending: Field<ReadonlyArray<number>> = {
     return number <= Number.MAX_SAFE_INTEGER ? numbers : failRead(from)
   }
 }
-/** The call that submitted a command, if there is one. */
-const optionalCall: Field<{ readonly call?: ParsedCallId }> = {
-  write: (to, { call }) => {
-    uint.write(to, call === undefined ? 0 : 1)
-    if (call === undefined) return
-    session.write(to, call.session)
-    index.write(to, call.index)
-    text.write(to, call.method)
+/** Precedes a command's call. A client's calls tend to be adjacent, and share their long parts. */
+const CALL = { none: 0, whole: 1, likePrevious: 2 }
+
+const writeCall = (to: Writer, call?: ParsedCallId, previous?: ParsedCallId): void => {
+  if (call === undefined) return uint.write(to, CALL.none)
+  const isAlike = call.session === previous?.session && call.method === previous.method
+  uint.write(to, isAlike ? CALL.likePrevious : CALL.whole)
+  index.write(to, call.index)
+  if (isAlike) return
+  session.write(to, call.session)
+  text.write(to, call.method)
+}
+const readCall = (from: Reader, previous?: ParsedCallId): ParsedCallId | undefined => {
+  const form = from.uint()
+  if (form === CALL.none) return undefined
+  const at = index.read(from)
+  if (form === CALL.whole)
+    return { session: session.read(from), index: at, method: text.read(from) }
+  return form === CALL.likePrevious && previous ? { ...previous, index: at } : failRead(from)
+}
+const items: Field<Batch> = {
+  write: (to, batch, recent) => {
+    uint.write(to, batch.length)
+    let previous: ParsedCallId | undefined
+    for (const { command, call } of batch) {
+      shared.write(to, command, recent)
+      writeCall(to, call, previous)
+      previous = call
+    }
   },
-  read: (from) => {
-    const calls = from.uint()
-    if (calls === 0) return {}
-    if (calls > 1) return failRead(from)
-    const call = { session: session.read(from), index: index.read(from), method: text.read(from) }
-    return { call }
+  read: (from, recent) => {
+    const batch: Array<EncodedCommand> = []
+    for (let left = from.uint(); left > 0 && from.ok; left--) {
+      const command = shared.read(from, recent)
+      const call = readCall(from, batch.at(-1)?.call)
+      batch.push(call === undefined ? { command } : { command, call })
+    }
+    return batch
   }
 }
-const items: Field<Batch> = list<EncodedCommand>({
-  write: (to, item, recent) => {
-    shared.write(to, item.command, recent)
-    optionalCall.write(to, item)
-  },
-  read: (from, recent) => ({ command: shared.read(from, recent), ...optionalCall.read(from) })
-})
 const voters: Field<LoggedValue["voters"]> = list({
   write: (to, { author, signature }) => {
     node.write(to, author)
@@ -336,14 +353,20 @@ export function* encodeParts(
         continue
       }
       if (writer.length >= partBytes) {
-        yield writer.take()
+        yield copyToPooled(writer)
         beginRecord(writer)
       }
       writeEntry(writer, part)
     }
   }
   for (const entry of last) writeEntry(writer, entry)
-  yield writer.take()
+  yield copyToPooled(writer)
+}
+
+const copyToPooled = (writer: Writer): Uint8Array => {
+  const part = acquireBytes(writer.length)
+  writer.copyTo(part, 0)
+  return part
 }
 
 /** Splits a large snapshot into `part` entries, followed by an `installed` entry without a body. */

@@ -385,6 +385,7 @@ export class Wal {
    * Queues a large record in parts, each of which is replayed as a separate record. The parts are
    * not atomic, so a crash may leave only a prefix. Later records wait until all parts are written.
    *
+   * @param parts arrays that the log owns from then on, because it reuses their memory
    * @returns the sequence number that the parts share, which is durable once the last part is
    */
   queueParts(parts: Iterable<Uint8Array>): number {
@@ -397,7 +398,7 @@ export class Wal {
 
   /**
    * Starts a checkpoint that replaces all records so far. Once all of its parts are durable, the
-   * earlier segments are deleted.
+   * earlier segments are deleted. The log owns the parts, as in {@link queueParts}.
    */
   checkpoint(parts: Iterable<Uint8Array>): void {
     assert(this.activeCheckpoint === undefined, "a checkpoint is already in progress")
@@ -497,7 +498,7 @@ export class Wal {
     const records = this.peekRecords()
     this.dequeue(records.length)
     this.recordBytes = records.reduce((sum, { bytes }) => sum + bytes, 0)
-    this.appendBlock(records, records.length, { isPooled: true })
+    this.appendBlock(records, records.length)
   }
 
   /** Returns as many queued records as fit in a segment, and always at least one. */
@@ -569,7 +570,7 @@ export class Wal {
   private appendBlock(
     records: ReadonlyArray<SplitRecord>,
     count: number,
-    { ofCheckpoint = false, isLast = false, isPooled = false } = {}
+    { ofCheckpoint = false, isLast = false } = {}
   ): void {
     assert(!this.writing, "only one write may be in flight")
     assert(this.failed === undefined, "a failed log must not be written")
@@ -596,7 +597,7 @@ export class Wal {
     const onWriteEnd = this.onWriteStart?.()
     this.disk.append(name, chunks, (failure) => {
       onWriteEnd?.()
-      if (isPooled) for (const { record } of records) releaseBytes(record)
+      for (const { record } of records) releaseBytes(record)
       this.finishWrite(failure, count, isLast)
     })
   }
