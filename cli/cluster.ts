@@ -1,4 +1,5 @@
 /** The commands that manage a cluster, whichever program its nodes run. */
+import { existsSync } from "node:fs"
 import { Code, ConnectError } from "@connectrpc/connect"
 import * as Config from "effect/Config"
 import * as Console from "effect/Console"
@@ -30,7 +31,9 @@ import { parseNodes } from "../src/platform-node/cluster/settings.ts"
 import { formatClientKey, parseClientKey } from "../src/platform-node/cluster/sharedSecret.ts"
 import { mayRequireTls } from "../src/platform-node/http2/controlTransport.ts"
 import { SECRET_MISMATCH } from "../src/platform-node/http2/tls.ts"
+import { getGroupStatus, STATUS_TIMEOUT_MS } from "./groupStatus.ts"
 import { type Output, toHandler } from "./shared/command.ts"
+import { ACCESS_FLAGS, GroupFile, GroupFlag } from "./shared/connect.ts"
 import { CommandError, ReportedError, UsageError } from "./shared/errors.ts"
 import { booleanFlag, optional, parseSeconds, stringArgument, stringFlag } from "./shared/flags.ts"
 import { withHelp } from "./shared/help.ts"
@@ -54,9 +57,6 @@ export const parseAddresses = (addresses: string, source: string) => {
     throw new UsageError(getErrorMessage(error))
   }
 }
-
-/** `status` asks only once, and its own TLS handshakes are slow in a pod with little CPU time. */
-const STATUS_TIMEOUT_MS = 5_000
 
 const AUTHENTICATION_HELP = "If the nodes share a secret, set QUORATE_SECRET."
 
@@ -83,9 +83,11 @@ export const findFaultModel = (nodes: string) =>
       const { view } = await discover(toEndpoints(nodes, STATUS_TIMEOUT_MS))
       return view?.active?.group.faults ?? "byzantine"
     },
-    catch: (error) =>
-      error instanceof UsageError ? error : new CommandError(getErrorMessage(error))
+    catch: toCommandError
   })
+
+const toCommandError = (error: unknown) =>
+  error instanceof UsageError ? error : new CommandError(getErrorMessage(error))
 
 const printClientKey = (): Output => {
   const key = useSecret(formatClientKey)
@@ -170,7 +172,7 @@ const summarize = ({ view, statuses, problems, problem }: Discovery) => {
     return { address, id, state: isReady ? "ready" : "not ready" }
   }
   const nodes = [
-    ...statuses.map(describe),
+    ...statuses.map((it) => ({ ...describe(it), ...(it.notes.length > 0 && { notes: it.notes }) })),
     ...[...problems].map(([address, detail]) => ({ address, state: "unreachable", detail }))
   ]
   const ready = statuses.filter((it) => it.isReady && findMember(it) && !isBehind(it))
@@ -184,15 +186,21 @@ const summarize = ({ view, statuses, problems, problem }: Discovery) => {
   }
 }
 
-const formatStatus = (status: ReturnType<typeof summarize>): string => {
-  const { cluster, name, epoch, problem, nodes } = status
+/** A row of the output of `status`. */
+interface NodeSummary {
+  readonly address: string
+  readonly id?: number | undefined
+  readonly state: string
+  readonly detail?: string
+  readonly notes?: ReadonlyArray<string>
+}
+
+const formatStatus = (title: string, nodes: ReadonlyArray<NodeSummary>): string => {
   const width = Math.max(...nodes.map(({ address }) => address.length))
-  const rows = nodes.map(({ address, state, ...node }) => {
-    const detail = "detail" in node ? `: ${node.detail}` : ""
-    const id = "id" in node && node.id !== undefined ? ` (node ${node.id})` : ""
-    return `${address.padEnd(width)}  ${state}${id}${detail}`
-  })
-  const title = problem ?? `${name}: cluster ${cluster}, epoch ${epoch}`
+  const rows = nodes.flatMap(({ address, id, state, detail, notes = [] }) => [
+    `${address.padEnd(width)}  ${state}${id ? ` (node ${id})` : ""}${detail ? `: ${detail}` : ""}`,
+    ...notes.map((note) => `${" ".repeat(width)}  ${note}`)
+  ])
   return [title, ...rows].map(formatValue).join("\n")
 }
 
@@ -210,20 +218,36 @@ ${AUTHENTICATION_HELP}`,
   })
 )
 
-const status = Command.make("status", FLAGS, ({ json, nodes }) => {
-  let isHealthy = false
-  const print = toHandler(async (): Promise<Output> => {
-    const summary = summarize(await discover(toEndpoints(nodes, STATUS_TIMEOUT_MS)))
-    isHealthy = summary.isHealthy
-    return { stdout: `${json ? JSON.stringify(summary) : formatStatus(summary)}\n` }
+const getClusterStatus = (nodes: string) =>
+  Effect.tryPromise({
+    try: async () => {
+      const summary = summarize(await discover(toEndpoints(nodes, STATUS_TIMEOUT_MS)))
+      const { problem, name, cluster, epoch } = summary
+      return { summary, title: problem ?? `${name}: cluster ${cluster}, epoch ${epoch}` }
+    },
+    catch: toCommandError
   })
-  return Effect.andThen(print(undefined), () => (isHealthy ? Effect.void : new ReportedError()))
-}).pipe(
+
+const status = Command.make(
+  "status",
+  { ...FLAGS, nodes: optional(FLAGS.nodes) },
+  Effect.fnUntraced(function* ({ json, nodes }) {
+    const hasFlag = (yield* GroupFlag) !== undefined
+    if (nodes === undefined && !hasFlag && !existsSync(yield* GroupFile))
+      return yield* new UsageError("pass --nodes for a cluster, or --group for a group file")
+    const isCluster = nodes !== undefined && !hasFlag
+    const { title, summary } = isCluster ? yield* getClusterStatus(nodes) : yield* getGroupStatus
+    yield* Console.log(json ? JSON.stringify(summary) : formatStatus(title, summary.nodes))
+    if (!summary.isHealthy) return yield* new ReportedError()
+  })
+).pipe(
   withHelp({
-    summary: "Show a cluster's nodes, and what each of them is waiting for.",
-    details: `The exit code is 0 only if every member is ready.\n\n${AUTHENTICATION_HELP}`,
-    examples: ["quorate status --nodes 10.0.0.1:7100 --json"]
-  })
+    summary: "Show the nodes of a cluster or a durable group, and what they are waiting for.",
+    details: `Each node also lists its old epochs, and a change that it has endorsed but the group
+has not decided. The exit code is 0 only if every member is ready.\n\n${AUTHENTICATION_HELP}`,
+    examples: ["quorate status --nodes 10.0.0.1:7100 --json", "quorate status --group group.json"]
+  }),
+  Command.withGlobalFlags(ACCESS_FLAGS)
 )
 
 const leaving = stringArgument("address", "The HOST:PORT of each member to remove").pipe(

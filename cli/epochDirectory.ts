@@ -13,12 +13,12 @@ import { type GroupConfig, parseGroup } from "../src/group/Group.ts"
 import { type GroupPlan, toEpochPlan } from "../src/group/groupPlan.ts"
 import {
   createDirectory,
-  FileDisk,
   openDirectory,
   openFileDisk,
   syncDirectory
 } from "../src/platform-node/files/fileDisk.ts"
 import { formatSystemError, getSystemErrorHint } from "../src/platform-node/files/systemError.ts"
+import type { LockedDisk } from "../src/platform-node/hostPorts.ts"
 import { formatOwner } from "../src/runtime/host/epochRuntime.ts"
 import { EpochStore, MANIFEST_FILE } from "../src/runtime/host/epochStore.ts"
 import { randomBytes } from "../src/runtime/transport/clocks.ts"
@@ -107,18 +107,17 @@ export interface RecoveredEpoch {
 /**
  * Writes the WAL and the metadata of a recovered epoch.
  *
- * @param directory an empty directory
+ * @param disk an empty directory, whose appends are synchronous. This function closes it.
  * @param copy appends the WAL records, and returns the chain that leads to the epoch
  */
 export const writeEpoch = (
-  directory: string,
+  disk: LockedDisk,
   { id, plan, recovery }: RecoveredEpoch,
   copy: (append: (record: WalRecord) => void) => Pick<Manifest<GroupPlan>, "root" | "chain">
 ): void => {
-  const disk = openDiskOrThrow(directory, true)
   try {
     const store = unwrapStorage(EpochStore.open(disk, plan.group.name))
-    const log = openWal(withSyncWrites(store.getDisk(plan.number)), id, plan.group.name, true)
+    const log = openWal(store.getDisk(plan.number), id, plan.group.name, true)
     let bytes = 0
     const append = (record: WalRecord): void => {
       const encoded = encodeRecord(record)
@@ -139,14 +138,21 @@ export const writeEpoch = (
 /** The number of queued bytes at which the WAL is flushed. */
 const WRITE_BYTES = 1_048_576
 
-/**
- * Opens a data directory, which stays locked until the disk is closed.
- * @throws StorageError
- */
-export const openDiskOrThrow = (directory: string, init = false): FileDisk => {
-  const disk = openFileDisk({ directory, init })
-  if (disk instanceof FileDisk) return disk
-  throw new StorageError(disk)
+/** The file system as a command uses it. The cluster simulator provides its own. */
+export interface Files {
+  /** Opens a directory without locking it, and creates it if it is missing. */
+  readonly openDirectory: (path: string) => Disk
+  /**
+   * Opens a data directory, which stays locked until it is closed. Its appends are synchronous.
+   * @throws StorageError
+   */
+  readonly openDisk: (directory: string, init?: boolean) => LockedDisk
+}
+
+export const FILES: Files = {
+  openDirectory,
+  openDisk: (directory, init = false) =>
+    withSyncWrites(unwrapStorage(openFileDisk({ directory, init })))
 }
 
 /** @throws StorageError */
@@ -173,8 +179,10 @@ export const withoutRepairs = (disk: Disk): Disk =>
   })
 
 /** Makes appends synchronous. Blocking is harmless here, because no node is running. */
-const withSyncWrites = (disk: Disk): Disk =>
+const withSyncWrites = <D extends Disk>(disk: D): D =>
   Object.assign(Object.create(disk), {
+    openDirectory: (name: string) => withSyncWrites(disk.openDirectory!(name)),
+    close: disk.close.bind(disk),
     append: (name: string, chunks: ReadonlyArray<Uint8Array>, done: () => void): void => {
       appendFileSync(join(disk.path, name), concatAll(chunks), { flush: true, mode: 0o600 })
       done()

@@ -20,7 +20,7 @@ import { recoverSurvivor, SURVIVOR_HELP, type Survivor } from "./recoverSurvivor
 import { type RestoreOptions, restoreCluster, restoreMember } from "./restore.ts"
 import { type Output, toHandler } from "./shared/command.ts"
 import { CommandError, UsageError } from "./shared/errors.ts"
-import { optional, stringFlag } from "./shared/flags.ts"
+import { booleanFlag, optional, stringFlag } from "./shared/flags.ts"
 import { withHelp } from "./shared/help.ts"
 
 export const RECOVER = Command.make(
@@ -48,18 +48,19 @@ export const RECOVER = Command.make(
     ),
     time: optional(
       stringFlag("time", "TIME", "With --backup, the time of the restore in UTC (default: now)")
-    )
+    ),
+    dropEffects: booleanFlag("drop-effects", "Count the survivor's pending Effects as gaps")
   },
-  toHandler(({ dataDir, backup, out, group: file, id, address, time }) => {
+  toHandler(({ dataDir, backup, out, group: file, id, address, time, dropEffects }) => {
     const member = toMember(file, id)
     if (backup !== undefined && dataDir === undefined)
       return restore({ file: backup, out, time }, member, address)
     if (backup !== undefined || dataDir === undefined)
       throw new UsageError("expected either --data-dir or --backup")
     if (time !== undefined) throw new UsageError("--time requires --backup")
-    if (member === undefined) return recoverMember({ dataDir, out, address })
+    if (member === undefined) return recoverMember({ dataDir, out, address, dropEffects })
     const stdout = createDataDirectory(out, (staging) =>
-      recover({ ...readMember(member), directory: dataDir, address }, staging, out)
+      recover({ ...readMember(member), directory: dataDir, address, dropEffects }, staging, out)
     )
     return { stdout }
   })

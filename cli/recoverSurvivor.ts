@@ -16,11 +16,17 @@ import { type GroupPlan, toGroupConfig } from "../src/group/groupPlan.ts"
 import { isQuarantine } from "../src/platform-node/cluster/identity.ts"
 import { EpochStore, QUARANTINED_EPOCHS_DIR } from "../src/runtime/host/epochStore.ts"
 import { randomBytes } from "../src/runtime/transport/clocks.ts"
-import { type AppliedIndex, buildRecoveryWal } from "../src/server/membership/recovery.ts"
+import { formatCall } from "../src/server/engine/types/output.ts"
+import type { EffectStartedEntry } from "../src/server/engine/types/walRecord.ts"
+import {
+  type AppliedIndex,
+  buildRecoveryWal,
+  findPendingEffects
+} from "../src/server/membership/recovery.ts"
 import { makeStateInfo } from "../src/wire/membershipStatus.ts"
 import { getRecoveredEpoch, makeStatement, RECOVERY } from "../src/wire/statement.ts"
 import {
-  openDiskOrThrow,
+  FILES,
   parsePlan,
   RECOVERY_NAME_BYTES,
   unwrapStorage,
@@ -34,7 +40,8 @@ export const SURVIVOR_HELP = `\
 If a majority of the members can still start from their data directories, start them
 instead, and no data is lost.
 
-Creates a data directory from which the surviving member continues alone. The original directory
+Creates a data directory from which the surviving member continues alone. The group must run a
+reconfigurable state machine, such as a replicated service on Multi-Paxos. The original directory
 is not modified. If several members survive, run the command for each, and keep the result with
 the most progress. A corrupt log is salvaged up to the corruption, and the output states what is
 missing.
@@ -42,6 +49,10 @@ missing.
 An old member that restarts contacts the survivor at its old address, quarantines its own data and
 stops. Old members cannot find the survivor at a new address. To read quarantined data, pass the
 "${QUARANTINED_EPOCHS_DIR}" directory to --data-dir, together with an unused --address.`
+
+const EFFECTS_HINT =
+  "Run this node with their handlers until they have succeeded, or pass --drop-effects to count " +
+  "them as gaps."
 
 /** The surviving member from which the group is recovered. */
 export interface Survivor {
@@ -55,6 +66,8 @@ export interface Survivor {
   readonly address?: string | undefined
   /** The member's new public key, if its old private key is lost. */
   readonly key?: string | undefined
+  /** Whether the operator accepts that pending Effects become gaps. */
+  readonly dropEffects?: boolean | undefined
 }
 
 interface Recovered {
@@ -67,7 +80,7 @@ interface Recovered {
 }
 
 /** Writes the next epoch's files into the directory `out`. */
-export const recoverSurvivor = (survivor: Survivor, out: string): Recovered => {
+export const recoverSurvivor = (survivor: Survivor, out: string, files = FILES): Recovered => {
   const { id, group, directory, warning } = survivor
   // At its old address, the result would receive the calls of the recovered group's clients.
   const path = resolve(directory)
@@ -75,12 +88,17 @@ export const recoverSurvivor = (survivor: Survivor, out: string): Recovered => {
     basename(path) === QUARANTINED_EPOCHS_DIR || isQuarantine(basename(dirname(path)))
   if (isQuarantined && survivor.address === undefined)
     throw new CommandError("quarantined data requires --address: choose an unused one")
-  const disk = openDiskOrThrow(directory)
+  const disk = files.openDisk(directory)
   try {
     const configuredPlan = parsePlan(group)
     const { name } = configuredPlan.group
     const store = unwrapStorage(EpochStore.open(withoutRepairs(disk), name))
-    const { root = configuredPlan, chain, live } = store.manifest
+    const { unrecoverable, manifest } = store
+    if (unrecoverable !== undefined)
+      throw new CommandError(
+        `cannot recover group "${name}": ${unrecoverable.reason}; ${unrecoverable.hint}`
+      )
+    const { root = configuredPlan, chain, live, disconnected } = manifest
     const open = ({ number }: GroupPlan) =>
       new SurvivorWal(withoutRepairs(store.getDisk(number)), id, name)
     // Soon after a membership change, the previous epoch's log is a second copy of the state.
@@ -89,12 +107,26 @@ export const recoverSurvivor = (survivor: Survivor, out: string): Recovered => {
     const quarantine = join(directory, QUARANTINED_EPOCHS_DIR)
     const plans = [root, ...chain.map(({ plan }) => plan)]
     const newest = plans.at(-1)!
-    const plan = planSoloEpoch(last ?? configuredPlan, getRecoveredEpoch(newest.number), survivor)
+    const template = store.withoutRevoked(last ?? configuredPlan, configuredPlan)
+    const plan = planSoloEpoch(template, getRecoveredEpoch(newest.number), survivor)
     if (last === undefined)
       throw new CommandError(
         disk.list().includes(QUARANTINED_EPOCHS_DIR)
           ? `${directory} has been quarantined; pass --data-dir ${quarantine}`
           : `${directory} contains no state; use another member's data directory`
+      )
+    const others = [
+      ...disconnected.map((it) => it.plan),
+      ...live.filter((it) => it.number < last.number)
+    ]
+    const { effects, gaps } = findPendingEffects(open(last).replay)
+    const dropped = [
+      ...others.flatMap((it) => listEffects(it.number, () => open(it))),
+      ...effects.map(formatEffect)
+    ]
+    if (dropped.length > 0 && survivor.dropEffects !== true)
+      throw new CommandError(
+        `recovery would drop these pending Effects:\n${dropped.join("\n")}\n${EFFECTS_HINT}`
       )
     const source = open(last)
     let applied: ReadonlyArray<AppliedIndex> = []
@@ -103,8 +135,9 @@ export const recoverSurvivor = (survivor: Survivor, out: string): Recovered => {
       timeMs: Date.now(),
       service: ""
     }
-    writeEpoch(out, { id, plan, recovery }, (append) => {
+    writeEpoch(files.openDisk(out, true), { id, plan, recovery }, (append) => {
       applied = buildRecoveryWal(source.replay, append)
+      if (dropped.length > 0) append({ entries: [{ kind: "gaps", count: gaps + dropped.length }] })
       const index = Math.max(0, ...applied.map((it) => it.index))
       const states = [makeStateInfo({ index })]
       const certificate = makeStatement(RECOVERY, newest, { next: plan.encodedConfig, states })
@@ -121,6 +154,8 @@ export const recoverSurvivor = (survivor: Survivor, out: string): Recovered => {
       ...[...plans, configuredPlan].flatMap(({ system }) => system.members)
     )
     const losses = [...source.describeLosses(applied)]
+    if (dropped.length > 0)
+      losses.push("Warning: these pending Effects were dropped, and count as gaps:", ...dropped)
     if (problem !== undefined)
       losses.unshift(`Warning: the writes of epoch ${live[1]!.number} are lost: ${problem}.`)
     if (warning !== undefined) losses.unshift(`Warning: ${warning}.`)
@@ -139,6 +174,22 @@ node at its old address, or that it does not know, would serve the old state (sp
     return { group: toGroupConfig(plan), highestId, report }
   } finally {
     disk.close()
+  }
+}
+
+const formatEffect = ({ session, index, phase }: EffectStartedEntry): string =>
+  `  call ${formatCall({ lane: session, index })}: ${phase}`
+
+/** Lists the pending Effects of an old epoch, whose log is not needed for anything else. */
+const listEffects = (epoch: number, open: () => SurvivorWal): ReadonlyArray<string> => {
+  const unknown = (cause: string) => `  an unknown number in epoch ${epoch}: ${cause}`
+  try {
+    const { replay, corruption } = open()
+    const lines = findPendingEffects(replay).effects.map(formatEffect)
+    return corruption === undefined ? lines : [...lines, unknown(corruption)]
+  } catch (error) {
+    if (error instanceof StorageError) return [unknown(formatCause(error))]
+    throw error
   }
 }
 

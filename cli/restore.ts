@@ -22,6 +22,7 @@ import { formatSystemError } from "../src/platform-node/files/systemError.ts"
 import { buildRestoreWal } from "../src/server/membership/recovery.ts"
 import { encodeState } from "../src/state/stateCodec.ts"
 import {
+  FILES,
   parsePlan,
   RECOVERY_NAME_BYTES,
   type RecoveredEpoch,
@@ -160,7 +161,7 @@ const writeRestoredEpoch = (
   epoch: RecoveredEpoch,
   { header, readState }: OpenedBackup
 ): void =>
-  writeEpoch(directory, epoch, (append) => {
+  writeEpoch(FILES.openDisk(directory, true), epoch, (append) => {
     for (const record of buildRestoreWal(header, readState())) append(record)
     return { root: epoch.plan, chain: [] }
   })

@@ -26,7 +26,10 @@ const Node = Layer.provide(Replica.layer(Approval), [
   approval.layer,
   layerSanctions(screeningUrl),
   layerLedger(`cluster/ledger-${id}.db`),
-  NodeGroup.layerMember("cluster/group.json", Number(id), { dataDir: `cluster/data-${id}` })
+  NodeGroup.layerMember("cluster/group.json", Number(id), {
+    dataDir: `cluster/data-${id}`,
+    watch: true
+  })
 ])
 const listen = Effect.acquireRelease(
   Effect.promise(() => once(server.listen(Number(port), "127.0.0.1"), "listening")),

@@ -22,7 +22,7 @@ export type TransportKind = "http2" | "tcp" | "unary"
  * export const config: GroupConfig = {
  *   group: "demo",
  *   faults: "crash",
- *   durable: true,
+ *   durable: false,
  *   nodes: [
  *     { id: 1, address: "127.0.0.1:7001" },
  *     { id: 2, address: "127.0.0.1:7002" },

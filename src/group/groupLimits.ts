@@ -3,7 +3,10 @@ import type { Limits } from "../base/limits.ts"
 import type { ParsedGroup } from "./Group.ts"
 
 /** Returns `limits` with the values that the group file sets. */
-export const applyGroupLimits = ({ stateBytesMax }: ParsedGroup, limits: Limits): Limits => {
+export const applyGroupLimits = (
+  { stateBytesMax }: Pick<ParsedGroup, "stateBytesMax">,
+  limits: Limits
+): Limits => {
   if (stateBytesMax === limits.stateBytesMax) return limits
   return {
     ...limits,

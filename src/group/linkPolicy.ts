@@ -9,7 +9,8 @@
  * decides for every authenticated caller, and {@link allowsAnonymous} for standard gRPC and Connect
  * clients, which have no key.
  */
-import { bytesEqual, fromHex, NO_BYTES, toHex } from "../base/bytes.ts"
+import { bytesEqual, encodeAscii, fromHex, NO_BYTES, toHex } from "../base/bytes.ts"
+import { sha256 } from "../base/sha256.ts"
 import {
   ANONYMOUS_CLIENTS,
   type Caller,
@@ -48,6 +49,68 @@ export const listRequesters = ({ faults, clients, operators, keys }: AccessConfi
   faults === "crash" || clients === "any"
     ? "any"
     : [...clients, ...(operators ?? []), ...[...keys.values()].map(toHex)]
+
+export const digestRequesters = (requesters: Requesters): Uint8Array =>
+  sha256(encodeAscii(requesters === "any" ? requesters : [...new Set(requesters)].sort().join()))
+
+/** Describes a requester that `before` does not include, if there is one. */
+export const findAddedRequester = (before: Requesters, after: Requesters): string | undefined => {
+  if (before === "any") return undefined
+  if (after === "any") return '"clients": "any"'
+  const added = after.find((key) => !before.includes(key))
+  return added && `key ${added}`
+}
+
+/**
+ * Returns the access settings of a group file that was edited after the group agreed on its epoch.
+ * In a Byzantine group, keys that the edit has added are omitted, because they need a new epoch.
+ */
+export const limitAccess = (file: AccessConfig, certified: AccessConfig) => {
+  const { clients, operators, allowAnonymous } = file
+  const requesters = listRequesters(certified)
+  if (requesters === "any") return { clients, operators, allowAnonymous }
+  const keepCertified = (keys: Iterable<string>) =>
+    new Set([...keys].filter((key) => requesters.includes(key)))
+  return {
+    clients: clients === "any" ? certified.clients : keepCertified(clients),
+    operators: operators && keepCertified(operators),
+    // `true` is valid only with `"clients": "any"`, which has just been replaced by a list.
+    allowAnonymous: allowAnonymous === true ? certified.allowAnonymous : allowAnonymous
+  }
+}
+
+/** The keys that one epoch has ever admitted. `"any"` stands for an open group. */
+export type AccessHistory = Record<"clients" | "operators", ReadonlyArray<string>>
+
+export const extendHistory = (
+  history: AccessHistory | undefined,
+  { clients, operators = new Set() }: AccessConfig
+): AccessHistory => ({
+  clients: [...new Set(history?.clients).union(clients === "any" ? new Set([clients]) : clients)],
+  operators: [...new Set(history?.operators).union(operators)]
+})
+
+/** Removes the revoked keys from an epoch: those that are in `history`, but not in the file. */
+export const applyRevocations = (
+  file: AccessConfig,
+  history: AccessHistory,
+  epoch: AccessConfig
+) => {
+  if (file.security === "plaintext" || epoch.security === "plaintext") return {}
+  const { clients, operators, allowAnonymous } = file
+  const isRevoked = (key: string): boolean =>
+    (history.clients.includes(key) || history.operators.includes(key)) &&
+    !(clients === "any" || clients.has(key) || operators?.has(key))
+  const isDemoted = (key: string): boolean =>
+    isRevoked(key) || (history.operators.includes(key) && !operators?.has(key))
+  const omit = (keys: ReadonlySet<string>, isOmitted: (key: string) => boolean) =>
+    new Set([...keys].filter((key) => !isOmitted(key)))
+  return {
+    operators: epoch.operators && omit(epoch.operators, isDemoted),
+    ...(epoch.clients !== "any" && { clients: omit(epoch.clients, isRevoked) }),
+    ...(epoch.clients === "any" && isRevoked("any") && { clients, allowAnonymous })
+  }
+}
 
 export const isMember = (keys: AccessConfig["keys"], hostKey: Uint8Array): boolean =>
   [...keys.values()].some((key) => bytesEqual(key, hostKey))

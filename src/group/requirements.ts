@@ -176,6 +176,33 @@ export const validateReconfigurable = (
 }
 
 /**
+ * Rejects the disaster recovery of a log that has no state, or that would mean something else in a
+ * group of one, such as a sequence for each member.
+ */
+export const validateRecoverable = (
+  specs: ReadonlyArray<ProtocolSpec>
+): GroupProblem | undefined => {
+  const fixed = specs.find((spec) => validateReconfigurable([spec]) !== undefined)
+  if (fixed !== undefined)
+    return {
+      reason: `${fixed.name} has no "reconfigurable" state machine`,
+      hint: "restart a majority of its members, or start a new group and load its data again"
+    }
+  if (!inheritsState(specs))
+    return {
+      reason: "it has no state machine",
+      hint: "run this node until it has no pending Effects, and start a new group"
+    }
+  const mixed = validateReconfigurable(specs)
+  return (
+    mixed && {
+      reason: `it could never add members again, because ${mixed.reason}`,
+      hint: "run this node until it has no pending Effects, and from then on without that protocol"
+    }
+  )
+}
+
+/**
  * Rejects a change whose new members could not join. They know only their own configuration, so
  * the members that stay must vouch for the group's history.
  *

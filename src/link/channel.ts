@@ -348,9 +348,9 @@ export class Channel {
 }
 
 const getPeerRole = (local: Hello, peer: Hello): Role => {
+  if (local.transfer) return "transfer channel"
   if (peer.node === 0) return "client"
-  if (local.node === 0) return "node"
-  return local.transfer ? "transfer channel" : "member"
+  return local.node === 0 ? "node" : "member"
 }
 
 export const formatGoodbye = ({ code, detail }: Goodbye): string => `${code}: ${detail}`

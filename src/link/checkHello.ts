@@ -39,8 +39,7 @@ export const checkHello = (local: Hello, peer: Hello): Goodbye | undefined => {
   }
   if (peer.transfer !== local.transfer)
     return { code: "malformed", detail: "only one side has opened the channel for state transfer" }
-  const bothHaveProtocols = peer.protocols !== undefined && local.protocols !== undefined
-  if (bothHaveProtocols && !bytesEqual(peer.protocols, local.protocols)) {
+  if (differ(peer.protocols, local.protocols)) {
     const reason =
       `protocol mismatch: ${peerName} and ${self} of group "${local.group}" ` +
       "have different services, methods or lanes"
@@ -48,6 +47,11 @@ export const checkHello = (local: Hello, peer: Hello): Goodbye | undefined => {
       code: "wrong_group",
       detail: `${reason}; run the same application version on every node`
     }
+  }
+  if (differ(peer.requesters, local.requesters)) {
+    const reason = `${peerName} and ${self} began this epoch with different clients or operators`
+    const hint = "start every node with the same group file first, and add keys in a new epoch"
+    return { code: "wrong_group", detail: `client mismatch: ${reason}; ${hint}` }
   }
   if (peer.node !== 0 && peer.node === local.node) {
     const reason = `duplicate node ID: both peers are node ${local.node} of group "${local.group}"`
@@ -103,6 +107,10 @@ export const checkNodeId = (node: NodeId, address: string, peer: Hello): Goodbye
   const reason = `node ID mismatch: ${address} is node ${peer.node}, expected node ${node}`
   return { code: "wrong_group", detail: `${reason}; check the addresses in the group file` }
 }
+
+/** Only members send these digests. */
+const differ = (a: Uint8Array | undefined, b: Uint8Array | undefined): boolean =>
+  a !== undefined && b !== undefined && !bytesEqual(a, b)
 
 const describeSender = (hello: Hello): string =>
   hello.node === 0 ? "a client" : `node ${hello.node}`

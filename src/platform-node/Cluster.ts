@@ -15,6 +15,7 @@
  *
  * They are read through Effect's `ConfigProvider`. See docs/operations/clusters.md.
  */
+
 import { createHmac } from "node:crypto"
 import { setTimeout as sleep } from "node:timers/promises"
 import * as Config from "effect/Config"
@@ -34,6 +35,7 @@ import {
 } from "../group/errors.ts"
 import { Group, type GroupConfig, parseGroup } from "../group/Group.ts"
 import { isLocalGroup } from "../group/linkPolicy.ts"
+import { listNotes } from "../runtime/host/epochNotes.ts"
 import type { Member } from "../runtime/host/Member.ts"
 import { CurrentMetrics } from "../runtime/telemetry/metricsRegistry.ts"
 import { type LogPrinter, makeLogPrinter } from "../runtime/telemetry/operatorLog.ts"
@@ -202,7 +204,11 @@ const catchUp = async (member: ClusterMember): Promise<void> => {
 
 /** Returns false, and reports nothing, if the member has links to a quorum. */
 const reportMissingQuorum = ({ epoch, identity, settings }: ClusterMember): boolean => {
-  const { group, connected } = epoch
+  const { group, connected, role } = epoch
+  if (role === "retired") {
+    settings.report(`this node has been removed, and ${listNotes(epoch).join(", and ")}`)
+    return true
+  }
   const linked = new Set([identity.id, ...connected])
   const missing = group.nodes.filter(({ id }) => !linked.has(id))
   if (group.nodes.length - missing.length >= getQuorumSize(group)) return false

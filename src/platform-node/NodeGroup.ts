@@ -595,6 +595,11 @@ const checkMemberKey = Effect.fnUntraced(function* (
   const key = toHex(signer.publicKey)
   const listed = group.keys.get(id)
   if (listed !== undefined && toHex(listed) === key) return
+  const [owner] = [...group.keys].find(([, it]) => toHex(it) === key) ?? []
+  if (owner !== undefined) {
+    const hint = `use the key and the data directory of node ${id}`
+    return yield* makeFileError(path, `key mismatch: this is the key of node ${owner}`, hint)
+  }
   const listedText = listed === undefined ? "no key" : `key ${toHex(listed)}`
   const reason =
     `key mismatch: this file's public key is ${key}, ` +

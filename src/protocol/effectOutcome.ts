@@ -22,3 +22,11 @@ export const toEffectOutcome = (
     return { failure: getErrorMessage(error) || formatThrown(error), cause }
   return { ...DIRECTIVES.fail(error.code, error.detail, error.details), cause }
 }
+
+/** Reports the defect, if there is one, of an Effect whose outcome nobody awaits. */
+export const reportDefect = (exit: Exit.Exit<unknown, unknown>, report: (error: Error) => void) => {
+  if (Exit.isSuccess(exit)) return
+  const { cause } = exit
+  const reason = cause.reasons.find(Cause.isDieReason)
+  if (reason !== undefined) report(new Error(getErrorMessage(reason.defect), { cause }))
+}

@@ -2,7 +2,7 @@ import { expect, it } from "@effect/vitest"
 import { Context, Effect, Stream } from "effect"
 import { ResponseBuilder } from "../wire/status.ts"
 import { HandlerFibers } from "./handlerFibers.ts"
-import { HandlerStreams } from "./handlerStreams.ts"
+import { HandlerStreams, OpenStreams } from "./handlerStreams.ts"
 
 const name = { stream: new Uint8Array(16), client: "a" }
 
@@ -33,16 +33,18 @@ const cases = {
 }
 
 it.effect.each(Object.entries(cases))(
-  "HandlerFibers.stop waits for the finalizers of a %s",
+  "stopping the handlers waits for the finalizers of a %s",
   ([, startAndEnd]) =>
     Effect.gen(function* () {
-      const fibers = new HandlerFibers(Context.empty(), { annotations: {}, onLateDefect: () => {} })
+      const streams = new OpenStreams()
+      const context = Context.make(HandlerStreams, streams)
+      const fibers = new HandlerFibers(context, { annotations: {}, onLateDefect: () => {} })
       let isReleased = false
       const release = Effect.map(Effect.yieldNow, () => (isReleased = true))
       const resource = Effect.addFinalizer(() => release)
       startAndEnd(fibers, resource)
       expect(isReleased).toBe(false)
-      yield* fibers.stop
+      yield* Effect.all([fibers.stop, streams.stop])
       expect(isReleased).toBe(true)
     })
 )

@@ -2,26 +2,20 @@
  * Runs the Effects that handlers return as fibers, in the context of the node's layer. Each Effect
  * has its own `Scope`, which closes before the engine learns the Effect's outcome.
  */
-import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as References from "effect/References"
-import { getErrorMessage } from "../base/errorMessage.ts"
 import { formatCall, type ReportSubject } from "../server/engine/types/output.ts"
 import { type EffectOutcome, RELEASED } from "../server/engine/types/protocol.ts"
-import { toEffectOutcome } from "./effectOutcome.ts"
-import { HandlerStreams, OpenStreams, type SetTimer } from "./handlerStreams.ts"
+import { reportDefect, toEffectOutcome } from "./effectOutcome.ts"
 import { Release } from "./release.ts"
 
 export interface HandlerFibersOptions {
   /** The annotations to add to everything that handlers log. */
   readonly annotations: { readonly [name: string]: unknown }
-  /** Logs a defect that cannot fail a call, because the call or stream has already ended. */
+  /** Logs a defect that cannot fail a call, because the call has already ended. */
   readonly onLateDefect: (error: Error) => void
-  /** The timers of streams. Defaults to real time. */
-  readonly setTimer?: SetTimer
 }
 
 export class HandlerFibers {
@@ -29,21 +23,18 @@ export class HandlerFibers {
   private readonly fibers = new Map<number, Fiber.Fiber<unknown, unknown>>()
   /** The fibers that {@link interrupt} has removed from `fibers` but that have not yet exited. */
   private readonly interrupted = new Set<Fiber.Fiber<unknown, unknown>>()
-  private readonly streams: OpenStreams
   private readonly annotations: HandlerFibersOptions["annotations"]
   private readonly onLateDefect: HandlerFibersOptions["onLateDefect"]
   private stopped = false
 
   constructor(
     context: Context.Context<never>,
-    { annotations, onLateDefect, setTimer }: HandlerFibersOptions
+    { annotations, onLateDefect }: HandlerFibersOptions
   ) {
     this.annotations = { ...Context.get(context, References.CurrentLogAnnotations), ...annotations }
     this.onLateDefect = onLateDefect
-    this.streams = new OpenStreams((exit) => this.reportLateDefect(exit), setTimer)
-    const withStreams = Context.add(context, HandlerStreams, this.streams)
     // `start` adds services for every Effect, which is ten times faster on a flattened context.
-    this.context = Context.makeUnsafe(new Map(withStreams.mapUnsafe))
+    this.context = Context.makeUnsafe(new Map(context.mapUnsafe))
   }
 
   /**
@@ -68,19 +59,11 @@ export class HandlerFibers {
     fiber.addObserver((exit) => {
       if (this.fibers.delete(token)) return onOutcome(toEffectOutcome(exit))
       this.interrupted.delete(fiber)
-      this.reportLateDefect(exit)
+      reportDefect(exit, this.onLateDefect)
     })
     // The Effect started synchronously inside `run`. If it stopped the node there, `stop` ran
     // before the fiber was in `fibers` and missed it, so interrupt the fiber now.
     if (this.stopped) this.interrupt(token)
-  }
-
-  private reportLateDefect(exit: Exit.Exit<unknown, unknown>): void {
-    if (Exit.isSuccess(exit)) return
-    const { cause } = exit
-    const reason = cause.reasons.find(Cause.isDieReason)
-    if (reason !== undefined)
-      this.onLateDefect(new Error(getErrorMessage(reason.defect), { cause }))
   }
 
   interrupt(token: number): void {
@@ -92,13 +75,13 @@ export class HandlerFibers {
   }
 
   /**
-   * Interrupts all Effects and streams, and waits for them to finish. It also waits for those that
+   * Interrupts all Effects, and waits for them to finish. It also waits for those that
    * were interrupted earlier, because their finalizers may still need the node's services.
    */
   readonly stop: Effect.Effect<void> = Effect.suspend(() => {
     this.stopped = true
     const fibers = [...this.fibers.values(), ...this.interrupted]
     this.fibers.clear()
-    return Effect.andThen(Fiber.interruptAll(fibers), this.streams.stop)
+    return Fiber.interruptAll(fibers)
   })
 }

@@ -11,7 +11,8 @@
  * `STREAM_IDLE_MS_MAX`.
  *
  * Interceptors authorize only the call that opens a stream. Later calls are safe because they can
- * reach only their own client's streams, and must know the stream's random ID.
+ * reach only their own client's streams, and must know the stream's random ID. A stream outlives
+ * the epoch in which it opened, unless a later epoch takes away a right of its client.
  */
 
 import * as Context from "effect/Context"
@@ -29,6 +30,7 @@ import {
   StreamBuffer
 } from "../server/streamBuffer.ts"
 import { type CallResponse, ResponseBuilder } from "../wire/status.ts"
+import { reportDefect } from "./effectOutcome.ts"
 import { HandlerError } from "./HandlerError.ts"
 
 /** The encoded items of one response. `ended` is true if no more items follow. */
@@ -49,6 +51,8 @@ export interface StreamRead {
    * name distinguishes them by address, or by identity on a mounted route.
    */
   readonly quotaName: string
+  /** The value of `call.isOperator`, on which an interceptor may have relied. */
+  readonly isOperator?: boolean | undefined
   /** The number of items that the client has received, and thereby acknowledges. */
   readonly received: number
   /** Creates the stream. It is `undefined` if an earlier call has already done so. */
@@ -67,6 +71,9 @@ type StreamName = Pick<StreamRead, "stream" | "client">
 /** The ID has a fixed length, so different names never have the same key. */
 const toKey = ({ stream, client }: StreamName): string => toHex(stream) + client
 
+/** The client that has opened a stream. */
+export type StreamOwner = Pick<StreamRead, "client" | "isOperator">
+
 /** Receives the outcome of a stream that was closed before a read could return that outcome. */
 type UnreadExitHandler = (exit: Exit.Exit<void, HandlerError>) => void
 
@@ -82,6 +89,9 @@ const setRealTimer: SetTimer = (run, delayMs) => {
 
 /** A running stream, its buffer, and at most one pending read. */
 class OpenStream {
+  readonly owner: StreamOwner
+  /** The error of every further read, once the owner has lost its right to the stream. */
+  private denial: HandlerError | undefined
   readonly quotaName: string
   /** How many streams this one counts as, which is more than one if its request is large. */
   readonly weight: number
@@ -104,11 +114,12 @@ class OpenStream {
   private cancelIdleTimer = noop
 
   constructor(
-    { quotaName, requestBytes, encode }: StreamRead,
+    { client, isOperator, quotaName, requestBytes, encode }: StreamRead,
     close: () => void,
     onUnreadExit: UnreadExitHandler,
     setTimer: SetTimer
   ) {
+    this.owner = { client, isOperator }
     this.quotaName = quotaName
     this.weight = 1 + Math.floor(requestBytes / LIMITS.bodyBytesMax)
     this.encode = encode
@@ -168,6 +179,14 @@ class OpenStream {
     })
   }
 
+  /** Interrupts the handler's stream and withholds its items. The next read learns the reason. */
+  revoke(denial: HandlerError): void {
+    this.denial = denial
+    this.exit ??= Exit.void
+    this.fiber?.interruptUnsafe()
+    this.wakeReader()
+  }
+
   /** Closes the stream and completes any pending read. */
   end(): void {
     this.exit ??= Exit.void
@@ -183,6 +202,10 @@ class OpenStream {
   }
 
   private next(response: CallResponse, received: number): Effect.Effect<StreamBatch, HandlerError> {
+    if (this.denial !== undefined) {
+      this.close()
+      return Effect.fail(this.denial)
+    }
     const items = this.buffer.next()
     const exit = items.length < this.buffer.size ? undefined : this.exit
     const isFailure = exit !== undefined && Exit.isFailure(exit)
@@ -227,9 +250,18 @@ class OpenStream {
 const STREAM_LOST = Effect.fail(
   new HandlerError({
     code: "unavailable",
-    detail: "stream no longer exists: it was idle or the node restarted"
+    detail: "stream no longer exists: it has ended or was idle, or the node restarted"
   })
 )
+
+export interface OpenStreamsOptions {
+  /** Logs a defect that cannot fail a read, because the stream has already been closed. */
+  readonly onLateDefect?: (error: Error) => void
+  /** Returns why the node's newest epoch denies a stream to its owner, if it does. */
+  readonly checkOwner?: (owner: StreamOwner) => string | undefined
+  /** Defaults to real time. */
+  readonly setTimer?: SetTimer
+}
 
 /** The open streams of one node, by stream ID and client. */
 export class OpenStreams {
@@ -237,12 +269,12 @@ export class OpenStreams {
   /** The running fibers, including those of closed streams whose finalizers have not finished. */
   private readonly fibers = new Set<Fiber.Fiber<void, HandlerError>>()
   private readonly onUnreadExit: UnreadExitHandler
-  private readonly setTimer: SetTimer
+  private readonly options: OpenStreamsOptions
   private stopped = false
 
-  constructor(onUnreadExit: UnreadExitHandler = noop, setTimer = setRealTimer) {
-    this.onUnreadExit = onUnreadExit
-    this.setTimer = setTimer
+  constructor(options: OpenStreamsOptions = {}) {
+    this.onUnreadExit = (exit) => reportDefect(exit, options.onLateDefect ?? noop)
+    this.options = options
   }
 
   get count(): number {
@@ -257,8 +289,12 @@ export class OpenStreams {
       let open = this.open.get(id)
       if (open === undefined) {
         if (start === undefined) return STREAM_LOST
+        // An old epoch still accepts its own clients while it finishes its calls.
+        const denial = this.getDenial(request)
+        if (denial !== undefined) return Effect.fail(denial)
         if (this.stopped || this.isFullFor(quotaName)) return Effect.succeed("full")
-        open = new OpenStream(request, () => this.end(request), this.onUnreadExit, this.setTimer)
+        const { setTimer = setRealTimer } = this.options
+        open = new OpenStream(request, () => this.end(request), this.onUnreadExit, setTimer)
         this.open.set(id, open)
         const running = open.run(start, fiber.context)
         this.fibers.add(running)
@@ -267,6 +303,21 @@ export class OpenStreams {
       open.keepAlive()
       return open.read(request)
     })
+  }
+
+  /** Ends the streams that `checkOwner` now denies. Call it when the node learns of an epoch. */
+  review(): void {
+    for (const open of [...this.open.values()]) {
+      const denial = this.getDenial(open.owner)
+      if (denial !== undefined) open.revoke(denial)
+    }
+  }
+
+  private getDenial(owner: StreamOwner): HandlerError | undefined {
+    const detail = this.options.checkOwner?.(owner)
+    return detail === undefined
+      ? undefined
+      : new HandlerError({ code: "permission_denied", detail })
   }
 
   private isFullFor(quotaName: string): boolean {

@@ -49,7 +49,7 @@ export const makeStreamMethod = (
     const { stream, received, action, request, requestBytes, deadlineMs }: DecodedRead =
       context.message
     const {
-      call: { client, quotaName },
+      call: { client, quotaName, isOperator },
       response
     } = context
     const start =
@@ -69,7 +69,7 @@ export const makeStreamMethod = (
       // Each service has its own share, so that watches cannot block other streams from the host.
       const share = `${parent.typeName} ${quotaName}`
       const read = { stream, client, quotaName: share, start, requestBytes, encode, response }
-      return streams.read({ ...read, received: Number(received) })
+      return streams.read({ ...read, isOperator, received: Number(received) })
     })
     return Effect.map(batch, (items) =>
       items === "full" ? context.refuse.overloaded() : context.reply(items)

@@ -10,6 +10,7 @@
  * - A peer has at most one open channel. A new channel replaces the old channel.
  * - Until the node has passed the startup barrier, it only runs its pending Effects and records
  *   gaps. It processes no other input, not even a membership change, and rejects client channels.
+ *   A permanently disconnected node needs no barrier, because it can send nothing.
  * - A message with a caller's identity is accepted only on the *relay channel* of the member that
  *   it names, which is the channel on which that member makes calls for standard clients.
  * - In a durable group, a peer is rejected if its store ID has changed. That peer has lost its WAL
@@ -105,6 +106,8 @@ export interface EndpointOptions<C extends EndpointChannel> {
     readonly keys: ReadonlyMap<NodeId, Uint8Array>
     /** With `"mounted"`, every call on a relay channel must come from a mounted route. */
     readonly allowAnonymous?: boolean | "mounted" | undefined
+    /** See `Hello.requesters`. */
+    readonly requestersDigest?: Uint8Array | undefined
   }
   /**
    * Returns a goodbye unless the link authenticates the identity that the hello claims. If this is
@@ -176,6 +179,8 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   private readonly digests = new WeakMap<Uint8Array, Uint8Array>()
   private mayBegin = false
   private stopping = false
+  /** The argument of {@link disconnectAll}, once it has been called. */
+  private goodbye: Goodbye | undefined
   private readonly scope: SigningScope
   private readonly sessions: SessionOwnerCache
 
@@ -223,15 +228,16 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
 
   /** Starts the core if the barrier is open. No other code may start an endpoint's core. */
   private tryBegin(): void {
-    if (this.core.hasStarted || !this.mayBegin || !this.startupBarrier.isOpen) return
+    if (this.core.hasStarted || this.core.stopped) return
+    if (this.goodbye === undefined && !(this.mayBegin && this.startupBarrier.isOpen)) return
     const { self, system } = this.options
     this.clusterClock.isMonotonic = true
     this.core.begin(this.clusterClock.nowMs(), this.clusterClock.getStartMs(system.rank(self)))
   }
 
-  /** The goodbye with which clients are rejected, or `undefined` once the node has started. */
+  /** The goodbye with which clients are rejected, or `undefined` while the node serves them. */
   get notReadyReason(): Goodbye | undefined {
-    return this.core.hasStarted ? undefined : STARTING
+    return this.goodbye ?? (this.core.hasStarted ? undefined : STARTING)
   }
 
   /** Whether the node is running, has links to a quorum, and is not known to be lagging. */
@@ -249,6 +255,10 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
       this.isParticipating &&
       this.options.ports.clock.nowMs() >= this.quorumSinceMs + READY_DELAY_MS
     )
+  }
+
+  get isDisconnected(): boolean {
+    return this.goodbye !== undefined
   }
 
   private get hasQuorumLinks(): boolean {
@@ -277,8 +287,14 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
 
   /** Stops all output and closes every channel. */
   stop(goodbye: Goodbye = STOPPING): void {
-    this.stopAccepting()
     this.core.stop()
+    this.disconnectAll(goodbye)
+  }
+
+  /** Closes every channel permanently. The core keeps running its pending Effects. */
+  disconnectAll(goodbye: Goodbye): void {
+    this.stopAccepting()
+    this.goodbye ??= goodbye
     for (const channel of [...this.channels]) channel.close(goodbye)
     this.routes.clear()
   }
@@ -323,6 +339,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
       incarnation: this.incarnation,
       expiryWatermarkMs: this.core.expiryWatermarkMs,
       protocols: this.protocolsDigest,
+      ...(group.requestersDigest && { requesters: group.requestersDigest }),
       receivedSequence: group.durable ? this.status.getHeard(to).from : 0,
       clockMs: this.clusterClock.nowMs()
     }

@@ -112,6 +112,20 @@ it("ReplicaCore makes inherited gaps durable before it has begun, and sends noth
   expect(restarted.engine.status.gaps).toBe(2)
 })
 
+it("ReplicaCore syncs a deferred record once it has waited for a whole tick", () => {
+  const disk = new SlowDisk()
+  const wal = openLog(disk)
+  const { node } = nodeOn(wal)
+  node.boot()
+  wal.queue(Uint8Array.of(1), true)
+  const writes = [1, 2].map(() => {
+    node.tick()
+    node.drain()
+    return disk.writes.length
+  })
+  expect(writes).toEqual([0, 1])
+})
+
 describe("ReplicaCore durability barrier", () => {
   it("P11: holds a message until its WAL record and all earlier records are durable", () => {
     const disk = new SlowDisk()

@@ -145,6 +145,8 @@ export class ReplicaCore {
   /** The numbers of the links whose `peerUp` input is still in the inbox. */
   private readonly linksUp = new Fifo<number>()
   private ticked = false
+  /** The number of the newest WAL record as of the previous tick. The next tick syncs up to it. */
+  private appendedAtTick = 0
   private lastActiveMs = 0
   /** What remains of this tick's budget for read retries. An overrun carries over as a deficit. */
   private readBudgetMs = 0
@@ -333,16 +335,16 @@ export class ReplicaCore {
 
   /** Whether a phase handler's Effect has yet to succeed, or its result is not durable yet. */
   get hasPendingEffects(): boolean {
-    return this.engine.status.hasPendingEffects || this.lastEffectEnd > (this.wal?.durable ?? 0)
+    return this.engine.status.pendingEffects > 0 || this.lastEffectEnd > (this.wal?.durable ?? 0)
   }
 
-  /** Takes over the gaps of an earlier epoch, once. Returns true when they are durable. */
+  /** Takes over gaps of an earlier epoch. Call it until it returns true: they are then durable. */
   inheritGaps(epoch: number, count: number): boolean {
     if (!this.gapEpochs.requested.has(epoch)) {
       this.gapEpochs.requested.add(epoch)
       this.pushEarly({ kind: "inheritGaps", atMs: this.ports.clock.nowMs(), epoch, count })
     }
-    return this.gapEpochs.durable.has(epoch)
+    return this.gapEpochs.durable.delete(epoch) && this.gapEpochs.requested.delete(epoch)
   }
 
   /** Whether all calls have finished and every member has received all of this node's messages. */
@@ -425,7 +427,7 @@ export class ReplicaCore {
       this.readBudgetMs = Math.min(this.readBudgetMs + READ_RETRY_BUDGET_MS, READ_RETRY_BUDGET_MS)
     this.ticked = false
     if (this.wal?.checkpointDue && this.haltReason === undefined) this.checkpoint(this.wal)
-    if (isTick) this.wal?.requestSync()
+    if (isTick && this.wal !== undefined) this.syncDeferred(this.wal)
     this.wal?.flush()
     this.release()
     this.retryReads()
@@ -435,9 +437,15 @@ export class ReplicaCore {
     return hasWork
   }
 
+  /** Gives a deferred record a whole tick to share the sync of an urgent record. */
+  private syncDeferred(wal: Wal): void {
+    wal.requestSync(this.appendedAtTick)
+    this.appendedAtTick = wal.appended
+  }
+
   /** Runs the Effects that a restart interrupted, because a quorum may never connect again. */
   private drainEarly(): void {
-    if (this.engine.status.hasPendingEffects)
+    if (this.engine.status.pendingEffects > 0)
       this.step({ kind: "resumeEffects", atMs: this.ports.clock.nowMs() })
     this.wal?.flush()
     this.release()

@@ -286,6 +286,8 @@ export interface HostStats {
   readonly node: {
     readonly endpoint: {
       readonly isReady: boolean
+      /** Whether the links are closed permanently, as in an old epoch with pending Effects. */
+      readonly isDisconnected: boolean
       readonly clientCount: number
       readonly channelTo: (member: NodeId) => LinkStats | undefined
     }
@@ -322,7 +324,7 @@ export const collectStateMetrics = (
     makeGauge(
       "quorate_node_ready",
       "Whether the node is connected to a quorum and has caught up (1) or not (0).",
-      singleSample(node.endpoint.isReady ? 1 : 0)
+      node.endpoint.isDisconnected ? [] : singleSample(node.endpoint.isReady ? 1 : 0)
     ),
     ...(monitor.leader === undefined
       ? []
@@ -388,7 +390,8 @@ export const collectHostMetrics = (host: HostStats, labels: Labels): ReadonlyArr
   const tables = toSamples(engine.status.size(), "table", labels)
   const isBytes = (sample: (typeof tables)[number]): boolean =>
     sample.labels["table"]!.endsWith("Bytes")
-  const peers = host.group.system.members.filter((member) => String(member) !== labels["node"])
+  const members = endpoint.isDisconnected ? [] : host.group.system.members
+  const peers = members.filter((member) => String(member) !== labels["node"])
   const byPeer = (count: (link: LinkStats | undefined) => number) =>
     peers.map((peer) => ({
       labels: { ...labels, peer: String(peer) },

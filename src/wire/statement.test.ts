@@ -4,11 +4,11 @@ import { decodePlan, type GroupPlan, toEpochPlan } from "../group/groupPlan.ts"
 import { followChain, getRecoveredEpoch, makeStatement, RECOVERY } from "./statement.ts"
 
 /** @param site distinguishes unrelated groups that have the same name and IDs */
-const makePlan = (epoch: number, ids: ReadonlyArray<number>, site: number, hasKeys: boolean) => {
+const plan = (epoch: number, ids: ReadonlyArray<number>, site = 1) => {
   const nodes = ids.map((id) => ({
     id,
-    address: `127.0.0.1:${7000 + (hasKeys ? 0 : 10 * site) + id}`,
-    ...(hasKeys && { key: `${site}${id}`.repeat(32) })
+    address: `127.0.0.1:${7000 + id}`,
+    key: `${site}${id}`.repeat(32)
   }))
   const config = { group: "g", epoch, faults: "crash", f: 0, durable: true, nodes }
   return toEpochPlan(parseGroup(config, "test") as Group["Service"])
@@ -16,9 +16,7 @@ const makePlan = (epoch: number, ids: ReadonlyArray<number>, site: number, hasKe
 
 const ports = { parsePlan: (config: Uint8Array) => decodePlan(config, "g"), verify: undefined }
 
-it.each([true, false])("a recovery ends only its own group's epochs (keys: %s)", (hasKeys) => {
-  const plan = (epoch: number, ids: ReadonlyArray<number>, site = 1) =>
-    makePlan(epoch, ids, site, hasKeys)
+it("a recovery ends only its own group's epochs", () => {
   const recover = (from: GroupPlan, survivor: number, site = 1) => {
     const next = plan(getRecoveredEpoch(from.number), [survivor], site).encodedConfig
     return makeStatement(RECOVERY, from, { next })

@@ -5,8 +5,7 @@
  * configuration that it ends, so any single node can pass on a whole *chain* of certificates, and
  * that is the only way in which a node or a client learns of a later epoch.
  *
- * Signatures are verified only in a Byzantine group with keys. With crash faults, members do not
- * lie, and without keys, nothing on a link is authenticated.
+ * Signatures are verified only in a Byzantine group, because with crash faults, members do not lie.
  */
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
 import { OperationSchema } from "../../gen/quorate/v1/application_pb.ts"
@@ -136,11 +135,9 @@ export const getRecoveredEpoch = (epoch: number): number =>
 const getNextEpoch = ({ kind, epoch }: Statement): number =>
   kind === RECOVERY ? getRecoveredEpoch(epoch) : epoch + 1
 
-/** Whether both plans list node `id` with the same key, or without keys the same address. */
-const hasMember = (plan: EpochPlan, id: NodeId, { keys, addresses }: EpochPlan): boolean =>
-  keys.has(id)
-    ? bytesEqual(keys.get(id)!, plan.keys.get(id) ?? NONE)
-    : addresses.get(id) === plan.addresses.get(id)
+/** Whether both plans list node `id` with the same key. */
+const hasMember = (plan: EpochPlan, id: NodeId, { keys }: EpochPlan): boolean =>
+  keys.has(id) && bytesEqual(keys.get(id)!, plan.keys.get(id) ?? NONE)
 
 /**
  * Returns the later epochs that the certificates prove, oldest first.

@@ -3,7 +3,7 @@ import { cpSync, globSync, renameSync, rmSync } from "node:fs"
 import { join } from "node:path"
 import type { Layer } from "effect"
 import { StateMachine } from "quorate"
-import { describe, expect, it } from "vitest"
+import { describe, expect, it, onTestFinished } from "vitest"
 import { Paxos, paxos } from "../../apps/paxos/protocol.ts"
 import { pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
@@ -19,6 +19,7 @@ import { deriveKeys } from "../../src/platform-node/cluster/sharedSecret.ts"
 import { openDirectory } from "../../src/platform-node/files/fileDisk.ts"
 import { generateKey } from "../../src/platform-node/keys/nodeKeys.ts"
 import { EpochStore } from "../../src/runtime/host/epochStore.ts"
+import { Membership } from "../../src/server/membership/membership.ts"
 import { runQuorate } from "../support/cli.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { SECRET, setUpCluster, stopAll, waitForAll } from "../support/sockets/cluster.ts"
@@ -139,6 +140,28 @@ it("a node that dies after it has asked to join is not added", async () => {
   await start(2, 2).started
   const { stdout } = await quorate(2, "status", "--json")
   expect(JSON.parse(stdout)).toMatchObject({ epoch: 2, nodes: Array(2).fill({ state: "ready" }) })
+})
+
+it("a cluster decides against a change that it has endorsed, once nobody asks for it", async () => {
+  const { addresses, bootstrap, quorate } = await setUpCluster(paxos(store), STORE, 3)
+  await bootstrap(3)
+  const getStatus = async () => (await quorate(3, "status")).stdout
+  // Every member records its endorsement, but none receives another's.
+  const endorse = Membership.prototype["endorse"]
+  const restore = () => void (Membership.prototype["endorse"] = endorse)
+  onTestFinished(restore)
+  Membership.prototype["endorse"] = function (...args) {
+    endorse.apply(this, args)
+    return []
+  }
+  await quorate(3, "remove", addresses[2]!, "--timeout", "1s")
+  for (const nodes of [/epoch 2 \(nodes \d+, \d+\)/, /epoch 2 \(nodes \d+, \d+, \d+\)/])
+    await eventually(async () => expect(await getStatus()).toMatch(nodes), 500)
+  restore()
+  await eventually(async () => {
+    const { stdout } = await quorate(3, "status", "--json")
+    expect(JSON.parse(stdout)).toMatchObject({ epoch: 2, nodes: Array(3).fill({ state: "ready" }) })
+  }, 500)
 })
 
 it("a cluster that is not durable needs no bootstrap, and has a fixed size", async () => {

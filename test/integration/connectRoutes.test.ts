@@ -131,7 +131,9 @@ const MOUNTED = { keys: true, security: "encrypted", allowAnonymous: "mounted" }
 
 /** Returns the client with which a node relays calls, or with which its handlers make calls. */
 const getClient = (node: Reconfigurator, name: "anonymousClient" | "client"): CallPort =>
-  (node as GroupNode).runtimes.get(1)![name]
+  name === "client"
+    ? (node as GroupNode).services.client
+    : (node as GroupNode).runtimes.get(1)![name]
 
 /** Calls a node with an identity in the name of member `by`, and describes the outcome. */
 const claim = (client: CallPort, to: number, by: number | undefined): Promise<string> =>

@@ -1,14 +1,12 @@
-/** An operator's mistake with a group file, or a stuck member, changes nothing. */
-import { Effect, Fiber, Layer } from "effect"
+/** An operator's mistake with a group file changes nothing. */
 import { paxos } from "quorate/paxos"
-import { NodeGroup } from "quorate/platform-node"
-import type { Reconfigurator } from "quorate/runtime"
-import { expect, it, onTestFinished } from "vitest"
+import { expect, it } from "vitest"
 import { store } from "../../apps/paxos/kv/store.ts"
 import { type GroupConfig, type ParsedGroup, parseGroup } from "../../src/group/Group.ts"
-import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
+import { eventually } from "../support/eventually.ts"
 import { findFreePorts } from "../support/processes/program.ts"
-import { ReliableBroadcast } from "../support/protocols/services.ts"
+import { Bracha } from "../support/protocols/services.ts"
+import { ask, change, explains } from "../support/sockets/changingGroup.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 const setUp = async (size: number) => {
@@ -20,28 +18,6 @@ const setUp = async (size: number) => {
   }
   return { group, makeFile }
 }
-
-const change = (nodes: ReadonlyArray<Reconfigurator>, file: GroupConfig) =>
-  Promise.all(nodes.map((node) => Effect.runPromise(node.change(file))))
-
-/** Asks for a change until the returned function is called. */
-const ask = (node: Reconfigurator, file: GroupConfig) => {
-  const fiber = Effect.runFork(Effect.ignore(node.change(file)))
-  const withdraw = () => Effect.runPromise(Fiber.interrupt(fiber))
-  onTestFinished(withdraw)
-  return withdraw
-}
-
-const explains = (node: Reconfigurator, file: GroupConfig, reason: RegExp) =>
-  eventually(() => expect(node.explain(file)).toMatch(reason))
-
-/** A protocol without a state machine, which runs an Effect after its quorum. */
-const makeBroadcast = (effect: Effect.Effect<void> = Effect.void) =>
-  ReliableBroadcast.protocol({
-    broadcast: ({ message, forward }) => forward.echo(message),
-    echo: { agreed: ({ votes, forward }) => forward.ready(votes.value) },
-    ready: { agreed: ({ reply }) => Effect.as(effect, reply({})) }
-  })
 
 it("a new node that has founded its own epoch 1 is not added, and is told why", async () => {
   const { group, makeFile } = await setUp(2)
@@ -68,35 +44,12 @@ it("a node joins after the members' addresses have been edited", async () => {
   await change([member, await group.deploy(2, paxos(store), { groupFile: next })], next)
 })
 
-it("a change waits for a member whose Effect keeps it from opening another epoch", async () => {
-  const { group, makeFile } = await setUp(3)
-  const [started, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
-  const stuck = Effect.promise(() => {
-    started.resolve()
-    return released.promise
-  })
-  const nodes = await Promise.all(
-    group.ids.map((id) => group.deploy(id, makeBroadcast(id === 1 ? stuck : undefined)))
-  )
-  const client = Layer.provide(ReliableBroadcast.layer, NodeGroup.layer(group.config))
-  const broadcast = ReliableBroadcast.use((it) => it.broadcast({ text: "a" }, LONG_TIMEOUT))
-  await Promise.all([group.makeRuntime(client).runPromise(broadcast), started.promise])
-  await change(nodes, makeFile(2, 1, 2, 3))
-  const next = makeFile(3, 1, 2)
-  const changing = change(nodes, next)
-  await explains(nodes[1]!, next, /node 1 .* has yet to finish the calls and Effects/)
-  released.resolve()
-  await changing
-})
-
 it("withdrawn endorsements do not decide a ballot that a later change reopens", async () => {
   const { group, makeFile } = await setUp(4)
   const groupFile = makeFile(1, 1, 2, 3)
-  const nodes = await Promise.all(
-    [1, 2, 3].map((id) => group.deploy(id, makeBroadcast(), { groupFile }))
-  )
+  const nodes = await Promise.all([1, 2, 3].map((id) => group.deploy(id, Bracha, { groupFile })))
   const grown = makeFile(2, 1, 2, 3, 4)
-  await group.deploy(4, makeBroadcast(), { groupFile: grown })
+  await group.deploy(4, Bracha, { groupFile: grown })
   for (const node of nodes.slice(0, 2)) {
     const withdraw = ask(node, grown)
     await explains(node, grown, /too few other members have endorsed it/)

@@ -8,18 +8,28 @@ import {
   mkdirSync,
   readdirSync,
   readFileSync,
+  renameSync,
   rmSync,
   writeFileSync
 } from "node:fs"
 import { join } from "node:path"
+import { Effect } from "effect"
+import { Paxos, paxos } from "quorate/paxos"
 import { assert, it } from "vitest"
+import { submit } from "../../apps/paxos/kv/client.ts"
+import { put } from "../../apps/paxos/kv/commands.ts"
+import { store } from "../../apps/paxos/kv/store.ts"
 import { unwrapStorage } from "../../cli/epochDirectory.ts"
+import { epaxos } from "../../examples/epaxos/epaxos.ts"
 import { openDirectory } from "../../src/platform-node/files/fileDisk.ts"
 import { generateKey } from "../../src/platform-node/keys/nodeKeys.ts"
 import { EpochStore } from "../../src/runtime/host/epochStore.ts"
 import { encodeMetadataFile } from "../../src/server/wal/metadataFile.ts"
 import { runRecover } from "../support/cli.ts"
+import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { makeTempDir } from "../support/processes/program.ts"
+import { Bracha, ReliableBroadcast } from "../support/protocols/services.ts"
+import { makeChangingGroup } from "../support/sockets/changingGroup.ts"
 import { BACKUP_TIME, writeBackup } from "../support/storage/backupFile.ts"
 
 const folder = () => {
@@ -41,7 +51,7 @@ it("quorate recover reports invalid input without creating any files", () => {
   const { data, out, write, run } = folder()
   assert.match(run()!, /data: data directory is empty or missing/)
   mkdirSync(data)
-  const manifest = { chain: [], opened: 0, live: [], initial: [], ballot: {} }
+  const manifest = { chain: [], opened: 0, live: [], disconnected: [], initial: [], ballot: {} }
   const unused = encodeMetadataFile({ ...manifest, requesters: {}, access: {} })
   writeFileSync(join(data, "epochs"), unused)
   assert.match(run()!, /data contains no state; use another member/)
@@ -106,10 +116,20 @@ it("quorate recover uses the previous epoch's log if the newest one has no state
   // A node has two logs between opening an epoch and finishing the previous one.
   cpSync(join(older, "epoch-2"), join(data, "epoch-2"), { recursive: true })
   const name = JSON.parse(readFileSync(`${older}.json`, "utf8")).group
-  const store = unwrapStorage(EpochStore.open(openDirectory(data), name))
-  store.save({ ...store.manifest, live: [store.manifest.root!, ...store.manifest.live] })
+  const epochs = unwrapStorage(EpochStore.open(openDirectory(data), name))
+  epochs.save({ ...epochs.manifest, live: [epochs.manifest.root!, ...epochs.manifest.live] })
   const run = (name: string) => recover("--data-dir", data, "--out", `${out}.${name}`).stdout
   assert.include(run("intact"), "Progress: epoch 1000, slots 1 to 7")
+
+  const previous = join(data, "epoch-2", "wal-0000000001")
+  renameSync(previous, `${out}.wal`)
+  const unknown = "an unknown number in epoch 2: "
+  assert.include(recover("--data-dir", data, "--out", `${out}.stopped`).stderr, unknown)
+  assert.include(
+    recover("--data-dir", data, "--out", `${out}.gap`, "--drop-effects").stdout,
+    unknown
+  )
+  renameSync(`${out}.wal`, previous)
 
   const segment = join(data, "epoch-1000", "wal-0000000001")
   const expected = /Progress: epoch 2, slots 1 to 7\n\nWarning: the writes of epoch 1000 are lost: /
@@ -133,4 +153,87 @@ it("quorate recover rejects a corrupt or truncated backup without creating any f
       assert.isFalse(existsSync(out))
     }
   }
+})
+
+const setUpSurvivor = async () => {
+  const test = await makeChangingGroup({})
+  const { group } = test
+  const out = join(group.folder, "recovered")
+  const recover = async (...flags: Array<string>) => {
+    for (const id of group.ids) await group.stop(id)
+    const member = ["--group", group.groupFile, "--id=1"]
+    return runRecover([...member, "--data-dir", group.dataDir(1), "--out", out, ...flags])
+  }
+  return { ...test, out, recover }
+}
+
+it.each([
+  ["a sequence for each member", epaxos(), /EPaxos has no "reconfigurable" state machine; restart/],
+  ["no state machine", Bracha, /no state machine; run this node until it has no pending Effects/]
+])("quorate recover refuses a protocol with %s", async (_, protocol, refusal) => {
+  const { group, start, recover, out } = await setUpSurvivor()
+  await start(1, group.config, protocol)
+  assert.match((await recover("--drop-effects")).stderr, refusal)
+  assert.isFalse(existsSync(out) || existsSync(`${out}.json`))
+})
+
+it("quorate recover drops pending Effects only if it is told to, and counts gaps", async () => {
+  const { group, start, connect, recover, out, readMetrics } = await setUpSurvivor()
+  const attempts: Array<number> = []
+  let hasVoted = false
+  const stuck = ReliableBroadcast.protocol({
+    broadcast: ({ message, forward }) => {
+      hasVoted ||= message.text === "undecided"
+      return forward.echo(message)
+    },
+    echo: {
+      agreed: ({ self }) =>
+        Effect.andThen(
+          Effect.sync(() => attempts.push(self)),
+          Effect.never
+        )
+    },
+    ready: () => []
+  })
+  for (const id of group.ids) await start(id, group.config, paxos(store), stuck)
+  const client = connect(ReliableBroadcast.layer, group.config)
+  client.runFork(ReliableBroadcast.use((it) => it.broadcast({}, LONG_TIMEOUT)))
+  await eventually(() => attempts.includes(1))
+  // This call has only the survivor's vote.
+  for (const id of [2, 3]) await group.stop(id)
+  client.runFork(ReliableBroadcast.use((it) => it.broadcast({ text: "undecided" }, LONG_TIMEOUT)))
+  await eventually(() => hasVoted)
+  assert.match((await recover()).stderr, /never add members again, because rb.v1.ReliableBroadcast/)
+
+  await start(1, group.config, paxos(store))
+  const listed = /pending Effects.*:\s+call \w+\/1: \S*Echo/
+  const { stderr } = await recover()
+  assert.match(stderr, listed)
+  assert.include(stderr, "pass --drop-effects")
+  assert.isFalse(existsSync(out))
+  assert.match((await recover("--drop-effects")).stdout, listed)
+  rmSync(group.dataDir(1), { recursive: true })
+  cpSync(out, group.dataDir(1), { recursive: true })
+  attempts.length = 0
+  const recovered = JSON.parse(readFileSync(`${out}.json`, "utf8"))
+  const node = await start(1, recovered, paxos(store), stuck)
+  await eventually(() => node.clients() !== undefined)
+  assert.deepEqual(attempts, [])
+  // One gap is the dropped Effect, and the other stands for the undecided calls.
+  assert.match(readMetrics(), /gaps_total\{[^}]*\} 2\n.*table="pendingEffects"\} 0\n/s)
+})
+
+it("quorate recover omits the keys that were removed from the group file", async () => {
+  const { group, start, makeFile, connect } = await makeChangingGroup({ size: 1 })
+  const [kept, removed] = [group.makeKey("kept"), group.makeKey("removed")]
+  const file = makeFile(1, [1], { clients: [kept, removed], operators: [removed] })
+  await start(1, file, paxos(store))
+  const client = connect(Paxos.layer, file, group.keyFile("kept"))
+  await client.runPromise(submit(put("key", "value"), LONG_TIMEOUT))
+  await group.stop(1)
+  const edited = group.copyGroupFile({ ...file, clients: [kept], operators: [] })
+  const { out } = folder()
+  runRecover(["--data-dir", group.dataDir(1), "--out", out, "--group", edited, "--id", "1"])
+  const { clients, operators } = JSON.parse(readFileSync(`${out}.json`, "utf8"))
+  assert.deepEqual([clients, operators], [[kept], []])
 })

@@ -36,6 +36,7 @@ import {
   type SimulateOptions,
   toPrograms
 } from "../../src/testing/internal.ts"
+import { approvalWithFees } from "./approvalWithFees.ts"
 import { Graph } from "./dagProtocol.ts"
 import {
   expectedThrows,
@@ -72,7 +73,8 @@ export interface SimulatedProtocol
       SimulateOptions,
       "learners" | "agree" | "allowStalls" | "allowBlocking" | "programs" | "windows"
     >,
-    Pick<SimulateOptions, "previous" | "group" | "f" | "expectedThrows"> {
+    Pick<SimulateOptions, "previous" | "group" | "f" | "expectedThrows">,
+    Pick<SimulateOptions, "stubs" | "handlerClient" | "sticksEffects"> {
   readonly nodes: number
   /** The Byzantine nodes, or their number. Default: as many as the group tolerates. */
   readonly byzantine?: SimulateOptions["byzantine"]
@@ -411,6 +413,7 @@ export const RUNS: typeof PROTOCOLS = {
     )
   },
   "changing-members": { ...PROTOCOLS["reliable-broadcast"]!, ...RECONFIGURATION },
+  "approval-members": { ...approvalWithFees, ...RECONFIGURATION, sticksEffects: true },
   "paxos-members": { ...PROTOCOLS["paxos"]!, ...RECONFIGURATION },
   "pbft-members": { ...pbftStore, ...RECONFIGURATION },
   "hetpaxos-members": { ...hetpaxos, ...RECONFIGURATION },

@@ -111,9 +111,9 @@ export const isolate = ({ world, nodes }: ScriptContext, node: NodeId, ms: numbe
   for (const other of nodes) if (other.node !== node) world.network.cut(node, other.node, ms)
 }
 
-/** Returns the application snapshot from a new checkpoint of the node. */
-export const getSnapshot = ({ running }: SimReplica): Uint8Array | undefined =>
-  running!.engine.checkpoint().entries.flatMap((e) => (e.kind === "installed" ? [e.body] : []))[0]
+/** Returns the node's current state. A checkpoint may instead start from an offered snapshot. */
+export const getSnapshot = ({ running }: SimReplica): Uint8Array =>
+  [...running!.engine.state.machines.values()][0]!.snapshot().bytes
 
 /** Returns the mean latency of the successful calls that began in [fromMs, toMs). */
 export const meanLatencyMs = (

@@ -9,7 +9,11 @@ import { type Layer, ManagedRuntime } from "effect"
 import { findFreeAddresses } from "../../bench/harness/host/freePorts.ts"
 import type { NodeId } from "../../src/base/NodeId.ts"
 import type { GroupConfig } from "../../src/group/Group.ts"
-import { createDataDir, findMemberKey } from "../../src/platform-node/dataDirectory.ts"
+import {
+  createDataDir,
+  findMemberKey,
+  writeDataDir
+} from "../../src/platform-node/dataDirectory.ts"
 import { generateKey } from "../../src/platform-node/keys/nodeKeys.ts"
 
 /** Writes `group.json` and a key or data directory for each address to `folder`. */
@@ -52,11 +56,16 @@ export class GroupFiles {
       keys(this.folder, this.addresses)
       this.config = JSON.parse(readFileSync(this.groupFile, "utf8"))
     } else {
+      // The node with the lower key dials. Sorted keys make that the node with the lower ID.
+      const pairs = this.ids.map(generateKey).sort((a, b) => (a.publicKey < b.publicKey ? -1 : 1))
       const nodes = this.ids.map((id) => {
-        const key = fields.durable ? this.createDataDir(id) : keys && this.makeKey(id)
-        return { id, address: this.address(id), ...(keys && key && { key }) }
+        const { privateKey, publicKey } = pairs[id - 1]!
+        if (fields.durable) writeDataDir(this.dataDir(id), privateKey)
+        const key = fields.durable ? publicKey : keys && this.makeKey(id)
+        return { id, address: this.address(id), ...(key && { key }) }
       })
-      this.config = { group: "demo", faults: "crash", durable: false, nodes }
+      const security = fields.durable && !keys && ({ security: "plaintext" } as const)
+      this.config = { group: "demo", faults: "crash", durable: false, nodes, ...security }
     }
     this.update(fields)
     return this

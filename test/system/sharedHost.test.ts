@@ -190,7 +190,7 @@ describe("a host with nodes of two groups", () => {
       const key = yield* Effect.flip(
         Layer.build(other.pipe(Layer.provide(makeHostLayer(place, 0))))
       )
-      assert.include(key.message, "this file's public key is")
+      assert.include(key.message, "key mismatch: this is the key of node 1")
     }).pipe(Effect.scoped)
   )
 })

@@ -64,6 +64,7 @@ describe("npm run sim", () => {
       "pbft-upgrade",
       "hetpaxos-upgrade",
       "changing-members",
+      "approval-members",
       "paxos-members",
       "pbft-members",
       "hetpaxos-members",

@@ -12,7 +12,7 @@ import type { Message, UnknownEnum } from "@bufbuild/protobuf";
  * Describes the file quorate/v1/membership.proto.
  */
 export const file_quorate_v1_membership: GenFile = /*@__PURE__*/
-  fileDesc("ChtxdW9yYXRlL3YxL21lbWJlcnNoaXAucHJvdG8SCnF1b3JhdGUudjEi9wEKCVN0YXRlbWVudBIoCgRraW5kGAEgASgOMhoucXVvcmF0ZS52MS5TdGF0ZW1lbnQuS2luZBINCgVlcG9jaBgCIAEoDRIOCgZkaWdlc3QYAyABKAwSDAoEbmV4dBgEIAEoDBINCgVyb3VuZBgFIAEoDRIlCgZzdGF0ZXMYBiADKAsyFS5xdW9yYXRlLnYxLlN0YXRlSW5mbxISCgpzaWduYXR1cmVzGAcgASgMIkkKBEtpbmQSFAoQS0lORF9VTlNQRUNJRklFRBAAEg8KC0VORE9SU0VNRU5UEAESDAoISEFORE9WRVIQAhIMCghSRUNPVkVSWRADIkwKCVN0YXRlSW5mbxIQCghwcm90b2NvbBgBIAEoBxINCgVpbmRleBgCIAEoARIOCgZkaWdlc3QYAyABKAwSDgoGbGVuZ3RoGAQgASgNIjQKBUNoYWluEisKDGNlcnRpZmljYXRlcxgBIAMoCzIVLnF1b3JhdGUudjEuU3RhdGVtZW50InYKEU1lbWJlcnNoaXBSZXF1ZXN0EisKBnN0YXR1cxgBIAEoCzIZLnF1b3JhdGUudjEuU3RhdHVzUmVxdWVzdEgAEikKBXJhbmdlGAIgASgLMhgucXVvcmF0ZS52MS5GZXRjaFJlcXVlc3RIAEIJCgdyZXF1ZXN0InMKD01lbWJlcnNoaXBSZXBseRIuCgZzdGF0dXMYASABKAsyHC5xdW9yYXRlLnYxLk1lbWJlcnNoaXBTdGF0dXNIABInCgVyYW5nZRgCIAEoCzIWLnF1b3JhdGUudjEuRmV0Y2hSZXBseUgAQgcKBXJlcGx5IkQKDVN0YXR1c1JlcXVlc3QSDQoFZXBvY2gYASABKA0SEwoLaXNfY2hhbmdpbmcYAiABKAgSDwoHYXBwbGllZBgDIAEoASKeAgoQTWVtYmVyc2hpcFN0YXR1cxIMCgRyb290GAEgASgMEisKDGNlcnRpZmljYXRlcxgCIAMoCzIVLnF1b3JhdGUudjEuU3RhdGVtZW50Eg4KBm9wZW5lZBgDIAEoDRIpCgpzdGF0ZW1lbnRzGAQgAygLMhUucXVvcmF0ZS52MS5TdGF0ZW1lbnQSKQoHY2hhbmdlcxgFIAMoCzIYLnF1b3JhdGUudjEuQ2hhbmdlU3RhdHVzEjAKDmluaXRpYWxfc3RhdGVzGAYgAygLMhgucXVvcmF0ZS52MS5Jbml0aWFsU3RhdGUSEQoJaGFzX3N0YXRlGAcgASgIEg4KBmRpZ2VzdBgIIAEoDBIUCgxpc19maW5pc2hpbmcYCSABKAgiLAoMQ2hhbmdlU3RhdHVzEgoKAmlkGAEgASgMEhAKCG9ic3RhY2xlGAIgASgJIkQKDEluaXRpYWxTdGF0ZRINCgVlcG9jaBgBIAEoDRIlCgZzdGF0ZXMYAiADKAsyFS5xdW9yYXRlLnYxLlN0YXRlSW5mb0IiWiBxdW9yYXRlL2dlbi9xdW9yYXRlL3YxO3F1b3JhdGV2MWIGcHJvdG8z", [file_quorate_v1_link]);
+  fileDesc("ChtxdW9yYXRlL3YxL21lbWJlcnNoaXAucHJvdG8SCnF1b3JhdGUudjEi9wEKCVN0YXRlbWVudBIoCgRraW5kGAEgASgOMhoucXVvcmF0ZS52MS5TdGF0ZW1lbnQuS2luZBINCgVlcG9jaBgCIAEoDRIOCgZkaWdlc3QYAyABKAwSDAoEbmV4dBgEIAEoDBINCgVyb3VuZBgFIAEoDRIlCgZzdGF0ZXMYBiADKAsyFS5xdW9yYXRlLnYxLlN0YXRlSW5mbxISCgpzaWduYXR1cmVzGAcgASgMIkkKBEtpbmQSFAoQS0lORF9VTlNQRUNJRklFRBAAEg8KC0VORE9SU0VNRU5UEAESDAoISEFORE9WRVIQAhIMCghSRUNPVkVSWRADIkwKCVN0YXRlSW5mbxIQCghwcm90b2NvbBgBIAEoBxINCgVpbmRleBgCIAEoARIOCgZkaWdlc3QYAyABKAwSDgoGbGVuZ3RoGAQgASgNIjQKBUNoYWluEisKDGNlcnRpZmljYXRlcxgBIAMoCzIVLnF1b3JhdGUudjEuU3RhdGVtZW50InYKEU1lbWJlcnNoaXBSZXF1ZXN0EisKBnN0YXR1cxgBIAEoCzIZLnF1b3JhdGUudjEuU3RhdHVzUmVxdWVzdEgAEikKBXJhbmdlGAIgASgLMhgucXVvcmF0ZS52MS5GZXRjaFJlcXVlc3RIAEIJCgdyZXF1ZXN0Ip0BCg9NZW1iZXJzaGlwUmVwbHkSLgoGc3RhdHVzGAEgASgLMhwucXVvcmF0ZS52MS5NZW1iZXJzaGlwU3RhdHVzSAASJwoFcmFuZ2UYAiABKAsyFi5xdW9yYXRlLnYxLkZldGNoUmVwbHlIABIoCgZyZXBvcnQYAyABKAsyFi5xdW9yYXRlLnYxLk5vZGVSZXBvcnRIAEIHCgVyZXBseSJECg1TdGF0dXNSZXF1ZXN0Eg0KBWVwb2NoGAEgASgNEhMKC2lzX2NoYW5naW5nGAIgASgIEg8KB2FwcGxpZWQYAyABKAEiiAIKEE1lbWJlcnNoaXBTdGF0dXMSDAoEcm9vdBgBIAEoDBIrCgxjZXJ0aWZpY2F0ZXMYAiADKAsyFS5xdW9yYXRlLnYxLlN0YXRlbWVudBIOCgZvcGVuZWQYAyABKA0SKQoKc3RhdGVtZW50cxgEIAMoCzIVLnF1b3JhdGUudjEuU3RhdGVtZW50EikKB2NoYW5nZXMYBSADKAsyGC5xdW9yYXRlLnYxLkNoYW5nZVN0YXR1cxIwCg5pbml0aWFsX3N0YXRlcxgGIAMoCzIYLnF1b3JhdGUudjEuSW5pdGlhbFN0YXRlEhEKCWhhc19zdGF0ZRgHIAEoCBIOCgZkaWdlc3QYCCABKAwiUwoKTm9kZVJlcG9ydBINCgVlcG9jaBgBIAEoDRIQCghpc19yZWFkeRgCIAEoCBINCgVub3RlcxgDIAMoCRIVCg1jb25maWd1cmF0aW9uGAQgASgMIiwKDENoYW5nZVN0YXR1cxIKCgJpZBgBIAEoDBIQCghvYnN0YWNsZRgCIAEoCSJECgxJbml0aWFsU3RhdGUSDQoFZXBvY2gYASABKA0SJQoGc3RhdGVzGAIgAygLMhUucXVvcmF0ZS52MS5TdGF0ZUluZm9CIlogcXVvcmF0ZS9nZW4vcXVvcmF0ZS92MTtxdW9yYXRldjFiBnByb3RvMw", [file_quorate_v1_link]);
 
 /**
  * What members say about the end of an epoch. A handover with enough signatures is a certificate.
@@ -206,7 +206,7 @@ export const MembershipRequestSchema: GenMessage<MembershipRequest> = /*@__PURE_
   messageDesc(file_quorate_v1_membership, 3);
 
 /**
- * The reply to a `MembershipRequest` of the same kind.
+ * The reply to a `MembershipRequest`.
  *
  * @generated from message quorate.v1.MembershipReply
  */
@@ -226,6 +226,12 @@ export type MembershipReply = Message<"quorate.v1.MembershipReply"> & {
      */
     value: FetchReply;
     case: "range";
+  } | {
+    /**
+     * @generated from field: quorate.v1.NodeReport report = 3;
+     */
+    value: NodeReport;
+    case: "report";
   } | { case: undefined; value?: undefined };
 };
 
@@ -328,14 +334,6 @@ export type MembershipStatus = Message<"quorate.v1.MembershipStatus"> & {
    * @generated from field: bytes digest = 8;
    */
   digest: Uint8Array;
-
-  /**
-   * Whether the node has yet to open that epoch or to end its predecessor. Until then, it could not
-   * open another.
-   *
-   * @generated from field: bool is_finishing = 9;
-   */
-  isFinishing: boolean;
 };
 
 /**
@@ -344,6 +342,48 @@ export type MembershipStatus = Message<"quorate.v1.MembershipStatus"> & {
  */
 export const MembershipStatusSchema: GenMessage<MembershipStatus> = /*@__PURE__*/
   messageDesc(file_quorate_v1_membership, 6);
+
+/**
+ * What a node tells a client, which asks with a `StatusRequest` too.
+ *
+ * @generated from message quorate.v1.NodeReport
+ */
+export type NodeReport = Message<"quorate.v1.NodeReport"> & {
+  /**
+   * The newest epoch that the node knows, or 0 if it knows none.
+   *
+   * @generated from field: uint32 epoch = 1;
+   */
+  epoch: number;
+
+  /**
+   * Whether the node serves calls in that epoch.
+   *
+   * @generated from field: bool is_ready = 2;
+   */
+  isReady: boolean;
+
+  /**
+   * A sentence for each old epoch, and for a change that is endorsed but undecided.
+   *
+   * @generated from field: repeated string notes = 3;
+   */
+  notes: string[];
+
+  /**
+   * A digest of the members, clients and operators with which the node runs that epoch.
+   *
+   * @generated from field: bytes configuration = 4;
+   */
+  configuration: Uint8Array;
+};
+
+/**
+ * Describes the message quorate.v1.NodeReport.
+ * Use `create(NodeReportSchema)` to create a new message.
+ */
+export const NodeReportSchema: GenMessage<NodeReport> = /*@__PURE__*/
+  messageDesc(file_quorate_v1_membership, 7);
 
 /**
  * @generated from message quorate.v1.ChangeStatus
@@ -369,7 +409,7 @@ export type ChangeStatus = Message<"quorate.v1.ChangeStatus"> & {
  * Use `create(ChangeStatusSchema)` to create a new message.
  */
 export const ChangeStatusSchema: GenMessage<ChangeStatus> = /*@__PURE__*/
-  messageDesc(file_quorate_v1_membership, 7);
+  messageDesc(file_quorate_v1_membership, 8);
 
 /**
  * @generated from message quorate.v1.InitialState
@@ -391,5 +431,5 @@ export type InitialState = Message<"quorate.v1.InitialState"> & {
  * Use `create(InitialStateSchema)` to create a new message.
  */
 export const InitialStateSchema: GenMessage<InitialState> = /*@__PURE__*/
-  messageDesc(file_quorate_v1_membership, 8);
+  messageDesc(file_quorate_v1_membership, 9);
 

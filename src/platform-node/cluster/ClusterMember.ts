@@ -25,6 +25,7 @@ import {
   StorageError
 } from "../../group/errors.ts"
 import type { GroupConfig } from "../../group/Group.ts"
+import { listNotes } from "../../runtime/host/epochNotes.ts"
 import { Member } from "../../runtime/host/Member.ts"
 import type { Reconfigurator } from "../../runtime/host/Reconfigurator.ts"
 import { type HostServices, Transport } from "../../runtime/transport/Transport.ts"
@@ -141,6 +142,11 @@ export class ClusterMember {
   get epoch() {
     const { group } = this.identity
     return this.reconfigurator?.epoch() ?? { group, role: "candidate", connected: [], seen: [] }
+  }
+
+  /** Whether the node has endorsed a change for which nobody asks it any longer. */
+  get hasAbandonedChange(): boolean {
+    return this.asked.size === 0 && this.reconfigurator?.epoch()?.endorsed !== undefined
   }
 
   /** Aborts when the member stops or its start is canceled. */
@@ -315,6 +321,7 @@ export class ClusterMember {
       }),
       isReady: this.isReady && !this.isStarting,
       fixedReason: node?.fixedReason ?? "",
+      notes: listNotes(epoch),
       error
     })
   }

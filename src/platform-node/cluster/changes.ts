@@ -32,7 +32,10 @@ export class ChangeRefusedError extends Error {}
 export class JoinPreemptedError extends Error {}
 
 /** Returns the configuration of the next epoch, with these members and the highest possible `f`. */
-const makeNextGroup = (group: GroupConfig, nodes: ReadonlyArray<MemberConfig>): GroupConfig => ({
+export const makeNextGroup = (
+  group: GroupConfig,
+  nodes: ReadonlyArray<MemberConfig>
+): GroupConfig => ({
   ...group,
   nodes,
   f: getFaultsMax(group.faults, nodes.length),

@@ -128,7 +128,10 @@ export const readLiveGroups = (data: Disk, id: NodeId): ReadonlyArray<GroupConfi
   if (!data.list().includes(`${id}`)) return undefined
   const file = readMetadataFile<EpochsFile>(data.openDirectory!(`${id}`), MANIFEST_FILE)
   // The node reports a corrupt file when it starts.
-  return "value" in file && file.value?.opened ? file.value.live : undefined
+  const stored = "value" in file ? file.value : undefined
+  return stored?.opened
+    ? [...stored.disconnected.map(({ group }) => group), ...stored.live]
+    : undefined
 }
 
 /**

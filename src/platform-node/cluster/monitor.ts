@@ -9,6 +9,7 @@ import type { NodeStatus } from "../../../gen/quorate/v1/cluster_pb.ts"
 import { ReplicaError } from "../../group/errors.ts"
 import type { GroupConfig } from "../../group/Group.ts"
 import type { EpochInfo } from "../../runtime/host/Reconfigurator.ts"
+import { makeNextGroup, requestChange } from "./changes.ts"
 import type { MemberIdentity } from "./identity.ts"
 import { getQuorumSize, isStatusOf, listAddresses, type Peers } from "./peers.ts"
 import { describeRival, findRival, RivalError } from "./rivals.ts"
@@ -23,13 +24,26 @@ interface MonitoredMember {
   /** The newest epoch that the node knows, or else the epoch that it is joining. */
   readonly epoch: Pick<EpochInfo, "group" | "connected" | "seen">
   readonly isStarting: boolean
+  readonly hasAbandonedChange: boolean
   readonly ask: (next: GroupConfig) => unknown
 }
 
 /** @throws as {@link checkPeers} does, or the signal's reason */
 export const monitor = async (member: MonitoredMember, signal: AbortSignal): Promise<never> => {
-  for (; ; await sleep(MONITOR_MS, undefined, { signal, ref: false })) await checkPeers(member)
+  for (; ; await sleep(MONITOR_MS, undefined, { signal, ref: false })) {
+    await checkPeers(member)
+    if (member.hasAbandonedChange) await keepMembers(member)
+  }
 }
+
+/** An abandoned change can still be decided, until the cluster has decided on another. */
+const keepMembers = ({ peers, identity, epoch: { group } }: MonitoredMember) =>
+  requestChange(
+    peers,
+    identity.cluster,
+    listAddresses(group.nodes),
+    makeNextGroup(group, group.nodes)
+  )
 
 /**
  * @returns whether the cluster runs a later epoch than the member

@@ -196,9 +196,11 @@ export const readmitMembers = (endpoints: Endpoints, patience: Patience): Promis
     const fixed = findFixedReason(view)
     if (fixed !== undefined) throw new ChangeRefusedError(fixed)
     await peers.send(view.cluster, missing, { case: "readmit", value: true })
-    const explain = (address: string) =>
-      problems.get(address) ??
-      (statuses.find((it) => it.address === address)?.waitingFor || "it is joining")
+    const explain = (address: string) => {
+      const status = statuses.find((it) => it.address === address)
+      const notes = status?.notes.join("; ")
+      return problems.get(address) ?? (status?.waitingFor || notes || "it is joining")
+    }
     return missing.map((address) => `${address} is not a member (${explain(address)})`).join("; ")
   })
 }

@@ -37,8 +37,8 @@ export interface GroupClientOptions {
   readonly transport: Transport["Service"]
   readonly limits?: Limits
   readonly observers?: Observers
-  /** Whether the client moves to the later epochs that nodes report. Defaults to true. */
-  readonly followsEpochs?: boolean
+  /** Decodes a later epoch that a node reports. The client ignores one that this rejects. */
+  readonly parsePlan?: (config: Uint8Array) => GroupPlan | undefined
   /**
    * The client's key. A client that runs inside a node and reuses that node's links must use the
    * key with which those links were authenticated. Defaults to a new key.
@@ -72,7 +72,7 @@ export class GroupClient implements CallPort {
       transport,
       limits = LIMITS,
       observers = NO_OBSERVERS,
-      followsEpochs = true
+      parsePlan = (config) => decodePlan(config, group.name, this.view)
     } = options
     const explicitKey = options.publicKey
     const signer = explicitKey === undefined ? (options.signer ?? transport.makeKey?.()) : undefined
@@ -105,7 +105,7 @@ export class GroupClient implements CallPort {
     this.epochs = new ClientEpochs(toEpochPlan(group), {
       clock,
       verify: transport.verify,
-      parsePlan: (text) => (followsEpochs ? decodePlan(text, group.name, this.view) : undefined),
+      parsePlan,
       // Every plan comes from `toEpochPlan` or `parsePlan`, so it is a GroupPlan.
       open: (plan) => this.open(plan as GroupPlan)
     })
@@ -131,6 +131,11 @@ export class GroupClient implements CallPort {
     const live = this.epochs.live.get(group.epoch)
     if (live !== undefined && bytesEqual(live.plan.digest, group.digest)) live.calls.redial(group)
     this.announce(toEpochPlan(this.view(group)))
+  }
+
+  /** Starts future calls in an epoch that is known to be decided, unless it knows a later one. */
+  moveTo(plan: GroupPlan): void {
+    this.epochs.moveTo(plan)
   }
 
   nodes(): ReadonlyArray<PeerStatus> {

@@ -10,6 +10,16 @@ import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
 import { readStreams } from "../../../src/runtime/client/streamCalls.ts"
 import { encodeStatus } from "../../../src/wire/status.ts"
 
+const WATCH = {
+  name: "a.A/Watch",
+  method: 7,
+  call: "rpc",
+  targets: [1],
+  timeoutMs: 5_000,
+  body: () => new Uint8Array(),
+  decode: () => 1
+} as const
+
 /** Reads a stream from a fake node that responds with `answer`, and counts the items. */
 const read = (answer: (request: Uint8Array) => { items?: Array<Uint8Array>; ended: boolean }) => {
   const port: Pick<CallPort, "start"> = {
@@ -19,16 +29,7 @@ const read = (answer: (request: Uint8Array) => { items?: Array<Uint8Array>; ende
       return () => {}
     }
   }
-  const items = readStreams(port, {
-    name: "a.A/Watch",
-    method: 7,
-    call: "rpc",
-    targets: [1],
-    timeoutMs: 5_000,
-    body: () => new Uint8Array(),
-    decode: () => 1
-  })
-  return Effect.runPromise(Stream.runCount(items))
+  return Effect.runPromise(Stream.runCount(readStreams(port, WATCH)))
 }
 
 it("readStreams includes the opening request only until the node has responded", async () => {
@@ -63,15 +64,7 @@ const getError = (failures: ReadonlyArray<Failure>, reads = 0) => {
   }
   const items = readStreams(
     { start, system: makeQuorumSystem([1, 2, 3, 4], "byzantine") },
-    {
-      name: "a.A/Watch",
-      method: 7,
-      call: "quorum",
-      targets: failures.map((_, i) => i + 1),
-      timeoutMs: 5_000,
-      body: () => new Uint8Array(),
-      decode: () => 1
-    }
+    { ...WATCH, call: "quorum", targets: failures.map((_, i) => i + 1) }
   )
   return Effect.runPromise(Effect.flip(Stream.runDrain(items)))
 }
@@ -91,6 +84,18 @@ it("readStreams reports an error's text only if a correct node must have sent it
 it("readStreams reports that a stream may have taken effect once its handler has run", async () => {
   expect((await getError([{ code: "unavailable" }], 0)).tookEffect).toBe("no")
   expect((await getError([{ code: "unavailable" }], 1)).tookEffect).toBe("maybe")
+})
+
+it("readStreams continues across many membership changes in quick succession", async () => {
+  let changes = 10
+  const start: CallPort["start"] = ({ decode, done }) => {
+    const last = create(ReadStreamResponseSchema, { items: [new Uint8Array()], ended: true })
+    if (changes-- > 0)
+      done({ ok: false, code: "epoch_ended", needed: 1, received: 0, outcomes: [] })
+    else done({ ok: true, value: decode(toBinary(ReadStreamResponseSchema, last)) as never })
+    return () => {}
+  }
+  expect(await Effect.runPromise(Stream.runCount(readStreams({ start }, WATCH)))).toBe(1)
 })
 
 it("readStreams reports the client's own explanation if it applies to every node", async () => {

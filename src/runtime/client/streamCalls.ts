@@ -43,6 +43,10 @@ import { randomBytes } from "../transport/clocks.ts"
 /** The maximum number of items that a correct node sends in one response. */
 const ITEMS_MAX = 1 + STREAM_BYTES_MAX / ITEM_OVERHEAD_BYTES
 
+const FORGOTTEN = new Set<FailedCall["code"]>(["outcome_unknown", "epoch_ended", "epoch_gone"])
+/** Each of several membership changes in quick succession can fail a read. */
+const RETRIES_MAX = 16
+
 /**
  * A streaming call. Its `timeoutMs` limits how long a node may be unreachable, not how long the
  * stream may last. Its `onReply` receives each item.
@@ -70,11 +74,12 @@ export const readStreams = <R>(
 ): Stream.Stream<Vote<R>, CallError> =>
   Stream.callback<ReadonlyArray<Vote<R>>, CallError>(
     Effect.fnUntraced(function* (queue) {
+      const { system } = port
       const emit: ItemSink<R> = (items) => Queue.offer(queue, items)
       const readers = spec.targets.map((node) => new StreamReader(port, spec, node).read(emit))
       const failures = yield* Effect.all(readers.map(captureError), { concurrency: "unbounded" })
       if (failures.some((failure) => failure !== undefined))
-        return yield* toCallError(spec.name, mergeFailures(port, spec.targets, failures))
+        return yield* toCallError(spec.name, mergeFailures(system, spec.targets, failures))
       yield* Queue.end(queue)
     }),
     { bufferSize: 1 }
@@ -88,7 +93,7 @@ class StreamReader<R> {
   private readonly targets: ReadonlyArray<NodeId>
   private readonly streamId = randomBytes(STREAM_ID_BYTES)
   private received = 0
-  /** Whether the node has responded, which proves that it has created the stream. */
+  /** Whether the node has created the stream, or may have. */
   private isStarted = false
   /** Whether the headers have arrived. A node repeats them until an item is acknowledged. */
   private hasHeaders = false
@@ -117,36 +122,54 @@ class StreamReader<R> {
 
   private readAll(emit: ItemSink<R>): Effect.Effect<void, FailedCall> {
     const { onReply, onNodeFailure, onOpened, onEnded } = this.spec
-    const spec: Omit<CallSpec<StreamBatch<R>, StreamBatch<R>>, "done"> = {
-      ...this.makeSpec(Action.READ),
-      onNodeFailure,
-      onReply:
-        onReply &&
-        ((from, { items, ended }, status) => {
-          if (!this.hasHeaders && status !== undefined && readStatus(status).headers.length > 0) {
-            this.hasHeaders = true
-            onOpened?.(from, status)
-          }
-          for (const { message } of items) onReply(from, message, status)
-          if (ended && status !== undefined) onEnded?.(from, status)
-        })
-    }
-    const readCall = Effect.callback<StreamBatch<R>, FailedCall>((resume) => {
-      const done = (result: CallResult<StreamBatch<R>>): void =>
-        resume(result.ok ? Effect.succeed(result.value) : Effect.fail(this.toFailure(result)))
-      return Effect.sync(this.port.start({ ...spec, done }))
-    })
-    // `outcome_unknown` means that the node has evicted the session in which it deduplicates this
-    // client's calls. The stream is stored separately and may still exist, so try one more read.
-    // The first read is not retried, because it could run the handler a second time.
-    const canRetry = ({ code }: FailedCall): boolean => this.isStarted && code === "outcome_unknown"
-    const next = Effect.catchIf(readCall, canRetry, () => readCall)
+    const observe: PollSpec<R>["onReply"] =
+      onReply &&
+      ((from, { items, ended }, status) => {
+        if (!this.hasHeaders && status !== undefined && readStatus(status).headers.length > 0) {
+          this.hasHeaders = true
+          onOpened?.(from, status)
+        }
+        for (const { message } of items) onReply(from, message, status)
+        if (ended && status !== undefined) onEnded?.(from, status)
+      })
+    const next = this.poll({ onNodeFailure, onReply: observe }, RETRIES_MAX)
     return Effect.flatMap(next, ({ items, ended }) => {
       this.isStarted = true
       this.received += items.length
       const emitted = items.length === 0 ? Effect.void : emit(items)
       return ended ? Effect.asVoid(emitted) : Effect.andThen(emitted, this.readAll(emit))
     })
+  }
+
+  /**
+   * Reads once. If the node has forgotten the call, because it has evicted its session or ended its
+   * epoch, it may still have the stream, so the read is repeated.
+   */
+  private poll(
+    observers: Pick<PollSpec<R>, "onReply" | "onNodeFailure">,
+    retries: number
+  ): Effect.Effect<StreamBatch<R>, FailedCall> {
+    const readCall = Effect.callback<StreamBatch<R>, FailedCall>((resume) => {
+      const done = (result: CallResult<StreamBatch<R>>): void =>
+        resume(result.ok ? Effect.succeed(result.value) : Effect.fail(this.toFailure(result)))
+      return Effect.sync(this.start({ ...this.makeSpec(Action.READ), ...observers, done }))
+    })
+    return Effect.catch(readCall, (failure) => {
+      if (retries === 0 || !FORGOTTEN.has(failure.code)) return Effect.fail(failure)
+      // Only `epoch_ended` shows that the handler has not run, and it must not run twice.
+      this.isStarted ||= failure.code !== "epoch_ended"
+      return this.poll(observers, retries - 1)
+    })
+  }
+
+  /** A port accepts only members as targets, and a membership change may have removed the node. */
+  private start(spec: PollSpec<R>): () => void {
+    const { port, node } = this
+    if (port.system?.rank(node) !== -1) return port.start(spec)
+    const detail = `a membership change has removed node ${node}`
+    const outcomes = [{ node, outcome: "failed", code: "unavailable", detail, ran: "no" }] as const
+    spec.done({ ok: false, code: "unavailable", detail, needed: 1, received: 0, outcomes })
+    return () => {}
   }
 
   /** Once the node has responded, the handler has run, even if the failed read had no effect. */
@@ -156,7 +179,7 @@ class StreamReader<R> {
   }
 
   private sendControl(action: Action): void {
-    this.port.start({ ...this.makeSpec(action), done: () => {} })
+    this.start({ ...this.makeSpec(action), done: () => {} })
   }
 
   private makeSpec(action: Action) {
@@ -201,6 +224,7 @@ interface StreamBatch<R> {
   readonly items: ReadonlyArray<Vote<R>>
   readonly ended: boolean
 }
+type PollSpec<R> = CallSpec<StreamBatch<R>, StreamBatch<R>>
 const FIRST = first<StreamBatch<any>>()
 
 const captureError = <E>(effect: Effect.Effect<void, E>): Effect.Effect<E | undefined> =>
@@ -212,7 +236,7 @@ const captureError = <E>(effect: Effect.Effect<void, E>): Effect.Effect<E | unde
  * @param failures each target's failure, or `undefined` if its stream ended normally
  */
 const mergeFailures = (
-  { system }: Port,
+  system: Port["system"],
   targets: ReadonlyArray<NodeId>,
   failures: ReadonlyArray<FailedCall | undefined>
 ): Omit<FailedCall, "ok"> => {

@@ -3,6 +3,7 @@ import type * as Context from "effect/Context"
 import type * as Effect from "effect/Effect"
 import type { GroupConfigError, ReplicaError } from "../../group/errors.ts"
 import type { GroupConfig } from "../../group/Group.ts"
+import type { OldEpochInfo } from "../../server/membership/oldEpoch.ts"
 
 /**
  * Changes the membership of a running group. A node passes it to its `onStart` callback.
@@ -17,7 +18,7 @@ import type { GroupConfig } from "../../group/Group.ts"
  * import type { GroupConfig } from "quorate"
  * import type { Reconfigurator } from "quorate/runtime"
  *
- * // Run this on every member. A change that times out before it is decided changes nothing.
+ * // Run this on every member. After a timeout, the group may still decide on the change.
  * export const move = (node: Reconfigurator, next: GroupConfig) =>
  *   node.change(next).pipe(Effect.timeout("5 minutes"))
  * ```
@@ -26,7 +27,8 @@ export interface Reconfigurator {
   /**
    * Asks for the next configuration, whose `epoch` must be one higher than the current one. The
    * node endorses it once it has reached every added or moved node at its listed address, and each
-   * added node holds a recent state. To cancel the change, interrupt the Effect.
+   * added node holds a recent state. Interrupting the Effect stops the asking, but an endorsement
+   * stays valid. To abandon a change, ask for the current members with the same higher `epoch`.
    *
    * With a state machine, the change needs the endorsements of f + 1 members of a Byzantine group,
    * or of one member of a crash-tolerant group. Without a state machine, it needs a quorum.
@@ -62,7 +64,7 @@ export interface EpochInfo {
    * The node's role in this epoch:
    * - `"candidate"`: it is joining or catching up, and does not vote in the epoch yet.
    * - `"member"`: it runs the epoch.
-   * - `"retired"`: it has been removed, but the group may still need it.
+   * - `"retired"`: it has been removed, but the group may still need it, or it has pending Effects.
    * - `"released"`: it has been removed, and can be stopped.
    */
   readonly role: "candidate" | "member" | "retired" | "released"
@@ -77,4 +79,8 @@ export interface EpochInfo {
   readonly idMax: number
   /** The numbers of the epochs in this node's chain of certificates, oldest first. */
   readonly history: ReadonlyArray<number>
+  /** The earlier epochs whose logs this node still keeps, oldest first. */
+  readonly oldEpochs: ReadonlyArray<OldEpochInfo>
+  /** The latest successor that this node has endorsed, if any. The group may still decide on it. */
+  readonly endorsed: GroupConfig | undefined
 }

@@ -2,8 +2,8 @@
  * Runs a node of a group as an Effect layer.
  *
  * Startup validates the protocols and the member, replays the write-ahead logs (WALs), and only
- * then starts listening. A node has one WAL for each live epoch, so there are two during a
- * membership change. Shutdown rejects new work, lets the calls of standard clients finish,
+ * then starts listening. A node has one WAL for each epoch that it has yet to finish.
+ * Shutdown rejects new work, lets the calls of standard clients finish,
  * interrupts handlers, waits for pending writes and then disconnects from peers and clients.
  */
 import type {
@@ -25,9 +25,10 @@ import type { Vote } from "../../quorum/Vote.ts"
 import { currentObservers, getPreciseMs } from "../telemetry/attachObservers.ts"
 import { type LogPrinter, makeLogPrinter } from "../telemetry/operatorLog.ts"
 import { Transport } from "../transport/Transport.ts"
-import { type EpochRuntime, type ReplicaDeps, toReplicaError } from "./epochRuntime.ts"
+import { type EpochRuntime, toReplicaError } from "./epochRuntime.ts"
 import { EpochStore } from "./epochStore.ts"
 import { GroupNode } from "./groupNode.ts"
+import type { ReplicaDeps } from "./handlerServices.ts"
 import { Member } from "./Member.ts"
 import { attachMounts } from "./mount.ts"
 import { makeSharedHost, SharedHost } from "./SharedHost.ts"
@@ -128,7 +129,6 @@ const start = Effect.fnUntraced(function* (protocols: ReadonlyArray<Protocol<any
     ...setup,
     context,
     observers: yield* currentObservers,
-    limits: { ...LIMITS, ...member.limits },
     sharedHost: yield* attachMounts(sharedHost, setup, group),
     print
   }
@@ -287,10 +287,10 @@ const stop = Effect.fnUntraced(function* (deps: ReplicaDeps, epochs: GroupNode) 
   // Unlike Quorate clients, standard clients cannot safely retry a call, so let their calls finish.
   const gateways = [...epochs.runtimes.values()].map((run) => run.gateway)
   for (const gateway of gateways) gateway.startDraining()
-  yield* waitWhile(() => gateways.some((it) => it.hasAnonymousCalls), deps.limits.shutdownMs)
+  yield* waitWhile(() => gateways.some((it) => it.hasAnonymousCalls), epochs.limits.shutdownMs)
   epochs.stopAccepting()
   const runtimes = [...epochs.runtimes.values()]
-  yield* Effect.all(runtimes.map((run) => run.stopHandlers))
+  yield* Effect.all([...runtimes.map((run) => run.stopHandlers), epochs.services.streams.stop])
   yield* waitWhile(() => runtimes.some((run) => run.hasPendingWrites), LIMITS.shutdownMs / 2)
   // Messages are held until their WAL records are durable. Yield to the event loop once more, so
   // that the node can send the messages that were waiting for the last write.

@@ -4,15 +4,14 @@
  *   members, one dials and the other accepts; see `shouldDial`.
  * - The WAL.
  * - The gateway, which serves calls that arrive as ordinary unary RPCs.
- * - The clients with which the node calls its own group.
+ * - The client with which the gateway calls the group.
  * - The fibers that run the handlers' Effects.
  *
  * Each epoch has its own set of these components, and its own channel to each peer and client. A
  * vote from one membership therefore never counts toward a quorum of another. The lifecycle is
- * `open` (replay the WAL), `listen`, `stopAccepting` and `end`.
+ * `open` (replay the WAL), `listen`, `disconnect` and `end`.
  */
 
-import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import { toHex } from "../../base/bytes.ts"
 import { getErrorMessage } from "../../base/errorMessage.ts"
@@ -24,7 +23,7 @@ import { withAddresses } from "../../base/withAddresses.ts"
 import { DELAY_MS_MAX } from "../../client/effect/duration.ts"
 import { ReplicaError } from "../../group/errors.ts"
 import type { Group } from "../../group/Group.ts"
-import { applyGroupLimits } from "../../group/groupLimits.ts"
+import { toEpochPlan } from "../../group/groupPlan.ts"
 import {
   checkAdmitted,
   checkIdentity,
@@ -37,7 +36,7 @@ import type { PersistentChannel } from "../../link/linkPool.ts"
 import { HandlerFibers } from "../../protocol/handlerFibers.ts"
 import { shouldDial } from "../../server/dialOrder.ts"
 import { STOPPING } from "../../server/endpoint.ts"
-import { ANONYMOUS_CLIENTS, LOCAL_CLIENT } from "../../server/engine/calls/sessions.ts"
+import { ANONYMOUS_CLIENTS } from "../../server/engine/calls/sessions.ts"
 import {
   withDeterminismCheck,
   withMutationCheck
@@ -52,32 +51,27 @@ import { checkCheckpointSize, HealthMonitor } from "../../telemetry/replicaMonit
 import { type Hello, STORE_ID_BYTES } from "../../wire/channelHello.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import { deriveAnonymousKey } from "../../wire/signedBytes.ts"
-import { getPreciseMs, type Observers, observeNode } from "../telemetry/attachObservers.ts"
+import { getPreciseMs, observeNode } from "../telemetry/attachObservers.ts"
 import { IncidentReporter } from "../telemetry/incidents.ts"
-import { type LogPrinter, recordLine } from "../telemetry/operatorLog.ts"
+import { recordLine } from "../telemetry/operatorLog.ts"
 import { makeClock, randomBytes } from "../transport/clocks.ts"
 import { Gateway } from "./gateway.ts"
+import type { HandlerServices, ReplicaDeps } from "./handlerServices.ts"
 import type { MemberStatus } from "./Member.ts"
 import { PeerDialer } from "./peerDialer.ts"
 import { PeerFetcher } from "./peerFetcher.ts"
 import { toPenaltyOptions } from "./penaltyOptions.ts"
 import { ReplicaClient } from "./replicaClient.ts"
-import type { SharedHost } from "./SharedHost.ts"
-import { type ReplicaSetup, resolveThresholdKeyring } from "./validateMember.ts"
-
-/** The dependencies that all epochs of a node share. */
-export interface ReplicaDeps extends ReplicaSetup {
-  readonly observers: Observers
-  readonly limits: Limits
-  readonly context: Context.Context<never>
-  readonly sharedHost: SharedHost["Service"]
-  readonly print: LogPrinter
-}
+import { resolveThresholdKeyring } from "./validateMember.ts"
 
 export interface EpochRuntimeOptions {
   readonly deps: ReplicaDeps
   readonly group: Group["Service"]
+  readonly limits: Limits
   readonly requesters: Requesters
+  /** Set if all members must have the same requesters. See `Hello.requesters`. */
+  readonly requestersDigest: Uint8Array | undefined
+  readonly services: HandlerServices
   /** The epoch's storage, or `undefined` if the node has no disk. */
   readonly disk: Disk | undefined
   /** Whether to create an empty WAL if none exists. */
@@ -92,15 +86,11 @@ export class EpochRuntime {
   readonly group: Group["Service"]
   readonly log: Wal | undefined
   readonly disk: Disk | undefined
-  /** The context of the handlers' Effects, which includes clients of the node's own services. */
-  readonly context: Context.Context<never>
   readonly gateway: Gateway
   readonly fetches: PeerFetcher
   readonly dialer: PeerDialer
   readonly incidents: IncidentReporter
   private readonly options: EpochRuntimeOptions
-  /** Makes the calls that handlers start. */
-  private readonly client: ReplicaClient
   /** Makes calls on behalf of standard gRPC and Connect clients. */
   private readonly anonymousClient: ReplicaClient
   private readonly fibers: HandlerFibers
@@ -110,7 +100,8 @@ export class EpochRuntime {
   private readonly dialed = new Map<NodeId, PersistentChannel>()
   /** The periodic tasks besides the node's own. */
   private readonly tasks: Array<() => void> = []
-  private readonly cleanups: Array<() => void> = []
+  /** What `disconnect` and `end` must undo. */
+  private readonly cleanups = { disconnect: [] as Array<() => void>, end: [] as Array<() => void> }
   private wakeTimer: ReturnType<typeof setTimeout> | undefined
   private ignored = 0
 
@@ -119,9 +110,7 @@ export class EpochRuntime {
    *
    * @throws ReplicaError if the WAL is unusable or a protocol definition is invalid
    */
-  static *open(baseOptions: EpochRuntimeOptions): Generator<number, EpochRuntime> {
-    const limits = applyGroupLimits(baseOptions.group, baseOptions.deps.limits)
-    const options = { ...baseOptions, deps: { ...baseOptions.deps, limits } }
+  static *open(options: EpochRuntimeOptions): Generator<number, EpochRuntime> {
     const fsyncTimer = new FsyncTimer(getPreciseMs)
     const runtime = new EpochRuntime(options, openWal(options, fsyncTimer))
     const invalid = yield* runtime.node.endpoint.bootSteps()
@@ -139,8 +128,8 @@ export class EpochRuntime {
       group: withAnonymousPolicy(baseOptions.group, baseOptions.deps)
     }
     this.options = options
-    const { deps, group } = options
-    const { protocols, member, transport, observers, limits } = deps
+    const { deps, group, limits, services } = options
+    const { protocols, member, transport, observers } = deps
     this.group = baseOptions.group
     this.disk = options.disk
     this.log = log
@@ -161,26 +150,22 @@ export class EpochRuntime {
     this.fetches = new PeerFetcher(limits, () => this.node)
     this.node = this.makeNode(this.observed)
     const { signer } = member
-    const { endpoint } = this.node
-    const clientOptions = { ...common, endpoint, transport, observers, signer }
-    this.client = new ReplicaClient({ ...clientOptions, name: LOCAL_CLIENT })
-    // Anonymous calls use a key derived from the node's key. Under the node's own key, peers would
-    // give them a member's privileges, which in a crash-tolerant group include operator access.
-    const publicKey = signer && deriveAnonymousKey(signer.publicKey)
+    const plan = toEpochPlan(group)
     this.anonymousClient = new ReplicaClient({
-      ...clientOptions,
-      signer: undefined,
-      publicKey,
-      name: ANONYMOUS_CLIENTS
+      ...common,
+      transport,
+      observers,
+      name: ANONYMOUS_CLIENTS,
+      // Anonymous calls use a key derived from the node's key. Under the node's own key, peers
+      // would give them a member's privileges, which can include operator access.
+      publicKey: signer && deriveAnonymousKey(signer.publicKey),
+      // The gateway counts replies by this epoch's quorums, so its calls cannot move to the next.
+      getPlan: () => plan,
+      parsePlan: () => undefined,
+      getEndpoint: () => this.node.endpoint
     })
-    this.context = makeHandlerContext(protocols, this.client, deps.context)
-    this.fibers = new HandlerFibers(this.context, {
-      annotations,
-      onLateDefect: (thrown) => {
-        const detail = `a handler threw after its call had ended: ${thrown.message}`
-        deps.sharedHost.host.reporter.report("handler_threw", detail, { ...annotations, thrown })
-      }
-    })
+    const { context, onLateDefect } = services
+    this.fibers = new HandlerFibers(context, { annotations, onLateDefect })
     this.gateway = new Gateway({
       ...common,
       client: this.anonymousClient,
@@ -196,8 +181,8 @@ export class EpochRuntime {
 
   /** Registers the node's metrics and starts monitoring its health. */
   private observe(fsyncTimer: FsyncTimer): void {
-    const { deps, group } = this.options
-    const { member, limits } = deps
+    const { deps, group, limits } = this.options
+    const { member } = deps
     const { host } = deps.sharedHost
     const annotations = { group: group.name, node: member.id }
     const getName = (id: NodeId): string => withAddresses(`node ${id}`, group.addresses)
@@ -243,18 +228,18 @@ export class EpochRuntime {
       disk: fsyncTimer,
       stateBytesMax
     })
-    this.cleanups.push(unobserve)
+    this.cleanups.end.push(unobserve)
   }
 
   /** Rereads the WAL in the background until the epoch ends, to detect corruption early. */
   private scrub(): void {
     const { log, disk } = this
     if (log === undefined || disk === undefined) return
-    const { limits } = this.options.deps
+    const { limits } = this.options
     const warn = (line: string) => this.warn("wal_corrupt", line)
     const scrubber = new WalScrubber({ log, disk, pauseMs: limits.scrubPauseMs, warn })
     this.tasks.push(() => scrubber.tick(getPreciseMs()))
-    this.cleanups.push(() => scrubber.stop())
+    this.cleanups.end.push(() => scrubber.stop())
   }
 
   /** Logs a warning about the WAL. It bypasses the host's rate limit, so it is never suppressed. */
@@ -282,7 +267,7 @@ export class EpochRuntime {
     const location = `node ${member.id}, address ${sharedHost.address}`
     return Effect.mapBoth(opened, {
       onSuccess: (unregister) => {
-        this.cleanups.push(unregister)
+        this.cleanups.disconnect.push(unregister)
         this.node.endpoint.start(isNew)
         this.connect()
       },
@@ -296,7 +281,7 @@ export class EpochRuntime {
     const { endpoint } = this.node
     const getPort = (hello: Hello) =>
       hello.transfer ? this.fetches.uploadPort : endpoint.makePort()
-    this.cleanups.push(links.offer(group, getPort, (key) => checkAdmitted(group, key)))
+    this.cleanups.disconnect.push(links.offer(group, getPort, (key) => checkAdmitted(group, key)))
     for (const [node, address] of group.addresses) {
       if (node === deps.member.id || !shouldDial(group.keys, deps.member.id, node)) continue
       const handshake = () => makeDialHandshake(group, node)
@@ -333,21 +318,27 @@ export class EpochRuntime {
   }
 
   /** Rejects new calls and channels from now on. */
-  stopAccepting(): void {
+  stopAccepting(goodbye = STOPPING): void {
     this.node.endpoint.stopAccepting()
-    this.gateway.close()
-    this.client.close()
+    this.gateway.close(goodbye)
     this.anonymousClient.close()
   }
 
-  /** Closes the node's channels with the given reason. The node sends nothing afterward. */
-  end(goodbye?: Goodbye): void {
-    this.stopAccepting()
-    clearTimeout(this.wakeTimer)
+  /** Closes the node's channels permanently. Its pending Effects continue. */
+  disconnect(goodbye: Goodbye): void {
+    for (const cleanup of this.cleanups.disconnect.splice(0)) cleanup()
+    this.stopAccepting(goodbye)
     this.fetches.stop()
-    this.node.endpoint.stop(goodbye)
+    this.node.endpoint.disconnectAll(goodbye)
     for (const channel of this.dialed.values()) channel.close(STOPPING)
-    for (const cleanup of this.cleanups.splice(0)) cleanup()
+  }
+
+  /** Stops the engine, and closes any remaining channels with the given reason. */
+  end(goodbye = STOPPING): void {
+    this.node.core.stop()
+    this.disconnect(goodbye)
+    clearTimeout(this.wakeTimer)
+    for (const cleanup of this.cleanups.end.splice(0)) cleanup()
     this.tasks.length = 0
     if (this.disk !== this.options.deps.member.disk) this.disk?.close()
   }
@@ -363,8 +354,8 @@ export class EpochRuntime {
   }
 
   private makeNode({ protocols, observers }: ReturnType<typeof observeNode>): ReplicaNode<Channel> {
-    const { deps, group, requesters } = this.options
-    const { member, limits } = deps
+    const { deps, group, limits, requesters, requestersDigest } = this.options
+    const { member } = deps
     const location = `node ${member.id} of group "${group.name}"`
     const { signer, verifier, decorateCore } = member
     const { digest, keys } = group
@@ -378,7 +369,7 @@ export class EpochRuntime {
     const keyring = signer && verifier && { scope, keys, signer, verifier, isListed, threshold }
     try {
       return makeNode<Channel>({
-        group,
+        group: { ...group, requestersDigest },
         system: group.system,
         epoch: group.epoch,
         isEffect: Effect.isEffect,
@@ -452,16 +443,6 @@ const withAnonymousPolicy = (
   }
 }
 
-/** Adds clients of the node's own services to a context. Clients already in it take precedence. */
-const makeHandlerContext = (
-  protocols: ReplicaDeps["protocols"],
-  client: ReplicaClient,
-  provided: Context.Context<never>
-): Context.Context<never> => {
-  const clients = protocols.map((protocol) => protocol["~quorate/Protocol"].client(client))
-  return Context.mergeAll(...clients, provided)
-}
-
 /** Converts a {@link ProtocolDefinitionError} to a `ReplicaError`, and rethrows any other error. */
 export const toReplicaError = (error: unknown, location: string): ReplicaError => {
   if (!(error instanceof ProtocolDefinitionError)) throw error
@@ -475,14 +456,14 @@ export const toReplicaError = (error: unknown, location: string): ReplicaError =
 export const formatOwner = (id: NodeId, group: string): string => `node ${id} of group "${group}"`
 
 const openWal = (
-  { group, deps, disk, init }: EpochRuntimeOptions,
+  { group, deps, limits, disk, init }: EpochRuntimeOptions,
   fsyncTimer: FsyncTimer
 ): Wal | undefined => {
   if (!group.durable || disk === undefined) return undefined
   const log = Wal.open({
     disk,
     init,
-    limits: deps.limits,
+    limits,
     storeId: randomBytes(STORE_ID_BYTES),
     owner: formatOwner(deps.member.id, group.name),
     onWriteStart: fsyncTimer.start

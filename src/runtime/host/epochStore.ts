@@ -13,14 +13,26 @@
  */
 import { fromJson, type JsonValue, toJson } from "@bufbuild/protobuf"
 import { StateInfoSchema, StatementSchema } from "../../../gen/quorate/v1/membership_pb.ts"
-import { toHex } from "../../base/bytes.ts"
+import { bytesEqual, toHex } from "../../base/bytes.ts"
 import { getErrorHint, getErrorMessage, isDataLoss } from "../../base/errorMessage.ts"
 import type { Disk, DiskFailure } from "../../base/ports.ts"
 import { sha256 } from "../../base/sha256.ts"
 import type { GroupConfig } from "../../group/Group.ts"
-import { decodePlan, type GroupPlan } from "../../group/groupPlan.ts"
-import { listRequesters, type Requesters } from "../../group/linkPolicy.ts"
-import { CHAIN_MAX, EMPTY_MANIFEST, type Manifest } from "../../server/membership/membership.ts"
+import { decodePlan, type GroupPlan, toEpochPlan } from "../../group/groupPlan.ts"
+import {
+  type AccessHistory,
+  applyRevocations,
+  extendHistory,
+  listRequesters,
+  type Requesters
+} from "../../group/linkPolicy.ts"
+import type { GroupProblem } from "../../server/engine/types/protocol.ts"
+import {
+  CHAIN_MAX,
+  EMPTY_MANIFEST,
+  listLogs,
+  type Manifest
+} from "../../server/membership/membership.ts"
 import { encodeMetadataFile, readMetadataFile } from "../../server/wal/metadataFile.ts"
 import type { StorageProblem } from "../../server/wal/wal.ts"
 import type { Statement } from "../../wire/statement.ts"
@@ -44,8 +56,8 @@ export const hasLogs = (disk: Disk): boolean => disk.list().some((name) => LOG_N
 interface Access {
   /** See {@link EpochStore.getRequesters}. */
   readonly requesters: Readonly<Record<number, Requesters>>
-  /** A digest of the clients and operators. Covers the latest epochs. */
-  readonly access: Readonly<Record<number, string>>
+  /** The clients and operators of the latest epochs, with a digest of those that last applied. */
+  readonly access: Readonly<Record<number, AccessHistory & { readonly digest: string }>>
 }
 
 /** A {@link Manifest} as it is stored, with each epoch as its group file. */
@@ -54,6 +66,8 @@ export interface EpochsFile extends Access {
   readonly chain: ReadonlyArray<JsonValue>
   readonly opened: number
   readonly live: ReadonlyArray<GroupConfig>
+  readonly disconnected: ReadonlyArray<{ readonly group: GroupConfig; readonly gaps: number }>
+  readonly unrecoverable?: GroupProblem | undefined
   readonly initial: ReadonlyArray<JsonValue>
   readonly ballot: {
     readonly endorsed?: JsonValue | undefined
@@ -63,6 +77,12 @@ export interface EpochsFile extends Access {
 
 export class EpochStore {
   manifest: Manifest<GroupPlan>
+  /** Why `quorate recover` must refuse. The node records it, as that command has no protocols. */
+  unrecoverable: GroupProblem | undefined
+  /** Set while {@link save} must not record requesters, because the group file may still change. */
+  isFounding = false
+  /** The group file's epoch. {@link save} keeps its history, because revocations depend on it. */
+  fileEpoch = 0
   private readonly disk: Disk
   private access: Access
 
@@ -101,6 +121,7 @@ export class EpochStore {
         return { location, reason, hint: "check that the data directory belongs to this group" }
       }
       const store = new EpochStore(disk, manifest, file.value)
+      store.unrecoverable = file.value.unrecoverable
       store.removeUnlisted(() => {})
       for (const name of disk.list())
         if (name.startsWith(DISCARDED_PREFIX)) disk.removeDirectory!(name, () => {})
@@ -121,19 +142,50 @@ export class EpochStore {
   }
 
   /**
-   * Returns every client that this node's group files have admitted during the epoch. A removed
+   * Returns every client that the epoch or this node's group files have admitted in it. A removed
    * client cannot connect, but its requests must stay valid. Otherwise, a lagging node could never
    * accept the messages that it has missed.
    */
   getRequesters({ number, group }: GroupPlan): Requesters {
-    const [earlier, current] = [this.access.requesters[number] ?? [], listRequesters(group)]
+    const certified = this.manifest.chain.find(({ plan }) => plan.number === number)?.plan.group
+    const earlier = this.access.requesters[number] ?? (certified ? listRequesters(certified) : [])
+    const current = listRequesters(group)
     return earlier === "any" || current === "any" ? "any" : [...new Set([...earlier, ...current])]
+  }
+
+  /** Returns the requesters that {@link save} has recorded for an epoch, if it has. */
+  getRecordedRequesters(number: number): Requesters | undefined {
+    return this.access.requesters[number]
   }
 
   /** Returns true if the node last ran this epoch with other clients or operators. */
   hasOtherAccess(plan: GroupPlan): boolean {
     const recorded = this.access.access[plan.number]
-    return recorded !== undefined && recorded !== digestAccess(plan)
+    return recorded !== undefined && recorded.digest !== digestAccess(plan)
+  }
+
+  /**
+   * Returns `plan` without the clients and operators that have been removed from a group file. The
+   * file may describe any epoch, because the group may have changed, or be about to.
+   */
+  withoutRevoked(plan: GroupPlan, file: GroupPlan): GroupPlan {
+    const history =
+      file.number > plan.number ? extendHistory(undefined, plan.group) : this.getHistory(file)
+    const result = toEpochPlan({
+      ...plan.group,
+      ...applyRevocations(file.group, history, plan.group)
+    })
+    return digestAccess(result) === digestAccess(plan) ? plan : result
+  }
+
+  /** Returns every key that the file's epoch has admitted, on this node or in its certificate. */
+  private getHistory(file: GroupPlan): AccessHistory {
+    const { root, chain } = this.manifest
+    const known = [root, ...chain.map(({ plan }) => plan)].find((it) => it?.number === file.number)
+    // The file may describe a change that lost to another, whose keys it has never listed.
+    if (known !== undefined && !bytesEqual(known.digest, file.digest))
+      return extendHistory(undefined, file.group)
+    return extendHistory(this.access.access[file.number], (known ?? file).group)
   }
 
   // The methods below throw an error with a message for the operator if the disk fails.
@@ -159,12 +211,19 @@ export class EpochStore {
    * @param done called once for each deleted file or directory
    */
   save(manifest: Manifest<GroupPlan>, done: DiskCallback = () => {}): void {
-    const { root, chain, opened, live, initial, ballot } = manifest
-    const latest = live.map((plan) => [plan.number, digestAccess(plan)] as const)
-    const digests = Object.entries<string>({ ...this.access.access, ...Object.fromEntries(latest) })
+    const { root, chain, opened, live, disconnected, initial, ballot } = manifest
+    const logs = this.isFounding ? [] : listLogs(manifest)
+    const epochs = { ...this.access.access }
+    for (const plan of live) {
+      const history = extendHistory(epochs[plan.number], plan.group)
+      epochs[plan.number] = { ...history, digest: digestAccess(plan) }
+    }
+    const kept = Object.entries(epochs).filter(
+      ([number], i, all) => i >= all.length - CHAIN_MAX.links || Number(number) === this.fileEpoch
+    )
     const access = {
-      requesters: Object.fromEntries(live.map((plan) => [plan.number, this.getRequesters(plan)])),
-      access: Object.fromEntries(digests.slice(-CHAIN_MAX.links))
+      requesters: Object.fromEntries(logs.map((plan) => [plan.number, this.getRequesters(plan)])),
+      access: Object.fromEntries(kept)
     }
     const encode = (statement: Statement) => toJson(StatementSchema, statement)
     const file: EpochsFile = {
@@ -172,6 +231,8 @@ export class EpochStore {
       chain: chain.map(({ certificate }) => encode(certificate)),
       opened,
       live: live.map(toGroupJson),
+      disconnected: disconnected.map(({ plan, gaps }) => ({ group: toGroupJson(plan), gaps })),
+      unrecoverable: this.unrecoverable,
       initial: initial.map((info) => toJson(StateInfoSchema, info)),
       ballot: {
         endorsed: ballot.endorsed && encode(ballot.endorsed),
@@ -194,6 +255,7 @@ export class EpochStore {
     const { root } = this.manifest
     const chain = this.manifest.chain.filter((link) => link.plan.number <= plan.number)
     const live = [...quarantine.manifest.live.filter(({ number }) => number < plan.number), plan]
+    quarantine.unrecoverable = this.unrecoverable
     quarantine.save({ ...EMPTY_MANIFEST, root, chain, opened: plan.number, live })
     return quarantine.disk.path
   }
@@ -205,7 +267,8 @@ export class EpochStore {
   }
 
   private removeUnlisted(done: DiskCallback): void {
-    const { root, opened, live } = this.manifest
+    const { root, opened } = this.manifest
+    const logs = listLogs(this.manifest)
     const names = this.disk.list()
     const hasQuarantine = root !== undefined && names.includes(QUARANTINED_EPOCHS_DIR)
     const quarantined = hasQuarantine ? this.openQuarantine(root.group.name).manifest.live : []
@@ -213,7 +276,7 @@ export class EpochStore {
       const [, kind, digits] = LOG_NAME.exec(name) ?? []
       const number = kind === "wal" ? 1 : Number(digits)
       const isOf = (plan: GroupPlan) => plan.number === number
-      if (kind === undefined || number > opened || live.some(isOf)) continue
+      if (kind === undefined || number > opened || logs.some(isOf)) continue
       if (quarantined.some(isOf)) this.disk.moveInto!(QUARANTINED_EPOCHS_DIR, [name])
       else if (kind === "wal") this.disk.remove(name, done)
       else this.disk.removeDirectory!(name, done)
@@ -228,6 +291,10 @@ const digestAccess = ({ group: { clients, operators } }: GroupPlan): string => {
   const lists = [clients === "any" ? clients : [...clients].sort(), [...(operators ?? [])].sort()]
   return toHex(sha256(new TextEncoder().encode(JSON.stringify(lists))))
 }
+
+/** Covers an epoch's members, clients and operators, but not the addresses, which may differ. */
+export const digestConfiguration = (plan: GroupPlan): Uint8Array =>
+  sha256(new TextEncoder().encode(toHex(plan.digest) + digestAccess(plan)))
 
 /** Returns `undefined` if the file lists an epoch that is not valid for `group`. */
 export const parseManifest = (
@@ -251,6 +318,7 @@ export const parseManifest = (
       .map((certificate) => ({ certificate, plan: parse(certificate.next) })),
     opened: file.opened,
     live: file.live.map(parseJson),
+    disconnected: file.disconnected.map(({ group, gaps }) => ({ plan: parseJson(group), gaps })),
     initial: file.initial.map((json) => fromJson(StateInfoSchema, json)),
     ballot: {
       endorsed: endorsed ? decode(endorsed) : undefined,

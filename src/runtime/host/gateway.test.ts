@@ -97,6 +97,20 @@ it("Gateway limits a standard client's missing or excessive timeout to CALL_TIME
   expect(timeouts).toEqual([CALL_TIMEOUT_MS_MAX, 7, CALL_TIMEOUT_MS_MAX])
 })
 
+it("Gateway names a membership change as the cause of epoch_ended", () => {
+  const ended = { ok: false, code: "epoch_ended", needed: 1, received: 0, outcomes: [] }
+  const gateway = new Gateway({
+    client: { start: ({ done }: { readonly done: (result: unknown) => void }) => done(ended) },
+    group: { clients: "any", allowAnonymous: true, system },
+    observers: {},
+    protocols: [bracha]
+  } as unknown as GatewayOptions)
+  const details: Array<string | undefined> = []
+  const call = { method: "rb/broadcast", body: NO_BYTES, deadlineMs: 0 }
+  gateway.call(call, ({ detail }) => details.push(detail))
+  expect(details).toEqual(["a membership change has ended the epoch"])
+})
+
 it("Gateway rejects a call whose metadata is too large", () => {
   const gateway = new Gateway({
     group: { security: "plaintext", clients: "any", allowAnonymous: true, epoch: 1, system },

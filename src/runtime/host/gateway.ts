@@ -15,9 +15,11 @@ import type { Group } from "../../group/Group.ts"
 import { checkUnaryAccess } from "../../group/hostIdentity.ts"
 import { first, type Policy } from "../../quorum/Policy.ts"
 import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
+import { STOPPING } from "../../server/endpoint.ts"
 import { getAddressIdentity } from "../../server/engine/calls/sessions.ts"
 import type { MethodSpec } from "../../server/engine/types/protocol.ts"
 import type { CoreOptions } from "../../server/node.ts"
+import type { Goodbye } from "../../wire/goodbye.ts"
 import { CALL_TIMEOUT_MS_MAX, getMethodId } from "../../wire/messages/message.ts"
 import { getPreciseMs, type Observers } from "../telemetry/attachObservers.ts"
 import { traceIncoming } from "../telemetry/spans.ts"
@@ -46,7 +48,8 @@ export class Gateway {
   /** The quorums that each `QUORUM` method waits for. */
   private readonly readSystems = new Map<MethodSpec, QuorumSystem>()
   private readonly selfTargets: ReadonlyArray<NodeId>
-  private closed = false
+  /** Why the gateway has closed, once it has. */
+  private goodbye: Goodbye | undefined
   private isDraining = false
   /** The open streams of anonymous clients. See `UnaryCall.stream`. */
   private readonly streams = new Set<AbortSignal>()
@@ -90,8 +93,8 @@ export class Gateway {
       return makeUnaryError("unimplemented", detail)
     }
     const isOpenStream = call.stream !== undefined && this.streams.has(call.stream)
-    if (this.closed || (this.isDraining && !isOpenStream))
-      return makeUnaryError("not_ready", "node is shutting down")
+    const refusal = this.goodbye ?? (this.isDraining && !isOpenStream ? STOPPING : undefined)
+    if (refusal !== undefined) return makeUnaryError(refusal.code, refusal.detail)
     if (method.signed === true) {
       const problem = `${call.method} requires a signed request, but this client has no key`
       return makeUnaryError("unauthenticated", `${problem}; use a Quorate client`)
@@ -125,11 +128,11 @@ export class Gateway {
 
   /** Whether any anonymous call or stream has yet to end. */
   get hasAnonymousCalls(): boolean {
-    return !this.closed && this.anonymousCalls.size + this.streams.size > 0
+    return this.goodbye === undefined && this.anonymousCalls.size + this.streams.size > 0
   }
 
-  close(): void {
-    this.closed = true
+  close(goodbye: Goodbye): void {
+    this.goodbye ??= goodbye
   }
 
   private trackStream(stream: AbortSignal): void {
@@ -180,11 +183,11 @@ export class Gateway {
     const respond = (outcome: CallResult<RelayedResult>): void => {
       const lacksQuorum = !outcome.ok && outcome.code === "unavailable"
       if (lacksQuorum && relayed?.describeDisagreement(outcome) && scheduleRetry()) return
-      // Shutdown closes the client, which cancels its calls. That code would blame the caller.
-      const isCutOff = this.closed && !outcome.ok && outcome.code === "canceled"
+      // Closing the gateway's client cancels its calls, but that code would blame the caller.
+      const cutOff = !outcome.ok && outcome.code === "canceled" && this.goodbye
       const reply = outcome.ok
         ? { ...this.combine(method, outcome.value), status: relayed?.getStatus() ?? status }
-        : toUnaryError(isCutOff ? { ...outcome, ...CUT_OFF } : outcome, relayed)
+        : toUnaryError(cutOff ? { ...outcome, ...toCutOff(cutOff) } : outcome, relayed)
       finish(reply.code === undefined ? Exit.void : Exit.fail(reply.code))
       done(reply)
     }
@@ -256,7 +259,9 @@ const SHARED_SESSION_CALLS_MAX = 64
 const READ_ATTEMPTS_MAX = 32
 
 const CANCELED = Exit.fail<ErrorCode>("canceled")
-const CUT_OFF = { code: "unavailable", detail: "node is shutting down" } as const
+/** `not_ready` would promise that the call has had no effect. */
+const toCutOff = ({ code, detail }: Goodbye) =>
+  ({ code: code === "not_ready" ? "unavailable" : code, detail }) as const
 
 const firstReply: Policy<Uint8Array, Uint8Array> = first()
 
@@ -265,6 +270,7 @@ const toUnaryError = (result: FailedCall, relayed: RelayedCall | undefined): Una
   const nodes = outcomes.map((it) => `node ${it.node} ${it.detail ?? it.code ?? it.outcome}`)
   const progress = { tookEffect: tookEffect(outcomes), needed, received }
   const cause = code === "unavailable" ? relayed?.describeDisagreement(result) : undefined
-  const text = [cause ?? [], detail ?? nodes].flat().join("; ")
+  const ended = code === "epoch_ended" ? "a membership change has ended the epoch" : undefined
+  const text = [cause ?? ended ?? [], detail ?? nodes].flat().join("; ")
   return { ...makeUnaryError(code, text), status, progress }
 }

@@ -3,17 +3,22 @@
  *
  * The pure `Membership` in src/server/membership decides when an epoch opens or ends. This file
  * gives it a disk (epochStore.ts) and links (membershipLinks.ts), runs an `EpochRuntime` for each
- * epoch that has a log, and validates the configurations that an operator asks for.
+ * epoch that has a log, and validates the configurations that an operator asks for. What outlives
+ * an epoch is in handlerServices.ts.
  */
+import { create } from "@bufbuild/protobuf"
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import { NodeReportSchema, type StatusRequest } from "../../../gen/quorate/v1/membership_pb.ts"
 import { bytesEqual, toHex } from "../../base/bytes.ts"
 import { getErrorHint, getErrorMessage, isDataLoss } from "../../base/errorMessage.ts"
+import { LIMITS, type Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import { isError } from "../../base/realm.ts"
 import { runToEnd } from "../../base/runToEnd.ts"
 import { GroupConfigError, ReplicaError } from "../../group/errors.ts"
 import { type Group, type GroupConfig, parseGroup } from "../../group/Group.ts"
+import { applyGroupLimits } from "../../group/groupLimits.ts"
 import {
   decodePlan,
   formatQuorums,
@@ -23,11 +28,19 @@ import {
 } from "../../group/groupPlan.ts"
 import { checkAdmitted } from "../../group/hostIdentity.ts"
 import { withMemberView } from "../../group/learnerViews.ts"
-import { checkListenAddress, isMember, listRequesters } from "../../group/linkPolicy.ts"
+import {
+  checkListenAddress,
+  digestRequesters,
+  findAddedRequester,
+  isMember,
+  limitAccess,
+  listRequesters
+} from "../../group/linkPolicy.ts"
 import {
   validateGroup,
   validateHandover,
-  validateReconfigurable
+  validateReconfigurable,
+  validateRecoverable
 } from "../../group/requirements.ts"
 import type { ChannelPort } from "../../link/channel.ts"
 import { checkHello } from "../../link/checkHello.ts"
@@ -35,6 +48,7 @@ import { listInherited } from "../../server/engine/types/protocol.ts"
 import {
   CHANGES_MAX,
   EMPTY_MANIFEST,
+  listLogs,
   type Manifest,
   Membership,
   type MembershipPorts
@@ -47,8 +61,10 @@ import { getOverheadBytesMax, RECOVERY } from "../../wire/statement.ts"
 import { toSingleLine } from "../telemetry/rateLimitedLog.ts"
 import { makeClock } from "../transport/clocks.ts"
 import { makeUnaryError } from "../transport/Transport.ts"
-import { EpochRuntime, type ReplicaDeps } from "./epochRuntime.ts"
-import type { EpochStore } from "./epochStore.ts"
+import { describeEndorsed, describeOldEpoch, listNotes, makeOldEpochsMetric } from "./epochNotes.ts"
+import { EpochRuntime } from "./epochRuntime.ts"
+import { digestConfiguration, type EpochStore } from "./epochStore.ts"
+import { HandlerServices, type ReplicaDeps } from "./handlerServices.ts"
 import type { HostedReplica } from "./host.ts"
 import { isMembershipHello, MembershipLinks } from "./membershipLinks.ts"
 import type { EpochInfo, Reconfigurator } from "./Reconfigurator.ts"
@@ -56,6 +72,8 @@ import { validateMember } from "./validateMember.ts"
 
 /** How long a change waits before the node explains why, and before that becomes a warning. */
 const WAIT_MS = { explain: 3_000, warn: 60_000 }
+/** The interval between the membership's ticks while no change is in progress. */
+const QUIET_TICK_MS = 250
 const REMOVED = "this node is no longer a member and can be stopped"
 const NOT_DURABLE = "membership changes require a durable group"
 const NOT_RUNNING = "this node is not running the group's current epoch"
@@ -72,6 +90,9 @@ interface Request {
 export class GroupNode implements Reconfigurator, HostedReplica {
   /** The epochs that have a log, by number, in ascending order. */
   readonly runtimes = new Map<number, EpochRuntime>()
+  readonly services: HandlerServices
+  /** The limits outside any epoch. A transfer has room for the state of every known epoch. */
+  readonly limits: Limits
   private readonly deps: ReplicaDeps
   /** The group file with which the node has started. */
   private readonly file: GroupPlan
@@ -82,27 +103,58 @@ export class GroupNode implements Reconfigurator, HostedReplica {
   private readonly links: MembershipLinks
   private membership!: Membership<GroupPlan>
   private readonly requests = new Set<Request>()
+  /** The latest version of the group file. */
+  private followed: GroupPlan
   private withdrawFile = (): void => {}
   /** The members that a disaster recovery has excluded, and that have reconnected since. */
   private readonly returned = new Set<NodeId>()
   private readonly cleanups: Array<() => void> = []
   private quarantineNotice: string | undefined
+  /** Whether the log already says that an endorsed change has been withdrawn. */
+  private hasReportedWithdrawal = false
+  private membershipTickMs = 0
   private isStopped = false
   private readonly view = (group: Group["Service"]) => withMemberView(group, this.deps.member)
+  private readonly parsePlan = (config: Uint8Array) =>
+    decodePlan(config, this.file.group.name, this.view)
 
   constructor(deps: ReplicaDeps, group: Group["Service"], store: EpochStore | undefined) {
     this.deps = deps
-    this.file = toEpochPlan(group)
+    this.file = this.followed = toEpochPlan(group)
     this.store = store
+    if (store !== undefined) store.fileEpoch = this.file.number
     this.location = `node ${deps.member.id} of group "${group.name}"`
+    const getLargest = () => {
+      const { plans = [], requested = [] } = this.membership ?? {}
+      const sizes = [this.file, ...plans, ...requested].map((it) => it.group.stateBytesMax)
+      return this.getLimits({ stateBytesMax: Math.max(...sizes) })
+    }
+    this.limits = {
+      ...this.getLimits(group),
+      get fetchBytesMax() {
+        return getLargest().fetchBytesMax
+      }
+    }
     this.links = new MembershipLinks({
       host: deps.sharedHost.host,
       self: deps.member.id,
+      key: deps.member.signer?.publicKey,
       group: group.name,
-      limits: deps.limits,
-      getMembership: () => this.membership,
-      onStatusRequest: (peer, { epoch, applied }) => this.reportExcluded(peer, epoch, applied)
+      limits: this.limits
     })
+    this.services = new HandlerServices(deps, this.limits, {
+      getPlan: () => this.membership?.newest ?? this.file,
+      parsePlan: this.parsePlan,
+      getEndpoint: (next) => {
+        if (this.membership.isMember(next)) return this.runtimes.get(next.epoch)?.node.endpoint
+        return { code: "wrong_group", detail: `epoch ${next.epoch} has removed the calling node` }
+      }
+    })
+  }
+
+  /** Every part of the node takes its limits from here. */
+  private getLimits(group: Pick<Group["Service"], "stateBytesMax">): Limits {
+    return applyGroupLimits(group, { ...LIMITS, ...this.deps.member.limits })
   }
 
   // ---------------------------------------------------------------- starting and stopping
@@ -118,14 +170,20 @@ export class GroupNode implements Reconfigurator, HostedReplica {
     const { id: self, signer } = deps.member
     const manifest = this.reconcile(store?.manifest ?? EMPTY_MANIFEST)
     const ports = this.makePorts()
+    const addition = this.findAddedClient(this.file)
+    if (addition !== undefined) throw addition
     // An empty WAL is safe only for a founder that has never voted.
-    for (const plan of manifest.live) yield* this.openRuntime(plan, store?.isNew === true)
+    for (const plan of listLogs(manifest)) yield* this.openRuntime(plan, store?.isNew === true)
+    if (store !== undefined) {
+      store.unrecoverable = validateRecoverable(this.specs)
+      const isFirst = manifest.opened === 1 && store.getRecordedRequesters(1) === undefined
+      store.isFounding = isFirst && this.agreesOnClients(this.file)
+    }
     this.withDisk(() => ports.save(manifest))
     const protocols = listInherited(this.specs)
-    const options = { self, signer, protocols, limits: deps.limits, manifest, ports }
+    const options = { self, signer, protocols, limits: this.limits, manifest, ports }
     this.membership = this.withDisk(() => new Membership(options))
-    // A group whose members are fixed can still be in a later epoch, after disaster recovery.
-    const isChanging = this.file.number > manifest.opened || this.runtimes.size > 1
+    const isChanging = this.file.number > manifest.opened || manifest.live.length > 1
     const problem = isChanging ? this.validate(this.file) : undefined
     if (problem !== undefined) throw problem
   }
@@ -148,15 +206,15 @@ export class GroupNode implements Reconfigurator, HostedReplica {
     }
     if (opened === 0 && store?.isNew === false)
       throw new ReplicaError(describeMissingStore(deps.member.disk!.path))
-    // Removing a client from this file would have no effect on the later epochs.
-    if (file.number < opened && live.length > 0 && store!.hasOtherAccess(file)) {
+    // Later epochs are already open, so a key that was added to this file would have no effect.
+    if (file.number < opened && live.length > 0 && store?.hasOtherAccess(file))
       throw this.makeError(
         file.number,
         '"clients" or "operators" changed in a group file that describes an earlier epoch',
         `make the change in the group file of epoch ${opened}`
       )
-    }
-    const isWanted = opened === 0 || file.number > opened
+    // A node that has left the group still runs its pending Effects.
+    const isWanted = opened === 0 || file.number > opened || stored.disconnected.length > 0
     const wasExcluded = chain.some(
       (it) => it.certificate.kind === RECOVERY && it.plan.number > opened
     )
@@ -174,7 +232,49 @@ export class GroupNode implements Reconfigurator, HostedReplica {
         hint: "start the node with the latest group file, or retire it if it is no longer a member"
       })
     // If the file describes a stored epoch, prefer the file, whose addresses may be newer.
-    return { ...stored, live: live.map((it) => (bytesEqual(it.digest, file.digest) ? file : it)) }
+    const localize = (plan: GroupPlan) =>
+      bytesEqual(plan.digest, file.digest) ? file : this.withoutRevoked(plan)
+    return { ...stored, live: live.map(localize) }
+  }
+
+  /**
+   * Whether all members must accept the same requests in an epoch. Otherwise, one correct member
+   * would take another for a forger. A group that cannot change epochs adds clients node by node.
+   */
+  private agreesOnClients({ group }: GroupPlan): boolean {
+    return group.faults === "byzantine" && this.canChange && this.fixedReason === undefined
+  }
+
+  /** Rejects a group file that has gained a client or an operator since its epoch began. */
+  private findAddedClient(file: GroupPlan): ReplicaError | undefined {
+    const recorded = this.store?.getRecordedRequesters(file.number)
+    const isRun = this.store?.manifest.live.some(
+      ({ number, digest }) =>
+        number === file.number && (number === 1 || bytesEqual(digest, file.digest))
+    )
+    if (recorded === undefined || !isRun || !this.agreesOnClients(file)) return undefined
+    const added = findAddedRequester(recorded, listRequesters(file.group))
+    if (added === undefined) return undefined
+    const hint = `restore the group file, and then add it with "epoch": ${file.number + 1}`
+    return this.makeError(file.number, `${added} was added without a new epoch`, hint)
+  }
+
+  /** The file may have been edited since the epoch was certified. No revocation may be lost. */
+  private withFileAccess(certified: GroupPlan): GroupPlan {
+    const { group, digest } = this.followed
+    if (bytesEqual(digest, certified.digest) && group.security === certified.group.security)
+      return toEpochPlan({ ...certified.group, ...limitAccess(group, certified.group) })
+    return this.withoutRevoked(certified)
+  }
+
+  private withoutRevoked(plan: GroupPlan): GroupPlan {
+    const { number } = this.followed
+    const result = this.store!.withoutRevoked(plan, this.followed)
+    if (result === plan || number >= plan.number) return result
+    const reason = `keys that were removed from the group file of epoch ${number} stay revoked here`
+    const hint = `give this node the group file of epoch ${plan.number}`
+    this.log("Warn", this.makeError(plan.number, reason, hint).message, "group_file")
+    return result
   }
 
   /** Serves the node at its host's address, and connects it to the other members. */
@@ -185,25 +285,35 @@ export class GroupNode implements Reconfigurator, HostedReplica {
       // This offer comes first, so that it receives the channels that match no running epoch.
       if (this.canChange)
         this.cleanups.push(host.links.offer(this.anyEpoch, this.route, this.admit))
-      for (const runtime of this.runtimes.values()) yield* runtime.listen(false)
+      const { live, disconnected } = this.membership.manifest
+      for (const { plan } of disconnected) this.disconnect(plan)
+      for (const { number } of live) yield* this.runtimes.get(number)!.listen(false)
+      const labels = { group: this.file.group.name, node: `${this.deps.member.id}` }
+      const collect = () => [makeOldEpochsMetric(this.membership.oldEpochs, labels)]
+      this.cleanups.push(this.deps.observers.metrics?.add(collect) ?? (() => {}))
       if (this.canChange) this.cleanups.push(yield* this.listenWithoutEpoch())
       this.followFile(this.file.group)
     }.bind(this)
   )
 
+  private get absence(): string {
+    const isRemoved = this.role === "retired" || this.role === "released"
+    return isRemoved ? `a membership change has removed node ${this.deps.member.id}` : NOT_RUNNING
+  }
+
   /** Keeps the host listening, and rejects calls while the node has no running epoch. */
   private listenWithoutEpoch(): Effect.Effect<() => void, ReplicaError> {
     const { sharedHost, protocols } = this.deps
-    const error = makeUnaryError("not_ready", NOT_RUNNING)
+    const getError = () => makeUnaryError("not_ready", this.absence)
     const opened = sharedHost.open({
       group: { ...this.file.group, epoch: 0 },
       services: protocols.map(({ descriptor }) => descriptor),
       allowsReflection: false,
       isReady: () => false,
-      peer: () => ({ code: "not_ready", detail: NOT_RUNNING }),
-      checkUnary: () => error,
+      peer: () => ({ code: "not_ready", detail: this.absence }),
+      checkUnary: getError,
       unary: (_, done) => {
-        done(error)
+        done(getError())
         return () => {}
       }
     })
@@ -215,6 +325,7 @@ export class GroupNode implements Reconfigurator, HostedReplica {
   stopAccepting(): void {
     this.isStopped = true
     for (const runtime of this.runtimes.values()) runtime.stopAccepting()
+    this.services.client.close()
   }
 
   /** Stops all epochs, and closes their channels with the given reason. */
@@ -225,6 +336,7 @@ export class GroupNode implements Reconfigurator, HostedReplica {
     for (const { done, plan } of this.requests)
       done(this.makeError(plan.number, "the node has stopped", "ask again after a restart"))
     this.links.stop()
+    this.services.client.close()
     for (const runtime of this.runtimes.values()) runtime.end(goodbye)
     this.deps.sharedHost.host.leave(this)
   }
@@ -254,15 +366,46 @@ export class GroupNode implements Reconfigurator, HostedReplica {
     for (const runtime of this.runtimes.values()) runtime.tick()
     if (!this.canChange || this.isStopped) return
     this.links.tick()
+    const nowMs = this.clock.nowMs()
+    const isQuiet = !this.membership.isBusy && this.store?.isFounding !== true
+    if (isQuiet && nowMs < this.membershipTickMs + QUIET_TICK_MS) return
+    this.membershipTickMs = nowMs
     const hadLog = this.runtimes.size > 0
+    const known = this.membership.newest?.number
     try {
+      this.finishFounding()
       this.membership.tick()
     } catch (error) {
       const hint = getErrorHint(error, "fix the cause")
       return this.halt(getErrorMessage(error), hint, isDataLoss(error), error)
     }
+    if (this.membership.newest?.number !== known) this.services.streams.review()
     for (const request of this.requests) this.review(request)
+    this.reportWithdrawal()
     if (hadLog && this.runtimes.size === 0) this.leave()
+  }
+
+  /** Fixes the first epoch's requesters once a quorum has them. Until then, a file can be fixed. */
+  private finishFounding(): void {
+    const { store } = this
+    if (
+      store?.isFounding !== true ||
+      ![...this.runtimes.values()].some((it) => it.node.core.hasStarted)
+    )
+      return
+    store.isFounding = false
+    store.save(store.manifest)
+  }
+
+  private reportWithdrawal(): void {
+    const { manifest, requested } = this.membership
+    const isWithdrawn = manifest.ballot.endorsed !== undefined && requested.length === 0
+    if (isWithdrawn && !this.hasReportedWithdrawal) {
+      const endorsed = this.epoch()!.endorsed!
+      const remedy = `only a change to the current members in epoch ${endorsed.epoch} abandons it`
+      this.log("Warn", `${describeEndorsed(endorsed)}, and may still take effect; ${remedy}`)
+    }
+    this.hasReportedWithdrawal = isWithdrawn
   }
 
   private get anyEpoch() {
@@ -282,15 +425,14 @@ export class GroupNode implements Reconfigurator, HostedReplica {
 
   /** Handles a channel that belongs to none of the running epochs. */
   private readonly route = (hello: Hello): ChannelPort | Goodbye => {
-    if (isMembershipHello(hello)) return this.links.accept()
-    const { membership } = this
+    const { membership, reportExcluded: onStatusRequest, getReport } = this
+    if (isMembershipHello(hello))
+      return this.links.accept({ membership, onStatusRequest, getReport })
     const { id } = this.deps.member
     const { plans, newest = this.file } = membership
     const plan = plans.find(({ digest }) => bytesEqual(digest, hello.groupDigest))
-    if (plan !== undefined && plan.number < newest.number && this.hasPassed(plan)) {
-      const detail = `epoch ${plan.number} has ended on node ${id}`
-      return { code: "epoch_gone", detail, chain: membership.getChain(plan.number) }
-    }
+    if (plan !== undefined && plan.number < newest.number && this.hasPassed(plan))
+      return this.makeGoodbye(plan)
     const isOutdated = plan === undefined && !membership.isBusy
     const own = { ...hello, node: id, groupDigest: newest.digest }
     const mismatch = isOutdated ? checkHello(own, hello) : undefined
@@ -323,14 +465,20 @@ export class GroupNode implements Reconfigurator, HostedReplica {
 
   /** Asks for the group file's configuration, in place of that of its previous version. */
   followFile(group: Group["Service"]): void {
-    const plan = toEpochPlan(this.view(group))
+    const plan = (this.followed = toEpochPlan(this.view(group)))
+    if (this.store !== undefined) this.store.fileEpoch = plan.number
     const { manifest, newest } = this.membership
     const withdraw = this.withdrawFile
     const isKnown = this.membership.plans.some(({ digest }) => bytesEqual(digest, plan.digest))
     const isNeeded = plan.number >= (newest?.number ?? 0) && !(isKnown && manifest.opened > 0)
     const done = (error?: ReplicaError) => error && this.log("Warn", error.message, "group_file")
-    const problem = isNeeded ? this.validate(plan) : undefined
+    const problem = this.findAddedClient(plan) ?? (isNeeded ? this.validate(plan) : undefined)
     if (problem !== undefined) done(problem)
+    else if (plan.number === newest?.number && this.store?.hasOtherAccess(plan)) {
+      const reason = 'the epoch runs with other "clients" or "operators" than the group file'
+      const hint = `restart the node, or set "epoch": ${plan.number + 1}`
+      done(this.makeError(plan.number, reason, hint))
+    }
     this.withdrawFile = isNeeded && problem === undefined ? this.request(plan, done) : () => {}
     withdraw()
   }
@@ -340,10 +488,12 @@ export class GroupNode implements Reconfigurator, HostedReplica {
   }
 
   readonly clients = (): Context.Context<never> | undefined =>
-    [...this.runtimes.values()].findLast(({ node }) => !node.endpoint.notReadyReason)?.context
+    [...this.runtimes.values()].some(({ node }) => !node.endpoint.notReadyReason)
+      ? this.services.context
+      : undefined
 
   readonly epoch = (): EpochInfo | undefined => {
-    const { newest, plans } = this.membership
+    const { newest, plans, oldEpochs, endorsed } = this.membership
     if (newest === undefined) return undefined
     const { number, system } = newest
     const endpoint = this.runtimes.get(number)?.node.endpoint
@@ -354,8 +504,19 @@ export class GroupNode implements Reconfigurator, HostedReplica {
       connected: system.members.filter((member) => endpoint?.channelTo(member) !== undefined),
       seen: endpoint?.knownMembers ?? [],
       idMax: Math.max(...plans.map((it) => it.system.members.at(-1)!)),
-      history: plans.map((it) => it.number)
+      history: plans.map((it) => it.number),
+      oldEpochs,
+      endorsed: endorsed && toGroupConfig(endorsed)
     }
+  }
+
+  private readonly getReport = () => {
+    const info = this.epoch()
+    const epoch = info?.number ?? 0
+    const isReady = this.runtimes.get(epoch)?.node.endpoint.isReady === true
+    const { newest = this.file } = this.membership
+    const configuration = digestConfiguration(newest)
+    return create(NodeReportSchema, { epoch, isReady, notes: listNotes(info), configuration })
   }
 
   private get role(): EpochInfo["role"] {
@@ -363,7 +524,7 @@ export class GroupNode implements Reconfigurator, HostedReplica {
     if (manifest.opened === 0 || newest === undefined) return "candidate"
     if (this.membership.isMember(newest))
       return manifest.opened === newest.number ? "member" : "candidate"
-    return manifest.live.length > 0 ? "retired" : "released"
+    return this.runtimes.size > 0 ? "retired" : "released"
   }
 
   /** Returns a function that withdraws the request. */
@@ -446,7 +607,7 @@ export class GroupNode implements Reconfigurator, HostedReplica {
     if (blocked !== undefined) return fail(blocked.reason, blocked.hint)
     // A stop sign must fit in a batch, and its certificate in the messages that lead clients on.
     const room = GOODBYE_CHAIN_BYTES_MAX - getOverheadBytesMax((newest ?? this.file).system)
-    const bytesMax = Math.min(deps.limits.bodyBytesMax / 4, room)
+    const bytesMax = Math.min(this.limits.bodyBytesMax / 4, room)
     if (encodedConfig.length > bytesMax) {
       const reason = `configuration too large: ${encodedConfig.length} bytes (limit: ${bytesMax})`
       return fail(reason, "list fewer members or clients")
@@ -481,11 +642,12 @@ export class GroupNode implements Reconfigurator, HostedReplica {
     return {
       clock,
       verify: transport.verify,
-      parsePlan: (config) => decodePlan(config, this.file.group.name, this.view),
+      parsePlan: this.parsePlan,
       getLinkSettings: ({ group }) => `${group.transport} ${group.security}`,
       requestStatus: links.requestStatus,
       requestRange: links.requestRange,
       save: (manifest) => void (store?.supportsEpochs && store.save(manifest, report)),
+      localize: (plan) => this.withFileAccess(plan),
       create: (plan) => {
         store!.discard(plan.number, report)
         runToEnd(this.openRuntime(plan, true))
@@ -496,6 +658,7 @@ export class GroupNode implements Reconfigurator, HostedReplica {
         const members = listPeers(plan).map(formatPeer).join(", ")
         this.log("Info", `membership changed: epoch ${plan.number} is active with ${members}`)
       },
+      disconnect: (plan) => this.disconnect(plan),
       stop: (plan, isQuarantined) => this.endEpoch(plan, isQuarantined),
       onPeerOpened: (member) => this.runtimes.get(this.membership.newest!.number)?.redial(member),
       report
@@ -506,9 +669,13 @@ export class GroupNode implements Reconfigurator, HostedReplica {
   private *openRuntime(plan: GroupPlan, init: boolean): Generator<number, void> {
     const { deps, store } = this
     const { number, group } = plan
+    const requesters = store?.getRequesters(plan) ?? listRequesters(group)
     const runtime = yield* EpochRuntime.open({
       deps,
-      requesters: store?.getRequesters(plan) ?? listRequesters(group),
+      limits: this.getLimits(group),
+      services: this.services,
+      requesters,
+      requestersDigest: this.agreesOnClients(plan) ? digestRequesters(requesters) : undefined,
       group,
       init,
       disk: store === undefined ? deps.member.disk : this.withDisk(() => store.getDisk(number)),
@@ -518,13 +685,29 @@ export class GroupNode implements Reconfigurator, HostedReplica {
     this.runtimes.set(number, runtime)
   }
 
+  private makeGoodbye({ number }: GroupPlan): Goodbye {
+    const detail = `epoch ${number} has ended on node ${this.deps.member.id}`
+    return { code: "epoch_gone", detail, chain: this.membership.getChain(number) }
+  }
+
+  private disconnect(plan: GroupPlan): void {
+    const { membership } = this
+    this.runtimes.get(plan.number)!.disconnect(this.makeGoodbye(plan))
+    const info = membership.oldEpochs.find(({ number }) => number === plan.number)!
+    if (info.pendingEffects === 0) return
+    const isRemoved = !membership.isMember(membership.newest!)
+    const advice = isRemoved
+      ? "; this node has been removed, so deleting it discards its Effects"
+      : ""
+    this.log("Warn", `${describeOldEpoch(info)}${advice}`)
+  }
+
   private endEpoch(plan: GroupPlan, isQuarantined: boolean): void {
     const { number } = plan
     const runtime = this.runtimes.get(number)!
     const applied = Math.max(0, ...Object.values(runtime.node.engine.status.applied))
-    const detail = `epoch ${number} has ended on node ${this.deps.member.id}`
     this.runtimes.delete(number)
-    runtime.end({ code: "epoch_gone", detail, chain: this.membership.getChain(number) })
+    runtime.end(this.makeGoodbye(plan))
     Effect.runFork(runtime.stopHandlers)
     if (!isQuarantined) return this.log("Info", `epoch ended: epoch ${number}`)
     const directory = this.store!.quarantine(plan)
@@ -542,7 +725,7 @@ export class GroupNode implements Reconfigurator, HostedReplica {
   }
 
   /** Tells the operator whether a member that was presumed lost has writes that the group lacks. */
-  private reportExcluded(peer: Peer, epoch: number, applied: number): void {
+  private readonly reportExcluded = (peer: Peer, { epoch, applied }: StatusRequest): void => {
     if (epoch === 0 || epoch >= this.membership.recovered || this.returned.has(peer.id)) return
     this.returned.add(peer.id)
     const name = formatPeer(peer)

@@ -6,9 +6,12 @@
  * The other node replies in the order of the requests.
  *
  * Invariants:
- * - A channel is accepted only from a node that a certified or requested configuration lists.
+ * - A channel is accepted only from a node that a certified or requested configuration lists, or
+ *   from a client of the group, which is sent nothing but a `NodeReport`.
+ * - Even on a plaintext link, each node must name its listed key, because the hello has no digest.
  * - A node that has left the group learns the chain, but is sent no state.
- * - A node has one incoming channel, on which the rate and the number of requests are limited.
+ * - Each node has one incoming channel, and all clients together have a few. The rate and the
+ *   number of requests on it are limited.
  */
 import { create, fromBinary, type MessageInitShape, toBinary } from "@bufbuild/protobuf"
 import {
@@ -16,6 +19,7 @@ import {
   MembershipReplySchema,
   MembershipRequestSchema,
   type MembershipStatus,
+  type NodeReport,
   type StatusRequest
 } from "../../../gen/quorate/v1/membership_pb.ts"
 import { bytesEqual, NO_BYTES } from "../../base/bytes.ts"
@@ -65,6 +69,8 @@ const IDLE_MS = 3_000
 const REDIAL_MS = 250
 /** The number of unanswered requests at which a channel is closed. */
 const REQUESTS_MAX = 64
+/** The channels of clients. A new one replaces the oldest, so idle ones never keep it out. */
+const CLIENTS_MAX = 16
 /** A status counts as at least this large, and its sender may exceed the normal rate eightfold. */
 const STATUS_BYTES_MIN = 16_384
 const STATUS_RATE = { bytesPerSecond: 8 * 20 * STATUS_BYTES_MIN, burstMs: 10_000 }
@@ -83,12 +89,19 @@ interface Outgoing {
 
 interface MembershipLinksOptions {
   readonly host: Host
-  readonly self: NodeId
+  /** This node's ID, or 0 for a client. */
+  readonly self: NodeId | 0
+  readonly key: Uint8Array | undefined
   readonly group: string
   readonly limits: Limits
-  readonly getMembership: () => Membership<GroupPlan>
+}
+
+/** The node that answers incoming channels. */
+interface Responder {
+  readonly membership: Membership<GroupPlan>
   /** Called before a node is sent the status. */
   readonly onStatusRequest: (peer: Peer, request: StatusRequest) => void
+  readonly getReport: () => NodeReport
 }
 
 export class MembershipLinks {
@@ -98,6 +111,7 @@ export class MembershipLinks {
   /** Both tables are keyed by the peer's name. */
   private readonly outgoing = new Map<string, Outgoing>()
   private readonly incoming = new Map<string, Transfer>()
+  private clientCount = 0
 
   constructor(options: MembershipLinksOptions) {
     this.options = options
@@ -106,8 +120,8 @@ export class MembershipLinks {
       group: options.group,
       groupDigest: NO_EPOCH,
       node: options.self,
-      clientKey: NO_BYTES,
-      storeId: new Uint8Array(STORE_ID_BYTES),
+      clientKey: options.key ?? NO_BYTES,
+      storeId: new Uint8Array(options.self === 0 ? 0 : STORE_ID_BYTES),
       incarnation: new Uint8Array(INCARNATION_BYTES),
       expiryWatermarkMs: 0,
       receivedSequence: 0,
@@ -136,6 +150,15 @@ export class MembershipLinks {
       const isRange = typeof reply !== "string" && reply.case === "range"
       done((isRange ? fromFetchReply(reply.value) : undefined) ?? { kind: "unreachable" })
     })
+
+  /** Asks as a client. Calls `done` with the node's report, or with the cause of failure. */
+  requestReport(peer: Peer<GroupPlan>, done: (result: NodeReport | string) => void): void {
+    this.request(peer, { case: "status", value: {} }, (reply) =>
+      done(
+        typeof reply === "string" ? reply : reply.case === "report" ? reply.value : MALFORMED.detail
+      )
+    )
+  }
 
   get isIdle(): boolean {
     return this.transfers.every(({ unsent }) => unsent.length === 0)
@@ -183,7 +206,6 @@ export class MembershipLinks {
   private dial({ plan: { group }, id }: Peer<GroupPlan>): Outgoing {
     const { host, limits } = this.options
     const transfer = new Transfer()
-    const replyBytesMax = getRangeBytesMax(limits) + 2 * CHAIN_MAX.bytes
     const onEnd = ({ goodbye, text }: LinkEnd): void =>
       void setImmediate(() => this.fail(out, goodbye?.detail ?? text))
     const target = {
@@ -192,7 +214,9 @@ export class MembershipLinks {
     }
     const channel = host.links.openPersistentChannel(target, {
       hello: () => this.hello,
-      check: (peerHello) => checkNodeId(id, target.address, peerHello),
+      check: (peerHello) =>
+        checkNodeId(id, target.address, peerHello) ??
+        (hasKey(group, peerHello) ? undefined : OTHER_KEY),
       onOpen: (opened) => {
         // A renewed link would lose the replies that are in flight on the old one.
         if (transfer.channel !== undefined) return this.fail(out, "the link was renewed")
@@ -200,6 +224,7 @@ export class MembershipLinks {
         transfer.flush(limits)
       },
       receive: (_, message) => {
+        const replyBytesMax = getRangeBytesMax(limits) + 2 * CHAIN_MAX.bytes
         const reply = transfer.read(message, replyBytesMax, (bytes) =>
           tryOrUndefined(() => fromBinary(MembershipReplySchema, bytes).reply)
         )
@@ -221,53 +246,46 @@ export class MembershipLinks {
     for (const done of out.awaited.toArray()) setImmediate(() => done(failure))
   }
 
-  /** Returns the port for a membership channel that another node is opening. */
-  accept(): ChannelPort {
+  /** Returns the port for a membership channel that another node or a client is opening. */
+  accept(responder: Responder): ChannelPort {
     const rate = new RateLimiter(STATUS_RATE)
     const transfer = new Transfer()
     let name = ""
     return {
       hello: () => this.hello,
       check: (peerHello, channel) => {
-        const peer = this.identify(peerHello, channel)
-        name = peer === undefined ? "" : getPeerName(peer)
-        return peer === undefined ? UNKNOWN_NODE : undefined
+        const peer = identify(responder, peerHello, channel)
+        if ("code" in peer) return peer
+        name = peer.id === 0 ? `client ${this.clientCount++ % CLIENTS_MAX}` : getPeerName(peer)
+        return undefined
       },
       onOpen: (channel) => {
         this.incoming.get(name)?.channel?.close(REPLACED, false)
         transfer.channel = channel
         this.incoming.set(name, transfer)
       },
-      receive: (channel, message) => this.serve(channel, transfer, message, rate),
+      receive: (_, message) => this.serve(responder, transfer, message, rate),
       onClose: () => void (this.incoming.get(name) === transfer && this.incoming.delete(name))
     }
   }
 
-  /** Returns the newest entry that lists the node at the other end of a channel. */
-  private identify(peerHello: Hello, { session }: Channel): Peer<GroupPlan> | undefined {
-    const { plans, requested } = this.options.getMembership()
-    const { node: id } = peerHello
-    const plan = [...plans, ...requested].findLast(
-      ({ system, group }) => system.rank(id) >= 0 && !checkIdentity(group, peerHello, session)
-    )
-    return plan && { plan, id }
-  }
-
-  private serve(channel: Channel, transfer: Transfer, message: Message, rate: RateLimiter): void {
-    const { limits, getMembership, onStatusRequest } = this.options
+  private serve(responder: Responder, transfer: Transfer, message: Message, rate: RateLimiter) {
+    const { limits } = this.options
+    const { membership, onStatusRequest, getReport } = responder
+    const channel = transfer.channel!
     const request = transfer.read(message, 2 * FETCH_HEADER_BYTES_MAX, (bytes) =>
       tryOrUndefined(() => fromBinary(MembershipRequestSchema, bytes).request)
     )
     if (request === undefined) return
-    const membership = getMembership()
-    const peer = this.identify(channel.peerHello!, channel)
+    const peer = identify(responder, channel.peerHello!, channel)
     const nowMs = this.clock.nowMs()
-    if (peer === undefined) return channel.close(UNKNOWN_NODE, false)
+    if ("code" in peer) return channel.close(peer, false)
     if (request.case === undefined) return channel.close(MALFORMED, false)
     if (transfer.unsent.length >= REQUESTS_MAX || rate.waitMs(nowMs) > 0)
       return channel.close({ code: "resource_exhausted", detail: "too many requests" }, false)
     const reply = create(MembershipReplySchema)
-    if (request.case === "status") {
+    if (peer.id === 0) reply.reply = { case: "report", value: getReport() }
+    else if (request.case === "status") {
       onStatusRequest(peer, request.value)
       reply.reply = { case: "status", value: membership.answer(request.value) }
     } else {
@@ -278,12 +296,36 @@ export class MembershipLinks {
       reply.reply = { case: "range", value: toFetchReply(range) }
     }
     const bytes = toBinary(MembershipReplySchema, reply)
-    if (request.case === "status") rate.take(Math.max(bytes.length, STATUS_BYTES_MIN), nowMs)
+    if (reply.reply.case !== "range") rate.take(Math.max(bytes.length, STATUS_BYTES_MIN), nowMs)
     transfer.unsent.push(bytes)
     transfer.flush(limits)
   }
 }
 
+/** Returns the newest entry that lists the other end of a channel. A client has ID 0. */
+const identify = (
+  { membership }: Responder,
+  peerHello: Hello,
+  { session }: Channel
+): Peer<GroupPlan> | Goodbye => {
+  const { plans, requested, newest = requested[0] } = membership
+  const { node: id } = peerHello
+  if (id === 0 && newest !== undefined)
+    return checkIdentity(newest.group, peerHello, session) ?? { plan: newest, id }
+  const plan = [...plans, ...requested].findLast(
+    ({ group }) => hasKey(group, peerHello) && !checkIdentity(group, peerHello, session)
+  )
+  return plan === undefined ? UNKNOWN_NODE : { plan, id }
+}
+
+const hasKey = ({ keys }: GroupPlan["group"], { node, clientKey }: Hello): boolean =>
+  keys.has(node) && bytesEqual(keys.get(node)!, clientKey)
+
+const OTHER_KEY: Goodbye = {
+  code: "wrong_group",
+  detail: 'the node at that address has another key; check its "address" and "key"',
+  groupFileDiffers: true
+}
 const NOT_OFFERED = { kind: "not_offered" } as const
 const MALFORMED: Goodbye = { code: "malformed", detail: "malformed membership message" }
 const UNKNOWN_NODE: Goodbye = {

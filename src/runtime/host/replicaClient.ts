@@ -7,18 +7,27 @@
  */
 import type { NodeId } from "../../base/NodeId.ts"
 import type { CallPort, CallSpec } from "../../client/callTypes.ts"
+import type { Group } from "../../group/Group.ts"
+import type { GroupPlan } from "../../group/groupPlan.ts"
 import type { Channel } from "../../link/channel.ts"
 import type { ReplicaEndpoint } from "../../server/endpoint.ts"
 import type { ANONYMOUS_CLIENTS, LOCAL_CLIENT } from "../../server/engine/calls/sessions.ts"
+import type { Goodbye } from "../../wire/goodbye.ts"
 import type { ClientMessage } from "../../wire/messages/message.ts"
+import type { ChannelOpener } from "../client/epochClient.ts"
 import { GroupClient, type GroupClientOptions } from "../client/groupClient.ts"
 import type { ClientChannel, ClientChannelOptions } from "../client/linkChannel.ts"
 import { makeSiblingOpener } from "../client/sharedChannel.ts"
 import { makeClock } from "../transport/clocks.ts"
 
-export interface ReplicaClientOptions extends GroupClientOptions {
-  readonly endpoint: ReplicaEndpoint<Channel>
+type Endpoint = ReplicaEndpoint<Channel>
+
+export interface ReplicaClientOptions extends Omit<GroupClientOptions, "group" | "open"> {
   readonly self: NodeId
+  /** Returns the epoch in which new calls start. */
+  readonly getPlan: () => GroupPlan
+  /** Returns the node's endpoint in an epoch, or why it will never have one. */
+  readonly getEndpoint: (group: Group["Service"]) => Endpoint | Goodbye | undefined
   /**
    * The name under which this node accounts for the client's calls. Handlers and anonymous clients
    * have different names and thus separate quotas, so anonymous calls cannot starve the handlers.
@@ -37,7 +46,7 @@ export class ReplicaClient implements CallPort {
   }
 
   get system(): CallPort["system"] {
-    return this.options.group.system
+    return (this.client === undefined ? this.options.getPlan() : this.getClient()).system
   }
 
   start<R, A>(spec: CallSpec<R, A>): () => void {
@@ -54,57 +63,74 @@ export class ReplicaClient implements CallPort {
   }
 
   private getClient(): GroupClient {
-    return (this.client ??= this.open())
+    const plan = this.options.getPlan()
+    this.client ??= this.open(plan)
+    if (!this.closed) this.client.moveTo(plan)
+    return this.client
   }
 
-  private open(): GroupClient {
-    const { group, endpoint, self, name, signer } = this.options
-    const client = new GroupClient({
-      ...this.options,
-      followsEpochs: false,
-      // The client shares the node's links. If they are encrypted, a peer accepts the client only
-      // if it claims the key with which the node authenticated, so use the node's own signer.
-      signer: group.security === "plaintext" ? undefined : signer,
-      open: (_, member, options) =>
-        member === self
-          ? new LocalChannel(endpoint, name, options)
-          : makeSiblingOpener(makeClock(), () => endpoint.channelTo(member))(group, member, options)
-    })
+  private open({ group }: GroupPlan): GroupClient {
+    const client = new GroupClient({ ...this.options, group, open: this.openChannel })
     if (this.closed) client.close()
     return client
   }
+
+  private readonly openChannel: ChannelOpener = (group, member, options) => {
+    const { self, name } = this.options
+    const getEndpoint = () => this.options.getEndpoint(group)
+    if (member === self || isGoodbye(getEndpoint()))
+      return new LocalChannel(getEndpoint, name, options)
+    const getMain = () => (getEndpoint() as Endpoint | undefined)?.channelTo(member)
+    return makeSiblingOpener(makeClock(), getMain)(group, member, options)
+  }
 }
 
-/** An in-process channel from a node to itself. */
+const isGoodbye = (value: object | undefined): value is Goodbye =>
+  value !== undefined && "code" in value
+
+/** An in-process channel from a node to itself. In an epoch without the node, it only refuses. */
 class LocalChannel implements ClientChannel {
-  private readonly endpoint: ReplicaEndpoint<Channel>
+  private readonly getEndpoint: () => Endpoint | Goodbye | undefined
   private readonly name: string
   private readonly options: ClientChannelOptions
-  /** The number by which the node addresses replies to this channel, or 0 while it is closed. */
-  private route = 0
+  /** The endpoint, and the number by which it addresses replies, while the channel is open. */
+  private opened: { readonly endpoint: Endpoint; readonly route: number } | undefined
 
-  constructor(endpoint: ReplicaEndpoint<Channel>, name: string, options: ClientChannelOptions) {
-    this.endpoint = endpoint
+  constructor(
+    getEndpoint: LocalChannel["getEndpoint"],
+    name: string,
+    options: ClientChannelOptions
+  ) {
+    this.getEndpoint = getEndpoint
     this.name = name
     this.options = options
-    this.tick()
+    // The client cannot handle a refusal while it is still opening its channels.
+    if (!isGoodbye(getEndpoint())) this.tick()
   }
   get isOpen(): boolean {
-    return this.route !== 0
+    return this.opened !== undefined
   }
   send(message: ClientMessage): boolean {
-    if (!this.isOpen) return false
-    this.endpoint.handleClientMessage(this.route, message, this.name)
-    return true
+    this.opened?.endpoint.handleClientMessage(this.opened.route, message, this.name)
+    return this.isOpen
   }
-  /** Opens the channel as soon as the node is ready for clients. */
+  /** Opens the channel as soon as the node is ready for clients, and closes it with the epoch. */
   tick(): void {
-    if (this.isOpen || this.endpoint.notReadyReason !== undefined) return
-    this.route = this.endpoint.openRoute({ send: this.options.onReply })
-    this.options.onUp(this.endpoint.makeHello())
+    const { options } = this
+    const endpoint = this.opened?.endpoint ?? this.getEndpoint()
+    if (endpoint === undefined) return
+    if (isGoodbye(endpoint)) return options.onDown(endpoint.detail, endpoint)
+    const refusal = endpoint.notReadyReason
+    if (refusal === undefined && !this.isOpen) {
+      this.opened = { endpoint, route: endpoint.openRoute({ send: options.onReply }) }
+      options.onUp(endpoint.makeHello())
+    } else if (refusal !== undefined && this.isOpen) {
+      this.close()
+      options.onDown(refusal.detail, refusal)
+    }
   }
   close(): void {
-    this.endpoint.closeRoute(this.route)
-    this.route = 0
+    this.opened?.endpoint.closeRoute(this.opened.route)
+    this.opened = undefined
   }
 }

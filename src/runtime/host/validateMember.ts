@@ -75,6 +75,8 @@ export const checkKeyShares = Effect.fnUntraced(function* (setup: ReplicaSetup) 
   }
 })
 
+const KEYGEN_HINT = "generate keys with npx quorate keygen --from FILE --out DIR"
+
 /** Returns the first reason why the node cannot run in this group, or `undefined` if it can. */
 export const validateMember = (
   setup: ReplicaSetup,
@@ -118,7 +120,7 @@ export const validateMember = (
   if (signedMethod !== undefined && group.keys.size === 0) {
     return fail(
       `${signedMethod.fullName} requires signatures, but the group file has no node keys`,
-      "generate keys with npx quorate keygen --from FILE --out DIR"
+      KEYGEN_HINT
     )
   }
   if (
@@ -140,7 +142,12 @@ export const validateMember = (
     .find((reason) => reason !== undefined)
   if (intersectionProblem !== undefined) return fail(intersectionProblem, INTERSECTION_HINT)
   const problem = validateGroup(specs, system) ?? resolveThresholdKeyring(setup, group)
-  return problem !== undefined && "reason" in problem
-    ? fail(problem.reason, problem.hint)
-    : undefined
+  if (problem !== undefined && "reason" in problem) return fail(problem.reason, problem.hint)
+  // Keys put the group's identity into its digest. Without them, two deployments of one program
+  // would take each other's nodes for their own.
+  if (group.durable && group.keys.size === 0)
+    return fail("missing node keys, which a durable group requires", KEYGEN_HINT)
+  if (group.durable && member.signer === undefined)
+    return fail("missing private key, which a durable group requires", keyHint)
+  return undefined
 }

@@ -186,6 +186,8 @@ const replayRecovered = (state: EngineState, entry: RecoveredEntry): void => {
     return state.outbox.halt(
       `the log was restored from a backup of ${service}, which this node does not run`
     )
+  // The lost members may have decided calls that this node has not.
+  if (state.handlers.hasCallPhases) state.gaps++
   for (const machine of state.machines.values()) {
     execute(state, machine)
     machine.recover(entry)

@@ -89,8 +89,9 @@ export class EngineStatus {
     return machines.length > 0 && machines.every(({ isStopped }) => isStopped)
   }
 
-  get hasPendingEffects(): boolean {
-    return this.state.pendingEffects.count > 0
+  /** The number of calls whose Effects have yet to succeed. */
+  get pendingEffects(): number {
+    return this.state.pendingEffects.count
   }
 
   /** The number of times that this node may have missed decisions. It survives restarts. */
@@ -99,16 +100,23 @@ export class EngineStatus {
   }
 
   /**
-   * Returns the number of gaps that the epoch would have if it ended now.
+   * Returns the number of gaps that the epoch would have if it ended now. A call with a pending
+   * Effect does not count yet.
    * @param wasPresent whether this node has seen a quorum finish the epoch
    */
   countFinalGaps(wasPresent: boolean): number {
-    const { gaps, handlers, sessions, earlyVotes, peers } = this.state
+    const { gaps, handlers, sessions, earlyVotes, peers, pendingEffects } = this.state
     const hasDropped = peers.some(
       ({ inbound, rank }) =>
         inbound.firstDropped > 0 || sessions.all().some((it) => it.lacksMessages(rank))
     )
-    const isUnfinished = sessions.openCount > 0 || earlyVotes.count > 0 || hasDropped
+    const hasOpenCall = sessions
+      .all()
+      .some(({ key, open }) =>
+        open.keys().some((index) => !pendingEffects.has({ session: key, index }))
+      )
+    const hasHeldStep = pendingEffects.listHeld().some(({ isFinal }) => !isFinal)
+    const isUnfinished = hasOpenCall || hasHeldStep || earlyVotes.count > 0 || hasDropped
     return handlers.hasCallPhases && (!wasPresent || isUnfinished) ? gaps + 1 : gaps
   }
 

@@ -54,7 +54,7 @@ export interface Holder<Plan extends EpochPlan> {
 const RECENT_MS = 10_000
 /** How often the state is hashed while a change is waiting. Only modified chunks take time. */
 const HASH_MS = 500
-/** The interval between warnings while an initial state cannot be fetched. */
+/** The interval between warnings while a state cannot be fetched. */
 const FAILING_MS = 10_000
 /**
  * The share of a tick for encoding: small while calls execute, and large once they have stopped.
@@ -82,6 +82,7 @@ export class Handover<Plan extends EpochPlan> {
   private readonly wanted = new Map<MethodId, { readonly info: StateInfo; blob?: Blob }>()
   /** Since when those fetches have been failing without a warning. */
   private failingMs: number | undefined
+  private refusedMs = Number.NEGATIVE_INFINITY
 
   /** @param protocols the protocols whose states carry over */
   constructor(protocols: ReadonlyArray<MethodId>, limits: Limits, ports: HandoverPorts<Plan>) {
@@ -95,7 +96,8 @@ export class Handover<Plan extends EpochPlan> {
     this.prefetcher = new Prefetcher(limits, {
       protocols,
       request,
-      start: (protocol, target) => this.downloader.start(`${protocol}`, target, this.nowMs)
+      start: (protocol, target) => this.downloader.start(`${protocol}`, target, this.nowMs),
+      onRefused: (reason) => this.reportRefusal(reason)
     })
   }
 
@@ -226,11 +228,21 @@ export class Handover<Plan extends EpochPlan> {
     this.failingMs ??= this.nowMs
     if (this.nowMs < this.failingMs + FAILING_MS) return
     this.failingMs = this.nowMs
+    const problem = `failed to fetch the epoch's initial state: ${reason}`
+    this.report(`${problem}; check those members' disks, or replace this member`)
+  }
+
+  private reportRefusal(reason: string): void {
+    if (this.nowMs < this.refusedMs + FAILING_MS) return
+    this.refusedMs = this.nowMs
+    this.report(reason)
+  }
+
+  private report(line: string): void {
     const addresses = new Map(
       Array.from(this.sources, ([id, { plan }]) => [id, `${plan.addresses.get(id)}`])
     )
-    const problem = `failed to fetch the epoch's initial state: ${withAddresses(reason, addresses)}`
-    this.ports.report(`${problem}; check those members' disks, or replace this member`)
+    this.ports.report(withAddresses(line, addresses))
   }
 
   private get nowMs(): number {

@@ -17,12 +17,15 @@
  *    group without a state machine votes instead (ballot.ts).
  * 5. **Certify.** The members sign the outcome, which yields a certificate (src/wire/statement.ts).
  * 6. **Open.** A node with the certificate and the state logs that state, and starts the next
- *    engine. The old one finishes its calls (oldEpoch.ts).
+ *    engine. The old one finishes its calls (oldEpoch.ts), and is disconnected. Its log is deleted
+ *    once its pending Effects have succeeded.
  *
  * Invariants:
  * - An epoch has no log and no engine anywhere before it is certified, so nothing is ever canceled.
  * - A node votes in an epoch only once that epoch's initial state is on its disk.
- * - A node opens epochs in increasing order, and never opens one twice. It has at most two logs.
+ * - A node opens epochs in increasing order, and never opens one twice.
+ * - No change waits for an Effect. A pending Effect keeps only its own epoch's log.
+ * - An epoch's gaps pass to the newest epoch when it is disconnected, and any more when it ends.
  * - A node stops its engine only once it has opened a later epoch, or has been released.
  * - A removed member is released only once a quorum of a later epoch holds the state.
  * - No timer affects safety.
@@ -69,7 +72,7 @@ import type { FetchRange, RangeReply } from "../transfer/offers.ts"
 import { openStateFile, type ReadFile } from "../wal/inheritedState.ts"
 import { advanceBallot, type Ballot, listVotes } from "./ballot.ts"
 import { Handover, type HandoverPorts, type Holder, type State } from "./handover.ts"
-import { type EpochNode, OldEpoch } from "./oldEpoch.ts"
+import { type EpochNode, OldEpoch, type OldEpochInfo } from "./oldEpoch.ts"
 import {
   formatPeer,
   getPeerName,
@@ -86,11 +89,13 @@ export interface Manifest<Plan extends EpochPlan> {
   readonly chain: ReadonlyArray<Link<Plan>>
   /** The newest epoch that the node has opened, or 0 if it has never been a member. */
   readonly opened: number
-  /** The epochs that have a log, oldest first. */
+  /** The epochs that have a log and connections, oldest first. */
   readonly live: ReadonlyArray<Plan>
+  /** The epochs that keep their logs only for pending Effects, and the gaps already passed on. */
+  readonly disconnected: ReadonlyArray<{ readonly plan: Plan; readonly gaps: number }>
   /** The initial state of the epoch `opened`, while it is stored for the members that lack it. */
   readonly initial: ReadonlyArray<StateInfo>
-  /** The vote on the successor of the chain's last epoch. */
+  /** The vote on the successor of the chain's last epoch. A stop sign needs only `endorsed`. */
   readonly ballot: Ballot
 }
 
@@ -99,9 +104,16 @@ export const EMPTY_MANIFEST: Manifest<never> = {
   chain: [],
   opened: 0,
   live: [],
+  disconnected: [],
   initial: [],
   ballot: {}
 }
+
+/** Returns the epochs that have a log, oldest first. */
+export const listLogs = <Plan extends EpochPlan>(manifest: Manifest<Plan>): ReadonlyArray<Plan> =>
+  [...manifest.disconnected.map(({ plan }) => plan), ...manifest.live].sort(
+    (a, b) => a.number - b.number
+  )
 
 export interface MembershipPorts<Plan extends EpochPlan>
   extends ChainPorts<Plan>,
@@ -111,12 +123,16 @@ export interface MembershipPorts<Plan extends EpochPlan>
   readonly save: (manifest: Manifest<Plan>) => void
   /** Describes how an epoch's members are dialed and authenticated, which its digest omits. */
   readonly getLinkSettings?: (plan: Plan) => string
+  /** Returns the plan with which this node runs a certified epoch. It keeps the same digest. */
+  readonly localize?: (plan: Plan) => Plan
   /** Creates an epoch's node with an empty log. It sends nothing until {@link start}. */
   readonly create: (plan: Plan) => void
-  /** Returns the node of an epoch that has been created or is live. */
+  /** Returns the node of an epoch that has been created or has a log. */
   readonly getNode: (epoch: number) => EpochNode | undefined
   /** @param isFirstTime whether the node cannot have opened the epoch before, from another disk */
   readonly start: (plan: Plan, isFirstTime: boolean) => void
+  /** Closes an epoch's channels permanently. See `ReplicaEndpoint.disconnectAll`. */
+  readonly disconnect: (plan: Plan) => void
   /** @param isQuarantined whether the log must be kept, because no later epoch has inherited it */
   readonly stop: (plan: Plan, isQuarantined: boolean) => void
   /** Called when a member is first known to run the newest epoch, so that it can be dialed. */
@@ -130,7 +146,7 @@ export interface MembershipOptions<Plan extends EpochPlan> {
   /** The protocols whose states carry over to the next epoch. */
   readonly protocols: ReadonlyArray<MethodId>
   readonly limits: Limits
-  /** The stored manifest. The host starts the nodes of its live epochs. */
+  /** The stored manifest. The host starts the nodes of its logs. */
   readonly manifest: Manifest<Plan>
   readonly ports: MembershipPorts<Plan>
 }
@@ -153,7 +169,6 @@ const FETCH_AFTER_MS = 1_000
 /** The time for the first round of a ballot. Later rounds take longer. */
 const ROUND_MS = 1_000
 const NO_QUORUM = "this node is catching up, or has no links to a quorum"
-const FINISHING = "has yet to finish the calls and Effects of the previous epoch"
 /** The start of the obstacle that a wrong address or ID causes. */
 export const UNREACHABLE = "cannot reach"
 
@@ -180,7 +195,8 @@ export class Membership<Plan extends EpochPlan> {
   private readonly openedBy = new Set<NodeId>()
   /** The epoch whose initial state is being written to disk. */
   private opening: { plan: Plan; initial: ReadonlyArray<StateInfo> } | undefined
-  private old: OldEpoch | undefined
+  /** The live epochs that are finishing their calls. */
+  private readonly old = new Map<number, OldEpoch>()
   /** The newest epoch in which this process has seen its engine serve. */
   private servedEpoch = 0
   private alertUntilMs = 0
@@ -214,8 +230,27 @@ export class Membership<Plan extends EpochPlan> {
     return [...this.changes.values()].map(({ plan }) => plan)
   }
 
+  get oldEpochs(): ReadonlyArray<OldEpochInfo> {
+    const { stored, old, ports } = this
+    const plans = listLogs(stored).filter(({ number }) => number !== this.newest?.number)
+    return plans.map((plan) => ({
+      number: plan.number,
+      waitingFor: !stored.live.includes(plan)
+        ? "effects"
+        : old.has(plan.number)
+          ? "calls"
+          : "handover",
+      pendingEffects: ports.getNode(plan.number)?.engine.status.pendingEffects ?? 0
+    }))
+  }
+  /** The latest change that this node has endorsed, until the group has decided on any. */
+  get endorsed(): Plan | undefined {
+    const { endorsed } = this.stored.ballot
+    return endorsed && this.ports.parsePlan(endorsed.next)
+  }
+
   /** Returns true if the configuration lists this node, with its key. */
-  isMember({ system, keys }: EpochPlan): boolean {
+  isMember({ system, keys }: Pick<EpochPlan, "system" | "keys">): boolean {
     const { self, signer } = this.options
     const key = keys.get(self)
     return system.rank(self) >= 0 && (!key || !signer || bytesEqual(key, signer.publicKey))
@@ -293,8 +328,7 @@ export class Membership<Plan extends EpochPlan> {
       changes: Array.from(this.changes.values(), ({ id, obstacle = "" }) => ({ id, obstacle })),
       initialStates: this.handover.initialStates,
       hasState: this.handover.hasPrefetched,
-      digest: this.newest?.digest ?? NO_BYTES,
-      isFinishing: this.isFinishing
+      digest: this.newest?.digest ?? NO_BYTES
     })
   }
 
@@ -315,7 +349,7 @@ export class Membership<Plan extends EpochPlan> {
       this.agree(this.newest)
       this.open()
       this.countOpened(this.newest)
-      this.endOld(this.newest)
+      if (this.opening === undefined) this.endOld(this.newest)
     }
     this.handover.tick()
     this.poll()
@@ -332,10 +366,6 @@ export class Membership<Plan extends EpochPlan> {
     const { opened, live } = this.stored
     const isOpen = opened === this.newest?.number && live.length > 0
     return isOpen ? this.ports.getNode(opened) : undefined
-  }
-  private get isFinishing(): boolean {
-    const { newest, current, stored } = this
-    return stored.live.length > 1 || (newest !== undefined && this.isMember(newest) && !current)
   }
   private save(change: Partial<Manifest<Plan>>): void {
     const manifest = { ...this.stored, ...change }
@@ -504,6 +534,10 @@ export class Membership<Plan extends EpochPlan> {
     // After a restart, the other state machines need an authorized stop sign again.
     const endorsed = next === undefined ? ready : [next]
     const statements = endorsed.map((it) => makeStatement(ENDORSEMENT, newest, { next: it }))
+    // An endorsement never expires, so the operator must learn of it even after a restart.
+    const recorded = this.stored.ballot.endorsed?.next ?? NO_BYTES
+    if (endorsed.length > 0 && !endorsed.some((it) => bytesEqual(it, recorded)))
+      this.save({ ballot: { endorsed: statements[0] } })
     const states = this.handover.held.get(newest.number + 1)?.map(({ info }) => info)
     if (next && states) statements.push(makeStatement(HANDOVER, newest, { next, states }))
     return statements.map(this.sign)
@@ -533,7 +567,6 @@ export class Membership<Plan extends EpochPlan> {
     const { current, inheritsState } = this
     if (plan.number !== newest.number + 1) return `this node is in epoch ${newest.number}`
     if (current?.endpoint.isParticipating !== true) return NO_QUORUM
-    if (this.isFinishing) return `this node ${FINISHING}`
     for (const peer of listPeers(plan)) {
       const { id: member } = peer
       if (getPeerName(peer) === getPeerName({ plan: newest, id: member })) continue
@@ -554,9 +587,6 @@ export class Membership<Plan extends EpochPlan> {
     const running = listPeers(plan).filter((it) => this.isSelf(it) || this.survey.getStatus(it))
     if (!plan.system.isQuorum(running.map((it) => it.id)))
       return `too few of the next members respond: ${this.listSilent(plan)}`
-    const busy = running.filter((it) => this.survey.getStatus(it)?.isFinishing)
-    if (!plan.system.isQuorum(running.flatMap((it) => (busy.includes(it) ? [] : it.id))))
-      return `${formatPeer(busy[0]!)} ${FINISHING}`
     return inheritsState && !this.handover.isPrepared
       ? "this node is encoding its state"
       : undefined
@@ -571,8 +601,8 @@ export class Membership<Plan extends EpochPlan> {
     const after = Math.max(opened, this.recovered)
     const links = chain.filter(({ plan }) => plan.number > after && this.isMember(plan))
     if (links.length === 0 || this.isReleased) return this.prefetch()
-    // The disk has room for only one old log.
-    if (live.length > 1) return
+    // There is room for only one old state, whose epoch is disconnected within a second.
+    if (live.length > 1 && this.inheritsState) return
     for (const { plan, certificate } of links.toReversed()) {
       const own = this.inheritsState ? this.handover.held.get(plan.number) : []
       if (own !== undefined) return this.beginOpening(plan, own)
@@ -632,14 +662,14 @@ export class Membership<Plan extends EpochPlan> {
     return holders.filter(({ states }) => isSameState(states, trusted))
   }
 
-  private beginOpening(plan: Plan, states: ReadonlyArray<State>): void {
+  private beginOpening(certified: Plan, states: ReadonlyArray<State>): void {
+    const plan = this.ports.localize?.(certified) ?? certified
     this.opening = { plan, initial: states.map(({ info }) => info) }
     this.ports.create(plan)
     const { core, engine } = this.ports.getNode(plan.number)!
     core.inherit(states)
-    const isSkipped = (it: Plan) => it.number > this.stored.opened && it.number < plan.number
-    const hasSkipped = this.plans.some((it) => isSkipped(it) && this.isMember(it))
-    const gaps = engine.status.countFinalGaps(!hasSkipped)
+    // A node that is new, or that has skipped an epoch, has missed that epoch's decisions.
+    const gaps = engine.status.countFinalGaps(this.stored.opened === plan.number - 1)
     if (gaps > 0) core.inheritGaps(plan.number - 1, gaps)
   }
 
@@ -647,7 +677,7 @@ export class Membership<Plan extends EpochPlan> {
     const { plan, initial } = this.opening!
     if (this.ports.getNode(plan.number)?.core.isDurable !== true) return
     const { opened, live } = this.stored
-    assert(plan.number > opened && live.length < 2, "epochs must open in order, one at a time")
+    assert(plan.number > opened, "epochs must open in order")
     this.opening = undefined
     this.save({ opened: plan.number, live: [...live, plan], initial })
     this.handover.stopOffering()
@@ -676,38 +706,67 @@ export class Membership<Plan extends EpochPlan> {
   }
 
   private endOld(newest: Plan): void {
-    const { live, opened } = this.stored
-    const [plan] = live
-    if (plan === undefined || plan.number === newest.number || this.opening !== undefined) return
-    // The log may hold writes that the survivor of a disaster recovery never received.
-    const isAbandoned = plan.number < this.recovered
-    if (isAbandoned || this.hasFinished(plan, newest)) {
-      this.ports.stop(plan, isAbandoned)
-      this.old = undefined
-      if (plan.number === opened) this.handover.held.clear()
-      this.save({ live: live.slice(1), ...(plan.number === opened && { initial: [] }) })
+    for (const plan of this.stored.live) if (plan.number < newest.number) this.retire(plan, newest)
+    for (const entry of this.stored.disconnected) {
+      const { core, engine } = this.ports.getNode(entry.plan.number) ?? {}
+      if (engine === undefined || core!.hasPendingEffects) continue
+      if (!this.passGaps(entry.plan, engine.status.countFinalGaps(true) - entry.gaps)) continue
+      this.ports.stop(entry.plan, false)
+      this.save({ disconnected: this.stored.disconnected.filter((it) => it !== entry) })
     }
   }
 
-  private hasFinished(plan: Plan, newest: Plan): boolean {
-    const { ports, inheritsState } = this
-    const { opened } = this.stored
+  /** Disconnects a live epoch that has a successor, once nobody needs it. */
+  private retire(plan: Plan, newest: Plan): void {
+    const { ports } = this
+    // The log may hold writes that the survivor of a disaster recovery never received.
+    if (plan.number < this.recovered) {
+      ports.stop(plan, true)
+      return this.unlist(plan, [])
+    }
     const node = ports.getNode(plan.number)
-    const heir = plan.number < opened ? ports.getNode(opened) : undefined
-    if (node === undefined || (heir === undefined && !this.isReleased)) return false
-    this.old ??= new OldEpoch({
-      plan,
-      chain: this.getChain(plan.number),
-      inheritsState,
-      lingerMs: this.options.limits.epochLingerMs,
-      clock: ports.clock,
-      report: ports.report
+    if (node === undefined || !this.hasFinishedCalls(plan, node, newest)) return
+    const { status } = node.engine
+    const gaps = status.countFinalGaps(plan.system.isQuorum(status.overMembers))
+    if (!this.passGaps(plan, gaps)) return
+    this.unlist(plan, [{ plan, gaps }])
+    ports.disconnect(plan)
+  }
+
+  private hasFinishedCalls(plan: Plan, node: EpochNode, newest: Plan): boolean {
+    const { number } = plan
+    const { opened } = this.stored
+    if (number === opened && !this.isReleased) return false
+    if (!this.old.has(number)) {
+      const { inheritsState, options, ports } = this
+      const timing = { lingerMs: options.limits.epochLingerMs, clock: ports.clock }
+      this.old.set(
+        number,
+        new OldEpoch({ plan, chain: this.getChain(number), inheritsState, ...timing })
+      )
+    }
+    const isHurried = opened < newest.number || this.requested.some((it) => it.number > opened)
+    return this.old.get(number)!.tick(node, isHurried)
+  }
+
+  /** Returns true once the gaps are durable in the node's newest epoch, if it still has one. */
+  private passGaps({ number }: Plan, gaps: number): boolean {
+    if (gaps <= 0) return true
+    const { opened, live } = this.stored
+    if (number < opened && live.at(-1)?.number === opened)
+      return this.ports.getNode(opened)?.core.inheritGaps(number, gaps) === true
+    this.ports.report(`this node may have missed decisions: epoch ${number} has ended with gaps`)
+    return true
+  }
+
+  private unlist(plan: Plan, added: Manifest<Plan>["disconnected"]): void {
+    const { opened, live, disconnected } = this.stored
+    this.old.delete(plan.number)
+    if (plan.number === opened) this.handover.held.clear()
+    this.save({
+      live: live.filter((it) => it !== plan),
+      disconnected: [...disconnected, ...added],
+      ...(plan.number === opened && { initial: [] })
     })
-    const isBehind = heir !== undefined && opened < newest.number
-    return this.old.tick(
-      node,
-      heir,
-      isBehind || this.requested.some((it) => it.number > newest.number)
-    )
   }
 }

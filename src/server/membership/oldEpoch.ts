@@ -1,13 +1,12 @@
 /**
- * Winds down the engine of an epoch that the group no longer needs.
+ * Winds down the calls of an epoch that the group no longer needs.
  *
  * An engine that has executed a stop sign stays only to answer the calls that were in flight.
  * Without a state machine, calls finish in the epoch in which they began, so the engine first
- * remains `closing`, and still accepts them. Ending an engine looks like a crash to its peers, so
- * these periods affect only which calls get an answer.
+ * remains `closing`, and still accepts them. Disconnecting an engine looks like a crash to its
+ * peers, so these periods affect only which calls get an answer.
  *
- * Invariant: an engine ends only once its log holds nothing that must outlive it. Its pending
- * Effects have succeeded, and the node's next epoch has taken over its gaps.
+ * Invariant: every period is bounded, whatever the application does.
  */
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Clock } from "../../base/ports.ts"
@@ -23,6 +22,24 @@ export interface EpochNode extends Pick<CoreParts, "engine" | "core" | "wal"> {
   }
 }
 
+/**
+ * An epoch that has a successor, and whose log the node still keeps.
+ * @inline
+ */
+export interface OldEpochInfo {
+  /** The epoch's number. */
+  readonly number: number
+  /**
+   * What the epoch waits for, in this order:
+   * - `"handover"`: this node, or else a quorum of the new members, has yet to start a later epoch.
+   * - `"calls"`: its calls in flight are finishing, which takes at most two minutes.
+   * - `"effects"`: only its pending Effects remain.
+   */
+  readonly waitingFor: "handover" | "calls" | "effects"
+  /** The number of its Effects that have yet to succeed. */
+  readonly pendingEffects: number
+}
+
 /** The time in which a stopped engine rejects its pending calls, and the rejections arrive. */
 const REJECT_MS = 1_000
 
@@ -33,7 +50,6 @@ interface OldEpochOptions {
   readonly inheritsState: boolean
   readonly lingerMs: number
   readonly clock: Clock
-  readonly report: (message: string) => void
 }
 
 export class OldEpoch {
@@ -46,24 +62,11 @@ export class OldEpoch {
   }
 
   /**
-   * Advances the engine, and returns true once it may end.
+   * Advances the engine, and returns true once it may be disconnected.
    *
-   * @param heir the node of the next epoch, unless this node has left the group
-   * @param isHurried whether another change is waiting, because a node keeps only one old epoch
+   * @param isHurried whether the node is leaving, or needs room for the state of another epoch
    */
-  tick(node: EpochNode, heir: EpochNode | undefined, isHurried: boolean): boolean {
-    const { plan, report } = this.options
-    const { status } = node.engine
-    if (!this.hasFinished(node, isHurried, heir === undefined) || node.core.hasPendingEffects)
-      return false
-    const gaps = status.countFinalGaps(plan.system.isQuorum(status.overMembers))
-    if (gaps === 0) return true
-    if (heir !== undefined) return heir.core.inheritGaps(plan.number, gaps)
-    report(`this node may have missed decisions: epoch ${plan.number} has ended with gaps`)
-    return true
-  }
-
-  private hasFinished({ engine, core }: EpochNode, isHurried: boolean, isLeaving: boolean) {
+  tick({ engine, core }: EpochNode, isHurried: boolean): boolean {
     const { plan, chain, inheritsState, lingerMs, clock } = this.options
     const { status } = engine
     const atMs = clock.nowMs()
@@ -76,11 +79,10 @@ export class OldEpoch {
       // An engine that has missed the stop sign cannot tell which calls were executed.
       if (!status.isStopped) return true
       enter("over")
-      return ageMs >= Math.min(lingerMs, isHurried || isLeaving ? REJECT_MS : CALL_TIMEOUT_MS)
+      return ageMs >= Math.min(lingerMs, isHurried ? REJECT_MS : CALL_TIMEOUT_MS)
     }
-    const periodMs = isHurried ? Math.min(lingerMs, CALL_TIMEOUT_MS) : lingerMs
-    enter(ageMs < periodMs ? "closing" : "over")
+    enter(ageMs < lingerMs ? "closing" : "over")
     const isDrained = status.overMembers.length === plan.system.size && core.isDrained
-    return isDrained || ageMs >= 2 * periodMs
+    return isDrained || ageMs >= 2 * lingerMs
   }
 }

@@ -30,6 +30,8 @@ export interface PrefetcherPorts {
   readonly request: (ask: PeerFetch) => void
   /** Starts a download, whose result must be passed to {@link Prefetcher.onFetchEnd}. */
   readonly start: (protocol: MethodId, wanted: FetchTarget) => void
+  /** Called when a member's offer is refused, which includes a download that has failed. */
+  readonly onRefused: (reason: string) => void
 }
 
 /** The minimum interval between polls. */
@@ -105,18 +107,30 @@ export class Prefetcher {
     this.pollId = 0
     if (result.kind !== "ok") return this.stop()
     if (this.remainingOffers.length > 0) return this.acceptManifest(result.bytes)
-    const { fetchBytesMax } = this.limits
-    const offered = decodeOffers(result.bytes)?.filter(({ length }) => length <= fetchBytesMax)
+    const offered = decodeOffers(result.bytes)
+    if (offered === undefined) return this.refuse("its list of snapshots is malformed")
     this.remainingOffers = this.ports.protocols.flatMap(
-      (protocol) => offered?.find((it) => it.protocol === protocol) ?? []
+      (protocol) => offered.find((it) => it.protocol === protocol) ?? []
     )
-    this.fetchNext()
+    if (this.remainingOffers.length === 0 && offered.length > 0)
+      return this.refuse("it runs another protocol")
+    const { fetchBytesMax } = this.limits
+    const large = this.remainingOffers.find(({ length }) => length > fetchBytesMax)
+    if (large === undefined) return this.fetchNext()
+    const size = `${large.length} bytes (limit: ${fetchBytesMax})`
+    this.refuse(`its snapshot is too large: ${size}, so raise "stateBytesMax"`)
+  }
+
+  private refuse(reason: string): void {
+    this.stop()
+    this.ports.onRefused(`refused the offer of node ${this.source}: ${reason}`)
   }
 
   private acceptManifest(bytes: Uint8Array): void {
     const { protocol, digest, length } = this.remainingOffers[0]!
     const ends = parseChunkEnds(bytes, length, this.limits.fetchRangeBytes)
-    if (ends === undefined || !bytesEqual(sha256(bytes), digest)) return this.stop()
+    if (ends === undefined || !bytesEqual(sha256(bytes), digest))
+      return this.refuse("its snapshot has an invalid manifest")
     const chunks = new Set(ends.map((_, chunk) => toHex(getChunkDigest(bytes, chunk))))
     this.getManifests(protocol).set(this.source, { digest, chunks })
     this.fetchNext()
@@ -128,7 +142,7 @@ export class Prefetcher {
   onFetchEnd(digest: Uint8Array, result: Uint8Array | string): void {
     const [done] = this.remainingOffers
     if (done === undefined || this.pollId !== 0 || !bytesEqual(done.digest, digest)) return
-    if (typeof result === "string") return this.stop()
+    if (typeof result === "string") return this.refuse(result)
     const manifest = this.getManifests(done.protocol).get(this.source)
     assert(manifest !== undefined, "a download must start only after its manifest has arrived")
     this.fetched.set(done.protocol, manifest)

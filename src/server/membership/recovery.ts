@@ -9,9 +9,10 @@
 
 import { NO_BYTES } from "../../base/bytes.ts"
 import { splitAtValues } from "../../state/stateCodec.ts"
-import type { LaneKey } from "../../wire/messages/laneKey.ts"
+import { isSession, type LaneKey } from "../../wire/messages/laneKey.ts"
 import { getMethodId } from "../../wire/messages/message.ts"
-import type { WalEntry, WalRecord } from "../engine/types/walRecord.ts"
+import type { EffectStartedEntry, WalEntry, WalRecord } from "../engine/types/walRecord.ts"
+import { CALL_STEP } from "../engine/voting/pendingEffects.ts"
 
 /** The last index that a lane's state machine has applied. */
 export interface AppliedIndex {
@@ -40,9 +41,34 @@ export const buildRecoveryWal = (
       else lane.ahead.add(entry.index)
       while (lane.ahead.delete(lane.index + 1)) lane.index++
     }
-    append({ entries: entries.filter(({ kind }) => !MEMBERSHIP_KINDS.has(kind)) })
+    append({ entries: entries.filter(({ kind }) => !MEMBERSHIP_KINDS.has(kind)).map(voidVote) })
   })
   return Array.from(lanes, ([lane, { index }]) => ({ lane, index }))
+}
+
+/**
+ * In a group of one, the survivor's vote would decide a call that never had a quorum. The vote is
+ * therefore addressed to nobody. Removing it would leave a hole in the sent log.
+ */
+const voidVote = (entry: WalEntry): WalEntry =>
+  entry.kind === "phase" && isSession(entry.lane) ? { ...entry, to: [] } : entry
+
+/**
+ * Returns a log's pending Effects and its gaps. Recovery drops the Effects, because their votes
+ * name the lost members.
+ */
+export const findPendingEffects = (replay: (each: (record: WalRecord) => void) => void) => {
+  const pending = new Map<string, EffectStartedEntry>()
+  let gaps = 0
+  replay(({ entries }) => {
+    for (const entry of entries) {
+      if (entry.kind === "gaps") gaps = entry.count
+      else if (entry.kind === "effectStarted") pending.set(`${entry.session}/${entry.index}`, entry)
+      else if (entry.kind === "effectEnded" && entry.step !== CALL_STEP)
+        pending.delete(`${entry.session}/${entry.index}`)
+    }
+  })
+  return { effects: [...pending.values()], gaps }
 }
 
 /** Identifies a state machine's snapshot at an index of its lane. */
@@ -75,6 +101,8 @@ export function* buildRestoreWal(
 /** The entry kinds that describe the old epoch and its members, which recovery discards. */
 const MEMBERSHIP_KINDS: ReadonlySet<WalEntry["kind"]> = new Set([
   "member",
+  "effectStarted",
+  "effectEnded",
   "heard",
   "heardBy",
   "epoch",

@@ -122,7 +122,8 @@ export class Offers {
     const blob = offer?.blob ?? this.findStored(digest)
     if (blob === undefined) return NOT_OFFERED
     const isInside = offset <= (manifest ? blob.manifest : blob).length
-    if (!isInside || length > getRangeBytesMax(this.limits)) return NOT_OFFERED
+    // A manifest is requested whole, with the length that the requester's own limits allow.
+    if (!isInside || (!manifest && length > getRangeBytesMax(this.limits))) return NOT_OFFERED
     if (offer !== undefined) [offer.usedMs, offer.wasRequested] = [nowMs, true]
     if (!manifest && offset === blob.length) offer?.fetchedBy.add(peer)
     let rate = this.rates.get(peer)

@@ -95,6 +95,13 @@ export class EffectChecker {
       this.fail(node, call, "before its votes were durable, or after its result was")
   }
 
+  /** Records a success that is never logged, because the epoch ends before the node has started. */
+  onHeld(node: NodeId, call: CallRef, isFinal: boolean): void {
+    const progress = this.getProgress(node, call)
+    progress.isPending = false
+    if (isFinal) progress.outcome = "replied"
+  }
+
   /** Returns true if another node has run an Effect that this node has not. */
   hasMissed(node: NodeId): boolean {
     return [...this.calls.values()].some((nodes) => {

@@ -168,7 +168,8 @@ const startsWith = (
 
 function* recordParts(parts: Iterable<Uint8Array>, written: WrittenRecord): Generator<Uint8Array> {
   for (const part of parts) {
-    written.parts.push(part)
+    // The log reuses the memory of a part once it is written.
+    written.parts.push(part.slice())
     yield part
   }
   written.isComplete = true

@@ -45,9 +45,11 @@ class Store extends Target {
     this.network = network
     this.lastId = count
     const ids = Array.from({ length: count }, (_, i) => i + 1)
+    const keys = ids.map((id) => this.createDataDir(id))
     const writeGroup = (name: string, addressOf: (id: number) => string): string => {
-      const nodes = ids.map((id) => ({ id, address: addressOf(id) }))
-      return run.writeJson(name, { group: "nemesis", faults: "crash", durable: true, nodes })
+      const nodes = ids.map((id) => ({ id, address: addressOf(id), key: keys[id - 1] }))
+      const group = { group: "nemesis", faults: "crash", durable: true, security: "plaintext" }
+      return run.writeJson(name, { ...group, nodes })
     }
     this.groupFile = writeGroup("group.json", (id) => network.addresses[id - 1]!)
     this.clientFile = writeGroup("client.json", (id) => network.clientAddressOf(id))
@@ -66,7 +68,7 @@ class Store extends Target {
 
   async replace(old: Process): Promise<void> {
     const id = ++this.lastId
-    const added = { id, address: this.network.addresses[id - 1]! }
+    const added = { id, address: this.network.addresses[id - 1]!, key: this.createDataDir(id) }
     await changeMembers(
       this.groupFile,
       (nodes) => [...nodes.filter((it) => it.id !== old.id), added],
@@ -92,10 +94,13 @@ class Store extends Target {
     )
   }
 
+  private createDataDir(id: number): string {
+    return NodeGroup.createDataDir(join(this.run.dir, `data-${id}`))
+  }
+
   private makeNode(id: number): Process {
     const { run, network, groupFile } = this
     const dataDir = join(run.dir, `data-${id}`)
-    NodeGroup.createDataDir(dataDir)
     const env = network.envOf(id)
     const NODE_OPTIONS = `${env.NODE_OPTIONS} --import=${PRELOAD}`
     return new Process(run, {

@@ -38,6 +38,7 @@ const OPENSSL = "openssl req -x509 -newkey ed25519 -nodes"
 class Operator {
   readonly run: Run
   readonly addresses: ReadonlyArray<string>
+  private readonly keys = new Map<number, string>()
   readonly nodes = new Map<number, Process>()
   private readonly verbose: boolean
 
@@ -81,7 +82,7 @@ class Operator {
       join(this.run.dir, "group.json"),
       (nodes) => [
         ...nodes.filter(({ id }) => id !== removed),
-        ...(added ? [{ ...added, tls: true }] : [])
+        ...(added ? [this.describe(added)] : [])
       ],
       () => (added === undefined ? this.nodes.get(1)! : this.serve(added.id))
     )
@@ -92,17 +93,22 @@ class Operator {
     await this.change(replaced, { id, address: this.addresses[id - 1]! })
   }
 
+  private describe({ id, address }: { id: number; address: string }) {
+    return { id, address, tls: true, key: this.keys.get(id)! }
+  }
+
   private provision(id: number): Promise<void> {
-    NodeGroup.createDataDir(join(this.run.dir, `data-${id}`))
+    this.keys.set(id, NodeGroup.createDataDir(join(this.run.dir, `data-${id}`)))
     return this.issueCertificate(`node-${id}`)
   }
 
   async bootstrap(): Promise<void> {
     await this.spawn(`${OPENSSL} -days 3650 -subj /CN=ca -keyout ca.key -out ca.pem`).succeeded()
-    const nodes = [1, 2, 3].map((id) => ({ id, address: this.addresses[id - 1], tls: true }))
-    this.run.writeJson("group.json", { group: "nemesis", faults: "crash", durable: true, nodes })
     await this.issueCertificate("client")
-    for (const { id } of nodes) await this.provision(id)
+    for (const id of [1, 2, 3]) await this.provision(id)
+    const nodes = [1, 2, 3].map((id) => this.describe({ id, address: this.addresses[id - 1]! }))
+    const group = { group: "nemesis", faults: "crash", durable: true, security: "plaintext" }
+    this.run.writeJson("group.json", { ...group, nodes })
     await Promise.all(nodes.map(({ id }) => this.serve(id)))
   }
 

@@ -41,7 +41,7 @@ const startWorkers = async (run: Run, network: Network, options: Options) => {
   const { calls, inflight, interrupt, transport, security, durable } = options
   const dataDirOf = (id: number): string => join(run.dir, `data-${id}`)
   const keys = network.addresses.map((_, i) => NodeGroup.createDataDir(dataDirOf(i + 1)))
-  const isEncrypted = security !== "plaintext"
+  const hasKeys = durable || security !== "plaintext"
   const groupFile = run.writeJson("group.json", {
     group: "soak",
     faults: "byzantine",
@@ -50,7 +50,7 @@ const startWorkers = async (run: Run, network: Network, options: Options) => {
     clients: "any",
     transport,
     nodes: network.addresses.map((address, i) => {
-      return { id: i + 1, address, ...(isEncrypted && { key: keys[i]! }) }
+      return { id: i + 1, address, ...(hasKeys && { key: keys[i]! }) }
     })
   })
   const start = async (id: number, role: Settings["role"]): Promise<SoakWorker> => {
@@ -66,7 +66,7 @@ const startWorkers = async (run: Run, network: Network, options: Options) => {
   const nodes = await Promise.all(
     keys.map((_, i) => {
       const id = i + 1
-      const key = isEncrypted ? join(dataDirOf(id), "key.pem") : undefined
+      const key = hasKeys ? join(dataDirOf(id), "key.pem") : undefined
       const dataDir = durable ? dataDirOf(id) : undefined
       return start(id, { kind: "node", id, key, dataDir })
     })

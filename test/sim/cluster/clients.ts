@@ -158,6 +158,7 @@ export class Clients {
     const { scheduler } = this.cluster
     const call = this.begin(random.pick(WRITE_MIX), random.chance(KEYED_PER_MILLE))
     const untilMs = scheduler.wallMs + RETRY_FOR_MS
+    const { disasters } = this.observer
     // A caller that has missed the response would send the write again.
     let repeats = random.chance(REPEATED_PER_MILLE) ? 1 : 0
     do {
@@ -166,7 +167,7 @@ export class Clients {
         (await this.attempt(call, random.pick(this.machines), timeoutMs)) !== "unknown"
       if (call.idempotencyKey === undefined || (isKnown && repeats-- === 0)) return
       await scheduler.sleep(random.below(isKnown ? REPEAT_DELAY_MS_MAX : RETRY_DELAY_MS))
-    } while (scheduler.wallMs < untilMs)
+    } while (scheduler.wallMs < untilMs && disasters === this.observer.disasters)
   }
 
   private begin(kind: string, hasKey: boolean): Write {

@@ -4,6 +4,7 @@
  * Replicas join by themselves and leave through `quorate remove`. Each change starts a new epoch.
  */
 
+import { writeMember } from "../../../cli/recoverMember.ts"
 import { getErrorMessage } from "../../../src/base/errorMessage.ts"
 import {
   bootstrapCluster,
@@ -11,6 +12,7 @@ import {
   removeMembers
 } from "../../../src/platform-node/cluster/operator.ts"
 import { EpochStore } from "../../../src/runtime/host/epochStore.ts"
+import { listLogs } from "../../../src/server/membership/membership.ts"
 import { SimKeys } from "../../../src/testing/simulator/network/simKeys.ts"
 import { SimNetwork } from "./network.ts"
 import { type Release, type SimEnvironment, SimReplica } from "./replica.ts"
@@ -145,6 +147,22 @@ export class SimCluster {
     replica.mayFail = false
   }
 
+  /**
+   * Destroys every disk but one, runs `quorate recover` on that one, and starts the members again.
+   * @param whileDown called while no replica runs
+   */
+  async recover(survivor: SimReplica, whileDown: () => void): Promise<void> {
+    const releases = this.machines.map((replica) => replica.cutPower())
+    for (const { files } of this.machines) if (files !== survivor.files) files.wipe()
+    whileDown()
+    const open = survivor.files.mountForCommand()
+    const out = `${survivor.dataDir}-recovered`
+    writeMember({ dataDir: survivor.dataDir, out }, { openDirectory: open, openDisk: open })
+    survivor.dataDir = out
+    for (const release of releases) release()
+    await this.ready()
+  }
+
   /** Waits until every member runs exactly one epoch, which has the intended members. */
   waitUntilSettled(): Promise<void> {
     const wanted = formatAddresses(this.members.map(({ address }) => address))
@@ -167,7 +185,7 @@ export class SimCluster {
     const disk = files.inspect(logDirectory, this.scheduler.driver)
     const store = EpochStore.open(disk, DEFINITION.name)
     if (!(store instanceof EpochStore)) return `(${store.reason})`
-    return store.manifest.live
+    return listLogs(store.manifest)
       .map(({ group }) => formatAddresses(group.addresses.values()))
       .join(" ")
   }

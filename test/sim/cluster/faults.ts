@@ -6,11 +6,12 @@
  * prescribes, for example until a replaced replica is ready.
  *
  * Invariant: a schedule stays within the documented fault model, so every failure is a bug. At most
- * one member is without its data at any time.
+ * one member is without its data at any time, except in a disaster.
  */
 import { Prng } from "../../../src/base/prng.ts"
 import type { Clients } from "./clients.ts"
 import { SIZE_MIN, type SimCluster } from "./cluster.ts"
+import type { Observer } from "./observer.ts"
 import type { OtherClusters } from "./otherClusters.ts"
 import type { Release, SimReplica } from "./replica.ts"
 
@@ -18,6 +19,7 @@ interface FaultContext {
   readonly cluster: SimCluster
   readonly others: OtherClusters
   readonly clients: Clients
+  readonly observer: Observer
   /** Each fault has its own generator, so that dropping a fault does not change the others. */
   readonly random: Prng
   readonly log: (line: string) => void
@@ -26,6 +28,8 @@ type Machine = Pick<SimReplica, "name" | "address">
 type Fault = (context: FaultContext) => Promise<void>
 
 const OUTAGE_MS = [60_000, 3_600_000, 86_400_000]
+/** The time within which a replica syncs a decision that it has executed. */
+const SYNC_MS_MAX = 1_000
 
 const drawDurationMs = (random: Prng): number => random.below(random.pick([100, 1_000, 4_000]))
 const formatNames = (machines: ReadonlyArray<Machine>): string =>
@@ -191,6 +195,30 @@ const OPERATIONS = {
     await clients.connect()
   },
 
+  /** Only one disk survives, and the operator runs `quorate recover` on it. */
+  disaster: async ({ cluster, clients, observer, random, log }) => {
+    const { scheduler } = cluster
+    const survivor = random.pick(cluster.members)
+    let kept = 0
+    await cluster.eventually(
+      () => `${survivor.name} has not synced what it has executed`,
+      async () => {
+        const { process, files } = survivor
+        const startMs = scheduler.nowMs
+        kept = (process && observer.getLength(process)) ?? 0
+        await scheduler.sleep(SYNC_MS_MAX)
+        return survivor.isReady && survivor.process === process && files.stalledUntilMs < startMs
+      }
+    )
+    await clients.burst()
+    log(`only the disk of ${survivor.name} survives, which had executed ${kept} writes`)
+    await cluster.recover(survivor, () => {
+      for (const client of clients.machines) client.kill()
+      observer.truncate(kept)
+    })
+    await clients.connect()
+  },
+
   /** The run's final membership check fails unless the replica has removed itself again. */
   failedJoin: async ({ cluster, random, log }) => {
     if (cluster.spares.length === 0) return
@@ -223,6 +251,7 @@ const OPERATION_MIX: ReadonlyArray<OperationName> = [
 /** Some runs end with several changes in a row, which leave a member two or more epochs behind. */
 const CHURN_PER_MILLE = 150
 const CHURN_CHANGES = 4
+const DISASTER_PER_MILLE = 250
 
 export interface PlannedFault {
   readonly name: TransientName | OperationName
@@ -244,11 +273,13 @@ export const planFaults = (random: Prng): ReadonlyArray<PlannedFault> => {
     seed: random.below(2 ** 32)
   })
   const plan = names.map(schedule)
-  if (!random.chance(CHURN_PER_MILLE)) return plan
-  for (let i = 0; i < CHURN_CHANGES; i++) {
+  const changes = random.chance(CHURN_PER_MILLE) ? CHURN_CHANGES : 0
+  for (let i = 0; i < changes; i++) {
     plan.push(schedule(random.pick(["partition", "partition", "crashAtWrite", "blackout"])))
     plan.push(schedule(random.pick(["resize", "resize", "diskLoss"])))
   }
+  if (random.chance(DISASTER_PER_MILLE))
+    plan.push(schedule("disaster"), ...some(random.below(3), TRANSIENT_MIX).map(schedule))
   return plan
 }
 

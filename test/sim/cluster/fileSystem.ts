@@ -127,8 +127,14 @@ export class SimFileSystem {
     return this.makeOpener(copy, process, () => {})(path)
   }
 
-  private makeOpener(root: Directory, process: SimProcess, beforeWrite: () => void) {
+  /** Like {@link mount}, for an operator's command, whose writes are synchronous. */
+  mountForCommand(): (path: string) => LockedDisk {
+    return this.makeOpener(this.root, undefined, () => {})
+  }
+
+  private makeOpener(root: Directory, process: SimProcess | undefined, beforeWrite: () => void) {
     const afterSync = (action: () => void): void => {
+      if (process === undefined) return action()
       const stallMs = Math.max(0, this.stalledUntilMs - process.scheduler.nowMs)
       process.after(stallMs + this.random.below(1_000 * this.syncMsMax) / 1_000, action)
     }

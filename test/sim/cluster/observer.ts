@@ -7,11 +7,14 @@
  * - An acknowledged write has the position that it returned, which was free when the write began.
  * - A read reflects every entry that was observed before the read began.
  *
+ * The only exception is a disaster recovery, which may undo what its survivor had not executed.
  * Entries are unique, so these invariants imply linearizability.
  */
 import type { Scheduler, SimProcess } from "./scheduler.ts"
 
 export class Observer {
+  /** The number of disaster recoveries so far. A call that spans one has no guarantees. */
+  disasters = 0
   private readonly scheduler: Scheduler
   /** The longest log that any replica has had, and who observed each entry first. */
   private readonly log: Array<{ readonly text: string; readonly by: string }> = []
@@ -46,6 +49,14 @@ export class Observer {
           `conflict at position ${i + 1}: "${first.text}" (${first.by}) and "${text}" (${by})`
         )
     }
+  }
+
+  /** Records a disaster recovery, after which the first `length` entries must remain. */
+  truncate(length: number): void {
+    this.disasters++
+    for (const { text } of this.log.splice(length)) this.positions.delete(text)
+    // A write that has failed may be proposed again, at a position where it succeeds.
+    this.failed.clear()
   }
 
   /** Checks a write's result. `after` is {@link newest} from before the first attempt. */

@@ -87,6 +87,7 @@ export class SimReplica {
   failures = 0
   /** The directory of the current member's write-ahead log. */
   logDirectory = ""
+  dataDir = "/data"
   /** Lets a test intercept the requests that the next process sends to its peers. */
   decorateCaller = (call: CallNode): CallNode => call
   private readonly environment: SimEnvironment
@@ -195,7 +196,7 @@ export class SimReplica {
     const variables = {
       QUORATE_NODES: nodes.map(({ address }) => address).join(","),
       QUORATE_ID: `${nodes.indexOf(this) + 1}`,
-      QUORATE_DATA_DIR: "/data"
+      QUORATE_DATA_DIR: this.dataDir
     }
     const open = this.files.mount(process)
     return layerProcess(environment, endpoint, variables, {

@@ -55,10 +55,12 @@ export const simulateCluster = async (options: ClusterSimulation): Promise<Clust
   const { random } = scheduler
   const world = makeWorld(scheduler, {
     limits: drawLimits(random.fork()),
-    decorateCore: makeSkipping(drawSkipped({ seed, highIndexes: true }))
+    decorateCore: makeSkipping(() => skipped)
   })
   const { cluster, clients } = world
   const plan = options.faults === "all" ? planFaults(random.fork()) : []
+  // A recovered epoch replays the first epoch's log, which does not record the skipped slots.
+  const skipped = drawSkipped({ seed, highIndexes: plan.every(({ name }) => name !== "disaster") })
   const schedule: Array<InjectedFault> = []
   const log = (kind: string, line: string): void => {
     schedule.push({ kind, text: scheduler.stamp(line) })
@@ -76,7 +78,7 @@ export const simulateCluster = async (options: ClusterSimulation): Promise<Clust
     // Most runs wait for the bootstrap. The rest do not, so that transient faults also hit it.
     if (random.chance(800)) await started
     const faults = plan.filter((_, i) => !drop?.has(i + 1))
-    await injectFaults(faults, { cluster, others, clients }, log, started)
+    await injectFaults(faults, { ...world, others }, log, started)
     await cluster.ready()
     await scheduler.sleep(LOAD_MS_MIN)
     isOver = true
@@ -139,10 +141,11 @@ const drawLimits = (random: Prng) => ({
 
 /** Starts every node as if it had already applied `skipped` slots, to exercise large indexes. */
 const makeSkipping =
-  (skipped: number) =>
+  (getSkipped: () => number) =>
   (options: CoreOptions): CoreOptions => ({
     ...options,
     decorateEngine: (engine) => {
+      const skipped = getSkipped()
       if (skipped > 0) skipAhead(engine, skipped)
       return engine
     }

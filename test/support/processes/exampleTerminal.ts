@@ -19,7 +19,10 @@ export const readScripts = (example: string): ReadonlyArray<string> =>
  */
 export const makeTerminal = async (example: string, size?: number) => {
   const { nodes, ...settings } = size ? {} : JSON.parse(readSource(`${example}/group.json`).text)
-  const { folder, addresses } = await ProcessGroup.make({ ...settings, size: size ?? nodes.length })
+  // `durable: true` would create the keys, but the example's own `keygen` command must do that.
+  const group = await ProcessGroup.make({ ...settings, durable: false, size: size ?? nodes.length })
+  group.update(settings)
+  const { folder, addresses } = group
   mkdirSync(join(folder, example), { recursive: true })
   symlinkSync(join(folder, "group.json"), join(folder, example, "group.json"))
   const programs = globSync(`${example}/*.ts`, { cwd: ROOT })

@@ -30,7 +30,7 @@ const makeRuntime = <A, E>(layer: Layer.Layer<A, E>, variables: Variables) => {
  * @param secret the shared secret, or an empty string for plaintext connections
  */
 export const setUpCluster = async (
-  protocol: Protocol<any, never>,
+  protocol: Protocol<any, any>,
   definition: Definition,
   machines: number,
   secret = SECRET

@@ -1,5 +1,16 @@
-/** Follows docs/tutorials/approval.md in a new directory, and then injects faults under load. */
-import { cpSync, mkdirSync, symlinkSync, writeFileSync } from "node:fs"
+/**
+ * Follows docs/tutorials/approval.md in a new directory, and then, under load, injects faults and
+ * changes the members as docs/operations/group-files.md describes.
+ */
+import {
+  cpSync,
+  mkdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync
+} from "node:fs"
 import { dirname, join, relative } from "node:path"
 import { DatabaseSync } from "node:sqlite"
 import { createClient } from "@connectrpc/connect"
@@ -9,6 +20,7 @@ import { ApprovalService } from "../../../examples/approval/gen/approval/v1/appr
 import { CompanyService } from "../../../examples/approval/gen/company/v1/company_pb.ts"
 import { parseCodeBlocks } from "../../docs/pages.ts"
 import { ROOT, readSource } from "../../repository/sources.ts"
+import { runKeygen, runQuorate } from "../../support/cli.ts"
 import { eventually } from "../../support/eventually.ts"
 import { findFreePorts, makeTempDir, Program } from "../../support/processes/program.ts"
 
@@ -51,13 +63,14 @@ const makeProject = async () => {
       .replace(/^(node|nginx) /, "exec $&")
     return new Program("sh", ["-c", withPorts(command)], { cwd, env })
   }
-  return { cwd, run, baseUrl: withPorts("http://127.0.0.1:8080") }
+  return { cwd, env, run, withPorts, baseUrl: withPorts("http://127.0.0.1:8080") }
 }
 
 const forNode = (text: string, id: number) => text.replace(/(?<=[ \d])N\b/g, `${id}`)
 
 it("the approval tutorial's ledgers agree on 2,000 payments under injected faults", async () => {
-  const { cwd, run, baseUrl } = await makeProject()
+  const project = await makeProject()
+  const { cwd, run, baseUrl } = project
   expect(await run("npx buf lint").ended).toMatchObject({ code: 0, stdout: "", stderr: "" })
   expect(await run("npx quorate keygen").ended).toMatchObject({ code: 0 })
   const programs = new Map<string, Program>()
@@ -129,4 +142,104 @@ it("the approval tutorial's ledgers agree on 2,000 payments under injected fault
     expect(booked).toEqual(expected)
     expect(expected.map(getPayee)).not.toContain("mallory")
   }, 500)
+  await changeMembers(project, (id) => programs.get(`server${id}`)!)
 })
+
+/** Adds a company, rotates a key and replaces a disk, while node 1 cannot book one payment. */
+const changeMembers = async (
+  { cwd, env, withPorts, baseUrl }: Awaited<ReturnType<typeof makeProject>>,
+  getFounder: (id: number) => Program
+) => {
+  const inCluster = (name: string) => join(cwd, "cluster", name)
+  const open = (company: number) => {
+    const db = new DatabaseSync(inCluster(`ledger-${company}.db`), { timeout: 60_000 })
+    onTestFinished(() => db.close())
+    return db
+  }
+  open(1).exec(`CREATE TRIGGER stuck BEFORE INSERT ON payments WHEN NEW.payee = 'stuck'
+    BEGIN SELECT RAISE(ABORT, 'the row violates a constraint'); END`)
+  const client = createClient(
+    ApprovalService,
+    createConnectTransport({ baseUrl, httpVersion: "1.1" })
+  )
+  await client.submit({ payee: "stuck" })
+
+  const acknowledged: Array<number> = []
+  let [cents, isOver] = [0, false]
+  const submitAll = async () => {
+    while (!isOver) {
+      const payment = { payee: "carol", cents: ++cents }
+      const reply = await client.submit(payment, { timeoutMs: 10_000 }).catch(() => undefined)
+      if (reply?.approved) acknowledged.push(payment.cents)
+    }
+  }
+  const load = Promise.all(Array.from({ length: 4 }, submitAll))
+  onTestFinished(() => void (isOver = true))
+  const servers = new Map(IDS.map((id) => [id, getFounder(id)]))
+  const operatorKey = join(cwd, "operator.pem")
+  const { publicKey } = JSON.parse(runKeygen(["--key", operatorKey, "--json"]).stdout)
+  const listBooked = (ledger: DatabaseSync) =>
+    ledger
+      .prepare("SELECT cents FROM payments WHERE payee = 'carol'")
+      .all()
+      .map((row) => row["cents"])
+  /**
+   * Starts node `id` for a company, in place of node `replaced`. Returns the number of payments
+   * that were acknowledged before every client had moved to the new epoch.
+   */
+  const change = async (id: number, company: number, replaced?: number) => {
+    const [port, httpPort] = await findFreePorts(2)
+    const key = JSON.parse(
+      runKeygen(["--data-dir", inCluster(`data-${id}`), "--json"]).stdout
+    ).publicKey
+    const group = JSON.parse(readFileSync(inCluster("group.json"), "utf8"))
+    const epoch = (group.epoch ?? 1) + 1
+    const staying = group.nodes.filter((node: { id: number }) => node.id !== replaced)
+    const nodes = [...staying, { id, address: `127.0.0.1:${port}`, key }]
+    writeFileSync(
+      inCluster("next.json"),
+      JSON.stringify({ ...group, epoch, nodes, operators: [publicKey] })
+    )
+    renameSync(inCluster("next.json"), inCluster("group.json"))
+    if (id !== company) symlinkSync(`ledger-${company}.db`, inCluster(`ledger-${id}.db`))
+    const args = ["server.ts", `${id}`, `${httpPort}`, withPorts("http://127.0.0.1:8091")]
+    servers.set(id, new Program(process.execPath, args, { cwd, env }))
+    for (const node of nodes)
+      await servers.get(node.id)!.prints(new RegExp(`epoch ${epoch} is active`))
+    const ledger = open(company)
+    let count = 0
+    await eventually(async () => {
+      count = acknowledged.length
+      await eventually(() => acknowledged.length > count + 40)
+      const older = acknowledged.slice(count, count + 20)
+      expect(listBooked(ledger)).toEqual(expect.arrayContaining(older))
+    })
+    return count
+  }
+  const beforeFive = await change(5, 5)
+  await change(6, 2, 2)
+  await servers.get(3)!.stop("SIGKILL")
+  rmSync(inCluster("data-3"), { recursive: true })
+  const beforeSeven = await change(7, 3, 3)
+  isOver = true
+  await load
+
+  const status = await runQuorate([
+    "status",
+    "--group",
+    inCluster("group.json"),
+    "--key",
+    operatorKey
+  ])
+  expect(status.stdout).toMatch(/\(node 1\)\n +epoch 1 is waiting for .*1 pending Effect\n/)
+  // Companies 3 and 5 lack the payments from before their nodes joined, which a gap explains.
+  for (const id of [5, 7]) await servers.get(id)!.prints(/may have missed decisions/)
+  for (const [i, missed] of [0, 0, beforeSeven, 0, beforeFive].entries()) {
+    const ledger = open(i + 1)
+    await eventually(() => {
+      const booked = listBooked(ledger)
+      expect(new Set(booked).size).toBe(booked.length)
+      expect(booked).toEqual(expect.arrayContaining(acknowledged.slice(missed)))
+    }, 500)
+  }
+}

@@ -124,8 +124,8 @@ it("quorate-kv uses TLS for a member that joins a TLS cluster", async () => {
   await Promise.all(cluster.ids.map((id) => start(id, certificate)))
   const [port] = await findFreePorts(1)
   cluster.config = JSON.parse(readFileSync(cluster.groupFile, "utf8"))
-  cluster.createDataDir(4)
-  const active = cluster.changeMembers([3], { id: 4, address: `127.0.0.1:${port}`, tls: true })
+  const key = cluster.createDataDir(4)
+  const active = cluster.changeMembers([3], { id: 4, address: `127.0.0.1:${port}`, key, tls: true })
   assert.include(await start(4, certificate), `https://127.0.0.1:${port}`)
   await cluster.program(4).prints(active)
   // These environment variables replace the TLS flags.

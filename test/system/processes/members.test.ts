@@ -40,11 +40,7 @@ class Counter {
 /** Adds a member in place of the `removed` ones, and waits until it has the state. */
 const add = async (group: ProcessGroup, id: number, ...removed: ReadonlyArray<number>) => {
   const [address, key] = [`127.0.0.1:${(await findFreePorts(1))[0]}`, group.createDataDir(id)]
-  const active = group.changeMembers(removed, {
-    id,
-    address,
-    ...(group.config.nodes[0]!.key && { key })
-  })
+  const active = group.changeMembers(removed, { id, address, key })
   await group.start(id)
   await group.program(id).prints(active)
 }
@@ -67,7 +63,7 @@ it("quorate-kv replaces, adds and removes nodes without disrupting commands", as
   await cluster.program(3).stop("SIGTERM")
 
   // A mistake changes nothing, so its correction has the same epoch.
-  cluster.changeMembers([], { id: 5, address: "127.0.0.1:1" })
+  cluster.changeMembers([], { id: 5, address: "127.0.0.1:1", key: cluster.makeKey("unreachable") })
   await cluster.program(2).prints(/epoch 3 is waiting: cannot reach node 5 \(127.0.0.1:1\)/)
   cluster.update({ epoch: 2 })
   await add(cluster, 5, 5)
@@ -136,8 +132,8 @@ it("a membership change takes effect only after the new member has the state", a
   const isReady = async () => (await fetch(`http://127.0.0.1:${metrics}/readyz`)).ok
   const old = cluster.client()
   assert.strictEqual(await old.execute("get a"), "1")
-  cluster.createDataDir(4)
-  const active = cluster.changeMembers([3], { id: 4, address: `127.0.0.1:${four}` })
+  const key = cluster.createDataDir(4)
+  const active = cluster.changeMembers([3], { id: 4, address: `127.0.0.1:${four}`, key })
   // This limit prevents node 4 from completing a state transfer.
   cluster.limits = { fetchBytesMax: 0 }
   await cluster.start(4, "--metrics", `${metrics}`)

@@ -16,6 +16,7 @@ import {
 } from "node:fs"
 import { join } from "node:path"
 import { assert, it } from "vitest"
+import { writeDataDir } from "../../../src/platform-node/dataDirectory.ts"
 import { PaxosCluster } from "../../support/processes/paxosCluster.ts"
 import { KV } from "../../support/processes/processGroup.ts"
 import { makeTempDir, type Program, runSource } from "../../support/processes/program.ts"
@@ -96,13 +97,14 @@ it("quorate-kv serve rejects an uninitialized or locked data directory", async (
   const cluster = await PaxosCluster.make()
   const data = cluster.dataDir(1)
   const empty = /data-1: data directory is empty or missing; check the path and the mount; /
+  const key = readFileSync(cluster.keyFile(1), "utf8")
   cluster.loseDisk(1)
   assert.match(await getRejection(cluster.run(1)), empty)
   assert.notInclude(readdirSync(cluster.folder), "data-1")
   mkdirSync(data)
   assert.match(await getRejection(cluster.run(1)), empty)
   assert.deepEqual(readdirSync(data), [])
-  cluster.createDataDir(1)
+  writeDataDir(data, key)
   assert.match(await cluster.start(1), /\(created\)$/)
   const twice = await getRejection(cluster.run(1))
   assert.match(twice, /is locked by process \d+; stop that process first, or give each node /)
@@ -136,16 +138,10 @@ it.runIf(canRun(MOUNTING))("quorate-kv serve reports a full disk as ENOSPC", asy
 
 it("quorate-kv serve fails when its port is in use", async () => {
   const cluster = await PaxosCluster.make()
+  const copy = join(cluster.folder, "copy")
+  cpSync(cluster.dataDir(1), copy, { recursive: true })
   await cluster.start(1)
-  const args = [
-    "serve",
-    "--group",
-    cluster.groupFile,
-    "--id",
-    "1",
-    "--data-dir",
-    cluster.dataDir(2)
-  ]
+  const args = ["serve", "--group", cluster.groupFile, "--id", "1", "--data-dir", copy]
   const line = await getRejection(runSource(KV, args))
   assert.match(
     line,
@@ -157,7 +153,11 @@ it("quorate-kv serve rejects another node's data directory and names its owner",
   const cluster = await PaxosCluster.make()
   await cluster.start(3)
   await cluster.program(3).stop("SIGTERM")
+  const key = readFileSync(cluster.keyFile(2))
   cpSync(cluster.dataDir(3), cluster.dataDir(2), { recursive: true })
+  const wrongKey = "key mismatch: this is the key of node 3; use the key and the data directory of"
+  assert.include(await getRejection(cluster.run(2)), wrongKey)
+  writeFileSync(cluster.keyFile(2), key)
   const wrong =
     `${cluster.dataDir(2)}: data directory belongs to node 3 of group "paxos-kv", ` +
     "not to node 2 of " +
@@ -189,9 +189,10 @@ it("a node with an empty or stale data directory halts until the latest is resto
   await cluster.start(2)
   renameSync(stale, newest)
   cpSync(backup, stale, { recursive: true })
+  const key = readFileSync(cluster.keyFile(3), "utf8")
   rmSync(empty, { recursive: true })
-  // Without keys, only the peers can tell that this directory is not the original one.
-  cluster.createDataDir(3)
+  // With a copy of the key, only the peers can tell that this directory is not the original one.
+  writeDataDir(empty, key)
   const missing = "has received message \\d+ from node [13], whose log ends at \\d+; restore the"
   const exits = [
     { program: cluster.run(1), evidence: missing },

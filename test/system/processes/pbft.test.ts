@@ -61,7 +61,7 @@ it.each([
   ],
   [
     `${SERVE} 1 --data-dir data-2`,
-    /data-2\/key\.pem: key mismatch: .* key is \w+, .*; use node 1's key /
+    /data-2\/key\.pem: key mismatch: this is the key of node 2; use the key and .* of node 1/
   ],
   [
     `${SERVE} 1 --data-dir data-1 --app toString`,

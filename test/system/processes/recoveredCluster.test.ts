@@ -106,7 +106,8 @@ it("a survivor that was killed under load keeps its writes, and empty nodes join
   for (const id of [1, 2, 3]) serve(id, "b")
   await cluster.waitForMembers(3)
   const client = await cluster.connect(3)
-  expect(await client.listKeys()).toEqual(expect.arrayContaining(writers.acknowledged))
+  const acknowledged = [...writers.acknowledged]
+  expect(await client.listKeys()).toEqual(expect.arrayContaining(acknowledged))
 })
 
 it("a copy that was recovered at a different address does not affect the original", async () => {

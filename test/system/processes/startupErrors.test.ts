@@ -3,7 +3,6 @@
 import { readdirSync, readFileSync, realpathSync, writeFileSync } from "node:fs"
 import { createServer } from "node:net"
 import { join } from "node:path"
-import { NodeGroup } from "quorate/platform-node"
 import { assert, it, onTestFinished } from "vitest"
 import { BYZANTINE } from "../../support/groupFiles.ts"
 import { CLIENT, KV, ProcessGroup, SERVER } from "../../support/processes/processGroup.ts"
@@ -123,9 +122,8 @@ it("quorate-kv leaves a directory of unrelated files untouched", async () => {
 
 it("quorate-kv reports a data directory with a corrupt log", async () => {
   const { folder } = await ProcessGroup.make({ durable: true })
-  const data = join(folder, "data")
-  NodeGroup.createDataDir(data)
-  const first = runSource(KV, paxosArgs("data"), { cwd: folder })
+  const data = join(folder, "data-1")
+  const first = runSource(KV, paxosArgs("data-1"), { cwd: folder })
   const name = /store (\S+)/.exec(await first.started)![1]!
   assert.strictEqual(name, data)
   first.child.kill("SIGTERM")
@@ -135,7 +133,7 @@ it("quorate-kv reports a data directory with a corrupt log", async () => {
     bytes.fill(0x5a, 0, 16)
     writeFileSync(join(data, file), bytes)
   }
-  const line = await getRejection(KV, paxosArgs("data"), folder)
+  const line = await getRejection(KV, paxosArgs("data-1"), folder)
   assert.include(line, data)
 })
 

@@ -58,7 +58,10 @@ export const startNodes = Effect.fnUntraced(function* (
 
 const writeGroup = async (folder: string, count: number): Promise<string> => {
   mkdirSync(folder, { recursive: true })
-  const group = makeLocalGroup(await findFreePorts(count))
+  const local = makeLocalGroup(await findFreePorts(count))
+  const makeKey = (id: number) => NodeGroup.createDataDir(join(folder, `node-${id}`))
+  const nodes = local.nodes.map((node) => ({ ...node, key: makeKey(node.id) }))
+  const group = { ...local, security: "plaintext", nodes }
   const groupFile = join(folder, "group.json")
   writeFileSync(groupFile, `${JSON.stringify(group, undefined, 2)}\n`)
   return groupFile
@@ -66,7 +69,6 @@ const writeGroup = async (folder: string, count: number): Promise<string> => {
 
 const spawnNode = (groupFile: string, folder: string, id: number): NodeProcess => {
   const dataDir = join(folder, `node-${id}`)
-  NodeGroup.createDataDir(dataDir)
   const flags = ["--group", groupFile, "--data-dir", dataDir]
   return new NodeProcess(id, [process.argv[1]!, "serve", ...flags, "--trace-to-parent"])
 }

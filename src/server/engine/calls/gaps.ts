@@ -21,7 +21,7 @@ export const recordGap = (state: EngineState, reason: string): void => {
 }
 
 export const inheritGaps = (state: EngineState, epoch: number, count: number): void => {
-  addGaps(state, count, `epoch ${epoch} has ended with gaps or unfinished calls`)
+  addGaps(state, count, `epoch ${epoch} has ended with gaps, or without this node`)
   state.outbox.emit({ kind: "gapsInherited", epoch })
 }
 

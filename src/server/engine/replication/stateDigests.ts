@@ -12,8 +12,7 @@
  */
 
 import { assert } from "../../../base/assert.ts"
-import { concatBytes, NO_BYTES } from "../../../base/bytes.ts"
-import type { Sha256 } from "../../../state/blob.ts"
+import { DIGEST_BYTES, type Sha256 } from "../../../state/blob.ts"
 import { type CapturedPart, captureState, encodeCaptured } from "../../../state/stateCodec.ts"
 
 /**
@@ -78,8 +77,9 @@ export class StateHasher {
     index: number,
     parts: ReadonlyArray<CapturedPart>
   ): Generator<number, StateDigest> {
-    const block = new Uint8Array(BLOCK_BYTES)
-    let digest = NO_BYTES
+    // Each block is hashed together with the previous digest, which precedes it in this array.
+    const chained = new Uint8Array(DIGEST_BYTES + BLOCK_BYTES)
+    const block = chained.subarray(DIGEST_BYTES)
     let length = 0
     for (const piece of encodeCaptured(parts)) {
       for (let at = 0; at < piece.length; ) {
@@ -88,15 +88,12 @@ export class StateHasher {
         block.set(slice, filled)
         at += slice.length
         length += slice.length
-        if (length % BLOCK_BYTES === 0) digest = this.hash(concatBytes(digest, block))
+        if (length % BLOCK_BYTES === 0) chained.set(this.hash(chained))
         yield slice.length
       }
     }
     this.interval = INTERVAL_MIN
     while (this.interval * BYTES_PER_INDEX < length) this.interval *= 2
-    return {
-      index,
-      digest: this.hash(concatBytes(digest, block.subarray(0, length % BLOCK_BYTES)))
-    }
+    return { index, digest: this.hash(chained.subarray(0, DIGEST_BYTES + (length % BLOCK_BYTES))) }
   }
 }

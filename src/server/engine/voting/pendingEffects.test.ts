@@ -96,13 +96,23 @@ describe("a phase handler's Effect", () => {
       group.input(1, { kind: "resumeEffects" })
       group.endEffect(1)
     }
-    expect([runs.length, group.disk(1).length, status.hasPendingEffects]).toEqual([
-      2,
-      length,
-      false
-    ])
+    expect([runs.length, group.disk(1).length, status.pendingEffects]).toEqual([2, length, 0])
     group.input(1, { kind: "started", expiryWatermarkMs: 0 })
     expect([group.endEffect(1), group.ended(1)]).toEqual([false, [1]])
+  })
+
+  it.each([
+    ["is no gap if it has replied", [], 0],
+    ["is a gap if further steps would follow", [[]], 1]
+  ])("that succeeds in an epoch that then ends %s", (_, outcomes, gaps) => {
+    const { group, submit } = start({}, [{ failure: "down" }, ...outcomes])
+    submit()
+    group.endEffect(1)
+    group.outputs.length = 0
+    const { status } = group.replay(1)
+    group.input(1, { kind: "resumeEffects" })
+    group.endEffect(1)
+    expect([status.pendingEffects, status.countFinalGaps(true)]).toEqual([0, gaps])
   })
 
   it("gives up by succeeding with fail", () => {

@@ -94,6 +94,14 @@ export class PendingEffects {
     return this.byCall.size + this.blocked.size - this.held.length
   }
 
+  /** Lists the Effects that have succeeded before the node started, and whether they end a call. */
+  listHeld(): ReadonlyArray<{ readonly call: CallRef; readonly isFinal: boolean }> {
+    return this.held.map(([{ entry }, , result]) => ({
+      call: entry,
+      isFinal: flattenStep(result as Step).some(completesOwnCall)
+    }))
+  }
+
   isBacklogged(client: string): boolean {
     return this.exemptUnits.get(client) > BACKLOG_SHARE * this.unitsMax
   }

@@ -52,6 +52,8 @@ export interface SimClientOptions {
   readonly epochs: ReadonlyArray<SimEpoch>
   /** The epoch to which the client connects first. Defaults to the run's first epoch. */
   readonly firstEpoch?: EpochPlan
+  /** For a node's own client, returns the newest epoch that the node knows. */
+  readonly getKnownEpoch?: () => number | undefined
   readonly limits: Limits
   readonly random: Prng
   /** The run's signing keys, or `undefined` if no method is signed. */
@@ -126,6 +128,8 @@ export class SimClient {
   }
   /** The quorum system of the newest epoch that the client knows about. */
   get system(): QuorumSystem {
+    const { epochs, getKnownEpoch } = this.options
+    if (!this.isDead) this.clientEpochs.moveTo(epochs[(getKnownEpoch?.() ?? 1) - 1]!.plan)
     return this.clientEpochs.newest.system
   }
   /** See `CallPort.nodes`. */

@@ -14,8 +14,10 @@ import * as Scope from "effect/Scope"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
 import { HandlerFibers } from "../../../protocol/handlerFibers.ts"
+import { HandlerStreams, OpenStreams } from "../../../protocol/handlerStreams.ts"
 import type { ReportSubject } from "../../../server/engine/types/output.ts"
 import type { EffectOutcome } from "../../../server/engine/types/protocol.ts"
+import type { StuckEffects } from "../adversary/stuckEffects.ts"
 import { makeCancelable, makeProgramServices } from "../time/effectServices.ts"
 import type { UserCode } from "../time/userCode.ts"
 
@@ -24,6 +26,8 @@ export interface EffectEnvironment {
   readonly userCode: UserCode
   readonly services: Context.Context<never>
   readonly layer: Layer.Layer<never, unknown>
+  /** Present if the run keeps some of this node's Effects stuck. */
+  readonly stuck?: StuckEffects | undefined
   /** Creates the client with which handlers call their own group. */
   readonly connect: () => { readonly context: Context.Context<never>; readonly kill: () => void }
 }
@@ -58,11 +62,10 @@ export class SimEffects {
     userCode.run(name, () =>
       Effect.runForkWith(context)(build).addObserver((exit) => {
         if (Exit.isFailure(exit)) return fail(`${name} failed: ${Cause.pretty(exit.cause)}`)
-        this.fibers = new HandlerFibers(Context.merge(context, exit.value), {
-          annotations: { node },
-          setTimer: makeCancelable(after),
-          onLateDefect: ({ message }) => fail(`handler error: node ${node}: ${message}`)
-        })
+        const onLateDefect = ({ message }: Error) => fail(`handler error: node ${node}: ${message}`)
+        const streams = new OpenStreams({ onLateDefect, setTimer: makeCancelable(after) })
+        const provided = Context.add(Context.merge(context, exit.value), HandlerStreams, streams)
+        this.fibers = new HandlerFibers(provided, { annotations: { node }, onLateDefect })
         for (const work of this.queued.splice(0)) work()
       })
     )

@@ -72,10 +72,11 @@ export class SimHost {
     if (isFounder) this.nodes.set(1, this.makeNode(1))
   }
 
-  /** Returns true if the host is running, and will never run the epoch again. */
+  /** Returns true if the host is running, and will never take part in the epoch again. */
   hasEnded(epoch: number): boolean {
-    const { opened } = this.manifest
-    return this.membership !== undefined && epoch <= opened && !this.nodes.has(epoch)
+    const { opened, live } = this.manifest
+    const isLive = live.some(({ number }) => number === epoch)
+    return this.membership !== undefined && epoch <= opened && !isLive
   }
 
   boot(): void {
@@ -252,16 +253,19 @@ export class SimHost {
         this.nodes.set(number, node)
         node.start(isFirstTime)
       },
+      disconnect: ({ number }) => {
+        record("epoch disconnected", from, number)
+        epochs[number - 1]!.checkers.epochEndedMs.set(from, time.nowMs)
+        this.nodes.get(number)!.disconnect()
+      },
       stop: ({ number }) => this.drop(number),
       report: (what) => record(what, from, 0)
     }
   }
 
   private drop(number: number): void {
-    const { world, checkers } = this.options.epochs[number - 1]!
-    world.record("epoch ended", this.node, number)
-    checkers.epochEndedMs.set(this.node, world.time.nowMs)
-    this.nodes.get(number)!.crash()
+    this.options.epochs[number - 1]!.world.record("epoch ended", this.node, number)
+    this.nodes.get(number)!.end()
     this.nodes.delete(number)
   }
 }

@@ -8,6 +8,7 @@
  * Invariant: only the disk carries a node's state across a crash. Each boot builds a new core, and
  * the timers and callbacks of earlier incarnations never run.
  */
+import * as Effect from "effect/Effect"
 import { idleTickMs } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import { runToEnd } from "../../../base/runToEnd.ts"
@@ -48,6 +49,7 @@ export class SimReplica {
   /** Created for the incarnation's first Effect. */
   private effects: SimEffects | undefined
   private isAlive = false
+  private isDisconnected = false
   private skewMs: number
   private failedDownMs = 0
   /** Puts the newest disk back. It is set only while the node runs on a stale copy. */
@@ -106,6 +108,22 @@ export class SimReplica {
     world.fetches.attach(this.node, this, serveFetches(transfer, this.options))
   }
 
+  /** Takes the node off the network permanently. Its pending Effects continue. */
+  disconnect(): void {
+    const { world, network } = this.options
+    this.isDisconnected = true
+    network.detach(this.node)
+    world.fetches.detach(this.node, this)
+    this.running?.endpoint.disconnectAll({ code: "epoch_gone", detail: "the epoch has ended" })
+  }
+
+  /** Stops the node because its epoch has ended. */
+  end(): void {
+    for (const { call, isFinal } of this.running?.engine.state.pendingEffects.listHeld() ?? [])
+      this.options.checkers.effects.onHeld(this.node, call, isFinal)
+    this.crash()
+  }
+
   private bootUp(starts = true): void {
     const { world, checkers, random, limits, disk, isByzantine } = this.options
     this.isAlive = true
@@ -129,7 +147,8 @@ export class SimReplica {
       )
     }
     this.running = running
-    if (starts) this.start()
+    if (this.isDisconnected) this.disconnect()
+    else if (starts) this.start()
     let skippedMs = 0
     const tick = (): void => {
       if (incarnation !== this.incarnation) return
@@ -305,7 +324,10 @@ export class SimReplica {
         if (isPhase && correct()) checkers.effects.onRun(node, call!)
         const fail = (reason: string): void => checkers.fail(reason)
         this.effects ??= new SimEffects({ ...environment, node, random, nowMs, later, fail })
-        this.effects.start(`the handler ${name}`, token, effect, about, (result) => {
+        const delay = isPhase ? environment.stuck?.getDelay(this.options.epoch!, call!) : undefined
+        const run =
+          delay === undefined ? effect : Effect.andThen(delay, effect as Effect.Effect<unknown>)
+        this.effects.start(`the handler ${name}`, token, run, about, (result) => {
           observer?.onResult(
             node,
             result,

@@ -4,9 +4,11 @@
  * The operator asks the hosts for the next configuration, and keeps asking, because a host can be
  * down at any time. It may first ask for a rival configuration or a mistyped one, and abandon that.
  */
+import { mark } from "../../../base/coverageMark.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
 import type { EpochPlan } from "../../../wire/messages/epochState.ts"
+import type { StuckEffects } from "../adversary/stuckEffects.ts"
 import { makePlan } from "../network/simPlans.ts"
 import type { SimEpoch } from "../replica/simEpoch.ts"
 import type { SimHost } from "../replica/simHost.ts"
@@ -28,8 +30,8 @@ export interface SimOperatorOptions {
   /** Whether the operator shuts down removed members and restarts others. */
   readonly decommissions: boolean
   readonly abandonsChanges: boolean
-  /** Whether a change begins only once the previous one's old epoch has ended everywhere. */
-  readonly waitsForOldEpoch: boolean
+  /** The nodes on which some Effects are stuck until the last change is over. */
+  readonly stuck: ReadonlyMap<NodeId, StuckEffects>
   /** Nodes that are Byzantine or may lose their disk. */
   readonly faulty: ReadonlySet<NodeId>
   /** How long an old epoch lingers, which is the limit `epochLingerMs`. */
@@ -65,12 +67,12 @@ export class SimOperator {
   }
 
   private operate(): void {
-    const { hosts, epochs, decommissions, waitsForOldEpoch, getFaultsEndMs } = this.options
+    const { hosts, epochs, decommissions, getFaultsEndMs } = this.options
     const { target, time } = this
-    const isSettled = this.isOpenEverywhere(target) && !this.findLingeringEpoch(target)
     const isEstablished = this.isEstablished(target)
     if (decommissions && isEstablished && this.decommissioned < target) this.decommission(target)
-    if (target < epochs.length && (waitsForOldEpoch ? isSettled : isEstablished)) this.plan()
+    if (target < epochs.length && isEstablished) this.plan()
+    if (this.isOpenEverywhere(epochs.length)) this.releaseEffects()
     const hasHealed = time.nowMs > getFaultsEndMs()
     for (const host of hosts) {
       const isDue = (it: Request) => it.fromMs <= time.nowMs && time.nowMs < it.untilMs
@@ -82,6 +84,20 @@ export class SimOperator {
       host.request(asked.map(({ plan }) => plan).filter(({ number }) => number > known))
     }
     time.after(OPERATE_MS, () => this.operate())
+  }
+
+  /** Releases a host's Effects once only they keep its old epochs, and may restart it first. */
+  private releaseEffects(): void {
+    const { hosts, stuck, random, decommissions } = this.options
+    for (const host of hosts) {
+      const effects = stuck.get(host.node)
+      const old = host.membership?.oldEpochs
+      if (effects?.isReleased !== false || !old?.every((it) => it.waitingFor === "effects"))
+        continue
+      if (old.length > 1) mark("operator: Effects were stuck in several old epochs")
+      if (decommissions && random.chance(500)) host.restart(random.below(RESTART_MS_MAX))
+      else effects.isReleased = true
+    }
   }
 
   /** Schedules the requests for the next epoch. */

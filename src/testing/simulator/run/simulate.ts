@@ -55,6 +55,7 @@ import type { CallChoice } from "../../invariants/simCall.ts"
 import { computeTrust, type Trust } from "../../invariants/trust.ts"
 import { Adversary } from "../adversary/adversary.ts"
 import { BACKOFF_MULTIPLE, drawStrategies, FAULTS_FROM_MS } from "../adversary/strategies.ts"
+import { StuckEffects } from "../adversary/stuckEffects.ts"
 import { RESTORED_MS } from "../adversary/timedFaults.ts"
 import { ByzantineClient } from "../client/byzantineClient.ts"
 import { makeHandlerPort } from "../client/handlerClient.ts"
@@ -148,6 +149,7 @@ class Simulator {
   private readonly hosts: ReadonlyArray<SimHost>
   private readonly clients: ReadonlyArray<SimClient>
   private readonly handlerClients: Array<SimClient> = []
+  private readonly stuck = new Map<NodeId, StuckEffects>()
   private readonly stubs = new Map<NodeId, unknown>()
   private readonly userCode = new UserCode((reason) => this.epochs[0]!.checkers.fail(reason))
   private readonly operator: SimOperator
@@ -265,7 +267,7 @@ class Simulator {
       getFaultsEndMs: () => this.faultsEndMs,
       decommissions,
       abandonsChanges: options.abandonsChanges === true,
-      waitsForOldEpoch: finishesCalls,
+      stuck: this.stuck,
       faulty: this.faulty,
       lingerMs: this.limits.epochLingerMs,
       random: random.fork()
@@ -308,19 +310,23 @@ class Simulator {
     const { layer = Layer.empty, state } = stubs?.(node) ?? {}
     this.stubs.set(node, state)
     const connect = () => {
-      const port = makeHandlerPort(spec.methods, userCode, () => this.connectHandlers())
+      const port = makeHandlerPort(spec.methods, userCode, () => this.connectHandlers(node))
       return { context: handlerClient(port), kill: port.kill }
     }
-    return { userCode, services, layer, connect }
+    if (this.options.sticksEffects === true && !this.stuck.has(node) && this.random.chance(500))
+      this.stuck.set(node, new StuckEffects())
+    return { userCode, services, layer, connect, stuck: this.stuck.get(node) }
   }
 
-  private connectHandlers(): SimClient {
+  private connectHandlers(node: NodeId): SimClient {
     const endpoint = HANDLERS_FROM + this.handlerClients.length
+    const host = this.hosts.find((it) => it.node === node)!
     const client = new SimClient({
       endpoint,
       epochs: this.getEpochViews(endpoint),
       limits: this.limits,
       random: this.random.fork(),
+      getKnownEpoch: () => host.membership?.newest?.number,
       signs: this.proofs,
       skewMs: 0,
       trustsFaulty: this.trust.getClass(endpoint) < 0,

@@ -101,6 +101,8 @@ export interface SimulateOptions extends LearnerOptions {
    * each change and restarts other members. Old epochs can then lose their quorum before they end.
    */
   readonly decommissions?: boolean | undefined
+  /** On half of the nodes, one Effect of each epoch is stuck until the last change is over. */
+  readonly sticksEffects?: boolean | undefined
   /** The requests that clients send in rotation. It may be empty if there are `programs`. */
   readonly choices: ReadonlyArray<CallChoice>
   /** Programs that call the group, each as a separate client. */
