@@ -104,12 +104,15 @@ it.each([
   { addresses: ["down:1", "down:2", "alias:1"], isFound: false },
   { addresses: ["down:1", "alias:1"], isFound: false },
   { addresses: ["down:1", "alias:1", "alias:2"], isFound: true },
+  { addresses: ["down:1", "alias:1", "other-alias:1"], isFound: false },
+  { addresses: ["n5:1", "alias:1", "alias:2"], isFound: false },
   { addresses: ["alias:1"], isFound: true },
   { addresses: ["down:1", "down:2", "n1:1"], isFound: true }
 ])("discover trusts aliases only if most endpoints agree: %j", async ({ addresses, isFound }) => {
   const call: CallNode = async (at) => {
     if (at.startsWith("down")) throw new Error("connection refused")
-    return toStatus("n1:1", { ...makeGroup(1, 1), f: 0 })
+    if (at === "n5:1") return toStatus(at, undefined, "")
+    return toStatus(at.includes("alias") ? `n${at.at(-1)}:1` : at, makeGroup(1, 3))
   }
   const { view } = await discover({ call, addresses })
   expect(view !== undefined).toBe(isFound)

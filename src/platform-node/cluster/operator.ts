@@ -70,13 +70,17 @@ export const discover = async ({ call, addresses, expected }: Endpoints): Promis
   for (const [address, problem] of peers.problems) problems.set(address, problem)
   const view = peers.view(clusters[0] ?? "", [...usable, ...more])
   const causes = [...first.map((it) => describeNode(it, name)), ...problems.values()].join("; ")
-  // While most endpoints are down, one misrouted address must not select another cluster.
+  // Misrouted addresses must not select another cluster. Forwarded ports look the same, but lead to
+  // different nodes, and none of them is an outsider that responds under its own address.
+  const isOutsider = (it: NodeStatus | undefined, i: number) =>
+    it !== undefined && it.address === addresses[i] && it.cluster !== view.cluster
   const isConfirmed =
     view.active?.group.nodes.some((it) => addresses.includes(it.address)) === true ||
-    2 * responses.filter((it) => it?.cluster === view.cluster).length > addresses.length
+    (2 * first.filter((it) => it.cluster === view.cluster).length > addresses.length &&
+      !responses.some(isOutsider))
   const isFound = clusters.length === 1 && view.active !== undefined
   let problem = clusters.length > 1 ? "the nodes belong to different clusters" : "no cluster found"
-  if (isFound && !isConfirmed) problem = "too few addresses respond to rule out a misrouted one"
+  if (isFound && !isConfirmed) problem = "the addresses that lead to a cluster may be misrouted"
   return {
     peers,
     statuses,
