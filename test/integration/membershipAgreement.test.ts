@@ -105,7 +105,10 @@ describe("a durable group", () => {
     })
   })
 
-  it("remembers a revocation after more changes than its chain holds", async () => {
+  it.each([
+    ["has run", 1],
+    ["has skipped", 2]
+  ])("remembers a revocation in an epoch that it %s, beyond its chain", async (_, first) => {
     const { group, makeFile } = await makeChangingGroup({})
     const [kept, removed] = [group.makeKey("kept"), group.makeKey("removed")]
     const makePlan = (epoch: number, clients: ReadonlyArray<string>) => {
@@ -116,10 +119,10 @@ describe("a durable group", () => {
     const file = makePlan(1, [kept])
     const disk = new MemoryDisk({ later: (run) => run() })
     const epochs = unwrapStorage(EpochStore.open(disk, file.group.name))
-    epochs.fileEpoch = 1
-    for (let opened = 1; opened <= CHAIN_MAX.links + 1; opened++)
+    epochs.groupFile = makePlan(1, [kept, removed])
+    for (let opened = first; opened <= CHAIN_MAX.links + first; opened++)
       epochs.save({ ...EMPTY_MANIFEST, opened, live: [makePlan(opened, [kept, removed])] })
-    const next = makePlan(CHAIN_MAX.links + 2, [kept, removed])
+    const next = makePlan(CHAIN_MAX.links + 3, [kept, removed])
     expect(epochs.withoutRevoked(next, file).group.clients).toEqual(new Set([kept]))
   })
 

@@ -57,7 +57,7 @@ interface Access {
   /** See {@link EpochStore.getRequesters}. */
   readonly requesters: Readonly<Record<number, Requesters>>
   /** The clients and operators of the latest epochs, with a digest of those that last applied. */
-  readonly access: Readonly<Record<number, AccessHistory & { readonly digest: string }>>
+  readonly access: Readonly<Record<number, AccessHistory & { readonly digest?: string }>>
 }
 
 /** A {@link Manifest} as it is stored, with each epoch as its group file. */
@@ -81,8 +81,8 @@ export class EpochStore {
   unrecoverable: GroupProblem | undefined
   /** Set while {@link save} must not record requesters, because the group file may still change. */
   isFounding = false
-  /** The group file's epoch. {@link save} keeps its history, because revocations depend on it. */
-  fileEpoch = 0
+  /** The group file. {@link save} keeps its epoch's history, because revocations depend on it. */
+  groupFile: GroupPlan | undefined
   private readonly disk: Disk
   private access: Access
 
@@ -160,8 +160,8 @@ export class EpochStore {
 
   /** Returns true if the node last ran this epoch with other clients or operators. */
   hasOtherAccess(plan: GroupPlan): boolean {
-    const recorded = this.access.access[plan.number]
-    return recorded !== undefined && recorded.digest !== digestAccess(plan)
+    const recorded = this.access.access[plan.number]?.digest
+    return recorded !== undefined && recorded !== digestAccess(plan)
   }
 
   /**
@@ -179,8 +179,7 @@ export class EpochStore {
   }
 
   /** Returns every key that the file's epoch has admitted, on this node or in its certificate. */
-  private getHistory(file: GroupPlan): AccessHistory {
-    const { root, chain } = this.manifest
+  private getHistory(file: GroupPlan, { root, chain } = this.manifest): AccessHistory {
     const known = [root, ...chain.map(({ plan }) => plan)].find((it) => it?.number === file.number)
     // The file may describe a change that lost to another, whose keys it has never listed.
     if (known !== undefined && !bytesEqual(known.digest, file.digest))
@@ -218,8 +217,13 @@ export class EpochStore {
       const history = extendHistory(epochs[plan.number], plan.group)
       epochs[plan.number] = { ...history, digest: digestAccess(plan) }
     }
+    const { groupFile } = this
+    // The node may have skipped the file's epoch, whose certificate will leave the chain.
+    if (groupFile !== undefined && groupFile.number < opened)
+      epochs[groupFile.number] ??= this.getHistory(groupFile, manifest)
     const kept = Object.entries(epochs).filter(
-      ([number], i, all) => i >= all.length - CHAIN_MAX.links || Number(number) === this.fileEpoch
+      ([number], i, all) =>
+        i >= all.length - CHAIN_MAX.links || Number(number) === groupFile?.number
     )
     const access = {
       requesters: Object.fromEntries(logs.map((plan) => [plan.number, this.getRequesters(plan)])),

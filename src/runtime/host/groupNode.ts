@@ -122,7 +122,7 @@ export class GroupNode implements Reconfigurator, HostedReplica {
     this.deps = deps
     this.file = this.followed = toEpochPlan(group)
     this.store = store
-    if (store !== undefined) store.fileEpoch = this.file.number
+    if (store !== undefined) store.groupFile = this.file
     this.location = `node ${deps.member.id} of group "${group.name}"`
     const getLargest = () => {
       const { plans = [], requested = [] } = this.membership ?? {}
@@ -466,7 +466,7 @@ export class GroupNode implements Reconfigurator, HostedReplica {
   /** Asks for the group file's configuration, in place of that of its previous version. */
   followFile(group: Group["Service"]): void {
     const plan = (this.followed = toEpochPlan(this.view(group)))
-    if (this.store !== undefined) this.store.fileEpoch = plan.number
+    if (this.store !== undefined) this.store.groupFile = plan
     const { manifest, newest } = this.membership
     const withdraw = this.withdrawFile
     const isKnown = this.membership.plans.some(({ digest }) => bytesEqual(digest, plan.digest))
