@@ -15,6 +15,7 @@ const start = (model: "byzantine" | "crash" = "byzantine", hasStateMachine = tru
     {
       send: ["multiparty", ({ message, forward, reply }) => [forward.vote(message), reply({})]],
       hold: ["multiparty", ({ wait }) => wait],
+      ping: ["multiparty", ({ reply }) => reply({})],
       vote: [
         "phase",
         {
@@ -116,6 +117,17 @@ describe("a member's budget for votes in lanes", () => {
       return counted.length
     })
     expect(sizes).toEqual([10, 20, 20, 30])
+  })
+
+  it("grows although unrelated calls keep finishing", () => {
+    const { group, counted, flood } = start()
+    flood(4, 15)
+    group.call(1, "hold", {})
+    for (const index of slots(4)) {
+      group.call(1, "ping", {}, { client: 2, index })
+      group.later(500)
+    }
+    expect(counted).toEqual(slots(15))
   })
 
   it("grows without a call if one of the members at their limits must be correct", () => {

@@ -7,26 +7,26 @@
  * since its second-last checkpoint. A vote that does not fit is dropped, and is requested again
  * once there is room.
  *
- * The node may need a dropped vote to make room. A full budget therefore grows under the same
- * conditions as a stuck lane does (docs/decisions/0089-growing-lanes.md).
+ * The node may need a dropped vote to make room. A full budget therefore grows while a lane with
+ * such a vote is stuck, as its window does (docs/decisions/0089-growing-lanes.md).
  *
  * Invariants:
  * - A member exceeds its budget by at most one vote. With the votes that other members reference,
  *   it holds at most one budget for each of its peers.
- * - A budget is k times `peerLaneBytesMax` only if the node was stuck for 2^(k - 2) seconds.
+ * - A budget is k times `peerLaneBytesMax` only if a lane was stuck for 2^(k - 2) seconds.
  */
 
-import { RankSet } from "../../../base/rankSet.ts"
 import type { EngineState } from "../engineState.ts"
 import type { ReceivedVote } from "../handlers/method.ts"
 import { resumeLane } from "../peers/voteRouting.ts"
 import { isAwaitedByOther } from "./dependencies.ts"
-import { GROWTH_DELAY_MS, type ProtocolLane } from "./lanes.ts"
+import type { ProtocolLane } from "./lanes.ts"
 import { toPosition } from "./voteBudget.ts"
 
 interface Account {
-  /** The multiple of `peerLaneBytesMax` to which the budget has grown. */
+  /** The multiple of `peerLaneBytesMax` to which the budget has grown, and when. */
   factor: number
+  grownMs: number
   /** By lane, the range of indexes with dropped votes. */
   readonly dropped: Map<ProtocolLane, { readonly low: number; readonly high: number }>
 }
@@ -57,8 +57,6 @@ export class LaneBudget {
   private readonly accounts = new Map<number, Account>()
   /** The applied bytes at the last two checkpoints, and the low watermarks since the last. */
   private checkpoints = { before: 0, last: 0, watermarks: 0 }
-  /** Set while the node may need a dropped vote. `progress` changes when a call or command ends. */
-  private stuck: { readonly progress: number; readonly sinceMs: number } | undefined
 
   /** After a restart, peers retransmit the votes for commands that the node has already applied. */
   boot(state: EngineState): void {
@@ -86,7 +84,7 @@ export class LaneBudget {
       lane.addVoteBytes(rank, bytes - charged)
       return true
     }
-    const account = this.accounts.get(rank) ?? { factor: 1, dropped: new Map() }
+    const account = this.accounts.get(rank) ?? { factor: 1, grownMs: 0, dropped: new Map() }
     this.accounts.set(rank, account)
     const { index } = instance
     const { low = index, high = index } = account.dropped.get(lane) ?? {}
@@ -125,24 +123,14 @@ export class LaneBudget {
     }
   }
 
-  private growIfStuck(state: EngineState): void {
-    if (this.accounts.size === 0) return void (this.stuck = undefined)
-    const { atMs, system } = state
-    const queues = Array.from(state.handlers.protocols.values(), ({ calls }) => calls)
+  private growIfStuck({ atMs, system }: EngineState): void {
     const waiting = [...this.accounts].filter(([, { dropped }]) => dropped.size > 0)
     const ranks = waiting.map(([rank]) => rank)
-    // One member may be Byzantine. It suffices only if a call shows that the protocol is stuck.
-    const needsRoom = queues.some(({ count }) => count > 0)
-      ? waiting.length > 0
-      : system.oneCorrect.has(RankSet.of(system.size, ranks))
-    if (!needsRoom) return void (this.stuck = undefined)
-    const progress = sum(queues, ({ endedCount }) => endedCount) + countApplied(state)
-    if (progress !== this.stuck?.progress) this.stuck = { progress, sinceMs: atMs }
-    const { sinceMs } = this.stuck
     for (const [, account] of waiting) {
-      if (atMs < sinceMs + GROWTH_DELAY_MS * 2 ** (account.factor - 1)) continue
+      const limit = { ...account, ranks }
+      if (![...account.dropped.keys()].some((it) => it.needsGrowth(atMs, system, limit))) continue
       account.factor++
-      this.stuck = undefined
+      account.grownMs = atMs
     }
   }
 

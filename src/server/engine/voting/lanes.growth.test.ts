@@ -88,8 +88,10 @@ describe("a lane that grows", () => {
     const { group, lane, forge } = start({ window: 4, grows: "window" })
     forge(1_000)
     const { system } = group.engines.get(1)!.state
-    for (let ms = 0; ms < 9_000; ms += 100)
-      lane().growIfStuck(group.atMs + ms, 1 + Math.floor(ms / 900), system)
+    for (let ms = 0; ms < 9_000; ms += 100) {
+      lane().observe(group.atMs + ms, 1 + Math.floor(ms / 900))
+      lane().growIfStuck(group.atMs + ms, system)
+    }
     expect(lane().end).toBe(5)
   })
 
