@@ -24,13 +24,16 @@
  *   executes the call at most once.
  * - A call ends exactly once: with the policy's result, as soon as the policy cannot be satisfied
  *   (P9), at its deadline, or through `cancel` or `close`. The table then retains nothing (P10).
+ * - A multiparty call never overtakes a routed call on its way to a node that may lead next.
  * - At most `callsOpenMax` calls are pending, and at most `windowCalls` per session are in flight.
  * - The requests in flight to one node fit in three quarters of `linkQueueBytesMax`. After a
  *   reconnection, the table can thus resend all of them without overflowing the new link's queue.
  */
 import { assert } from "../base/assert.ts"
+import { mark } from "../base/coverageMark.ts"
 import { type ErrorCode, isRetryable } from "../base/errorCode.ts"
 import { getErrorMessage } from "../base/errorMessage.ts"
+import { Fifo } from "../base/fifo.ts"
 import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { RankSet } from "../base/rankSet.ts"
@@ -58,7 +61,7 @@ import type {
   Failure,
   PeerStatus
 } from "./callTypes.ts"
-import { deferHedgedTargets, releaseHedgedTargets, shouldHedge } from "./hedging.ts"
+import { deferHedgedTargets, hasSameRoute, releaseHedgedTargets, shouldHedge } from "./hedging.ts"
 import {
   DISAGREED,
   type EndListener,
@@ -90,6 +93,8 @@ export class CallTable {
   private readonly sequencer: CallSequencer
   /** The pending calls by ID. IDs increase in the order in which calls start. */
   private readonly calls: RingMap<PendingCall>
+  /** The multiparty calls with deferred targets, oldest first. They all have the same route. */
+  private readonly routed = new Fifo<PendingCall>()
   private readonly timers = new TimerHeap<PendingCall>()
   private readonly targets: TargetsCache
   private lastCallId = 0
@@ -212,13 +217,14 @@ export class CallTable {
     call.started = this.ports.watch?.started(call.id, spec) ?? 0
     try {
       prepareCall(call, this.system, this.limits.bodyBytesMax)
-      deferHedgedTargets(call, this.sender, nowMs)
+      deferHedgedTargets(call, this.sender, nowMs, this.routed.length)
     } catch (error) {
       this.ports.watch?.ended(call.id, spec, call.started, "internal")
       return rejectCall(spec, targets, "internal", getErrorMessage(error))
     }
     if (call.collector?.expectsEqualReplies === true && spec.onReply === undefined)
       this.sender.designate(call, nowMs)
+    if (call.multiparty) this.keepOrder(call, nowMs)
     this.calls.set(call.id, call)
     this.timers.add(call)
     if (call.oneWay) {
@@ -466,7 +472,25 @@ export class CallTable {
     if (shouldHedge(call, this.sender)) this.sendHedged(call, this.ports.clock.nowMs())
   }
 
+  private keepOrder(call: PendingCall, nowMs: number): void {
+    const oldest = this.routed.peek()
+    if (oldest !== undefined && !hasSameRoute(oldest, call)) this.releaseRouted(nowMs)
+    if (call.leader >= 0) this.routed.push(call)
+  }
+
   private sendHedged(call: PendingCall, nowMs: number): void {
+    if (!call.multiparty) return this.release(call, nowMs)
+    mark("routed call hedged to all nodes")
+    this.sender.router.forget(call.leader)
+    this.releaseRouted(nowMs)
+  }
+
+  private releaseRouted(nowMs: number): void {
+    for (let call = this.routed.shift(); call !== undefined; call = this.routed.shift())
+      if (!call.isDone) this.release(call, nowMs)
+  }
+
+  private release(call: PendingCall, nowMs: number): void {
     releaseHedgedTargets(call, this.sender, nowMs)
     this.sequencer.dispatch(call, nowMs)
   }
@@ -486,6 +510,7 @@ export class CallTable {
     this.ports.watch?.ended(call.id, call.spec, call.started, code)
     this.calls.delete(call.id)
     this.timers.remove(call)
+    while (this.routed.peek()?.isDone === true) this.routed.shift()
   }
 
   private finish(call: PendingCall, result: CallResult<unknown>): void {

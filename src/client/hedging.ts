@@ -8,7 +8,6 @@
  *
  * @source Dean and Barroso, The Tail at Scale, CACM 2013
  */
-import { mark } from "../base/coverageMark.ts"
 import { RankSet } from "../base/rankSet.ts"
 import type { LatencyTracker } from "./latencies.ts"
 import type { LeaderRouter } from "./leaderRouter.ts"
@@ -21,10 +20,18 @@ interface NodeHealth {
   readonly isUp: (rank: number) => boolean
 }
 
-/** Defers the targets that a new call does not need. */
-export const deferHedgedTargets = (call: PendingCall, health: NodeHealth, nowMs: number): void => {
+/**
+ * Defers the targets that a new call does not need.
+ * @param routed the number of multiparty calls that already have deferred targets
+ */
+export const deferHedgedTargets = (
+  call: PendingCall,
+  health: NodeHealth,
+  nowMs: number,
+  routed: number
+): void => {
   const hedgeMs = call.multiparty
-    ? health.router.deferFollowers(call, nowMs)
+    ? health.router.deferFollowers(call, nowMs, routed)
     : deferSlowTargets(call, health, nowMs)
   if (hedgeMs === undefined) return
   // Clamp to the deadline, because an infinite `hedgeAtMs` would mean that no target is deferred.
@@ -59,6 +66,14 @@ const deferSlowTargets = (call: PendingCall, health: NodeHealth, nowMs: number) 
   return hedgeMs
 }
 
+/** Returns true if a new multiparty call has the same deferred targets as a routed call. */
+export const hasSameRoute = (routed: PendingCall, { leader, states }: PendingCall): boolean => {
+  if (leader !== routed.leader) return false
+  for (let rank = 0; rank < states.length; rank++)
+    if ((states[rank] === DEFERRED) !== (routed.states[rank] === DEFERRED)) return false
+  return true
+}
+
 /** Returns true if the call has deferred targets and cannot satisfy its policy without them. */
 export const shouldHedge = (call: PendingCall, health: NodeHealth): boolean => {
   if (call.hedgeAtMs === Number.POSITIVE_INFINITY) return false
@@ -81,15 +96,11 @@ export const shouldHedge = (call: PendingCall, health: NodeHealth): boolean => {
 /** Marks the deferred targets as waiting. The caller must then dispatch the call to them. */
 export const releaseHedgedTargets = (
   call: PendingCall,
-  { latencies, router }: NodeHealth,
+  { latencies }: NodeHealth,
   nowMs: number
 ): void => {
   const isDue = call.hedgeAtMs <= nowMs
   call.hedgeAtMs = Number.POSITIVE_INFINITY
-  if (call.multiparty) {
-    mark("routed call hedged to all nodes")
-    router.forget(call.leader)
-  }
   for (const [slot, state] of call.states.entries()) {
     if (state === DEFERRED) call.states[slot] = WAITING
     else if (state === SENT && isDue && !call.multiparty)

@@ -78,6 +78,19 @@ describe("leader routing", () => {
     expect(getRecipients(client.asked())).toEqual([1, 3])
   })
 
+  it.each<[string, (client: TestClient) => void]>([
+    ["falls back", (client) => client.pass(HEDGE_MS_MIN)],
+    ["goes to all nodes", (client) => client.call({ ...SUBMIT, hedgeMs: 0 })]
+  ])("sends the earlier calls to the followers first if a call %s", (_, happens) => {
+    const client = probed()
+    const indexes = [1_000, 500, HEDGE_MS_MIN].map(
+      (hedgeMs) => submit(client, { hedgeMs })[0]!.message.index
+    )
+    happens(client)
+    const received = client.asked().filter(({ to }) => to === 3)
+    expect(received.map(({ message }) => message.index).slice(0, 3)).toEqual(indexes)
+  })
+
   it("does not delay later calls while followers still name an unresponsive leader", () => {
     const client = probed()
     submit(client)

@@ -63,9 +63,10 @@ export class LeaderRouter {
   /**
    * Defers the targets of a new multiparty call that are not on its route.
    *
+   * @param routed the routed calls in flight. A probe takes them along, so they make it rarer.
    * @returns the hedging delay, or `undefined` if the call goes to all of its targets at once
    */
-  deferFollowers(call: PendingCall, nowMs: number): number | undefined {
+  deferFollowers(call: PendingCall, nowMs: number, routed: number): number | undefined {
     const { spec, states } = call
     const route = this.routes.get(spec.method)
     if (route?.ranks === undefined || !this.isRoutable(call) || call.pending < states.length)
@@ -73,7 +74,7 @@ export class LeaderRouter {
     const { startMs, replies, bytes } = route.sinceProbe
     const isProbeDue =
       nowMs >= startMs + PROBE_AFTER.ms ||
-      replies >= PROBE_AFTER.replies ||
+      replies >= PROBE_AFTER.replies * (1 + routed) ||
       bytes >= PROBE_AFTER.bytes
     if (route.leader < 0 || isProbeDue) {
       route.sinceProbe = { startMs: nowMs, replies: 0, bytes: 0 }
