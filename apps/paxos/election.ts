@@ -11,7 +11,7 @@
  * keep that index advancing. A node whose index has stalled runs a pre-vote: it asks its peers
  * whether they have stalled too. It starts a ballot only if an "elect" quorum (the quorum of phase
  * 1) says so. Since the node may simply have fallen behind, its peers also respond with the slots
- * that it is missing, or with a snapshot.
+ * that it is missing, or with a snapshot. The time in which a large proposal arrives is no stall.
  *
  * Invariants:
  * - A node sends `Prepare` in only three cases: it has won a pre-vote, the leader has stepped down
@@ -23,12 +23,12 @@
  * @source Ongaro, Consensus: bridging theory and practice, 2014, section 9.6 (pre-vote)
  */
 import { Ballot, type NodeId, type QuorumSystem, type ReadOnly } from "quorate"
-import { Commands } from "quorate/consensus"
+import { Commands, Replication } from "quorate/consensus"
 import type { Proposal } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { getNextTickDelayMs } from "./idle.ts"
 import { isFollowing, LEASE_MS, renewLease } from "./lease.ts"
 import { slots } from "./paxos.ts"
-import { canPropose, isLeader, type On, type State, type When, WINDOW } from "./state.ts"
+import { canPropose, getLeader, isLeader, type On, type State, type When, WINDOW } from "./state.ts"
 
 /** A pre-vote and its replies are in the candidate's sequence, where no other replaces them. */
 const preVotes = {
@@ -52,6 +52,8 @@ const ELECTION_TICKS = 6
 const PATIENCE = 8
 /** The number of failed elections after which the leader timeout stops growing. */
 const BACKOFF_STEPS_MAX = 20
+/** The size of the pending calls from which a leader assumes that its proposals take time. */
+const LARGE_BYTES = 65_536
 /** The replication lag, in slots, at which a node becomes ineligible for a leadership transfer. */
 const TRANSFER_LAG_LIMIT = WINDOW / 2
 /**
@@ -131,11 +133,22 @@ export const tick: When = (context) => {
   // can keep running for seconds after the missing slots have arrived by other means, and must not
   // hide a failed leader during that time.
   const hasProgressed = slots.applied > state.progress.applied || slots.fetching > slots.applied
-  const stalledTicks = hasProgressed ? 0 : state.progress.stalledTicks + 1
   const delayMs = getNextTickDelayMs(context, TICK_MS)
+  const leader = getLeader(context)
+  const pause = Replication.pauseTimeout(state.pause, {
+    leader,
+    arrivedBytes: context.arrivedBytes(leader),
+    isSending: leader === self && context.calls.bytes >= LARGE_BYTES,
+    isWaiting: !hasProgressed,
+    tickMs: delayMs
+  })
+  const stalledTicks = hasProgressed
+    ? 0
+    : Math.max(0, state.progress.stalledTicks + 1 - pause.ticks)
   const isPreVoteLate = !hasProgressed && state.progress.isPreVoteLate === true
   const bookkeeping = [
     update.progress({ applied: slots.applied, stalledTicks, isPreVoteLate }),
+    update.pause(pause),
     setTimer("tick", delayMs)
   ]
   // A no-op serves as the heartbeat: committing it proves that the leader is alive and can reach a

@@ -65,6 +65,7 @@ it.each([
     lanes: { slots: { applied: 0, fetching: 0 } },
     calls: { count: 1 },
     clock: { uptimeMs: 0 },
+    arrivedBytes: () => 0,
     update: ignoring,
     persist: ignoring,
     setTimer: () => [],

@@ -64,6 +64,8 @@ export interface Volatile {
     readonly isPreVoteRejected?: boolean
     readonly isPreVoteLate?: boolean
   }
+  /** How long the leader's large proposals have paused the progress check. */
+  pause: Parameters<typeof Replication.pauseTimeout>[0]
   /** The IDs of the protobuf fields that this node supports in operations; see knownFields.ts. */
   own: { readonly fields: ReadonlyArray<number> }
   /** For each peer that does not support all of `own.fields`, the fields that it lacks. */
@@ -118,6 +120,7 @@ export const initialVolatile = (): Volatile => ({
   transferBallot: 0,
   lastActivityMs: 0,
   progress: { applied: 0, stalledTicks: 0 },
+  pause: undefined,
   own: { fields: [] },
   unknownFields: new Map(),
   digestSlot: 0,

@@ -60,17 +60,19 @@ export const INITIAL_THROUGHPUT: Throughput = {
  *
  * @param completed the work that has ended at this replica since it started
  * @param open the number of calls that are currently open
+ * @param isArriving whether the view timer has paused for a proposal, which must count once it ends
  */
 export const sampleThroughput = (
   before: Throughput,
   completed: Totals,
-  open: number
+  open: number,
+  isArriving = false
 ): Throughput => {
   const { peak, ticks } = before
   const current = { ...before, probationTicks: Math.max(0, before.probationTicks - 1), slow: false }
   const next = { ...current, completed, ticks: 0 }
   if (open === 0) return next
-  if (ticks < SAMPLE_TICKS) return { ...current, ticks: ticks + 1 }
+  if (ticks < SAMPLE_TICKS || isArriving) return { ...current, ticks: ticks + 1 }
   const calls = completed.calls - before.completed.calls
   // A client can inflate `bytes` by sending this replica a larger request under the same ID.
   // The primary can inflate `committedBytes` by proposing a request twice.

@@ -117,6 +117,7 @@ describe.each([4, 16])("tick of a replica that is behind a checkpoint (%d replic
       bodyBytesMax: 1_024,
       update: { timer: () => [], throughput: () => [], catchUp: () => [], postponed: () => [] },
       isConnected: () => true,
+      arrivedBytes: () => 0,
       setTimer: () => [],
       fetch: ({ index }: { index: number }) => index
     } as unknown as Parameters<ReturnType<typeof tick>>[0])

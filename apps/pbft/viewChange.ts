@@ -76,6 +76,7 @@ export const tick =
       waitedMs: (state.postponed?.waitedMs ?? 0) + tickMs
     }
     const isPostponed = postponed.slot > applied
+    const primary = getPrimary(view, system)
     const observation = {
       view,
       active,
@@ -83,7 +84,11 @@ export const tick =
       nextBatch: listCallsToAwait(state.timer, calls, directives.bodyBytesMax),
       calls,
       unseenBytes: state.unseenBytes,
-      bytesPerTick
+      bytesPerTick,
+      tickMs,
+      primary,
+      arrivedBytes: directives.arrivedBytes(primary),
+      isSending: active && primary === self && calls.bytes >= bytesPerTick
     }
     const timer = isPostponed ? state.timer : advanceTimer(state.timer, observation)
     const expected =
@@ -97,7 +102,8 @@ export const tick =
         committedBytes: state.committedBytes,
         waitedMs: calls.waitedMs
       },
-      isBehind || timer.backoff > 0 ? 0 : calls.count
+      isBehind || timer.backoff > 0 ? 0 : calls.count,
+      (timer.pause?.earnedMs ?? 0) > 0
     )
     const { catchUp } = state
     const lane = { applied, fetching: slots.fetching, window: getWindow(system) }
@@ -119,7 +125,6 @@ export const tick =
       isBehind && (isOverdue || !(isPatient || lag.isClosingIn)) ? directives.fetch(offered) : []
     ]
     if (isPostponed) return steps
-    const primary = getPrimary(view, system)
     const suspects =
       hasExpired(timer, directives.isConnected(primary)) || (active && throughput.slow)
     if (suspects && state.suspected <= view)
@@ -129,7 +134,7 @@ export const tick =
         directives.forward.suspect({ view: view + 1 })
       ]
     // Relays back off exponentially: they follow the first, second and fourth late tick, and so on.
-    const isExcused = timer.waited === state.timer.waited
+    const isExcused = timer.waited <= state.timer.waited
     const ticks = isExcused ? timer.elapsed : timer.waited
     if (!Number.isInteger(Math.log2(ticks)) || !active || primary === self) return steps
     // In a probation, another relay in this turn would supersede this one.

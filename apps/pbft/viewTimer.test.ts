@@ -16,6 +16,10 @@ const IDLE = {
   isLastPrimaryConnected: true,
   unseenBytes: 0,
   bytesPerTick: MIB / 4,
+  tickMs: 250,
+  primary: 1,
+  arrivedBytes: 0,
+  isSending: false,
   ...pending()
 }
 
@@ -41,6 +45,20 @@ describe("the view-change timer", () => {
   it("expires after the base timeout if the primary is disconnected", () => {
     expect(hasExpired(advanced(SLOWEST, 2, 1), false)).toBe(false)
     expect(hasExpired(advanced(SLOWEST, 3, 1), false)).toBe(true)
+  })
+
+  it.each([
+    ["is silent", 0, 2],
+    ["sends at half of the minimum rate", 15_625, 3],
+    ["sends at the minimum rate", 31_250, 40 + 2],
+    ["sends much faster", 10 * MIB, 1 + 2]
+  ])("expires although a primary that %s serves no call", (_, bytesPerTick, ticks) => {
+    let timer = advanced(startTimer(0, true), 1, 1)
+    while (!hasExpired(timer, true)) {
+      const arrivedBytes = (timer.elapsed + 1) * bytesPerTick
+      timer = advanceTimer(timer, { ...IDLE, view: 0, ...pending(1), arrivedBytes })
+    }
+    expect(timer.elapsed).toBe(ticks)
   })
 
   it("doubles once when a replica skips many views, up to its limit", () => {

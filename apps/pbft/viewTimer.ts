@@ -13,6 +13,9 @@
  * - The primary may never have received a large call. The replica relays such a call only when the
  *   allowance ends, and then grants it once more.
  *
+ * On a slow link, one proposal can outlast the allowance. The ticks in which it arrives neither
+ * count nor use the allowance (see `Replication.pauseTimeout`).
+ *
  * Invariants:
  * - The timeout doubles once per view change, however many views the replica skips.
  * - Within a view, the backoff never shrinks while the replica is waiting for a call.
@@ -24,6 +27,8 @@
  *
  * @source Castro and Liskov, OSDI 1999, section 4.5.2
  */
+import type { NodeId } from "quorate"
+import { Replication } from "quorate/consensus"
 
 export interface ViewTimer {
   /** The view at the last tick, and whether it was installed. */
@@ -50,6 +55,9 @@ export interface ViewTimer {
     readonly limit: number
     readonly unseenBytes: number
   }
+  /** Whether the allowance has ended before during this wait, and so cannot be granted again. */
+  readonly hasLapsed: boolean
+  readonly pause: Parameters<typeof Replication.pauseTimeout>[0]
   /** The ticks since `reviewBackoff` last reconsidered the backoff, and the longest wait since. */
   readonly stableTicks: number
   readonly longestWait: number
@@ -75,6 +83,11 @@ export interface Observation {
   readonly unseenBytes: number
   /** The served bytes that excuse one tick. */
   readonly bytesPerTick: number
+  readonly tickMs: number
+  /** The primary of `view`. See `Replication.pauseTimeout` for the next two fields. */
+  readonly primary: NodeId
+  readonly arrivedBytes: number
+  readonly isSending: boolean
 }
 
 /** The most allowance that a primary can have in hand: enough for one request in transit. */
@@ -102,6 +115,8 @@ export const startTimer = (view: number, active: boolean, backoff = 0): ViewTime
   elapsed: 0,
   waited: 0,
   allowance: { used: 0, limit: 0, unseenBytes: 0 },
+  hasLapsed: false,
+  pause: undefined,
   stableTicks: 0,
   longestWait: 0,
   isReviewed: false
@@ -110,10 +125,14 @@ export const startTimer = (view: number, active: boolean, backoff = 0): ViewTime
 /** Returns the timer after one more tick. */
 export const advanceTimer = (before: ViewTimer, observation: Observation): ViewTimer => {
   const timer = syncView(before, observation)
-  const { nextBatch, calls } = observation
-  const isLate =
+  const { nextBatch, calls, primary: leader } = observation
+  const isWaiting =
     nextBatch.length > 0 && timer.awaited.some((number) => calls.get(number) !== undefined)
-  return reviewBackoff(isLate ? countTick(timer, observation) : startWaiting(timer, observation))
+  const pause = Replication.pauseTimeout(timer.pause, { ...observation, leader, isWaiting })
+  const next = isWaiting
+    ? countTick(timer, observation, pause.ticks)
+    : startWaiting(timer, observation)
+  return reviewBackoff({ ...next, pause })
 }
 
 const grantAllowance = ({ calls: { bytes, endedBytes }, unseenBytes }: Observation) => ({
@@ -126,24 +145,34 @@ const startWaiting = (timer: ViewTimer, observation: Observation): ViewTimer => 
   const { nextBatch, calls } = observation
   const allowance = grantAllowance(observation)
   const awaitsOldest = nextBatch.includes(calls.oldest?.number ?? 0)
-  return { ...timer, awaited: nextBatch, awaitsOldest, elapsed: 0, waited: 0, allowance }
+  return {
+    ...timer,
+    awaited: nextBatch,
+    awaitsOldest,
+    elapsed: 0,
+    waited: 0,
+    allowance,
+    hasLapsed: false
+  }
 }
 
-const countTick = (timer: ViewTimer, observation: Observation): ViewTimer => {
+const countTick = (timer: ViewTimer, observation: Observation, pausedTicks: number): ViewTimer => {
   const { calls, unseenBytes, bytesPerTick, isLastPrimaryConnected } = observation
   const { allowance, awaited, waited } = timer
   const unseen = Math.min(unseenBytes - allowance.unseenBytes, UNSEEN_BYTES_MAX)
   const earned = Math.min(calls.endedBytes, allowance.limit + unseen)
   const used = Math.max(allowance.used, earned - ALLOWANCE_BYTES_MAX) + bytesPerTick
   const elapsed = timer.elapsed + 1
+  if (pausedTicks > 0) return { ...timer, elapsed, waited: Math.max(0, waited + 1 - pausedTicks) }
   if (used <= earned && isLastPrimaryConnected)
     return { ...timer, elapsed, allowance: { ...allowance, used } }
   const isRenewed =
-    waited === 0 && awaited.some((it) => (calls.get(it)?.bytes ?? 0) >= bytesPerTick)
+    !timer.hasLapsed && awaited.some((it) => (calls.get(it)?.bytes ?? 0) >= bytesPerTick)
   return {
     ...timer,
     elapsed,
     waited: waited + 1,
+    hasLapsed: true,
     allowance: isRenewed ? grantAllowance(observation) : allowance
   }
 }

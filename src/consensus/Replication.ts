@@ -5,6 +5,7 @@ import type { Query } from "../protocol/stateMachine/definition.ts"
 
 export { checkDivergence, formatDivergence } from "./divergence.ts"
 export { planBatch } from "./pipelining.ts"
+export { pauseTimeout } from "./timeoutPause.ts"
 export type { Query }
 
 /**

@@ -37,6 +37,8 @@ export interface ChannelPort<C = Channel> {
   readonly onOpen: (channel: C, peerHello: Hello) => void
   /** Called once per message, in order. */
   readonly receive: (channel: C, message: Message) => void
+  /** Called with the size of each fragment of a large message, as soon as it arrives. */
+  readonly onFragment?: (channel: C, bytes: number) => void
   /** Called once per channel, even if it never opened, and never before `onOpen` has returned. */
   readonly onClose: (channel: C, end: LinkEnd) => void
 }
@@ -297,6 +299,7 @@ export class Channel {
     }
     const messages = content.kind === "messages" ? content.messages : this.reassemble(content)
     if (typeof messages === "string") return messages
+    if (content.kind === "fragment") this.port.onFragment?.(this, content.bytes.length)
     for (const { kind } of messages) {
       if (SENDER_ROLE[kind] !== this.peerRole)
         return `unexpected "${kind}" message from a ${this.peerRole}`

@@ -147,6 +147,12 @@ export type HookContext<
      * other member as disconnected.
      */
     readonly isConnected: (node: NodeId) => boolean
+    /**
+     * Returns how many bytes of messages above 64 KiB have arrived from another member since this
+     * node started, including those of an incomplete message. Pass it to
+     * `Replication.pauseTimeout`. In the model checker, it is always 0.
+     */
+    readonly arrivedBytes: (node: NodeId) => number
   }
 /**
  * The `forward` directive in hooks and timers, with one function for every phase. It is empty in a

@@ -356,6 +356,9 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
         this.check(peerHello, dialed),
       onOpen: (channel, peerHello) => this.handleOpened(channel, peerHello),
       receive: (channel, message) => this.receive(channel, message),
+      onFragment: ({ id, client }, bytes) => {
+        if (client === "") this.core.countArrived(id, bytes)
+      },
       onClose: (channel, end) => {
         this.checkRefusal(channel, end, dialed)
         this.handleClosed(channel, end)

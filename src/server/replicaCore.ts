@@ -145,6 +145,8 @@ export class ReplicaCore {
   /** The numbers of the links whose `peerUp` input is still in the inbox. */
   private readonly linksUp = new Fifo<number>()
   private ticked = false
+  /** The bytes of large messages that have arrived from each peer since the last turn. */
+  private arrived: Record<NodeId, number> | undefined
   /** The number of the newest WAL record as of the previous tick. The next tick syncs up to it. */
   private appendedAtTick = 0
   private lastActiveMs = 0
@@ -287,6 +289,12 @@ export class ReplicaCore {
     else this.accounts.fromMember(from, input)
   }
 
+  /** Counts a fragment of a peer's message. Timers run in turns, so it needs none of its own. */
+  countArrived(from: NodeId, bytes: number): void {
+    this.arrived ??= {}
+    this.arrived[from] = (this.arrived[from] ?? 0) + bytes
+  }
+
   handleClientMessage(route: Route, message: ClientMessage, client = ""): void {
     // Count held outputs too, so that a stalled disk cannot make the barrier grow without bound.
     // Ignore members' unverified messages, or one Byzantine member could lock out every client.
@@ -421,7 +429,9 @@ export class ReplicaCore {
       this.passBarriers(untilMs)
     }
     const atMs = this.ports.clock.nowMs()
-    const isTick = this.ticked
+    const { ticked: isTick, arrived } = this
+    this.arrived = undefined
+    if (arrived !== undefined) this.step({ kind: "arrived", atMs, bytes: arrived })
     this.step({ kind: isTick ? "tick" : "turnEnd", atMs })
     if (isTick)
       this.readBudgetMs = Math.min(this.readBudgetMs + READ_RETRY_BUDGET_MS, READ_RETRY_BUDGET_MS)

@@ -25,7 +25,13 @@ const PBFT: BulkSystem = {
   proposal: "prePrepare",
   put: (key, value) => StateMachine.client(Store, Pbft, PATIENT).put({ key, value })
 }
-const NETWORK = { mbitPerSec: 100, roundTripMs: 4, bulkInFlight: 2, durationMs: 3_000 }
+const NETWORK = {
+  network: "envelopes",
+  mbitPerSec: 100,
+  roundTripMs: 4,
+  bulkInFlight: 2,
+  durationMs: 3_000
+} as const
 
 describe("beside clients that write 1 MB values at 100 Mbit/s", () => {
   it.each([
@@ -56,3 +62,17 @@ describe("beside clients that write 1 MB values at 100 Mbit/s", () => {
     expect(longestMs).toBeLessThan(5_000)
   })
 })
+
+it.each([
+  ["Multi-Paxos", 5, 20, "envelopes", PAXOS],
+  ["Multi-Paxos", 7, 10, "links", PAXOS],
+  ["PBFT", 7, 10, "links", PBFT]
+] as const)(
+  "%s on %i nodes keeps a leader that sends at %i Mbit/s (%s)",
+  (_, nodes, mbitPerSec, network, system) => {
+    const load = { network, mbitPerSec, roundTripMs: 20, bulkClients: 1, bulkInFlight: 1 }
+    const result = runBulkLoad({ ...system, nodes }, { ...load, durationMs: 20_000 })
+    expect(result).toMatchObject({ failures: [], leaders: 1 })
+    expect(result.bulkPerSec).toBeGreaterThan(0)
+  }
+)

@@ -35,6 +35,8 @@ export interface BulkLoad {
   /** The writes that each bulk client keeps in flight, up to four. */
   readonly bulkInFlight: number
   readonly durationMs: number
+  /** By default, `links`, on which large messages to different nodes share the uplink. */
+  readonly network?: "envelopes" | "links"
 }
 
 export const runBulkLoad = (system: BulkSystem, load: BulkLoad) => {
@@ -80,6 +82,8 @@ export const runBulkLoad = (system: BulkSystem, load: BulkLoad) => {
         return handle(context)
       }),
       seed: 1,
+      network: load.network ?? "links",
+      links: { bytesPerMs: 125 * load.mbitPerSec, noise: false },
       behavior: { gapMsMax: 1 },
       scriptMs: START_MS + durationMs,
       script: ({ world, nodes }) => {

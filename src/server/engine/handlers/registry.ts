@@ -83,6 +83,7 @@ export interface EngineAccess {
   readonly isFinished: Instances["isFinished"]
   /** Returns true for this node, and for a member to which it has a link. */
   readonly isConnected: (node: NodeId) => boolean
+  readonly arrivedBytes: (node: NodeId) => number
   /** The cluster time, and the time since the engine booted. */
   readonly clock: { readonly nowMs: number; readonly uptimeMs: number }
   /**
@@ -160,7 +161,7 @@ export class Registry {
     const ownLanes = [...this.lanes.values()].filter(({ name }) => Object.hasOwn(lanes, name))
     const waits = new WaitingRules(this.reads, ownLanes, calls)
     const { engine, node } = this
-    const { clock, random, isConnected } = engine
+    const { clock, random, isConnected, arrivedBytes } = engine
     const hasSeen = (call: CallRef, body?: Uint8Array) => engine.hasSeen(id, call, body)
     const instances: Instances = {
       getLocal: (phase, at) => {
@@ -182,6 +183,7 @@ export class Registry {
       clock,
       random,
       isConnected,
+      arrivedBytes,
       verifier: this.verifier,
       lanes,
       snapshot: () => engine.snapshot(id),

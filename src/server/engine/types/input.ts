@@ -54,6 +54,12 @@ export type Input =
       /** For a `progress` message, the size of the messages still queued for its sender. */
       readonly queuedBytes?: number
     }
+  /** Fragments of large messages have arrived. `bytes` is their size, by sender. */
+  | {
+      readonly kind: "arrived"
+      readonly atMs: number
+      readonly bytes: Readonly<Record<NodeId, number>>
+    }
   | {
       readonly kind: "request"
       readonly atMs: number

@@ -92,6 +92,7 @@ export class Twins {
       },
       onOpen: (channel, peerHello) => portOf(channel)?.onOpen(channel, peerHello),
       receive: (channel, message) => portOf(channel)?.receive(channel, message),
+      onFragment: (channel, bytes) => portOf(channel)?.onFragment?.(channel, bytes),
       onClose: (channel, end) => {
         portOf(channel)?.onClose(channel, end)
         this.channels.delete(channel)

@@ -164,6 +164,9 @@ export class LinkHost {
         checker.onReceived(side, channel.number, message)
         if (!this.dead) port.receive(channel, message)
       },
+      onFragment: (channel, bytes) => {
+        if (!this.dead) port.onFragment?.(channel, bytes)
+      },
       onClose: (channel, end) => {
         const peer = this.open.get(channel)
         const wasOpen = this.open.delete(channel)

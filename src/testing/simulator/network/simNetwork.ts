@@ -10,6 +10,7 @@
  */
 import { assert } from "../../../base/assert.ts"
 import { Fifo } from "../../../base/fifo.ts"
+import { LIMITS } from "../../../base/limits.ts"
 import type { Prng } from "../../../base/prng.ts"
 import { formatGoodbye, type LinkEnd } from "../../../link/channel.ts"
 import type { EndpointChannel } from "../../../server/endpoint.ts"
@@ -177,6 +178,7 @@ const DEAD_MS_MAX = 1500
 /** The delay before an endpoint redials after its hello was rejected. */
 const REDIAL_REJECTED_MS = 1000
 const CREDIT_BYTES = 32_768
+const FRAGMENT_BYTES = LIMITS.fragmentBytes
 const ENDPOINTS_MAX = 2_097_152
 const CONNECTION_BROKEN: LinkEnd = {
   scope: "link",
@@ -292,8 +294,21 @@ export class SimNetwork implements Network {
     const end = pair.open[side]
     if (end === undefined) return false
     pair.traffic[side].add(kind, bytes.length)
-    this.transmit(end, () => this.arrive(end.other, bytes), bytes.length)
+    const startMs = Math.max(this.time.nowMs, end.lastMs)
+    const arrives = this.transmit(end, () => this.arrive(end.other, bytes), bytes.length)
+    if (arrives && bytes.length > FRAGMENT_BYTES) this.reportFragments(end, bytes.length, startMs)
     return true
+  }
+
+  /** Spreads a large message over its time in transit, in which a link would deliver fragments. */
+  private reportFragments({ other, lastMs }: SimChannel, bytes: number, startMs: number): void {
+    const count = Math.ceil(bytes / FRAGMENT_BYTES)
+    for (let i = 1; i <= count; i++) {
+      const atMs = startMs + Math.floor(((lastMs - startMs) * i) / count)
+      this.time.after(atMs - this.time.nowMs, () => {
+        if (!other.closed && other.peerHello) other.port.onFragment?.(other, bytes / count)
+      })
+    }
   }
 
   isUp(from: Endpoint, to: Endpoint): boolean {

@@ -478,6 +478,7 @@ export class SimReplica {
         if (node !== 0) checkers.onReceived(this.node, node, message as PeerMessage)
         port.receive(channel, message)
       },
+      onFragment: (channel, bytes) => port.onFragment?.(channel, bytes),
       onClose: (channel, end) => {
         this.checkEnd(channel, end)
         port.onClose(channel, end)
