@@ -7,7 +7,7 @@ command: []
 # The command that runs `quorate` in the image.
 cli: [quorate]
 env: []
-# Overrides of each node's limits. Example: { clientBytesMax: 8388608 }
+# Overrides of each node's limits. Example: { clientsBytesMax: 134217728 }
 limits: {}
 
 # Change this with `helm upgrade`, which removes members before it stops them.

@@ -13,17 +13,6 @@ const evaluateConstraints = (l: Limits): { readonly [constraint: string]: boolea
       l.retryMsMin <= l.retryMsMax &&
       l.redialMsMin <= l.redialMsMax &&
       l.penaltyMsMin <= l.penaltyMsMax,
-    "clientBytesMax must fit the largest request and its response":
-      l.clientBytesMax >= 2 * l.bodyBytesMax,
-    "clientBytesMax must be at most half of clientsBytesMax":
-      l.clientsBytesMax >= 2 * l.clientBytesMax,
-    "callsPerClientMax must be at most half of callsMax": l.callsMax >= 2 * l.callsPerClientMax,
-    "callsPerClientMax must fit an abandoned call window and a new one":
-      l.callsPerClientMax >= 2 * l.windowCalls,
-    "streamsMax must be at most half of handlerRunsMax": l.handlerRunsMax >= 2 * l.streamsMax,
-    "unverifiedBytesMax must fit four requests of bodyBytesMax":
-      l.unverifiedBytesMax >= 4 * l.bodyBytesMax,
-    "lateWindowsMax must be at most 64": l.lateWindowsMax <= 64,
     "windowCalls must fit in the reply cache": l.windowCalls <= REPLY_CACHE_LIMITS.callsMax,
     "epochLingerMs must exceed retryMsMax, so that a retry still finds its epoch":
       l.epochLingerMs > l.retryMsMax,

@@ -1,34 +1,9 @@
 import { assert } from "./assert.ts"
 
-/**
- * Returns true if a consumer may take one more unit of a shared resource. The consumer must hold
- * fewer units than remain free. A single consumer can therefore take only about half of the
- * capacity, and cannot starve the other consumers.
- *
- * @param used the number of units that all consumers hold together
- * @param countHeld returns the number of units that this consumer holds. It is called only when at
- * least half of the capacity is in use.
- * @source Choudhury and Hahne, Dynamic queue length thresholds for shared-memory packet switches,
- * IEEE/ACM Transactions on Networking, 1998
- */
-export const withinFairShare = (
-  used: number,
-  capacity: number,
-  countHeld: () => number
-): boolean => {
-  const free = capacity - used
-  return used < free || countHeld() < free
-}
-
 /** The units of a shared resource that each consumer holds. */
 export class Usage {
   total = 0
   private readonly byConsumer = new Map<string, number>()
-
-  /** The average over the consumers that hold any units. */
-  get average(): number {
-    return this.total / this.byConsumer.size
-  }
 
   get(consumer: string): number {
     return this.byConsumer.get(consumer) ?? 0
@@ -43,7 +18,10 @@ export class Usage {
     else this.byConsumer.set(consumer, held)
   }
 
-  /** See {@link withinFairShare}. */
+  /**
+   * Returns true if the consumer holds fewer units than remain free. One consumer can therefore
+   * take only half of the capacity. memory.ts applies the same rule to clients' accounts.
+   */
   hasRoom(consumer: string, capacity: number): boolean {
     return this.get(consumer) < capacity - this.total
   }

@@ -39,63 +39,13 @@ export const LIMITS = {
    */
   digestedBytesMin: 1_024,
   /**
-   * The maximum number of one client's pending calls at a node, including calls that the client has
-   * abandoned. Further calls receive `resource_exhausted`, and the node then evicts the calls that
-   * timed out at least `sessionEvictAgeMs` ago.
+   * The memory that the accounts of all clients share (see memory.ts). A client may start a call
+   * while it holds less than an eighth of what is free, and otherwise receives
+   * `resource_exhausted`.
    */
-  callsPerClientMax: 32_768,
-  /**
-   * The maximum number of pending calls of all clients at a node, including calls that the node
-   * knows only from its peers. Further calls receive `resource_exhausted`, and the node buffers its
-   * peers' phase messages for those calls (see `earlyVotesMax`).
-   */
-  callsMax: 262_144,
-  /**
-   * The maximum size of one client's pending requests and unacknowledged replies at a node. At the
-   * limit, the node first discards replies from the client's earlier sessions. If that is not
-   * enough, new calls receive `resource_exhausted` and replies are no longer cached, so a retry
-   * receives `outcome_unknown`.
-   */
-  clientBytesMax: 33_554_432,
-  /**
-   * The maximum size of the pending requests and unacknowledged replies of all clients at a node.
-   * At the limit, the node first discards the oldest replies.
-   */
-  clientsBytesMax: 268_435_456,
-  /**
-   * The maximum number of handler Effects that a node runs concurrently. So that no client can take
-   * all of them, a client may start a handler only while it has fewer running than remain free.
-   * Further calls receive `resource_exhausted`.
-   */
+  clientsBytesMax: 402_653_184,
+  /** The number of pending Effects that run at once. Clients share it fairly, and the rest wait. */
   handlerRunsMax: 2048,
-  /**
-   * The maximum number of pending Effects of phase handlers, of which `handlerRunsMax` can run at
-   * once. An Effect counts once for every 4 KiB of signatures, small votes and this node's own
-   * votes. New multiparty calls receive `resource_exhausted` at 75% of this limit, or once their
-   * client has used its share of that. Peers' votes beyond `peerVoteBytesMax` have a second quota
-   * of the same size.
-   */
-  pendingEffectsMax: 16_384,
-  /**
-   * The maximum number of streams that a node serves concurrently, each of which buffers up to
-   * `STREAM_BYTES_MAX` plus one item. A client may open a stream only while it holds fewer streams
-   * than remain free. A stream counts once more for each `bodyBytesMax` of its decoded request.
-   * Further streaming calls receive `resource_exhausted`.
-   */
-  streamsMax: 512,
-  /**
-   * The maximum number of reads that are waiting for a state machine to reach an index or to
-   * change. A client may start a read only while it has fewer waiting than remain free. Further
-   * reads receive `resource_exhausted`.
-   */
-  readsMax: 2048,
-  /**
-   * The maximum size of the client messages that are waiting for signature verification, and of
-   * those that are waiting for their work budget. A client may add a message only while it uses
-   * fewer bytes than remain free. Further requests receive `resource_exhausted`, and one-way
-   * messages are dropped.
-   */
-  unverifiedBytesMax: 67_108_864,
   /**
    * The size of a node's cache of verified signatures, which holds up to 14,000 Merkle roots or
    * small messages by default. An evicted signature is verified again if it arrives again.
@@ -108,11 +58,6 @@ export const LIMITS = {
    * newest. Clients wait for room, and a node rejects a call beyond the window with `window_full`.
    */
   windowCalls: 1024,
-  /**
-   * How far a node may fall behind a client and still finish every call, in multiples of
-   * `windowCalls`. A node that falls further behind abandons the oldest calls, and reports a gap.
-   */
-  lateWindowsMax: 1,
   /**
    * The maximum number of sessions that a node keeps for a group. A new session evicts the oldest
    * session, whose calls then receive `session_expired`. If every session is younger than

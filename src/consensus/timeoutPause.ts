@@ -6,7 +6,7 @@
  * taken at a minimum rate.
  *
  * Invariants:
- * - A pause only cancels ticks that have passed, so the timeout of a silent leader is unchanged.
+ * - A pause only cancels ticks that have passed, so a leader that sends nothing gains no time.
  * - The pauses of one wait add up to at most {@link PAUSE_MS_MAX}, whatever the leader sends.
  */
 import type { NodeId } from "../base/NodeId.ts"

@@ -11,7 +11,7 @@
  * | `QUORATE_DATA_DIR` | This node's data directory, if the group is durable |
  * | `QUORATE_LISTEN` | The address to bind, if it differs from the node's listed address |
  * | `QUORATE_METRICS` | The `[host:]port` for `/metrics`, `/healthz` and `/readyz`, if any |
- * | `QUORATE_LIMITS` | Overrides of this node's limits, such as `clientBytesMax=8388608` |
+ * | `QUORATE_LIMITS` | Overrides of this node's limits, such as `clientLinksMax=100` |
  *
  * They are read through Effect's `ConfigProvider`. See docs/operations/clusters.md.
  */

@@ -13,39 +13,11 @@ export interface ReplicaLimits {
    */
   readonly clientLinksMax?: number
   /**
-   * The maximum number of pending calls of all clients. Further calls fail with
-   * `resource_exhausted`.
-   * @defaultValue 262,144
-   */
-  readonly callsMax?: number
-  /**
-   * The maximum number of pending calls of one client. Further calls fail with
-   * `resource_exhausted`.
-   * @defaultValue 32,768
-   */
-  readonly callsPerClientMax?: number
-  /**
-   * The maximum size of the pending requests and unacknowledged replies of all clients, in bytes.
-   * @defaultValue 256 MiB
+   * The memory for everything that clients make the node retain, in bytes. One client can start
+   * calls until it holds a ninth of it.
+   * @defaultValue 384 MiB; the minimum is 64 MiB
    */
   readonly clientsBytesMax?: number
-  /**
-   * The maximum size of the pending requests and unacknowledged replies of one client, in bytes.
-   * @defaultValue 32 MiB
-   */
-  readonly clientBytesMax?: number
-  /**
-   * The maximum number of pending Effects of phase handlers, where an Effect counts once for every
-   * 4 KiB of its call's votes. The node stops voting in new calls before 75% of this is in use.
-   * @defaultValue 16,384
-   */
-  readonly pendingEffectsMax?: number
-  /**
-   * How far the node may fall behind a client without missing a decision, in multiples of 1,024
-   * calls, up to 64. Beyond it, the node reports a gap.
-   * @defaultValue 1
-   */
-  readonly lateWindowsMax?: number
   /**
    * The maximum size of the messages that the node keeps for unreachable peers, in bytes.
    * @defaultValue 64 MiB
@@ -78,12 +50,7 @@ export interface ReplicaLimits {
 
 const NAMES = Object.keys({
   clientLinksMax: 0,
-  callsMax: 0,
-  callsPerClientMax: 0,
   clientsBytesMax: 0,
-  clientBytesMax: 0,
-  pendingEffectsMax: 0,
-  lateWindowsMax: 0,
   sentLogBytesMax: 0,
   peerVoteBytesMax: 0,
   peerLaneBytesMax: 0,
@@ -101,6 +68,8 @@ export const validateLimits = (limits: ReplicaLimits) => {
     const reason = `the limits violate a constraint: ${violation}`
     return { reason, hint: "adjust the related limits together" }
   }
+  if ((limits.clientsBytesMax ?? LIMITS.clientsBytesMax) < 64 * LIMITS.bodyBytesMax)
+    return { reason: "clientsBytesMax must fit several requests", hint: "use 64 MiB or more" }
   if ((limits.peerLaneBytesMax ?? LIMITS.peerLaneBytesMax) < 8 * LIMITS.bodyBytesMax)
     return {
       reason: "peerLaneBytesMax must fit a leader's eight proposals",
@@ -113,7 +82,7 @@ export const validateLimits = (limits: ReplicaLimits) => {
 }
 
 /**
- * Parses `QUORATE_LIMITS`, such as `clientBytesMax=8388608,callsMax=100000`.
+ * Parses `QUORATE_LIMITS`, such as `clientsBytesMax=134217728,clientLinksMax=100`.
  * @throws TypeError if the text is malformed or the limits are inconsistent
  */
 export const parseLimits = (text: string | undefined): ReplicaLimits => {

@@ -1,5 +1,6 @@
 import { expect, it } from "@effect/vitest"
 import { Context, Effect, Stream } from "effect"
+import { Memory } from "../base/memory.ts"
 import { ResponseBuilder } from "../wire/status.ts"
 import { HandlerFibers } from "./handlerFibers.ts"
 import { HandlerStreams, OpenStreams } from "./handlerStreams.ts"
@@ -18,7 +19,8 @@ const cases = {
     const response = new ResponseBuilder()
     const read = {
       ...name,
-      quotaName: name.client,
+      account: name.client,
+      memory: new Memory(2 ** 30),
       received: 0,
       requestBytes: 0,
       start,

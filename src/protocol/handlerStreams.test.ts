@@ -1,6 +1,7 @@
 import { Effect, Stream } from "effect"
 import { afterEach, beforeEach, expect, it, vi } from "vitest"
-import { LIMITS } from "../base/limits.ts"
+import { Memory } from "../base/memory.ts"
+import { ANONYMOUS_CLIENTS } from "../server/engine/calls/sessions.ts"
 import { STREAM_IDLE_MS_MAX, STREAM_WAIT_MS } from "../server/streamBuffer.ts"
 import { ResponseBuilder } from "../wire/status.ts"
 import { OpenStreams } from "./handlerStreams.ts"
@@ -20,7 +21,7 @@ it("OpenStreams closes an idle stream unless its client sends keep-alives", asyn
       streams.read({
         stream: makeStreamId(number),
         client: "a",
-        quotaName: "a",
+        account: "a",
         received: 0,
         requestBytes: 0,
         start: quiet,
@@ -43,7 +44,7 @@ it("OpenStreams closes an idle stream unless its client sends keep-alives", asyn
   const late = streams.read({
     stream: makeStreamId(1),
     client: "a",
-    quotaName: "a",
+    account: "a",
     received: 0,
     requestBytes: 0,
     encode,
@@ -58,7 +59,7 @@ it("OpenStreams does not let another client read or close a stream whose ID it k
   const owner = {
     stream: makeStreamId(1),
     client: "a",
-    quotaName: "a",
+    account: "a",
     received: 0,
     requestBytes: 0,
     encode,
@@ -75,34 +76,41 @@ it("OpenStreams does not let another client read or close a stream whose ID it k
   await Effect.runPromise(streams.stop)
 })
 
-it.each([1, 4])(
-  "OpenStreams limits each client to half of the free capacity, at %i MiB per stream",
-  async (weight) => {
-    const requestBytes = weight * LIMITS.bodyBytesMax - 1
-    const streams = new OpenStreams()
-    const read = (number: number, quotaName: string) => {
-      const stream = new Uint8Array(16)
-      new DataView(stream.buffer).setUint32(0, number)
-      const start = () => Effect.succeed(Stream.concat(Stream.make(stream), Stream.never))
-      const request = {
-        stream,
-        client: "",
-        quotaName,
-        received: 0,
-        start,
-        encode,
-        response,
-        requestBytes
-      }
-      return Effect.runPromise(streams.read(request))
-    }
-    const half = LIMITS.streamsMax / 2 / weight
-    for (let i = 0; i < half; i++) void read(i, "a")
-    expect(await read(half, "a")).toBe("full")
-    for (let i = half; i < 1.5 * half; i++) void read(i, "b")
-    expect(await read(2 * half, "b")).toBe("full")
-    expect(await read(2 * half, "c")).toMatchObject({ items: [expect.anything()] })
-    await Effect.runPromise(streams.stop)
-    expect(streams.count).toBe(0)
+it("OpenStreams charges a stream's request to its client until the stream ends", async () => {
+  const memory = new Memory(2 ** 30)
+  const streams = new OpenStreams({ memory })
+  const name = { stream: new Uint8Array(16), client: "a" }
+  const start = () => Effect.succeed(Stream.concat(Stream.make(name.stream), Stream.never))
+  const read = { ...name, account: "a", received: 0, start, encode, response }
+  await Effect.runPromise(streams.read({ ...read, requestBytes: 1_000_000 }))
+  expect(memory.getHeld("a")).toBeGreaterThan(2_000_000)
+  streams.end(name)
+  expect(memory.usedBytes).toBe(0)
+})
+
+it("OpenStreams charges a standard client for the gateway's copies of its items", async () => {
+  const memory = new Memory(2 ** 30)
+  const streams = new OpenStreams({ memory })
+  const start = () => Effect.succeed(Stream.concat(Stream.make({}), Stream.never))
+  const encode = () => new Uint8Array(100_000)
+  const read = { stream: makeStreamId(1), received: 0, requestBytes: 0, start, encode, response }
+  await Effect.runPromise(streams.read({ ...read, client: ANONYMOUS_CLIENTS, account: "at a" }))
+  expect(memory.getHeld("at a")).toBeGreaterThan(300_000)
+  await Effect.runPromise(streams.stop)
+})
+
+it("OpenStreams buffers one item per stream once a client's streams fill their share", async () => {
+  const memory = new Memory(2 ** 26)
+  const streams = new OpenStreams({ memory })
+  const start = () => Effect.succeed(Stream.forever(Stream.make({})))
+  const encode = () => new Uint8Array(20_000)
+  const read = { client: "a", account: "a", received: 0, requestBytes: 0, start, encode, response }
+  for (let number = 0; number < 80; number++) {
+    const batch = await Effect.runPromise(streams.read({ ...read, stream: makeStreamId(number) }))
+    expect(batch).toMatchObject({ ended: false })
   }
-)
+  expect(memory.hasRoom("a", "waiting")).toBe(false)
+  expect(memory.hasRoom("a", "new")).toBe(true)
+  await Effect.runPromise(streams.stop)
+  expect(memory.usedBytes).toBe(0)
+})

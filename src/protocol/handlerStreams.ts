@@ -21,8 +21,9 @@ import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Stream from "effect/Stream"
 import { toHex } from "../base/bytes.ts"
-import { withinFairShare } from "../base/fairShare.ts"
 import { LIMITS } from "../base/limits.ts"
+import { Memory, OVERHEAD } from "../base/memory.ts"
+import { ANONYMOUS_CLIENTS } from "../server/engine/calls/sessions.ts"
 import {
   STREAM_BYTES_MAX,
   STREAM_IDLE_MS_MAX,
@@ -47,10 +48,10 @@ export interface StreamRead {
   /** The identity of the client, which owns the stream. */
   readonly client: string
   /**
-   * The name to which the stream quota applies. All standard clients share one `client`, but this
+   * The account that pays for the stream. All standard clients share one `client`, but this
    * name distinguishes them by address, or by identity on a mounted route.
    */
-  readonly quotaName: string
+  readonly account: string
   /** The value of `call.isOperator`, on which an interceptor may have relied. */
   readonly isOperator?: boolean | undefined
   /** The number of items that the client has received, and thereby acknowledges. */
@@ -92,9 +93,13 @@ class OpenStream {
   readonly owner: StreamOwner
   /** The error of every further read, once the owner has lost its right to the stream. */
   private denial: HandlerError | undefined
-  readonly quotaName: string
-  /** How many streams this one counts as, which is more than one if its request is large. */
-  readonly weight: number
+  private readonly account: string
+  private readonly memory: Memory
+  /** What the stream costs without its items, or 0 once it has stopped. */
+  private fixedBytes: number
+  /** A standard client's items are also held by the gateway, and by its HTTP response. */
+  private readonly copies: number
+  private chargedBytes = 0
   private readonly encode: StreamRead["encode"]
   private readonly buffer = new StreamBuffer(STREAM_BYTES_MAX)
   private readonly close: () => void
@@ -114,18 +119,35 @@ class OpenStream {
   private cancelIdleTimer = noop
 
   constructor(
-    { client, isOperator, quotaName, requestBytes, encode }: StreamRead,
+    { client, isOperator, account, requestBytes, encode }: StreamRead,
+    memory: Memory,
     close: () => void,
     onUnreadExit: UnreadExitHandler,
     setTimer: SetTimer
   ) {
     this.owner = { client, isOperator }
-    this.quotaName = quotaName
-    this.weight = 1 + Math.floor(requestBytes / LIMITS.bodyBytesMax)
+    this.account = account
+    this.memory = memory
+    const isStandard = client.startsWith(ANONYMOUS_CLIENTS)
+    this.fixedBytes = OVERHEAD.stream + 2 * requestBytes + (isStandard ? OVERHEAD.standardCall : 0)
+    this.copies = isStandard ? 3 : 1
+    this.updateCharge()
     this.encode = encode
     this.close = close
     this.onUnreadExit = onUnreadExit
     this.setTimer = setTimer
+  }
+
+  private updateCharge(): void {
+    const bytes = this.fixedBytes && this.fixedBytes + this.copies * this.buffer.bytes
+    this.memory.charge(this.account, "streams", bytes - this.chargedBytes)
+    this.chargedBytes = bytes
+  }
+
+  /** Once its client's streams have used their share, a stream buffers one item at a time. */
+  private get mustWait(): boolean {
+    const { buffer, memory, account } = this
+    return buffer.isFull || (buffer.size > 0 && !memory.hasRoom(account, "waiting"))
   }
 
   /** Starts the handler's stream, and returns its fiber. */
@@ -162,6 +184,7 @@ class OpenStream {
       // A new read means that the client has abandoned any earlier read.
       this.wakeReader()
       if (!this.buffer.acknowledge(received)) return resume(STREAM_LOST)
+      this.updateCharge()
       this.resumeWriter()
       const respond = (): void => {
         stop()
@@ -196,6 +219,8 @@ class OpenStream {
 
   /** Interrupts the handler's stream. */
   stop(): void {
+    this.fixedBytes = 0
+    this.updateCharge()
     this.cancelIdleTimer()
     this.fiber?.addObserver(this.onUnreadExit)
     this.fiber?.interruptUnsafe()
@@ -224,20 +249,32 @@ class OpenStream {
     return isFailure ? Effect.failCause(exit.cause) : Effect.succeed({ items, ended: true })
   }
 
-  private write(items: ReadonlyArray<object>, from: number): Effect.Effect<void> {
+  private write(items: ReadonlyArray<object>, from: number): Effect.Effect<void, HandlerError> {
     return Effect.suspend(() => {
       this.response.hasSentHeaders = true
       let i = from
-      while (i < items.length && !this.buffer.isFull) this.buffer.add(this.encode(items[i++]!))
+      const { memory, account } = this
+      while (i < items.length && !this.mustWait) {
+        const item = this.encode(items[i++]!)
+        // An item's size is unknown until it exists, and waiting would then not free it.
+        const length = this.copies * item.length
+        if (!memory.hasRoom(account, "item", length) || !memory.admit(account, "started", length)) {
+          const detail = memory.explain(account)
+          return Effect.fail(new HandlerError({ code: "resource_exhausted", detail }))
+        }
+        this.buffer.add(item)
+        this.updateCharge()
+      }
       this.wakeReader()
-      if (i === items.length) return Effect.void
+      // The handler must not produce an item that would wait outside of the account.
+      if (i === items.length) return this.mustWait ? this.awaitCapacity : Effect.void
       return Effect.andThen(this.awaitCapacity, this.write(items, i))
     })
   }
 
   private readonly awaitCapacity = Effect.callback<void>((resume) => {
     this.resumeWriter = () => {
-      if (!this.buffer.isFull) resume(Effect.void)
+      if (!this.mustWait) resume(Effect.void)
     }
     // A read may have freed space since `write` found the buffer full.
     this.resumeWriter()
@@ -255,6 +292,8 @@ const STREAM_LOST = Effect.fail(
 )
 
 export interface OpenStreamsOptions {
+  /** The clients' accounts. By default, the streams have their own. */
+  readonly memory?: Memory
   /** Logs a defect that cannot fail a read, because the stream has already been closed. */
   readonly onLateDefect?: (error: Error) => void
   /** Returns why the node's newest epoch denies a stream to its owner, if it does. */
@@ -270,21 +309,23 @@ export class OpenStreams {
   private readonly fibers = new Set<Fiber.Fiber<void, HandlerError>>()
   private readonly onUnreadExit: UnreadExitHandler
   private readonly options: OpenStreamsOptions
+  private readonly memory: Memory
   private stopped = false
 
   constructor(options: OpenStreamsOptions = {}) {
     this.onUnreadExit = (exit) => reportDefect(exit, options.onLateDefect ?? noop)
     this.options = options
+    this.memory = options.memory ?? new Memory(LIMITS.clientsBytesMax)
   }
 
   get count(): number {
     return this.open.size
   }
 
-  /** Waits for the next items. Returns `"full"` if a new stream would exceed the quota. */
-  read(request: StreamRead): Effect.Effect<StreamBatch | "full", HandlerError> {
-    return Effect.withFiber((fiber): Effect.Effect<StreamBatch | "full", HandlerError> => {
-      const { quotaName, start } = request
+  /** Waits for the next items. Returns `"stopped"` for a new stream once the node stops. */
+  read(request: StreamRead): Effect.Effect<StreamBatch | "stopped", HandlerError> {
+    return Effect.withFiber((fiber): Effect.Effect<StreamBatch | "stopped", HandlerError> => {
+      const { start } = request
       const id = toKey(request)
       let open = this.open.get(id)
       if (open === undefined) {
@@ -292,9 +333,10 @@ export class OpenStreams {
         // An old epoch still accepts its own clients while it finishes its calls.
         const denial = this.getDenial(request)
         if (denial !== undefined) return Effect.fail(denial)
-        if (this.stopped || this.isFullFor(quotaName)) return Effect.succeed("full")
+        if (this.stopped) return Effect.succeed("stopped")
         const { setTimer = setRealTimer } = this.options
-        open = new OpenStream(request, () => this.end(request), this.onUnreadExit, setTimer)
+        const close = () => this.end(request)
+        open = new OpenStream(request, this.memory, close, this.onUnreadExit, setTimer)
         this.open.set(id, open)
         const running = open.run(start, fiber.context)
         this.fibers.add(running)
@@ -318,15 +360,6 @@ export class OpenStreams {
     return detail === undefined
       ? undefined
       : new HandlerError({ code: "permission_denied", detail })
-  }
-
-  private isFullFor(quotaName: string): boolean {
-    let [used, held] = [0, 0]
-    for (const open of this.open.values()) {
-      used += open.weight
-      if (open.quotaName === quotaName) held += open.weight
-    }
-    return !withinFairShare(used, LIMITS.streamsMax, () => held)
   }
 
   /** Keeps a stream open while its client is still processing earlier items. */

@@ -31,17 +31,18 @@ export type StreamResult =
 
 /** Wraps a streaming handler so that the engine can run it as an ordinary unary method. */
 export const makeStreamMethod = (
-  { input, output, parent }: DescMethod,
+  { input, output }: DescMethod,
   handler: HandlerFunction,
   findProofs?: MethodSpec["proofs"]
 ): Pick<
   MethodSpec,
-  "input" | "output" | "handler" | "isLongPoll" | "streamHandler" | "proofs"
+  "input" | "output" | "handler" | "isLongPoll" | "continuesStream" | "streamHandler" | "proofs"
 > => ({
   ...(findProofs && {
     proofs: ({ request }: { request?: object }) => (request ? findProofs(request) : [])
   }),
   isLongPoll: true,
+  continuesStream: (body) => fromBinary(ReadStreamRequestSchema, body).request === undefined,
   streamHandler: handler,
   input: makeReadCodec(getCodec(input)),
   output: getCodec(ReadStreamResponseSchema),
@@ -49,7 +50,7 @@ export const makeStreamMethod = (
     const { stream, received, action, request, requestBytes, deadlineMs }: DecodedRead =
       context.message
     const {
-      call: { client, quotaName, isOperator },
+      call: { client, account, isOperator },
       response
     } = context
     const start =
@@ -66,13 +67,11 @@ export const makeStreamMethod = (
         return Effect.succeed(streams.keepAlive({ stream, client }))
       if (action === ReadStreamRequest_Action.CLOSE)
         return Effect.succeed(streams.end({ stream, client }))
-      // Each service has its own share, so that watches cannot block other streams from the host.
-      const share = `${parent.typeName} ${quotaName}`
-      const read = { stream, client, quotaName: share, start, requestBytes, encode, response }
+      const read = { stream, client, account, start, requestBytes, encode, response }
       return streams.read({ ...read, isOperator, received: Number(received) })
     })
     return Effect.map(batch, (items) =>
-      items === "full" ? context.refuse.overloaded() : context.reply(items)
+      items === "stopped" ? context.refuse.overloaded() : context.reply(items)
     )
   }
 })

@@ -3,6 +3,7 @@ import { signAs } from "../../test/support/harnesses/signingNode.ts"
 import { RED } from "../../test/support/hetpaxos/learners.ts"
 import { echo } from "../../test/support/stepped/engineHelpers.ts"
 import { LIMITS } from "../base/limits.ts"
+import { Memory } from "../base/memory.ts"
 import { makeQuorumSystem, type QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { Evidence } from "../wire/messages/signedMessage.ts"
 import { Accounts, type PenaltyOptions } from "./accounts.ts"
@@ -19,6 +20,7 @@ const makeNode = (system: QuorumSystem = BYZANTINE, options: PenaltyOptions = {}
     system,
     limits: { ...LIMITS, faultsMax: 3 },
     clock: { nowMs: () => nowMs },
+    memory: new Memory(LIMITS.clientsBytesMax),
     admit: () => {},
     disconnect: (member) => disconnected.push(member),
     report: (line) => reports.push(line)

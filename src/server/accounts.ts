@@ -17,9 +17,9 @@
  */
 
 import { assert } from "../base/assert.ts"
-import { withinFairShare } from "../base/fairShare.ts"
 import { Fifo } from "../base/fifo.ts"
 import type { Limits } from "../base/limits.ts"
+import { type Memory, OVERHEAD } from "../base/memory.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { Clock } from "../base/ports.ts"
 import { RankSet } from "../base/rankSet.ts"
@@ -74,8 +74,6 @@ const CRASH_CLIENT_FACTOR = 50
 const PEAK_FACTOR = 4
 /** For how many ticks after its latest request a client makes the limit apply to other clients. */
 const ACTIVE_TICKS = 200
-/** The memory of a waiting input, in addition to its payload. */
-const HELD_BYTES = 256
 /**
  * The limit on a member's waiting control messages, which flow control does not bound. A correct
  * member sends a few per tick.
@@ -127,6 +125,7 @@ export interface AccountsOptions extends PenaltyOptions {
   readonly system: QuorumSystem
   readonly limits: Limits
   readonly clock: Clock
+  readonly memory: Memory
   /** Starts processing an input. It must {@link Accounts.charge} any further work. */
   readonly admit: (sender: Sender, input: IncomingInput) => void
   /** Closes the channel of a member that has been banned, or whose queue is full. */
@@ -151,7 +150,6 @@ export class Accounts {
   /** Every member, and the clients that have debt or are active. */
   private readonly accounts = new Map<Sender, Account>()
   private readonly clientsByRoute = new Map<Route, string>()
-  private clientsHeldBytes = 0
   private executedWork = 0
   /** The load in the last tick. */
   private load = { memberShare: 0, activeClients: 0, busyClients: 0 }
@@ -180,13 +178,12 @@ export class Accounts {
    * @returns false if the client's queue is full, or if there is no room for its account
    */
   fromClient(client: string, input: Exclude<IncomingInput, { kind: "message" }>): boolean {
-    const { unverifiedBytesMax } = this.options.limits
     if (this.accounts.has(client) || this.makeRoomForClient()) {
       const account = this.getAccount(client)
       account.activeTicks = ACTIVE_TICKS
       this.clientsByRoute.set(input.route, client)
       if (this.tryAdmit(client, account, input)) return true
-      if (withinFairShare(this.clientsHeldBytes, unverifiedBytesMax, () => account.heldBytes)) {
+      if (this.options.memory.admit(client, "message", OVERHEAD.message + getInputBytes(input))) {
         this.hold(client, account, input)
         return true
       }
@@ -384,10 +381,10 @@ export class Accounts {
 
   private countHeld(sender: Sender, account: Account, sign: 1 | -1, input: IncomingInput): void {
     this.held += sign
-    const bytes = sign * (HELD_BYTES + getInputBytes(input))
+    const bytes = sign * (OVERHEAD.message + getInputBytes(input))
     account.heldBytes += bytes
     assert(this.held >= 0 && account.heldBytes >= 0, "an admitted input must have been held")
-    if (typeof sender === "string") this.clientsHeldBytes += bytes
+    if (typeof sender === "string") this.options.memory.charge(sender, "messages", bytes)
     else if (input.kind === "message" && isControl(input.message)) account.heldControl += sign
   }
 

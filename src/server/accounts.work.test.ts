@@ -5,6 +5,7 @@ import { echo } from "../../test/support/stepped/engineHelpers.ts"
 import { bracha, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
 import { NO_BYTES } from "../base/bytes.ts"
 import { LIMITS } from "../base/limits.ts"
+import { Memory } from "../base/memory.ts"
 import { getCodec } from "../protocol/codec.ts"
 import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
 import { Accounts, HELD_CONTROL_MAX, type Sender, WORK } from "./accounts.ts"
@@ -26,6 +27,7 @@ const makeAccounts = (overrides = {}, group = system) => {
     disconnect: () => expect.unreachable("work is never a reason for a ban"),
     system: group,
     limits: { ...limits, ...overrides },
+    memory: new Memory({ ...limits, ...overrides }.clientsBytesMax),
     admit: (sender, input) => admitted.push([sender, "atMs" in input ? input.atMs : 0]),
     report: (line) => reports.push(line)
   })
@@ -188,11 +190,11 @@ describe("Accounts: work", () => {
     expect(accounts.isOverrun("a")).toBe(false)
   })
 
-  it("P8: rejects a client's inputs beyond its fair share of unverifiedBytesMax", () => {
-    const { send, run, reports } = makeAccounts({ unverifiedBytesMax: 100 * 256 })
+  it("P8: rejects a client's inputs beyond its share of clientsBytesMax", () => {
+    const { send, run, reports } = makeAccounts({ clientsBytesMax: 100 * 256 })
     send("c", 1)
     run(1)
-    expect([send("a", 1_000), send("b", 1_000)]).toEqual([60, 35])
+    expect([send("a", 1_000), send("b", 1_000)]).toEqual([16, 16])
     expect(reports).toEqual(["a", "b"].map((it) => expect.stringContaining(`client ${it} is`)))
   })
 

@@ -90,7 +90,7 @@ it("ReplicaEndpoint withholds credit, and drops nothing, while verification lags
   const node = makeTestNode(() => OPENED_MS, {
     system: makeQuorumSystem(MEMBERS, "byzantine"),
     protocols: [{ ...bracha, methods: bracha.methods.map((it) => ({ ...it, signed: true })) }],
-    limits: { ...LIMITS, peerInFlightBytesMax: 200, inboxMax: 10 },
+    limits: { ...LIMITS, peerInFlightBytesMax: 400, inboxMax: 10 },
     keyring: { ...makeKeyring(1), verifier: { ...makeKeyring(1).verifier, verify } }
   })
   bootNode(node)

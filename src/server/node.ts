@@ -22,6 +22,7 @@
  * - streamBuffer.ts retains a stream's items until the reader acknowledges them.
  */
 
+import { Memory } from "../base/memory.ts"
 import { getMethodId, type MethodId } from "../wire/messages/message.ts"
 import type { Keyring } from "../wire/signedBytes.ts"
 import { Accounts, type PenaltyOptions } from "./accounts.ts"
@@ -66,6 +67,8 @@ export interface CoreOptions
   /** Absent in a group without durability. */
   readonly wal: Wal | undefined
   readonly ports: ReplicaPorts
+  /** This epoch's part of the clients' memory, if the node has other parts. */
+  readonly memory?: Memory
   /** Required if any method is signed or carries proofs. */
   readonly keyring?: Keyring | undefined
   readonly observers?: ReplicaObservers | undefined
@@ -122,6 +125,7 @@ export const makeCore = (options: CoreOptions): CoreParts => {
   const methods = indexMethods(protocols)
   requireKeys(methods, keyring)
   const { clock } = ports
+  const { memory = new Memory(limits.clientsBytesMax) } = options
 
   // The parts call back into the core, but never before it has been constructed.
   const deliver = (input: Input): void => core.push(input)
@@ -136,13 +140,15 @@ export const makeCore = (options: CoreOptions): CoreParts => {
     system,
     limits,
     clock,
+    memory,
     admit: (sender, input) => core.admit(sender, input),
     disconnect: (member, detail) => ports.disconnect?.(member, detail),
     report: (detail, about) =>
       ports.report(about === undefined ? "penalty" : "event", detail, about)
   })
 
-  const verifier = keyring && new BatchVerifier({ limits, keyring, system, methods, deliver })
+  const verifier =
+    keyring && new BatchVerifier({ limits, memory, keyring, system, methods, deliver })
   const thresholdSigner =
     keyring?.threshold && new ThresholdSigner(keyring.scope, keyring.threshold)
   const signer =
@@ -163,6 +169,7 @@ export const makeCore = (options: CoreOptions): CoreParts => {
     epoch,
     protocols,
     limits,
+    memory,
     isEffect: options.isEffect,
     getCaller: options.getCaller,
     secret: options.secret,

@@ -289,7 +289,7 @@ export class ReplicaCore {
     else this.accounts.fromMember(from, input)
   }
 
-  /** Counts a fragment of a peer's message. Timers run in turns, so it needs none of its own. */
+  /** Counts a fragment of a peer's message. It needs no turn, because only timers read it. */
   countArrived(from: NodeId, bytes: number): void {
     this.arrived ??= {}
     this.arrived[from] = (this.arrived[from] ?? 0) + bytes
@@ -297,12 +297,10 @@ export class ReplicaCore {
 
   handleClientMessage(route: Route, message: ClientMessage, client = ""): void {
     // Count held outputs too, so that a stalled disk cannot make the barrier grow without bound.
-    // Ignore members' unverified messages, or one Byzantine member could lock out every client.
-    const unverified = this.verifier?.clientsWaiting ?? 0
-    const waiting = Math.max(this.inbox.length, this.held.length, unverified)
+    const waiting = Math.max(this.inbox.length, this.held.length)
     if (waiting >= this.limits.inboxMax) return this.rejectOverloaded(route, message)
     const input = toIncomingInput(this.ports.clock.nowMs(), route, message, client)
-    if (!this.accounts.fromClient(client, input)) this.rejectOverloaded(route, message)
+    if (!this.accounts.fromClient(client, input)) this.rejectOverloaded(route, message, client)
   }
 
   /** Queues an input, after verifying any signatures. */
@@ -310,9 +308,11 @@ export class ReplicaCore {
     if (this.verifier === undefined || this.stopped) return this.push(input)
     this.wake()
     const from = input.kind === "message" ? input.from : -input.route
-    const isQueued = this.verifier.enqueue(from, input)
+    const client = typeof sender === "string" ? sender : undefined
+    const isQueued = this.verifier.enqueue(from, input, client)
     this.accounts.charge(sender, this.verifier.takeWork(), input)
-    if (!isQueued && input.kind === "request") this.rejectOverloaded(input.route, input.request)
+    if (!isQueued && input.kind === "request")
+      this.rejectOverloaded(input.route, input.request, client)
   }
 
   /** Passes a queued input to the engine, unless it is a request that the node cannot afford. */
@@ -749,7 +749,8 @@ export class ReplicaCore {
     this.step({ kind: "logFull", atMs: this.ports.clock.nowMs(), full })
   }
 
-  private rejectOverloaded(route: Route, message: ClientMessage): void {
+  /** @param client set if the reason is that this client's account is full */
+  private rejectOverloaded(route: Route, message: ClientMessage, client?: string): void {
     if (message.kind !== "request") return
     const { session, index } = message
     const reply = {
@@ -757,7 +758,8 @@ export class ReplicaCore {
       session,
       index,
       body: NO_BYTES,
-      code: "resource_exhausted"
+      code: "resource_exhausted",
+      ...(client !== undefined && { detail: this.engine.status.accounts.explain(client) })
     } as const
     this.observers?.onReject(route, reply)
     this.ports.sendToClient(route, reply)

@@ -25,7 +25,8 @@ export class StreamBuffer {
   private readonly items: Array<Uint8Array> = []
   /** The number of the last item that the reader has acknowledged. */
   private received = 0
-  private bytes = 0
+  /** The size of the items. */
+  bytes = 0
 
   constructor(bytesMax: number) {
     this.bytesMax = bytesMax

@@ -14,7 +14,13 @@ import type { Codec, MethodSpec, ProtocolSpec } from "../server/engine/types/pro
 import { describeRound } from "../server/engine/types/protocol.ts"
 import type { WalEntry } from "../server/engine/types/walRecord.ts"
 import { formatLane, type LaneKey } from "../wire/messages/laneKey.ts"
-import { getMethodId, type Message, type MethodId, type Reply } from "../wire/messages/message.ts"
+import {
+  getMethodId,
+  isAbandonment,
+  type Message,
+  type MethodId,
+  type Reply
+} from "../wire/messages/message.ts"
 import type { EventDetails, EventLog, LoggedEvent, ParticipantId } from "./eventLog.ts"
 import { type Json, toBoundedJson } from "./json.ts"
 import type { Counts } from "./metrics.ts"
@@ -69,7 +75,7 @@ class EventRecorder {
         const { lane, index, method, round, sequence } = message
         return {
           ...this.getPosition(lane, index),
-          method: this.getMethodName(method),
+          method: isAbandonment(message) ? "abandoned" : this.getMethodName(method),
           round,
           sequence
         }

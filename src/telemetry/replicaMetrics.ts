@@ -10,6 +10,7 @@
  */
 
 import { Fifo } from "../base/fifo.ts"
+import { MEMORY_KINDS } from "../base/memory.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { EngineStatus } from "../server/engine/status.ts"
@@ -385,9 +386,25 @@ const validateGaugeName = (name: string): string => {
   )
 }
 
+/** The number of clients that have their own series. */
+const NAMED_CLIENTS = 8
+
+const sampleAccounts = (accounts: EngineStatus["accounts"], labels: Labels) => {
+  const byLabel = Map.groupBy(accounts.listClients(), (client, i) =>
+    i < NAMED_CLIENTS ? client || "unknown" : "other"
+  )
+  return [...new Map([["other", []], ...byLabel])].flatMap(([client, clients]) =>
+    MEMORY_KINDS.map((kind) => ({
+      labels: { ...labels, client, kind },
+      value: clients.reduce((sum, it) => sum + accounts.getHeld(it, kind), 0)
+    }))
+  )
+}
+
 export const collectHostMetrics = (host: HostStats, labels: Labels): ReadonlyArray<Metric> => {
   const { endpoint, core, engine, accounts, transfer } = host.node
-  const tables = toSamples(engine.status.size(), "table", labels)
+  const { clientBytes: _, ...sizes } = engine.status.size()
+  const tables = toSamples(sizes, "table", labels)
   const isBytes = (sample: (typeof tables)[number]): boolean =>
     sample.labels["table"]!.endsWith("Bytes")
   const members = endpoint.isDisconnected ? [] : host.group.system.members
@@ -415,8 +432,13 @@ export const collectHostMetrics = (host: HostStats, labels: Labels): ReadonlyArr
     ),
     makeGauge(
       "quorate_node_table_bytes",
-      "Bytes retained for clients and for members that have not yet received them, by table.",
+      "Bytes of members' votes, and of messages that they have not yet received, by table.",
       tables.filter(isBytes)
+    ),
+    makeGauge(
+      "quorate_node_client_bytes",
+      "Bytes charged to the accounts of the heaviest clients, and to all others, by kind.",
+      endpoint.isDisconnected ? [] : sampleAccounts(engine.status.accounts, labels)
     ),
     makeGauge(
       "quorate_node_queue_entries",

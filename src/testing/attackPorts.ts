@@ -4,7 +4,7 @@ import type { NodeId } from "../base/NodeId.ts"
 import type { ProtocolSpec } from "../server/engine/types/protocol.ts"
 import type { CoreOptions } from "../server/node.ts"
 import type { ReplicaPorts } from "../server/ports.ts"
-import { getMethodId, type MethodId } from "../wire/messages/message.ts"
+import { getMethodId, isAbandonment, type MethodId } from "../wire/messages/message.ts"
 import { encodePhasePreimage, isThresholdSignature } from "../wire/signedBytes.ts"
 
 /** Maps the method IDs on the wire to local names. */
@@ -79,7 +79,8 @@ export const makeAttackPorts = (
   return {
     ...ports,
     sendToPeer: (to, message) => {
-      if (message.kind !== "phase" || !isActive()) return ports.sendToPeer(to, message)
+      if (message.kind !== "phase" || isAbandonment(message) || !isActive())
+        return ports.sendToPeer(to, message)
       const { body: originalBody, lane, index, round } = message
       const target = { to, phase: names.get(message.method)!, rank: system.rank(to) }
       const body = toMember

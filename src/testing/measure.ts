@@ -501,7 +501,8 @@ class MeasuredReplica {
         nowMs: clock.nowMs,
         later: (delayMs, then) => time.at(time.nowMs + delayMs, then),
         connect: () => ({ context: Context.empty(), kill: () => {} }),
-        fail: (reason) => group.abort(reason)
+        fail: (reason) => group.abort(reason),
+        memory: engine.state.memory
       })
     const options: CoreOptions = {
       self: id,

@@ -191,10 +191,10 @@ it("an empty node reports that a cluster's protocol is not reconfigurable", asyn
 })
 
 it.each([
-  ["clientBytesMax=8M", /expected a name and a positive integer/],
+  ["sentLogBytesMax=8M", /expected a name and a positive integer/],
   ["tickMs=1", /expected one of clientLinksMax, .*, got "tickMs"/],
   ["peerLaneBytesMax=1024", /must fit a leader's eight proposals/],
-  ["clientBytesMax=1", /clientBytesMax must fit the largest request/]
+  ["sentLogBytesMax=1", /sentLogBytesMax must be/]
 ])("a node with the limits %s does not wait to join", async (limits, message) => {
   const cluster = await setUpCluster(paxos(store), STORE, 1)
   const { started } = cluster.start(1, 1, "a", { QUORATE_LIMITS: limits })

@@ -20,7 +20,6 @@ import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, 
 import { Health } from "../../gen/grpc/health/v1/health_pb.ts"
 import { ServerReflection } from "../../gen/grpc/reflection/v1/reflection_pb.ts"
 import { NO_BYTES } from "../../src/base/bytes.ts"
-import { LIMITS } from "../../src/base/limits.ts"
 import { encodeMetadata } from "../../src/base/metadata.ts"
 import type { CallPort } from "../../src/client/callTypes.ts"
 import { parseSigner } from "../../src/platform-node/keys/nodeKeys.ts"
@@ -332,7 +331,7 @@ describe('a group with "allowAnonymous": "mounted"', () => {
       const items = feed.watch({}, watchAs(user, controller.signal))
       return getError(items[Symbol.asyncIterator]().next())
     }
-    const share = Array.from({ length: LIMITS.streamsMax / 2 }, () => open("ann"))
+    const share = Array.from({ length: 256 }, () => open("ann"))
     expect(new Set(await Promise.all(share))).toEqual(new Set(["no error"]))
     expect(await open("bob")).toBe("no error")
   })

@@ -145,9 +145,9 @@ it("a node applies the configured limits, and rejects inconsistent ones", async 
   const member = NodeGroup.layerMember(plaintext, 1, { limits })
   const set = await Effect.runPromise(Effect.provide(Member.use(Effect.succeed), member))
   expect(set.limits).toEqual(limits)
-  const wrong = NodeGroup.layerMember(plaintext, 1, { limits: { clientBytesMax: 1_000 } })
+  const wrong = NodeGroup.layerMember(plaintext, 1, { limits: { sentLogBytesMax: 1_000 } })
   expect(await getRejection(wrong)).toMatch(
-    /the limits violate a constraint: clientBytesMax must fit .*; adjust the related limits/
+    /the limits violate a constraint: sentLogBytesMax must be .*; adjust the related limits/
   )
   const slow = NodeGroup.layerMember(plaintext, 1, { limits: { workPerTick: 500 } })
   expect(await getRejection(slow)).toMatch(/workPerTick is below 5000; raise it/)

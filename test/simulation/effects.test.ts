@@ -75,7 +75,7 @@ describe("Simulation.check with Effects", () => {
   it.effect.each([
     { epochs: 2, seed: 2000 },
     { durable: false },
-    { limits: { pendingEffectsMax: 2 } }
+    { limits: { clientsBytesMax: 400_000 } }
   ])("passes the approval example with %j", (more) =>
     Simulation.check(Approval, { ...options, ...more, runs: 3 }, ledgersAgree)
   )

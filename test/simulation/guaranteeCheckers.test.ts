@@ -133,11 +133,11 @@ describe("OrderChecker (P6)", () => {
 })
 
 it("findExceededBound (P8) reports a table that exceeds its limit or is missing", () => {
-  const bounds = computeBounds({ ...LIMITS, handlerRunsMax: 2 }, toGroupShape(Bracha.spec, 4))
+  const bounds = computeBounds({ ...LIMITS, earlyVotesMax: 2 }, toGroupShape(Bracha.spec, 4))
   const empty = Object.fromEntries(Object.keys(bounds).map((table) => [table, 0]))
   expect(findExceededBound(empty, bounds)).toBeUndefined()
-  expect(findExceededBound({ ...empty, effects: 3 }, bounds)).toBe(
-    "table effects has 3 entries (limit: 2)"
+  expect(findExceededBound({ ...empty, deferred: 3 }, bounds)).toBe(
+    "table deferred has 3 entries (limit: 2)"
   )
   expect(findExceededBound({ ...empty, sessions: 5000 }, bounds)).toContain("sessions has 5000")
   expect(findExceededBound({}, bounds)).toContain("is missing")

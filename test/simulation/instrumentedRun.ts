@@ -5,6 +5,7 @@ import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedSt
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import type { NodeId } from "../../src/base/NodeId.ts"
 import type { Engine } from "../../src/server/engine/engine.ts"
+import { getMessageBytes } from "../../src/server/engine/peers/sentLog.ts"
 import {
   encodeCalls,
   type ReplicaDecorator,
@@ -68,8 +69,15 @@ export interface WatchedRun {
   readonly run: SimulationRun
   /** The event counts of each node. */
   readonly events: ReadonlyMap<NodeId, Seen>
-  /** The peak size of each node's sent log, in bytes. */
+  /** The peak size of each node's sent log in bytes, without the votes that accounts pay for. */
   readonly sentBytes: ReadonlyMap<NodeId, number>
+}
+
+/** Truncation keeps the votes of unfinished calls, which are charged to their clients instead. */
+const getUnpaidBytes = ({ state }: Engine): number => {
+  const open = state.sessions.all().flatMap((session) => session.open.values())
+  const paid = open.flatMap((instance) => instance.sentMessages())
+  return paid.reduce((bytes, vote) => bytes - getMessageBytes(vote), state.sent.bytes)
 }
 
 /** Runs an instrumented simulation. `injectBug` is applied to every node's engine. */
@@ -90,7 +98,7 @@ export const runWatched = (
         const lost = engine.status.counters["lost"]
         const outputs = engine.step(input)
         if (engine.status.counters["lost"] !== lost) seen.lost++
-        sentBytes.set(node, Math.max(engine.status.size().sentBytes!, sentBytes.get(node) ?? 0))
+        sentBytes.set(node, Math.max(getUnpaidBytes(engine), sentBytes.get(node) ?? 0))
         if (input.kind === "message" && input.message.kind === "lagging") seen.lagging++
         seen.wasLagging ||= engine.status.isLagging
         for (const output of outputs) {

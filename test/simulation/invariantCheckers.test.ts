@@ -8,7 +8,12 @@ import { toCallKey } from "../../src/testing/invariants/callKey.ts"
 import { Checkers } from "../../src/testing/invariants/checkers.ts"
 import type { SimCall } from "../../src/testing/invariants/simCall.ts"
 import { makeSessionKey } from "../../src/wire/messages/laneKey.ts"
-import { getMethodId, type PhaseMessage, type Reply } from "../../src/wire/messages/message.ts"
+import {
+  ABANDONED_METHOD,
+  getMethodId,
+  type PhaseMessage,
+  type Reply
+} from "../../src/wire/messages/message.ts"
 
 const codec: Codec = {
   decode: (bytes) => ({ value: bytes[0] ?? 0 }),
@@ -98,7 +103,6 @@ const check = (
     guarantees,
     ...group,
     durable: true,
-    windowCalls: 4,
     nowMs: () => 7
   })
   const call = newCall()
@@ -207,14 +211,15 @@ describe("Checkers", () => {
     expect(check(history)).toContain("at 7 ms")
   })
 
-  it("accepts an unfinished call once its client is a full window ahead", () => {
-    const outrun = (index: number) => (checkers: Checkers, call: SimCall) => {
+  it("accepts an unfinished call only if a node has given it up", () => {
+    const abandon = (index: number) => (checkers: Checkers, call: SimCall) => {
       log(checkers, 1, final(1))
       completeCall(checkers, call, 1)
-      checkers.onCallSent({ ...newCall(2), mustComplete: false }, toCallKey(SESSION, index))
+      const notice = { ...envelope(0), method: ABANDONED_METHOD, index, to: [] }
+      log(checkers, 2, notice)
     }
-    expect(check(outrun(4))).toContain("totality")
-    expect(check(outrun(5))).toBeUndefined()
+    expect(check(abandon(2))).toContain("totality")
+    expect(check(abandon(1))).toBeUndefined()
   })
 
   it("detects a message that is never delivered, even in a protocol with timers", () => {

@@ -118,7 +118,7 @@ describe("the work budget", () => {
     ...SLOWLY,
     faultsMax: 2 ** 30,
     bodyBytesMax: 2 ** 14,
-    unverifiedBytesMax: 2 ** 16
+    clientsBytesMax: 2 ** 20
   }
   const options = { ...makeOptions("reliable-broadcast"), crash: false, limits }
   const byzantineOf = (seed: number): number | undefined => {

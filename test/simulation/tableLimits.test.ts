@@ -25,18 +25,13 @@ const SMALL: Partial<Limits> = {
   sessionsPerClientMax: 4,
   sessionEvictAgeMs: 200,
   windowCalls: 8,
-  clientBytesMax: 2048,
-  clientsBytesMax: 8192,
+  clientsBytesMax: 300_000,
   earlyVotesMax: 8,
   unresolvedMessagesMax: 4,
   handlerRunsMax: 4,
-  callsPerClientMax: 16,
-  callsMax: 32,
   peerUnfinishedMax: 64,
   applyAheadMax: 8,
-  readsMax: 4,
-  startWaitMs: 0,
-  streamsMax: 2
+  startWaitMs: 0
 }
 const FLOODER = 120_000
 

@@ -64,7 +64,7 @@ const readMockStream = <R, A>(
   const message = method.input.decode(body(node)!)
   const context = {
     message,
-    call: { client: "", quotaName: "" },
+    call: { client: "", account: "" },
     response: new ResponseBuilder(),
     reply: method.output.encode
   }

@@ -16,6 +16,7 @@ import * as Effect from "effect/Effect"
 import { toHex } from "../../base/bytes.ts"
 import { getErrorMessage } from "../../base/errorMessage.ts"
 import type { Limits } from "../../base/limits.ts"
+import type { Memory } from "../../base/memory.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Disk } from "../../base/ports.ts"
 import { isError } from "../../base/realm.ts"
@@ -94,6 +95,7 @@ export class EpochRuntime {
   /** Makes calls on behalf of standard gRPC and Connect clients. */
   private readonly anonymousClient: ReplicaClient
   private readonly fibers: HandlerFibers
+  private readonly memory: Memory
   private readonly observed: ReturnType<typeof observeNode>
   private readonly clock = makeClock()
   /** The channels to the members that this node dials. */
@@ -133,6 +135,8 @@ export class EpochRuntime {
     this.group = baseOptions.group
     this.disk = options.disk
     this.log = log
+    this.memory = services.memory.fork()
+    this.cleanups.end.push(() => this.memory.close())
     const common = { group, self: member.id, limits }
     this.observed = observeNode(observers, {
       ...common,
@@ -169,6 +173,7 @@ export class EpochRuntime {
     this.gateway = new Gateway({
       ...common,
       client: this.anonymousClient,
+      memory: this.memory,
       observers,
       onCombineThrew: (method, error) => {
         const thrown = isError(error) ? error : new Error(getErrorMessage(error))
@@ -377,6 +382,7 @@ export class EpochRuntime {
         protocols,
         observers,
         limits,
+        memory: this.memory,
         wal: this.log,
         keyring,
         decorateCore,

@@ -4,6 +4,7 @@ import { Exit, Tracer } from "effect"
 import { expect, it } from "vitest"
 import { bracha, makeProtocol } from "../../../test/support/stepped/jsonProtocol.ts"
 import { NO_BYTES } from "../../base/bytes.ts"
+import { Memory } from "../../base/memory.ts"
 import { METADATA_BYTES_MAX } from "../../base/metadata.ts"
 import { makeQuorumSystem } from "../../quorum/QuorumSystem.ts"
 import { CALL_TIMEOUT_MS_MAX } from "../../wire/messages/message.ts"
@@ -30,6 +31,7 @@ it("Gateway moves an address's excess pending calls to separate sessions until t
   const gateway = new Gateway({
     client,
     group,
+    memory: new Memory(2 ** 30),
     observers: {},
     self: 1,
     protocols: [protocol]
@@ -45,7 +47,35 @@ it("Gateway moves an address's excess pending calls to separate sessions until t
   expect(apart.slice(-2)).toEqual([false, false])
 })
 
-it("Gateway passes the caller's address for quota accounting", () => {
+it("Gateway charges each address, whose waiting reads leave room for its writes", () => {
+  const memory = new Memory(2 ** 26)
+  const { methods, ...protocol } = makeProtocol("p", {
+    get: ["rpc", ({ wait }) => wait],
+    put: ["rpc", ({ wait }) => wait]
+  })
+  const gateway = new Gateway({
+    client: { start: () => () => {} },
+    group: { security: "plaintext", clients: "any", allowAnonymous: true, epoch: 1, system },
+    memory,
+    observers: {},
+    self: 1,
+    protocols: [{ ...protocol, methods: [{ ...methods[0], readOnly: true }, methods[1]] }]
+  } as unknown as GatewayOptions)
+  const cancels: Array<() => void> = []
+  const countAdmitted = (method: string, address: string): number => {
+    let [count, isRefused] = [-1, false]
+    for (const call = { method, address, body: NO_BYTES, deadlineMs: 0 }; !isRefused; count++)
+      cancels.push(gateway.call(call, () => (isRefused = true)))
+    return count
+  }
+  const reads = countAdmitted("p/get", "10.0.0.1")
+  expect(countAdmitted("p/put", "10.0.0.1")).toBeGreaterThan(0.8 * reads)
+  expect(countAdmitted("p/get", "10.0.0.2")).toBeGreaterThan(0.8 * reads)
+  for (const cancel of cancels) cancel()
+  expect(memory.usedBytes).toBe(0)
+})
+
+it("Gateway passes the caller's address as its account", () => {
   const named: Array<string | undefined> = []
   const gateway = new Gateway({
     client: { start: ({ caller }: { readonly caller: string }) => named.push(caller) },
@@ -56,13 +86,14 @@ it("Gateway passes the caller's address for quota accounting", () => {
       epoch: 1,
       system
     },
+    memory: new Memory(2 ** 30),
     observers: {},
     self: 1,
     protocols: [bracha]
   } as unknown as GatewayOptions)
   for (const address of ["10.0.0.1", ""])
     gateway.call({ method: "rb/broadcast", address, body: NO_BYTES, deadlineMs: 0 }, () => {})
-  expect(named).toEqual(["at 10.0.0.1", undefined])
+  expect(named).toEqual(["at 10.0.0.1", "at an unknown address"])
 })
 
 it("Gateway rejects a standard client's call to a signed method instead of signing for it", () => {
@@ -74,6 +105,7 @@ it("Gateway rejects a standard client's call to a signed method instead of signi
       epoch: 1,
       system
     },
+    memory: new Memory(2 ** 30),
     observers: {},
     self: 1,
     protocols: [{ ...bracha, methods: bracha.methods.map((it) => ({ ...it, signed: true })) }]
@@ -89,6 +121,7 @@ it("Gateway limits a standard client's missing or excessive timeout to CALL_TIME
   const gateway = new Gateway({
     client: { start: ({ timeoutMs }: { readonly timeoutMs: number }) => timeouts.push(timeoutMs) },
     group: { clients: "any", allowAnonymous: true, system },
+    memory: new Memory(2 ** 30),
     observers: {},
     protocols: [bracha]
   } as unknown as GatewayOptions)
@@ -102,6 +135,7 @@ it("Gateway names a membership change as the cause of epoch_ended", () => {
   const gateway = new Gateway({
     client: { start: ({ done }: { readonly done: (result: unknown) => void }) => done(ended) },
     group: { clients: "any", allowAnonymous: true, system },
+    memory: new Memory(2 ** 30),
     observers: {},
     protocols: [bracha]
   } as unknown as GatewayOptions)
@@ -139,6 +173,7 @@ it("Gateway ends the span of a standard client's call once, even if the client c
       allowAnonymous: true,
       system
     },
+    memory: new Memory(2 ** 30),
     observers: { tracer, sampleRate: 1 },
     self: 1,
     protocols: [bracha]

@@ -6,6 +6,7 @@
 import * as Exit from "effect/Exit"
 import { NO_BYTES } from "../../base/bytes.ts"
 import type { ErrorCode } from "../../base/errorCode.ts"
+import { type Memory, type MemoryKind, OVERHEAD } from "../../base/memory.ts"
 import { METADATA_BYTES_MAX } from "../../base/metadata.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import { isThenable } from "../../base/realm.ts"
@@ -36,6 +37,7 @@ export interface GatewayOptions extends Pick<CoreOptions, "self" | "protocols"> 
   readonly group: Group["Service"]
   /** Makes calls on behalf of standard gRPC and Connect clients. */
   readonly client: ReplicaClient
+  readonly memory: Memory
   readonly observers: Observers
   /** Reports an exception in a method's `combine` function, which the caller must not see. */
   readonly onCombineThrew: (method: string, thrown: unknown) => void
@@ -72,7 +74,7 @@ export class Gateway {
 
   /** See `UnaryHandler.unary`. */
   call(call: UnaryCall, done: ReplyCallback): () => void {
-    const rejection = this.check(call)
+    const rejection = this.check(call) ?? this.admit(call, this.methods.get(call.method)!)
     if (rejection === undefined)
       return this.callAnonymously(call, this.methods.get(call.method)!, done)
     done(rejection)
@@ -135,6 +137,19 @@ export class Gateway {
     this.goodbye ??= goodbye
   }
 
+  /** Applies the rule of memory.ts. The engine then treats the call as work that has started. */
+  private admit(call: UnaryCall, method: MethodSpec): UnaryError | undefined {
+    const { memory } = this.options
+    const caller = getAddressIdentity(call.address)
+    const { kind, bytes } = getCharge(call, method)
+    const fits =
+      method.continuesStream?.(call.body) === true
+        ? memory.admit(caller, "freeing", bytes)
+        : (kind === "calls" || memory.admit(caller, "waiting", bytes)) &&
+          memory.admit(caller, "new", bytes)
+    return fits ? undefined : makeUnaryError("resource_exhausted", memory.explain(caller))
+  }
+
   private trackStream(stream: AbortSignal): void {
     if (stream.aborted || this.streams.has(stream)) return
     this.streams.add(stream)
@@ -142,7 +157,7 @@ export class Gateway {
   }
 
   private callAnonymously(call: UnaryCall, method: MethodSpec, done: ReplyCallback): () => void {
-    const { group, client, observers } = this.options
+    const { group, client, memory, observers } = this.options
     const { tracer, sampleRate } = observers
     const span = traceIncoming(tracer, sampleRate, method.fullName, call.trace)
     const isBroadcast = method.call === "multiparty" || method.call === "multicast"
@@ -153,6 +168,8 @@ export class Gateway {
     let attempts = 0
     let retryTimer: ReturnType<typeof setTimeout> | undefined
     const caller = getAddressIdentity(call.address)
+    const { kind, bytes } = getCharge(call, method)
+    memory.charge(caller, kind, bytes)
     const pendingCount = this.anonymousCalls.get(caller) ?? 0
     this.anonymousCalls.set(caller, pendingCount + 1)
     if (call.stream !== undefined) this.trackStream(call.stream)
@@ -160,6 +177,7 @@ export class Gateway {
     const finish = (exit: Exit.Exit<void, ErrorCode>): void => {
       if (!isPending) return
       isPending = false
+      memory.charge(caller, kind, -bytes)
       clearTimeout(retryTimer)
       span?.end(exit)
       if (relayed !== undefined) this.relayed.delete(relayed)
@@ -214,7 +232,7 @@ export class Gateway {
         body: () => call.body,
         trace: span?.context,
         metadata: call.metadata,
-        caller: caller || undefined,
+        caller,
         identity: call.mounted && { by: this.options.self, values: call.mounted.identity },
         targets: isBroadcast || needsQuorum ? group.system.members : this.selfTargets,
         decode: (body) => {
@@ -251,6 +269,12 @@ export class Gateway {
       return makeUnaryError("handler_threw", "failed to combine the replies; see the node's log")
     }
   }
+}
+
+/** Any read may turn out to wait. A body is kept as it arrived, decoded and encoded again. */
+const getCharge = ({ body }: UnaryCall, { isLongPoll, readOnly }: MethodSpec) => {
+  const kind: MemoryKind = isLongPoll === true ? "streams" : readOnly === true ? "reads" : "calls"
+  return { kind, bytes: OVERHEAD.standardCall + 3 * body.length }
 }
 
 /** The number of pending calls from one address beyond which its calls use separate sessions. */

@@ -9,6 +9,7 @@
 import * as Context from "effect/Context"
 import { fromHex } from "../../base/bytes.ts"
 import type { Limits } from "../../base/limits.ts"
+import { Memory } from "../../base/memory.ts"
 import type { Group } from "../../group/Group.ts"
 import { canConnect, getCaller } from "../../group/linkPolicy.ts"
 import { HandlerStreams, OpenStreams, type StreamOwner } from "../../protocol/handlerStreams.ts"
@@ -34,6 +35,8 @@ export class HandlerServices {
   readonly context: Context.Context<never>
   readonly client: ReplicaClient
   readonly streams: OpenStreams
+  /** The clients' accounts. Each epoch charges its own part. */
+  readonly memory: Memory
   /** Logs a defect that cannot fail a call, because the call or stream has already ended. */
   readonly onLateDefect: (thrown: Error) => void
 
@@ -46,7 +49,9 @@ export class HandlerServices {
       const about = { group: getGroup().name, node: self, thrown }
       sharedHost.host.reporter.report("handler_threw", detail, about)
     }
+    this.memory = new Memory(limits.clientsBytesMax)
     this.streams = new OpenStreams({
+      memory: this.memory,
       onLateDefect: this.onLateDefect,
       checkOwner: (owner) => checkOwner({ ...getGroup(), ...(operators && { operators }) }, owner)
     })

@@ -63,7 +63,10 @@ describe("P8: per-peer resource limits", () => {
 describe("P8: per-client resource limits", () => {
   it("drop the running calls of a client that skips ahead, with at most one report", () => {
     const waits = makeProtocol("w", { ask: ["quorum", () => []] })
-    const { engine, step, call } = makeSingleEngine(waits, { windowCalls: 4 })
+    const { engine, step, call } = makeSingleEngine(waits, {
+      windowCalls: 4,
+      clientsBytesMax: 70_000
+    })
     for (let i = 1; i <= 1_000; i += 20) {
       const outputs = step(call("ask", i, { ackedBelow: i }))
       expect(outputs.filter((o) => o.kind === "report").length).toBeLessThanOrEqual(1)
@@ -71,9 +74,9 @@ describe("P8: per-client resource limits", () => {
     expect(engine.status.size()["running"]).toBeLessThanOrEqual(8)
   })
 
-  it("apply handlerRunsMax to the Effects of multiparty calls", () => {
+  it("charge the Effects of multiparty calls", () => {
     const slow = makeProtocol("w", { ask: ["multiparty", () => ({ effect: 1 })] })
-    const { engine, codes, call, step } = makeSingleEngine(slow, { handlerRunsMax: 4 })
+    const { engine, codes, call, step } = makeSingleEngine(slow, { clientsBytesMax: 400_000 })
     expect([1, 2, 3].flatMap((i) => codes(call("ask", i)))).toEqual(["resource_exhausted"])
     expect(engine.status.size()["effects"]).toBe(2)
     step({ kind: "effectResult", token: 1, result: [] })

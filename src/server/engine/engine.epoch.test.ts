@@ -1,4 +1,5 @@
 /** Tests an engine's behavior while its epoch is closing or over. */
+
 import { describe, expect, it } from "vitest"
 import {
   bracha,
@@ -10,6 +11,7 @@ import { SteppedGroup } from "../../../test/support/stepped/steppedGroup.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { EpochState } from "../../wire/messages/epochStatus.ts"
 import { decodeLane } from "../../wire/messages/laneKey.ts"
+import { isAbandonment } from "../../wire/messages/message.ts"
 import { decodeRecord, encodeRecord } from "../wal/recordCodec.ts"
 import type { HandlerFunction } from "./types/protocol.ts"
 
@@ -83,6 +85,7 @@ describe("an engine whose epoch is over", () => {
         from === 4 &&
         output.kind === "send" &&
         output.message.kind === "phase" &&
+        !isAbandonment(output.message) &&
         output.message.index === 2
     )
     expect(hasSent).toBe(false)
@@ -152,7 +155,8 @@ describe("an engine whose epoch is over", () => {
       new Array(3).fill("1: epoch_ended two")
     )
     const entries = nodes.logs.get(1)!.flatMap((it) => it.entries)
-    expect(entries.some(({ kind }) => kind === "phase")).toBe(false)
+    const sent = entries.filter((entry) => entry.kind === "phase")
+    expect(sent.map(isAbandonment)).toEqual([true])
   })
 
   it("answers a call that its peers opened before the epoch ended", () => {

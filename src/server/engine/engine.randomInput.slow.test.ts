@@ -20,6 +20,7 @@ import type { EpochStatus } from "../../wire/messages/epochStatus.ts"
 import {
   type CallKind,
   getMethodId,
+  isAbandonment,
   type PeerMessage,
   type PhaseMessage
 } from "../../wire/messages/message.ts"
@@ -34,7 +35,7 @@ const LIMITS_TINY: Limits = {
   windowCalls: 4,
   sessionsMax: 4,
   earlyVotesMax: 8,
-  handlerRunsMax: 3,
+  clientsBytesMax: 400_000,
   bodyBytesMax: 600,
   peerVoteBytesMax: 600,
   peerInFlightBytesMax: 1_200,
@@ -92,7 +93,7 @@ class Fuzz {
           if (entry.kind === "final") this.final(`${entry.session}/${entry.index}`)
           if (entry.kind !== "phase") continue
           const name = `${entry.lane}/${entry.index}/${entry.method}/${entry.round}`
-          if (this.sent.has(name)) throw new Error("sent twice")
+          if (this.sent.has(name) && !isAbandonment(entry)) throw new Error("sent twice")
           this.sent.set(name, String(entry.body))
           this.last = entry.sequence
         }

@@ -93,7 +93,7 @@ const filterEntries = (record: WalRecord): ReadonlyArray<WalEntry> =>
     .sort((a, b) => JSON.stringify(a).localeCompare(JSON.stringify(b)))
 
 /** Fields that are rebuilt on demand, and so are excluded from comparisons. */
-const CACHES = new Set(["wire", "cachedSnapshot"])
+const CACHES = new Set(["wire", "cachedSnapshot", "cachedAccount"])
 /**
  * Collects every value in an object by its path. Comparing two checkpoints would miss any field
  * that checkpoints omit, whereas comparing these values detects it.

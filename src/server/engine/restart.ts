@@ -22,7 +22,7 @@ import { endIfDecided, execute, queueDecided, raiseLowWatermark } from "./replic
 import { replayInstalled } from "./replication/installSnapshot.ts"
 import type { CallRef } from "./types/reply.ts"
 import type { RecoveredEntry, WalEntry, WalRecord } from "./types/walRecord.ts"
-import { ProtocolLane } from "./voting/lanes.ts"
+import { type Instance, type Lane, ProtocolLane } from "./voting/lanes.ts"
 import { endStep } from "./voting/pendingEffects.ts"
 import { evolve } from "./voting/plan.ts"
 import { countVote } from "./voting/votes.ts"
@@ -104,13 +104,13 @@ const replayEntry = (state: EngineState, entry: WalEntry): void => {
       return reopenCall(state, entry)?.abstain(index, error)
     }
     case "effectStarted": {
-      const instance = reopenCall(state, entry)?.instance(entry.index)
+      const instance = reopenInstance(reopenCall(state, entry), entry.index)
       if (instance !== undefined) instance.postponed = []
       state.pendingEffects.add(state, entry)
       return
     }
     case "effectEnded": {
-      const instance = reopenCall(state, entry)?.instance(entry.index)
+      const instance = reopenInstance(reopenCall(state, entry), entry.index)
       endStep(state, entry, entry.step)
       if (instance !== undefined && !state.pendingEffects.has(entry)) instance.postponed = undefined
       return
@@ -225,12 +225,13 @@ const replayMessage = (state: EngineState, envelope: PhaseMessage): void => {
   if (lane === undefined || method === undefined) return
   if (lane instanceof Session) lane.acknowledge(envelope.ackedBelow)
   if (lane.isFinished(index)) return
-  const instance = lane.instance(index)
+  const instance = reopenInstance(lane, index)!
   const { rank } = state
   const voteSet = instance.voteSet(method, round, rank, state)
   if (voteSet === undefined) return
   if (lane instanceof ProtocolLane) lane.lastUsed = Math.max(lane.lastUsed, index)
   voteSet.sent = [...voteSet.sent, envelope]
+  lane.chargeOwnVote(instance, envelope.body.length)
   // The index may already be decided, based on other members' votes, which are not logged.
   endIfDecided(state, instance)
   if (to !== undefined && !to.includes(state.self)) return
@@ -252,6 +253,9 @@ const reopenCall = (state: EngineState, { session: key, index }: CallRef): Sessi
   if (session?.inWindow(index) === false) session.acknowledge(index - session.window + 1)
   return session?.isFinished(index) === false ? session : undefined
 }
+
+const reopenInstance = (lane: Lane | undefined, index: number): Instance | undefined =>
+  lane instanceof Session ? lane.instance(index, lane.replayAccount) : lane?.instance(index)
 
 /** Returns a session that the WAL mentions, creating it unless it was evicted. */
 const reopenSession = ({ sessions }: EngineState, key: LaneKey): Session | undefined =>

@@ -3,6 +3,7 @@
  * is computed when it is read, because most readers need only one, and some read it on every tick.
  */
 
+import type { Memory } from "../../base/memory.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { EpochStatus } from "../../wire/messages/epochStatus.ts"
 import { getLeader } from "./calls/replies.ts"
@@ -173,6 +174,11 @@ export class EngineStatus {
     return [...this.state.handlers.protocols.values()].map(({ calls }) => calls)
   }
 
+  /** The accounts of the clients, which all epochs of the node share. */
+  get accounts(): Pick<Memory, "listClients" | "getHeld" | "explain"> {
+    return this.state.memory
+  }
+
   /** Returns the size of each table. */
   size() {
     const { state } = this
@@ -188,16 +194,16 @@ export class EngineStatus {
       orphans: state.orphans.count,
       sent: state.sent.count,
       sentBytes: state.sent.bytes,
-      clientBytes: state.sessions.bytes,
+      clientBytes: state.memory.usedBytes,
       voteBytes: state.sessions.voteBudget.countBytes("open"),
       loggedVoteBytes: state.sessions.voteBudget.countBytes("logged"),
       relayed: state.relayed.count,
       earlyVotes: state.earlyVotes.count,
       missingVotes: state.missingVotes.count,
+      abandoned: state.abandoned.count,
       deferred: state.deferred.size,
       effects: state.effects.size,
       pendingEffects: state.pendingEffects.byCall.size,
-      exemptEffectUnits: state.pendingEffects.exemptUnits.total,
       decided: sum(machines.map((it) => it.backlog)),
       reads: sum(machines.map((it) => it.reads.size))
     }

@@ -2,6 +2,7 @@ import { describe, expect, it } from "vitest"
 import { getSigner, makeKeyring, SYSTEM } from "../../../test/support/harnesses/signingNode.ts"
 import { makeProtocol, makeRequest } from "../../../test/support/stepped/jsonProtocol.ts"
 import { LIMITS } from "../../base/limits.ts"
+import { Memory } from "../../base/memory.ts"
 import type { Verifier } from "../../base/ports.ts"
 import { ClientKey } from "../../client/clientKey.ts"
 import { getMethodId, type Request } from "../../wire/messages/message.ts"
@@ -39,6 +40,7 @@ const setUp = () => {
   const queue = new BatchVerifier({
     system: SYSTEM,
     limits: LIMITS,
+    memory: new Memory(LIMITS.clientsBytesMax),
     methods: new Map([[getMethodId(ask!.fullName), { ...ask!, signed: true }]]),
     keyring: { ...keyring, verifier: { ...keyring.verifier, verify } },
     deliver: (input) => accepted.push(input.kind === "request" && input.request.forged !== true)

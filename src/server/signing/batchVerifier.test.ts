@@ -14,6 +14,7 @@ import {
   makeSession
 } from "../../../test/support/stepped/jsonProtocol.ts"
 import { LIMITS } from "../../base/limits.ts"
+import { Memory } from "../../base/memory.ts"
 import type { VerifyJob } from "../../base/ports.ts"
 import { SimThreshold } from "../../testing/simulator/network/simKeys.ts"
 import { getMethodId, type Request } from "../../wire/messages/message.ts"
@@ -23,7 +24,7 @@ import type { Input } from "../engine/types/input.ts"
 import { BatchVerifier } from "./batchVerifier.ts"
 
 const KIB = 1024
-const limits = { ...LIMITS, peerInFlightBytesMax: 16 * KIB, unverifiedBytesMax: 16 * KIB }
+const limits = { ...LIMITS, peerInFlightBytesMax: 16 * KIB }
 
 const spec = makeProtocol("v", { ask: ["multiparty", ({ wait }) => wait] })
 const forwarded = toSignedMessage({ ...signAs(2, echo(1)), author: 2 })
@@ -41,6 +42,7 @@ const verifying = () => {
     waiting.push(() => done(jobs.map(() => true)))
   }
   const queue = new BatchVerifier({
+    memory: new Memory(1_024 * KIB),
     system: SYSTEM,
     limits,
     methods,
@@ -50,7 +52,11 @@ const verifying = () => {
   const ask = (route: number, bytes: number, index = 1): boolean => {
     const body = jsonCodec.encode({ text: "x".repeat(bytes) })
     const call: Request = makeRequest("v", "ask", {}, { session: makeSession(route), index, body })
-    return queue.enqueue(-route, { kind: "request", atMs: 0, route, request: call, client: "" })
+    return queue.enqueue(
+      -route,
+      { kind: "request", atMs: 0, route, request: call, client: "" },
+      `${route}`
+    )
   }
   const work = (): void => {
     queue.flush()
@@ -60,14 +66,14 @@ const verifying = () => {
 }
 
 describe("P8: BatchVerifier memory limits", () => {
-  it("limits each client to half of the free capacity, leaving room for the next client", () => {
+  it("limits each client to a share of the free memory, leaving room for the next client", () => {
     const { ask } = verifying()
     const taken = [1, 2, 3, 4].map((route) => {
       let count = 0
-      while (ask(route, KIB, count + 1)) count++
+      while (ask(route, 16 * KIB, count + 1)) count++
       return count
     })
-    expect(taken[0]).toBe(7)
+    expect(taken[0]).toBe(3)
     expect(taken.every((count) => count >= 1)).toBe(true)
     expect(taken).toEqual([...taken].sort((a, b) => b - a))
   })
@@ -75,22 +81,22 @@ describe("P8: BatchVerifier memory limits", () => {
   it("bounds the total size of unverified client messages", () => {
     const { queue, ask, work, handed } = verifying()
     let count = 0
-    for (let route = 1; route <= 100; route++) if (ask(route, KIB)) count++
-    expect(count).toBe(14)
-    expect(queue.waiting).toBe(14)
+    for (let route = 1; route <= 100; route++) if (ask(route, 16 * KIB)) count++
+    expect(count).toBe(47)
+    expect(queue.waiting).toBe(47)
     work()
-    expect(handed.length).toBe(14)
-    expect(ask(200, KIB)).toBe(true)
+    expect(handed.length).toBe(47)
+    expect(ask(200, 16 * KIB)).toBe(true)
   })
 
   it("frees a sender's capacity when its connection closes", () => {
     const { queue, ask } = verifying()
     let received = 0
-    while (ask(1, KIB)) received++
-    expect(received).toBe(7)
+    while (ask(1, 16 * KIB)) received++
+    expect(received).toBe(3)
     queue.dropSender(-1)
     expect(queue.waiting).toBe(0)
-    expect(ask(2, 7 * KIB)).toBe(true)
+    expect(ask(2, 30 * KIB)).toBe(true)
   })
 
   it("accepts member messages even when clients have exhausted their capacity", () => {
@@ -115,6 +121,7 @@ it.each([
   const jobs: Array<() => void> = []
   const delivered: Array<Input> = []
   const queue = new BatchVerifier({
+    memory: new Memory(40 * KIB),
     system: SYSTEM,
     limits,
     methods: new Map(Array.from(methods, ([id, method]) => [id, { ...method, proofs }])),

@@ -18,6 +18,7 @@ import { assert } from "../../base/assert.ts"
 import { DECODED } from "../../base/binary.ts"
 import { Fifo } from "../../base/fifo.ts"
 import type { Limits } from "../../base/limits.ts"
+import { type Memory, OVERHEAD } from "../../base/memory.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { VerifyJob } from "../../base/ports.ts"
 import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
@@ -51,6 +52,8 @@ interface PendingJob {
   readonly job: VerifyJob
 }
 interface Sender {
+  /** The account that pays for the queue, unless the sender is a member. */
+  readonly client: string | undefined
   readonly queue: Fifo<PendingMessage>
   bytes: number
   /** The signatures to verify in the next batch. */
@@ -59,12 +62,13 @@ interface Sender {
   thresholdJobs: Fifo<PendingJob> | undefined
 }
 
-/** The estimated memory overhead of a queued message. */
+/** The estimated overhead of a member's queued message. */
 const EXTRA_BYTES = 64
 const NO_JOBS: ReadonlyArray<VerifyJob> = []
 
 export interface BatchVerifierOptions {
   readonly limits: Limits
+  readonly memory: Memory
   readonly keyring: Keyring
   readonly system: QuorumSystem
   readonly methods: ReadonlyMap<MethodId, MethodSpec>
@@ -77,16 +81,12 @@ export interface BatchVerifierOptions {
 export class BatchVerifier {
   /** The number of queued messages. */
   waiting = 0
-  /** The number of queued messages that come from clients. */
-  clientsWaiting = 0
   /** See {@link takeWork}. */
   private work = 0
   private readonly options: BatchVerifierOptions
   private readonly senders = new Map<number, Sender>()
   private readonly verified: VerifiedCache
   private readonly keys: GroupKeys
-  /** The total size of all clients' queued messages. */
-  private clientsBytes = 0
 
   constructor(options: BatchVerifierOptions) {
     this.options = options
@@ -101,30 +101,34 @@ export class BatchVerifier {
    * message from the same sender is queued.
    *
    * @param from a member's node ID, or the negated route of a client
-   * @returns false if the sender is a client whose queue is at capacity
+   * @param client the client's account
+   * @returns false if that account is full
    */
-  enqueue(from: number, input: IncomingInput): boolean {
+  enqueue(from: number, input: IncomingInput, client?: string): boolean {
     const { varints } = DECODED
     const signed = this.collectJobs(input)
     this.work += WORK.varint * (DECODED.varints - varints)
     const forged = signed === undefined
     let sender = this.senders.get(from)
-    const bytes = EXTRA_BYTES + getInputBytes(input)
+    const overhead =
+      client === undefined ? EXTRA_BYTES : OVERHEAD.message * (1 + (signed?.length ?? 0))
+    const bytes = overhead + getInputBytes(input)
     // Check the capacity first, so that a rejected message costs no hashing.
     const mayWait = sender !== undefined || (!forged && signed.length > 0)
-    if (mayWait && from < 0 && !this.hasClientCapacity(sender?.bytes ?? 0, bytes)) return false
+    if (mayWait && client !== undefined && !this.options.memory.admit(client, "message", bytes))
+      return false
     const jobs = this.findUnverified(signed ?? NO_JOBS)
     if (sender === undefined && jobs.length === 0) {
       this.options.deliver(forged ? markForged(input) : input)
       return true
     }
     if (sender === undefined) {
-      sender = { queue: new Fifo(), bytes: 0, due: [], thresholdJobs: undefined }
+      sender = { client, queue: new Fifo(), bytes: 0, due: [], thresholdJobs: undefined }
       this.senders.set(from, sender)
     }
     const waiting = { input, bytes, remaining: jobs.length, forged }
     sender.queue.push(waiting)
-    this.charge(from, sender, 1, bytes)
+    this.charge(sender, 1, bytes)
     for (const job of jobs) {
       const previous = sender.due.at(-1)
       if (previous === undefined || !isSameJob(previous.job, job)) this.work += WORK.signature
@@ -206,7 +210,7 @@ export class BatchVerifier {
   dropSender(from: number): void {
     const sender = this.senders.get(from)
     if (sender === undefined) return
-    this.charge(from, sender, -sender.queue.length, -sender.bytes)
+    this.charge(sender, -sender.queue.length, -sender.bytes)
     this.senders.delete(from)
   }
 
@@ -236,33 +240,18 @@ export class BatchVerifier {
     }
   }
 
-  /**
-   * Clients share one budget under a dynamic threshold: a client's queue may not grow beyond the
-   * unused part of the budget, so some space is always left for the next client.
-   *
-   * @source Choudhury and Hahne, Dynamic queue length thresholds for shared-memory packet switches,
-   * IEEE/ACM Transactions on Networking, 1998
-   */
-  private hasClientCapacity(held: number, bytes: number): boolean {
-    const { peerInFlightBytesMax, unverifiedBytesMax } = this.options.limits
-    if (held > 0 && held + bytes > 2 * peerInFlightBytesMax) return false
-    return held + bytes <= unverifiedBytesMax - this.clientsBytes
-  }
-
-  private charge(from: number, sender: Sender, count: number, bytes: number): void {
+  private charge(sender: Sender, count: number, bytes: number): void {
     sender.bytes += bytes
     this.waiting += count
     assert(sender.bytes >= 0 && this.waiting >= 0, "a released message must have been queued")
-    if (from >= 0) return
-    this.clientsBytes += bytes
-    this.clientsWaiting += count
+    if (sender.client !== undefined) this.options.memory.charge(sender.client, "messages", bytes)
   }
 
   private release(from: number, sender: Sender): void {
     const { queue } = sender
     for (let next = queue.peek(); next?.remaining === 0; next = queue.peek()) {
       queue.shift()
-      this.charge(from, sender, -1, -next.bytes)
+      this.charge(sender, -1, -next.bytes)
       this.options.deliver(next.forged ? markForged(next.input) : next.input)
     }
     if (queue.length === 0) this.senders.delete(from)

@@ -3,6 +3,7 @@
  * tables, and this file compares those sizes with the worst cases that worstCase.ts computes.
  */
 import { LANE_GROWTH_MAX, type Limits } from "../../base/limits.ts"
+import { OVERHEAD } from "../../base/memory.ts"
 import { getRules } from "../../server/engine/handlers/rules.ts"
 import type { LaneSpec, ProtocolSpec } from "../../server/engine/types/protocol.ts"
 import { computeMemoryBounds, type GroupShape } from "./worstCase.ts"
@@ -40,6 +41,11 @@ export const computeBounds = (
     ({ table, count }): ReadonlyArray<[string, number]> => (table ? [[table, count]] : [])
   )
   const bounds: { [table: string]: number } = Object.fromEntries(tables)
+  // These tables have no limits of their own, because each entry is charged to an account.
+  const charged = { replies: OVERHEAD.reply, running: OVERHEAD.call, reads: OVERHEAD.call }
+  const effects = { effects: OVERHEAD.call, pendingEffects: OVERHEAD.effect }
+  for (const [table, bytesEach] of Object.entries({ ...charged, ...effects }))
+    bounds[table] = Math.ceil(bounds["clientBytes"]! / bytesEach)
   // The sent log holds a node's outgoing messages for retransmission. Its limit is soft: beyond
   // `sentLogBytesMax` the node rejects new calls, but each instance that is already open can still
   // send one message per phase and round, possibly to each member separately.

@@ -10,7 +10,12 @@ import {
   tryDecode
 } from "../../server/engine/types/protocol.ts"
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
-import { getMethodId, type MethodId, type PhaseMessage } from "../../wire/messages/message.ts"
+import {
+  getMethodId,
+  isAbandonment,
+  type MethodId,
+  type PhaseMessage
+} from "../../wire/messages/message.ts"
 import type { CheckerContext } from "./checkerContext.ts"
 import { formatDiff } from "./diff.ts"
 
@@ -139,10 +144,11 @@ export class PhaseMessageChecker {
     )
   }
 
-  /** Returns the correct nodes that have sent messages in this instance. */
+  /** Returns the correct nodes that have voted in this instance. */
   listSenders(lane: LaneKey, index: number): ReadonlyArray<NodeId> {
     const sent = this.byInstance.get(`${lane}/${index}`) ?? []
-    return this.run.live.filter((sender) => sent.some(({ node }) => node === sender))
+    const votes = sent.filter(({ message }) => !isAbandonment(message))
+    return this.run.live.filter((sender) => votes.some(({ node }) => node === sender))
   }
 
   /**

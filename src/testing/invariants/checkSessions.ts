@@ -1,5 +1,7 @@
 import type { NodeId } from "../../base/NodeId.ts"
+import { AND_EARLIER } from "../../server/engine/calls/abandonment.ts"
 import { getOpenedMs, isSession, type LaneKey } from "../../wire/messages/laneKey.ts"
+import type { PhaseMessage } from "../../wire/messages/message.ts"
 import { type CallFormatter, type CallKey, toCallKey } from "./callKey.ts"
 
 /**
@@ -13,35 +15,33 @@ export class SessionChecker {
   /** The number of times that a correct node has raised its expiry watermark. */
   evictions = 0
   private readonly fail: (reason: string) => void
-  private readonly windowCalls: number
   private readonly formatCall: CallFormatter
   /** The durable expiry watermark of each correct node, and the highest of them. */
   private readonly watermarksMs = new Map<NodeId, number>()
   private highestMs = 0
   /** The expiry watermarks of nodes that started without a WAL. */
   private readonly startWatermarksMs = new Map<NodeId, number>()
-  /** The highest index that a client used in each session. */
-  private readonly newest = new Map<LaneKey, number>()
+  /** The calls that a correct node has given up, and per session, the end of a prefix of them. */
+  private readonly abandoned = new Set<CallKey>()
+  private readonly abandonedUpTo = new Map<LaneKey, number>()
 
-  constructor(fail: (reason: string) => void, windowCalls: number, formatCall: CallFormatter) {
+  constructor(fail: (reason: string) => void, formatCall: CallFormatter) {
     this.formatCall = formatCall
     this.fail = fail
-    this.windowCalls = windowCalls
   }
 
-  /** Records that a client has sent a call with this index, or has acknowledged up to it. */
-  onIndexUsed(session: LaneKey, index: number): void {
-    this.newest.set(session, Math.max(index, this.newest.get(session) ?? 0))
+  /** Records a node's notice that it has given up a call. */
+  onAbandoned({ lane, index, round }: PhaseMessage): void {
+    if (round !== AND_EARLIER) this.abandoned.add(toCallKey(lane, index))
+    else this.abandonedUpTo.set(lane, Math.max(index, this.abandonedUpTo.get(lane) ?? 0))
   }
 
-  /**
-   * Returns true if the client has since used an index that is at least `windowCalls` higher. Nodes
-   * track only that many calls per session, so a slow node may abandon this call.
-   */
-  isBehindWindow(key: CallKey): boolean {
+  /** Returns true if a correct node has given up the call, or has evicted its session. */
+  isAbandoned(key: CallKey): boolean {
     const separator = key.lastIndexOf("/")
-    const newest = this.newest.get(key.slice(0, separator)) ?? 0
-    return Number(key.slice(separator + 1)) + this.windowCalls <= newest
+    const upTo = this.abandonedUpTo.get(key.slice(0, separator)) ?? 0
+    if (Number(key.slice(separator + 1)) <= upTo || this.abandoned.has(key)) return true
+    return getOpenedMs(key) <= Math.max(this.highestMs, ...this.startWatermarksMs.values())
   }
 
   onStart(node: NodeId, expiryWatermarkMs: number): void {
@@ -68,10 +68,5 @@ export class SessionChecker {
     if (!isSession(lane) || getOpenedMs(lane) > (this.watermarksMs.get(node) ?? 0)) return
     const call = this.formatCall(toCallKey(lane, index))
     this.fail(`P7: node ${node} processed ${call} after evicting its session`)
-  }
-
-  /** Returns true if a correct node has evicted the call's session, so the call may never end. */
-  isEvicted(key: CallKey): boolean {
-    return getOpenedMs(key) <= Math.max(this.highestMs, ...this.startWatermarksMs.values())
   }
 }

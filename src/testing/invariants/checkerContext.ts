@@ -48,7 +48,6 @@ export interface CheckersOptions {
   readonly weightOf?: (node: NodeId) => number
   readonly model: FaultModel
   readonly guarantees: Guarantees
-  readonly windowCalls: number
   /** The number of indexes that the state machine's lane skips at the start. Defaults to 0. */
   readonly skipped?: number
   /** Defaults to `LIMITS`. */

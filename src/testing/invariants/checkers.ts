@@ -14,13 +14,14 @@
  */
 
 import { bytesEqual } from "../../base/bytes.ts"
-import type { Limits } from "../../base/limits.ts"
+import { LIMITS, type Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { CallResult } from "../../client/callTypes.ts"
+import { EVICTED } from "../../server/engine/calls/eviction.ts"
 import { type ProtocolSpec, tryDecode } from "../../server/engine/types/protocol.ts"
-import type { WalRecord } from "../../server/engine/types/walRecord.ts"
+import type { FinalEntry, WalRecord } from "../../server/engine/types/walRecord.ts"
 import { decodeLane, formatLane, isSession, type LaneKey } from "../../wire/messages/laneKey.ts"
-import type { PeerMessage, Reply } from "../../wire/messages/message.ts"
+import { isAbandonment, type PeerMessage, type Reply } from "../../wire/messages/message.ts"
 import { formatCode } from "../../wire/status.ts"
 import type { Endpoint } from "../simulator/network/endpoints.ts"
 import type { Steps } from "../simulator/time/userCode.ts"
@@ -73,7 +74,7 @@ export class Checkers implements CheckerContext {
   readonly epochEndedMs = new Map<NodeId, number>()
 
   constructor(options: CheckersOptions) {
-    const { spec, correct, windowCalls, epoch, trust = makeUniformTrust() } = options
+    const { spec, correct, epoch, trust = makeUniformTrust() } = options
     this.options = options
     this.hasTimers = spec.stateful?.timers !== undefined
     this.correct = new Set(correct)
@@ -81,7 +82,7 @@ export class Checkers implements CheckerContext {
     this.trust = trust
     const fail = (reason: string): void => this.fail(reason)
     this.epoch = epoch && new EpochChecker(fail, epoch, this.formatCall)
-    this.sessions = new SessionChecker(fail, windowCalls, this.formatCall)
+    this.sessions = new SessionChecker(fail, this.formatCall)
     this.agreements = trust.classes.map(
       (_, classIndex) => new AgreementChecker(this, (end) => trust.getClass(end) === classIndex)
     )
@@ -158,6 +159,7 @@ export class Checkers implements CheckerContext {
   onDiscarded(node: NodeId, { entries }: WalRecord): void {
     for (const entry of this.liveNodes.includes(node) ? entries : []) {
       this.effects.onLogged(node, entry)
+      if (entry.kind === "phase" && isAbandonment(entry)) this.sessions.onAbandoned(entry)
       if (entry.kind === "final") this.getAgreement(node).replies.onLogged(node, entry)
     }
   }
@@ -243,14 +245,6 @@ export class Checkers implements CheckerContext {
       this.fail(`call ${call.number} reuses the session and index of ${this.formatCall(key)}`)
     call.key = key
     this.byKey.set(key, call)
-    const separator = key.lastIndexOf("/")
-    const [session, index] = [key.slice(0, separator), Number(key.slice(separator + 1))]
-    this.sessions.onIndexUsed(session, index)
-  }
-
-  /** Records the index and the acknowledgment in a Byzantine client's request. */
-  onByzantineCall(session: LaneKey, index: number, ackedBelow: number): void {
-    this.sessions.onIndexUsed(session, Math.max(index, ackedBelow <= index ? ackedBelow : 0))
   }
 
   /** Checks a WAL record that has been synced, or has been recovered after a crash. */
@@ -263,13 +257,17 @@ export class Checkers implements CheckerContext {
     for (const entry of record.entries) {
       this.effects.onLogged(node, entry)
       if (entry.kind === "expiryWatermark") this.sessions.onEvicted(node, entry.expiryWatermarkMs)
-      else if (entry.kind === "phase") {
+      else if (entry.kind === "phase" && isAbandonment(entry)) {
+        this.sessions.onAbandoned(entry)
+        this.messages.onLogged(node, entry)
+      } else if (entry.kind === "phase") {
         this.sessions.onProcessed(node, entry.lane, entry.index)
         this.messages.onLogged(node, entry)
         if (isSession(entry.lane)) this.epoch?.onProcessed(node, toCallKey(entry.lane, entry.index))
       } else if (entry.kind === "final") {
         this.sessions.onProcessed(node, entry.session, entry.index)
         replies.onLogged(node, entry)
+        if (entry.code === "outcome_unknown") this.checkEviction(node, entry)
         if (entry.code !== undefined) continue
         this.checkQuorum(node, entry.session, entry.index)
         this.epoch?.onProcessed(node, toCallKey(entry.session, entry.index))
@@ -283,9 +281,22 @@ export class Checkers implements CheckerContext {
     }
   }
 
+  /** Checks that a node evicts no call from accounts of the default size, which no run fills. */
+  private checkEviction(node: NodeId, { session, index, detail }: FinalEntry): void {
+    if (detail !== EVICTED.detail || this.hasSmallAccounts) return
+    const call = this.formatInstance(session, index)
+    this.fail(`P8: node ${node} evicted ${call}, although its client's account was not full`)
+  }
+
+  private get hasSmallAccounts(): boolean {
+    return (this.options.limits ?? LIMITS).clientsBytesMax < LIMITS.clientsBytesMax
+  }
+
   /** Returns true if this error code is acceptable for a call that must otherwise succeed. */
   private canFail(call: SimCall, code: string): boolean {
     if (this.options.epoch?.mayEndEarly) return code === "epoch_ended" || code === "outcome_unknown"
+    // A full account drops replies, and the nodes' errors for an evicted call can differ.
+    if (this.hasSmallAccounts) return code === "outcome_unknown" || this.isCallLost(call)
     return code === "outcome_unknown" && this.isCallLost(call)
   }
 
@@ -298,10 +309,7 @@ export class Checkers implements CheckerContext {
     // disk.
     const { epoch, correct } = this.options
     if (epoch?.mayEndEarly && this.liveNodes.length < correct.length) return true
-    return (
-      call.key !== undefined &&
-      (this.sessions.isEvicted(call.key) || this.messages.isTruncated(call.key))
-    )
+    return call.key !== undefined && this.mayBeLost(call.key)
   }
 
   /**
@@ -435,8 +443,7 @@ export class Checkers implements CheckerContext {
 
   /** Returns true if a limit may have made a slow node give up on the call. */
   private mayBeLost(key: CallKey): boolean {
-    const { sessions, messages } = this
-    return sessions.isBehindWindow(key) || sessions.isEvicted(key) || messages.isTruncated(key)
+    return this.sessions.isAbandoned(key) || this.messages.isTruncated(key)
   }
 
   /** Returns true if the node has durably finished the instance, and needs no more messages. */
@@ -444,9 +451,7 @@ export class Checkers implements CheckerContext {
     const key = toCallKey(lane, index)
     const { replies, decisions } = this.getAgreement(node)
     return isSession(lane)
-      ? replies.hasFinished(node, key) ||
-          this.sessions.isBehindWindow(key) ||
-          this.sessions.isEvicted(key)
+      ? replies.hasFinished(node, key) || this.sessions.isAbandoned(key)
       : decisions.hasFinished(node, lane, index)
   }
 

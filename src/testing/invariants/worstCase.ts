@@ -6,14 +6,13 @@
  */
 
 import { DECODING_LIMITS, type Limits } from "../../base/limits.ts"
+import { FREE_BYTES_MIN, getInstanceBytes, OVERHEAD, SHARES } from "../../base/memory.ts"
 import { HELD_CONTROL_MAX } from "../../server/accounts.ts"
 import { RELAYED_CALLS_MAX } from "../../server/engine/calls/relayedCalls.ts"
 import { VIEWS_MAX } from "../../server/engine/calls/sessions.ts"
 import { EVIDENCE_MAX } from "../../server/engine/voting/evidence.ts"
-import { EFFECT_UNIT_BYTES } from "../../server/engine/voting/pendingEffects.ts"
 import { EXEMPT_CALLS, SMALL_VOTE_BYTES } from "../../server/engine/voting/voteBudget.ts"
 import { CHAIN_MAX } from "../../server/membership/membership.ts"
-import { STREAM_BYTES_MAX } from "../../server/streamBuffer.ts"
 import { getRangeBytesMax } from "../../server/transfer/offers.ts"
 
 export interface GroupShape {
@@ -61,15 +60,14 @@ type Row = readonly [string, number, number, string?]
 
 export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray<MemoryBound> => {
   const peers = group.members - 1
-  const session =
-    4 * ENTRY_BYTES + 8 * group.members + RING_BYTES * l.windowCalls * l.lateWindowsMax
-  const cachedReplies = l.sessionsMax * l.windowCalls
-  const instances = l.callsMax + group.laneInstances
+  const session = 4 * ENTRY_BYTES + 8 * group.members + RING_BYTES * l.windowCalls
+  // Charges follow admissions, and a client with an empty account is always admitted.
+  const overdraft = l.sessionsMax * (FREE_BYTES_MIN / SHARES.freeing + OVERHEAD.handler)
+  const accounts = 2 * l.clientsBytesMax + overdraft
+  const instances = Math.ceil(accounts / getInstanceBytes(group.members)) + group.laneInstances
   const votes = instances * group.rows * group.members
   const voteBytes = peers * (l.peerVoteBytesMax + DECODED_PER_BYTE * l.bodyBytesMax)
   const exemptVotes = l.sessionsMax * EXEMPT_CALLS * group.rows * peers
-  const callBytes = group.rows * peers * DECODED_PER_BYTE * l.bodyBytesMax
-  const exemptUnits = l.pendingEffectsMax + Math.ceil(callBytes / EFFECT_UNIT_BYTES)
   const { phaseBytesDefault } = DECODING_LIMITS
   // A request and the peers' votes in each of the first open calls, and the first early votes.
   const viewedFrames = VIEWS_MAX * (1 + group.rows * peers + 1)
@@ -81,14 +79,7 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
   const offered = applies * Math.max(l.fetchOffersMax * l.fetchBytesMax, l.fetchSmallBytes)
   const rows: ReadonlyArray<Row> = [
     ["sessions", l.sessionsMax, session, "sessions"],
-    [
-      "bytes of pending calls (encoded and decoded) and cached replies",
-      l.clientsBytesMax,
-      2,
-      "clientBytes"
-    ],
-    ["cached replies, excluding bodies", cachedReplies, ENTRY_BYTES, "replies"],
-    ["pending calls without phases, excluding bodies", l.callsMax, ENTRY_BYTES, "running"],
+    ["bytes in the accounts of clients", accounts, 1, "clientBytes"],
     ["open instances, excluding votes", instances, ENTRY_BYTES * (1 + group.rows), "instances"],
     ["votes in open instances, with small bodies", votes, VOTE_BYTES + 2 * SMALL_VOTE_BYTES],
     ["bytes of peers' larger votes in open calls (encoded and decoded)", voteBytes, 2, "voteBytes"],
@@ -115,6 +106,7 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
       ENTRY_BYTES,
       "missingVotes"
     ],
+    ["calls that peers have given up", peers * l.earlyVotesMax, ENTRY_BYTES, "abandoned"],
     ["deferred instances", l.earlyVotesMax, ENTRY_BYTES, "deferred"],
     [
       "messages with unresolved references",
@@ -125,31 +117,24 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
     ["bytes of buffered conflicting values", group.members, l.peerInFlightBytesMax],
     ["waiting rules", votes * (group.rules ?? 1), ENTRY_BYTES, "waits"],
     ["unapplied decisions", unapplied, l.bodyBytesMax, "decided"],
-    ["pending reads", group.applications * l.readsMax, ENTRY_BYTES, "reads"],
     ["tracked peer messages", peers * l.peerUnfinishedMax, TRACKED_BYTES],
     ["bytes of the sent log", l.sentLogBytesMax, 1],
     ["bytes of blobs offered to peers", offered, 1],
     ["fetch responses in flight", 2 * applies * peers * l.fetchRequestsMax, getRangeBytesMax(l)],
     // The factor is 2 because a new fetch keeps the previous fetch's blob to reuse its chunks.
     ["blobs being fetched", 2 * group.applications, l.fetchBytesMax],
-    ["running handler Effects", l.handlerRunsMax, 4 * ENTRY_BYTES, "effects"],
-    ["pending Effects, with their votes", l.pendingEffectsMax, EFFECT_UNIT_BYTES, "pendingEffects"],
-    ["exempt votes in pending Effects", exemptUnits, EFFECT_UNIT_BYTES, "exemptEffectUnits"],
     ["bytes of peers' larger votes in pending Effects", voteBytes, 1, "loggedVoteBytes"],
-    ["streams, with their requests and items", l.streamsMax, STREAM_BYTES_MAX + 2 * l.bodyBytesMax],
     ["bytes in flight to and from members", peers, l.linkQueueBytesMax + l.creditBytes],
     ["bytes in flight from clients", l.clientLinksMax, l.creditBytes + l.bodyBytesMax],
     ["bytes of replies that wait on clients' links", l.repliesUnreadBytesMax, 1],
     ["bytes of peer messages awaiting their work budget", peers, HELD_OVERHEAD * l.creditBytes],
     ["control messages awaiting their work budget", peers * HELD_CONTROL_MAX, ENTRY_BYTES],
-    ["bytes of client messages awaiting their work budget", l.unverifiedBytesMax, 1],
     ["bytes of out-of-order peer requests (unary transport)", peers, l.linkQueueBytesMax],
     [
       "bytes of peer messages awaiting verification",
       peers,
       VERIFY_OVERHEAD * (waiting + l.bodyBytesMax)
     ],
-    ["bytes of client messages awaiting verification", l.unverifiedBytesMax, VERIFY_OVERHEAD],
     ["accounts of peers and clients", peers + l.addressesMax, 3 * ENTRY_BYTES],
     ["bytes of partially received requests", l.requestsArrivingBytesMax, 1],
     ["bytes of requests awaiting decompression", l.requestsArrivingBytesMax, 1],

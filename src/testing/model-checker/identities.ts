@@ -6,6 +6,7 @@
  */
 
 import { LIMITS } from "../../base/limits.ts"
+import { Memory } from "../../base/memory.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import { Prng } from "../../base/prng.ts"
 import type { ClientKey } from "../../client/clientKey.ts"
@@ -58,7 +59,8 @@ export class Identities {
     // The clients of a replayed simulation run are not listed here.
     const options = { keyring: { ...keyring, isListed: undefined }, system, epoch: 1 }
     const methods = indexMethods([spec])
-    return new BatchVerifier({ ...options, methods, limits: LIMITS, deliver: () => {} }).verifySync
+    const unused = { limits: LIMITS, memory: new Memory(0), deliver: () => {} }
+    return new BatchVerifier({ ...options, methods, ...unused }).verifySync
   }
 
   /** Returns the client's session for a kind of call. Multiparty calls have a separate session. */

@@ -13,7 +13,7 @@ import type { Engine } from "../../server/engine/engine.ts"
 import type { Input } from "../../server/engine/types/input.ts"
 import type { ProtocolSpec } from "../../server/engine/types/protocol.ts"
 import { RELEASED } from "../../server/engine/types/protocol.ts"
-import { getMethodId } from "../../wire/messages/message.ts"
+import { getMethodId, isAbandonment } from "../../wire/messages/message.ts"
 import { toCallKey } from "../invariants/callKey.ts"
 import { HOLDS, listFailures, type Property } from "../linearizability/properties.ts"
 import { findViolation } from "../report/violation.ts"
@@ -151,7 +151,8 @@ const toEvent = (input: Input, { state }: Engine, self: NodeId): Event | undefin
   switch (input.kind) {
     case "message": {
       const { message } = input
-      if (message.kind !== "phase" || message.forged === true) return undefined
+      if (message.kind !== "phase" || message.forged === true || isAbandonment(message))
+        return undefined
       const { author: from = input.from } = message
       // After a restart, peers may send a node its own earlier messages.
       return from === self ? undefined : { kind: "phase", from, message }

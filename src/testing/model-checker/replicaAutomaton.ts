@@ -26,7 +26,7 @@ import type { Output, ReportKind } from "../../server/engine/types/output.ts"
 import type { EffectOutcome, ProtocolSpec } from "../../server/engine/types/protocol.ts"
 import type { DecidedEntry, FinalEntry, WalRecord } from "../../server/engine/types/walRecord.ts"
 import { encodeState } from "../../state/stateCodec.ts"
-import { getMethodId, type PhaseMessage } from "../../wire/messages/message.ts"
+import { getMethodId, isAbandonment, type PhaseMessage } from "../../wire/messages/message.ts"
 import type { ProofVerifier } from "../../wire/messages/signedMessage.ts"
 import { findHandler, isEffect, runAlone } from "../simulator/replica/runEffect.ts"
 import type { Stubs } from "../stubs.ts"
@@ -370,7 +370,7 @@ export class ReplicaAutomaton extends Automaton {
       if (output.kind !== "store") continue
       log.push(output.record)
       for (const entry of output.record.entries) {
-        if (entry.kind === "phase") sent.add(this.internPhase(entry))
+        if (entry.kind === "phase" && !isAbandonment(entry)) sent.add(this.internPhase(entry))
         if (entry.kind === "decided") decided.set(`${entry.lane}/${entry.index}`, entry)
       }
     }

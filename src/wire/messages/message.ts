@@ -69,6 +69,12 @@ export interface PhaseMessage {
   wire?: Uint8Array
 }
 
+/** The `method` of a notice that its sender has given up on a call. It is not a vote. */
+export const ABANDONED_METHOD = 0
+
+export const isAbandonment = ({ method }: Pick<PhaseMessage, "method">): boolean =>
+  method === ABANDONED_METHOD
+
 /** Identifies a consensus instance. */
 export type InstanceRef = Pick<PhaseMessage, "lane" | "index">
 
@@ -169,8 +175,8 @@ export interface Request {
   /** The output of `encodeMetadata`, if there is any metadata. It is neither signed nor logged. */
   readonly metadata?: Uint8Array | undefined
   /**
-   * If a node makes the call on behalf of a standard gRPC or Connect client, this field identifies
-   * that client so that per-client quotas apply to it. It is not transmitted.
+   * If a node makes the call on behalf of a standard gRPC or Connect client, this field names
+   * that client's account, which has already admitted the call. It is not transmitted.
    */
   readonly caller?: string | undefined
   /** Present if the call entered the group through a mounted route. It is not logged. */

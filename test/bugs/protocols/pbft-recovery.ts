@@ -24,7 +24,12 @@ export const suite = defineSuite(
       summary: "The primary drops a relayed call if its client claims to have acknowledged it",
       source: "Clement et al., 2009, section 2",
       edits: {
-        "src/server/engine/calls/calls.ts": [["!mustHold(state, method, request)", "true"]]
+        "src/server/engine/calls/calls.ts": [
+          [
+            "const getOpenCall =",
+            "if (index < (sessions.get(session)?.ackedBelow ?? 0)) return\n  const getOpenCall ="
+          ]
+        ]
       },
       violation: /deposed that correct leader/
     }

@@ -50,17 +50,15 @@ describe("P5: a dropped message is retransmitted", () => {
 
   it("when the author's quota is full of obsolete votes", () => {
     const group = new SteppedGroup(bracha, 4, "byzantine", tight)
-    // These calls reach only node 1, and become lost when the client moves on.
+    // These calls reach only node 1, which keeps them open in case they were decided.
     for (let index = 1; index <= 20; index++) {
       group.call(1, "broadcast", text, last(index))
       group.pass()
     }
     for (const index of [40, 44]) group.callAll("broadcast", text, last(index))
     for (let times = 0; times < 3; times++) group.pass()
-    for (const id of group.ids) {
-      expect(group.ended(id).slice(-2)).toEqual([40, 44])
-      expect(group.sizes(id)).toMatchObject({ earlyVotes: 0, sent: 0 })
-    }
+    for (const id of group.ids) expect(group.ended(id)).toEqual([40, 44])
+    expect(group.sizes(1)).toMatchObject({ instances: 20 })
   })
 
   it("when the receiver is the last node to see the client's acknowledgment", () => {

@@ -95,7 +95,7 @@ const runAttack = (
   nodeMbitPerSec?: number
 ) => {
   let nowMs = 0
-  const script = ({ world: { time, network }, checkers }: ScriptContext): void => {
+  const script = ({ world: { time, network } }: ScriptContext): void => {
     const client = new ColludingClient()
     let sessions = 0
     const open = () => client.session(++sessions, Math.floor(nowMs) - START_MS)
@@ -107,7 +107,6 @@ const runAttack = (
       const send: Attacker["send"] = (to, fields) => {
         const first = { session, index: 1, ackedBelow: 1, method, deadlineMs: 0, body: VALID }
         const request = client.sign({ kind: "request", ...first, ...fields })
-        checkers.onByzantineCall(request.session, request.index, request.ackedBelow)
         const recipients = !isMirrored || to === ALL ? to : to === PRIMARY ? BACKUPS : PRIMARY
         for (const node of recipients)
           network.send(ENDPOINT, node, encodeMessage(request), "request")

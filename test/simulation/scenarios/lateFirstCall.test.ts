@@ -62,19 +62,17 @@ describe("a node that learns of an acknowledged call late", () => {
     expect(group.ended(LATE)).toEqual([1, 2])
   })
 
-  it("loses and counts the oldest such calls once they exceed the window", () => {
-    const group = late(12, { windowCalls: 8 })
+  it("delivers such calls however many windows they fill", () => {
+    const group = late(30, { windowCalls: 8 })
     group.pass()
-    // The client has acknowledged 12 calls. The node still waits for 8 of them.
-    expect(group.ended(LATE)).toEqual(upTo(13).slice(4))
-    expect(group.counts(LATE)["lost"]).toBe(4)
-    expect(group.reports(LATE)).not.toEqual([])
+    expect(group.ended(LATE)).toEqual(upTo(31))
+    expect(group.reports(LATE)).toEqual([])
   })
 
-  it("counts every lost call when the client jumps far ahead", () => {
-    const group = new SteppedGroup(bracha, 4, "byzantine", { windowCalls: 8 })
-    group.call(LATE, "broadcast", text)
-    group.call(LATE, "broadcast", text, last(40))
-    expect(group.counts(LATE)["lost"]).toBe(39 - 8)
+  it("delivers it after the client has jumped far ahead", () => {
+    const group = late(0, { windowCalls: 8 })
+    group.call(LATE, "broadcast", text, last(2 ** 40))
+    group.pass()
+    expect(group.ended(LATE)).toEqual([1])
   })
 })

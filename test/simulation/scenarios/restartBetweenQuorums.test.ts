@@ -5,7 +5,7 @@
  */
 import { describe, expect, it } from "vitest"
 import { decodeLane } from "../../../src/wire/messages/laneKey.ts"
-import { getMethodId, type PeerMessage } from "../../../src/wire/messages/message.ts"
+import { getMethodId, isAbandonment, type PeerMessage } from "../../../src/wire/messages/message.ts"
 import { bracha, jsonCodec, makeRequest, makeSession } from "../../support/stepped/jsonProtocol.ts"
 import { WalGroup } from "../../support/stepped/walGroup.ts"
 import { SteppedDisk } from "../../support/storage/wal.ts"
@@ -47,7 +47,7 @@ class Attack extends WalGroup {
   votes(id: number): ReadonlyArray<string> {
     const { entries } = this.engines.get(id)!.checkpoint()
     return entries.flatMap((e) => {
-      if (e.kind !== "phase") return []
+      if (e.kind !== "phase" || isAbandonment(e)) return []
       const phase = ["echo", "ready"].find((name) => e.method === getMethodId(`rb/${name}`))
       return `${phase} ${(jsonCodec.decode(e.body) as { text: string }).text}`
     })

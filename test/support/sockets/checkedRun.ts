@@ -141,7 +141,7 @@ class Run {
     const ids = Array.from({ length: nodes }, (_, i) => i + 1)
     const correct = ids.filter((id) => !garbled.includes(id))
     const nowMs = (): number => Math.round(performance.now() - this.startMs)
-    const group = { members: nodes, model, correct, durable: true, windowCalls: 1024 }
+    const group = { members: nodes, model, correct, durable: true }
     this.checkers = new Checkers({ spec, guarantees, nowMs, ...group })
   }
 

@@ -24,6 +24,7 @@ import { decodeLane, isSession } from "../../../src/wire/messages/laneKey.ts"
 import {
   type ClientMessage,
   getMethodId,
+  isAbandonment,
   type PeerMessage,
   type Reply,
   type Request
@@ -399,7 +400,7 @@ export class SteppedGroup {
   /** Returns the phase messages that a node has sent, in order. */
   sent(node: NodeId): ReadonlyArray<SentMessage> {
     return this.logEntries(node).flatMap((entry) =>
-      entry.kind === "phase" ? [this.sentIn(entry) as SentMessage] : []
+      entry.kind === "phase" ? (this.sentIn(entry) ?? []) : []
     )
   }
   /** Returns the sorted indexes of the calls for which a node has logged a final reply. */
@@ -471,7 +472,7 @@ export class SteppedGroup {
     return this.protocol.methods.find(({ fullName }) => getMethodId(fullName) === id)?.name
   }
   private sentIn(message: PeerMessage): SentMessage | undefined {
-    if (message.kind !== "phase") return undefined
+    if (message.kind !== "phase" || isAbandonment(message)) return undefined
     const { method, index, round, lane, body } = message
     const phase = this.nameOf(method)!
     return {

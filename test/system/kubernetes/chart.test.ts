@@ -115,8 +115,8 @@ it.concurrent("the chart renders the optional settings, and rejects an unknown v
     kubernetes.run(`helm template deploy/chart --set image=a,${value}`)
   expect(await render("podMonitor.enabled=true")).toContain("kind: PodMonitor")
   expect(await render("replicas=2")).toContain("maxUnavailable: 0")
-  const limits = await render("limits.clientBytesMax=8388608,limits.callsMax=100000")
-  expect(limits).toContain('"callsMax=100000,clientBytesMax=8388608"')
+  const limits = await render("limits.sentLogBytesMax=8388608,limits.clientLinksMax=100000")
+  expect(limits).toContain('"clientLinksMax=100000,sentLogBytesMax=8388608"')
   const settings = ["serviceAccountName", "priorityClassName", "podLabels.a", "affinity.a"]
   for (const name of [...settings, "podSecurityContext.a", "securityContext.a", "volumes[0].name"])
     expect(await render(`${name}=chosen`), name).toContain('"chosen"')

@@ -172,7 +172,7 @@ describe("a relayed request", () => {
     nodes.link(1, 2)
     nodes.settle(toNode2)
     expect(nodes.engines.get(2)!.status.counters).toMatchObject({ session_expired: 1 })
-    expect(entries(nodes, 2, "phase")).toBe(1)
+    expect(nodes.sent(2)).toHaveLength(1)
   })
 
   it.each([

@@ -106,17 +106,13 @@ describe("sequential handlers", () => {
     }
   )
 
-  it("count queued Effects toward the client's share of handlerRunsMax", () => {
-    const { make } = client({ handlerRunsMax: 4 })
+  it("count queued Effects toward the client's account", () => {
+    const { make } = client({ clientsBytesMax: 400_000 })
     make("write", 1)
     make("write", 2)
     expect(make("write", 3)).toMatchObject([
       { kind: "reply", reply: { code: "resource_exhausted" } }
     ])
     expect(effectEvents(make("write", 1, "b"))).toEqual(["run 3"])
-    expect(make("free", 2, "b")).toMatchObject([
-      { kind: "reply", reply: { code: "resource_exhausted" } }
-    ])
-    expect(effectEvents(make("free", 3, "c"))).toEqual(["run 4"])
   })
 })

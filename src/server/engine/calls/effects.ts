@@ -5,13 +5,13 @@
  * handler's invocation so that it can execute the resulting step later.
  *
  * Invariants:
- * - At most `handlerRunsMax` Effects are running or queued, and no client can take all of them.
+ * - An Effect is charged to its client's account while it is running or queued.
  * - Of the Effects in one client's queue, only the oldest is running. The exception is an Effect
  *   marked with `MAYBE_PER_CLIENT`, which runs its interceptors and then waits until it is oldest.
  */
 
 import { assert } from "../../../base/assert.ts"
-import { withinFairShare } from "../../../base/fairShare.ts"
+import { type Memory, OVERHEAD } from "../../../base/memory.ts"
 import type { Invocation } from "../handlers/method.ts"
 import type { Outbox } from "../outbox.ts"
 import { MAYBE_PER_CLIENT, type MaybePerClient } from "../types/protocol.ts"
@@ -21,25 +21,15 @@ export class HandlerEffects {
   readonly byToken = new Map<number, Invocation>()
   private readonly queues = new ClientQueues()
   private readonly outbox: Outbox
-  private readonly max: number
+  private readonly memory: Memory
 
-  constructor(outbox: Outbox, max: number) {
+  constructor(outbox: Outbox, memory: Memory) {
     this.outbox = outbox
-    this.max = max
+    this.memory = memory
   }
 
   get size(): number {
     return this.byToken.size
-  }
-
-  /** Returns true if one more Effect may run for the client. */
-  canRun(client: string): boolean {
-    return withinFairShare(this.size, this.max, () => {
-      let clientEffects = 0
-      for (const { call, client: name = "" } of this.byToken.values())
-        if ((call?.client ?? name) === client) clientEffects++
-      return clientEffects
-    })
   }
 
   /**
@@ -47,7 +37,7 @@ export class HandlerEffects {
    * @param client if set, the Effect is queued behind this client's earlier Effects
    */
   start(invocation: Invocation, effect: unknown, client: string | undefined): number {
-    assert(this.size < this.max, "Effects must not exceed handlerRunsMax")
+    this.charge(invocation, 1)
     const token = this.outbox.nextToken()
     this.byToken.set(token, invocation)
     if (client === undefined) this.run(token, effect)
@@ -73,15 +63,26 @@ export class HandlerEffects {
 
   /** Removes an Effect that has ended or was interrupted. */
   end(token: number): void {
-    assert(this.byToken.has(token), "an Effect must end only once")
+    const invocation = this.byToken.get(token)
+    assert(invocation !== undefined, "an Effect must end only once")
+    this.charge(invocation, -1)
     this.byToken.delete(token)
     this.startNext(token)
   }
+
+  private charge(invocation: Invocation, sign: 1 | -1): void {
+    const { call, client = "" } = invocation
+    this.memory.charge(call?.client ?? client, "handlers", sign * getHandlerBytes(invocation))
+  }
 }
+
+/** The Effect of a call that polls a stream is the runtime's own, and its call pays for it. */
+export const getHandlerBytes = ({ method, bytes = 0 }: Invocation): number =>
+  method.spec.isLongPoll === true ? 0 : OVERHEAD.handler + bytes
 
 /**
  * Runs each client's Effects sequentially, for handlers that request it with `PER_CLIENT`. Every
- * queued Effect is also in `HandlerEffects.byToken`, whose limit therefore bounds these queues.
+ * queued Effect is also in `HandlerEffects.byToken`, so the accounts bound these queues.
  */
 class ClientQueues {
   private readonly byClient = new Map<string, EffectQueue>()

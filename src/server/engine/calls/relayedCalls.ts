@@ -2,7 +2,7 @@
  * Keeps the calls that members relay pending, whatever their clients tell this node.
  *
  * A client controls its session (sessions.ts). It can acknowledge a call that it never sent, send
- * two requests under one index or exhaust its own quota, and it can do so on some nodes only. If
+ * two requests under one index or fill its own account, and it can do so on some nodes only. If
  * that decided which relayed calls a node accepts, a client could make a correct leader ignore a
  * call for which the other nodes are waiting, and they would replace the leader.
  *
@@ -133,6 +133,7 @@ export const makeDetachedCall = (
       method,
       body,
       bytes,
+      memoryKind: "calls",
       message,
       metadata: undefined,
       identity: undefined,
@@ -140,7 +141,6 @@ export const makeDetachedCall = (
       route: 0,
       designated: undefined,
       isRejected: false,
-      hasTriedRead: false,
       token: 0,
       number: 0,
       tag: 0,

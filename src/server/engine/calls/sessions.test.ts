@@ -10,9 +10,9 @@ describe("Sessions without an engine", () => {
     const sessions = new Sessions(LIMITS, 3)
     const session = sessions.open(makeSession(1))!
     session.finish(1, reply)
-    expect([session.replies.get(1), sessions.bytes]).toEqual([reply, 10])
+    expect([session.replies.get(1), sessions.memory.usedBytes]).toEqual([reply, 266])
     session.acknowledge(2)
-    expect([session.replies.get(1), sessions.bytes]).toEqual([undefined, 0])
+    expect([session.replies.get(1), sessions.memory.usedBytes]).toEqual([undefined, 0])
     expect(session.isFinished(1)).toBe(true)
   })
 

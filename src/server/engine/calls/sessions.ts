@@ -9,6 +9,7 @@
  * - A finished call stays finished, even after its reply is acknowledged or dropped to free memory.
  * - Acknowledgment does not finish a call, because other members may still need this node's votes.
  * - A call in which the node has abstained is unfinished, but its handler never runs again.
+ * - Every open call, instance and cached reply is charged to its client's account (memory.ts).
  * - An evicted session never reopens. A session's key contains its opening time, and eviction
  *   raises the expiry watermark to at least that time.
  *
@@ -17,23 +18,17 @@
 
 import { assert } from "../../../base/assert.ts"
 import { NO_BYTES } from "../../../base/bytes.ts"
+import { IndexRanges } from "../../../base/indexRanges.ts"
 import type { Limits } from "../../../base/limits.ts"
+import { getInstanceBytes, Memory, OVERHEAD, type Work } from "../../../base/memory.ts"
 import { RingMap } from "../../../base/ringMap.ts"
-import { COUNT_MAX, getOpenedMs, type LaneKey } from "../../../wire/messages/laneKey.ts"
+import { COUNT_MAX, formatLane, getOpenedMs, type LaneKey } from "../../../wire/messages/laneKey.ts"
 import type { RelayedIdentity } from "../../../wire/messages/message.ts"
 import type { CallState } from "../handlers/method.ts"
 import type { FinalReply } from "../types/reply.ts"
 import type { SessionEntry, WalEntry } from "../types/walRecord.ts"
 import { type Instance, Lane } from "../voting/lanes.ts"
 import { VoteBudget } from "../voting/voteBudget.ts"
-
-/** Calls that can no longer finish on this node. `low` is a lower bound on their indexes. */
-export interface LostCalls {
-  low: number
-  count: number
-  /** The indexes of those that were waiting for an Effect. */
-  paused?: Array<number>
-}
 
 /**
  * One client's numbered calls. A session is a lane (lanes.ts), with one instance per multiparty
@@ -43,26 +38,31 @@ export class Session extends Lane {
   readonly openedMs: number
   /** The local time at which a request created the session on this node. */
   sinceMs = 0
+  /** The local time of the latest request, and the highest index that any request has had. */
+  usedMs = 0
+  highest = 0
+  /** The last call that was admitted as the oldest. Only one call at a time has that privilege. */
+  favored = 0
   ackedBelow = 1
   /** The cached final replies at or above `ackedBelow`, and the errors of the `abstained` calls. */
   readonly replies: RingMap<FinalReply>
   /** The unfinished calls whose handlers have failed. */
   readonly abstained = new Set<number>()
   /**
-   * The highest call that this node rejected and then gave up without having seen a vote, or 0.
-   * Most likely every node rejected it, so it is a gap only if a vote that old arrives after all.
+   * The highest call that this node has given up without having seen a vote, or 0. Most likely no
+   * node has voted in it, so the peers are told only if a vote that old arrives after all.
    */
   lastForgotten = 0
-  /** The owner's usage. Its name is empty while the session is known only from peers or the WAL. */
-  client: ClientUsage
-  /** The size of the session's requests and replies, also charged to the client and the node. */
-  bytes = 0
+  /** The owner. Its name is empty while the session is known only from peers or the WAL. */
+  client: Client
+  /** The memory of the cached replies. */
+  private replyBytes = 0
   /** The open calls that have no phases (`rpc` and `quorum` methods). */
   readonly running: RingMap<CallState>
   /** The highest `ackedBelow` that each peer has reported, by rank. */
   readonly ackedByPeer: Array<number>
-  /** The newest unfinished indexes below `ackedBelow`, ascending. They still accept votes. */
-  private readonly late = new Set<number>()
+  /** The unfinished indexes below `ackedBelow`. They still accept votes. */
+  private readonly late = new IndexRanges()
   /** Whether the session holds only calls without phases. */
   readonly isLocal: boolean
   private readonly owner: Sessions
@@ -72,7 +72,7 @@ export class Session extends Lane {
     const { window } = this
     this.isLocal = isLocal
     this.owner = owner
-    this.client = new ClientUsage("", owner.getCaller(""))
+    this.client = new Client("", owner.getCaller(""))
     this.openedMs = getOpenedMs(key)
     this.replies = new RingMap(window)
     this.running = new RingMap(window)
@@ -83,7 +83,7 @@ export class Session extends Lane {
   entries(): ReadonlyArray<WalEntry> {
     const { key: session, ackedBelow, lastForgotten, replies, abstained, open } = this
     const entries: Array<WalEntry> = [
-      { kind: "session", session, ackedBelow, unfinished: [...this.late], lastForgotten }
+      { kind: "session", session, ackedBelow, unfinished: [...this.late.bounds], lastForgotten }
     ]
     for (const [index, reply] of replies)
       if (!abstained.has(index)) entries.push({ kind: "final", session, index, ...reply })
@@ -97,24 +97,23 @@ export class Session extends Lane {
   override get fingerprint(): ReadonlyArray<unknown> {
     const { ackedBelow, late, replies, abstained } = this
     const cached = replies.keys().map((index) => [index, replies.get(index)])
-    return [...super.fingerprint, ackedBelow, [...late], cached, [...abstained].sort()]
+    return [...super.fingerprint, ackedBelow, [...late.bounds], cached, [...abstained].sort()]
   }
 
   restore({ ackedBelow, unfinished, lastForgotten }: SessionEntry): void {
     this.ackedBelow = ackedBelow
     this.lastForgotten = lastForgotten
-    for (const index of unfinished) this.late.add(index)
+    this.late.bounds = [...unfinished]
     this.advance()
   }
 
   /** Includes acknowledged calls that are unfinished, for which members may still need votes. */
   override get lowest(): number {
-    for (const index of this.late) return index
-    return this.lowWatermark
+    return this.late.rangeCount > 0 ? this.late.bounds[0]! : this.lowWatermark
   }
 
-  protected override get reach(): number {
-    return this.window * (1 + this.owner.limits.lateWindowsMax)
+  protected override skipFinished(from: number): number {
+    return this.late.next(from) ?? Math.max(from, this.lowWatermark)
   }
 
   override isFinished(index: number): boolean {
@@ -134,11 +133,13 @@ export class Session extends Lane {
   finish(index: number, reply: FinalReply): void {
     assert(!this.isFinished(index), "a call must have only one final reply")
     assert(index < this.ackedBelow + this.window, "cached replies must fit in the window")
-    this.close(index, true)
+    const instance = this.open.get(index)
+    let freedBytes = instance?.payer === this.client.name ? instance.bytes : 0
+    if (this.close(index, true) !== undefined) freedBytes += OVERHEAD.call
     if (reply.code === "epoch_ended") this.lastForgotten = Math.max(this.lastForgotten, index)
     if (this.abstained.size > 0 && this.abstained.delete(index)) this.forget(index)
     if (index < this.ackedBelow) this.late.delete(index)
-    else this.cache(index, reply)
+    else this.cache(index, reply, freedBytes)
     this.advance()
   }
 
@@ -151,61 +152,78 @@ export class Session extends Lane {
       instance.call = undefined
     }
     this.abstained.add(index)
-    if (index >= this.ackedBelow) this.cache(index, error)
+    if (index >= this.ackedBelow) this.cache(index, error, OVERHEAD.call)
   }
 
-  private cache(index: number, reply: FinalReply): void {
-    const bytes = getQuotaBytes(reply)
-    const fits = this.reclaim(bytes)
+  /** @param freedBytes what the call has held. A reply that takes no more is always cached. */
+  private cache(index: number, reply: FinalReply, freedBytes: number): void {
+    const bytes = getReplyBytes(reply)
+    const fits = bytes <= freedBytes || this.owner.reclaim(this, "started", bytes)
     this.replies.set(index, fits ? reply : REPLY_DELETED)
-    this.charge(fits ? bytes : 0)
+    if (fits) this.chargeReplies(bytes)
   }
 
-  /**
-   * Returns true if the client's quota can accommodate `bytes` more. If necessary, it drops replies
-   * from the client's older sessions, which the client may have left without acknowledging them.
-   */
-  reclaim(bytes: number): boolean {
-    const { client, owner: sessions } = this
-    const threshold = sessions.limits.clientBytesMax - bytes
-    if (client.bytes <= threshold) return true
-    for (const session of sessions.all()) {
-      if (session.client !== client || session.openedMs >= this.openedMs) continue
-      session.deleteReplies()
-      if (client.bytes <= threshold) return true
-    }
-    return false
+  private chargeReplies(bytes: number): void {
+    this.replyBytes += bytes
+    this.owner.memory.charge(this.client.name, "replies", bytes)
   }
 
-  /** Charges `bytes` to the session, the client and the node. A negative amount is a refund. */
-  charge(bytes: number): void {
-    this.bytes += bytes
-    this.client.bytes += bytes
-    this.owner.bytes += bytes
-    assert(this.bytes >= 0, "a session must not be refunded more than it was charged")
-    assert(this.client.bytes >= this.bytes, "a client's usage must include its session's")
-    assert(this.owner.bytes >= this.client.bytes, "the node's usage must include its client's")
+  /** Whether the session holds replies, but no call whose request could acknowledge them. */
+  get hasIdleReplies(): boolean {
+    return this.replyBytes > 0 && this.open.size + this.running.size === 0
   }
 
-  assignClient(client: ClientUsage): void {
-    const { bytes, client: before } = this
-    assert(before.name === "", "a session's client must never change")
-    const calls = this.calls().length
-    before.calls -= calls
-    this.charge(-bytes)
+  /** Charges an open instance's client until the instance closes. A negative amount is a refund. */
+  chargeInstance(instance: Instance, bytes: number): void {
+    instance.bytes += bytes
+    this.owner.memory.charge(instance.payer, "calls", bytes)
+  }
+
+  /** The client pays for this node's vote, which is retained encoded and decoded. */
+  override chargeOwnVote(instance: Instance, bytes: number): void {
+    this.chargeInstance(instance, 2 * bytes)
+  }
+
+  /** Charges an open call as a waiting read from now on. */
+  chargeAsRead(call: CallState): void {
+    this.chargeCall(call, -1)
+    call.memoryKind = "reads"
+    this.chargeCall(call, 1)
+  }
+
+  private chargeCall(call: CallState, sign: 1 | -1): void {
+    const bytes = getCallBytes(call.bytes, call.memoryKind)
+    this.owner.memory.charge(call.client, call.memoryKind, sign * bytes)
+  }
+
+  /** The WAL names no client, and the calls of all clients would overfill one account. */
+  get replayAccount(): string {
+    return `session ${formatLane(this.key)}`
+  }
+
+  /** Moves the session's replies and instances to the account of its client. */
+  assignClient(client: Client): void {
+    assert(this.client.name === "", "a session's client must never change")
+    const { replyBytes } = this
+    this.chargeReplies(-replyBytes)
     this.client = client
     client.sessions++
-    client.calls += calls
-    this.charge(bytes)
+    this.chargeReplies(replyBytes)
+    for (const instance of this.open.values()) {
+      const { bytes } = instance
+      this.chargeInstance(instance, -bytes)
+      if (instance.payer === "" || instance.payer === this.replayAccount)
+        instance.payer = client.name
+      this.chargeInstance(instance, bytes)
+    }
   }
 
-  /** Opens a call. Its request counts against the quotas until the call finishes. */
+  /** Opens a call, whose request is charged until it closes. */
   beginCall(call: CallState): void {
     assert(!this.isFinished(call.index), "a finished call must not reopen")
     assert(this.call(call.index) === undefined, "an index must have only one open call")
     assert(this.inWindow(call.index), "a call must open within the window")
-    this.charge(call.bytes)
-    this.client.calls++
+    this.chargeCall(call, 1)
     assert(
       this.isLocal === (call.method.call !== "multiparty"),
       "a session must be local exactly if its calls have no phases"
@@ -215,119 +233,107 @@ export class Session extends Lane {
     this.running.set(call.index, call)
   }
 
-  override instance(index: number): Instance {
+  /** @param payer the account to charge, if the instance is new */
+  override instance(index: number, payer = this.client.name): Instance {
     assert(!this.isLocal, "a local session must have no instances")
-    if (!this.open.has(index)) this.owner.openCount++
-    return super.instance(index)
+    const instance = super.instance(index)
+    if (instance.bytes > 0) return instance
+    this.owner.openCount++
+    instance.payer = payer
+    this.chargeInstance(instance, this.owner.instanceBytes)
+    return instance
   }
 
-  /** Returns an evicted session's calls and bytes to the quotas. */
+  /** Refunds everything that an evicted session holds. */
   release(): void {
-    const calls = this.calls()
-    for (const call of calls) call.method.protocol.calls.delete(call)
-    for (const instance of this.open.values()) this.owner.voteBudget.release(instance)
+    for (const call of this.calls()) this.endCall(call, false)
+    for (const instance of this.open.values()) this.endInstance(instance)
     this.owner.voteBudget.forget(this)
-    this.uncount(calls.length, this.open.size + this.running.size)
-    this.charge(-this.bytes)
+    this.owner.openCount -= this.open.size + this.running.size
+    this.chargeReplies(-this.replyBytes)
   }
 
   /** Replaces the cached replies with tombstones, which still prevent reexecution. */
   deleteReplies(): void {
-    if (this.bytes === 0) return
-    for (const [index, reply] of this.replies) {
-      this.charge(-getQuotaBytes(reply))
-      this.replies.set(index, REPLY_DELETED)
-    }
+    if (this.replyBytes === 0) return
+    for (const [index] of this.replies) this.replies.set(index, REPLY_DELETED)
+    this.chargeReplies(-this.replyBytes)
   }
 
   /** Frees a call and its instance, without finishing the call. */
   close(index: number, isAnswered: boolean): CallState | undefined {
     const instance = this.open.get(index)
-    const running = this.running.get(index)
     const call = this.call(index)
-    if (instance !== undefined) {
-      instance.ended = true
-      this.owner.voteBudget.release(instance)
-    }
+    if (instance !== undefined) this.endInstance(instance)
     if (call !== undefined) this.endCall(call, isAnswered)
-    this.uncount(0, (instance ? 1 : 0) + (running ? 1 : 0))
+    if (instance !== undefined || call !== undefined) this.owner.openCount--
+    assert(this.owner.openCount >= 0, "the node's count of open calls must not be negative")
     this.open.delete(index)
     this.running.delete(index)
     return call
   }
 
   private endCall(call: CallState, isAnswered: boolean): void {
-    this.charge(-call.bytes)
+    this.chargeCall(call, -1)
     call.method.protocol.calls.delete(call, isAnswered)
-    this.uncount(1, 0)
   }
 
-  /** @param open the number of closed indexes, which includes instances that had no call */
-  private uncount(calls: number, open: number): void {
-    this.client.calls -= calls
-    this.owner.openCount -= open
-    assert(this.client.calls >= 0, "a client's call count must not be negative")
-    assert(this.owner.openCount >= 0, "the node's count of open calls must not be negative")
+  private endInstance(instance: Instance): void {
+    instance.ended = true
+    this.chargeInstance(instance, -instance.bytes)
+    this.owner.voteBudget.release(instance)
   }
 
   /**
-   * Discards the replies below `below`, which the client no longer needs. Unfinished calls stay
-   * open, but only as many as fit in `lateWindowsMax` windows.
-   * @returns the calls that were lost because they exceeded that limit
+   * Discards the replies below `below`, which the client no longer needs. Calls with phases stay
+   * unfinished, however far the client jumps. Any other call ends, unless its Effect is running.
    */
-  acknowledge(below: number): LostCalls | undefined {
-    if (below <= this.ackedBelow) return undefined
+  acknowledge(below: number): void {
+    if (below <= this.ackedBelow) return
     assert(below <= COUNT_MAX, "every index in a session's window must be a safe integer")
-    const old = this.ackedBelow
-    const lateMax = this.window * this.owner.limits.lateWindowsMax
-    // Scan back from `below` over at most `lateMax` unfinished calls, however far the client jumps.
-    let low = below
-    for (let left = lateMax; low > old && left > 0; low--) if (!this.hasFinalReply(low - 1)) left--
-    // Do not search for the lowest lost index, because a client may jump very far.
-    const lost: LostCalls = { low: old, count: 0 }
-    if (low > old) this.skip(old, low, lost)
-    for (let index = low; index < below; index++) {
-      if (!this.hasFinalReply(index)) this.late.add(index)
-      this.forget(index)
+    const { isLocal, late } = this
+    const known = Math.min(below, this.end)
+    for (let index = this.ackedBelow; index < known; index++) {
       const call = this.running.get(index)
       if (call !== undefined) call.route = 0
-    }
-    this.ackedBelow = below
-    while (this.late.size > lateMax) this.abandon(this.lowest, lost)
-    this.advance()
-    return lost.count === 0 ? undefined : lost
-  }
-
-  /** Discards the indexes in [from, to), and counts those that are unfinished as lost. */
-  private skip(from: number, to: number, lost: LostCalls): void {
-    const keys = [...this.replies.keys(), ...this.open.keys(), ...this.running.keys()]
-    const known = new Set(keys.filter((index) => index >= from && index < to))
-    lost.count += to - from - known.size
-    for (const index of known) {
-      if (!this.hasFinalReply(index)) this.abandon(index, lost)
+      if (call?.token === 0) this.close(index, false)
+      if (isLocal ? this.running.has(index) : !this.hasFinalReply(index))
+        late.append(index, index + 1)
       this.forget(index)
     }
+    if (known < below && !isLocal) late.append(known, below)
+    this.ackedBelow = below
+    this.advance()
+  }
+
+  /**
+   * Bounds the records of the unfinished calls that are not open, for which no account pays.
+   * @returns the calls that the node has never seen, and now never will, if there are any
+   */
+  trimUnseen(): { readonly lost: number; readonly last: number } | undefined {
+    const { late, abstained, open, window } = this
+    if (late.rangeCount + abstained.size <= 2 * (window + open.size)) return undefined
+    const starts = late.bounds.filter((_, at) => at % 2 === 0)
+    const newestFirst = [...starts, ...abstained].sort((a, b) => b - a)
+    const cut = Math.min(this.ackedBelow, newestFirst[window]!)
+    let lost = late.trim(
+      cut,
+      open.keys().filter((index) => index < cut)
+    )
+    for (const index of abstained) {
+      if (index >= cut || open.has(index)) continue
+      abstained.delete(index)
+      this.lastForgotten = Math.max(this.lastForgotten, index)
+      lost--
+    }
+    return lost > 0 ? { lost, last: cut - 1 } : undefined
   }
 
   private forget(index: number): void {
     const reply = this.replies.get(index)
     if (reply === undefined) return
     this.replies.delete(index)
-    this.charge(-getQuotaBytes(reply))
-  }
-
-  private abandon(index: number, lost: LostCalls): void {
-    const instance = this.open.get(index)
-    if (this.abstained.delete(index) && instance === undefined)
-      this.lastForgotten = Math.max(this.lastForgotten, index)
-    else {
-      lost.low = Math.min(lost.low, index)
-      lost.count++
-      if (instance?.postponed !== undefined) (lost.paused ??= []).push(index)
-    }
-    const call = this.close(index, false)
-    if (call !== undefined) call.route = 0
-    this.late.delete(index)
+    this.chargeReplies(-getReplyBytes(reply))
   }
 
   /** Returns the open call at this index. */
@@ -369,17 +375,26 @@ export class Sessions {
   allowsEarly = true
   /** The offset from this node's clock to the cluster time, which members derive together. */
   clusterOffsetMs = Number.NEGATIVE_INFINITY
-  bytes = 0
   /** The number of open calls and instances across all sessions. */
   openCount = 0
   readonly limits: Limits
+  readonly memory: Memory
+  /** What an instance costs its client, before this node votes in it. */
+  readonly instanceBytes: number
   readonly getCaller: CallerLookup
   readonly voteBudget: VoteBudget
   private readonly members: number
-  private readonly clients = new Map<string, ClientUsage>()
+  private readonly clients = new Map<string, Client>()
 
-  constructor(limits: Limits, members: number, getCaller: CallerLookup = () => UNAUTHENTICATED) {
+  constructor(
+    limits: Limits,
+    members: number,
+    getCaller: CallerLookup = () => UNAUTHENTICATED,
+    memory = new Memory(limits.clientsBytesMax)
+  ) {
     this.limits = limits
+    this.memory = memory
+    this.instanceBytes = getInstanceBytes(members)
     this.members = members
     this.getCaller = getCaller
     this.voteBudget = new VoteBudget(limits.peerVoteBytesMax)
@@ -424,11 +439,6 @@ export class Sessions {
    */
   openRelayed(key: LaneKey): Session | undefined {
     return 2 * this.table.size < this.limits.sessionsMax ? this.open(key) : this.get(key)
-  }
-
-  /** Whether the node lacks the capacity for another call or instance. */
-  get isAtCallLimit(): boolean {
-    return this.openCount >= this.limits.callsMax
   }
 
   /**
@@ -480,11 +490,11 @@ export class Sessions {
     return above < index && index < below
   }
 
-  /** Returns a client's usage record, which exists for as long as the client has sessions. */
-  client(name: string): ClientUsage {
+  /** Returns a client's record, which exists for as long as the client has sessions. */
+  client(name: string): Client {
     const known = this.clients.get(name)
     if (known !== undefined) return known
-    const client = new ClientUsage(name, this.getCaller(name))
+    const client = new Client(name, this.getCaller(name))
     this.clients.set(name, client)
     return client
   }
@@ -500,15 +510,18 @@ export class Sessions {
     return recent >= sessionsPerClientMax
   }
 
-  /** Returns true if the node's quota fits `bytes` more, dropping the oldest sessions' replies. */
-  reclaim(bytes: number): boolean {
-    const threshold = this.limits.clientsBytesMax - bytes
-    if (this.bytes <= threshold) return true
-    for (const session of this.all()) {
-      session.deleteReplies()
-      if (this.bytes <= threshold) return true
-    }
-    return false
+  /**
+   * Admits work in a session, if necessary by dropping the idle replies of its client's other
+   * sessions. Only a further call in such a session would acknowledge them.
+   */
+  reclaim(session: Session, work: Work, bytes: number, account = session.client.name): boolean {
+    if (this.memory.admit(account, work, bytes)) return true
+    const { client } = session
+    if (client.sessions < 2 || this.memory.getHeld(account, "replies") === 0) return false
+    for (const other of this.all())
+      if (other.client === client && other !== session && other.hasIdleReplies)
+        other.deleteReplies()
+    return this.memory.hasRoom(account, work, bytes)
   }
 
   add(key: LaneKey, isLocal = false): Session {
@@ -532,13 +545,11 @@ const REPLY_DELETED: FinalReply = {
   body: NO_BYTES
 }
 
-/** A client's use of its quotas: sessions, open calls, and bytes of requests and cached replies. */
-class ClientUsage {
+/** A client, and the number of its sessions. */
+class Client {
   readonly name: string
   readonly caller: Caller
   sessions = 0
-  bytes = 0
-  calls = 0
 
   constructor(name: string, caller: Caller) {
     this.name = name
@@ -565,16 +576,25 @@ export const ANONYMOUS_CLIENTS = "anonymous clients"
 /** Returns the name for the unauthenticated standard clients whose calls a member proxies. */
 export const getProxiedIdentity = (member: string): string => `${ANONYMOUS_CLIENTS} of ${member}`
 
-/** Returns the name for the standard clients at one network address, which share a quota. */
+/** Returns the name for the standard clients at one network address, which share an account. */
 export const getAddressIdentity = (address = ""): string =>
-  address === "" ? "" : ADDRESS_PREFIX + address
+  ADDRESS_PREFIX + (address || "an unknown address")
 const ADDRESS_PREFIX = "at "
 
 /** Returns `name`, or an empty string if it is only an address that several clients may share. */
 export const getClientIdentity = (name: string): string =>
   name.startsWith(ADDRESS_PREFIX) ? "" : name
 
-/** Returns the number of bytes that a request or reply counts against quotas. */
+/** Returns the memory of an open call. Its request is retained both encoded and decoded. */
+export const getCallBytes = (
+  requestBytes: number,
+  kind: CallState["memoryKind"] = "calls"
+): number => (kind === "calls" ? OVERHEAD.call : OVERHEAD.poll) + 2 * requestBytes
+
+export const getReplyBytes = (reply: FinalReply): number =>
+  reply === REPLY_DELETED ? 0 : OVERHEAD.reply + getQuotaBytes(reply)
+
+/** Returns the size of the variable parts of a request or reply. */
 export const getQuotaBytes = ({
   body,
   metadata,

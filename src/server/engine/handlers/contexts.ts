@@ -299,8 +299,8 @@ class ClientCallView extends CallView {
   readonly isOperator: boolean | undefined
   readonly identity: object | undefined
   readonly timeoutMs: number | undefined
-  /** The name under which the call counts against the quota of streams. It is not public API. */
-  readonly quotaName: string
+  /** The account that pays for the call's stream. It is not public API. */
+  readonly account: string
 
   constructor({ session, index, method, identity, client }: CallState, timeoutMs?: number) {
     super(session.key, index, method.spec.name)
@@ -311,7 +311,7 @@ class ClientCallView extends CallView {
     this.clientKey = caller.key
     this.isOperator = caller.isOperator
     this.identity = readIdentity(identity)
-    this.quotaName = client
+    this.account = client
   }
 }
 

@@ -4,11 +4,9 @@
  * A read first waits for its index to be applied. If its query returns no result, it becomes a long
  * poll, which is retried after later indexes whenever the host has time.
  *
- * Invariant: clients share the queue fairly and retries rotate among them, so that one client
- * cannot starve the others.
+ * Invariant: retries rotate among the clients, so that one client cannot starve the others.
  */
 
-import { withinFairShare } from "../../../base/fairShare.ts"
 import type { ParsedCallId } from "../types/batch.ts"
 
 export interface PendingRead {
@@ -16,7 +14,7 @@ export interface PendingRead {
   readonly index: number
   readonly call: ParsedCallId
   readonly query: unknown
-  /** The client's name for quota purposes. */
+  /** The client's account. */
   readonly client: string
 }
 
@@ -38,17 +36,6 @@ export class ReadQueue {
   get fingerprint(): ReadonlyArray<unknown> {
     const all = [...this.unstarted, ...[...this.retries.values()].flat()]
     return all.map(({ index, call, query }) => [index, call, query])
-  }
-
-  /** Returns true if the client's fair share of the queue allows another read. */
-  canAdd(client: string, limit: number): boolean {
-    const countUnstarted = (): number =>
-      this.unstarted.filter((read) => read.client === client).length
-    return withinFairShare(
-      this.size,
-      limit,
-      () => countUnstarted() + (this.retries.get(client)?.length ?? 0)
-    )
   }
 
   /** Adds a read whose query has not run yet. */

@@ -104,19 +104,17 @@ describe("a state machine read", () => {
     return { nodes, call, waiting, take: () => looked.splice(0) }
   }
 
-  it("P8: waits only within its client's quota, but is still answered if it need not wait", () => {
-    const { nodes, call, take, waiting } = watching({ readsMax: 4 })
+  it("P8: waits only within half of its client's share", () => {
+    const { nodes, call, waiting } = watching({ clientsBytesMax: 300_000 })
     decide(nodes, 1, 1)
     nodes.replies.length = 0
     for (const index of [1, 2, 3]) call("x", index, { prefix: "z" })
     call("y", 1, { prefix: "z", at: 9 })
-    call("x", 4, { prefix: "a" })
-    expect(nodes.answers()).toEqual(["1: resource_exhausted", '1: {"all":"a"}'])
+    expect(nodes.answers()).toEqual(["1: resource_exhausted"])
     expect(waiting()).toBe(3)
-    take()
-    call("x", 3, { prefix: "z" })
-    expect(nodes.replies.at(-1)!.reply.code).toBe("resource_exhausted")
-    expect(take()).toEqual([])
+    const { memory } = nodes.engines.get(1)!.state
+    expect(memory.getHeld("x", "reads")).toBe(memory.getHeld("x"))
+    expect(memory.hasRoom("x", "new", 10_000)).toBe(true)
   })
 
   it("P8: is postponed once the reads of its index have produced 4 MiB", () => {

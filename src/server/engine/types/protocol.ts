@@ -266,6 +266,8 @@ export interface MethodSpec {
   readonly readOnly?: boolean
   /** Whether the method returns a stream, and may therefore delay its reply deliberately. */
   readonly isLongPoll?: boolean
+  /** Returns true if the request reads or closes a stream, and does not open one. */
+  readonly continuesStream?: (body: Uint8Array) => boolean
   /** The application's handler of a streaming method, which `handler` runs to open a stream. */
   readonly streamHandler?: HandlerFunction
   /** Combines the decoded replies of a quorum for a standard client. See `Replica.combine`. */

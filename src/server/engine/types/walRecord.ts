@@ -184,7 +184,7 @@ export interface SessionEntry {
   readonly kind: "session"
   readonly session: LaneKey
   readonly ackedBelow: number
-  /** The unfinished indexes below `ackedBelow`, in ascending order. */
+  /** The start and the exclusive end of each range of unfinished indexes below `ackedBelow`. */
   readonly unfinished: ReadonlyArray<number>
   /** See `Session.lastForgotten`. */
   readonly lastForgotten: number

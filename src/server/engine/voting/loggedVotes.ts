@@ -13,7 +13,7 @@ import type { EngineState } from "../engineState.ts"
 import { tryMeasure } from "../types/protocol.ts"
 import type { EffectStartedEntry, LoggedValue } from "../types/walRecord.ts"
 import { Instance, type VoteSet } from "./lanes.ts"
-import { type LoggedCharge, SMALL_VOTE_BYTES, toPosition } from "./voteBudget.ts"
+import { type LoggedCharge, toPosition } from "./voteBudget.ts"
 import { countVote } from "./votes.ts"
 import type { RuleRun } from "./waits.ts"
 
@@ -22,10 +22,6 @@ const VOTER_BYTES = 128
 const NO_PAYER = 0
 
 type Voter = LoggedValue["voters"][number]
-
-/** Returns the client of a call, or an empty string if the node knows the call only from peers. */
-export const getClient = ({ sessions }: EngineState, { lane, call }: Instance): string =>
-  call?.client ?? sessions.get(lane.key)?.client.name ?? ""
 
 /** Returns an entry with all votes of the rule's call, because `seen` can read any of them. */
 export const captureRun = (state: EngineState, run: RuleRun): EffectStartedEntry => {
@@ -39,7 +35,7 @@ export const captureRun = (state: EngineState, run: RuleRun): EffectStartedEntry
     kind: "effectStarted",
     session: lane.key,
     index,
-    client: getClient(state, instance),
+    client: instance.call?.client ?? instance.payer,
     phase: method.spec.fullName,
     rule: run.rule.name,
     round,
@@ -72,30 +68,24 @@ const groupByBody = (
   return values
 }
 
-/**
- * Divides the memory of an entry between the members that pay for values and the client. The
- * remainder is in peers' large votes that were exempt from their budgets.
- */
+/** Divides the memory of an entry between the members that pay for values and the client. */
 export const divideCharges = (
-  { system, sessions, self, handlers }: EngineState,
+  { system, sessions, handlers }: EngineState,
   entry: EffectStartedEntry
 ) => {
   // During replay, a session does not know its client yet.
   const client = sessions.get(entry.session)?.client.name || entry.client
   const charges: Array<LoggedCharge> = []
   let clientBytes = 0
-  let exemptBytes = 0
   for (const { method, body, payer, voters } of entry.values) {
     // A running Effect also holds the decoded votes.
     const input = handlers.byId.get(method)?.spec.input
     const bytes = (input && tryMeasure(input, body)) ?? body.length
     for (const { signature } of voters) clientBytes += signature.length + VOTER_BYTES
     if (payer !== NO_PAYER) charges.push({ rank: system.rank(payer), client, bytes })
-    else if (bytes <= SMALL_VOTE_BYTES || voters.some(({ author }) => author === self))
-      clientBytes += bytes
-    else exemptBytes += bytes
+    else clientBytes += bytes
   }
-  return { clientBytes, exemptBytes, charges }
+  return { clientBytes, charges }
 }
 
 /**

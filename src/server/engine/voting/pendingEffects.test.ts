@@ -136,25 +136,25 @@ describe("a phase handler's Effect", () => {
   })
 
   it("stops a node from voting for a client that has used its share, but not from learning", () => {
-    const { group, runs, submit, finish } = start({ pendingEffectsMax: 8 })
+    const { group, runs, submit, finish } = start({ clientsBytesMax: 200_000 })
     submit(12)
     group.callAll("submit", {}, { client: 2, name: "bob" })
     group.settle()
     expect(group.sent(1).map(({ index }) => index)).toEqual([1, 2, 3, 1])
-    expect(group.sizes(1)["pendingEffects"]).toBe(5)
+    expect(group.sizes(1)["pendingEffects"]).toBe(6)
     finish()
     expect(runs).toHaveLength(13)
   })
 
   it("lets a node vote for others although a client also withholds requests from it", () => {
-    const { group, submit } = start({ pendingEffectsMax: 16 })
+    const { group, submit } = start({ clientsBytesMax: 400_000 })
     submit(12)
     for (let index = 1; index <= 12; index++)
       for (const node of [2, 3]) group.call(node, "submit", {}, { client: 2, name: "ann", index })
     group.later(1)
     group.forgetAnswers()
     group.call(1, "submit", {}, { client: 3, name: "bob" })
-    expect(group.sizes(1)["pendingEffects"]).toBe(12)
+    expect(group.sizes(1)["pendingEffects"]).toBe(20)
     expect(group.answers()).toEqual([])
   })
 
@@ -185,13 +185,13 @@ describe("a phase handler's Effect", () => {
     }
   )
 
-  it.each(SOURCES)("leaves a gap if its call closes before the last step (%s)", (from) => {
+  it.each(SOURCES)("keeps its call open however far the client advances (%s)", (from) => {
     const { submit, finish, restart, gaps } = start({ windowCalls: 2 }, [[]])
     submit(3)
     submit(1, { down: [1, 2, 3] })
     restart(from)
     finish()
-    expect(gaps()).toBe(1)
+    expect(gaps()).toBe(0)
   })
 
   it("starts although another client's slow Effects could fill every slot", () => {
@@ -240,7 +240,7 @@ describe("a large vote in a Byzantine group", () => {
       submit: ["multiparty", ({ message, forward }) => forward.vote(message)],
       vote: ["phase", { [trigger]: book }]
     })
-    const limits = { pendingEffectsMax: 200, peerVoteBytesMax: BUDGET }
+    const limits = { clientsBytesMax: 8_000_000, peerVoteBytesMax: BUDGET }
     const methods = protocol.methods.map((it) => (it.call === "phase" ? { ...it, input } : it))
     const group = new SteppedGroup({ ...protocol, methods }, 4, "byzantine", limits)
     const submit = (client: number, count: number, padded: ReadonlyArray<number>) => {
@@ -316,10 +316,10 @@ describe("a large vote in a Byzantine group", () => {
       group.later(1)
     }
     expect(group.sent(1)).toHaveLength(60)
-    expect(group.sizes(1)["exemptEffectUnits"]).toBeLessThan(200)
+    expect(group.sizes(1)["loggedVoteBytes"]).toBeLessThan(8 * BUDGET)
     while (group.endEffect(1)) group.later(1)
     expect(group.ended(1)).toHaveLength(60)
-    expect(group.sizes(1)).toMatchObject({ exemptEffectUnits: 0 })
+    expect(group.sizes(1)).toMatchObject({ loggedVoteBytes: 0 })
   })
 
   it("is accepted beyond the budget if a call needs it, although the client has an Effect", () => {
@@ -380,7 +380,7 @@ describe("a node whose call handler fails", () => {
   })
 
   it("evicts an undecided call once it needs the capacity", () => {
-    const { group, submit, gaps } = start({ callsMax: 1 })
+    const { group, submit, gaps } = start({ clientsBytesMax: 10_000 })
     submit(2, { down: [1, 2] })
     group.later(11_000)
     submit()
@@ -390,10 +390,10 @@ describe("a node whose call handler fails", () => {
 })
 
 describe("a node that falls behind or gives up", () => {
-  it.each([[[]], [[1]]])("durably reports a gap beyond the bound (failing: %j)", (down) => {
+  it("durably reports a gap once it has abstained in too many undecided calls", () => {
     const { group, submit, finish, restart, gaps } = start({ windowCalls: 2 })
     group.isolate(1)
-    submit(8, { down })
+    submit(8, { down: [1] })
     restart("a checkpoint")
     group.reconnect(1)
     finish()
@@ -419,55 +419,36 @@ describe("a node that falls behind or gives up", () => {
     expect(group.engines.get(1)!.status.gaps).toBe(1)
   })
 
-  it.each([0, 3_600_000])("evicts a stuck call with the deadline %i at callsMax", (deadlineMs) => {
-    const { group, runs, finish, gaps } = start({ callsMax: 1 })
-    group.isolate(1)
-    group.call(1, "submit", {}, { deadlineMs })
-    for (const node of [2, 3]) group.call(node, "submit", {}, { client: 2 })
-    group.reconnect(1)
-    group.later(13_000)
-    finish()
-    expect([runs, gaps()]).toEqual([["call 1 with 2,3"], 1])
-    expect(group.answers()).toContain("1: outcome_unknown")
-  })
+  it.each([0, 3_600_000])(
+    "evicts a stuck call with the deadline %i when memory is full",
+    (deadlineMs) => {
+      const { group, runs, finish, gaps } = start({ clientsBytesMax: 10_000 })
+      group.isolate(1)
+      group.call(1, "submit", {}, { deadlineMs })
+      for (const node of [2, 3]) group.call(node, "submit", {}, { client: 2 })
+      group.reconnect(1)
+      group.later(13_000)
+      finish()
+      expect([runs, gaps()]).toEqual([["call 1 with 2,3"], 1])
+      expect(group.answers()).toContain("1: outcome_unknown")
+    }
+  )
 
-  it("interrupts the handler of a call that it evicts at callsMax", () => {
+  it("interrupts the handler of a call that it evicts when memory is full", () => {
     const protocol = makeProtocol("pay", {
       submit: ["multiparty", () => ({ effect: () => [] })],
       vote: ["phase", () => []]
     })
-    const group = new SteppedGroup(protocol, 1, "crash", { callsMax: 1 })
+    const group = new SteppedGroup(protocol, 1, "crash", { clientsBytesMax: 10_000 })
     for (let index = 1; index <= 14; index++) {
-      group.call(1, "submit", {}, { index })
+      group.call(1, "submit", {}, { index, ackedBelow: index })
       group.later(1_100)
     }
     expect(group.outputs.filter(({ output }) => output.kind === "interrupt")).toHaveLength(1)
   })
 
-  it("spares a light client's slow call at callsMax", () => {
-    const { group } = start({ callsMax: 4 })
-    group.isolate(1)
-    group.call(1, "submit", {}, { index: 99 })
-    for (let index = 1; index <= 16; index++) {
-      group.call(1, "submit", {}, { client: 1 + index, name: "eve", index })
-      group.later(1_100)
-    }
-    expect(group.ended(1)).toEqual([1, 2, 3])
-  })
-
-  it("gives a free slot to a deferred call before a new request", () => {
-    const { group, runs, submit, finish } = start({ callsMax: 1 })
-    submit()
-    for (const node of [2, 3]) group.call(node, "submit", {}, { client: 2, index: 9 })
-    group.later(1)
-    group.endEffect(1)
-    submit(1, {}, [1])
-    finish()
-    expect(runs).toEqual(["call 1 with 1,2", "call 9 with 2,3"])
-  })
-
-  it("misses nothing within lateWindowsMax", () => {
-    const { group, runs, submit, finish, gaps } = start({ windowCalls: 2, lateWindowsMax: 10 })
+  it("misses nothing however many windows it falls behind", () => {
+    const { group, runs, submit, finish, gaps } = start({ windowCalls: 2 })
     group.isolate(1)
     submit(20, {}, [2, 3])
     submit()

@@ -14,10 +14,8 @@
  * - A pending Effect outlives its call and its session. Only its success removes it.
  * - An Effect needs no quorum to run, because the other members may have left permanently. Until
  *   the node has passed its startup barrier, its WAL may be stale, so the result is only held.
- * - The table exceeds `pendingEffectsMax` by at most one Effect.
- * - Votes that were exempt from their authors' budgets (voteBudget.ts) have a second quota of that
- *   size. A Byzantine member that fills it delays the Effects with such votes, but stops no voting.
- * - A client holds only a fair share of both quotas, and of the Effects that are running.
+ * - An Effect that is due always becomes pending, however full its account is, because only the
+ *   Effect can end its call. A client holds only a fair share of those that are running.
  */
 
 import { assert } from "../../../base/assert.ts"
@@ -25,6 +23,7 @@ import { toHex } from "../../../base/bytes.ts"
 import { formatThrown } from "../../../base/errorMessage.ts"
 import { Usage } from "../../../base/fairShare.ts"
 import type { Limits } from "../../../base/limits.ts"
+import { OVERHEAD } from "../../../base/memory.ts"
 import { sha256 } from "../../../base/sha256.ts"
 import { encodeState } from "../../../state/stateCodec.ts"
 import { formatLane } from "../../../wire/messages/laneKey.ts"
@@ -42,8 +41,7 @@ import {
 import type { Input } from "../types/input.ts"
 import type { CallRef } from "../types/reply.ts"
 import type { EffectStartedEntry } from "../types/walRecord.ts"
-import type { Instance } from "./lanes.ts"
-import { captureRun, divideCharges, getClient, restoreRun } from "./loggedVotes.ts"
+import { captureRun, divideCharges, restoreRun } from "./loggedVotes.ts"
 import { type Plan, planStep } from "./plan.ts"
 import { resumeRules } from "./steps.ts"
 import type { LoggedCharge } from "./voteBudget.ts"
@@ -51,18 +49,11 @@ import type { RuleRun } from "./waits.ts"
 
 const RETRY_MS_MIN = 100
 const RETRY_MS_MAX = 10_000
-/** The rest of the table is reserved for the decisions that the node learns without voting. */
-const VOTING_SHARE = 3 / 4
-/** Above this share of the quota for exempt votes, a client's calls get no further exemptions. */
-const BACKLOG_SHARE = 1 / 16
-/** An Effect counts against `pendingEffectsMax` once for every this many bytes of its votes. */
-export const EFFECT_UNIT_BYTES = 4_096
 
 interface PendingEffect {
   readonly entry: EffectStartedEntry
-  /** What the Effect counts against `pendingEffectsMax`. */
-  readonly units: number
-  readonly exemptUnits: number
+  /** What the client pays, and what the members pay. */
+  readonly bytes: number
   readonly charges: ReadonlyArray<LoggedCharge>
   /** The local time of the next run, or `Infinity` once that run has begun. */
   dueMs: number
@@ -74,24 +65,18 @@ const toKey = ({ session, index }: CallRef): string => `${session}/${index}`
 export class PendingEffects {
   readonly byCall = new Map<string, PendingEffect>()
   readonly running = new Map<number, { readonly pending: PendingEffect; readonly run: RuleRun }>()
-  /** The open instances whose Effects wait for room, and whether each has exempt votes. */
-  readonly blocked = new Map<Instance, boolean>()
   /** The Effects that succeeded before the node started. */
   readonly held: Array<readonly [PendingEffect, RuleRun, result: unknown]> = []
-  readonly exemptUnits = new Usage()
-  private readonly units = new Usage()
   private readonly runs = new Usage()
-  private readonly unitsMax: number
   private readonly runsMax: number
 
-  constructor({ pendingEffectsMax, handlerRunsMax }: Limits) {
-    this.unitsMax = pendingEffectsMax
+  constructor({ handlerRunsMax }: Limits) {
     this.runsMax = handlerRunsMax
   }
 
   /** The number of calls whose Effects have yet to succeed. */
   get count(): number {
-    return this.byCall.size + this.blocked.size - this.held.length
+    return this.byCall.size - this.held.length
   }
 
   /** Lists the Effects that have succeeded before the node started, and whether they end a call. */
@@ -100,24 +85,6 @@ export class PendingEffects {
       call: entry,
       isFinal: flattenStep(result as Step).some(completesOwnCall)
     }))
-  }
-
-  isBacklogged(client: string): boolean {
-    return this.exemptUnits.get(client) > BACKLOG_SHARE * this.unitsMax
-  }
-
-  /** Returns true if another of the client's Effects may become pending. */
-  hasRoom(client: string, hasExemptVotes: boolean): boolean {
-    if (hasExemptVotes && !this.exemptUnits.hasRoom(client, this.unitsMax)) return false
-    return this.units.hasRoom(client, this.unitsMax)
-  }
-
-  /** Returns true if the node may vote in the client's new call. */
-  admits(client: string): boolean {
-    // A client that withholds requests from this node would otherwise fill two shares.
-    const unattributed = this.units.get("")
-    const capacity = Math.min(this.unitsMax, VOTING_SHARE * this.unitsMax + unattributed)
-    return this.units.hasRoom(client, capacity)
   }
 
   /** Returns true if another of the client's Effects may run now. */
@@ -144,24 +111,21 @@ export class PendingEffects {
 
   add(state: EngineState, entry: EffectStartedEntry): PendingEffect {
     assert(!this.has(entry), "a call must have at most one pending Effect")
-    const { clientBytes, exemptBytes, charges } = divideCharges(state, entry)
+    const { clientBytes, charges } = divideCharges(state, entry)
     for (const charge of charges) state.sessions.voteBudget.chargeLogged(charge, 1)
-    const units = Math.max(1, Math.ceil(clientBytes / EFFECT_UNIT_BYTES))
-    const exemptUnits = Math.ceil(exemptBytes / EFFECT_UNIT_BYTES)
+    const bytes = OVERHEAD.effect + clientBytes
     const dueMs = Number.NEGATIVE_INFINITY
-    const pending = { entry, units, exemptUnits, charges, dueMs, failures: 0 }
+    const pending = { entry, bytes, charges, dueMs, failures: 0 }
     this.byCall.set(toKey(entry), pending)
-    this.units.add(entry.client, units)
-    this.exemptUnits.add(entry.client, exemptUnits)
+    state.memory.charge(entry.client, "effects", bytes)
     return pending
   }
 
-  delete({ sessions }: EngineState, call: CallRef): void {
+  delete({ sessions, memory }: EngineState, call: CallRef): void {
     const pending = this.byCall.get(toKey(call))
     if (pending === undefined) return
     this.byCall.delete(toKey(call))
-    this.units.add(pending.entry.client, -pending.units)
-    this.exemptUnits.add(pending.entry.client, -pending.exemptUnits)
+    memory.charge(pending.entry.client, "effects", -pending.bytes)
     for (const charge of pending.charges) sessions.voteBudget.chargeLogged(charge, -1)
   }
 
@@ -194,32 +158,19 @@ export const endStep = (state: EngineState, { session, index }: CallRef, step: s
   if (instance !== undefined) instance.endedSteps = [...(instance.endedSteps ?? []), step]
 }
 
-/** Pauses the call of a rule that has returned an Effect, and starts it if there is room. */
+/** Pauses the call of a rule that has returned an Effect, and starts the Effect. */
 export const beginEffect = (state: EngineState, run: RuleRun): void => {
   const { pendingEffects } = state
   const { instance } = run.received
   instance.postponed = []
   const entry = captureRun(state, run)
-  const hasExemptVotes = divideCharges(state, entry).exemptBytes > 0
-  if (!pendingEffects.hasRoom(entry.client, hasExemptVotes)) {
-    instance.postponed.push(run)
-    pendingEffects.blocked.set(instance, hasExemptVotes)
-    return
-  }
   state.outbox.log(entry)
   startIfDue(state, pendingEffects.add(state, entry))
 }
 
-/** Starts the Effects that have failed, that a restart interrupted, or that had no room. */
+/** Starts the Effects that have failed, that a restart interrupted, or that waited their turn. */
 export const startDueEffects = (state: EngineState): void => {
-  const { pendingEffects } = state
-  for (const pending of pendingEffects.byCall.values()) startIfDue(state, pending)
-  for (const [instance, hasExemptVotes] of pendingEffects.blocked) {
-    const client = getClient(state, instance)
-    if (!instance.ended && !pendingEffects.hasRoom(client, hasExemptVotes)) continue
-    pendingEffects.blocked.delete(instance)
-    resumeRules(state, instance)
-  }
+  for (const pending of state.pendingEffects.byCall.values()) startIfDue(state, pending)
 }
 
 const startIfDue = (state: EngineState, pending: PendingEffect): void => {

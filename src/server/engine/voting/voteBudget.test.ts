@@ -18,7 +18,9 @@ const protocol = makeProtocol("b", {
 })
 const start = (input: Codec = jsonCodec) => {
   const methods = protocol.methods.map((method) => ({ ...method, input }))
-  return new SteppedGroup({ ...protocol, methods }, 4, "byzantine", { peerVoteBytesMax: BUDGET })
+  return new SteppedGroup({ ...protocol, methods }, 4, "byzantine", {
+    peerVoteBytesMax: BUDGET
+  })
 }
 const indexes = (count: number) => Array.from({ length: count }, (_, at) => at + 1)
 
@@ -101,7 +103,7 @@ describe("a member's budget for votes", () => {
 })
 
 it("a client's quota counts what its requests decode to", () => {
-  const group = start({ ...jsonCodec, measure: () => 2 ** 23 })
+  const group = start({ ...jsonCodec, measure: () => 6_000_000 })
   for (const index of indexes(4)) group.callAll("run", { waits: true }, { name: "client", index })
   expect(group.answers()).toEqual(group.ids.map((node) => `${node}: resource_exhausted`))
 })

@@ -12,6 +12,7 @@ import type { Hello } from "../../../wire/channelHello.ts"
 import { EPOCH_STATES } from "../../../wire/messages/epochStatus.ts"
 import {
   getMethodId,
+  isAbandonment,
   type PeerMessage,
   type PhaseMessage,
   type Reply
@@ -99,7 +100,7 @@ export class Corrupter {
   mutatePeerMessage(message: PeerMessage, epoch = 1): ReadonlyArray<PeerMessage> {
     const attack = this.random.pick(this.attacks)
     // Sequence number 0 marks a message that is relayed because a peer requested it by digest.
-    if (message.kind === "phase" && message.sequence === 0)
+    if (message.kind === "phase" && (message.sequence === 0 || isAbandonment(message)))
       return attack === "silent" ? NOTHING : [message]
     if (message.kind === "phase") this.observe(message)
     switch (attack) {

@@ -77,7 +77,7 @@ export class ByzantineClient {
 
   /** Tries to make the leader drop a call, and then sends that call to the other nodes only. */
   discredit(leader: NodeId): void {
-    const { world, system, random, limits, choices, checkers } = this.options
+    const { world, system, random, limits, choices } = this.options
     const { method, body } = random.pick(choices.filter((it) => it.method.call === "multiparty"))
     const session = this.openSession(START_MS + world.time.nowMs)
     const id = getMethodId(method.fullName)
@@ -91,7 +91,6 @@ export class ByzantineClient {
       undefined
     ]
     const claim = random.pick(claims)
-    checkers.onByzantineCall(session, claim?.index ?? 1, claim?.ackedBelow ?? 1)
     if (claim !== undefined) this.send(leader, claim)
     world.time.after(CLAIM_LEAD_MS, () => {
       for (const node of system.members) if (node !== leader) this.send(node, request)
@@ -126,7 +125,7 @@ export class ByzantineClient {
   }
 
   private drawMessage(session: LaneKey, index: number, ackedBelow: number): ClientMessage {
-    const { random, choices, spec, checkers, equivocates } = this.options
+    const { random, choices, spec, equivocates } = this.options
     const number = (session.charCodeAt(9) + index) % choices.length
     const choice = equivocates ? random.pick(choices) : choices[number]!
     const { body } = choice
@@ -138,7 +137,6 @@ export class ByzantineClient {
     const target = roll < 18 ? random.pick(spec.methods) : choice.method
     const method = roll < 20 && roll > 17 ? random.below(2 ** 31) : getMethodId(target.fullName)
     const deadlineMs = random.pick([0, 0, 1, 500, 2 ** 31])
-    checkers.onByzantineCall(session, index, ackedBelow)
     return { kind: "request", session, index, ackedBelow, method, deadlineMs, body }
   }
 

@@ -11,6 +11,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Layer from "effect/Layer"
 import * as Scope from "effect/Scope"
+import type { Memory } from "../../../base/memory.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
 import { HandlerFibers } from "../../../protocol/handlerFibers.ts"
@@ -39,6 +40,7 @@ interface SimEffectsOptions extends EffectEnvironment {
   /** Schedules a callback that runs only if the incarnation is still alive. */
   readonly later: (delayMs: number, then: () => void) => void
   readonly fail: (reason: string) => void
+  readonly memory: Memory
 }
 
 export class SimEffects {
@@ -46,11 +48,12 @@ export class SimEffects {
   readonly kill: () => void
   private readonly options: SimEffectsOptions
   private fibers: HandlerFibers | undefined
+  private streams: OpenStreams | undefined
   /** The work that waits until the stubs' layer has been built. */
   private readonly queued: Array<() => void> = []
 
   constructor(options: SimEffectsOptions) {
-    const { node, random, nowMs, later, userCode, services, layer, fail } = options
+    const { node, random, nowMs, later, userCode, services, layer, fail, memory } = options
     this.options = options
     const after = (ms: number, run: () => void): void => later(ms, userCode.bind(run))
     const virtual = makeProgramServices(random, nowMs, after)
@@ -63,12 +66,17 @@ export class SimEffects {
       Effect.runForkWith(context)(build).addObserver((exit) => {
         if (Exit.isFailure(exit)) return fail(`${name} failed: ${Cause.pretty(exit.cause)}`)
         const onLateDefect = ({ message }: Error) => fail(`handler error: node ${node}: ${message}`)
-        const streams = new OpenStreams({ onLateDefect, setTimer: makeCancelable(after) })
+        const streams = new OpenStreams({ onLateDefect, setTimer: makeCancelable(after), memory })
+        this.streams = streams
         const provided = Context.add(Context.merge(context, exit.value), HandlerStreams, streams)
         this.fibers = new HandlerFibers(provided, { annotations: { node }, onLateDefect })
         for (const work of this.queued.splice(0)) work()
       })
     )
+  }
+
+  get hasStreams(): boolean {
+    return (this.streams?.count ?? 0) > 0
   }
 
   start(

@@ -10,6 +10,7 @@
  */
 import * as Effect from "effect/Effect"
 import { idleTickMs } from "../../../base/limits.ts"
+import type { MemoryKind } from "../../../base/memory.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import { runToEnd } from "../../../base/runToEnd.ts"
 import type { ChannelPort, LinkEnd } from "../../../link/channel.ts"
@@ -21,7 +22,12 @@ import type { ReplicaPorts } from "../../../server/ports.ts"
 import type { Wal } from "../../../server/wal/wal.ts"
 import { encodeMessage } from "../../../wire/envelope.ts"
 import { encodeLane } from "../../../wire/messages/laneKey.ts"
-import type { PeerMessage } from "../../../wire/messages/message.ts"
+import {
+  isAbandonment,
+  type Message,
+  type PeerMessage,
+  type PhaseMessage
+} from "../../../wire/messages/message.ts"
 import { makeAttackPorts } from "../../attackPorts.ts"
 import { GROUP, getEndpoint } from "../network/endpoints.ts"
 import { START_MS } from "../network/world.ts"
@@ -159,6 +165,12 @@ export class SimReplica {
       world.time.after(limits.tickMs, tick)
     }
     world.time.after(random.below(limits.tickMs), tick)
+  }
+
+  /** The kinds of memory that the node holds for clients outside of its engine. */
+  get keptByHost(): ReadonlyArray<MemoryKind> {
+    const kinds: Array<MemoryKind> = this.running?.core.queues()["verifying"] ? ["messages"] : []
+    return this.effects?.hasStreams === true ? [...kinds, "streams"] : kinds
   }
 
   /** Kills the process as a power failure would, which may lose unsynced writes. */
@@ -323,7 +335,9 @@ export class SimReplica {
         const { name, call, isPhase } = findHandler(getEngine().state, token)
         if (isPhase && correct()) checkers.effects.onRun(node, call!)
         const fail = (reason: string): void => checkers.fail(reason)
-        this.effects ??= new SimEffects({ ...environment, node, random, nowMs, later, fail })
+        const { memory } = getEngine().state
+        const host = { node, random, nowMs, later, fail, memory }
+        this.effects ??= new SimEffects({ ...environment, ...host })
         const delay = isPhase ? environment.stuck?.getDelay(this.options.epoch!, call!) : undefined
         const run =
           delay === undefined ? effect : Effect.andThen(delay, effect as Effect.Effect<unknown>)
@@ -400,8 +414,7 @@ export class SimReplica {
     return {
       ...ports,
       sendToPeer: (peer, message) => {
-        // Sequence number 0 marks a message that the node only relays.
-        if (message.kind === "phase" && message.sequence > 0) {
+        if (isOwnVote(message)) {
           observer?.onSent(this.node, message, this.options.system)
           coalition?.onSent(this.node, peer, message)
         }
@@ -438,7 +451,7 @@ export class SimReplica {
 
   private signForged(message: PeerMessage): PeerMessage {
     const { proofs, random, epoch } = this.options
-    if (proofs === undefined || message.kind !== "phase" || message.sequence === 0) return message
+    if (proofs === undefined || !isOwnVote(message)) return message
     return proofs.signForged(this.node, message, random, epoch)
   }
 
@@ -466,11 +479,11 @@ export class SimReplica {
       receive: (channel, arrived) => {
         const { node } = channel.peerHello!
         const message =
-          coalition && arrived.kind === "phase"
+          coalition && arrived.kind === "phase" && !isAbandonment(arrived)
             ? coalition.onArrival(node, this.node, arrived)
             : arrived
         if (message === undefined) return
-        if (corrupter !== undefined && message.kind === "phase" && message.sequence > 0) {
+        if (corrupter !== undefined && isOwnVote(message)) {
           corrupter.observe(message)
           proofs?.observe(this.node, node, message)
         }
@@ -507,3 +520,7 @@ export class SimReplica {
     checkers.fail(`penalty: node ${this.node} disconnected correct node ${peer}: ${text}`)
   }
 }
+
+/** Sequence number 0 marks a message that its sender only relays. */
+const isOwnVote = (message: Message): message is PhaseMessage =>
+  message.kind === "phase" && message.sequence > 0 && !isAbandonment(message)

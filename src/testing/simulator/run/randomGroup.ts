@@ -315,6 +315,14 @@ const TIGHT_LIMITS: Partial<Limits> = {
   // Make nodes send digests instead of full replies, which they normally do only for large ones.
   digestedBytesMin: 0
 }
+/** In half of the tight runs, a client has room for a few calls, and a peer for one large vote. */
+const drawBudgets = ({ seed, spec, programs = [] }: SimulateOptions): Partial<Limits> => {
+  const random = new Prng(seed).fork().fork()
+  // A stream needs more than such an account, and a program may assume that no call is evicted.
+  const needsRoom = programs.length > 0 || spec.methods.some((it) => it.isLongPoll === true)
+  if (needsRoom || random.chance(500)) return {}
+  return { clientsBytesMax: 32_768 << random.below(3), peerVoteBytesMax: TIGHT_BYTES }
+}
 /** The maximum body size under tight limits, and the smallest size to which byte limits scale. */
 const TIGHT_BYTES = 1024
 /** Returns byte limits that leave just enough room for bodies of this size. */
@@ -340,15 +348,13 @@ const drawShortLinger = (random: Prng): Partial<Limits> => ({
   retryMsMax: 200
 })
 
-export const drawLimits = (
-  random: Prng,
-  { epochs = 1, network, group, limits: overrides }: SimulateOptions
-): Limits => {
+export const drawLimits = (random: Prng, options: SimulateOptions): Limits => {
+  const { epochs = 1, network, group, limits: overrides } = options
   const tight = random.chance(333)
   const bodyBytesMax = overrides?.bodyBytesMax ?? (tight ? TIGHT_BYTES : undefined)
   const drawn = {
     ...LIMITS,
-    ...(tight && TIGHT_LIMITS),
+    ...(tight && { ...TIGHT_LIMITS, ...drawBudgets(options) }),
     ...(bodyBytesMax !== undefined && scaleByteLimits(Math.max(bodyBytesMax, TIGHT_BYTES))),
     // A restarting node waits up to `startWaitMs` for unreachable peers. Most faults heal sooner
     // than the production value, so only a short wait tests starting without some of the peers.

@@ -63,8 +63,7 @@ export interface Run<M, State = unknown> {
   readonly totality: (method: KeyOf<M, "multiparty">) => Verdict
   /**
    * Checks termination: at least `needed` correct nodes replied to each call that a client waited
-   * for. A call is exempt once its client is `windowCalls` calls ahead of it, because a slow node
-   * may then abandon the call. So is a call whose session a node has evicted.
+   * for. A call is exempt if a node has announced that it gave it up, or has evicted its session.
    *
    * A client stops retransmitting its request once it has a result, so some nodes may never receive
    * the request. If your nodes vote only when they receive the request, the remaining nodes may
@@ -188,16 +187,13 @@ const checkReplyCount = (calls: ReadonlyArray<VisibleCall>, needed: number): Ver
     const isAwaited = call.mustComplete || call.result?.ok === true
     if (!isAwaited || answers.size >= needed) continue
     const { key = "" } = call
-    // Nodes track a client's calls in a session. If they have evicted the session, for example
-    // because nodes without a WAL restarted, they abandon its calls.
-    if (key !== "" && checkers.sessions.isEvicted(key)) continue
+    if (key !== "" && checkers.sessions.isAbandoned(key)) continue
     // A client stops retrying once it has a result, so also count the nodes that executed the call
     // but sent no reply.
     const silent = agreement.live.filter((node) => !answers.has(node))
     const missing = silent.filter((node) => !agreement.decisions.hasExecuted(node, key))
     const got = answers.size + silent.length - missing.length
-    // A node that was down may have abandoned the call, if its client has moved far enough ahead.
-    if (got >= needed || checkers.sessions.isBehindWindow(key)) continue
+    if (got >= needed) continue
     const count = `call ${call.number} received ${got} of the ${needed} required replies`
     const cause =
       missing.length === 0

@@ -49,6 +49,7 @@ import { type QuorumSystem, sumWeights } from "../../../quorum/QuorumSystem.ts"
 import { resolveQuorums } from "../../../quorum/requirements.ts"
 import { inheritsState, type LaneSpec } from "../../../server/engine/types/protocol.ts"
 import { History } from "../../History.ts"
+import { findWrongAccount } from "../../invariants/checkAccounts.ts"
 import type { EpochOptions } from "../../invariants/checkEpochs.ts"
 import { Checkers } from "../../invariants/checkers.ts"
 import type { CallChoice } from "../../invariants/simCall.ts"
@@ -359,7 +360,6 @@ class Simulator {
 
   private makeEpoch(members: ReadonlyArray<NodeId>, epoch: EpochOptions): SimEpoch {
     const { spec, model, guarantees, trace, events, durable = true, epochs = 1 } = this.options
-    const { windowCalls } = this.limits
     const system = buildQuorumSystem(this.options, members)
     const trust = this.trust
     const learners = Object.keys(system.learners?.named ?? {})
@@ -370,7 +370,6 @@ class Simulator {
       guarantees,
       model,
       durable,
-      windowCalls,
       skipped: this.skipped,
       limits: this.limits,
       trust,
@@ -584,10 +583,12 @@ class Simulator {
 
   private checkSizes(): void {
     for (const { node, nodes } of this.hosts) {
-      for (const [number, { running }] of nodes) {
+      for (const [number, { running, keptByHost }] of nodes) {
         const { checkers } = this.epochs[number - 1]!
-        if (running !== undefined)
-          checkers.checkSizes(node, running.engine.status.size(), this.limits)
+        if (running === undefined) continue
+        checkers.checkSizes(node, running.engine.status.size(), this.limits)
+        const wrong = findWrongAccount(running.engine.state, keptByHost)
+        if (wrong !== undefined) checkers.fail(`P8: node ${node}: ${wrong}`)
       }
     }
   }

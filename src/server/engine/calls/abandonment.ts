@@ -1,0 +1,113 @@
+/**
+ * The notices with which a node informs its peers that it has abandoned a call.
+ *
+ * A peer may need this node's vote, and could not otherwise tell that it will never come. The call
+ * may also finish without it, so the peer reports a gap only if the call stays open for a while.
+ *
+ * Invariant: a notice is in the sent log, and so is delivered as reliably as a vote.
+ */
+
+import { NO_BYTES } from "../../../base/bytes.ts"
+import type { NodeId } from "../../../base/NodeId.ts"
+import { CALL_INDEX_MAX, formatLane, type LaneKey } from "../../../wire/messages/laneKey.ts"
+import {
+  ABANDONED_METHOD,
+  CALL_TIMEOUT_MS,
+  type InstanceRef,
+  type PhaseMessage
+} from "../../../wire/messages/message.ts"
+import type { EngineState } from "../engineState.ts"
+import type { PeerProgress } from "../peers/peerProgress.ts"
+import type { Instance } from "../voting/lanes.ts"
+import { recordGap } from "./gaps.ts"
+
+/** A peer's notice about a call that is unfinished on this node. */
+export interface Abandonment {
+  readonly notice: PhaseMessage
+  /** When the call counts as a gap, or 0 while it is not waiting for votes. */
+  dueMs: number
+}
+
+/** The `round` of a notice that also covers the session's earlier calls. */
+export const AND_EARLIER = 1
+
+/** @param options.to the only member that needs the notice. By default, all of them do. */
+export const announceAbandoned = (
+  state: EngineState,
+  { lane, index }: InstanceRef,
+  { andEarlier = false, to }: { readonly andEarlier?: boolean; readonly to?: NodeId } = {}
+): void => {
+  if (!state.handlers.hasCallPhases) return
+  const notice: PhaseMessage = {
+    kind: "phase",
+    sequence: state.sent.last + 1,
+    lane,
+    index,
+    method: ABANDONED_METHOD,
+    round: andEarlier ? AND_EARLIER : 0,
+    ackedBelow: 0,
+    body: NO_BYTES,
+    ...(to !== undefined && { to: [to] })
+  }
+  state.sent.push(notice)
+  state.outbox.log(notice)
+}
+
+/** Answers a peer's vote in an expired session with a notice about the whole session. */
+export const announceExpired = (state: EngineState, peer: PeerProgress, lane: LaneKey): void => {
+  // A correct peer's sessions are all covered long before it reaches this limit.
+  if (!peer.notices.tryTake(0, state.atMs)) return state.outbox.count("notice_dropped")
+  announceAbandoned(state, { lane, index: CALL_INDEX_MAX }, { andEarlier: true, to: peer.node })
+}
+
+/** Keeps a peer's notice, even if the call has yet to open on this node. */
+export const handleAbandoned = (state: EngineState, rank: number, message: PhaseMessage): void => {
+  const { abandoned } = state
+  const { lane: name, round } = message
+  // A member has one notice about a session's earlier calls, because each of them costs a scan.
+  const index = round === AND_EARLIER ? 0 : message.index
+  if (index > 0 && state.isFinished(name, index)) return
+  const earlier = abandoned.at(name, index).find((it) => it.rank === rank)
+  if (earlier !== undefined) abandoned.remove(earlier)
+  // The body would keep its frame in memory.
+  const notice = { ...message, body: NO_BYTES }
+  const dueMs = earlier?.message.dueMs ?? 0
+  abandoned.add({ name, index, rank, bytes: 0, message: { notice, dueMs } })
+  for (const overflow of abandoned.evictOverflow(rank)) {
+    const instance = findAwaited(state, overflow.notice)
+    if (instance === undefined) state.outbox.count("notice_dropped")
+    else report(state, instance)
+  }
+}
+
+/** Returns an open call that a notice covers, and that has not been reported yet. */
+export const findAwaited = (
+  { sessions }: EngineState,
+  { lane, index, round }: PhaseMessage
+): Instance | undefined => {
+  const open = sessions.get(lane)?.open
+  const covered = round === AND_EARLIER ? (open?.values() ?? []) : [open?.get(index)]
+  return covered.find((it) => it?.isDeserted === false && it.index <= index)
+}
+
+/** Reports a gap for each call that has waited too long since a peer abandoned it. */
+export const reportAbandoned = (state: EngineState): void => {
+  const { abandoned, sessions, atMs } = state
+  for (const entry of abandoned.all()) {
+    const { name, index, message } = entry
+    const instance = findAwaited(state, message.notice)
+    const oldest = index || (sessions.get(name)?.lowest ?? 1)
+    if (oldest > message.notice.index || state.isFinished(name, oldest)) abandoned.remove(entry)
+    else if (instance === undefined || instance.postponed !== undefined) message.dueMs = 0
+    else if ((message.dueMs ||= atMs + CALL_TIMEOUT_MS) <= atMs) {
+      message.dueMs = 0
+      report(state, instance)
+    }
+  }
+}
+
+const report = (state: EngineState, instance: Instance): void => {
+  instance.isDeserted = true
+  const call = `${formatLane(instance.lane.key)}/${instance.index}`
+  recordGap(state, `a peer has given up on call ${call}, which is undecided`)
+}
