@@ -296,7 +296,8 @@ export class Checkers implements CheckerContext {
   private canFail(call: SimCall, code: string): boolean {
     if (this.options.epoch?.mayEndEarly) return code === "epoch_ended" || code === "outcome_unknown"
     // A full account drops replies, and the nodes' errors for an evicted call can differ.
-    if (this.hasSmallAccounts) return code === "outcome_unknown" || this.isCallLost(call)
+    if (this.hasSmallAccounts)
+      return code === "outcome_unknown" || (code !== "handler_threw" && this.isCallLost(call))
     return code === "outcome_unknown" && this.isCallLost(call)
   }
 
