@@ -60,6 +60,15 @@ export const announceExpired = (state: EngineState, peer: PeerProgress, lane: La
   announceAbandoned(state, { lane, index: CALL_INDEX_MAX }, { andEarlier: true, to: peer.node })
 }
 
+/** Announces that a relayed request has not opened its call. The client's own request still may. */
+export const announceRefused = (state: EngineState, rank: number, call: InstanceRef): void => {
+  if (!state.handlers.hasCallPhases || state.epoch.state === "over") return
+  if (state.isFinished(call.lane, call.index)) return
+  const relayer = state.peer(state.system.member(rank))
+  if (relayer?.notices.tryTake(0, state.atMs) === false) state.outbox.count("notice_dropped")
+  else announceAbandoned(state, call)
+}
+
 /** Keeps a peer's notice, even if the call has yet to open on this node. */
 export const handleAbandoned = (state: EngineState, rank: number, message: PhaseMessage): void => {
   const { abandoned } = state

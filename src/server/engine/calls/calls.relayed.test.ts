@@ -9,7 +9,7 @@ import {
 } from "../../../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
 import { encodeLane } from "../../../wire/messages/laneKey.ts"
-import { getMethodId, type PeerMessage } from "../../../wire/messages/message.ts"
+import { ABANDONED_METHOD, getMethodId, type PeerMessage } from "../../../wire/messages/message.ts"
 import type { PendingCallsView } from "../handlers/contexts.ts"
 
 const NOTHING = new Uint8Array(0)
@@ -173,6 +173,24 @@ describe("a relayed request", () => {
     nodes.settle(toNode2)
     expect(nodes.engines.get(2)!.status.counters).toMatchObject({ session_expired: 1 })
     expect(nodes.sent(2)).toHaveLength(1)
+  })
+
+  it("is announced as abandoned if the account is full, but the client may still send it", () => {
+    const nodes = new SteppedGroup(relaying(), 3, "crash")
+    const { memory } = nodes.engines.get(2)!.state
+    memory.charge("", "calls", memory.capacity)
+    nodes.call(1, run())
+    nodes.settle(toNode2)
+    const getMethods = () =>
+      nodes.engines
+        .get(2)!
+        .state.sent.all()
+        .map(({ method }) => method)
+    expect(getMethods()).toEqual([ABANDONED_METHOD])
+    memory.charge("", "calls", -memory.capacity)
+    nodes.call(2, run(), 5)
+    nodes.settle()
+    expect(nodes.answers()).toContain('2: {"text":"m1"}')
   })
 
   it.each([
