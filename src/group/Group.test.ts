@@ -1,11 +1,7 @@
 import { createHash } from "node:crypto"
 import { Effect } from "effect"
 import { assert, it } from "vitest"
-import {
-  ANONYMOUS_CLIENTS,
-  getProxiedIdentity,
-  LOCAL_CLIENT
-} from "../server/engine/calls/sessions.ts"
+import { ANONYMOUS_CLIENTS, getProxiedIdentity, LOCAL_CLIENT } from "../base/clientNames.ts"
 import { GroupConfigError } from "./errors.ts"
 import { Group, type GroupConfig, parseGroup } from "./Group.ts"
 import { decodePlan, toEpochPlan, toGroupConfig } from "./groupPlan.ts"

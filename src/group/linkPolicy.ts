@@ -10,13 +10,9 @@
  * clients, which have no key.
  */
 import { bytesEqual, encodeAscii, fromHex, NO_BYTES, toHex } from "../base/bytes.ts"
+import { ANONYMOUS_CLIENTS, LOCAL_CLIENT } from "../base/clientNames.ts"
 import { sha256 } from "../base/sha256.ts"
-import {
-  ANONYMOUS_CLIENTS,
-  type Caller,
-  LOCAL_CLIENT,
-  UNAUTHENTICATED
-} from "../server/engine/calls/sessions.ts"
+import { type Caller, UNAUTHENTICATED } from "../server/engine/calls/sessions.ts"
 import type { ParsedGroup } from "./groupConfig.ts"
 
 const LOOPBACK = /^(https:\/\/)?(localhost|127(\.[0-9]{1,3}){3}|\[::1\]):[0-9]+$/i

@@ -1,7 +1,7 @@
 import { Effect, Stream } from "effect"
 import { afterEach, beforeEach, expect, it, vi } from "vitest"
+import { ANONYMOUS_CLIENTS } from "../base/clientNames.ts"
 import { Memory } from "../base/memory.ts"
-import { ANONYMOUS_CLIENTS } from "../server/engine/calls/sessions.ts"
 import { STREAM_IDLE_MS_MAX, STREAM_WAIT_MS } from "../server/streamBuffer.ts"
 import { ResponseBuilder } from "../wire/status.ts"
 import { OpenStreams } from "./handlerStreams.ts"

@@ -21,9 +21,9 @@ import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Stream from "effect/Stream"
 import { toHex } from "../base/bytes.ts"
+import { ANONYMOUS_CLIENTS } from "../base/clientNames.ts"
 import { LIMITS } from "../base/limits.ts"
 import { Memory, OVERHEAD } from "../base/memory.ts"
-import { ANONYMOUS_CLIENTS } from "../server/engine/calls/sessions.ts"
 import {
   STREAM_BYTES_MAX,
   STREAM_IDLE_MS_MAX,

@@ -19,6 +19,7 @@
 
 import { assert } from "../base/assert.ts"
 import { bytesEqual, NO_BYTES, toHex } from "../base/bytes.ts"
+import { ANONYMOUS_CLIENTS, getProxiedIdentity } from "../base/clientNames.ts"
 import { mark } from "../base/coverageMark.ts"
 import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
@@ -54,7 +55,6 @@ import {
 import type { SigningScope } from "../wire/signedBytes.ts"
 import type { Accounts } from "./accounts.ts"
 import { type DialTarget, shouldDial } from "./dialOrder.ts"
-import { ANONYMOUS_CLIENTS, getProxiedIdentity } from "./engine/calls/sessions.ts"
 import { digestProtocols } from "./engine/protocolsDigest.ts"
 import type { EngineStatus } from "./engine/status.ts"
 import type { Route } from "./engine/types/input.ts"

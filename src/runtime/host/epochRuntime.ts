@@ -14,6 +14,7 @@
 
 import * as Effect from "effect/Effect"
 import { toHex } from "../../base/bytes.ts"
+import { ANONYMOUS_CLIENTS } from "../../base/clientNames.ts"
 import { getErrorMessage } from "../../base/errorMessage.ts"
 import type { Limits } from "../../base/limits.ts"
 import type { Memory } from "../../base/memory.ts"
@@ -37,7 +38,6 @@ import type { PersistentChannel } from "../../link/linkPool.ts"
 import { HandlerFibers } from "../../protocol/handlerFibers.ts"
 import { shouldDial } from "../../server/dialOrder.ts"
 import { STOPPING } from "../../server/endpoint.ts"
-import { ANONYMOUS_CLIENTS } from "../../server/engine/calls/sessions.ts"
 import {
   withDeterminismCheck,
   withMutationCheck

@@ -8,12 +8,12 @@
  */
 import * as Context from "effect/Context"
 import { fromHex } from "../../base/bytes.ts"
+import { LOCAL_CLIENT } from "../../base/clientNames.ts"
 import type { Limits } from "../../base/limits.ts"
 import { Memory } from "../../base/memory.ts"
 import type { Group } from "../../group/Group.ts"
 import { canConnect, getCaller } from "../../group/linkPolicy.ts"
 import { HandlerStreams, OpenStreams, type StreamOwner } from "../../protocol/handlerStreams.ts"
-import { LOCAL_CLIENT } from "../../server/engine/calls/sessions.ts"
 import type { Observers } from "../telemetry/attachObservers.ts"
 import type { LogPrinter } from "../telemetry/operatorLog.ts"
 import { ReplicaClient, type ReplicaClientOptions } from "./replicaClient.ts"

@@ -5,13 +5,14 @@
  * The client needs a channel to each member. Channels to peers share the node's existing links to
  * those peers, and the channel to the node itself is in process.
  */
+
+import type { ANONYMOUS_CLIENTS, LOCAL_CLIENT } from "../../base/clientNames.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { CallPort, CallSpec } from "../../client/callTypes.ts"
 import type { Group } from "../../group/Group.ts"
 import type { GroupPlan } from "../../group/groupPlan.ts"
 import type { Channel } from "../../link/channel.ts"
 import type { ReplicaEndpoint } from "../../server/endpoint.ts"
-import type { ANONYMOUS_CLIENTS, LOCAL_CLIENT } from "../../server/engine/calls/sessions.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { ClientMessage } from "../../wire/messages/message.ts"
 import type { ChannelOpener } from "../client/epochClient.ts"

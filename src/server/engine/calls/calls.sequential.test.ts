@@ -6,10 +6,10 @@ import {
   makeProtocol,
   makeSession
 } from "../../../../test/support/stepped/jsonProtocol.ts"
+import { ANONYMOUS_CLIENTS, LOCAL_CLIENT } from "../../../base/clientNames.ts"
 import { getMethodId } from "../../../wire/messages/message.ts"
 import type { Output } from "../types/output.ts"
 import { PER_CLIENT, RELEASED } from "../types/protocol.ts"
-import { ANONYMOUS_CLIENTS, LOCAL_CLIENT } from "./sessions.ts"
 
 const queued = { effect: true, [PER_CLIENT]: true }
 const protocol = makeProtocol("q", {

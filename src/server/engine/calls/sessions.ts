@@ -570,21 +570,6 @@ export type CallerLookup = (name: string) => Caller
 /** The identity of every client in a group that does not use authentication. */
 export const UNAUTHENTICATED: Caller = { key: NO_BYTES, isOperator: true }
 
-/** Client names for a node's calls to itself, on behalf of its handlers or anonymous clients. */
-export const LOCAL_CLIENT = "local"
-export const ANONYMOUS_CLIENTS = "anonymous clients"
-/** Returns the name for the unauthenticated standard clients whose calls a member proxies. */
-export const getProxiedIdentity = (member: string): string => `${ANONYMOUS_CLIENTS} of ${member}`
-
-/** Returns the name for the standard clients at one network address, which share an account. */
-export const getAddressIdentity = (address = ""): string =>
-  ADDRESS_PREFIX + (address || "an unknown address")
-const ADDRESS_PREFIX = "at "
-
-/** Returns `name`, or an empty string if it is only an address that several clients may share. */
-export const getClientIdentity = (name: string): string =>
-  name.startsWith(ADDRESS_PREFIX) ? "" : name
-
 /** Returns the memory of an open call. Its request is retained both encoded and decoded. */
 export const getCallBytes = (
   requestBytes: number,

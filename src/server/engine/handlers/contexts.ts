@@ -8,6 +8,7 @@
  */
 
 import { NO_BYTES } from "../../../base/bytes.ts"
+import { getClientIdentity } from "../../../base/clientNames.ts"
 import { readMetadata } from "../../../base/metadata.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import { RankSet } from "../../../base/rankSet.ts"
@@ -33,7 +34,6 @@ import {
 import { ResponseBuilder } from "../../../wire/status.ts"
 import { type Bounds, type CallCursor, extendCursor } from "../calls/fairQueue.ts"
 import type { PendingCalls } from "../calls/pendingCalls.ts"
-import { getClientIdentity } from "../calls/sessions.ts"
 import { CallView, getCalledMethod } from "../types/batch.ts"
 import type { CallId } from "../types/directive.ts"
 import type { CallRef } from "../types/reply.ts"
