@@ -1,6 +1,6 @@
 module quorate/bench/cometbft
 
-go 1.25.5
+go 1.27
 
 require (
 	github.com/cometbft/cometbft v1.0.1

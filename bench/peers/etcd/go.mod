@@ -1,8 +1,12 @@
 module quorate/bench/etcd
 
-go 1.25.5
+go 1.27
 
-require go.etcd.io/etcd/client/v3 v3.5.17
+require (
+	go.etcd.io/etcd/client/v3 v3.5.17
+	google.golang.org/grpc v1.59.0
+	quorate/bench/load v0.0.0
+)
 
 require (
 	github.com/coreos/go-semver v0.3.0 // indirect
@@ -20,9 +24,7 @@ require (
 	google.golang.org/genproto v0.0.0-20230822172742-b8732ec3820d // indirect
 	google.golang.org/genproto/googleapis/api v0.0.0-20230822172742-b8732ec3820d // indirect
 	google.golang.org/genproto/googleapis/rpc v0.0.0-20230822172742-b8732ec3820d // indirect
-	google.golang.org/grpc v1.59.0
 	google.golang.org/protobuf v1.33.0 // indirect
-	quorate/bench/load v0.0.0
 )
 
 replace quorate/bench/load => ../load

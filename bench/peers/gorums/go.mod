@@ -1,10 +1,12 @@
 module quorate/bench/gorums
 
-go 1.25.5
+go 1.27
 
 require (
 	github.com/relab/gorums v0.11.0
 	google.golang.org/grpc v1.78.0
+	google.golang.org/protobuf v1.36.11
+	quorate/bench/load v0.0.0
 )
 
 require (
@@ -14,8 +16,6 @@ require (
 	golang.org/x/sys v0.39.0 // indirect
 	golang.org/x/text v0.32.0 // indirect
 	google.golang.org/genproto/googleapis/rpc v0.0.0-20251222181119-0a764e51fe1b // indirect
-	google.golang.org/protobuf v1.36.11 // indirect
-	quorate/bench/load v0.0.0
 )
 
 replace quorate/bench/load => ../load

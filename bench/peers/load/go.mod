@@ -1,3 +1,3 @@
 module quorate/bench/load
 
-go 1.25.5
+go 1.27

@@ -1,6 +1,6 @@
 module quorate/bench/nats
 
-go 1.25.5
+go 1.27
 
 require (
 	github.com/nats-io/nats-server/v2 v2.14.3

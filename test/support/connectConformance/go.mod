@@ -1,7 +1,7 @@
 // Pins the runner of the Connect conformance suite. See buildRunner.js.
 module quorate/connectconformance
 
-go 1.26.0
+go 1.27
 
 tool connectrpc.com/conformance/cmd/connectconformance
 

@@ -1,6 +1,6 @@
 module quorate/bench/etcd/server
 
-go 1.26.8
+go 1.27
 
 require go.etcd.io/etcd/server/v3 v3.6.17
 
