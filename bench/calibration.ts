@@ -30,7 +30,7 @@ const queue = defineSystem({
 const slowClient = defineSystem({
   serve: async () => {},
   connect: async () => (done) => {
-    for (const endMs = performance.now() + 2; performance.now() < endMs; );
+    for (const endMs = performance.now() + 2; performance.now() < endMs;);
     setImmediate(done, false)
   }
 })

@@ -63,7 +63,7 @@ const FLAGS = {
     "ARGUMENT",
     "An argument for ssh, salloc or kubectl; repeatable"
   ).pipe(Flag.atLeast(0)),
-  image: optional(stringFlag("image", "NAME", "The pods' image (default: node:24-slim)")),
+  image: optional(stringFlag("image", "NAME", "The pods' image (default: node:26-slim)")),
   patch: optional(stringFlag("patch", "FILE", "A strategic merge patch for the Kubernetes Job")),
   node: optional(stringFlag("node", "PATH", "Node.js on the machines (default: node)")),
   dataDir: optional(stringFlag("data-dir", "DIR", "Where machines keep data (default: /var/tmp)"))

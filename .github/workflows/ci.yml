@@ -12,7 +12,7 @@ jobs:
     timeout-minutes: 90
     # .ci/run installs Debian packages, and the tests create network namespaces.
     container:
-      image: node:24-bookworm
+      image: node:26-bookworm
       options: --privileged --init
     env:
       PIP_BREAK_SYSTEM_PACKAGES: 1

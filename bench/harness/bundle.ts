@@ -18,8 +18,8 @@ export interface Bundle {
  * it in a new directory below its argument, and runs it. If no bundle arrives, it exits.
  */
 export const BOOT = `
-if (parseInt(process.versions.node) < 22) {
-  console.error("this is Node.js " + process.version + ": use 22.22.2 or newer")
+if (parseInt(process.versions.node) < 26) {
+  console.error("this is Node.js " + process.version + ": use 26 or newer")
   process.exit(1)
 }
 const timeout = setTimeout(process.exit, 600000, 1).unref()

@@ -160,7 +160,7 @@ const measureProcesses = async (point: Point, context: RunContext): Promise<Obse
   const early = fault.isFromStart ? await prepareFault(all, fault) : undefined
   await early?.inject()
   await startLoad()
-  for (const endMs = performance.now() + 1000 * warmupSeconds; performance.now() < endMs; ) {
+  for (const endMs = performance.now() + 1000 * warmupSeconds; performance.now() < endMs;) {
     await sleep(Math.min(1000, endMs - performance.now()))
     // This fails as soon as a node has exited.
     await Promise.all((early?.running ?? all).map(({ call }) => call("usage")))

@@ -110,7 +110,7 @@ const POLL_MS = 500
  * `restricted` Pod Security level.
  */
 const makeJob = (id: string, options: TargetOptions, command: ReadonlyArray<string>) => {
-  const { machines, image = "node:24-slim" } = options
+  const { machines, image = "node:26-slim" } = options
   const labels = { [LABEL]: id }
   const container = {
     name: "agent",

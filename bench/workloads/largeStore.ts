@@ -169,7 +169,7 @@ const main = async (): Promise<void> => {
       Effect.map((all) => all.map(({ message }) => message.applied)),
       Effect.orElseSucceed(() => [])
     )
-    for (let all: ReadonlyArray<number> = []; all.length < size || new Set(all).size > 1; )
+    for (let all: ReadonlyArray<number> = []; all.length < size || new Set(all).size > 1;)
       all = await Effect.runPromise(Effect.provideContext(applied, context))
     console.log(
       `restarted node caught up in ${((performance.now() - startMs) / 1_000).toFixed(1)} s`

@@ -1,5 +1,5 @@
 import { execFileSync } from "node:child_process"
-import fc from "fast-check"
+import * as fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { hasInvalidUtf8 } from "../../src/platform-node/files/readText.ts"
 import { formatValue, split } from "./quoting.ts"
@@ -8,8 +8,8 @@ const texts = fc.string({ unit: "binary" }).filter((text) => !hasInvalidUtf8(tex
 const bytes = fc.uint8Array({ maxLength: 20 })
 
 describe("formatValue", () => {
-  it("returns the string itself, or a single-line quoted form that split parses back", () => {
-    fc.assert(
+  it("returns the string itself, or a single-line quoted form that split parses back", async () => {
+    await fc.assert(
       fc.property(texts, (text) => {
         const line = formatValue(text)
         expect(line).not.toMatch(/[\p{Cc}\p{Zl}\p{Zp}]/u)
@@ -20,8 +20,8 @@ describe("formatValue", () => {
     )
   })
 
-  it("formats different byte strings differently", () => {
-    fc.assert(
+  it("formats different byte strings differently", async () => {
+    await fc.assert(
       fc.property(bytes, bytes, (a, b) => {
         expect(formatValue(a) === formatValue(b)).toBe(Buffer.compare(a, b) === 0)
       }),

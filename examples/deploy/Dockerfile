@@ -1,10 +1,10 @@
 # Build from the repository root: docker build --tag quorate:1 --file examples/deploy/Dockerfile .
-FROM node:24-slim AS build
+FROM node:26-slim AS build
 WORKDIR /quorate
 COPY . .
 RUN npm ci --ignore-scripts && npx rolldown --config tools/kubernetes/rolldown.config.ts
 
-FROM node:24-slim
+FROM node:26-slim
 COPY --from=build /quorate/dist/image /opt/quorate
 RUN for program in quorate quorate-kv pbft; do \
       chmod +x /opt/quorate/$program.cjs && ln -s /opt/quorate/$program.cjs /usr/local/bin/$program; \

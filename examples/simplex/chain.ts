@@ -96,7 +96,7 @@ export const getChain = (
   base: number
 ): Map<number, Proof.Verified<Block>> => {
   const chain = new Map<number, Proof.Verified<Block>>()
-  for (let view = tip; view > base; ) {
+  for (let view = tip; view > base;) {
     const { proof, parent } = state.blocks.get(state.notarized.get(view)!)!
     chain.set(view, Proof.read(Simplex, "propose", proof!)!.message)
     view = parent

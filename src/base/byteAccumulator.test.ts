@@ -8,7 +8,7 @@ it.each([2, 16])("joins parts of any size within a %i× memory bound", (growth) 
   for (let i = 0; i < 200; i++) {
     const whole = Uint8Array.from({ length: random.below(400) }, () => random.below(256))
     const bytesMax = whole.length + random.pick([0, 0, 1000])
-    for (let at = 0; at < whole.length; ) {
+    for (let at = 0; at < whole.length;) {
       const next = at + 1 + random.below(random.pick([1, 9, 300]))
       gathered.add(whole.subarray(at, next), bytesMax)
       at = Math.min(next, whole.length)

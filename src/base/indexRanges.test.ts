@@ -5,7 +5,7 @@ import { Prng } from "./prng.ts"
 it("IndexRanges behaves like a set", () => {
   const random = new Prng(1)
   const [ranges, set] = [new IndexRanges(), new Set<number>()]
-  for (let end = 0; end < 300; ) {
+  for (let end = 0; end < 300;) {
     const from = end + random.below(3)
     end = from + 1 + random.below(5)
     ranges.append(from, end)

@@ -1,5 +1,5 @@
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
-import fc from "fast-check"
+import * as fc from "fast-check"
 import { expect, it } from "vitest"
 import { MetadataSchema } from "../../gen/quorate/v1/link_pb.ts"
 import { encodeMetadata, readMetadata } from "./metadata.ts"
@@ -16,8 +16,8 @@ it("readMetadata does not allocate memory in proportion to the value of an integ
   expect(Object.entries(all[0]!)).toEqual([["1023", "a"]])
 })
 
-it("metadata encoding is compatible with quorate.v1.Metadata in both directions", () => {
-  fc.assert(
+it("metadata encoding is compatible with quorate.v1.Metadata in both directions", async () => {
+  await fc.assert(
     fc.property(entries, (given) => {
       const bytes = encodeMetadata(given)
       expect(fromBinary(MetadataSchema, bytes).entries).toEqual({ ...given })
@@ -31,8 +31,8 @@ it("metadata encoding is compatible with quorate.v1.Metadata in both directions"
   )
 })
 
-it("readMetadata never throws and returns no entries for malformed bytes", () => {
-  fc.assert(
+it("readMetadata never throws and returns no entries for malformed bytes", async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 40 }), (bytes) => {
       expect(typeof readMetadata(bytes)).toBe("object")
     })

@@ -1,4 +1,4 @@
-import fc from "fast-check"
+import * as fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { InvariantError } from "./assert.ts"
 import { Prng } from "./prng.ts"
@@ -46,8 +46,8 @@ describe("Prng", () => {
     ])
   })
 
-  it("matches sfc32 seeded by splitmix32 for any safe integer seed", () => {
-    fc.assert(
+  it("matches sfc32 seeded by splitmix32 for any safe integer seed", async () => {
+    await fc.assert(
       fc.property(fc.maxSafeInteger(), (seed) => {
         const next = model(seed)
         expect(words(new Prng(seed), 20)).toEqual(Array.from({ length: 20 }, next))

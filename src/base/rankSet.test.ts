@@ -1,4 +1,4 @@
-import fc from "fast-check"
+import * as fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { InvariantError } from "./assert.ts"
 import { LIMITS } from "./limits.ts"
@@ -43,11 +43,11 @@ describe("RankSet", () => {
     }
   })
 
-  it("behaves like a Set in random runs of add and remove, at every word boundary", () => {
+  it("behaves like a Set in random runs of add and remove, at every word boundary", async () => {
     const steps = arbSize.chain((size) =>
       fc.tuple(fc.constant(size), fc.array(fc.tuple(fc.boolean(), fc.nat(size - 1))))
     )
-    fc.assert(
+    await fc.assert(
       fc.property(steps, ([size, run]) => {
         const set = new RankSet(size)
         const model = new Set<number>()
@@ -61,11 +61,11 @@ describe("RankSet", () => {
     )
   })
 
-  it("behaves like a Set for union, difference, complement, clone and countBelow", () => {
+  it("behaves like a Set for union, difference, complement, clone and countBelow", async () => {
     const pairs = arbSize.chain((size) =>
       fc.tuple(fc.constant(size), ranksBelow(size), ranksBelow(size))
     )
-    fc.assert(
+    await fc.assert(
       fc.property(pairs, ([size, left, right]) => {
         const a = RankSet.of(size, left)
         const b = RankSet.of(size, right)

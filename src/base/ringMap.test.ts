@@ -1,4 +1,4 @@
-import fc from "fast-check"
+import * as fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { RingMap } from "./ringMap.ts"
 
@@ -31,10 +31,10 @@ const withModel = (ringMax: number) => {
 }
 
 describe("RingMap", () => {
-  it("behaves like a Map for arbitrary keys", () => {
+  it("behaves like a Map for arbitrary keys", async () => {
     const key = fc.oneof(fc.nat(40), fc.nat(3000), fc.constantFrom(2 ** 32, 2 ** 52, 2 ** 52 + 16))
     const step = fc.record({ key, remove: fc.boolean() })
-    fc.assert(
+    await fc.assert(
       fc.property(fc.constantFrom(1, 16, 20, 64), fc.array(step), (ringMax, steps) => {
         const both = withModel(ringMax)
         for (const [i, { key, remove }] of steps.entries()) {

@@ -1,4 +1,4 @@
-import fc from "fast-check"
+import * as fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { scaleSeeds } from "../../test/support/seeds.ts"
 import { Reader, Writer } from "./binary.ts"
@@ -25,8 +25,8 @@ const text = fc
   .map(([ascii, units]) => ascii + String.fromCharCode(...units))
 
 describe("UTF-8", () => {
-  it("encoding matches TextEncoder and round-trips", () => {
-    fc.assert(
+  it("encoding matches TextEncoder and round-trips", async () => {
+    await fc.assert(
       fc.property(text, (value) => {
         const bytes = new TextEncoder().encode(value)
         expect(getUtf8Length(value)).toBe(bytes.length)
@@ -43,8 +43,8 @@ describe("UTF-8", () => {
     )
   })
 
-  it("truncation keeps the longest prefix of whole characters that fits with an ellipsis", () => {
-    fc.assert(
+  it("truncation keeps the most whole characters that fit with an ellipsis", async () => {
+    await fc.assert(
       fc.property(text, fc.integer({ min: 3, max: 40 }), (value, bytesMax) => {
         const cut = truncateUtf8(value, bytesMax)
         if (getUtf8Length(value) <= bytesMax) {

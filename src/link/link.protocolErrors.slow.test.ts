@@ -1,6 +1,6 @@
 /** Tests the protocol violations for which a link closes. */
 
-import fc from "fast-check"
+import * as fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import {
   deliverAll,
@@ -155,9 +155,9 @@ describe("Link closes with a goodbye on receiving", () => {
     expect(marks.get("link: gap")).toBe(1)
   })
 
-  it("invalid mutated frames, without ever throwing", () => {
+  it("invalid mutated frames, without ever throwing", async () => {
     const prng = new Prng(17)
-    const valid = fc.sample(arbFrame, { seed: 17, numRuns: 200 }).filter(isShort)
+    const valid = (await fc.sample(arbFrame, { seed: 17, numRuns: 200 })).filter(isShort)
     let alive = 0
     for (let i = 0; i < scaleSeeds(8_000); i++) {
       const isOpen = i % 2 === 0

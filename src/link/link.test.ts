@@ -1,4 +1,4 @@
-import fc from "fast-check"
+import * as fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import {
   deliverAll,
@@ -138,8 +138,8 @@ describe("Link: opening a channel", () => {
 })
 
 describe("Link: sending messages", () => {
-  it("delivers messages in order and becomes idle under random schedules", () => {
-    fc.assert(
+  it("delivers messages in order and becomes idle under random schedules", async () => {
+    await fc.assert(
       fc.property(fc.integer(), (seed) => {
         runSchedule(new Prng(seed))
       }),

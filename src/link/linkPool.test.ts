@@ -84,7 +84,7 @@ class Hosts {
   }
   /** Delivers packets until no host has anything left to send. */
   settle(): void {
-    for (let moved = true; moved; ) {
+    for (let moved = true; moved;) {
       moved = false
       for (const host of this.hosts.values()) host.flush()
       for (const end of [...this.ends]) moved = this.move(end) || moved
@@ -106,7 +106,7 @@ class Hosts {
     for (const end of ends) end.events?.onClose("connection reset")
   }
   pass(ms: number): void {
-    for (const until = this.nowMs + ms; this.nowMs < until; ) {
+    for (const until = this.nowMs + ms; this.nowMs < until;) {
       this.nowMs += this.limits.tickMs
       for (const host of this.hosts.values()) host.tick()
       this.settle()

@@ -9,7 +9,7 @@ describe("Reassembler", () => {
     for (let round = 0; round < 50; round++) {
       const bytes = random.bytes(1 + random.below(2000))
       let whole: unknown
-      for (let at = 0; at < bytes.length; ) {
+      for (let at = 0; at < bytes.length;) {
         expect(whole).toBeUndefined()
         const part = bytes.subarray(at, at + 1 + random.below(300))
         at += part.length

@@ -70,7 +70,7 @@ export class AtomicFileWriter {
   write(part: string | Uint8Array): void {
     const bytes = typeof part === "string" ? Buffer.from(part) : part
     this.digest.update(bytes)
-    for (let left = bytes; left.length > 0; ) {
+    for (let left = bytes; left.length > 0;) {
       try {
         left = left.subarray(writeSync(this.fd, left))
       } catch (error) {

@@ -123,10 +123,7 @@ export const layer = <A, E, R>(
   Layer.effectContext(startNode(node, definition)).pipe(Layer.provide(layerMetrics))
 
 type StartError =
-  | ReplicaError
-  | GroupConfigError
-  | StorageError
-  | Layer.Error<ReturnType<typeof layerPrometheus>>
+  ReplicaError | GroupConfigError | StorageError | Layer.Error<ReturnType<typeof layerPrometheus>>
 
 const layerMetrics = Layer.unwrap(
   Effect.map(readVariable("QUORATE_METRICS"), (listen) =>

@@ -134,8 +134,7 @@ export interface PhaseRules<
   > {}
 /** A phase definition, or a function as shorthand for `{ each }`. */
 type PhaseHandler<M, K extends keyof M, S, L extends string, E, A, P, N extends string, Params> =
-  | PhaseRules<M, K, S, L, E, A, P, N, Params>
-  | MessageRule<M, K, S, L, E, A, P>
+  PhaseRules<M, K, S, L, E, A, P, N, Params> | MessageRule<M, K, S, L, E, A, P>
 
 /**
  * Requires every phase to specify `lane` and `index` if the protocol declares lanes. Used for type

@@ -6,7 +6,7 @@ import {
   SourceCodeInfo_LocationSchema,
   StructSchema
 } from "@bufbuild/protobuf/wkt"
-import fc from "fast-check"
+import * as fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { makeNodeSchema } from "../../test/support/models/schemas.ts"
 import { concatBytes } from "../base/bytes.ts"
@@ -55,7 +55,7 @@ describe("findUnknown", () => {
     )
   })
 
-  it("never throws, and accepts only bytes in which the decoder skips nothing", () => {
+  it("never throws, and accepts only bytes in which the decoder skips nothing", async () => {
     const valid = encode({ child: { colors: [-1] }, nodes: { a: { color: -1 } }, paints: { 1: 0 } })
     const mutation = fc.tuple(fc.nat(valid.length - 1), fc.nat(255))
     const check = ([at, byte]: [number, number]) => {
@@ -70,7 +70,7 @@ describe("findUnknown", () => {
       mutation.filter(([at, byte]) => byte < 128 || valid[at] !== 97),
       check
     )
-    fc.assert(property, { seed: 1, numRuns: 1_000 })
+    await fc.assert(property, { seed: 1, numRuns: 1_000 })
   })
 })
 

@@ -88,7 +88,7 @@ export const checkJsonElements = (json: Uint8Array): void => {
     else if (char === '"') isInString = !isInString
     else if (!isInString && (char === "," || char === "[" || char === "{")) count(1)
   }
-  for (const pending = [JSON.parse(new TextDecoder().decode(json))]; pending.length > 0; ) {
+  for (const pending = [JSON.parse(new TextDecoder().decode(json))]; pending.length > 0;) {
     const value = pending.pop()
     if (typeof value !== "object" || value === null) continue
     let highest = 0
@@ -209,7 +209,7 @@ class Scanner {
     expectWireType(field, wireType, WireType.LengthDelimited)
     this.countElement(OBJECT_BYTES)
     let index = -1
-    for (let end = this.blockEnd(), fields = 0; this.isBefore(end); ) {
+    for (let end = this.blockEnd(), fields = 0; this.isBefore(end);) {
       if (++fields > 2) this.countElement(0)
       const { number, wireType: inner } = this.tag()
       if (number === 1)

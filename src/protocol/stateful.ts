@@ -313,8 +313,7 @@ type ExpectedFunction = "expected a function: (state, record) => …"
 // TypeScript from inferring `State`. The form that does not suit the record contains one of the
 // strings above, so a user who writes that form sees the string in the compiler error.
 type Evolve<State, Rec extends DescMessage> =
-  | ((state: State, record: WholeRecord<Rec>) => void)
-  | EvolveOf<State, Rec>
+  ((state: State, record: WholeRecord<Rec>) => void) | EvolveOf<State, Rec>
 /**
  * The type of `evolve` for a record that consists of a single `oneof`: one reducer per case. Use it
  * to define `evolve` outside the call to `protocol`. A reducer modifies the state in place.

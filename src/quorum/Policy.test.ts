@@ -1,4 +1,4 @@
-import fc from "fast-check"
+import * as fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import type { NodeId } from "../base/NodeId.ts"
 import { RankSet } from "../base/rankSet.ts"
@@ -148,7 +148,7 @@ describe("every policy", () => {
     }
   }
 
-  it("matches its reference model for random calls to up to 7 nodes", () => {
+  it("matches its reference model for random calls to up to 7 nodes", async () => {
     const call = fc.integer({ min: 1, max: 7 }).chain((n) =>
       fc.record({
         n: fc.constant(n),
@@ -158,7 +158,7 @@ describe("every policy", () => {
         replies: fc.array(fc.constantFrom("a", "b", undefined), { minLength: n, maxLength: n })
       })
     )
-    fc.assert(
+    await fc.assert(
       fc.property(call, ({ n, one, model, order, replies }) => {
         const system = makeSystem(n, model)
         const targets = everyone(system)

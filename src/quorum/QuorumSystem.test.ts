@@ -1,4 +1,4 @@
-import fc from "fast-check"
+import * as fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { InvariantError } from "../base/assert.ts"
 import { LIMITS } from "../base/limits.ts"
@@ -66,7 +66,7 @@ describe("QuorumSystem", () => {
     }
   })
 
-  it("uses the fault model's quorum sizes for random groups", () => {
+  it("uses the fault model's quorum sizes for random groups", async () => {
     const cases = fc.integer({ min: 1, max: LIMITS.membersMax }).chain((n) =>
       fc.record({
         n: fc.constant(n),
@@ -74,7 +74,7 @@ describe("QuorumSystem", () => {
         model: fc.constantFrom<FaultModel>("crash", "byzantine")
       })
     )
-    fc.assert(
+    await fc.assert(
       fc.property(cases, ({ n, ranks, model }) => {
         const system = makeQuorumSystem(upTo(n), model)
         const set = RankSet.of(n, ranks)

@@ -1,4 +1,4 @@
-import fc from "fast-check"
+import * as fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { RankSet } from "../base/rankSet.ts"
 import { findDisjointQuorums } from "./intersection.ts"
@@ -58,8 +58,8 @@ const subsets = Array.from({ length: 2 ** 5 }, (_, bits) =>
   MEMBERS.filter((node) => bits & (1 << (node - 1)))
 )
 
-it("findDisjointQuorums finds two quorums with too small an intersection if any exist", () => {
-  fc.assert(
+it("findDisjointQuorums finds two quorums that intersect too little if any exist", async () => {
+  await fc.assert(
     fc.property(rules, rules, rules, (one, other, enough) => {
       const quorums = (rule: QuorumRule) => subsets.filter((nodes) => holds(rule, ...nodes))
       const meet = (a: ReadonlyArray<number>, b: ReadonlyArray<number>) =>
@@ -74,9 +74,10 @@ it("findDisjointQuorums finds two quorums with too small an intersection if any 
   )
 })
 
-it("findDisjointQuorums finds three quorums with no common member if any exist", () => {
-  fc.assert(
-    fc.property(rules, rules, rules, (...three) => {
+it("findDisjointQuorums finds three quorums with no common member if any exist", async () => {
+  await fc.assert(
+    fc.property(rules, rules, rules, (first, second, third) => {
+      const three = [first, second, third]
       const [one, two, last] = three.map((rule) =>
         subsets.filter((nodes) => holds(rule, ...nodes))
       ) as [typeof subsets, typeof subsets, typeof subsets]
@@ -92,8 +93,8 @@ it("findDisjointQuorums finds three quorums with no common member if any exist",
   )
 })
 
-it("getQuorumValue returns the highest value that a quorum has reached, for any rule", () => {
-  fc.assert(
+it("getQuorumValue returns the highest value that a quorum has reached, for any rule", async () => {
+  await fc.assert(
     fc.property(rules, fc.array(fc.nat(3), { maxLength: 5 }), (rule, values) => {
       const nodes = (least: number) => MEMBERS.filter((node) => (values[node - 1] ?? -1) >= least)
       const reached = [3, 2, 1, 0].find((least) => holds(rule, ...nodes(least)))

@@ -1,4 +1,4 @@
-import fc from "fast-check"
+import * as fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { Tally, type TallyGroup, type VoteValue, valuesEqual } from "./tally.ts"
 
@@ -74,8 +74,8 @@ describe("valuesEqual", () => {
     })
   })
 
-  it("matches the reference model for random values", () => {
-    fc.assert(
+  it("matches the reference model for random values", async () => {
+    await fc.assert(
       fc.property(agreement, agreement, (a, b) => {
         expect(valuesEqual(a, copy(a))).toBe(true)
         expect(valuesEqual(a, b)).toBe(text(a) === text(b))
@@ -118,7 +118,7 @@ describe("valuesEqual", () => {
     expect(valuesEqual(wide(1_100_000), wide(1_100_000))).toBe(false)
   })
 
-  it("never throws on an invalid value, which equals only itself", () => {
+  it("never throws on an invalid value, which equals only itself", async () => {
     const circle: Array<unknown> = []
     circle.push(circle)
     const other: Array<unknown> = []
@@ -155,7 +155,7 @@ describe("valuesEqual", () => {
       })
       for (const b of different) expect(valuesEqual(a as VoteValue, b)).toBe(false)
     })
-    fc.assert(
+    await fc.assert(
       fc.property(fc.anything(), fc.anything(), (a, b) => {
         expect(valuesEqual(a as VoteValue, a as VoteValue)).toBe(true)
         valuesEqual(a as VoteValue, b as VoteValue)
@@ -209,7 +209,7 @@ describe("Tally", () => {
     expect(tally.count).toBe(1)
   })
 
-  it("behaves like a Map in random runs with removals, in small and large groups", () => {
+  it("behaves like a Map in random runs with removals, in small and large groups", async () => {
     const run = fc.constantFrom(1, 3, 4, 32, 33, 100, 1024).chain((size) =>
       fc.tuple(
         fc.constant(size),
@@ -218,7 +218,7 @@ describe("Tally", () => {
         })
       )
     )
-    fc.assert(
+    await fc.assert(
       fc.property(run, ([size, votes]) => {
         const tally = new Tally<number>(size)
         const first = new Map<number, { key: string; vote: number }>()

@@ -1,5 +1,5 @@
 /** Checks weighted quorums against a brute-force enumeration of all sets of members. */
-import fc from "fast-check"
+import * as fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../base/limits.ts"
 import { RankSet } from "../base/rankSet.ts"
@@ -29,7 +29,7 @@ const anyWeights = fc
 const anyModel = fc.constantFrom<FaultModel>("crash", "byzantine")
 
 describe("a weighted quorum system", () => {
-  it("has quorums that are available and intersect in a correct member", () => {
+  it("has quorums that are available and intersect in a correct member", async () => {
     const property = fc.property(anyWeights, anyModel, (weights, model) => {
       const system = makeSystem(weights, model)
       const { members, isQuorum, oneCorrect, blocking, faults } = system
@@ -45,10 +45,10 @@ describe("a weighted quorum system", () => {
       }
       return quorums.every((a) => quorums.every((b) => isQuorum(intersect(a, b), oneCorrect)))
     })
-    fc.assert(property, { seed: 1 })
+    await fc.assert(property, { seed: 1 })
   })
 
-  it("detects exactly the named quorums that may not intersect the standard quorum", () => {
+  it("detects exactly the named quorums that may not intersect the standard quorum", async () => {
     const property = fc.property(anyWeights, anyModel, fc.nat(), (weights, model, pick) => {
       const of = weights.map((_, i) => i + 1)
       const system = makeSystem(weights, model, { some: { needed: 1 + (pick % of.length), of } })
@@ -61,7 +61,7 @@ describe("a weighted quorum system", () => {
       )
       return holds === (checkIntersection(system, ["default", "some"]) === undefined)
     })
-    fc.assert(property, { seed: 1, numRuns: 200 })
+    await fc.assert(property, { seed: 1, numRuns: 200 })
   })
 
   it("accepts two standard quorums of the largest group without a search", () => {

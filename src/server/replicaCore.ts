@@ -495,7 +495,7 @@ export class ReplicaCore {
   private retryReads(): void {
     if (!this.engine.readsDue) return
     const { clock } = this.ports
-    for (let atMs = clock.nowMs(); this.readBudgetMs > 0 && this.engine.readsDue; ) {
+    for (let atMs = clock.nowMs(); this.readBudgetMs > 0 && this.engine.readsDue;) {
       this.step({ kind: "retryReads", atMs })
       const endMs = clock.nowMs()
       this.readBudgetMs -= endMs - atMs

@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from "node:util"
-import fc from "fast-check"
+import * as fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { bytesEqual } from "../base/bytes.ts"
 import { Journal } from "./journal.ts"
@@ -30,8 +30,8 @@ const sorted = (map: Map<string, string>) =>
   [...map].sort(([a], [b]) => (a < b ? -1 : Number(a > b)))
 
 describe("Table", () => {
-  it("behaves like a sorted map", () => {
-    fc.assert(
+  it("behaves like a sorted map", async () => {
+    await fc.assert(
       fc.property(fc.array(write, { maxLength: 1_000, size: "max" }), fc.nat(), (all, number) => {
         const from = makeKey(number)
         const [table, map] = [new Table<string>(), new Map<string, string>()]
@@ -46,7 +46,7 @@ describe("Table", () => {
     )
   })
 
-  it("iterates over a range in either direction, even while it is modified", () => {
+  it("iterates over a range in either direction, even while it is modified", async () => {
     const end = fc.option(fc.integer({ min: 0, max: 400 }).map(makeKey), { nil: undefined })
     const range = fc.record({
       from: end,
@@ -55,7 +55,7 @@ describe("Table", () => {
       limit: fc.option(fc.nat(200), { nil: undefined })
     })
     const writes = fc.array(write, { maxLength: 300, size: "max" })
-    fc.assert(
+    await fc.assert(
       fc.property(writes, range, writes, (before, { from, to, reverse, limit }, during) => {
         const [table, map] = [new Table<string>(), new Map<string, string>()]
         for (const one of before) for (const to of [table, map]) apply(to, one)
@@ -86,9 +86,9 @@ describe("Table", () => {
     )
   })
 
-  it("restores its original encoding when recorded changes are undone", () => {
+  it("restores its original encoding when recorded changes are undone", async () => {
     const changes = fc.array(write, { maxLength: 300, size: "max" })
-    fc.assert(
+    await fc.assert(
       fc.property(changes, changes, (before, after) => {
         const table = new Table<string>()
         for (const one of before) apply(table, one)
@@ -113,9 +113,9 @@ describe("Table", () => {
     expect(table.takeDirtyPages()).toHaveLength(1)
   })
 
-  it("can be modified independently of its copies", () => {
+  it("can be modified independently of its copies", async () => {
     const changes = fc.array(write, { maxLength: 300, size: "max" })
-    fc.assert(
+    await fc.assert(
       fc.property(changes, changes, changes, (before, here, there) => {
         const [table, map] = [new Table<string>(), new Map<string, string>()]
         for (const one of before) [table, map].forEach((to) => apply(to, one))
@@ -130,7 +130,7 @@ describe("Table", () => {
     )
   })
 
-  it("stays sorted when it is large and its copies are modified", () => {
+  it("stays sorted when it is large and its copies are modified", async () => {
     // This size requires more than one level of branch nodes.
     const SIZE = 16_000
     const keyOf = (n: number) => `${(n * 7_919) % SIZE}`.padStart(5, "0")
@@ -152,7 +152,7 @@ describe("Table", () => {
       return { table, map }
     }
     const ranges = fc.array(range, { maxLength: 4 })
-    fc.assert(
+    await fc.assert(
       fc.property(ranges, ranges, (here, there) => {
         for (const { table, map } of [changed(here), changed(there)]) {
           expect(textOf(table.entries())).toBe(textOf(sorted(map)))
@@ -223,9 +223,9 @@ describe("a large Table", () => {
   }
   const step = fc.constantFrom(...Object.values(steps))
 
-  it("has the same entries and encoding whether or not its pages are packed", () => {
+  it("has the same entries and encoding whether or not its pages are packed", async () => {
     const all = fc.array(fc.tuple(writes, writes, step), { minLength: 5, maxLength: 12 })
-    fc.assert(
+    await fc.assert(
       fc.property(all, (rounds) => {
         let table = full.copy()
         const unpacked = new Table<unknown>()

@@ -1,4 +1,4 @@
-import fc from "fast-check"
+import * as fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { concatAll, toHex } from "../base/bytes.ts"
 import { Prng } from "../base/prng.ts"
@@ -83,12 +83,12 @@ describe("content-defined chunking", () => {
     expect(digestsOf(after).filter((digest) => !had.has(digest)).length).toBeLessThan(10)
   })
 
-  it("does not depend on how the input is split or on previously hashed blobs", () => {
+  it("does not depend on how the input is split or on previously hashed blobs", async () => {
     const piece = fc.record({ seed: fc.nat(50), length: fc.integer({ min: 0, max: 90 }) })
     const all = Array.from({ length: 51 }, (_, seed) =>
       Array.from({ length: 91 }, (_, length) => random(length, seed))
     )
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(fc.array(piece, { maxLength: 40 }), { maxLength: 6 }),
         fc.integer({ min: 1, max: 200 }),

@@ -204,7 +204,7 @@ const HASH_BITS_LOW = 20
 const findChunkEnd = (bytes: Uint8Array, chunkBytes: number): number => {
   const lengthMin = getChunkBytesMin(chunkBytes)
   let hash = 0
-  for (let at = Math.max(0, lengthMin - WINDOW_BYTES); at < bytes.length; ) {
+  for (let at = Math.max(0, lengthMin - WINDOW_BYTES); at < bytes.length;) {
     hash = (Math.imul(hash, FACTOR) + bytes[at++]!) | 0
     if (at >= lengthMin && hash >>> HASH_BITS_LOW === 0) return at
   }

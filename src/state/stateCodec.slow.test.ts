@@ -1,4 +1,4 @@
-import fc from "fast-check"
+import * as fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { concatAll, sumLengths } from "../base/bytes.ts"
 import { Prng } from "../base/prng.ts"
@@ -54,8 +54,8 @@ const getRejection = (value: unknown): string => {
 }
 
 describe("the state codec", () => {
-  it("round-trips plain data with a canonical encoding", () => {
-    fc.assert(
+  it("round-trips plain data with a canonical encoding", async () => {
+    await fc.assert(
       fc.property(plain, (value) => {
         const bytes = encodeState(value)
         const back = decodeState(bytes)
@@ -84,7 +84,7 @@ describe("the state codec", () => {
     expect(concatAll(after)).toEqual(encodeState(rebuilt))
   })
 
-  it("re-splits arbitrary pieces at value boundaries for incremental decoding", () => {
+  it("re-splits arbitrary pieces at value boundaries for incremental decoding", async () => {
     const again = (value: unknown, length: number): void => {
       const bytes = encodeState(value)
       const pieces = function* () {
@@ -93,7 +93,7 @@ describe("the state codec", () => {
       expect(encodeState(runToEnd(decodeSteps([...splitAtValues(pieces())])))).toEqual(bytes)
       expect(() => [...splitAtValues([bytes.subarray(0, -1)])]).toThrow(NotSerializableError)
     }
-    fc.assert(fc.property(plain, fc.integer({ min: 1, max: 9 }), again), { numRuns: 300 })
+    await fc.assert(fc.property(plain, fc.integer({ min: 1, max: 9 }), again), { numRuns: 300 })
     const table = new Table<unknown>()
     for (let i = 0; i < PACKED_SIZE_MIN; i++) table.set(`${i}`, { i, list: [i, "x"] })
     again([0, { table, last: 1 }], 1_000)

@@ -4,12 +4,7 @@ import { formatIsoDate } from "../base/dates.ts"
 import { isDate } from "../base/realm.ts"
 
 export type Json =
-  | null
-  | boolean
-  | number
-  | string
-  | ReadonlyArray<Json>
-  | { readonly [name: string]: Json }
+  null | boolean | number | string | ReadonlyArray<Json> | { readonly [name: string]: Json }
 
 /** The lengths at which strings and byte arrays are truncated. */
 const TEXT_MAX = 200

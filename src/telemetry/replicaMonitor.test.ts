@@ -28,7 +28,7 @@ const watched = () => {
   })
   let atMs = 0
   const tick = (ms: number, step = 50): void => {
-    for (const endMs = atMs + ms; atMs < endMs; ) watch.tick((atMs += step))
+    for (const endMs = atMs + ms; atMs < endMs;) watch.tick((atMs += step))
   }
   /** Marks calls `oldest` to `newest` as pending. No call is pending if `oldest` is omitted. */
   const open = (newest: number, oldest?: number): void => {

@@ -1,5 +1,5 @@
 import { fromBinary, toBinary } from "@bufbuild/protobuf"
-import fc from "fast-check"
+import * as fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { ErrorCode, ErrorCodeSchema } from "../../gen/quorate/v1/error_pb.ts"
 import { EnvelopeSchema } from "../../gen/quorate/v1/link_pb.ts"
@@ -30,8 +30,8 @@ const LANE = makeBytes(
 const CANCEL = makeBytes(0x08, 7, LANE, 0x28, 1)
 
 describe("envelope codec", () => {
-  it("encodes the same bytes as protobuf-es", () => {
-    fc.assert(
+  it("encodes the same bytes as protobuf-es", async () => {
+    await fc.assert(
       fc.property(arbMessage, (m) => {
         expect(encodeMessage(m)).toEqual(encodeProtobuf(m))
       }),
@@ -39,8 +39,8 @@ describe("envelope codec", () => {
     )
   })
 
-  it("round-trips a message at any offset and ignores the surrounding bytes", () => {
-    fc.assert(
+  it("round-trips a message at any offset and ignores the surrounding bytes", async () => {
+    await fc.assert(
       fc.property(arbMessage, fc.uint8Array({ maxLength: 30 }), (m, around) => {
         const bytes = encodeMessage(m)
         const { wire, ...plain } = m as PhaseMessage
@@ -60,22 +60,26 @@ describe("envelope codec", () => {
     expect(ours).toEqual(theirs)
   })
 
-  it("caches the encoding of a phase message", () => {
-    const { trace: _, ...phaseMessage }: PhaseMessage = fc.sample(arbEnvelope, {
-      seed: 1,
-      numRuns: 1
-    })[0]!
+  it("caches the encoding of a phase message", async () => {
+    const { trace: _, ...phaseMessage }: PhaseMessage = (
+      await fc.sample(arbEnvelope, {
+        seed: 1,
+        numRuns: 1
+      })
+    )[0]!
     const first = encodeMessage(phaseMessage)
     expect(encodeMessage(phaseMessage)).toBe(first)
     expect(decode(first)).not.toHaveProperty("wire")
   })
 
-  it("appends a trace context without modifying the cached encoding", () => {
+  it("appends a trace context without modifying the cached encoding", async () => {
     const trace = new Uint8Array(25).fill(7)
-    const { trace: _, ...phaseMessage }: PhaseMessage = fc.sample(arbEnvelope, {
-      seed: 1,
-      numRuns: 1
-    })[0]!
+    const { trace: _, ...phaseMessage }: PhaseMessage = (
+      await fc.sample(arbEnvelope, {
+        seed: 1,
+        numRuns: 1
+      })
+    )[0]!
     const plain = encodeMessage(phaseMessage)
     const traced = encodeMessage({ ...phaseMessage, trace })
     expect(traced.length).toBe(plain.length + 28)
@@ -101,9 +105,10 @@ describe("envelope codec", () => {
   })
 })
 
-describe("decoded message bodies", () => {
+describe("decoded message bodies", async () => {
+  const [template] = await fc.sample(arbEnvelope, { seed: 2, numRuns: 1 })
   const body = (length: number): PhaseMessage => ({
-    ...fc.sample(arbEnvelope, { seed: 2, numRuns: 1 })[0]!,
+    ...template!,
     body: new Uint8Array(length).fill(5)
   })
   const replyOf = (length: number): Reply => {
@@ -223,9 +228,9 @@ describe("decodeMessage accepts an envelope when", () => {
 })
 
 describe("envelope codec fuzzing", () => {
-  it("never throws, and agrees with protobuf-es on every envelope that it accepts", () => {
+  it("never throws, and agrees with protobuf-es on every envelope that it accepts", async () => {
     const prng = new Prng(7)
-    const valid = fc.sample(arbMessage, { seed: 7, numRuns: 200 }).map(encodeProtobuf)
+    const valid = (await fc.sample(arbMessage, { seed: 7, numRuns: 200 })).map(encodeProtobuf)
     const small = valid.filter((bytes) => bytes.length < 400)
     let received = 0
     for (let i = 0; i < scaleSeeds(100_000); i++) {

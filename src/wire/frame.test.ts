@@ -1,5 +1,5 @@
 import { fromBinary } from "@bufbuild/protobuf"
-import fc from "fast-check"
+import * as fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { FrameSchema } from "../../gen/quorate/v1/link_pb.ts"
 import { arbFrame, encodeFrameProtobuf } from "../../test/support/models/frames.ts"
@@ -10,17 +10,17 @@ import { Prng } from "../base/prng.ts"
 import { decodeFrame, encodeFrame, type Frame } from "./frame.ts"
 import type { Message } from "./messages/message.ts"
 
-const sample = <T>(arbitrary: fc.Arbitrary<T>): T =>
-  fc.sample(arbitrary, { seed: 3, numRuns: 1 })[0]!
+const sample = async <T>(arbitrary: fc.Arbitrary<T>): Promise<T> =>
+  (await fc.sample(arbitrary, { seed: 3, numRuns: 1 }))[0]!
 const ofOpen: Frame = {
   sequence: 1,
   credit: 0,
-  content: { kind: "open", channel: 1, hello: sample(arbHello) }
+  content: { kind: "open", channel: 1, hello: await sample(arbHello) }
 }
 const ofGoodbye: Frame = {
   sequence: 2,
   credit: 0,
-  content: { kind: "goodbye", channel: 0, goodbye: sample(arbGoodbye) }
+  content: { kind: "goodbye", channel: 0, goodbye: await sample(arbGoodbye) }
 }
 const messages = (...list: ReadonlyArray<Message>): Frame => ({
   sequence: 3,
@@ -32,8 +32,8 @@ const join = (...parts: ReadonlyArray<Uint8Array | ReadonlyArray<number>>): Uint
   Uint8Array.from(parts.flatMap((part) => [...part]))
 
 describe("frame codec", () => {
-  it("encodes the same bytes as protobuf-es and round-trips them", () => {
-    fc.assert(
+  it("encodes the same bytes as protobuf-es and round-trips them", async () => {
+    await fc.assert(
       fc.property(arbFrame, (f) => {
         const bytes = encodeFrame(f)
         expect(bytes).toEqual(encodeFrameProtobuf(f))
@@ -116,9 +116,9 @@ describe("decodeFrame rejects a frame when", () => {
 })
 
 describe("frame codec fuzzing", () => {
-  it("never throws, and round-trips every frame that it accepts", () => {
+  it("never throws, and round-trips every frame that it accepts", async () => {
     const prng = new Prng(11)
-    const valid = fc.sample(arbFrame, { seed: 11, numRuns: 300 }).map(encodeFrameProtobuf)
+    const valid = (await fc.sample(arbFrame, { seed: 11, numRuns: 300 })).map(encodeFrameProtobuf)
     const small = valid.filter((bytes) => bytes.length < 1000)
     let received = 0
     for (let i = 0; i < scaleSeeds(60_000); i++) {

@@ -218,7 +218,7 @@ const decodeContent = (
 const readMessages = (reader: Reader, { bodyBytesMax }: Limits): Array<Message> | undefined => {
   const options: DecodeOptions = { bodyBytesMax, copy: false }
   const messages: Array<Message> = []
-  for (reader.at = 0; reader.hasMore; ) {
+  for (reader.at = 0; reader.hasMore;) {
     const tag = reader.tag()
     if (tag !== TAG.envelope) {
       reader.skip(tag & 7)

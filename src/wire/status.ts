@@ -30,8 +30,7 @@ export interface ErrorDetail {
  * @inline
  */
 export type ErrorDetailInit =
-  | { readonly desc: DescMessage; readonly value: MessageInitShape<DescMessage> }
-  | ErrorDetail
+  { readonly desc: DescMessage; readonly value: MessageInitShape<DescMessage> } | ErrorDetail
 
 export type Header = readonly [name: string, value: string]
 

@@ -96,7 +96,7 @@ const median = (values: ReadonlyArray<number>): number =>
 const measure = async (bug: ListedBug) => {
   const results: Array<typeof MISSED> = []
   // Once half of the searches have missed the bug, the rest cannot change the median.
-  for (let misses = 0; results.length < searches && 2 * misses < searches; ) {
+  for (let misses = 0; results.length < searches && 2 * misses < searches;) {
     results.push(await search(bug, firstSeed + results.length * SEED_STEP))
     if (results.at(-1) === MISSED) misses++
   }

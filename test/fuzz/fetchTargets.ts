@@ -1,5 +1,5 @@
 /** Fuzzes the decoders for fetch requests, fetch replies and blob manifests. */
-import fc from "fast-check"
+import * as fc from "fast-check"
 import { LIMITS } from "../../src/base/limits.ts"
 import {
   decodeFetchReply,
@@ -31,7 +31,7 @@ const arbReply = fc.oneof(
 const calls: Target = {
   name: "fetch call",
   cost: 4,
-  corpus: (seed) => fc.sample(call, { seed, numRuns: 300 }).map(encodeFetchRequest),
+  corpus: async (seed) => (await fc.sample(call, { seed, numRuns: 300 })).map(encodeFetchRequest),
   run: (bytes) => {
     const read = roundTrip(bytes, decodeFetchRequest, encodeFetchRequest)
     const asked = decodeFetchRequest(bytes)
@@ -48,7 +48,7 @@ const calls: Target = {
 const replyTarget: Target = {
   name: "fetch answer",
   cost: 4,
-  corpus: (seed) => fc.sample(arbReply, { seed, numRuns: 300 }).map(encodeFetchReply),
+  corpus: async (seed) => (await fc.sample(arbReply, { seed, numRuns: 300 })).map(encodeFetchReply),
   run: (bytes) => roundTrip(bytes, decodeFetchReply, encodeFetchReply)
 }
 

@@ -41,19 +41,19 @@ describe("the fuzzer", () => {
   const corpus = () => [Uint8Array.of(1, 2, 3), Uint8Array.of(4, 5, 6, 7)]
   const target = (run: Target["run"]): Target => ({ name: "planted", cost: 1, corpus, run })
 
-  it("finds an injected bug and saves a minimized input", () => {
+  it("finds an injected bug and saves a minimized input", async () => {
     const folder = makeTempDir()
     const planted = target((bytes) => {
       if (bytes.includes(0xff) && bytes.includes(3)) throw new Error(`planted\nat some place`)
       return true
     })
-    const { finding } = fuzz(planted, { inputs: 10_000, seed: 1, folder })
+    const { finding } = await fuzz(planted, { inputs: 10_000, seed: 1, folder })
     expect(finding?.what).toBe("planted")
     const [found] = readFindings(folder)
     expect([found!.target, [...found!.bytes].sort()]).toEqual(["planted", [255, 3]])
   })
 
-  it("reports an input that is too slow and a valid input that is rejected", () => {
+  it("reports an input that is too slow and a valid input that is rejected", async () => {
     const folder = makeTempDir()
     const slow = target((bytes) => {
       const before = process.threadCpuUsage()
@@ -61,30 +61,30 @@ describe("the fuzzer", () => {
       return true
     })
     const options = { inputs: 10_000, seed: 1, folder }
-    expect(fuzz(slow, options).finding?.what).toMatch(/^an input of \d+ bytes took \d\d/)
+    expect((await fuzz(slow, options)).finding?.what).toMatch(/^an input of \d+ bytes took \d\d/)
     const choosy = target((bytes) => bytes[0] !== 4)
-    expect(fuzz(choosy, options).finding?.what).toBe("valid input was rejected")
+    expect((await fuzz(choosy, options)).finding?.what).toBe("valid input was rejected")
   })
 
-  it("reports a decoder that is slow only on inputs of the maximum size", () => {
+  it("reports a decoder that is slow only on inputs of the maximum size", async () => {
     const slow = target(({ length }) => {
       const before = process.threadCpuUsage()
       while (length > 1_000_000 && process.threadCpuUsage(before).user < 550_000);
       return true
     })
-    const { finding } = fuzz(slow, { inputs: 10, seed: 1, folder: makeTempDir() })
+    const { finding } = await fuzz(slow, { inputs: 10, seed: 1, folder: makeTempDir() })
     expect(finding?.what).toMatch(/^an input of \d{7} bytes took/)
   })
 
-  it("generates the same inputs from the same seed", () => {
-    const seen = (seed: number): string => {
+  it("generates the same inputs from the same seed", async () => {
+    const seen = async (seed: number): Promise<string> => {
       const all: Array<string> = []
       const noting = target((bytes) => all.push(Buffer.from(bytes).toString("hex")) > 0)
       // The fuzzer reruns slow inputs. The high cost keeps a busy machine from triggering that.
-      fuzz({ ...noting, cost: 1_000 }, { inputs: 500, seed, folder: makeTempDir() })
+      await fuzz({ ...noting, cost: 1_000 }, { inputs: 500, seed, folder: makeTempDir() })
       return all.join()
     }
-    expect(seen(7)).toBe(seen(7))
-    expect(seen(8)).not.toBe(seen(7))
+    expect(await seen(7)).toBe(await seen(7))
+    expect(await seen(8)).not.toBe(await seen(7))
   })
 })

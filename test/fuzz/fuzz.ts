@@ -18,7 +18,7 @@ export interface Target {
   /** The cost of an input relative to the cheapest target. Costlier targets get fewer inputs. */
   readonly cost: number
   /** Generates valid inputs from a seed. */
-  readonly corpus: (seed: number) => ReadonlyArray<Uint8Array>
+  readonly corpus: (seed: number) => ReadonlyArray<Uint8Array> | Promise<ReadonlyArray<Uint8Array>>
   /** Mutates the decoded value, to reach cases that byte-level mutations would rarely find. */
   readonly mutate?: (random: Prng, bytes: Uint8Array) => Uint8Array
   /** Returns whether the bytes were accepted. Throws if a check fails. */
@@ -75,12 +75,12 @@ const NOISE_BYTES = 524_288
 /** An input exceeded a limit on time or memory. It is saved whole, as a part would cost less. */
 class CostlyInputError extends Error {}
 
-export const fuzz = (
+export const fuzz = async (
   target: Target,
   { inputs, seed, folder = FINDINGS_DIR }: FuzzOptions
-): Outcome => {
+): Promise<Outcome> => {
   const random = new Prng(seed)
-  const valid = limitLargeInputs(target.corpus(seed))
+  const valid = limitLargeInputs(await target.corpus(seed))
   const corpus = [...valid]
   const slowMs = SLOW_MS * target.cost
   const startMs = performance.now()

@@ -62,9 +62,9 @@ const line = (it: Outcome): string => {
   return `${it.target}: ${taken}, ${worst}${memory}${found}`
 }
 
-const outcomes = targets.map((target) => {
+const outcomes = await Array.fromAsync(targets, async (target) => {
   const inputs = Math.ceil(Number(values.inputs) / target.cost / shares)
-  const outcome = fuzz(target, { inputs, seed: Number(values.seed) })
+  const outcome = await fuzz(target, { inputs, seed: Number(values.seed) })
   if (!values.json) console.log(line(outcome))
   return outcome
 })

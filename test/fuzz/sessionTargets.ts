@@ -19,7 +19,7 @@ const pack = (parts: ReadonlyArray<Uint8Array>): Uint8Array =>
   Uint8Array.from(parts.flatMap((it) => [it.length >> 8, it.length & 0xff, ...it]))
 const unpack = (bytes: Uint8Array): ReadonlyArray<Uint8Array> => {
   const parts: Array<Uint8Array> = []
-  for (let at = 0; at + 2 <= bytes.length; ) {
+  for (let at = 0; at + 2 <= bytes.length;) {
     const end = at + 2 + (bytes[at]! << 8) + bytes[at + 1]!
     parts.push(bytes.slice(at + 2, end))
     at = end

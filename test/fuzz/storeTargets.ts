@@ -1,5 +1,5 @@
 /** Fuzzes the decoders for stored data: WAL records and segments, state, group files and keys. */
-import fc from "fast-check"
+import * as fc from "fast-check"
 import type { Prng } from "../../src/base/prng.ts"
 import { GroupConfigError, parseGroup } from "../../src/group/Group.ts"
 import { generateKey, parseSigner } from "../../src/platform-node/keys/nodeKeys.ts"
@@ -18,10 +18,10 @@ const encodeText = (text: string): Uint8Array => new Uint8Array(Buffer.from(text
 const record: Target = {
   name: "record",
   cost: 2,
-  corpus: (seed) =>
-    fc
-      .sample(fc.array(arbEntry, { minLength: 1, maxLength: 4 }), { seed, numRuns: 300 })
-      .map((entries) => encodeRecord({ entries })),
+  corpus: async (seed) =>
+    (
+      await fc.sample(fc.array(arbEntry, { minLength: 1, maxLength: 4 }), { seed, numRuns: 300 })
+    ).map((entries) => encodeRecord({ entries })),
   run: (bytes) => roundTrip(bytes, decodeRecord, encodeRecord)
 }
 
@@ -34,7 +34,7 @@ const pack = (files: Files): Uint8Array => {
 const FILES_MAX = 30
 const unpack = (bytes: Uint8Array): Files => {
   const files = new Map<string, Uint8Array>()
-  for (let at = 0; at + 2 <= bytes.length && files.size < FILES_MAX; ) {
+  for (let at = 0; at + 2 <= bytes.length && files.size < FILES_MAX;) {
     const end = at + 2 + (bytes[at]! << 8) + bytes[at + 1]!
     const name = `wal-${String(files.size + 1).padStart(10, "0")}`
     files.set(name, bytes.slice(at + 2, end))
@@ -43,19 +43,21 @@ const unpack = (bytes: Uint8Array): Files => {
   return files
 }
 
-const stores = (seed: number): ReadonlyArray<Uint8Array> =>
-  fc.sample(fc.array(arbEntry, { maxLength: 12 }), { seed, numRuns: 40 }).flatMap((entries) => {
-    const disk = new SteppedDisk()
-    const log = tryOpenWal(disk, { init: true, segment: 1_500 })
-    if (!(log instanceof Wal)) throw new Error(log.reason)
-    log.listen({ onDurable: () => {}, onFailure: () => {} })
-    for (const it of entries) {
-      log.append(encodeRecord({ entries: [it] }))
-      disk.settle()
+const stores = async (seed: number): Promise<ReadonlyArray<Uint8Array>> =>
+  (await fc.sample(fc.array(arbEntry, { maxLength: 12 }), { seed, numRuns: 40 })).flatMap(
+    (entries) => {
+      const disk = new SteppedDisk()
+      const log = tryOpenWal(disk, { init: true, segment: 1_500 })
+      if (!(log instanceof Wal)) throw new Error(log.reason)
+      log.listen({ onDurable: () => {}, onFailure: () => {} })
+      for (const it of entries) {
+        log.append(encodeRecord({ entries: [it] }))
+        disk.settle()
+      }
+      const packed = pack(disk.snapshot())
+      return packed.length < 8_000 ? [packed] : []
     }
-    const packed = pack(disk.snapshot())
-    return packed.length < 8_000 ? [packed] : []
-  })
+  )
 
 const store: Target = {
   name: "store",
@@ -98,7 +100,7 @@ const { plain } = fc.letrec<{ plain: unknown }>((tie) => ({
 const stateTarget: Target = {
   name: "plain",
   cost: 3,
-  corpus: (seed) => fc.sample(plain, { seed, numRuns: 300 }).map(encodeState),
+  corpus: async (seed) => (await fc.sample(plain, { seed, numRuns: 300 })).map(encodeState),
   run: (bytes) => {
     const decode = (it: Uint8Array) => {
       try {

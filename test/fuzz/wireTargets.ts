@@ -3,7 +3,7 @@ import { EventEmitter } from "node:events"
 import type { ServerHttp2Stream } from "node:http2"
 import type { Duplex } from "node:stream"
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
-import fc from "fast-check"
+import * as fc from "fast-check"
 import {
   CertificateSchema,
   SignedMessageSchema,
@@ -34,13 +34,16 @@ import { arbHello, arbMessage, encodeProtobuf } from "../support/models/messages
 import type { Target } from "./fuzz.ts"
 import { roundTrip } from "./roundTrip.ts"
 
-const sample = <T>(arbitrary: fc.Arbitrary<T>, seed: number, count = 300): ReadonlyArray<T> =>
-  fc.sample(arbitrary, { seed, numRuns: count })
+const sample = <T>(
+  arbitrary: fc.Arbitrary<T>,
+  seed: number,
+  count = 300
+): Promise<ReadonlyArray<T>> => fc.sample(arbitrary, { seed, numRuns: count })
 
 const envelope: Target = {
   name: "envelope",
   cost: 1,
-  corpus: (seed) => sample(arbMessage, seed).map(encodeProtobuf),
+  corpus: async (seed) => (await sample(arbMessage, seed)).map(encodeProtobuf),
   run: (bytes) => roundTrip(bytes, (it) => decodeMessage(it, 0, it.length), encodeMessage),
   retain: (bytes) => decodeMessage(bytes, 0, bytes.length)
 }
@@ -48,7 +51,7 @@ const envelope: Target = {
 const frames: Target = {
   name: "frame",
   cost: 2,
-  corpus: (seed) => sample(arbFrame, seed).map(encodeFrameProtobuf),
+  corpus: async (seed) => (await sample(arbFrame, seed)).map(encodeFrameProtobuf),
   run: (bytes) => roundTrip(bytes, decodeFrame, encodeFrame)
 }
 
@@ -122,8 +125,8 @@ const writePackets = (packets: ReadonlyArray<Packet>): Uint8Array => {
 const batches: Target = {
   name: "batch",
   cost: 4,
-  corpus: (seed) => {
-    const all = sample(arbFrame, seed).map(encodeFrameProtobuf)
+  corpus: async (seed) => {
+    const all = (await sample(arbFrame, seed)).map(encodeFrameProtobuf)
     const small = all.filter((it) => it.length < 2_000).map((frame): Packet => ({ frame }))
     return small.map((it, at) => writePackets([it, ...small.slice(at, at + (at % 4))]))
   },
@@ -150,7 +153,7 @@ const encodeLatin1 = (it: string): Uint8Array => new Uint8Array(Buffer.from(it, 
 const hellos: Target = {
   name: "greeting",
   cost: 3,
-  corpus: (seed) => sample(arbHello, seed).map(encodeHello),
+  corpus: async (seed) => (await sample(arbHello, seed)).map(encodeHello),
   run: (bytes) => roundTrip(bytes, decodeHello, encodeHello)
 }
 
@@ -247,8 +250,8 @@ const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true })
 const utf8: Target = {
   name: "utf8",
   cost: 1,
-  corpus: (seed) =>
-    sample(fc.string({ unit: "binary", maxLength: 60 }), seed).map(
+  corpus: async (seed) =>
+    (await sample(fc.string({ unit: "binary", maxLength: 60 }), seed)).map(
       (it) => new Uint8Array(Buffer.from(it.toWellFormed()))
     ),
   run: (bytes) => {

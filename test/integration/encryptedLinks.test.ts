@@ -146,8 +146,8 @@ const listenBetween = async (target: string): Promise<{ address: string; seen: (
   const [host, port] = target.split(":") as [string, string]
   const server: Server = createServer((near) => {
     const far = connect(Number(port), host)
-    near.on("data", (chunk) => chunks.push(chunk) && far.write(chunk))
-    far.on("data", (chunk) => chunks.push(chunk) && near.write(chunk))
+    near.on("data", (chunk: Buffer) => chunks.push(chunk) && far.write(chunk))
+    far.on("data", (chunk: Buffer) => chunks.push(chunk) && near.write(chunk))
     for (const [one, other] of [
       [near, far],
       [far, near]

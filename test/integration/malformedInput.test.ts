@@ -111,7 +111,7 @@ const post = (
     stream.on("response", (it) => {
       status = it[":status"] ?? 0
     })
-    stream.on("data", (chunk) => {
+    stream.on("data", (chunk: Buffer) => {
       chunks.push(chunk)
       if (readFrames(Buffer.concat(chunks)).at(-1)?.content.kind === "goodbye") stream.close()
     })
@@ -127,7 +127,7 @@ const alive = async (): Promise<void> => {
     const session = connect(`http://127.0.0.1:${node.port}`)
     onTestFinished(() => session.destroy())
     const stream = session.request(LINK)
-    stream.on("data", (chunk) => resolve(readFrame(chunk, 0)))
+    stream.on("data", (chunk: Buffer) => resolve(readFrame(chunk, 0)))
     stream.write(opening()[0])
   })
   assert.strictEqual(frame?.content.kind, "handshake")

@@ -208,7 +208,7 @@ describe("a durable node", () => {
       const socketGroup = yield* SocketGroup.effect({ network: "memory", ...alone })
       class SlowDisk extends MemoryDisk {
         override read(name: string): Uint8Array {
-          for (const untilMs = performance.now() + 100; performance.now() < untilMs; );
+          for (const untilMs = performance.now() + 100; performance.now() < untilMs;);
           return super.read(name)
         }
       }

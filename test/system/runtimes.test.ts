@@ -18,16 +18,16 @@ it.each(["http2", "tcp", "unary"] as const)(
   "a node and the Quorate client on Bun work with Node.js peers over %s",
   async (transport) => {
     // Bun is in the middle, so that it both dials and accepts. Without faults, each node must vote.
-    const group = await RuntimeGroup.on(["Node.js 22", "Bun", "Node.js 24"], { f: 0, transport })
+    const group = await RuntimeGroup.on(["Node.js", "Bun", "Node.js"], { f: 0, transport })
     await group.startAll()
     expect(await run(group, "Bun", "quorateClient")).toEqual(["3", "3"])
-    expect(await run(group, "Node.js 22", "quorateClient")).toEqual(["3", "3"])
+    expect(await run(group, "Node.js", "quorateClient")).toEqual(["3", "3"])
   }
 )
 
 it("stock Connect clients on Bun and Deno call nodes on Bun and Node.js", async () => {
   const options = { f: 0, clients: "any", allowAnonymous: true } as const
-  const group = await RuntimeGroup.on(["Bun", "Node.js 24"], options)
+  const group = await RuntimeGroup.on(["Bun", "Node.js"], options)
   await group.startAll()
   const clients = [
     ["Bun", "connect-node"],

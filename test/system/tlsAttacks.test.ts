@@ -75,9 +75,9 @@ const ROUNDS: ReadonlyArray<[string, GroupOptions, Record<string, string>]> = [
   ]
 ]
 
-describe.each(["Node.js 22", "Node.js 24"] as const)("a node on %s", (runtime) => {
+describe("a node on Node.js", () => {
   it("accepts a listed key, and offers no certificate compression", async () => {
-    const group = await RuntimeGroup.on([runtime], { f: 0 })
+    const group = await RuntimeGroup.on(["Node.js"], { f: 0 })
     // OpenSSL loses parts of its trace if it writes to a pipe.
     group.within = ["sh", "-c", 'exec "$0" --trace-tls "$@" 2>trace']
     await group.start(1)
@@ -89,7 +89,7 @@ describe.each(["Node.js 22", "Node.js 24"] as const)("a node on %s", (runtime) =
   })
 })
 
-describe.each(["Node.js 22", "Node.js 24", "Bun"] as const)("a node on %s", (runtime) => {
+describe.each(["Node.js", "Bun"] as const)("a node on %s", (runtime) => {
   it.each(ROUNDS)("refuses %s", async (_, options, attacks) => {
     const group = await RuntimeGroup.on([runtime], { f: 0, ...options })
     await group.start(1)

@@ -5,7 +5,7 @@
 #   localCluster.sh up              Runs the cluster in the foreground, until the process is killed
 #   localCluster.sh run COMMAND...  Runs a command, such as kubectl, in the cluster's network
 #   localCluster.sh load ARCHIVE    Imports an image archive on every node
-#   localCluster.sh base DIRECTORY  Writes the files of a stand-in for the image node:24-slim
+#   localCluster.sh base DIRECTORY  Writes the files of a stand-in for the image node:26-slim
 #
 # Everything runs in private network, mount and PID namespaces without a route out. The cluster
 # changes no cgroups and no global kernel settings, so it enforces no resource limits. It has no

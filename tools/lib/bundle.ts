@@ -25,11 +25,10 @@ export const bundle = async (
 }
 
 /** Reports an unsupported Node.js version, which would otherwise fail with a stack trace. */
-const NODE_VERSION_CHECK = `{ const [major, minor] = process.versions.node.split(".").map(Number)
-if (major < 22 || (major === 22 && minor < 22)) {
-  console.error("This is Node.js " + process.versions.node + ": use 22.22.2 or newer")
+const NODE_VERSION_CHECK = `if (parseInt(process.versions.node) < 26) {
+  console.error("This is Node.js " + process.versions.node + ": use 26 or newer")
   process.exit(1)
-} }`
+}`
 
 /**
  * Returns the options that bundle CLIs for an npm package. The bundles start in a quarter of the

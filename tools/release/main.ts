@@ -14,17 +14,17 @@ const HELP = `Usage: npm run tool -- release [options]
 Check the repository, pack its three packages into tmp/release, and test the packages.
 
 The packages are served by a local registry, and the tutorials are run in empty directories
-with Node.js 22 and 24 and with npm, pnpm and yarn. Nothing is published to the public registry:
+with npm, pnpm and yarn. Nothing is published to the public registry:
 the last line of output is the command that does so.
 
 Run .ci/run first. This command takes about ten minutes and requires Linux, curl and iproute2.
 
 Options:
-  --only NAME  Test one Node.js version and package manager (default: all six combinations)
+  --only NAME  Test one package manager (default: all three)
   -h, --help   Show this help
 
 Example:
-  npm run tool -- release --only 22-pnpm
+  npm run tool -- release --only pnpm
 
 Exit code: 0 if all checks passed, 1 if a check failed, 2 for invalid options.
 `
@@ -35,9 +35,7 @@ const values = parseOrExit(usage, () =>
   })
 )
 
-const MACHINES = ([22, 24] as const)
-  .flatMap((node) => MANAGERS.map((manager) => ({ node, manager, name: `${node}-${manager}` })))
-  .filter(({ name }) => name === (values.only ?? name))
+const managers = MANAGERS.filter((name) => name === (values.only ?? name))
 
 const print = (text: string): void => void process.stdout.write(`${text}\n`)
 
@@ -52,15 +50,12 @@ const release = async (folder: string): Promise<void> => {
   for (const archive of archives) await sh(`npm publish --dry-run '${archive}'`, repoShell)
   const { url: registry, stop } = await startRegistry(archives)
 
-  print(
-    "\n| Node.js | Package manager | Service tutorial (s) | " +
-      "Protocol tutorial (s) |\n|---|---|---|---|"
-  )
-  for (const { node, manager, name } of MACHINES) {
-    const newcomer = new FreshInstall({ node, manager, registry, home: join(folder, name) })
+  print("\n| Package manager | Service tutorial (s) | Protocol tutorial (s) |\n|---|---|---|")
+  for (const manager of managers) {
+    const newcomer = new FreshInstall({ manager, registry, home: join(folder, manager) })
     const seconds = [await newcomer.service(), await newcomer.protocol()]
     await newcomer.examples()
-    print(`| ${[node, manager, ...seconds].join(" | ")} |`)
+    print(`| ${[manager, ...seconds].join(" | ")} |`)
   }
   stop()
   const files = archives.map((archive) => `./${relative(ROOT, archive)}`)
@@ -71,8 +66,7 @@ const release = async (folder: string): Promise<void> => {
 }
 
 if (values.help) process.stdout.write(HELP)
-else if (MACHINES.length === 0)
-  usage(`invalid --only "${values.only}": expected 22 or 24 and a package manager, as in 22-pnpm`)
+else if (managers.length === 0) usage(`invalid --only "${values.only}": expected npm, pnpm or yarn`)
 else {
   const folder = mkdtempSync(join(tmpdir(), "quorate-release-"))
   process.once("SIGINT", () => process.exit(130))

@@ -1,18 +1,15 @@
 /** Follows the tutorials as a new user does, with only a registry and an empty directory. */
 import assert from "node:assert/strict"
-import { cpSync, mkdirSync, readFileSync, realpathSync, symlinkSync } from "node:fs"
+import { cpSync, mkdirSync, readFileSync, symlinkSync } from "node:fs"
 import { homedir } from "node:os"
 import { delimiter, dirname, join } from "node:path"
 import { ROOT, type Shell, sh } from "./shell.ts"
 
 const PROGRAMS = join(import.meta.dirname, "node_modules/.bin")
 
-/** The oldest supported Node.js version, and the version that the repository uses. */
-export const NODE_BINARIES = { 22: join(PROGRAMS, "node"), 24: process.execPath }
 export const MANAGERS = ["npm", "pnpm", "yarn"] as const
 
 export interface Machine {
-  readonly node: keyof typeof NODE_BINARIES
   readonly manager: (typeof MANAGERS)[number]
   readonly registry: string
   /** An empty home directory, so that no cache contains an earlier build of the same version. */
@@ -40,13 +37,13 @@ export class FreshInstall {
   readonly shell: Shell
   private readonly manager: string
 
-  constructor({ node, manager, registry, home }: Machine) {
+  constructor({ manager, registry, home }: Machine) {
     for (const folder of [join(home, ".npm"), DOWNLOADS]) mkdirSync(folder, { recursive: true })
     symlinkSync(DOWNLOADS, join(home, ".npm/_cacache"))
     const outside = process.env["PATH"]!.split(delimiter).filter((it) => !it.startsWith(ROOT))
     const env = {
       HOME: home,
-      PATH: [dirname(realpathSync(NODE_BINARIES[node])), PROGRAMS, ...outside].join(delimiter),
+      PATH: [dirname(process.execPath), PROGRAMS, ...outside].join(delimiter),
       NO_COLOR: "1",
       // The registry redirects to the user's own, which may have a private certificate authority.
       NODE_EXTRA_CA_CERTS: process.env["NODE_EXTRA_CA_CERTS"],

@@ -76,7 +76,7 @@ export class Streams {
 
   /** Yields all known messages and then each new message, until `end` or `stop` is aborted. */
   async *messages(end = this.stop): AsyncGenerator<Entry> {
-    for (let next = 0; !this.stop.aborted && !end.aborted; ) {
+    for (let next = 0; !this.stop.aborted && !end.aborted;) {
       const entry = this.known[next]
       if (entry === undefined) await once(this.events, "news", { signal: end }).catch(() => {})
       else {

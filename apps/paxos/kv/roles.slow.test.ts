@@ -1,5 +1,5 @@
 import { create } from "@bufbuild/protobuf"
-import fc from "fast-check"
+import * as fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import {
   type CommandInit,
@@ -177,11 +177,11 @@ const beginsWith = (bytes: Uint8Array, prefix: Uint8Array): boolean =>
  * read, every command returns the same result from both, and changes no key that the client may
  * not write.
  */
-it("a client can neither observe nor modify keys outside its roles", () => {
+it("a client can neither observe nor modify keys outside its roles", async () => {
   let allowed = 0
   const own = fc.array(fc.record({ write: fc.boolean(), prefix: maybe }), { maxLength: 3 })
   const writes = fc.array(fc.tuple(key, value, key, value), { maxLength: 8 })
-  fc.assert(
+  await fc.assert(
     fc.property(own, writes, fc.array(command, { maxLength: 6 }), (own, writes, commands) => {
       const may = (bytes: Uint8Array, write: boolean): boolean =>
         own.some((one) => (one.write || !write) && beginsWith(bytes, one.prefix))

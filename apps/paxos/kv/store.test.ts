@@ -1,5 +1,5 @@
 import { create, toBinary } from "@bufbuild/protobuf"
-import fc from "fast-check"
+import * as fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import {
   COMMAND_BYTES_MAX,
@@ -96,8 +96,8 @@ describe("the key-value store", () => {
   /** The lag of a tick, in seconds. A replica that submits a tick may have missed the last one. */
   const late = fc.constantFrom(0, 0, 0, 1)
 
-  it("matches the reference model on random commands", () => {
-    fc.assert(
+  it("matches the reference model on random commands", async () => {
+    await fc.assert(
       fc.property(
         fc.array(fc.oneof({ weight: 4, arbitrary: command }, late), { maxLength: 16 }),
         (commands) => {

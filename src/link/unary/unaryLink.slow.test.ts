@@ -1,5 +1,5 @@
 /** Tests that links over unary calls preserve message order and reconnect after a failure. */
-import fc from "fast-check"
+import * as fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import {
   phaseMessage,
@@ -50,16 +50,17 @@ describe("UnaryLink", () => {
     expect(net.dialer.channel!.queuedBytes).toBe(0)
   })
 
-  it("delivers each message exactly once and in order under random schedules", () => {
-    const marks = recordMarks(() =>
-      fc.assert(
-        fc.property(fc.integer(), runSchedule),
-        // In this regression example, an older link opens after a newer link.
-        { numRuns: 40, examples: [[-1490079546]] }
-      )
+  it("delivers each message exactly once and in order under random schedules", async () => {
+    const marks = new Set<string>()
+    await fc.assert(
+      fc.property(fc.integer(), (seed) => {
+        for (const mark of recordMarks(() => runSchedule(seed)).keys()) marks.add(mark)
+      }),
+      // In this regression example, an older link opens after a newer link.
+      { numRuns: 40, examples: [[-1490079546]] }
     )
     for (const it of ["unary link: out of order", "unary link: duplicate frame"]) {
-      expect(marks.get(it), it).toBeGreaterThan(0)
+      expect(marks).toContain(it)
     }
   })
 })

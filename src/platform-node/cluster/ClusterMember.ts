@@ -78,7 +78,7 @@ export const startMember = async <A>(
   start: (member: ClusterMember) => Promise<A>
 ): Promise<A> => {
   const data = settings.ports.openDirectory(settings.dataDir)
-  for (let dataLoss: string | undefined; ; ) {
+  for (let dataLoss: string | undefined; ;) {
     const identity = await admit(settings, data, dataLoss)
     try {
       return await start(new ClusterMember(settings, identity, data))
@@ -216,7 +216,7 @@ export class ClusterMember {
     const others = listAddresses([...group.nodes, ...settings.template.nodes]).filter(
       (address) => address !== own.address
     )
-    for (let reachedMs = performance.now(); this.epoch.role === "candidate"; ) {
+    for (let reachedMs = performance.now(); this.epoch.role === "candidate";) {
       const { view, obstacle } = await requestChange(peers, cluster, others, group)
       const isDecided = view.active !== undefined && view.active.number >= group.epoch!
       if (isDecided && view.active.group.nodes.every(({ key }) => key !== own.key))

@@ -129,7 +129,7 @@ export const pollUntil = async <A extends object>(
   { timeoutMs, signal, onRetry }: Patience,
   attempt: () => Promise<A | string>
 ): Promise<A> => {
-  for (const untilMs = performance.now() + timeoutMs; ; ) {
+  for (const untilMs = performance.now() + timeoutMs; ;) {
     const outcome = await attempt()
     if (typeof outcome !== "string") return outcome
     if (performance.now() > untilMs) throw new Error(`timed out: ${outcome}`)

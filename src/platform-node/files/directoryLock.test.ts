@@ -5,12 +5,12 @@ import { join } from "node:path"
 import { expect, it, onTestFinished, vi } from "vitest"
 import { lockDirectory } from "../../../src/platform-node/files/directoryLock.ts"
 
-it("lockDirectory suggests upgrading Node.js when node:sqlite is unavailable", () => {
+it("lockDirectory suggests another Node.js build when node:sqlite is unavailable", () => {
   const folder = mkdtempSync(join(tmpdir(), "quorate-lock-"))
   const modules = vi.spyOn(process, "getBuiltinModule").mockReturnValue(undefined as never)
   onTestFinished(() => {
     modules.mockRestore()
     rmSync(folder, { recursive: true })
   })
-  expect(lockDirectory(folder)).toMatchObject({ hint: "use Node.js 22.22.2 or later" })
+  expect(lockDirectory(folder)).toMatchObject({ hint: "use an official build of Node.js" })
 })

@@ -37,11 +37,11 @@ export const lockDirectory = (folder: string): (() => void) | StorageProblem => 
   } catch (thrown) {
     if (getSystemErrorCode(thrown) !== "EEXIST") throw thrown
   }
-  const module = loadSqlite()
+  const module = process.getBuiltinModule("node:sqlite")
   if (module === undefined) {
     const reason =
       "failed to lock the data directory: this Node.js build does not include node:sqlite"
-    return { location: folder, reason, hint: "use Node.js 22.22.2 or later" }
+    return { location: folder, reason, hint: "use an official build of Node.js" }
   }
   let database: DatabaseSync | undefined
   try {
@@ -64,17 +64,6 @@ export const lockDirectory = (folder: string): (() => void) | StorageProblem => 
       reason: `failed to lock the data directory: ${formatSystemError(thrown)}`,
       hint: "use a file system that supports locks, such as a local disk"
     }
-  }
-}
-
-/** Loads `node:sqlite` without the experimental feature warning that Node.js 22 prints. */
-const loadSqlite = (): typeof import("node:sqlite") | undefined => {
-  const { emitWarning } = process
-  process.emitWarning = () => {}
-  try {
-    return process.getBuiltinModule("node:sqlite")
-  } finally {
-    process.emitWarning = emitWarning
   }
 }
 

@@ -373,7 +373,7 @@ const writeBlocking = (
   let failure: string | undefined
   try {
     let at = handle.size
-    for (let left = chunks; left.length > 0; ) {
+    for (let left = chunks; left.length > 0;) {
       const written = fs.writevSync(handle.fd, left, at)
       at += written
       left = skipBytes(left, written)

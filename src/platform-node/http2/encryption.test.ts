@@ -148,7 +148,7 @@ describe("an encrypted connection", () => {
     const largest = Math.max(...dialer.inFlight.map(({ length }) => length))
     expect(largest).toBeLessThanOrEqual(LIMITS.batchBytesMax)
     const stream = Buffer.concat(dialer.inFlight)
-    for (let at = 0; at < stream.length; )
+    for (let at = 0; at < stream.length;)
       acceptor.take([stream.subarray(at, (at += 1 + random.below(random.pick([6, 40_000]))))])
     acceptor.outerEvents.onClose("reset")
     await until(() => acceptor.closeReasons.length > 0)

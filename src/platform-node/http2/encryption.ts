@@ -349,7 +349,7 @@ class RecordCounter {
   }
 
   add(bytes: Uint8Array): void {
-    for (let at = 0; at < bytes.length; ) {
+    for (let at = 0; at < bytes.length;) {
       if (this.headerBytes < RECORD_HEADER_BYTES) {
         // The length is in the last two bytes.
         this.length = this.missingBytes = ((this.length << 8) | bytes[at++]!) & 0xffff

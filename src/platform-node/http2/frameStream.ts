@@ -299,7 +299,7 @@ class MessageReader {
   }
 
   push(chunk: Uint8Array): void {
-    for (let at = 0; !this.hasFailed; ) {
+    for (let at = 0; !this.hasFailed;) {
       if (this.prefixBytes < PREFIX_BYTES) {
         while (this.prefixBytes < PREFIX_BYTES && at < chunk.length) {
           this.prefix[this.prefixBytes++] = chunk[at++]!

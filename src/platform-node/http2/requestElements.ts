@@ -34,7 +34,7 @@ const readBody = async (body: AsyncIterable<Uint8Array>, bytesMax: number): Prom
   const chunks: Array<Uint8Array> = []
   const iterator = body[Symbol.asyncIterator]()
   // Leaving a `for await` loop would destroy the stream on which the error must be sent.
-  for (let bytes = 0; bytes <= PREFIX_BYTES + bytesMax; ) {
+  for (let bytes = 0; bytes <= PREFIX_BYTES + bytesMax;) {
     const { done, value } = await iterator.next()
     if (done) break
     chunks.push(value)

@@ -7,7 +7,7 @@ import {
   ValueSchema
 } from "@bufbuild/protobuf/wkt"
 import { Code, ConnectError } from "@connectrpc/connect"
-import fc from "fast-check"
+import * as fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { ItemSchema, Store } from "../../../gen/pbft/v1/applications_pb.ts"
 import { CommandSchema } from "../../../gen/quorate/v1/application_pb.ts"
@@ -369,7 +369,7 @@ describe("a read", () => {
   })
 })
 
-it("the recorded size follows the encoding, packed or not, and a rollback restores both", () => {
+it("the size follows the encoding, packed or not, and a rollback restores both", async () => {
   const step = fc.record({
     key: fc.constantFrom("1", "2", "é"),
     value: fc.record({ json: fc.jsonValue({ maxDepth: 2 }) }),
@@ -401,7 +401,7 @@ it("the recorded size follows the encoding, packed or not, and a rollback restor
       if (isRolledBack) expect(Buffer.compare(encodeState(replica.state), before)).toBe(0)
       expect(getSlack()).toBe(slack)
     })
-    fc.assert(property, { numRuns: replica === large ? 60 : 300 })
+    await fc.assert(property, { numRuns: replica === large ? 60 : 300 })
   }
 })
 

@@ -194,7 +194,7 @@ const openEpochs = (
   let progress = 0
   const replaySlice = Effect.suspend(() => {
     try {
-      for (const untilMs = getPreciseMs() + STEP_MS; getPreciseMs() < untilMs; ) {
+      for (const untilMs = getPreciseMs() + STEP_MS; getPreciseMs() < untilMs;) {
         const { done, value } = steps.next()
         if (done === true) return Effect.succeed(true)
         progress = value

@@ -180,7 +180,7 @@ export class BatchVerifier {
   private verifyThreshold(from: number, sender: Sender): void {
     const jobs = sender.thresholdJobs!
     // A scheme may complete synchronously. Looping instead of recursing keeps the stack shallow.
-    for (let isNextDue = true; isNextDue; ) {
+    for (let isNextDue = true; isNextDue;) {
       isNextDue = false
       let hasReturned = false
       const { waiting, job } = jobs.peek()!

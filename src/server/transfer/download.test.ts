@@ -302,7 +302,7 @@ it("snapshot download returns only correct bytes, in bounded memory, with faulty
     })
     const source = randomBlob(1 + random.below(5_000), seed)
     const from = test.peers(source, behaviors)
-    for (let tries = 0; tries < 20 && !test.ended.some(([, end]) => typeof end !== "string"); ) {
+    for (let tries = 0; tries < 20 && !test.ended.some(([, end]) => typeof end !== "string");) {
       if (test.ended.length === tries++) test.start(source, from)
       for (let i = 0; i < 50 && test.ended.length < tries; i++) {
         test.run(100)

@@ -254,7 +254,7 @@ export class Downloader {
       const result = blob.isComplete ? blob.parts!.bytes : describeFailure(blob, stalled)
       return this.ports.onEnd(blob.key, blob.digest, result, blob.parts?.manifest)
     }
-    for (let hasSent = true; hasSent; ) {
+    for (let hasSent = true; hasSent;) {
       hasSent = false
       // Send one request per source in each pass, so that all sources share the work.
       for (const source of sources) {

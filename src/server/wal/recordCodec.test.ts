@@ -1,4 +1,4 @@
-import fc from "fast-check"
+import * as fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { arbEntry, arbEnvelope, mutate } from "../../../test/support/models/messages.ts"
 import { scaleSeeds } from "../../../test/support/seeds.ts"
@@ -20,7 +20,9 @@ import {
 } from "./recordCodec.ts"
 
 const record = fc.record({ entries: fc.array(arbEntry, { maxLength: 5 }) })
-const { trace: _, ...message }: PhaseMessage = fc.sample(arbEnvelope, { seed: 5, numRuns: 1 })[0]!
+const { trace: _, ...message }: PhaseMessage = (
+  await fc.sample(arbEnvelope, { seed: 5, numRuns: 1 })
+)[0]!
 const getBody = (e: WalEntry): Uint8Array =>
   e.kind === "decided"
     ? (e.items[0]?.command ?? NO_BYTES)
@@ -38,8 +40,8 @@ const withoutWire = ({ entries }: WalRecord): WalRecord => ({
 })
 
 describe("WAL record codec", () => {
-  it("round-trips the entries of a record in order", () => {
-    fc.assert(
+  it("round-trips the entries of a record in order", async () => {
+    await fc.assert(
       fc.property(record, (r) => {
         expect(decodeRecord(encodeRecord(r))).toEqual(withoutWire(r))
       }),
@@ -69,8 +71,8 @@ describe("WAL record codec", () => {
     expect(bytes).toEqual(encodeRecord({ entries: [message] }))
   })
 
-  it("decodes into copies that do not alias the segment buffer", () => {
-    fc.assert(
+  it("decodes into copies that do not alias the segment buffer", async () => {
+    await fc.assert(
       fc.property(record, (r) => {
         const bytes = encodeRecord(r)
         const read = decodeRecord(bytes)!
@@ -111,8 +113,8 @@ describe("WAL record codec", () => {
     )
   })
 
-  it("rejects a record that is truncated in the middle of an entry", () => {
-    const entries: ReadonlyArray<WalEntry> = fc.sample(arbEntry, { seed: 6, numRuns: 12 })
+  it("rejects a record that is truncated in the middle of an entry", async () => {
+    const entries: ReadonlyArray<WalEntry> = await fc.sample(arbEntry, { seed: 6, numRuns: 12 })
     const whole = new Set(
       entries.map((_, i) => encodeRecord({ entries: entries.slice(0, i) }).length)
     )
@@ -294,9 +296,11 @@ describe("references to earlier bodies", () => {
 })
 
 describe("WAL record codec fuzzing", () => {
-  it("never throws on a mutated record, and round-trips every record that it accepts", () => {
+  it("never throws on a mutated record, and round-trips every record that it accepts", async () => {
     const prng = new Prng(13)
-    const valid = fc.sample(record, { seed: 13, numRuns: 300 }).map((it) => encodeRecord(it))
+    const valid = (await fc.sample(record, { seed: 13, numRuns: 300 })).map((it) =>
+      encodeRecord(it)
+    )
     const small = valid.filter((bytes) => bytes.length < 1000)
     let accepted = 0
     for (let i = 0; i < scaleSeeds(60_000); i++) {

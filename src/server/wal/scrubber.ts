@@ -140,7 +140,7 @@ function* findCorruption(
     if (block?.sequence !== sequence) return problemAt(start)
     const end = start + block.end
     let checksum = seed
-    for (let at = start + BLOCK_HEADER_BYTES; at < end; ) {
+    for (let at = start + BLOCK_HEADER_BYTES; at < end;) {
       const bytes = (yield* bytesAt(at, 1)).subarray(0, end - at)
       if (bytes.length === 0) return problemAt(start)
       checksum = crc32(bytes, 0, bytes.length, checksum)

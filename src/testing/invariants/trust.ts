@@ -118,7 +118,7 @@ const findLiveLearners = (
   candidates: ReadonlyArray<string>,
   nodes: ReadonlyArray<NodeId>
 ): ReadonlyArray<string> => {
-  for (let live = candidates; ; ) {
+  for (let live = candidates; ;) {
     // Without a merged view, a node stops voting once its own learner has no quorum. That can leave
     // further learners without a quorum, so repeat until the set of live learners is stable.
     const up = merged()

@@ -91,7 +91,7 @@ export class FetchHarness {
   }
 
   run(ms: number): void {
-    for (const untilMs = this.nowMs + ms; this.nowMs < untilMs; ) {
+    for (const untilMs = this.nowMs + ms; this.nowMs < untilMs;) {
       this.nowMs++
       const due = this.answers.filter(({ atMs }) => atMs <= this.nowMs)
       for (const answer of due) {

@@ -132,7 +132,7 @@ export const plaintextAcceptor = (): Handshake =>
 
 /** Delivers packets until neither side has anything to send. */
 export const deliverAll = (a: TestLink, b: TestLink): void => {
-  for (let more = true; more; ) {
+  for (let more = true; more;) {
     const [to, fro] = [a.flushAll(), b.flushAll()]
     b.take(to)
     a.take(fro)

@@ -190,7 +190,7 @@ export class UnaryNet {
 
   /** Advances time, and delivers everything after each tick. */
   pass(ms: number): void {
-    for (const end = this.nowMs + ms; this.nowMs < end; ) {
+    for (const end = this.nowMs + ms; this.nowMs < end;) {
       this.nowMs += this.limits.tickMs
       for (const { links } of this.hosts) links.tick()
       this.settle()

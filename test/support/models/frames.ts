@@ -1,6 +1,6 @@
 /** Generators of random frames, and a reference encoder that uses protobuf-es. */
 import { create, toBinary } from "@bufbuild/protobuf"
-import fc from "fast-check"
+import * as fc from "fast-check"
 import { FrameSchema, GoodbyeSchema, HelloSchema } from "../../../gen/quorate/v1/link_pb.ts"
 import type { Frame } from "../../../src/wire/frame.ts"
 import {

@@ -1,6 +1,6 @@
 /** Generators of random messages, a reference encoder that uses protobuf-es, and a mutator. */
 import { create, toBinary } from "@bufbuild/protobuf"
-import fc from "fast-check"
+import * as fc from "fast-check"
 import type { ErrorCode as WireCode } from "../../../gen/quorate/v1/error_pb.ts"
 import { type Envelope, Envelope_Kind, EnvelopeSchema } from "../../../gen/quorate/v1/link_pb.ts"
 import { ERROR_CODES, type ErrorCode, toErrorNumber } from "../../../src/base/errorCode.ts"

@@ -95,7 +95,7 @@ const modelBlockAt = (storeId: ReadonlyArray<number>, file: ReadonlyArray<number
 const modelRecords = (payload: ReadonlyArray<number>): Array<Array<number>> => {
   const records: Array<Array<number>> = []
   let record: Array<number> = []
-  for (let at = 0; at < payload.length; ) {
+  for (let at = 0; at < payload.length;) {
     const end = at + 5 + toNumber(payload.slice(at + 1, at + 4))
     record.push(...payload.slice(at + 5, end))
     if (payload[at] === 0) {

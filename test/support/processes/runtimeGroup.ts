@@ -9,8 +9,7 @@ const PROGRAMS = join(ROOT, "tools/release/node_modules/.bin")
 
 /** The executables of the runtimes, which `npm run test:system` installs. */
 export const RUNTIMES = {
-  "Node.js 22": join(PROGRAMS, "node"),
-  "Node.js 24": process.execPath,
+  "Node.js": process.execPath,
   Bun: join(PROGRAMS, "bun"),
   Deno: join(PROGRAMS, "deno")
 }

@@ -222,7 +222,7 @@ export class SteppedGroup {
 
   /** Delivers messages until each link is empty or `only` blocks the link's next message. */
   settle(only: (from: NodeId, to: NodeId, message: PeerMessage) => boolean = () => true): void {
-    for (let moved = true; moved; ) {
+    for (let moved = true; moved;) {
       moved = false
       this.tickAll()
       for (const [pair, queue] of this.queues) {
@@ -349,7 +349,7 @@ export class SteppedGroup {
   }
   /** Advances time in small steps, and delivers messages after each step. */
   later(ms: number, only?: (message: InFlightMessage) => boolean): void {
-    for (const endMs = this.atMs + ms; this.atMs < endMs; ) {
+    for (const endMs = this.atMs + ms; this.atMs < endMs;) {
       this.atMs += Math.min(STEP_MS, endMs - this.atMs)
       this.pass(only)
     }

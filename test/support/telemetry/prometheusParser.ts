@@ -59,7 +59,7 @@ const readSeries = (
   const known = type === "histogram" ? SUFFIXES.map((suffix) => family + suffix) : [family]
   if (!known.includes(name)) throw new Error(`${name} is not part of family ${family}`)
   const seen = new Set<string>()
-  for (let rest = labels; rest !== ""; ) {
+  for (let rest = labels; rest !== "";) {
     const [whole, label] = LABEL.exec(rest) ?? []
     if (whole === undefined || seen.has(label!)) throw new Error(`bad labels: ${line}`)
     seen.add(label!)

@@ -58,7 +58,7 @@ beforeAll(async () => {
   const context = join(kubernetes.folder, "load")
   mkdirSync(context)
   await bundle(`${ROOT}tools/kubernetes/load.ts`, join(context, "load.mjs"))
-  writeFileSync(join(context, "Dockerfile"), "FROM node:24-slim\nCOPY load.mjs /\n")
+  writeFileSync(join(context, "Dockerfile"), "FROM node:26-slim\nCOPY load.mjs /\n")
   images["load"] = await kubernetes.buildImage("load", context)
 })
 beforeAll(() => buildProject("protocol"))

@@ -44,7 +44,7 @@ export class Kubernetes {
     const base = this.shell(`container=$(${this.buildah} from scratch)
       ${this.buildah} add "$container" ${this.folder}/base /
       ${this.buildah} config --env PATH=/usr/local/bin:/usr/bin:/bin "$container"
-      ${this.buildah} commit --rm "$container" node:24-slim`)
+      ${this.buildah} commit --rm "$container" node:26-slim`)
     if (process.env["KUBECONFIG"] !== undefined) {
       await base
       return

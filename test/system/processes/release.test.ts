@@ -36,12 +36,7 @@ afterAll(() => {
   rmSync(folder, { recursive: true, force: true })
 })
 
-const newcomer = new FreshInstall({
-  node: 22,
-  manager: "npm",
-  registry,
-  home: join(folder, "home")
-})
+const newcomer = new FreshInstall({ manager: "npm", registry, home: join(folder, "home") })
 const project = join(newcomer.shell.cwd, "my-protocol")
 const installed = join(project, "node_modules/quorate")
 const inProject = (commands: string) => sh(commands, { ...newcomer.shell, cwd: project })
@@ -75,7 +70,7 @@ it.each([
 ] as const)(
   "a protocol project works in an existing %s workspace",
   async (manager, file, modules) => {
-    const { shell } = new FreshInstall({ node: 22, manager, registry, home: join(folder, manager) })
+    const { shell } = new FreshInstall({ manager, registry, home: join(folder, manager) })
     const blocks = parseCodeBlocks(readSource("docs/guides/code-generation.md").text)
     const shown = (start: string) => blocks.find(({ code }) => code.startsWith(start))!.code
     const root = { ...shell, cwd: join(shell.cwd, "monorepo") }
@@ -112,7 +107,8 @@ it("create-quorate prompts for missing arguments and rejects a non-empty directo
 
 it.each([
   ["20.19.0", true],
-  ["24.1.0", false]
+  ["24.1.0", true],
+  ["26.1.0", false]
 ])(
   "create-quorate on a user's Node.js %s adds Node.js to the project: %s",
   async (version, adds) => {

@@ -57,7 +57,7 @@ export class SnapshotDecoder {
   advance(stepBytes: number): DecodedSnapshot | undefined {
     assert(this.current !== undefined, "decoding must have begun")
     const { fetched, steps } = this.current
-    for (let left = DECODE_SPEEDUP * stepBytes; left > 0; ) {
+    for (let left = DECODE_SPEEDUP * stepBytes; left > 0;) {
       const { done, value } = steps.next()
       if (done === true) {
         this.current = undefined

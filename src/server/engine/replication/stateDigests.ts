@@ -62,7 +62,7 @@ export class StateHasher {
 
   /** Hashes about this many bytes, and returns the digest if that completes it. */
   advance(bytes: number): StateDigest | undefined {
-    for (let left = bytes; left > 0 && this.hashing !== undefined; ) {
+    for (let left = bytes; left > 0 && this.hashing !== undefined;) {
       const { done, value } = this.hashing.next()
       if (done === true) {
         this.hashing = undefined
@@ -82,7 +82,7 @@ export class StateHasher {
     const block = chained.subarray(DIGEST_BYTES)
     let length = 0
     for (const piece of encodeCaptured(parts)) {
-      for (let at = 0; at < piece.length; ) {
+      for (let at = 0; at < piece.length;) {
         const filled = length % BLOCK_BYTES
         const slice = piece.subarray(at, at + BLOCK_BYTES - filled)
         block.set(slice, filled)

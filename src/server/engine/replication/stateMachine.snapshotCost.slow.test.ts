@@ -2,7 +2,7 @@
  * A snapshot's cost is proportional to the changes since the previous snapshot, but its digest
  * depends only on the current state.
  */
-import fc from "fast-check"
+import * as fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { bytesEqual, toHex } from "../../../base/bytes.ts"
 import { LIMITS } from "../../../base/limits.ts"
@@ -125,9 +125,9 @@ class Node {
   }
 }
 
-it("nodes with equal states have equal snapshot digests regardless of their histories", () => {
+it("nodes with equal states have equal snapshot digests, whatever their histories", async () => {
   const steps = fc.array(step, { maxLength: 1_000, size: "max" })
-  fc.assert(
+  await fc.assert(
     fc.property(steps, steps, fc.func(fc.nat()), (first, second, orderOf) => {
       const [a, b] = [new Node(), new Node()]
       for (const one of first) a.take(one)

@@ -1,4 +1,4 @@
-import fc from "fast-check"
+import * as fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { bracha, jsonCodec, makeProtocol } from "../../../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
@@ -341,7 +341,7 @@ describe("Embedding", () => {
   })
   const own = { lane: encodeLane(CHILD_SESSION), index: 1, method: getMethodId("rb/echo") }
 
-  it("returns a proof only to the instance that made it", () => {
+  it("returns a proof only to the instance that made it", async () => {
     const property = fc.property(keys, keys, fc.nat(200), (key, other, round) => {
       const [at, otherAt] = [key, other].map((it) => embedding.find(it, system, undefined))
       const proof = embedding.toParentProof(at!, { ...own, round })
@@ -351,7 +351,7 @@ describe("Embedding", () => {
         isSame ? { ...own, round } : undefined
       )
     })
-    fc.assert(property, { seed: 1, numRuns: 500 })
+    await fc.assert(property, { seed: 1, numRuns: 500 })
   })
 
   it.each([{ index: 2 }, { lane: encodeLane("other") }, { round: 0.5 }, { round: -1 }])(

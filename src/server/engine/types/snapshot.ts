@@ -48,7 +48,7 @@ export class Snapshot implements Blob {
    * changed since the previous snapshot do not count.
    */
   prepare(bytes: number): void {
-    for (let left = bytes; left > 0 && this.cachedManifest === undefined; ) {
+    for (let left = bytes; left > 0 && this.cachedManifest === undefined;) {
       const { done, value } = this.work.next()
       if (done === true && this.cachedManifest === undefined)
         throw new NotSerializableError("state is not serializable")

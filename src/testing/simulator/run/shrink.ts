@@ -42,13 +42,13 @@ export function* shrink(
   }
   // Removing a fault changes when the later ones are triggered. A pass can therefore leave faults
   // that no longer occur, or that have become unnecessary, so repeat it while it makes progress.
-  for (let dropped = -1; drop.size > dropped; ) {
+  for (let dropped = -1; drop.size > dropped;) {
     dropped = drop.size
     const kept = all.filter((position) => !drop.has(position))
     const injected = kept.filter((it) => checked.run.faults.some(({ position }) => position === it))
     const suffices = injected.length < kept.length && (yield* stillFails(injected))
     const candidates = listCandidates(suffices ? injected : kept)
-    for (let next = candidates.next(); !next.done; )
+    for (let next = candidates.next(); !next.done;)
       next = candidates.next(yield* stillFails(next.value))
   }
   return { ...checked, drop, hasGivenUp: isSpent() }
@@ -71,7 +71,7 @@ function* listCandidates<A>(
 ): Generator<ReadonlyArray<A>, ReadonlyArray<A>, boolean> {
   let remaining = all
   for (let size = Math.ceil(all.length / 2); size >= 1; size = Math.floor(size / 2)) {
-    for (let start = 0; start < remaining.length; ) {
+    for (let start = 0; start < remaining.length;) {
       const fewer = remaining.toSpliced(start, size)
       if (yield fewer) remaining = fewer
       else start += size
