@@ -89,6 +89,12 @@ describe("a TLS dialer", () => {
       { ...KNOWN, serverName: "node.example" },
       /for .*DNS:localhost, not node\.example/
     ],
+    [
+      "a mismatch of a server name that is an IP address",
+      certificate.pem,
+      { ...KNOWN, serverName: "10.0.0.1" },
+      /DNS:localhost, not 10\.0\.0\.1/
+    ],
     ["an expired certificate", authority.issue(undefined, -1).pem, KNOWN, /has expired; renew it/],
     [
       "a missing client certificate",

@@ -6,7 +6,13 @@
  */
 import { X509Certificate } from "node:crypto"
 import { isIP, type Socket } from "node:net"
-import type { ConnectionOptions, Server, TLSSocket, TlsOptions } from "node:tls"
+import {
+  type ConnectionOptions,
+  checkServerIdentity,
+  type Server,
+  type TLSSocket,
+  type TlsOptions
+} from "node:tls"
 import { isError } from "../../base/realm.ts"
 
 /** The TLS settings for dialing, with PEM contents. They are reread for each new connection. */
@@ -79,15 +85,15 @@ const MIN_VERSION = "TLSv1.3"
 const ALPN = "h2"
 
 export const makeTlsDialOptions = (host: string, port: number, tls: DialTls): ConnectionOptions => {
-  const { serverName, ca, cert, key, shared } = tls
-  // SNI cannot contain an IP address (RFC 6066). Node.js still checks the certificate against it.
-  const servername = serverName ?? (isIP(host) === 0 ? host : undefined)
+  const { serverName = host, ca, cert, key, shared } = tls
   return {
     host,
     port,
     minVersion: MIN_VERSION,
     ALPNProtocols: [ALPN],
-    ...(servername !== undefined && { servername }),
+    // SNI cannot contain an IP address (RFC 6066).
+    ...(isIP(serverName) === 0 && { servername: serverName }),
+    checkServerIdentity: (_, certificate) => checkServerIdentity(serverName, certificate),
     ...(ca !== undefined && { ca }),
     ...(cert !== undefined && { cert, key }),
     ...(shared !== undefined && {
