@@ -82,7 +82,7 @@ afterAll(() => rmSync(PROGRAMS, { recursive: true }))
 beforeAll(async () => {
   const { output, ...input } = quorateKv as RolldownOptions
   await (await rolldown(input)).write({ ...output, dir: PROGRAMS } as OutputOptions)
-  for (const file of ["quorate.cjs", "quorate-kv.cjs"]) chmodSync(join(PROGRAMS, file), 0o755)
+  for (const file of [".", "quorate.cjs", "quorate-kv.cjs"]) chmodSync(join(PROGRAMS, file), 0o755)
 })
 
 const machines = async (names: ReadonlyArray<string>) => {

@@ -61,7 +61,9 @@ describe("a group with mutual TLS", () => {
       Buffer,
       Buffer
     ]
-    const client = new grpc.Client(addresses[1]!, grpc.credentials.createSsl(...pem))
+    // grpc-js sends its target as the TLS server name, which must not be an IP address.
+    const options = { "grpc.ssl_target_name_override": "localhost" }
+    const client = new grpc.Client(addresses[1]!, grpc.credentials.createSsl(...pem), options)
     const reply = await new Promise((resolve) => {
       client.makeUnaryRequest(
         "/rb.v1.ReliableBroadcast/Broadcast",
