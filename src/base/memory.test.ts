@@ -42,7 +42,7 @@ it("Memory keeps one account across a node's epochs, and releases an epoch that 
   current.charge("a", "calls", MIB)
   expect(current.admit("a", "new", 1)).toBe(false)
   expect(current.explain("a")).toContain("1024 KiB in calls, 12288 KiB in effects; 89088 KiB")
-  expect(old.wantedBytes).toBeGreaterThan(0)
+  expect(old.takeRefusals()?.get("a")).toBe(1)
   old.close()
   expect(current.admit("a", "new", 1)).toBe(true)
 })

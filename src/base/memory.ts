@@ -21,6 +21,8 @@ export const OVERHEAD = {
   /** The HTTP request of a standard client, and the call that the node makes on its behalf. */
   standardCall: 32_768,
   reply: 256,
+  /** A session's record of an unfinished or abandoned call that is not open, or of a range. */
+  record: 64,
   /** A waiting read, or a call that waits for a stream's items. */
   poll: 8_192,
   stream: 16_384,
@@ -42,7 +44,7 @@ export const MEMORY_KINDS = [
   "effects"
 ] as const
 export type MemoryKind = (typeof MEMORY_KINDS)[number]
-type Account = Record<MemoryKind | "total", number>
+type Account = Record<MemoryKind | "total" | "wanted", number>
 
 /** For each kind of work, the free memory must be this many times what the client holds. */
 export const SHARES = {
@@ -75,8 +77,8 @@ export class Memory {
   readonly capacity: number
   /** The sum of this part's charges. */
   usedBytes = 0
-  /** The largest request that any part has refused, or 0. This part's owner resets it. */
-  wantedBytes = 0
+  /** Whether any part has refused work since the last {@link takeRefusals}. */
+  private hasRefused = false
   private readonly parts: Array<Memory>
   private readonly accounts = new Map<string, Account>()
   /** The account that was charged last. It is kept while empty, because it will be used again. */
@@ -125,8 +127,27 @@ export class Memory {
   /** Like {@link hasRoom}, but a refusal asks every part to free what it can. */
   admit(client: string, work: Work, bytes: number): boolean {
     if (this.hasRoom(client, work, bytes)) return true
-    for (const part of this.parts) part.wantedBytes = Math.max(part.wantedBytes, bytes, 1)
+    for (const part of this.parts) {
+      part.hasRefused = true
+      const account = part.accounts.get(client)
+      if (account !== undefined) account.wanted = Math.max(account.wanted, bytes)
+    }
     return false
+  }
+
+  /**
+   * Returns the size of each account's largest refused request since the last time, or `undefined`
+   * if the node has refused nothing.
+   */
+  takeRefusals(): ReadonlyMap<string, number> | undefined {
+    if (!this.hasRefused) return undefined
+    this.hasRefused = false
+    const refusals = new Map<string, number>()
+    for (const [client, account] of this.accounts) {
+      refusals.set(client, account.wanted)
+      account.wanted = 0
+    }
+    return refusals
   }
 
   /** A negative amount is a refund. */
@@ -144,7 +165,7 @@ export class Memory {
     assert(last.account[kind] >= 0, "a client must not be refunded more than it was charged")
   }
 
-  getHeld(client: string, kind: keyof Account = "total"): number {
+  getHeld(client: string, kind: MemoryKind | "total" = "total"): number {
     let held = 0
     for (const { accounts } of this.parts) held += accounts.get(client)?.[kind] ?? 0
     return held
@@ -168,6 +189,7 @@ export class Memory {
 
 const makeAccount = (): Account => ({
   total: 0,
+  wanted: 0,
   messages: 0,
   calls: 0,
   reads: 0,

@@ -13,7 +13,8 @@ import { mark } from "../../base/coverageMark.ts"
 import { formatThrown } from "../../base/errorMessage.ts"
 import { decodeState, encodeState } from "../../state/stateCodec.ts"
 import { COUNT_MAX, isSession, type LaneKey, parseLaneKey } from "../../wire/messages/laneKey.ts"
-import { getMethodId, type PhaseMessage } from "../../wire/messages/message.ts"
+import { getMethodId, isAbandonment, type PhaseMessage } from "../../wire/messages/message.ts"
+import { AND_EARLIER } from "./calls/abandonment.ts"
 import { completeCall } from "./calls/replies.ts"
 import { Session } from "./calls/sessions.ts"
 import type { EngineState } from "./engineState.ts"
@@ -163,7 +164,7 @@ const replayEntry = (state: EngineState, entry: WalEntry): void => {
     case "heardBy":
       return state.peer(entry.node)?.restoreHeard(entry.kind, entry.sequence)
     case "session":
-      return sessions.add(entry.session).restore(entry)
+      return reopenSession(state, entry.session)?.restore(entry)
     case "lane":
       return replayLane(state, entry)
     case "state": {
@@ -214,6 +215,7 @@ const replayLane = (state: EngineState, entry: Extract<WalEntry, { kind: "lane" 
 const replayMessage = (state: EngineState, envelope: PhaseMessage): void => {
   const { index, round, to } = envelope
   state.sent.push(envelope)
+  if (isAbandonment(envelope)) return replayNotice(state, envelope)
   const lane = isSession(envelope.lane)
     ? reopenSession(state, envelope.lane)
     : state.lanes.get(envelope.lane)
@@ -246,6 +248,12 @@ const replayMessage = (state: EngineState, envelope: PhaseMessage): void => {
   countVote(state, { method, instance, voteSet, round, rank, message, envelope })
 }
 
+/** A notice opens no session, because it may be about a request that the node has refused. */
+const replayNotice = (state: EngineState, { lane, index, round }: PhaseMessage): void => {
+  const session = state.sessions.get(lane)
+  if (round !== AND_EARLIER && session?.isFinished(index) === true) session.markAbandoned(index)
+}
+
 /** Returns the session of a call that the WAL mentions, unless the call has finished. */
 const reopenCall = (state: EngineState, { session: key, index }: CallRef): Session | undefined => {
   const session = reopenSession(state, key)
@@ -258,5 +266,8 @@ const reopenInstance = (lane: Lane | undefined, index: number): Instance | undef
   lane instanceof Session ? lane.instance(index, lane.replayAccount) : lane?.instance(index)
 
 /** Returns a session that the WAL mentions, creating it unless it was evicted. */
-const reopenSession = ({ sessions }: EngineState, key: LaneKey): Session | undefined =>
-  sessions.get(key) ?? (sessions.isExpired(key) ? undefined : sessions.add(key))
+const reopenSession = ({ sessions }: EngineState, key: LaneKey): Session | undefined => {
+  const session = sessions.get(key) ?? (sessions.isExpired(key) ? undefined : sessions.add(key))
+  session?.chargeTo(session.replayAccount)
+  return session
+}

@@ -267,7 +267,10 @@ const ENTRIES: Entries = {
   stored: [3, { protocol, body: shared }],
   decided: [4, { protocol, lane, index: uint, items }],
   checkpoint: [5, { firstSent: uint, lastSent: uint }],
-  session: [6, { session, ackedBelow: uint, unfinished: ascending, lastForgotten: uint }],
+  session: [
+    6,
+    { session, ackedBelow: uint, unfinished: ascending, abandoned: ascending, lastForgotten: uint }
+  ],
   lane: [7, { lane, lowWatermark: uint, ahead: ascending }],
   state: [8, { protocol, body: block }],
   lowWatermark: [9, { lane, index }],

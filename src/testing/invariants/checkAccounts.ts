@@ -36,7 +36,8 @@ function* listHoldings(state: EngineState): Iterable<Holding> {
   const { sessions, effects, pendingEffects } = state
   for (const session of sessions.all()) {
     for (const [, reply] of session.replies)
-      yield [session.client.name, "replies", getReplyBytes(reply)]
+      yield [session.account, "replies", getReplyBytes(reply)]
+    yield [session.account, "calls", OVERHEAD.record * session.excessRecords]
     for (const { client, memoryKind, bytes } of session.calls())
       yield [client, memoryKind, getCallBytes(bytes, memoryKind)]
     for (const instance of session.open.values()) {

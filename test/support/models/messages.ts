@@ -198,6 +198,7 @@ const arbCheckpointEntry: fc.Arbitrary<WalEntry> = fc.oneof(
     session: call.session,
     ackedBelow: arbCounter(1),
     unfinished: rising,
+    abandoned: rising,
     lastForgotten: arbCounter(0)
   }),
   fc.record({

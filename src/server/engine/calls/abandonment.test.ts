@@ -17,6 +17,7 @@ const unanimous = makeProtocol("p", {
   vote: ["phase", { agreed: { all: ({ reply }) => reply({}) } }]
 })
 const SMALL = { clientsBytesMax: 200_000 }
+const LARGE = "x".repeat(2_000)
 const STALE_MS = LIMITS.sessionEvictAgeMs + 2_000
 
 const getGaps = (group: SteppedGroup) => group.ids.map((id) => group.engines.get(id)!.status.gaps)
@@ -93,12 +94,24 @@ describe("a full account", () => {
     expect(group.answers().filter((it) => it.endsWith("{}"))).toHaveLength(3)
   })
 
+  it("does not make a nearly full account count as full", () => {
+    const group = new SteppedGroup(unanimous, 3, "crash", { clientsBytesMax: 2_000_000 })
+    for (let index = 1; index <= 45; index++)
+      group.call(1, "run", {}, { name: "ann", index, deadlineMs: 100 })
+    const large = { ends: "never", text: "x".repeat(60_000) }
+    for (let second = 0; second < 15; second++) {
+      for (const index of [1, 2, 3]) group.call(1, "run", large, { name: "eve", client: 2, index })
+      group.later(1_000)
+    }
+    expect(group.ended(1)).toEqual([])
+  })
+
   it("loses the calls in which the node has not voted first", () => {
     const group = new SteppedGroup(unanimous, 3, "crash", SMALL)
     for (const id of [1, 2]) group.call(id, "run", {}, { name: "ann", deadlineMs: 100 })
     fill(group, "ann", 2)
     group.later(STALE_MS)
-    group.call(1, "run", { ends: "never", text: "x".repeat(2_000) }, { name: "ann", client: 3 })
+    group.call(1, "run", { ends: "never", text: LARGE }, { name: "ann", client: 3 })
     group.later(2_000)
     expect(group.counts(1)["abandoned"]).toBeGreaterThan(0)
     group.forgetAnswers()
@@ -121,6 +134,20 @@ describe("a full account", () => {
     const { sessions } = group.engines.get(1)!.state
     const evicted = group.logEntries(1).flatMap((it) => (it.kind === "final" ? it.session : []))
     expect(new Set(evicted.map((key) => sessions.get(key)?.client.name))).toEqual(new Set(["eve"]))
+  })
+
+  it.each([false, true])("is not the sum of their replies either (compacted: %s)", (compacts) => {
+    const ask = makeProtocol("p", { run: ["multiparty", ({ reply }) => reply({ text: LARGE })] })
+    const group = new SteppedGroup(ask, 3, "crash", SMALL)
+    const callAll = () => {
+      for (let client = 1; client <= 30; client++)
+        group.call(1, "run", {}, { name: `${client}`, client })
+    }
+    callAll()
+    if (compacts) group.compact(1)
+    group.restart(1)
+    callAll()
+    expect(group.clientReplies.map(({ code }) => code)).toEqual(new Array(60).fill(undefined))
   })
 
   it("admits one call at a time as a session's oldest", () => {
@@ -189,6 +216,26 @@ describe("the peers of a node that gives up a call", () => {
     group.reconnect(2)
     expectGaps(group)
   })
+
+  it.each(["never", "from the log", "from a checkpoint"])(
+    "are told again if they restart and vote later (the node restarts %s)",
+    (restarts) => {
+      const group = new SteppedGroup(unanimous, 3, "crash", SMALL)
+      fill(group, "ann", 1)
+      group.later(STALE_MS)
+      group.call(1, "run", { ends: "never" }, { name: "ann", client: 2 })
+      group.later(3_000)
+      expect(group.ended(1)).toContain(1)
+      if (restarts === "from a checkpoint") group.compact(1)
+      for (const id of restarts === "never" ? [2] : [1, 2]) {
+        group.restart(id)
+        group.reconnect(id)
+      }
+      for (const id of [2, 3]) group.call(id, "run", {}, { name: "ann" })
+      group.later(1_000)
+      expectGaps(group)
+    }
+  )
 
   it("report nothing if the call finishes without that node", () => {
     const group = new SteppedGroup(bracha, 4, "byzantine", SMALL)

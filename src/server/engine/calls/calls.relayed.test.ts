@@ -246,3 +246,48 @@ describe("a relayed request", () => {
     expect(nodes.answers()).toEqual(['1: {"text":"m1"}'])
   })
 })
+
+describe("relayed requests that never end", () => {
+  const each = ({ message, admit }: any) => message.requests.map(admit)
+  const { methods, ...rest } = makeProtocol(
+    "op",
+    {
+      run: ["multiparty", ({ wait }) => wait, { forwards: ["accept"] }],
+      accept: ["phase", { agreed: ({ reply }) => reply({}) }, { forwards: [], replies: ["run"] }],
+      propose: ["phase", { lane: "slots", index: (m) => m.slot, each }, { forwards: [] }]
+    },
+    { lanes: { slots: { window: 64 } } }
+  )
+  const protocol = { ...rest, methods: methods.map((it) => ({ ...it, signed: it.name === "run" })) }
+  const [clientKey, nonce, signature] = [32, 16, 64].map((length) => new Uint8Array(length))
+  const start = (limits: object) => {
+    const nodes = new SteppedGroup(protocol, 4, "byzantine", limits)
+    let slot = 0
+    const relay = (session: string, index: number, bytes = 0) => {
+      const body = jsonCodec.encode({ text: "x".repeat(bytes) })
+      const fields = { session: encodeLane(session), body, clientKey, nonce, signature }
+      const requests = [makeRelayedRequest(index, fields)]
+      nodes.send(4, 1, "propose", { slot: ++slot, requests }, { lane: "slots", index: slot })
+    }
+    return { nodes, relay, getSessions: () => nodes.engines.get(1)!.state.sessions }
+  }
+
+  it("are evicted from the shared account, although their client has since called", () => {
+    const { nodes, relay, getSessions } = start({ clientsBytesMax: 2_000_000 })
+    for (let index = 1; index <= 28; index++) relay(makeSession(1), index, index < 9 ? 2e4 : 2e3)
+    nodes.call(1, "run", {}, { name: "eve", index: 40, ackedBelow: 40 })
+    for (let index = 1; index <= 4; index++) {
+      nodes.later(10_000)
+      relay(makeSession(2), index, 30_000)
+    }
+    expect(getSessions().call(makeSession(2), 4)).toBeDefined()
+  })
+
+  it("open no session at a restart if the node has refused them", () => {
+    const { nodes, relay, getSessions } = start({ sessionsMax: 16 })
+    for (let i = 0; i < 30; i++) relay(makeSession(1, 1e12 + i), 1)
+    expect(nodes.counts(1)["too_early"]).toBeGreaterThan(16)
+    nodes.restart(1)
+    expect(getSessions().table.size).toBeLessThanOrEqual(4)
+  })
+})

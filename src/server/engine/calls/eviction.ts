@@ -14,7 +14,7 @@ import type { EngineState } from "../engineState.ts"
 import type { FinalReply } from "../types/reply.ts"
 import type { Instance } from "../voting/lanes.ts"
 import { interrupt } from "./calls.ts"
-import { giveUp } from "./replies.ts"
+import { BACKLOG_MS, giveUp, trimRecords } from "./replies.ts"
 import { getCallBytes, type Session } from "./sessions.ts"
 
 export const EVICTED: FinalReply = {
@@ -23,23 +23,25 @@ export const EVICTED: FinalReply = {
   body: NO_BYTES
 }
 
-/** How long a call that the node knows only from its peers may wait for a slow peer's backlog. */
-const BACKLOG_MS = 60_000
-
 /** Makes room in the full accounts, if the node has refused any work since the last time. */
 export const evictCalls = (state: EngineState): void => {
   const { atMs, limits, sessions, memory, epoch } = state
   if (isCutOff(state)) state.cutOffMs = atMs
-  if (memory.wantedBytes === 0) return
-  // One client's huge request must not make the others' accounts count as full.
-  const wanted = Math.min(memory.wantedBytes, getCallBytes(limits.bodyBytesMax))
-  memory.wantedBytes = 0
+  const refusals = memory.takeRefusals()
+  if (refusals === undefined) return
   const latestMs = atMs - limits.sessionEvictAgeMs
-  const isFull = (client: string, slack = 0) => !memory.hasRoom(client, "new", wanted + slack)
+  const isFull = (client: string, slack = 0) => {
+    // One huge request must not make a shared account count as full.
+    const wanted = Math.min(refusals.get(client) ?? 0, getCallBytes(limits.bodyBytesMax))
+    return !memory.hasRoom(client, "new", wanted + slack)
+  }
   const isCrowded = 2 * memory.freeBytes < memory.capacity
   for (const session of sessions.all()) {
     const isIdle = session.usedMs <= latestMs || epoch.state === "over"
-    if (isIdle && (isCrowded || isFull(session.client.name))) session.deleteReplies()
+    // One slow call keeps a busy client from acknowledging the replies to all later calls.
+    const isStalled = isIdle || session.ackedMs <= latestMs
+    if ((isIdle && isCrowded) || (isStalled && isFull(session.account))) session.deleteReplies()
+    trimRecords(state, session)
     for (const { index, client, dueMs } of session.running.values())
       if (dueMs > 0 && dueMs <= latestMs && isFull(client)) evict(state, session, index)
   }

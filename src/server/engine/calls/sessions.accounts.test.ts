@@ -168,6 +168,17 @@ describe("a client's account", () => {
     expect(it.engine.status.size()["clientBytes"]).toBe(0)
   })
 
+  it("loses the replies that one slow call keeps its client from acknowledging", () => {
+    const it = node(limits)
+    it.codes("a", 1)
+    const request = { index: fill(it, "a", 1, { bytes: 5_000 }), bytes: 5_000 }
+    const atMs = NOW + LIMITS.sessionEvictAgeMs
+    const retry = makeRequest("b", "ask", {}, { session: makeSession(1, NOW + 1) })
+    it.engine.step({ kind: "request", atMs, route: 1, request: retry, client: "a" })
+    it.engine.step({ kind: "tick", atMs })
+    expect(it.codes("a", 1, request)).toEqual(["answer"])
+  })
+
   it("loses nothing because another client's account is full", () => {
     const it = node(limits)
     it.codes("a", 1, { deadlineMs: 500 })

@@ -41,6 +41,8 @@ export class Session extends Lane {
   /** The local time of the latest request, and the highest index that any request has had. */
   usedMs = 0
   highest = 0
+  /** The local time at which `ackedBelow` last rose, or else that of the first request. */
+  ackedMs = 0
   /** The last call that was admitted as the oldest. Only one call at a time has that privilege. */
   favored = 0
   ackedBelow = 1
@@ -48,6 +50,8 @@ export class Session extends Lane {
   readonly replies: RingMap<FinalReply>
   /** The unfinished calls whose handlers have failed. */
   readonly abstained = new Set<number>()
+  /** The calls that this node has given up. A peer that still votes in one is told again. */
+  readonly abandoned = new Set<number>()
   /**
    * The highest call that this node has given up without having seen a vote, or 0. Most likely no
    * node has voted in it, so the peers are told only if a vote that old arrives after all.
@@ -55,8 +59,11 @@ export class Session extends Lane {
   lastForgotten = 0
   /** The owner. Its name is empty while the session is known only from peers or the WAL. */
   client: Client
-  /** The memory of the cached replies. */
+  /** The account that pays for the cached replies and the records. */
+  account = ""
   private replyBytes = 0
+  /** The charge for the records: the ranges in `late`, and the abstained and abandoned calls. */
+  recordBytes = 0
   /** The open calls that have no phases (`rpc` and `quorum` methods). */
   readonly running: RingMap<CallState>
   /** The highest `ackedBelow` that each peer has reported, by rank. */
@@ -82,8 +89,10 @@ export class Session extends Lane {
   /** Returns the entries for a checkpoint. */
   entries(): ReadonlyArray<WalEntry> {
     const { key: session, ackedBelow, lastForgotten, replies, abstained, open } = this
+    const unfinished = [...this.late.bounds]
+    const abandoned = [...this.abandoned].sort((a, b) => a - b)
     const entries: Array<WalEntry> = [
-      { kind: "session", session, ackedBelow, unfinished: [...this.late.bounds], lastForgotten }
+      { kind: "session", session, ackedBelow, unfinished, abandoned, lastForgotten }
     ]
     for (const [index, reply] of replies)
       if (!abstained.has(index)) entries.push({ kind: "final", session, index, ...reply })
@@ -97,13 +106,15 @@ export class Session extends Lane {
   override get fingerprint(): ReadonlyArray<unknown> {
     const { ackedBelow, late, replies, abstained } = this
     const cached = replies.keys().map((index) => [index, replies.get(index)])
-    return [...super.fingerprint, ackedBelow, [...late.bounds], cached, [...abstained].sort()]
+    const records = [[...late.bounds], [...abstained].sort(), [...this.abandoned].sort()]
+    return [...super.fingerprint, ackedBelow, cached, ...records]
   }
 
-  restore({ ackedBelow, unfinished, lastForgotten }: SessionEntry): void {
+  restore({ ackedBelow, unfinished, abandoned, lastForgotten }: SessionEntry): void {
     this.ackedBelow = ackedBelow
     this.lastForgotten = lastForgotten
     this.late.bounds = [...unfinished]
+    for (const index of abandoned) this.abandoned.add(index)
     this.advance()
   }
 
@@ -153,19 +164,48 @@ export class Session extends Lane {
     }
     this.abstained.add(index)
     if (index >= this.ackedBelow) this.cache(index, error, OVERHEAD.call)
+    this.chargeRecords()
+  }
+
+  markAbandoned(index: number): void {
+    this.abandoned.add(index)
+    this.chargeRecords()
   }
 
   /** @param freedBytes what the call has held. A reply that takes no more is always cached. */
   private cache(index: number, reply: FinalReply, freedBytes: number): void {
     const bytes = getReplyBytes(reply)
-    const fits = bytes <= freedBytes || this.owner.reclaim(this, "started", bytes)
+    const fits = bytes <= freedBytes || this.owner.reclaim(this, "started", bytes, this.account)
     this.replies.set(index, fits ? reply : REPLY_DELETED)
     if (fits) this.chargeReplies(bytes)
   }
 
   private chargeReplies(bytes: number): void {
     this.replyBytes += bytes
-    this.owner.memory.charge(this.client.name, "replies", bytes)
+    this.owner.memory.charge(this.account, "replies", bytes)
+  }
+
+  /** The records beyond two windows, which are part of every session's fixed cost. */
+  get excessRecords(): number {
+    const count = this.late.rangeCount + this.abstained.size + this.abandoned.size
+    return Math.max(0, count - 2 * this.window)
+  }
+
+  private chargeRecords(bytes = OVERHEAD.record * this.excessRecords): void {
+    if (bytes === this.recordBytes) return
+    this.owner.memory.charge(this.account, "calls", bytes - this.recordBytes)
+    this.recordBytes = bytes
+  }
+
+  /** Moves the charges for the replies and the records to this account. */
+  chargeTo(account: string): void {
+    if (account === this.account) return
+    const { replyBytes } = this
+    this.chargeReplies(-replyBytes)
+    this.chargeRecords(0)
+    this.account = account
+    this.chargeReplies(replyBytes)
+    this.chargeRecords()
   }
 
   /** Whether the session holds replies, but no call whose request could acknowledge them. */
@@ -204,12 +244,12 @@ export class Session extends Lane {
   /** Moves the session's replies and instances to the account of its client. */
   assignClient(client: Client): void {
     assert(this.client.name === "", "a session's client must never change")
-    const { replyBytes } = this
-    this.chargeReplies(-replyBytes)
     this.client = client
     client.sessions++
-    this.chargeReplies(replyBytes)
+    this.chargeTo(client.name)
     for (const instance of this.open.values()) {
+      // Eviction finds a relayed request by the payer of its instance.
+      if (instance.payer === instance.call?.client) continue
       const { bytes } = instance
       this.chargeInstance(instance, -bytes)
       if (instance.payer === "" || instance.payer === this.replayAccount)
@@ -250,6 +290,7 @@ export class Session extends Lane {
     for (const instance of this.open.values()) this.endInstance(instance)
     this.owner.voteBudget.forget(this)
     this.owner.openCount -= this.open.size + this.running.size
+    this.chargeRecords(0)
     this.chargeReplies(-this.replyBytes)
   }
 
@@ -306,15 +347,18 @@ export class Session extends Lane {
     this.advance()
   }
 
+  get hasManyRecords(): boolean {
+    return this.excessRecords > 2 * this.open.size
+  }
+
   /**
-   * Bounds the records of the unfinished calls that are not open, for which no account pays.
+   * Keeps only the records of the open calls, and a window of the newest others.
    * @returns the calls that the node has never seen, and now never will, if there are any
    */
-  trimUnseen(): { readonly lost: number; readonly last: number } | undefined {
-    const { late, abstained, open, window } = this
-    if (late.rangeCount + abstained.size <= 2 * (window + open.size)) return undefined
+  trimRecords(): { readonly lost: number; readonly last: number } | undefined {
+    const { late, abstained, abandoned, open, window } = this
     const starts = late.bounds.filter((_, at) => at % 2 === 0)
-    const newestFirst = [...starts, ...abstained].sort((a, b) => b - a)
+    const newestFirst = [...starts, ...abstained, ...abandoned].sort((a, b) => b - a)
     const cut = Math.min(this.ackedBelow, newestFirst[window]!)
     let lost = late.trim(
       cut,
@@ -326,6 +370,12 @@ export class Session extends Lane {
       this.lastForgotten = Math.max(this.lastForgotten, index)
       lost--
     }
+    for (const index of abandoned) {
+      if (index >= cut) continue
+      abandoned.delete(index)
+      this.lastForgotten = Math.max(this.lastForgotten, index)
+    }
+    this.chargeRecords()
     return lost > 0 ? { lost, last: cut - 1 } : undefined
   }
 
@@ -350,6 +400,7 @@ export class Session extends Lane {
   private advance(): void {
     if (this.lowWatermark < this.ackedBelow) this.lowWatermark = this.ackedBelow
     while (this.hasFinalReply(this.lowWatermark)) this.lowWatermark++
+    this.chargeRecords()
   }
 }
 
@@ -511,16 +562,18 @@ export class Sessions {
   }
 
   /**
-   * Admits work in a session, if necessary by dropping the idle replies of its client's other
-   * sessions. Only a further call in such a session would acknowledge them.
+   * Admits work in a session, if necessary by dropping the replies that its client cannot
+   * acknowledge: those in its idle other sessions, and those that follow a waiting read.
    */
-  reclaim(session: Session, work: Work, bytes: number, account = session.client.name): boolean {
+  reclaim(session: Session, work: Work, bytes: number, account: string): boolean {
     if (this.memory.admit(account, work, bytes)) return true
     const { client } = session
-    if (client.sessions < 2 || this.memory.getHeld(account, "replies") === 0) return false
-    for (const other of this.all())
-      if (other.client === client && other !== session && other.hasIdleReplies)
-        other.deleteReplies()
+    if (client.sessions === 0 || this.memory.getHeld(account, "replies") === 0) return false
+    for (const other of client.sessions === 1 ? [session] : this.all()) {
+      if (other.client !== client) continue
+      const isWaiting = this.call(other.key, other.ackedBelow)?.memoryKind === "reads"
+      if (isWaiting || (other !== session && other.hasIdleReplies)) other.deleteReplies()
+    }
     return this.memory.hasRoom(account, work, bytes)
   }
 

@@ -96,7 +96,7 @@ describe("a state machine read", () => {
     }
     const nodes = new SteppedGroup(makeLedger(script, { ...readable, read }), 1, "crash", limits)
     const call = (client: string, index: number, message: object, deadlineMs = 0): void => {
-      const of = { session: makeSession(client.charCodeAt(0)), deadlineMs }
+      const of = { session: makeSession(client.charCodeAt(0)), deadlineMs, ackedBelow: 101 }
       const request = { ...ask(index, message), ...of }
       nodes.input(1, { kind: "request", route: 1, request, client })
     }
@@ -115,6 +115,15 @@ describe("a state machine read", () => {
     const { memory } = nodes.engines.get(1)!.state
     expect(memory.getHeld("x", "reads")).toBe(memory.getHeld("x"))
     expect(memory.hasRoom("x", "new", 10_000)).toBe(true)
+  })
+
+  it("P8: blocks no later call with the replies that it keeps unacknowledged", () => {
+    const { nodes, call } = watching({ clientsBytesMax: 300_000 })
+    decide(nodes, 1, 1)
+    nodes.replies.length = 0
+    call("x", 1, { prefix: "z" })
+    for (let index = 2; index <= 300; index++) call("x", index, { prefix: "a" })
+    expect(nodes.clientReplies.map(({ code }) => code)).toEqual(new Array(299).fill(undefined))
   })
 
   it("P8: is postponed once the reads of its index have produced 4 MiB", () => {

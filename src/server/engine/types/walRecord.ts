@@ -186,6 +186,8 @@ export interface SessionEntry {
   readonly ackedBelow: number
   /** The start and the exclusive end of each range of unfinished indexes below `ackedBelow`. */
   readonly unfinished: ReadonlyArray<number>
+  /** The calls that the node has given up, in ascending order. */
+  readonly abandoned: ReadonlyArray<number>
   /** See `Session.lastForgotten`. */
   readonly lastForgotten: number
 }

@@ -390,10 +390,33 @@ describe("a node whose call handler fails", () => {
 })
 
 describe("a node that falls behind or gives up", () => {
-  it("durably reports a gap once it has abstained in too many undecided calls", () => {
-    const { group, submit, finish, restart, gaps } = start({ windowCalls: 2 })
+  it.each(SOURCES)("learns many windows of calls that it missed or failed, from %s", (from) => {
+    const { group, runs, submit, finish, restart, gaps } = start({ windowCalls: 2 })
     group.isolate(1)
-    submit(8, { down: [1] })
+    group.later(1_000)
+    submit(20, {}, [2, 3])
+    submit(20, { down: [1] })
+    expect(group.sizes(1)["clientBytes"]).toBeGreaterThan(1_000)
+    restart(from)
+    group.reconnect(1)
+    finish()
+    expect([runs.length, gaps()]).toEqual([40, 0])
+  })
+
+  it("forgets the calls that all nodes reject, long before they fill the account", () => {
+    const { group, submit } = start({ windowCalls: 2 })
+    submit(100, { down: [1, 2, 3] })
+    expect(group.sizes(1)["clientBytes"]).toBeLessThan(1_000)
+  })
+
+  it("durably reports a gap once its undecided calls fill the account", () => {
+    const limits = { windowCalls: 2, clientsBytesMax: 40_000 }
+    const { group, submit, finish, restart, gaps } = start(limits)
+    group.isolate(1)
+    for (let i = 0; i < 100; i++) {
+      submit(1, {}, [2, 3])
+      submit(1, { down: [1] })
+    }
     restart("a checkpoint")
     group.reconnect(1)
     finish()
