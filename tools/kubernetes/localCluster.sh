@@ -45,6 +45,8 @@ make_base() {
   # Native packages need these libraries too.
   { ldd "$node"; ldconfig -p | grep -E 'lib(dl|m|rt|pthread|gcc_s)\.so'; } |
     grep -o '/[^ ]*' | xargs cp -L --parents -t "$root"
+  # The loader needs its cache for a library outside of the standard directories.
+  cp /etc/ld.so.cache "$root/etc"
   cp "$TOOLS/deb/bin/busybox" "$root/bin"
   for it in $("$root/bin/busybox" --list | grep -vx busybox); do ln -s busybox "$root/bin/$it"; done
   ln -s /bin/env "$root/usr/bin/env"
