@@ -39,11 +39,9 @@ export const BACKUP = Command.make(
         Flag.withDescription("The nodes' protocol")
       )
     ),
-    timeout: stringFlag(
-      "timeout",
-      "DURATION",
-      "How long to wait for each step (default: 30s)"
-    ).pipe(Flag.withDefault("30s"))
+    timeout: stringFlag("timeout", "DURATION", "How long to wait for each step").pipe(
+      Flag.withDefault("30s")
+    )
   },
   Effect.fnUntraced(function* ({ file, nodes, protocol, timeout }) {
     const timeoutMs = 1_000 * (yield* parseSeconds(timeout))

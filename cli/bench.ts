@@ -30,7 +30,7 @@ const secondsFlag = (name: string, description: string) =>
 const FLAGS = {
   file: stringArgument("FILE", "The experiment file"),
   target: Flag.Literals("target", TARGETS).pipe(
-    Flag.withDescription("Where the nodes run (default: local)"),
+    Flag.withDescription("Where the nodes run"),
     Flag.withDefault("local")
   ),
   out: optional(stringFlag("out", "DIR", "The output directory (default: below bench-results)")),

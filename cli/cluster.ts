@@ -45,9 +45,7 @@ export const NODES_FLAG = stringFlag(
   "The addresses of one or more nodes (default: $QUORATE_NODES)"
 ).pipe(Flag.withFallbackConfig(Config.String("QUORATE_NODES")))
 const FLAGS = { nodes: NODES_FLAG, json: booleanFlag("json", "Print the result as JSON") }
-const TIMEOUT = stringFlag("timeout", "DURATION", "How long to wait (default: 1m)").pipe(
-  Flag.withDefault("1m")
-)
+const TIMEOUT = stringFlag("timeout", "DURATION", "How long to wait").pipe(Flag.withDefault("1m"))
 
 /** @throws UsageError */
 export const parseAddresses = (addresses: string, source: string) => {

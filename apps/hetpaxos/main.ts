@@ -95,7 +95,7 @@ const FOLLOW = Command.make(
   "follow",
   {
     learner: LEARNER,
-    from: integerFlag("from", 1, POSITION_MAX, "The first position to print (default: 1)").pipe(
+    from: integerFlag("from", 1, POSITION_MAX, "The first position to print").pipe(
       Flag.withDefault(1)
     )
   },

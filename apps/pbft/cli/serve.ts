@@ -24,7 +24,7 @@ import { store } from "../store.ts"
 
 export const APP = Flag.Literals("app", ["ledger", "store"]).pipe(
   Flag.withDefault("ledger"),
-  Flag.withDescription("The replicated application (default: ledger)")
+  Flag.withDescription("The replicated application")
 )
 
 const FLAGS = { ...CLUSTER_SERVE_FLAGS, app: APP }

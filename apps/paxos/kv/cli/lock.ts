@@ -21,11 +21,9 @@ const COMMAND = Argument.String("command").pipe(
   Argument.withDescription("The command to run and its arguments, after --"),
   Argument.atLeast(1)
 )
-const TTL = stringFlag(
-  "ttl",
-  "DURATION",
-  "How long the key outlives a crash of this process (default: 10s)"
-).pipe(Flag.withDefault("10s"))
+const TTL = stringFlag("ttl", "DURATION", "How long the key outlives a crash of this process").pipe(
+  Flag.withDefault("10s")
+)
 
 export const LOCK = Command.make(
   "lock",

@@ -57,19 +57,19 @@ export const GET = makeGetCommand(formatRaw)
 export const GET_LINE = makeGetCommand(formatEscaped)
 
 const keyFlag = (name: string, description: string) =>
-  stringFlag(name, "KEY", description).pipe(Flag.withDefault(""))
+  stringFlag(name, "KEY", description).pipe(Flag.withDefault(Effect.succeed("")))
 
 export const RANGE = Command.make(
   "range",
   {
     prefix: stringArgument("prefix", "List only keys with this prefix (default: all keys)").pipe(
-      Argument.withDefault("")
+      Argument.withDefault(Effect.succeed(""))
     ),
     from: keyFlag("start", "The start of the range, inclusive (default: the first key)"),
     until: keyFlag("end", "The end of the range, exclusive (default: no upper bound)"),
     limit: Flag.Int("limit").pipe(
       Flag.withMetavar("N"),
-      Flag.withDefault(0),
+      Flag.withDefault(Effect.succeed(0)),
       Flag.withDescription("The maximum number of keys (default: no limit)")
     ),
     stale: STALE
@@ -93,7 +93,7 @@ export const WATCH = Command.make(
   "watch",
   {
     key: stringArgument("key", "The key to watch (default: all keys)").pipe(
-      Argument.withDefault("")
+      Argument.withDefault(Effect.succeed(""))
     ),
     prefix: booleanFlag("prefix", "Treat the key as a prefix"),
     after: stringFlag(

@@ -18,7 +18,7 @@ const PERMISSION = Argument.Literals("PERMISSION", ["read", "write"]).pipe(
   Argument.withDescription("The permission: read, or write, which includes read")
 )
 const PREFIX = Argument.String("PREFIX").pipe(
-  Argument.withDefault(""),
+  Argument.withDefault(Effect.succeed("")),
   Argument.withDescription("Limit the role to keys with this prefix (default: all keys)")
 )
 const ROLE = { client: CLIENT, right: PERMISSION, prefix: PREFIX }
