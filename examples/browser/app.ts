@@ -1,6 +1,6 @@
 /** The Fastify application: authentication, validation, CORS, and both services on one router. */
 import { Code, ConnectError, cors, createContextKey, type Interceptor } from "@connectrpc/connect"
-import { fastifyConnectPlugin } from "@connectrpc/connect-fastify"
+import { connectNodeAdapter } from "@connectrpc/connect-node"
 import { createValidateInterceptor } from "@connectrpc/validate"
 import { fastifyCors } from "@fastify/cors"
 import { Effect } from "effect"
@@ -41,7 +41,7 @@ export const makeApp = (origin: string) => {
     // Browsers may cache the response to a preflight request for two hours.
     maxAge: 7_200
   })
-  app.register(fastifyConnectPlugin, {
+  const serve = connectNodeAdapter({
     interceptors: [authenticate, createValidateInterceptor()],
     // Connect reads a request before the interceptors run, so limit its size.
     readMaxBytes: 65_536,
@@ -49,6 +49,14 @@ export const makeApp = (origin: string) => {
       guestbook.register(router)
       router.service(Account, { getUser: (_, { values }) => ({ name: values.get(USER) }) })
     }
+  })
+  // Connect reads the body and writes the response itself.
+  app.removeAllContentTypeParsers()
+  app.addContentTypeParser("*", (_request, _body, done) => done(null))
+  app.post("/*", (request, reply) => {
+    for (const [name, value] of Object.entries(reply.getHeaders()))
+      if (value !== undefined) reply.raw.setHeader(name, value)
+    serve(request.raw, reply.hijack().raw)
   })
   return { app, guestbook }
 }

@@ -173,10 +173,15 @@ it("admission keeps a proxy's connection open however many requests are canceled
   assert.strictEqual(await status(session, LINK, { "x-forwarded-for": "192.0.2.2" }), 200)
 })
 
-it("admission closes a connection that keeps sending a rejected body", async () => {
+it("admission closes a connection that keeps sending rejected bodies", async () => {
   const session = (await listening({ resetsPerSecond: 8 })).open()
   const code = new Promise((resolve) => session.once("goaway", resolve))
-  begin(session, new Uint8Array(4_000_000), WAITS)
+  // Connect resets the stream of a request that it has rejected.
+  const send = (): void => {
+    if (!session.closed && !session.destroyed)
+      begin(session, new Uint8Array(4_000_000), WAITS).resume().once("close", send)
+  }
+  send()
   assert.strictEqual(await code, constants.NGHTTP2_ENHANCE_YOUR_CALM)
 })
 

@@ -4,7 +4,7 @@
  */
 import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from "node:http"
 import { constants, type Http2ServerRequest, type Http2ServerResponse } from "node:http2"
-import type { Writable } from "node:stream"
+import { Readable, type Writable } from "node:stream"
 import { createRegistry, type DescService } from "@bufbuild/protobuf"
 import {
   Code,
@@ -82,7 +82,6 @@ export class AnonymousServer {
       this.services = services
       this.routes = this.makeRoutes()
     }
-    abortOnWriteError(response)
     clampTimeouts(request.headers)
     this.requests.set(request, { ...caller, response })
     try {
@@ -152,9 +151,14 @@ export class AnonymousServer {
       },
       contextValues: (request) => {
         const { address, rejection, response } = this.requests.get(request)!
+        const admit = () => {
+          if (rejection === undefined) return
+          skipBody(request)
+          throw toConnectError(rejection.code, rejection.detail)
+        }
         return createContextValues()
           .set(CALLER_ADDRESS, address)
-          .set(REJECTION, rejection)
+          .set(ADMIT, admit)
           .set(SEND_HEADERS, (headers) => sendHeaders(response, headers))
       },
       readMaxBytes: SMALL_REQUEST_BYTES_MAX,
@@ -165,12 +169,12 @@ export class AnonymousServer {
   }
 }
 
-const REJECTION = createContextKey<UnaryError | undefined>(undefined)
+/** Throws if the host's services reject the request. */
+const ADMIT = createContextKey(() => {})
 
 /** Rejects a call before Connect reads, decompresses or decodes its body. */
 const checkHeaders = ({ values, requestHeader }: HandlerContext): void => {
-  const rejection = values.get(REJECTION)
-  if (rejection !== undefined) throw toConnectError(rejection.code, rejection.detail)
+  values.get(ADMIT)()
   // This throws if the headers are too large.
   extractMetadata(requestHeader)
 }
@@ -195,17 +199,9 @@ const sendHeaders = (response: HttpResponse, headers: Headers): void => {
   outgoing.writeHead = () => outgoing
 }
 
-/**
- * Reports a failed write as an aborted request, because the client has disconnected. For any other
- * error, Connect prints a stack trace, so a client could flood the log by canceling streams.
- */
-export const abortOnWriteError = (response: HttpResponse): void => {
-  const write = (response as Writable).write.bind(response)
-  // Connect always calls this overload.
-  response.write = ((chunk: Uint8Array, encoding: BufferEncoding, done: (error?: Error) => void) =>
-    write(chunk, encoding, (error) =>
-      done(error ? ConnectError.from(error, Code.Aborted) : undefined)
-    )) as typeof response.write
+/** Over HTTP/1.1, Connect would wait for the body, only to discard it, before it responds. */
+const skipBody = (request: HttpRequest): void => {
+  request.iterator = () => Readable.from([]).iterator()
 }
 
 /** Shortens a timeout that is valid but too long for a timer. Connect could only reject it. */
