@@ -303,7 +303,12 @@ const readField = (field: DescField, { wireType, read }: FieldCode): string => {
   const name = quote(field.localName)
   const caseLabel = `case ${computeTag(field, wireType)}:`
   if (field.fieldKind === "list") {
-    const readItem = `${caseLabel} m[${name}].push(${read}); break`
+    // Many lists have one item, and V8 would reserve 17 for an empty array's first `push`.
+    const readItem = `${caseLabel} {
+      const item = ${read}
+      if (m[${name}].length === 0) m[${name}] = [item]; else m[${name}].push(item)
+      break
+    }`
     if (wireType === 2) return readItem
     return `${readItem}
       case ${computeTag(field, 2)}:
