@@ -1,6 +1,6 @@
 /** The node's port as standard clients see it: HTTP versions, encodings, deadlines and shutdown. */
 import { once } from "node:events"
-import { connect as connectHttp2, type OutgoingHttpHeaders } from "node:http2"
+import { connect as connectHttp2, constants, type OutgoingHttpHeaders } from "node:http2"
 import { connect } from "node:net"
 import { gzipSync } from "node:zlib"
 import { create, createFileRegistry } from "@bufbuild/protobuf"
@@ -207,6 +207,20 @@ describe("a node's port", () => {
         socket[close]()
       }
     }
+    expect(await getStatus({})).toBe(200)
+    expect(logged).not.toHaveBeenCalled()
+  })
+
+  it("does not log a response whose client resets it with an HTTP/2 error", async () => {
+    const logged = vi.spyOn(console, "error")
+    onTestFinished(() => logged.mockRestore())
+    const session = connectHttp2(`http://${node.address}`, { settings: { initialWindowSize: 0 } })
+    onTestFinished(() => session.destroy())
+    const headers = { ":method": "POST", ":path": "/Boxes/Box", "content-type": "application/json" }
+    const stream = session.request(headers).on("error", () => {})
+    await once(stream.end(JSON.stringify("x".repeat(500_000))), "response")
+    stream.close(constants.NGHTTP2_INTERNAL_ERROR)
+    await new Promise((resolve) => session.ping(resolve))
     expect(await getStatus({})).toBe(200)
     expect(logged).not.toHaveBeenCalled()
   })

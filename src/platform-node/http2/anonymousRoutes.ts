@@ -82,6 +82,7 @@ export class AnonymousServer {
       this.services = services
       this.routes = this.makeRoutes()
     }
+    cancelOnWriteError(response)
     clampTimeouts(request.headers)
     this.requests.set(request, { ...caller, response })
     try {
@@ -131,7 +132,7 @@ export class AnonymousServer {
           const isOpen = host.reflectedServices?.some((it) => it.typeName === service.typeName)
           const readMaxBytes = isOpen ? limits.batchBytesMax + 16 : SMALL_REQUEST_BYTES_MAX
           const requestGate = (context: HandlerContext) => {
-            checkHeaders(context)
+            context.values.get(CHECK_HEADERS)(context.requestHeader)
             return checkElements(context, gzip, readMaxBytes)
           }
           const options = { readMaxBytes, requestGate }
@@ -151,14 +152,9 @@ export class AnonymousServer {
       },
       contextValues: (request) => {
         const { address, rejection, response } = this.requests.get(request)!
-        const admit = () => {
-          if (rejection === undefined) return
-          skipBody(request)
-          throw toConnectError(rejection.code, rejection.detail)
-        }
         return createContextValues()
           .set(CALLER_ADDRESS, address)
-          .set(ADMIT, admit)
+          .set(CHECK_HEADERS, (headers) => checkHeaders(request, headers, rejection))
           .set(SEND_HEADERS, (headers) => sendHeaders(response, headers))
       },
       readMaxBytes: SMALL_REQUEST_BYTES_MAX,
@@ -169,14 +165,19 @@ export class AnonymousServer {
   }
 }
 
-/** Throws if the host's services reject the request. */
-const ADMIT = createContextKey(() => {})
+const CHECK_HEADERS = createContextKey((_: Headers) => {})
 
 /** Rejects a call before Connect reads, decompresses or decodes its body. */
-const checkHeaders = ({ values, requestHeader }: HandlerContext): void => {
-  values.get(ADMIT)()
-  // This throws if the headers are too large.
-  extractMetadata(requestHeader)
+const checkHeaders = (request: HttpRequest, headers: Headers, rejection?: UnaryError): void => {
+  try {
+    if (rejection !== undefined) throw toConnectError(rejection.code, rejection.detail)
+    // This throws if the headers are too large.
+    extractMetadata(headers)
+  } catch (error) {
+    // Over HTTP/1.1, Connect would wait for the body, only to discard it, before it responds.
+    request.iterator = () => Readable.from([]).iterator()
+    throw error
+  }
 }
 
 /** Returns the JSON options that let an `Any` hold any message from the services' files. */
@@ -199,9 +200,17 @@ const sendHeaders = (response: HttpResponse, headers: Headers): void => {
   outgoing.writeHead = () => outgoing
 }
 
-/** Over HTTP/1.1, Connect would wait for the body, only to discard it, before it responds. */
-const skipBody = (request: HttpRequest): void => {
-  request.iterator = () => Readable.from([]).iterator()
+/**
+ * Reports a failed write as a canceled request. For any other error, Connect prints a stack trace,
+ * so a client could flood the log by resetting streams.
+ */
+const cancelOnWriteError = (response: HttpResponse): void => {
+  const write = (response as Writable).write.bind(response)
+  // Connect always calls this overload.
+  response.write = ((chunk: Uint8Array, encoding: BufferEncoding, done: (error?: Error) => void) =>
+    write(chunk, encoding, (error) =>
+      done(error ? ConnectError.from(error, Code.Canceled) : undefined)
+    )) as typeof response.write
 }
 
 /** Shortens a timeout that is valid but too long for a timer. Connect could only reject it. */
