@@ -321,7 +321,8 @@ const drawBudgets = ({ seed, spec, programs = [] }: SimulateOptions): Partial<Li
   // A stream needs more than such an account, and a program may assume that no call is evicted.
   const needsRoom = programs.length > 0 || spec.methods.some((it) => it.isLongPoll === true)
   if (needsRoom || random.chance(500)) return {}
-  return { clientsBytesMax: 32_768 << random.below(3), peerVoteBytesMax: TIGHT_BYTES }
+  // As on a real node, the share of a session's oldest call must exceed the next share by one call.
+  return { clientsBytesMax: 32_768 * (3 + random.below(3)), peerVoteBytesMax: TIGHT_BYTES }
 }
 /** The maximum body size under tight limits, and the smallest size to which byte limits scale. */
 const TIGHT_BYTES = 1024

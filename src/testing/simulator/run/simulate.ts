@@ -38,7 +38,7 @@
  */
 import * as Context from "effect/Context"
 import * as Layer from "effect/Layer"
-import type { Limits } from "../../../base/limits.ts"
+import { LIMITS, type Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import { Prng } from "../../../base/prng.ts"
 import { RankSet } from "../../../base/rankSet.ts"
@@ -197,7 +197,11 @@ class Simulator {
     const shared = { sessions: new Map<string, number>(), decisions: [] }
     // Without a state machine, an epoch that lingers beyond the faults can finish every call.
     const finishesCalls =
-      !inheritsState([spec]) && !decommissions && this.limits.epochLingerMs >= strategies.endMsMax
+      !inheritsState([spec]) &&
+      !decommissions &&
+      this.limits.epochLingerMs >= strategies.endMsMax &&
+      // A full account can delay a call until an eviction, which outlasts a simulated linger.
+      this.limits.clientsBytesMax >= LIMITS.clientsBytesMax
     this.epochs = members.map((epochMembers, i) =>
       this.makeEpoch(epochMembers, {
         number: i + 1,
