@@ -21,8 +21,8 @@ export const OVERHEAD = {
   /** The HTTP request of a standard client, and the call that the node makes on its behalf. */
   standardCall: 32_768,
   reply: 256,
-  /** A session's record of an unfinished or abandoned call that is not open, or of a range. */
-  record: 64,
+  /** A session's record of a call that is not open, or of a range, and its checkpoint entry. */
+  record: 256,
   /** A waiting read, or a call that waits for a stream's items. */
   poll: 8_192,
   stream: 16_384,

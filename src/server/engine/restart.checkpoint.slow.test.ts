@@ -15,7 +15,9 @@ import { Prng } from "../../base/prng.ts"
 import { makeQuorumSystem } from "../../quorum/QuorumSystem.ts"
 import { getMethodId } from "../../wire/messages/message.ts"
 import { decodeRecord, encodeRecord } from "../wal/recordCodec.ts"
+import { announceAbandoned } from "./calls/abandonment.ts"
 import { Engine } from "./engine.ts"
+import { buildCheckpoint } from "./restart.ts"
 import type { ProtocolSpec } from "./types/protocol.ts"
 import { ProtocolDefinitionError } from "./types/protocol.ts"
 import type { WalEntry, WalRecord } from "./types/walRecord.ts"
@@ -166,6 +168,16 @@ const additions = (nodes: SteppedGroup, random: Prng): void => {
 }
 
 describe("a checkpoint", () => {
+  it("holds more messages and records than a function can take as arguments", () => {
+    const { state } = bootFrom([], bracha, 3)
+    const session = state.sessions.add(makeSession(1))
+    for (let index = 1; index <= 200_000; index++) {
+      session.abstained.add(index)
+      announceAbandoned(state, { lane: session.key, index })
+    }
+    expect(buildCheckpoint(state).entries.length).toBeGreaterThan(400_000)
+  })
+
   it.each([
     ["sessions", bracha, broadcasts],
     ["lanes, stores, notes and an application", counting, additions]

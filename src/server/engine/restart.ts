@@ -54,7 +54,8 @@ export const buildCheckpoint = (state: EngineState): WalRecord => {
     if (heardBy < COUNT_MAX) entries.push({ kind: "heardBy", node, sequence: heardBy })
   }
   if (epoch.state !== "active") entries.push(epoch.status)
-  for (const session of sessions.table.values()) entries.push(...session.entries())
+  for (const session of sessions.table.values())
+    for (const entry of session.entries()) entries.push(entry)
   for (const entry of state.pendingEffects.entries) entries.push(entry)
   if (state.gaps > 0) entries.push({ kind: "gaps", count: state.gaps })
   for (const lane of lanes.values()) entries.push(lane.entry)
@@ -66,9 +67,9 @@ export const buildCheckpoint = (state: EngineState): WalRecord => {
   // The order matters for replay. The entries so far determine which messages still count. The
   // messages then reopen their instances, and the decisions come last so that each ends its
   // instance, even above an undecided index.
-  entries.push(...machineEntries.filter((entry) => !isDecided(entry)))
-  entries.push(...getRetainedMessages(state), ...machineEntries.filter(isDecided))
-  return { entries }
+  const others = machineEntries.filter((entry) => !isDecided(entry))
+  const decided = machineEntries.filter(isDecided)
+  return { entries: entries.concat(others, getRetainedMessages(state), decided) }
 }
 
 /** Returns the sent log merged with this node's own votes in unfinished instances. */

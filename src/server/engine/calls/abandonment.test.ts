@@ -94,6 +94,22 @@ describe("a full account", () => {
     expect(group.answers().filter((it) => it.endsWith("{}"))).toHaveLength(3)
   })
 
+  it("ends none of another client's running calls without phases", () => {
+    const get = ({ message, reply }: any) =>
+      message.slow ? { effect: () => reply({}) } : reply({})
+    const spec = makeProtocol("p", { run: ["multiparty", ({ wait }) => wait], get: ["rpc", get] })
+    const group = new SteppedGroup(spec, 3, "crash", { windowCalls: 2, clientsBytesMax: 4e6 })
+    for (let index = 1; index <= 20; index++)
+      group.call(1, "get", { slow: index % 2 }, { name: "ann", index, ackedBelow: index })
+    for (let minute = 0; minute < 2; minute++) {
+      for (let index = 1; index <= 2; index++)
+        group.call(1, "run", { text: "x".repeat(4e5) }, { name: "eve", client: 2, index })
+      group.later(61_000)
+    }
+    while (group.endEffect(1));
+    expect(group.engines.get(1)!.state.memory.getHeld("ann", "calls")).toBe(0)
+  })
+
   it("does not make a nearly full account count as full", () => {
     const group = new SteppedGroup(unanimous, 3, "crash", { clientsBytesMax: 2_000_000 })
     for (let index = 1; index <= 45; index++)
@@ -251,11 +267,11 @@ describe("the peers of a node that gives up a call", () => {
   })
 
   it.each(["waiting", "restarted", "late"])("are told if it cannot track the call (%s)", (peer) => {
-    const group = new SteppedGroup(unanimous, 3, "crash", { windowCalls: 4 })
+    const group = new SteppedGroup(unanimous, 3, "crash", { windowCalls: 4, ...SMALL })
     const call = () => [2, 3].map((id) => group.call(id, "run", {}, { name: "ann" }))
     if (peer !== "late") call()
     group.isolate(1)
-    for (let index = 2; index < 40; index += 2)
+    for (let index = 2; index < 400; index += 2)
       group.call(1, "run", { ends: "at once" }, { name: "ann", index, ackedBelow: index })
     group.reconnect(1)
     group.later(2_000)

@@ -64,6 +64,8 @@ export class Session extends Lane {
   private replyBytes = 0
   /** The charge for the records: the ranges in `late`, and the abstained and abandoned calls. */
   recordBytes = 0
+  /** The records that are next to be forgotten, and since when they have existed. */
+  aging: { readonly sinceMs: number; readonly below: number } | undefined
   /** The open calls that have no phases (`rpc` and `quorum` methods). */
   readonly running: RingMap<CallState>
   /** The highest `ackedBelow` that each peer has reported, by rank. */
@@ -352,14 +354,14 @@ export class Session extends Lane {
   }
 
   /**
-   * Keeps only the records of the open calls, and a window of the newest others.
+   * Forgets the records below `below`, except those of open calls and a window of the newest.
    * @returns the calls that the node has never seen, and now never will, if there are any
    */
-  trimRecords(): { readonly lost: number; readonly last: number } | undefined {
+  trimRecords(below: number): { readonly lost: number; readonly last: number } | undefined {
     const { late, abstained, abandoned, open, window } = this
     const starts = late.bounds.filter((_, at) => at % 2 === 0)
     const newestFirst = [...starts, ...abstained, ...abandoned].sort((a, b) => b - a)
-    const cut = Math.min(this.ackedBelow, newestFirst[window]!)
+    const cut = Math.min(below, newestFirst[window]!)
     let lost = late.trim(
       cut,
       open.keys().filter((index) => index < cut)

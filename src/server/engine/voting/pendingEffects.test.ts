@@ -403,9 +403,23 @@ describe("a node that falls behind or gives up", () => {
     expect([runs.length, gaps()]).toEqual([40, 0])
   })
 
+  it("waits for a slow peer's votes, however many later calls it rejects", () => {
+    const { group, runs, finish } = start({ windowCalls: 2 })
+    for (let index = 1; index <= 30; index++) {
+      const [to, down] = index <= 10 ? [[2, 3], []] : [group.ids, group.ids]
+      for (const id of to) group.call(id, "submit", { down }, { index, ackedBelow: index })
+    }
+    finish()
+    expect(runs).toHaveLength(10)
+  })
+
   it("forgets the calls that all nodes reject, long before they fill the account", () => {
     const { group, submit } = start({ windowCalls: 2 })
     submit(100, { down: [1, 2, 3] })
+    for (let minute = 0; minute < 2; minute++) {
+      group.later(61_000)
+      submit(1, { down: [1, 2, 3] })
+    }
     expect(group.sizes(1)["clientBytes"]).toBeLessThan(1_000)
   })
 
