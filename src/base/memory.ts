@@ -159,10 +159,12 @@ export class Memory {
       last.account = this.accounts.get(client) ?? makeAccount()
       this.accounts.set(client, last.account)
     }
-    last.account[kind] += bytes
-    last.account.total += bytes
+    const { account } = last
+    // Most charges are for calls, and a named property is much faster than a computed one.
+    const held = kind === "calls" ? (account.calls += bytes) : (account[kind] += bytes)
+    account.total += bytes
     this.usedBytes += bytes
-    assert(last.account[kind] >= 0, "a client must not be refunded more than it was charged")
+    assert(held >= 0, "a client must not be refunded more than it was charged")
   }
 
   getHeld(client: string, kind: MemoryKind | "total" = "total"): number {
