@@ -1,10 +1,12 @@
 /** Tests the `on_cancel` option, which decides whether nodes abandon a canceled call. */
+
 import { createFileRegistry } from "@bufbuild/protobuf"
 import { describe, expect, it } from "vitest"
 import { compileProtos } from "../../test/support/generateCode.ts"
 import { bracha, makeRequest, makeSession } from "../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 import type { ProtocolSpec } from "../server/engine/types/protocol.ts"
+import { isAbandonment } from "../wire/messages/message.ts"
 import { getMethods } from "./methodOptions.ts"
 
 const abandoning: ProtocolSpec = {
@@ -36,7 +38,9 @@ describe("on_cancel", () => {
     nodes.settle()
     // Only two nodes remain in the call, which is not a quorum.
     expect([1, 2, 3, 4].map((id) => open(nodes, id))).toEqual([0, 0, 1, 1])
-    expect(nodes.logged(1)).toEqual(["phase", "final", "phase", "gaps"])
+    const votes = nodes.logEntries(1).filter((it) => it.kind === "phase" && !isAbandonment(it))
+    expect(votes).toHaveLength(1)
+    expect(nodes.logged(1).filter((kind) => kind !== "phase")).toEqual(["final", "gaps"])
     expect(nodes.answers()).toEqual([])
     nodes.call(1, broadcast())
     expect(nodes.answers()).toEqual(["1: canceled"])

@@ -6,6 +6,8 @@ import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
 import { LIMITS } from "../../../base/limits.ts"
 import { findWrongAccount } from "../../../testing/invariants/checkAccounts.ts"
 import { ABANDONED_METHOD, CALL_TIMEOUT_MS } from "../../../wire/messages/message.ts"
+import { EVICTED } from "./eviction.ts"
+import { giveUp } from "./replies.ts"
 
 /** By default, a call needs the votes of all nodes. */
 const unanimous = makeProtocol("p", {
@@ -72,6 +74,18 @@ describe("a Byzantine member", () => {
     for (let index = 1; index <= 10; index++)
       receive(group, 1, 4, echo(index, { index, method: ABANDONED_METHOD }))
     expect([group.counts(1)["notice_dropped"], getGaps(group)[0]]).toEqual([6, 0])
+  })
+
+  it("cannot fill the log with notices by voting in an abandoned call", () => {
+    const group = new SteppedGroup(bracha, 4, "byzantine")
+    group.call(1, "broadcast", { text: "a" })
+    const { state } = group.engines.get(1)!
+    giveUp(state, state.sessions.all()[0]!, 1, EVICTED, "it is a test")
+    for (let i = 0; i < 10_000; i++) group.send(4, 1, "echo", { text: "a" })
+    expect(group.counts(1)["notice_dropped"]).toBeGreaterThan(5_000)
+    const before = state.sent.last
+    group.send(4, 1, "echo", { text: "a" }, { openedMs: 0 })
+    expect(state.sent.last).toBe(before + 1)
   })
 
   it("cannot fill the log with notices by voting in an expired session", () => {

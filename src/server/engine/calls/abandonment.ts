@@ -53,19 +53,17 @@ export const announceAbandoned = (
   state.outbox.log(notice)
 }
 
-/**
- * Answers a peer's vote in an abandoned call, because the peer may have restarted since the first
- * notice. Without an index, the notice is about a whole session that has expired.
- */
-export const announceToVoter = (
-  state: EngineState,
-  peer: PeerProgress,
-  lane: LaneKey,
-  index = CALL_INDEX_MAX
-): void => {
+/** Answers a peer's vote in an expired session with a notice about the whole session. */
+export const announceExpired = (state: EngineState, peer: PeerProgress, lane: LaneKey): void => {
   // A correct peer's sessions are all covered long before it reaches this limit.
   if (!peer.notices.tryTake(0, state.atMs)) return state.outbox.count("notice_dropped")
-  announceAbandoned(state, { lane, index }, { andEarlier: index === CALL_INDEX_MAX, to: peer.node })
+  announceAbandoned(state, { lane, index: CALL_INDEX_MAX }, { andEarlier: true, to: peer.node })
+}
+
+/** Answers a vote in an abandoned call, because a restart can make a peer forget the notice. */
+export const announceAgain = (state: EngineState, peer: PeerProgress, call: InstanceRef): void => {
+  if (!peer.repeatedNotices.tryTake(0, state.atMs)) return state.outbox.count("notice_dropped")
+  announceAbandoned(state, call, { to: peer.node })
 }
 
 /** Announces that a relayed request has not opened its call. The client's own request still may. */
