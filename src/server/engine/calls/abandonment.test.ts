@@ -180,6 +180,17 @@ describe("a full account", () => {
     expect(group.clientReplies.map(({ code }) => code)).toEqual(new Array(60).fill(undefined))
   })
 
+  it.each(["before", "after"])("lets one vote that arrives %s a refusal open the call", (when) => {
+    const group = new SteppedGroup(unanimous, 4, "byzantine", SMALL)
+    const vote = () => group.send(2, 1, "vote", {}, { index: 99 })
+    fill(group, "ann", 1)
+    const before = group.sizes(1)["instances"]!
+    if (when === "before") vote()
+    group.call(1, "run", {}, { name: "ann", index: 99 })
+    if (when === "after") vote()
+    expect(group.sizes(1)["instances"]).toBe(before + 1)
+  })
+
   it("admits one call at a time as a session's oldest", () => {
     const group = new SteppedGroup(unanimous, 3, "crash", SMALL)
     fill(group, "eve", 1)
