@@ -60,7 +60,9 @@ it("a QUORUM call without a quorum fails, unless it asks for one node's reply", 
 
 it("a MULTIPARTY call without a quorum fails", async () => {
   const [transport] = await start(Bracha, [1])
-  await expect(createClient(ReliableBroadcast, transport!).broadcast({})).rejects.toThrow(NO_QUORUM)
+  const client = createClient(ReliableBroadcast, transport!)
+  // Until it has started, node 1 counts as unreachable too.
+  await eventually(() => expect(client.broadcast({})).rejects.toThrow(NO_QUORUM))
 })
 
 it.each([[[1, 2]], [[1, 2, 3]]])(
