@@ -52,7 +52,7 @@ export class Session extends Lane {
   readonly abstained = new Set<number>()
   /** The calls that this node has given up. A peer that still votes in one is told again. */
   readonly abandoned = new Set<number>()
-  /** The last `window` multiparty calls for whose requests the node had no room. */
+  /** The last `window` multiparty calls for which the account had no room. */
   readonly refused = new Set<number>()
   /**
    * The highest call that this node has given up without having seen a vote, or 0. Most likely no
