@@ -109,9 +109,10 @@ describe("a full account", () => {
   })
 
   it("ends none of another client's running calls without phases", () => {
-    const get = ({ message, reply }: any) =>
-      message.slow ? { effect: () => reply({}) } : reply({})
-    const spec = makeProtocol("p", { run: ["multiparty", ({ wait }) => wait], get: ["rpc", get] })
+    const spec = makeProtocol("p", {
+      run: ["multiparty", ({ wait }) => wait],
+      get: ["rpc", ({ message, reply }) => (message.slow ? { effect: () => reply({}) } : reply({}))]
+    })
     const group = new SteppedGroup(spec, 3, "crash", { windowCalls: 2, clientsBytesMax: 4e6 })
     for (let index = 1; index <= 20; index++)
       group.call(1, "get", { slow: index % 2 }, { name: "ann", index, ackedBelow: index })

@@ -248,13 +248,20 @@ describe("a relayed request", () => {
 })
 
 describe("relayed requests that never end", () => {
-  const each = ({ message, admit }: any) => message.requests.map(admit)
   const { methods, ...rest } = makeProtocol(
     "op",
     {
       run: ["multiparty", ({ wait }) => wait, { forwards: ["accept"] }],
       accept: ["phase", { agreed: ({ reply }) => reply({}) }, { forwards: [], replies: ["run"] }],
-      propose: ["phase", { lane: "slots", index: (m) => m.slot, each }, { forwards: [] }]
+      propose: [
+        "phase",
+        {
+          lane: "slots",
+          index: (m) => m.slot,
+          each: ({ message, admit }) => message.requests.map(admit)
+        },
+        { forwards: [] }
+      ]
     },
     { lanes: { slots: { window: 64 } } }
   )

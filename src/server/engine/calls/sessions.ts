@@ -110,8 +110,8 @@ export class Session extends Lane {
   override get fingerprint(): ReadonlyArray<unknown> {
     const { ackedBelow, late, replies, abstained } = this
     const cached = replies.keys().map((index) => [index, replies.get(index)])
-    const records = [[...late.bounds], [...abstained].sort(), [...this.abandoned].sort()]
-    return [...super.fingerprint, ackedBelow, cached, ...records]
+    const sets = [abstained, this.abandoned, this.refused].map((set) => [...set].sort())
+    return [...super.fingerprint, ackedBelow, cached, [...late.bounds], ...sets]
   }
 
   restore({ ackedBelow, unfinished, abandoned, lastForgotten }: SessionEntry): void {
@@ -189,7 +189,7 @@ export class Session extends Lane {
     this.owner.memory.charge(this.account, "replies", bytes)
   }
 
-  /** The records beyond two windows, which are part of every session's fixed cost. */
+  /** The number of records that the account pays for. The first two windows of them are free. */
   get excessRecords(): number {
     const count = this.late.rangeCount + this.abstained.size + this.abandoned.size
     return Math.max(0, count - 2 * this.window)
@@ -252,7 +252,8 @@ export class Session extends Lane {
     client.sessions++
     this.chargeTo(client.name)
     for (const instance of this.open.values()) {
-      // Eviction finds a relayed request by the payer of its instance.
+      // A relayed request stays charged to the shared account. Its instance must stay there too,
+      // because eviction looks for an account's calls among the instances that it pays for.
       if (instance.payer === instance.call?.client) continue
       const { bytes } = instance
       this.chargeInstance(instance, -bytes)
