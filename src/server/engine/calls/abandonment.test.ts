@@ -7,7 +7,7 @@ import { LIMITS } from "../../../base/limits.ts"
 import { findWrongAccount } from "../../../testing/invariants/checkAccounts.ts"
 import { ABANDONED_METHOD, CALL_TIMEOUT_MS } from "../../../wire/messages/message.ts"
 import { EVICTED } from "./eviction.ts"
-import { giveUp } from "./replies.ts"
+import { BACKLOG_MS, giveUp } from "./replies.ts"
 
 /** By default, a call needs the votes of all nodes. */
 const unanimous = makeProtocol("p", {
@@ -93,6 +93,47 @@ describe("a Byzantine member", () => {
     for (let index = 1; index <= 10_000; index++)
       group.send(4, 1, "echo", { text: "a" }, { index, openedMs: 0 })
     expect(group.sizes(1)["sent"]).toBeLessThan(5_000)
+  })
+})
+
+describe("a node that has only one peer's vote in a Byzantine group", () => {
+  const fromLeader = makeProtocol("p", {
+    run: ["multiparty", ({ self, forward, wait }) => (self === 2 ? forward.final({}) : wait)],
+    final: ["phase", { each: ({ reply }) => reply({}) }]
+  })
+  const causes: Record<string, (group: SteppedGroup) => void> = {
+    "its log was full": (group) => {
+      group.input(1, { kind: "logFull", full: true })
+      group.call(1, "run", {})
+      group.input(1, { kind: "logFull", full: false })
+    },
+    "a restart made it forget the request": (group) => {
+      group.call(1, "run", {})
+      group.restart(1)
+      group.reconnect(1)
+    },
+    "the request was lost": () => {}
+  }
+  const start = (cause: string) => {
+    const group = new SteppedGroup(fromLeader, 4, "byzantine")
+    causes[cause]!(group)
+    for (const id of [2, 3, 4]) group.call(id, "run", {})
+    group.later(BACKLOG_MS - 2_000)
+    expect([group.ended(1), group.ended(3), getGaps(group)]).toEqual([[], [1], [0, 0, 0, 0]])
+    return group
+  }
+
+  it.each(Object.keys(causes))("reports one gap after a minute if %s", (cause) => {
+    const group = start(cause)
+    group.later(2 * BACKLOG_MS)
+    expect(getGaps(group)).toEqual([1, 0, 0, 0])
+  })
+
+  it("reports no gap if the client retries in time", () => {
+    const group = start("its log was full")
+    group.call(1, "run", {})
+    group.later(BACKLOG_MS)
+    expect([group.ended(1), getGaps(group)]).toEqual([[1], [0, 0, 0, 0]])
   })
 })
 

@@ -9,6 +9,8 @@ export interface BufferedMessage<T> {
   readonly rank: number
   readonly bytes: number
   readonly message: T
+  /** When a sweep first found the message, or `Infinity` once its long wait has been reported. */
+  sinceMs?: number
 }
 
 interface MemberQuota<T> {
