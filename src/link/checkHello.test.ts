@@ -36,10 +36,10 @@ describe("checkHello", () => {
     ],
     [
       "protocols",
-      makeHello(2, { protocols: ab }),
+      makeHello(2, { definitions: "p/vote call=phase signed=true" }),
       "wrong_group",
-      'protocol mismatch: node 2 and node 1 of group "g" have different services, ' +
-        "methods or lanes; run the same application version on every node"
+      'protocol mismatch: p/vote has signed=true on node 2, but no "signed" on node 1; ' +
+        "keep its definition, and add a new method instead"
     ],
     [
       "duplicate node ID",
@@ -50,9 +50,9 @@ describe("checkHello", () => {
   ]
   for (const [reason, theirs, code, detail] of refused) {
     it(`rejects a peer with a reason and a hint (${reason})`, () => {
-      const protocols = new Uint8Array(32).fill(0xcd)
+      const definitions = "p/vote call=phase"
       const goodbye = { code, detail, ...(reason === "digests" && { groupFileDiffers: true }) }
-      expect(checkHello(makeHello(1, { protocols }), theirs)).toEqual(goodbye)
+      expect(checkHello(makeHello(1, { definitions }), theirs)).toEqual(goodbye)
     })
   }
 })

@@ -5,6 +5,7 @@
 import { bytesEqual, toHex } from "../base/bytes.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import { type Hello, LINK_VERSIONS } from "../wire/channelHello.ts"
+import { findConflict } from "../wire/definitions.ts"
 import type { Goodbye } from "../wire/goodbye.ts"
 
 /** Returns a goodbye if two hellos are incompatible. Every `ChannelPort.check` starts with this. */
@@ -39,15 +40,11 @@ export const checkHello = (local: Hello, peer: Hello): Goodbye | undefined => {
   }
   if (peer.transfer !== local.transfer)
     return { code: "malformed", detail: "only one side has opened the channel for state transfer" }
-  if (differ(peer.protocols, local.protocols)) {
-    const reason =
-      `protocol mismatch: ${peerName} and ${self} of group "${local.group}" ` +
-      "have different services, methods or lanes"
-    return {
-      code: "wrong_group",
-      detail: `${reason}; run the same application version on every node`
-    }
-  }
+  const conflict =
+    peer.definitions &&
+    local.definitions &&
+    findConflict([peerName, peer.definitions], [self, local.definitions])
+  if (conflict) return { code: "wrong_group", detail: `protocol mismatch: ${conflict}` }
   if (differ(peer.requesters, local.requesters)) {
     const reason = `${peerName} and ${self} began this epoch with different clients or operators`
     const hint = "start every node with the same group file first, and add keys in a new epoch"
@@ -108,7 +105,7 @@ export const checkNodeId = (node: NodeId, address: string, peer: Hello): Goodbye
   return { code: "wrong_group", detail: `${reason}; check the addresses in the group file` }
 }
 
-/** Only members send these digests. */
+/** Only some members send this digest. */
 const differ = (a: Uint8Array | undefined, b: Uint8Array | undefined): boolean =>
   a !== undefined && b !== undefined && !bytesEqual(a, b)
 

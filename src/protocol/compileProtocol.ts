@@ -24,7 +24,7 @@ import { isStanding } from "../server/engine/voting/lanes.ts"
 import { getCodec } from "./codec.ts"
 import { type AnyEvolve, compileRecords } from "./compileRecords.ts"
 import { findNarrowIndex, formatCounterField } from "./counters.ts"
-import { makeProofFinder } from "./findProofs.ts"
+import { listProofFields, makeProofFinder } from "./findProofs.ts"
 import { getMethods, type MethodInfo } from "./methodOptions.ts"
 import { makeStreamMethod } from "./streamMethod.ts"
 
@@ -99,7 +99,7 @@ export const compileProtocol = (
       ...(info.isThreshold && { isThreshold: true }),
       ...(info.maxBytes !== undefined && { maxBytes: info.maxBytes }),
       readOnly: info.readOnly,
-      ...(proofs && { proofs }),
+      ...(proofs && { proofs, proofFields: listProofFields(info.desc.input).join() }),
       ...(info.streams && makeStreamMethod(info.desc, handler as HandlerFunction, proofs))
     }
   })

@@ -30,6 +30,20 @@ export const makeProofFinder = (
   }
 }
 
+/** Lists the paths to the proofs in a message type, each as field numbers that dots separate. */
+export const listProofFields = (
+  schema: DescMessage,
+  ancestors: ReadonlyArray<DescMessage> = []
+): ReadonlyArray<string> =>
+  schema.fields
+    .toSorted((a, b) => a.number - b.number)
+    .flatMap(({ number, message }) => {
+      if (message === undefined || !canContainProofs(message, new Set())) return []
+      const path = [...ancestors, schema]
+      if (KINDS[message.typeName] !== undefined || path.includes(message)) return [`${number}`]
+      return listProofFields(message, path).map((rest) => `${number}.${rest}`)
+    })
+
 /** A batch contains hundreds of requests, and a literal is much cheaper than a spread. */
 const findRequest: ProofFinder = (
   { session, index, method, body, clientKey, nonce, signature },

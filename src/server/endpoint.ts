@@ -42,6 +42,7 @@ import {
   LINK_VERSION,
   STORE_ID_BYTES
 } from "../wire/channelHello.ts"
+import { listAddedPhases } from "../wire/definitions.ts"
 import type { Goodbye } from "../wire/goodbye.ts"
 import {
   type Cancel,
@@ -55,7 +56,7 @@ import {
 import type { SigningScope } from "../wire/signedBytes.ts"
 import type { Accounts } from "./accounts.ts"
 import { type DialTarget, shouldDial } from "./dialOrder.ts"
-import { digestProtocols } from "./engine/protocolsDigest.ts"
+import { describeProtocols } from "./engine/describeProtocols.ts"
 import type { EngineStatus } from "./engine/status.ts"
 import type { Route } from "./engine/types/input.ts"
 import type { ProtocolSpec } from "./engine/types/protocol.ts"
@@ -152,7 +153,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   private readonly status: EngineStatus
   private readonly accounts: Accounts
   private readonly options: EndpointOptions<C>
-  private readonly protocolsDigest: Uint8Array
+  private readonly definitions: string
   /** The WAL's store ID, or a random ID if there is no WAL. */
   private readonly storeId: Uint8Array
   /** A random ID for this run of the process. */
@@ -190,7 +191,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     this.accounts = parts.accounts
     this.options = options
     const { self, system, protocols, limits, ports } = options
-    this.protocolsDigest = digestProtocols(protocols)
+    this.definitions = describeProtocols(protocols)
     this.scope = { digest: options.group.digest, epoch: 0 }
     this.sessions = new SessionOwnerCache(this.scope)
     this.storeId = options.storeId ?? ports.randomBytes(STORE_ID_BYTES)
@@ -338,7 +339,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
       storeId: this.storeId,
       incarnation: this.incarnation,
       expiryWatermarkMs: this.core.expiryWatermarkMs,
-      protocols: this.protocolsDigest,
+      ...(to !== 0 && { definitions: this.definitions }),
       ...(group.requestersDigest && { requesters: group.requestersDigest }),
       receivedSequence: group.durable ? this.status.getHeard(to).from : 0,
       clockMs: this.clusterClock.nowMs()
@@ -462,7 +463,8 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     const beganEarly = this.core.hasStarted && this.clusterClock.countMissing() > 0
     this.clusterClock.record(rank, peerHello.clockMs)
     const startMs = beganEarly ? this.clusterClock.getStartMs(system.rank(self)) : undefined
-    this.core.peerUp(peerHello.node, storeId, this.clusterClock.nowMs(), startMs)
+    const addedPhases = listAddedPhases(this.definitions, peerHello.definitions ?? "")
+    this.core.peerUp(peerHello.node, storeId, this.clusterClock.nowMs(), startMs, addedPhases)
     this.startupBarrier.confirm(rank)
     this.tryBegin()
   }

@@ -258,7 +258,8 @@ export class ReplicaCore {
     peer: NodeId,
     storeId: string,
     clusterTimeMs = this.ports.clock.nowMs(),
-    startMs?: number
+    startMs?: number,
+    addedPhases: ReadonlyArray<string> = []
   ): void {
     if (this.stopped) return
     this.accounts.dropMember(peer)
@@ -267,7 +268,7 @@ export class ReplicaCore {
     this.linksUp.push(this.linkCount)
     const corrected = startMs !== undefined && { expiryWatermarkMs: this.watermarkAt(startMs) }
     const atMs = this.ports.clock.nowMs()
-    this.push({ kind: "peerUp", atMs, peer, storeId, clusterTimeMs, ...corrected })
+    this.push({ kind: "peerUp", atMs, peer, storeId, clusterTimeMs, addedPhases, ...corrected })
     this.accounts.chargeLink(peer)
   }
 

@@ -53,7 +53,7 @@ class CallRecorder {
 
   private watched(method: MethodSpec, node: number): MethodSpec {
     const { handler, proofs, ...rest } = method
-    const spec = { ...rest, ...(this.verifies && proofs && { proofs }) }
+    const spec = { ...rest, ...(proofs && { proofs: this.verifies ? proofs : () => [] }) }
     if (method.name === "submit") {
       const run = handler as (it: any) => unknown
       const noting = (it: any): unknown => {

@@ -18,6 +18,7 @@ import { AND_EARLIER } from "./calls/abandonment.ts"
 import { completeCall } from "./calls/replies.ts"
 import { Session } from "./calls/sessions.ts"
 import type { EngineState } from "./engineState.ts"
+import { replayUnknownVote } from "./peers/unknownPhases.ts"
 import { restoreDurable } from "./protocolState.ts"
 import { endIfDecided, execute, queueDecided, raiseLowWatermark } from "./replication/execution.ts"
 import { replayInstalled } from "./replication/installSnapshot.ts"
@@ -189,7 +190,7 @@ const replayRecovered = (state: EngineState, entry: RecoveredEntry): void => {
       `the log was restored from a backup of ${service}, which this node does not run`
     )
   // The lost members may have decided calls that this node has not.
-  if (state.handlers.hasCallPhases) state.gaps++
+  if (state.hasCallPhases) state.gaps++
   for (const machine of state.machines.values()) {
     execute(state, machine)
     machine.recover(entry)
@@ -215,12 +216,14 @@ const replayLane = (state: EngineState, entry: Extract<WalEntry, { kind: "lane" 
 /** Restores a logged message to the sent log, and counts it as this node's own vote again. */
 const replayMessage = (state: EngineState, envelope: PhaseMessage): void => {
   const { index, round, to } = envelope
+  const method = state.handlers.byId.get(envelope.method)
+  if (method === undefined && !isAbandonment(envelope) && isSession(envelope.lane))
+    return replayUnknownVote(state, reopenSession(state, envelope.lane), envelope)
   state.sent.push(envelope)
   if (isAbandonment(envelope)) return replayNotice(state, envelope)
   const lane = isSession(envelope.lane)
     ? reopenSession(state, envelope.lane)
     : state.lanes.get(envelope.lane)
-  const method = state.handlers.byId.get(envelope.method)
   if (method?.laneKeys?.has(envelope.lane) === false && !isFormerSequence(state, envelope.lane)) {
     const { fullName } = method.spec
     return state.outbox.halt(`the log has a vote of ${fullName} in a lane that it no longer uses`)

@@ -106,7 +106,7 @@ export class EngineStatus {
    * @param wasPresent whether this node has seen a quorum finish the epoch
    */
   countFinalGaps(wasPresent: boolean): number {
-    const { gaps, handlers, sessions, earlyVotes, peers, pendingEffects } = this.state
+    const { gaps, hasCallPhases, sessions, earlyVotes, peers, pendingEffects } = this.state
     const hasDropped = peers.some(
       ({ inbound, rank }) =>
         inbound.firstDropped > 0 || sessions.all().some((it) => it.lacksMessages(rank))
@@ -118,7 +118,7 @@ export class EngineStatus {
       )
     const hasHeldStep = pendingEffects.listHeld().some(({ isFinal }) => !isFinal)
     const isUnfinished = hasOpenCall || hasHeldStep || earlyVotes.count > 0 || hasDropped
-    return handlers.hasCallPhases && (!wasPresent || isUnfinished) ? gaps + 1 : gaps
+    return hasCallPhases && (!wasPresent || isUnfinished) ? gaps + 1 : gaps
   }
 
   /** The number of dropped or rejected messages, by reason. */

@@ -158,7 +158,7 @@ export const arbHello: fc.Arbitrary<Hello> = fc.oneof(
     clientKey: arbEmpty,
     storeId: arbBytes(16),
     transfer: fc.constant(true as const),
-    protocols: arbBytes(32)
+    definitions: fc.string({ minLength: 1 })
   }),
   fc.record({
     ...common,

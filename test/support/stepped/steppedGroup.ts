@@ -14,12 +14,14 @@
 import { LIMITS, type Limits } from "../../../src/base/limits.ts"
 import type { NodeId } from "../../../src/base/NodeId.ts"
 import { makeQuorumSystem, type QuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
+import { describeProtocols } from "../../../src/server/engine/describeProtocols.ts"
 import { Engine } from "../../../src/server/engine/engine.ts"
 import type { Input } from "../../../src/server/engine/types/input.ts"
 import type { Output } from "../../../src/server/engine/types/output.ts"
 import { type ProtocolSpec, tryDecode } from "../../../src/server/engine/types/protocol.ts"
 import type { WalEntry, WalRecord } from "../../../src/server/engine/types/walRecord.ts"
 import { decodeState } from "../../../src/state/stateCodec.ts"
+import { listAddedPhases } from "../../../src/wire/definitions.ts"
 import { decodeLane, isSession } from "../../../src/wire/messages/laneKey.ts"
 import {
   type ClientMessage,
@@ -284,8 +286,16 @@ export class SteppedGroup {
   link(one: NodeId, other: NodeId): void {
     this.queues.set(`${one}>${other}`, [])
     this.queues.set(`${other}>${one}`, [])
-    this.input(one, { kind: "peerUp", peer: other, storeId: this.getStoreId(other) })
-    this.input(other, { kind: "peerUp", peer: one, storeId: this.getStoreId(one) })
+    this.announcePeer(one, other)
+    this.announcePeer(other, one)
+  }
+  private announcePeer(node: NodeId, peer: NodeId): void {
+    const addedPhases = listAddedPhases(this.describe(node), this.describe(peer))
+    this.input(node, { kind: "peerUp", peer, storeId: this.getStoreId(peer), addedPhases })
+  }
+  private describe(node: NodeId): string {
+    const protocols = this.engines.get(node)?.state.handlers.protocols.values() ?? []
+    return describeProtocols(Array.from(protocols, ({ spec }) => spec))
   }
   protected linkAll(): void {
     for (const a of this.ids) for (const b of this.ids) if (a < b) this.link(a, b)

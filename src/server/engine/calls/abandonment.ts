@@ -31,22 +31,27 @@ export interface Abandonment {
 /** The `round` of a notice that also covers the session's earlier calls. */
 export const AND_EARLIER = 1
 
+export const makeNotice = ({ lane, index }: InstanceRef, sequence: number): PhaseMessage => ({
+  kind: "phase",
+  sequence,
+  lane,
+  index,
+  method: ABANDONED_METHOD,
+  round: 0,
+  ackedBelow: 0,
+  body: NO_BYTES
+})
+
 /** @param options.to the only member that needs the notice. By default, all of them do. */
 export const announceAbandoned = (
   state: EngineState,
-  { lane, index }: InstanceRef,
+  call: InstanceRef,
   { andEarlier = false, to }: { readonly andEarlier?: boolean; readonly to?: NodeId } = {}
 ): void => {
-  if (!state.handlers.hasCallPhases) return
+  if (!state.hasCallPhases) return
   const notice: PhaseMessage = {
-    kind: "phase",
-    sequence: state.sent.last + 1,
-    lane,
-    index,
-    method: ABANDONED_METHOD,
-    round: andEarlier ? AND_EARLIER : 0,
-    ackedBelow: 0,
-    body: NO_BYTES,
+    ...makeNotice(call, state.sent.last + 1),
+    ...(andEarlier && { round: AND_EARLIER }),
     ...(to !== undefined && { to: [to] })
   }
   state.sent.push(notice)
@@ -60,7 +65,7 @@ export const announceExpired = (state: EngineState, peer: PeerProgress, lane: La
   announceAbandoned(state, { lane, index: CALL_INDEX_MAX }, { andEarlier: true, to: peer.node })
 }
 
-/** Answers a vote in an abandoned call, because a restart can make a peer forget the notice. */
+/** Answers a vote that this node cannot use. A restart can make a peer forget an earlier notice. */
 export const announceAgain = (state: EngineState, peer: PeerProgress, call: InstanceRef): void => {
   if (!peer.repeatedNotices.tryTake(0, state.atMs)) return state.outbox.count("notice_dropped")
   announceAbandoned(state, call, { to: peer.node })
@@ -68,7 +73,7 @@ export const announceAgain = (state: EngineState, peer: PeerProgress, call: Inst
 
 /** Announces that a relayed request has not opened its call. The client's own request still may. */
 export const announceRefused = (state: EngineState, rank: number, call: InstanceRef): void => {
-  if (!state.handlers.hasCallPhases || state.epoch.state === "over") return
+  if (!state.hasCallPhases || state.epoch.state === "over") return
   if (state.isFinished(call.lane, call.index)) return
   const relayer = state.peer(state.system.member(rank))
   if (relayer?.notices.tryTake(0, state.atMs) === false) state.outbox.count("notice_dropped")

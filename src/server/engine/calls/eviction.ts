@@ -63,8 +63,8 @@ export const evictCalls = (state: EngineState): void => {
 }
 
 /** A node without a quorum could not use the room, and may learn the decisions when it returns. */
-const isCutOff = ({ handlers, epoch, system, peers, rank }: EngineState): boolean => {
-  if (!handlers.hasCallPhases || epoch.state !== "active") return false
+const isCutOff = ({ hasCallPhases, epoch, system, peers, rank }: EngineState): boolean => {
+  if (!hasCallPhases || epoch.state !== "active") return false
   const connected = [rank, ...peers.flatMap((peer) => (peer.up ? peer.rank : []))]
   return !system.quorum.has(RankSet.of(system.size, connected))
 }

@@ -13,7 +13,7 @@ import type { EngineState } from "../engineState.ts"
 
 export const recordGap = (state: EngineState, reason: string): void => {
   // Decisions in a protocol's own lanes reach a lagging node by state transfer.
-  if (!state.booted || !state.handlers.hasCallPhases) return
+  if (!state.booted || !state.hasCallPhases) return
   // A peer's backlog can reveal thousands of lost calls at once.
   if (state.atMs < state.lastGapMs + state.limits.tickMs) return
   state.lastGapMs = state.atMs

@@ -131,10 +131,6 @@ export class Registry {
     for (const spec of options.protocols) this.add(spec, epoch)
   }
 
-  get hasCallPhases(): boolean {
-    return [...this.protocols.values()].some(({ hasCallPhases }) => hasCallPhases)
-  }
-
   /** Returns the method of a message that this node has created or validated. */
   getMethod(id: MethodId): Method {
     const method = this.byId.get(id)

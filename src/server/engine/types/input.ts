@@ -44,6 +44,8 @@ export type Input =
       readonly expiryWatermarkMs?: number
       readonly peer: NodeId
       readonly storeId: string
+      /** The full names of the phases that the peer has and this node lacks. Defaults to none. */
+      readonly addedPhases?: ReadonlyArray<string>
     }
   | { readonly kind: "peerDown"; readonly atMs: number; readonly peer: NodeId }
   | {

@@ -274,6 +274,8 @@ export interface MethodSpec {
   readonly combine?: (replies: ReadonlyArray<{ from: number; message: any }>) => object
   /** Returns the proofs in a decoded input, for verification. Absent if the type has no proofs. */
   readonly proofs?: (message: object, at?: Position) => ReadonlyArray<Proof>
+  /** Where the input has its proofs, as paths of field numbers, such as `2,3.1`. */
+  readonly proofFields?: string
   /** Present if the method is a phase of a subprotocol. */
   readonly nested?: Nesting
 }
