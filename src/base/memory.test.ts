@@ -11,7 +11,7 @@ it("Memory refuses work in the order of its urgency", () => {
     for (const work of Object.keys(SHARES) as Array<Work>)
       if (!memory.hasRoom("a", work)) refused.add(work)
   }
-  expect([...refused]).toEqual(["new", "started", "freeing"])
+  expect([...refused]).toEqual(["new", "started", "reply", "freeing"])
   expect(memory.getHeld("a")).toBe(21 * MIB)
   expect(memory.hasRoom("b", "new", MIB)).toBe(true)
 })
@@ -23,6 +23,12 @@ it("Memory leaves room for writes, however much the items of a client's streams 
   while (memory.hasRoom("a", "new")) memory.charge("a", "calls", MIB / 8)
   expect(memory.getHeld("a", "calls")).toBeGreaterThan(5 * MIB)
   expect(memory.hasRoom("a", "started")).toBe(true)
+})
+
+it("Memory stops caching replies once they have filled the account for new calls", () => {
+  const memory = new Memory(90 * MIB)
+  while (memory.hasRoom("a", "reply", MIB)) memory.charge("a", "replies", MIB)
+  expect([memory.getHeld("a"), memory.hasRoom("a", "started", MIB)]).toEqual([11 * MIB, true])
 })
 
 it("Memory admits the largest request to an empty account", () => {

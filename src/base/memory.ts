@@ -56,8 +56,10 @@ export const SHARES = {
   item: 8,
   /** A new call. Reads and streams count only up to the share `waiting`. */
   new: 8,
-  /** A call in which peers have voted, or a reply. */
+  /** A call in which peers have voted. */
   started: 5,
+  /** A reply, which is `started` work until the cached replies alone have filled the account. */
+  reply: 8,
   /** A session's oldest call, or a call that reads or closes a stream. */
   freeing: 4
 } as const
@@ -109,6 +111,10 @@ export class Memory {
 
   /** Returns true if the client may hold `bytes` more for this kind of work. */
   hasRoom(client: string, work: Work, bytes = 0): boolean {
+    if (work === "reply") {
+      const isFull = SHARES.reply * this.getHeld(client, "replies") > this.freeBytes
+      return !isFull && this.hasRoom(client, "started", bytes)
+    }
     let total = 0
     let waiting = 0
     for (const { accounts } of this.parts) {

@@ -179,7 +179,7 @@ export class Session extends Lane {
   /** @param freedBytes what the call has held. A reply that takes no more is always cached. */
   private cache(index: number, reply: FinalReply, freedBytes: number): void {
     const bytes = getReplyBytes(reply)
-    const fits = bytes <= freedBytes || this.owner.reclaim(this, "started", bytes, this.account)
+    const fits = bytes <= freedBytes || this.owner.reclaim(this, "reply", bytes, this.account)
     this.replies.set(index, fits ? reply : REPLY_DELETED)
     if (fits) this.chargeReplies(bytes)
   }
