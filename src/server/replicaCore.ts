@@ -31,10 +31,12 @@ import {
   type PeerMessage
 } from "../wire/messages/message.ts"
 import type { Accounts, Sender } from "./accounts.ts"
+import type { OperatorAction } from "./engine/calls/operatorCommands.ts"
 import type { Engine } from "./engine/engine.ts"
 import { hasSender, type IncomingInput, type Input, type Route } from "./engine/types/input.ts"
 import type { Output, ThresholdVote } from "./engine/types/output.ts"
 import type { EffectOutcome } from "./engine/types/protocol.ts"
+import type { CallRef } from "./engine/types/reply.ts"
 import { Snapshot } from "./engine/types/snapshot.ts"
 import type { WalRecord } from "./engine/types/walRecord.ts"
 import type { ReplicaObservers } from "./observers.ts"
@@ -345,6 +347,13 @@ export class ReplicaCore {
   /** Whether a phase handler's Effect has yet to succeed, or its result is not durable yet. */
   get hasPendingEffects(): boolean {
     return this.engine.status.pendingEffects > 0 || this.lastEffectEnd > (this.wal?.durable ?? 0)
+  }
+
+  /** Carries out an operator's command at once, so that the caller can await its WAL record. */
+  operate(action: OperatorAction, calls: ReadonlyArray<CallRef>): void {
+    if (this.stopped) return
+    this.step({ kind: "operator", atMs: this.ports.clock.nowMs(), action, calls })
+    this.wake()
   }
 
   /** Takes over gaps of an earlier epoch. Call it until it returns true: they are then durable. */

@@ -15,6 +15,7 @@ import { decodeState, encodeState } from "../../state/stateCodec.ts"
 import { COUNT_MAX, isSession, type LaneKey, parseLaneKey } from "../../wire/messages/laneKey.ts"
 import { getMethodId, isAbandonment, type PhaseMessage } from "../../wire/messages/message.ts"
 import { AND_EARLIER } from "./calls/abandonment.ts"
+import { DISCARDED_STEP, strandDiscarded } from "./calls/operatorCommands.ts"
 import { completeCall } from "./calls/replies.ts"
 import { Session } from "./calls/sessions.ts"
 import type { EngineState } from "./engineState.ts"
@@ -112,9 +113,15 @@ const replayEntry = (state: EngineState, entry: WalEntry): void => {
       state.pendingEffects.add(state, entry)
       return
     }
+    case "effectResumed": {
+      const pending = state.pendingEffects.get(entry)
+      if (pending !== undefined) pending.starts = entry.starts
+      return
+    }
     case "effectEnded": {
       const instance = reopenInstance(reopenCall(state, entry), entry.index)
       endStep(state, entry, entry.step)
+      if (entry.step === DISCARDED_STEP) strandDiscarded(state, entry)
       if (instance !== undefined && !state.pendingEffects.has(entry)) instance.postponed = undefined
       return
     }

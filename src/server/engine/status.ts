@@ -6,12 +6,21 @@
 import type { Memory } from "../../base/memory.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { EpochStatus } from "../../wire/messages/epochStatus.ts"
+import {
+  describeCall,
+  listEffects,
+  listOpenCalls,
+  type OpenCall,
+  type OpenEffect
+} from "./calls/openCalls.ts"
 import { getLeader } from "./calls/replies.ts"
 import type { EngineState } from "./engineState.ts"
+import type { CallState } from "./handlers/method.ts"
 import { isLagging } from "./peers/lagging.ts"
 import type { ExecutedTotals } from "./replication/stateMachine.ts"
 import { getReconfigurable } from "./replication/stopSign.ts"
 import type { Gauges } from "./types/protocol.ts"
+import type { CallRef, FinalReply } from "./types/reply.ts"
 
 /** A protocol's pending calls, which are numbered in arrival order. */
 interface PendingCallsStatus {
@@ -93,6 +102,39 @@ export class EngineStatus {
   /** The number of calls whose Effects have yet to succeed. */
   get pendingEffects(): number {
     return this.state.pendingEffects.count
+  }
+
+  /** Whether the oldest pending call of a protocol, or a state machine, is waiting for an Effect. */
+  get awaitsEffect(): boolean {
+    const { handlers, machines, pendingEffects } = this.state
+    const isAwaiting = (call: CallState | undefined): boolean =>
+      call !== undefined && pendingEffects.has({ session: call.session.key, index: call.index })
+    return (
+      [...handlers.protocols.values()].some(({ calls }) => isAwaiting(calls.oldest)) ||
+      [...machines.values()].some(({ token }) => token !== 0)
+    )
+  }
+
+  /** Lists the unfinished multiparty calls, oldest first. */
+  listOpenCalls(): ReadonlyArray<CallRef> {
+    return listOpenCalls(this.state)
+  }
+
+  /** Describes a multiparty call, or returns `undefined` if it has finished. */
+  describeCall(call: CallRef): OpenCall | undefined {
+    return describeCall(this.state, call)
+  }
+
+  /** Describes the Effects for which multiparty calls are waiting. */
+  listEffects(): ReadonlyArray<OpenEffect> {
+    return listEffects(this.state)
+  }
+
+  /** Returns the final reply of a call, `"open"`, or `undefined` if the reply is not cached. */
+  getOutcome({ session, index }: CallRef, isLocal: boolean): FinalReply | "open" | undefined {
+    const known = this.state.sessions.get(session, isLocal)
+    if (known === undefined) return this.state.sessions.isExpired(session) ? undefined : "open"
+    return known.isFinished(index) ? known.replies.get(index) : "open"
   }
 
   /** The number of times that this node may have missed decisions. It survives restarts. */

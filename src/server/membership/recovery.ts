@@ -102,6 +102,7 @@ export function* buildRestoreWal(
 const MEMBERSHIP_KINDS: ReadonlySet<WalEntry["kind"]> = new Set([
   "member",
   "effectStarted",
+  "effectResumed",
   "effectEnded",
   "heard",
   "heardBy",

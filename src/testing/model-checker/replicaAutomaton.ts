@@ -227,6 +227,7 @@ export class ReplicaAutomaton extends Automaton {
       protocols: [spec],
       limits,
       isEffect,
+      parksEffects: false,
       secret: throwRandom
     })
     for (const protocol of engine.state.handlers.protocols.values()) {

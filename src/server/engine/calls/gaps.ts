@@ -16,6 +16,11 @@ export const recordGap = (state: EngineState, reason: string): void => {
   if (!state.booted || !state.hasCallPhases) return
   // A peer's backlog can reveal thousands of lost calls at once.
   if (state.atMs < state.lastGapMs + state.limits.tickMs) return
+  forceGap(state, reason)
+}
+
+/** Records a gap even before the node has booted, and however recent the last gap is. */
+export const forceGap = (state: EngineState, reason: string): void => {
   state.lastGapMs = state.atMs
   addGaps(state, 1, reason)
 }

@@ -113,7 +113,7 @@ export class RelayedCalls {
 
 /** Creates a call outside the session table. Returns `undefined` if the request is malformed. */
 export const makeDetachedCall = (
-  { system, sessions }: EngineState,
+  { system, sessions, atMs }: EngineState,
   method: Method,
   {
     session,
@@ -141,6 +141,8 @@ export const makeDetachedCall = (
       route: 0,
       designated: undefined,
       isRejected: false,
+      isInterrupted: false,
+      openedMs: atMs,
       token: 0,
       number: 0,
       tag: 0,

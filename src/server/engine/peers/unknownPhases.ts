@@ -35,7 +35,7 @@ export const skipUnknownVote = (
   recordGap(state, `${vote} in the phase ${peer.addedPhases.get(method)}, which this node lacks`)
 }
 
-const ROLLED_BACK = "the node has voted in a phase that its version lacks"
+const ROLLED_BACK = "it has voted in a phase that its version lacks"
 
 /**
  * Replays a vote of this node as a notice. This version cannot tell whether to sign the vote, and a

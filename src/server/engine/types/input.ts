@@ -11,6 +11,7 @@ import {
   type Request
 } from "../../../wire/messages/message.ts"
 import type { EffectOutcome } from "./protocol.ts"
+import type { CallRef } from "./reply.ts"
 import type { SnapshotMetadata } from "./snapshot.ts"
 import type { WalRecord } from "./walRecord.ts"
 
@@ -114,6 +115,13 @@ export type Input =
   | { readonly kind: "logFull"; readonly atMs: number; readonly full: boolean }
   /** Starts the pending Effects that are due. It replaces `tick` before `started`. */
   | { readonly kind: "resumeEffects"; readonly atMs: number }
+  /** An operator's command, which may also arrive before `started`. */
+  | {
+      readonly kind: "operator"
+      readonly atMs: number
+      readonly action: "retry" | "discard"
+      readonly calls: ReadonlyArray<CallRef>
+    }
   /** Has the state machines order a stop sign, which the members in `signatures` have endorsed. */
   | {
       readonly kind: "stopSign"

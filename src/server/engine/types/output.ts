@@ -121,6 +121,7 @@ export type ReportKind =
   /** A handler forwarded a value that conflicts with a message that this node has already sent. */
   | "other_value"
   | "effect_failed"
+  | "effect_parked"
   | "gap"
   | "stuck"
   | "truncated"

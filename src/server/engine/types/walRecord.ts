@@ -45,7 +45,14 @@ export interface LoggedValue extends Pick<PhaseMessage, "method" | "round" | "bo
   readonly payer: NodeId
   readonly voters: ReadonlyArray<{ readonly author: NodeId; readonly signature: Uint8Array }>
 }
-/** An Effect has succeeded, so a retransmitted vote or request must not trigger its step again. */
+/** A restarted node is about to run a pending Effect, and is the `starts`-th process to do so. */
+export interface EffectResumedEntry {
+  readonly kind: "effectResumed"
+  readonly session: LaneKey
+  readonly index: number
+  readonly starts: number
+}
+/** An Effect has ended, so a retransmitted vote or request must not trigger its step again. */
 export interface EffectEndedEntry {
   readonly kind: "effectEnded"
   readonly session: LaneKey
@@ -215,6 +222,7 @@ export type WalEntry =
   | FinalEntry
   | AbstainedEntry
   | EffectStartedEntry
+  | EffectResumedEntry
   | EffectEndedEntry
   | GapsEntry
   | PersistedEntry

@@ -9,8 +9,9 @@ export interface BufferedMessage<T> {
   readonly rank: number
   readonly bytes: number
   readonly message: T
-  /** When a sweep first found the message, or `Infinity` once its long wait has been reported. */
+  /** When a sweep first found the message, and whether its long wait has been reported. */
   sinceMs?: number
+  isReported?: true
 }
 
 interface MemberQuota<T> {

@@ -67,22 +67,50 @@ describe("a phase handler's Effect", () => {
     }
   )
 
-  it.each([
-    { failure: "down" },
-    { kind: "fail", code: "unavailable", detail: "down", cause: {} },
-    { kind: "wait" },
-    "no directive"
-  ])("is retried with backoff after the outcome %j", (outcome) => {
-    const { group, runs, submit, finish } = start({}, [outcome, outcome])
-    submit()
-    const counts = [0, 100, 100, 100].map((ms) => {
-      group.later(ms)
+  it.each([{ failure: "down" }, { kind: "fail", code: "unavailable", detail: "down", cause: {} }])(
+    "is retried with backoff after the outcome %j",
+    (outcome) => {
+      const { group, runs, submit, finish } = start({}, [outcome, outcome])
+      submit()
+      const counts = [0, 100, 100, 100].map((ms) => {
+        group.later(ms)
+        finish()
+        return runs.length
+      })
+      expect(counts).toEqual([1, 2, 2, 3])
+      expect(group.answers()).toContain("1: {}")
+      expect(group.counts(1)["effect_failed"]).toBe(2)
+    }
+  )
+
+  it.each([{ kind: "wait" }, "no directive"])(
+    "ends its call after the invalid result %j",
+    (result) => {
+      const { group, runs, submit, finish, restart, gaps } = start({}, [result])
+      submit()
       finish()
-      return runs.length
-    })
-    expect(counts).toEqual([1, 2, 2, 3])
-    expect(group.answers()).toContain("1: {}")
-    expect(group.counts(1)["effect_failed"]).toBe(2)
+      expect(group.clientReplies).toContainEqual(
+        expect.objectContaining({
+          from: 1,
+          code: "handler_threw",
+          detail: expect.stringContaining("pay/vote")
+        })
+      )
+      restart("the log")
+      group.reconnect(1)
+      finish()
+      expect([runs.length, gaps()]).toEqual([1, 1])
+    }
+  )
+
+  it("leaves its call open if one Byzantine member's message makes its result invalid", () => {
+    const each = ({ message, reply }: any) => ({ effect: () => (message.isBad ? 0 : reply({})) })
+    const group = new SteppedGroup(define({ each }), 4, "byzantine")
+    group.call(1, "submit", { down: [1] })
+    group.send(4, 1, "vote", { isBad: true })
+    group.send(3, 1, "vote", {})
+    while (group.endEffect(1));
+    expect(group.logEntries(1).findLast(({ kind }) => kind === "final")).not.toHaveProperty("code")
   })
 
   it("runs before the node has started, but its directives wait until then", () => {
@@ -96,7 +124,8 @@ describe("a phase handler's Effect", () => {
       group.input(1, { kind: "resumeEffects" })
       group.endEffect(1)
     }
-    expect([runs.length, group.disk(1).length, status.pendingEffects]).toEqual([2, length, 0])
+    expect([runs.length, status.pendingEffects]).toEqual([2, 0])
+    expect(group.disk(1).slice(length)).toMatchObject([{ entries: [{ kind: "effectResumed" }] }])
     group.input(1, { kind: "started", expiryWatermarkMs: 0 })
     expect([group.endEffect(1), group.ended(1)]).toEqual([false, [1]])
   })
@@ -267,6 +296,8 @@ describe("a large vote in a Byzantine group", () => {
       group.outputs.length = 0
       group.restart(1)
     }
+    // The second restart has parked the Effects.
+    group.later(1_000)
     while (group.endEffect(1)) group.later(1)
     expect(group.sizes(1)).toMatchObject({ pendingEffects: 0, loggedVoteBytes: 0 })
   })

@@ -2,16 +2,20 @@
  * The Effects that phase handlers return, from the quorum until their results are logged.
  *
  * When a handler returns an Effect, the node logs the call's votes. Every run, even the first,
- * calls the handler again with the votes from that entry, so recovery has no path of its own. Any
- * failure leads to a retry: failing the call would lose a decision, and halting would let one call
- * stop every node.
+ * calls the handler again with the votes from that entry. A failure leads to a retry: failing the
+ * call would lose a decision, and halting would let one call stop every node.
+ *
+ * An Effect may also crash the process, which looks like any other crash. The node therefore counts
+ * the processes that have started each Effect, and *parks* it for longer after each of them. Parked
+ * Effects start one at a time, so that only the culprit's count keeps growing.
  *
  * Invariants:
  * - An Effect starts only once its entry is durable, because the host holds the `run` output.
  * - Its directives and its `effectEnded` entry are in one record, after which it never runs again.
  * - A call has at most one pending Effect, and its other rules wait for it. A `reply` could
  *   otherwise overtake a `forward` that the peers need.
- * - A pending Effect outlives its call and its session. Only its success removes it.
+ * - A pending Effect outlives its call and its session. Only its result or an operator removes it.
+ * - A restarted node logs an Effect's new count before the Effect runs. The first run logs none.
  * - An Effect needs no quorum to run, because the other members may have left permanently. Until
  *   the node has passed its startup barrier, its WAL may be stale, so the result is only held.
  * - An Effect that is due always becomes pending, however full its account is, because only the
@@ -28,6 +32,7 @@ import { sha256 } from "../../../base/sha256.ts"
 import { encodeState } from "../../../state/stateCodec.ts"
 import { formatLane } from "../../../wire/messages/laneKey.ts"
 import { recordGap } from "../calls/gaps.ts"
+import { giveUp } from "../calls/replies.ts"
 import type { EngineState } from "../engineState.ts"
 import { makeRuleContext } from "../handlers/contexts.ts"
 import { getFailure, InvalidStepError } from "../handlers/directives.ts"
@@ -40,25 +45,41 @@ import {
 } from "../types/directive.ts"
 import type { Input } from "../types/input.ts"
 import type { CallRef } from "../types/reply.ts"
-import type { EffectStartedEntry } from "../types/walRecord.ts"
+import type { EffectStartedEntry, WalEntry } from "../types/walRecord.ts"
+import type { Instance } from "./lanes.ts"
 import { captureRun, divideCharges, restoreRun } from "./loggedVotes.ts"
 import { type Plan, planStep } from "./plan.ts"
-import { resumeRules } from "./steps.ts"
+import { isHandlerBug, resumeRules } from "./steps.ts"
 import type { LoggedCharge } from "./voteBudget.ts"
 import type { RuleRun } from "./waits.ts"
 
 const RETRY_MS_MIN = 100
 const RETRY_MS_MAX = 10_000
+/** How long a restart parks an Effect that one, two or more processes have started. */
+const PARKED_MS = [0, 1_000, 10_000, 60_000, 600_000, 3_600_000]
+const ERROR_LENGTH_MAX = 256
 
-interface PendingEffect {
+export interface PendingEffect {
   readonly entry: EffectStartedEntry
   /** What the client pays, and what the members pay. */
   readonly bytes: number
   readonly charges: ReadonlyArray<LoggedCharge>
   /** The local time of the next run, or `Infinity` once that run has begun. */
   dueMs: number
-  failures: number
+  /** When this process first considered the Effect, and when its latest run began. */
+  sinceMs: number | undefined
+  runMs: number
+  /** The runs in this process, and the error of the last one that failed. */
+  attempts: number
+  lastError: string | undefined
+  /** The number of processes that have started the Effect, and whether this one has yet to. */
+  starts: number
+  isRecovered: boolean
 }
+
+/** Returns how long the Effect waits before this process first runs it. */
+export const getParkedMs = ({ starts, isRecovered }: PendingEffect): number =>
+  isRecovered ? PARKED_MS[Math.min(starts, PARKED_MS.length) - 1]! : 0
 
 const toKey = ({ session, index }: CallRef): string => `${session}/${index}`
 
@@ -67,6 +88,8 @@ export class PendingEffects {
   readonly running = new Map<number, { readonly pending: PendingEffect; readonly run: RuleRun }>()
   /** The Effects that succeeded before the node started. */
   readonly held: Array<readonly [PendingEffect, RuleRun, result: unknown]> = []
+  /** The parked Effect that started last. The others wait for its result, or until `untilMs`. */
+  probe: { readonly pending: PendingEffect; readonly untilMs: number } | undefined
   private readonly runs = new Usage()
   private readonly runsMax: number
 
@@ -83,7 +106,7 @@ export class PendingEffects {
   listHeld(): ReadonlyArray<{ readonly call: CallRef; readonly isFinal: boolean }> {
     return this.held.map(([{ entry }, , result]) => ({
       call: entry,
-      isFinal: flattenStep(result as Step).some(completesOwnCall)
+      isFinal: flattenStep(result).some(completesOwnCall)
     }))
   }
 
@@ -101,8 +124,18 @@ export class PendingEffects {
   endRun(token: number) {
     const running = this.running.get(token)
     this.running.delete(token)
-    if (running !== undefined) this.runs.add(running.pending.entry.client, -1)
+    if (running === undefined) return undefined
+    this.runs.add(running.pending.entry.client, -1)
+    if (this.probe?.pending === running.pending) this.probe = undefined
     return running
+  }
+
+  get(call: CallRef): PendingEffect | undefined {
+    return this.byCall.get(toKey(call))
+  }
+
+  isHeld(pending: PendingEffect): boolean {
+    return this.held.some(([it]) => it === pending)
   }
 
   has(call: CallRef): boolean {
@@ -114,8 +147,18 @@ export class PendingEffects {
     const { clientBytes, charges } = divideCharges(state, entry)
     for (const charge of charges) state.sessions.voteBudget.chargeLogged(charge, 1)
     const bytes = OVERHEAD.effect + clientBytes
-    const dueMs = Number.NEGATIVE_INFINITY
-    const pending = { entry, bytes, charges, dueMs, failures: 0 }
+    const pending = {
+      entry,
+      bytes,
+      charges,
+      dueMs: Number.NEGATIVE_INFINITY,
+      sinceMs: undefined,
+      runMs: 0,
+      attempts: 0,
+      lastError: undefined,
+      starts: 1,
+      isRecovered: !state.booted && state.parksEffects
+    }
     this.byCall.set(toKey(entry), pending)
     state.memory.charge(entry.client, "effects", bytes)
     return pending
@@ -135,10 +178,19 @@ export class PendingEffects {
     this.byCall.set(toKey(pending.entry), pending)
   }
 
-  get entries(): ReadonlyArray<EffectStartedEntry> {
-    return Array.from(this.byCall.values(), ({ entry }) => entry)
+  get entries(): ReadonlyArray<WalEntry> {
+    return [...this.byCall.values()].flatMap((it) =>
+      it.starts === 1 ? it.entry : [it.entry, toResumedEntry(it)]
+    )
   }
 }
+
+const toResumedEntry = ({ entry: { session, index }, starts }: PendingEffect): WalEntry => ({
+  kind: "effectResumed",
+  session,
+  index,
+  starts
+})
 
 /** The name of the step in which a call's own handler runs. */
 export const CALL_STEP = "call"
@@ -150,7 +202,7 @@ export const getStepName = ({ rule, received, group }: RuleRun): string => {
   return rule.trigger === "heard" ? name : `${name} ${received.rank}`
 }
 
-/** Records that a step's Effect has succeeded, including during replay. */
+/** Records that a step's Effect has ended, including during replay. */
 export const endStep = (state: EngineState, { session, index }: CallRef, step: string): void => {
   state.outbox.log({ kind: "effectEnded", session, index, step })
   if (step !== CALL_STEP) state.pendingEffects.delete(state, { session, index })
@@ -173,9 +225,50 @@ export const startDueEffects = (state: EngineState): void => {
   for (const pending of state.pendingEffects.byCall.values()) startIfDue(state, pending)
 }
 
+/** Interrupts the Effect's current run, if there is one. */
+export const interruptPending = (
+  { pendingEffects, outbox }: EngineState,
+  pending: PendingEffect
+) => {
+  for (const [token, running] of pendingEffects.running) {
+    if (running.pending !== pending) continue
+    pendingEffects.endRun(token)
+    outbox.emit({ kind: "interrupt", token })
+  }
+}
+
+const park = ({ atMs, outbox }: EngineState, pending: PendingEffect): void => {
+  const { session: lane, index, phase } = pending.entry
+  const parkedMs = getParkedMs(pending)
+  pending.dueMs = atMs + parkedMs
+  const cause = `the node has stopped ${pending.starts} times before it ended`
+  const detail = `the Effect of ${phase} is parked for ${parkedMs / 1_000} s, because ${cause}`
+  outbox.report("effect_parked", detail, { lane, index })
+}
+
+/** Counts this process's start of a recovered Effect. Returns false if it must wait its turn. */
+const resume = ({ pendingEffects, atMs, outbox }: EngineState, pending: PendingEffect): boolean => {
+  const parkedMs = getParkedMs(pending)
+  if (parkedMs > 0) {
+    if (atMs < (pendingEffects.probe?.untilMs ?? atMs)) return false
+    // An Effect that hangs must not block the others forever.
+    pendingEffects.probe = { pending, untilMs: atMs + parkedMs }
+  }
+  pending.starts++
+  pending.isRecovered = false
+  outbox.log(toResumedEntry(pending))
+  return true
+}
+
 const startIfDue = (state: EngineState, pending: PendingEffect): void => {
-  if (pending.dueMs > state.atMs || !state.pendingEffects.canRun(pending.entry.client)) return
+  const { atMs, pendingEffects } = state
+  if (pending.sinceMs === undefined && getParkedMs(pending) > 0) park(state, pending)
+  pending.sinceMs ??= atMs
+  if (pending.dueMs > atMs || !pendingEffects.canRun(pending.entry.client)) return
+  if (pending.isRecovered && !resume(state, pending)) return
   pending.dueMs = Number.POSITIVE_INFINITY
+  pending.runMs = atMs
+  pending.attempts++
   const { session: lane, index } = pending.entry
   let run: RuleRun
   let effect: unknown
@@ -198,11 +291,13 @@ export const handlePendingResult = (
   state: EngineState,
   { token, result }: Extract<Input, { kind: "effectResult" }>
 ): boolean => {
+  const { probe } = state.pendingEffects
   const running = state.pendingEffects.endRun(token)
   if (running === undefined) return false
   const failure = getFailure(result) ?? getHandlerError(result as Directive | undefined)
   if (failure === undefined) endEffect(state, running.pending, running.run, result)
   else retryLater(state, running.pending, failure)
+  if (probe?.pending === running.pending) startDueEffects(state)
   return true
 }
 
@@ -213,7 +308,9 @@ const getHandlerError = (result: Directive | undefined): Error | undefined =>
 
 const retryLater = (state: EngineState, pending: PendingEffect, thrown: unknown): void => {
   const { session: lane, index, phase, rule } = pending.entry
-  pending.dueMs = state.atMs + Math.min(RETRY_MS_MIN * 2 ** pending.failures++, RETRY_MS_MAX)
+  pending.dueMs = state.atMs + Math.min(RETRY_MS_MIN * 2 ** (pending.attempts - 1), RETRY_MS_MAX)
+  // A slice alone would keep the whole string in memory.
+  pending.lastError = [...formatThrown(thrown).slice(0, ERROR_LENGTH_MAX)].join("")
   state.pendingEffects.requeue(pending)
   const detail = `the Effect of ${phase} (${rule}) failed and will be retried`
   state.outbox.report(
@@ -230,6 +327,9 @@ export const endHeldEffects = (state: EngineState): void => {
 }
 
 const endEffect = (state: EngineState, pending: PendingEffect, run: RuleRun, result: unknown) => {
+  if (!state.booted) return void state.pendingEffects.held.push([pending, run, result])
+  const { session, index } = pending.entry
+  const open = state.sessions.get(session)?.open.get(index)
   const { received } = run
   const { method, instance } = received
   const step = result as Step
@@ -239,14 +339,31 @@ const endEffect = (state: EngineState, pending: PendingEffect, run: RuleRun, res
       throw new InvalidStepError("succeeded with wait; wait before you return the Effect")
     plan = planStep(state, { method, instance, call: undefined, received }, step)
   } catch (thrown) {
-    return retryLater(state, pending, thrown)
+    return rejectResult(state, pending, run, open, thrown)
   }
-  if (!state.booted) return void state.pendingEffects.held.push([pending, run, result])
-  const { session, index } = pending.entry
-  const open = state.sessions.get(session)?.open.get(index)
   endStep(state, pending.entry, getStepName(run))
   plan.execute(state.outbox)
   if (open === undefined && !flattenStep(step).some(completesOwnCall))
     recordGap(state, `call ${formatLane(session)}/${index} was closed before its last step`)
+  resumeRules(state, open)
+}
+
+/** Ends an Effect whose directives are invalid. Its I/O has succeeded, so a retry cannot help. */
+const rejectResult = (
+  state: EngineState,
+  { entry }: PendingEffect,
+  run: RuleRun,
+  open: Instance | undefined,
+  thrown: unknown
+): void => {
+  const { session: lane, index, phase } = entry
+  const error = state.outbox.reportThrow(phase, thrown, { lane, index })
+  endStep(state, entry, getStepName(run))
+  // One member's message triggers an `each` rule, and a Byzantine member must not end the call.
+  const endsCall =
+    open !== undefined &&
+    (run.rule.trigger !== "each" || isHandlerBug(state, { ...run.received, instance: open }))
+  if (endsCall) return giveUp(state, open.lane, index, error, "its Effect's result is invalid")
+  recordGap(state, `an Effect's result is invalid in call ${formatLane(lane)}/${index}`)
   resumeRules(state, open)
 }

@@ -17,6 +17,7 @@ import type { ChannelPort, LinkEnd } from "../../../link/channel.ts"
 import { isGraceful } from "../../../link/linkPool.ts"
 import type { EndpointChannel } from "../../../server/endpoint.ts"
 import type { Engine } from "../../../server/engine/engine.ts"
+import type { CallRef } from "../../../server/engine/types/reply.ts"
 import { makeNode, type NodePorts, type ReplicaNode } from "../../../server/node.ts"
 import type { ReplicaPorts } from "../../../server/ports.ts"
 import type { Wal } from "../../../server/wal/wal.ts"
@@ -43,6 +44,15 @@ import { SimStorage } from "./simStorage.ts"
 const KILLED_DOWN_MS = 60
 
 /** A simulated node. The object persists across restarts of the node's process. */
+/** Longer than the shortest time for which a restart parks an Effect. */
+const OPERATOR_DELAY_MS = 1_500
+
+/** Acts as the node's operator, because frequent crashes would park an Effect beyond the run. */
+const retryParked = ({ core, engine: { status } }: Pick<ReplicaNode, "core" | "engine">): void => {
+  const isParked = (call: CallRef) => status.describeCall(call)?.effect?.state === "parked"
+  core.operate("retry", status.listOpenCalls().filter(isParked))
+}
+
 export class SimReplica {
   readonly node: NodeId
   private readonly options: SimReplicaOptions
@@ -165,6 +175,8 @@ export class SimReplica {
       world.time.after(limits.tickMs, tick)
     }
     world.time.after(random.below(limits.tickMs), tick)
+    if (running.engine.status.pendingEffects > 0)
+      world.time.after(OPERATOR_DELAY_MS, () => this.running === running && retryParked(running))
   }
 
   /** The kinds of memory that the node holds for clients outside of its engine. */

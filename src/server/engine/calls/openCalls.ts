@@ -1,0 +1,179 @@
+/**
+ * Describes a node's unfinished multiparty calls. The operator's list, the log, the metrics and the
+ * spans all use these descriptions, so that they agree.
+ */
+
+import type { NodeId } from "../../../base/NodeId.ts"
+import { formatLane } from "../../../wire/messages/laneKey.ts"
+import type { EngineState } from "../engineState.ts"
+import type { Method } from "../handlers/method.ts"
+import { describeRound } from "../types/protocol.ts"
+import type { CallRef } from "../types/reply.ts"
+import type { Instance } from "../voting/lanes.ts"
+import { getParkedMs, type PendingEffect } from "../voting/pendingEffects.ts"
+import { listActions, type OperatorAction } from "./operatorCommands.ts"
+
+export interface OpenCall {
+  /** The same string as `call.key`. */
+  readonly key: string
+  /** The full name of the method, unless the node lacks the request and cannot infer it. */
+  readonly method: string | undefined
+  /** The time since the node learned of the call, or else since it started. */
+  readonly ageMs: number
+  /** Whether the node holds the client's request, or has sent an error instead of a vote. */
+  readonly request: "received" | "missing" | "abstained"
+  readonly phases: ReadonlyArray<OpenPhase>
+  readonly effect: OpenEffect | undefined
+  readonly actions: ReadonlyArray<OperatorAction>
+}
+
+/** One round of a phase in which some member has voted. */
+export interface OpenPhase {
+  readonly name: string
+  readonly round: number
+  /** The voters, with one list for each value. */
+  readonly voters: ReadonlyArray<ReadonlyArray<NodeId>>
+  readonly missing: ReadonlyArray<NodeId>
+}
+
+/** Only the Effect of a call's own handler can be `interrupted`, by a client that stops waiting. */
+export const EFFECT_STATES = ["running", "waiting", "parked", "interrupted"] as const
+
+export interface OpenEffect {
+  readonly key: string
+  /** The full name of the method or phase whose handler returned the Effect. */
+  readonly handler: string
+  readonly state: (typeof EFFECT_STATES)[number]
+  readonly ageMs: number
+  /** How long the current attempt has run, or how long until the next one may start. */
+  readonly runningMs?: number
+  readonly dueInMs?: number
+  /** The attempts since the node started, and the processes that have started the Effect. */
+  readonly attempts: number
+  readonly starts: number
+  readonly lastError?: string | undefined
+}
+
+const toKey = ({ session, index }: CallRef): string => `${formatLane(session)}/${index}`
+const toRef = ({ lane, index }: Instance): CallRef => ({ session: lane.key, index })
+const listInstances = ({ sessions }: EngineState): ReadonlyArray<Instance> =>
+  [...sessions.table.values()].flatMap(({ open }) => open.values())
+
+/** Lists the unfinished calls, oldest first. A pending Effect can outlive its instance. */
+export const listOpenCalls = (state: EngineState): ReadonlyArray<CallRef> => {
+  const calls = [
+    ...listInstances(state).map(toRef),
+    ...Array.from(state.pendingEffects.byCall.values(), ({ entry }) => entry),
+    ...state.earlyVotes.all().map(({ name: session, index }) => ({ session, index }))
+  ].filter((call) => isOpen(state, call))
+  return [...new Map(calls.map((call) => [toKey(call), call])).values()]
+    .map(({ session, index }) => ({ session, index, ageMs: getAgeMs(state, { session, index }) }))
+    .sort((a, b) => b.ageMs - a.ageMs)
+}
+
+const isOpen = (state: EngineState, call: CallRef): boolean =>
+  state.pendingEffects.has(call) || !state.isFinished(call.session, call.index)
+
+const getAgeMs = (state: EngineState, { session, index }: CallRef): number => {
+  const { sessions, pendingEffects, earlyVotes, atMs } = state
+  const sinceMs =
+    sessions.get(session)?.open.get(index)?.sinceMs ??
+    pendingEffects.get({ session, index })?.sinceMs ??
+    earlyVotes.at(session, index)[0]?.sinceMs
+  return atMs - (sinceMs ?? atMs)
+}
+
+/** Returns `undefined` if the call has finished. */
+export const describeCall = (state: EngineState, call: CallRef): OpenCall | undefined => {
+  if (!isOpen(state, call)) return undefined
+  const { sessions, pendingEffects, handlers, system } = state
+  const session = sessions.get(call.session)
+  const instance = session?.open.get(call.index)
+  const pending = pendingEffects.get(call)
+  const rounds = instance ? listRounds(state, instance) : listEarlyRounds(state, call)
+  const phase = rounds[0]?.phase ?? handlers.byId.get(pending?.entry.values[0]?.method ?? 0)
+  const [only, ...others] = phase?.spec.replies ?? []
+  const inferred = others.length === 0 ? phase?.protocol.methods.get(only ?? "") : undefined
+  const isAbstained = session?.abstained.has(call.index) === true
+  return {
+    key: toKey(call),
+    method: (instance?.call?.method ?? inferred)?.spec.fullName,
+    ageMs: getAgeMs(state, call),
+    request: isAbstained ? "abstained" : instance?.call ? "received" : "missing",
+    phases: rounds.map(({ phase: { spec }, round: at, ranks }) => {
+      const position = { lane: call.session, index: call.index, round: at }
+      const { round, key } = describeRound(spec.nested, position, system)
+      const voters = ranks.map((group) => group.map((rank) => system.member(rank)))
+      const missing = system.members.filter((it) => !voters.flat().includes(it))
+      return { name: key ? `${spec.fullName}[${key}]` : spec.fullName, round, voters, missing }
+    }),
+    effect: pending
+      ? describePending(state, pending)
+      : instance && describeHandler(state, instance),
+    actions: listActions(state, call)
+  }
+}
+
+interface Round {
+  readonly phase: Method
+  readonly round: number
+  readonly ranks: ReadonlyArray<ReadonlyArray<number>>
+}
+
+const listRounds = ({ handlers }: EngineState, { votes }: Instance): ReadonlyArray<Round> =>
+  [...handlers.byId.values()].flatMap((phase) =>
+    votes
+      .filter((it) => it.phase === phase.number && phase.spec.nested?.isLocal !== true)
+      .map(({ round, tally }) => {
+        return { phase, round, ranks: tally.groups.map(({ voters }) => voters.ranks()) }
+      })
+  )
+
+/** Early votes have not been decoded, so their values are unknown. */
+const listEarlyRounds = (state: EngineState, { session, index }: CallRef): ReadonlyArray<Round> => {
+  const votes = state.earlyVotes.at(session, index)
+  const rounds = Map.groupBy(votes, ({ message }) => `${message.method} ${message.round}`)
+  return Array.from(rounds.values(), (same) => {
+    const { method, round } = same[0]!.message
+    const ranks = [[...new Set(same.map(({ rank }) => rank))]]
+    return { phase: state.handlers.getMethod(method), round, ranks }
+  })
+}
+
+export const listEffects = (state: EngineState): ReadonlyArray<OpenEffect> => [
+  ...Array.from(state.pendingEffects.byCall.values(), (it) => describePending(state, it)),
+  ...listInstances(state).flatMap((instance) => describeHandler(state, instance) ?? [])
+]
+
+const describePending = (engine: EngineState, pending: PendingEffect): OpenEffect => {
+  const { atMs, booted, pendingEffects } = engine
+  const { entry, sinceMs = atMs, dueMs, runMs, attempts, starts, lastError } = pending
+  const hasBegun = dueMs === Number.POSITIVE_INFINITY
+  const isRunning = hasBegun && (booted || !pendingEffects.isHeld(pending))
+  return {
+    key: toKey(entry),
+    handler: entry.phase,
+    state: isRunning ? "running" : getParkedMs(pending) > 0 ? "parked" : "waiting",
+    ageMs: atMs - sinceMs,
+    ...(isRunning && { runningMs: atMs - runMs }),
+    ...(!hasBegun && { dueInMs: Math.max(0, dueMs - atMs) }),
+    attempts,
+    starts,
+    lastError
+  }
+}
+
+/** Describes the Effect of the call's own handler. */
+const describeHandler = ({ atMs }: EngineState, instance: Instance): OpenEffect | undefined => {
+  const { call } = instance
+  if (call === undefined || (call.token === 0 && !call.isInterrupted)) return undefined
+  const ageMs = atMs - call.openedMs
+  return {
+    key: toKey(toRef(instance)),
+    handler: call.method.spec.fullName,
+    ...(call.isInterrupted ? { state: "interrupted" } : { state: "running", runningMs: ageMs }),
+    ageMs,
+    attempts: 1,
+    starts: 1
+  }
+}
