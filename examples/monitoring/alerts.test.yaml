@@ -132,3 +132,47 @@ tests:
               summary: Group kv has replaced its leader more than 10 times in 10 minutes.
               action: Find the node that is replaced most often, and check its disk and network.
               guide: docs/operations/alert-runbooks.md#quoratefrequentleaderchanges
+
+  - name: the alerts for Effects and gaps fire only for the nodes concerned
+    interval: 1m
+    input_series:
+      - { series: 'quorate_node_oldest_effect_seconds{group="pay", node="1", handler="Pay/Commit"}', values: 0+60x120 }
+      - { series: 'quorate_node_oldest_effect_seconds{group="pay", node="2", handler="Pay/Commit"}', values: 2x120 }
+      # The Effect has just crashed node 1 again.
+      - { series: 'quorate_node_effects{group="pay", node="1", state="parked"}', values: 1x118 stale }
+      - { series: 'quorate_node_effects{group="pay", node="2", state="parked"}', values: 0x120 }
+      - { series: 'quorate_node_effects{group="pay", node="2", state="running"}', values: 9x120 }
+      # Node 1 has an old gap, node 2 reports one after a long outage, and node 3 is a new member.
+      - { series: 'quorate_node_gaps_total{group="pay", node="1"}', values: 0 1x119 }
+      - { series: 'quorate_node_gaps_total{group="pay", node="2"}', values: 1x9 _x100 2x10 }
+      - { series: 'quorate_node_gaps_total{group="pay", node="3", epoch="2"}', values: _x110 1x10 }
+    alert_rule_test:
+      - eval_time: 2h
+        alertname: QuorateEffectStuck
+        exp_alerts:
+          - exp_labels: { severity: warning, group: pay, node: "1", handler: Pay/Commit }
+            exp_annotations:
+              summary: An Effect of Pay/Commit is stuck on node 1 of pay.
+              action: Run "quorate calls list" on the node to see the Effect's last error.
+              guide: docs/operations/alert-runbooks.md#quorateeffectstuck
+      - eval_time: 2h
+        alertname: QuorateEffectParked
+        exp_alerts:
+          - exp_labels: { severity: critical, group: pay, node: "1" }
+            exp_annotations:
+              summary: Node 1 of pay has parked an Effect that may crash it again.
+              action: Read the log of the last crash, then fix and retry the Effect or discard its call.
+              guide: docs/operations/alert-runbooks.md#quorateeffectparked
+      - eval_time: 2h
+        alertname: QuorateGap
+        exp_alerts:
+          - exp_labels: { severity: warning, group: pay, node: "2" }
+            exp_annotations:
+              summary: Node 2 of pay may have missed decisions.
+              action: Read the cause in the node's log, then reconcile its database with the other members.
+              guide: docs/operations/alert-runbooks.md#quorategap
+          - exp_labels: { severity: warning, group: pay, node: "3" }
+            exp_annotations:
+              summary: Node 3 of pay may have missed decisions.
+              action: Read the cause in the node's log, then reconcile its database with the other members.
+              guide: docs/operations/alert-runbooks.md#quorategap

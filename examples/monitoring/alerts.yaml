@@ -92,3 +92,32 @@ groups:
           summary: "Group {{ $labels.group }} has replaced its leader more than 10 times in 10 minutes."
           action: Find the node that is replaced most often, and check its disk and network.
           guide: docs/operations/alert-runbooks.md#quoratefrequentleaderchanges
+
+      - alert: QuorateEffectStuck
+        expr: max by (group, node, handler) (quorate_node_oldest_effect_seconds) > 300
+        labels: { severity: warning }
+        annotations:
+          summary: "An Effect of {{ $labels.handler }} is stuck on node {{ $labels.node }} of {{ $labels.group }}."
+          action: Run "quorate calls list" on the node to see the Effect's last error.
+          guide: docs/operations/alert-runbooks.md#quorateeffectstuck
+
+      # The range keeps the alert firing while the Effect runs and the node restarts.
+      - alert: QuorateEffectParked
+        expr: max by (group, node) (max_over_time(quorate_node_effects{state="parked"}[5m])) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "Node {{ $labels.node }} of {{ $labels.group }} has parked an Effect that may crash it again."
+          action: Read the log of the last crash, then fix and retry the Effect or discard its call.
+          guide: docs/operations/alert-runbooks.md#quorateeffectparked
+
+      # A node can report a gap as it starts, so a series that is new counts from zero.
+      - alert: QuorateGap
+        expr: >-
+          max by (group, node) (quorate_node_gaps_total)
+          > (max by (group, node) (max_over_time(quorate_node_gaps_total[1d] offset 1h))
+          or 0 * max by (group, node) (quorate_node_gaps_total))
+        labels: { severity: warning }
+        annotations:
+          summary: "Node {{ $labels.node }} of {{ $labels.group }} may have missed decisions."
+          action: Read the cause in the node's log, then reconcile its database with the other members.
+          guide: docs/operations/alert-runbooks.md#quorategap

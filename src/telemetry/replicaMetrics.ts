@@ -13,6 +13,7 @@ import { Fifo } from "../base/fifo.ts"
 import { MEMORY_KINDS } from "../base/memory.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
+import { EFFECT_STATES, type OpenEffect } from "../server/engine/calls/openCalls.ts"
 import type { EngineStatus } from "../server/engine/status.ts"
 import type { Input } from "../server/engine/types/input.ts"
 import type { Output } from "../server/engine/types/output.ts"
@@ -401,6 +402,30 @@ const sampleAccounts = (accounts: EngineStatus["accounts"], labels: Labels) => {
   )
 }
 
+const collectEffectMetrics = (effects: ReadonlyArray<OpenEffect>, labels: Labels) => [
+  makeGauge(
+    "quorate_node_effects",
+    "Number of Effects for which multiparty calls are waiting, by state.",
+    EFFECT_STATES.map((state) => ({
+      labels: { ...labels, state },
+      value: effects.filter((it) => it.state === state).length
+    }))
+  ),
+  makeGauge(
+    "quorate_node_oldest_effect_seconds",
+    "Age of each handler's oldest unfinished Effect, counted from the node's start at most.",
+    effects.length === 0
+      ? [{ labels, value: 0 }]
+      : Array.from(
+          Map.groupBy(effects, ({ handler }) => handler),
+          ([handler, same]) => ({
+            labels: { ...labels, handler },
+            value: same.reduce((max, { ageMs }) => Math.max(max, ageMs), 0) / 1_000
+          })
+        )
+  )
+]
+
 export const collectHostMetrics = (host: HostStats, labels: Labels): ReadonlyArray<Metric> => {
   const { endpoint, core, engine, accounts, transfer } = host.node
   const { clientBytes: _, ...sizes } = engine.status.size()
@@ -425,6 +450,7 @@ export const collectHostMetrics = (host: HostStats, labels: Labels): ReadonlyArr
       "Total times that this node may have missed the decisions of calls. It survives restarts.",
       [{ labels, value: engine.status.gaps }]
     ),
+    ...collectEffectMetrics(engine.status.listEffects(), labels),
     makeGauge(
       "quorate_node_table_entries",
       "Number of entries in each of the node's bounded tables.",

@@ -1,10 +1,18 @@
 import { describe, expect, it } from "vitest"
+import type { OpenEffect } from "../server/engine/calls/openCalls.ts"
 import { checkCheckpointSize, HealthMonitor } from "./replicaMonitor.ts"
 
 /** Creates a monitor on a fake node, with a manual clock that ticks at a host's rate. */
 const watched = () => {
   const calls = { count: 0, newest: 0, oldest: undefined as { number: number } | undefined }
-  const engine = { isLagging: false, leader: 1 as number | undefined, pendingCalls: [calls] }
+  const effects: Array<OpenEffect> = []
+  const engine = {
+    isLagging: false,
+    leader: 1 as number | undefined,
+    pendingCalls: [calls],
+    awaitsEffect: false,
+    listEffects: () => effects
+  }
   const connected = new Set<number>()
   const channelTo = (member: number) => (connected.has(member) ? {} : undefined)
   const node = { isParticipating: true, channelTo }
@@ -36,7 +44,7 @@ const watched = () => {
     calls.oldest = oldest === undefined ? undefined : { number: oldest }
     calls.count = oldest === undefined ? 0 : newest - oldest + 1
   }
-  return { node, engine, connected, disk, lines, leaders, replaced, watch, tick, open }
+  return { node, engine, effects, connected, disk, lines, leaders, replaced, watch, tick, open }
 }
 
 it("checkCheckpointSize warns from 80% of the transfer limit", () => {
@@ -45,6 +53,29 @@ it("checkCheckpointSize warns from 80% of the transfer limit", () => {
 })
 
 describe("HealthMonitor", () => {
+  it("names a hanging Effect once a minute, and does not blame the peers for it", () => {
+    const { engine, effects, lines, watch, tick, open } = watched()
+    const running = {
+      handler: "p/commit",
+      state: "running",
+      ageMs: 0,
+      attempts: 1,
+      starts: 1
+    } as const
+    effects.push(
+      { ...running, key: "a/1", runningMs: 2_000 },
+      { ...running, key: "a/2", runningMs: 9_000 }
+    )
+    engine.awaitsEffect = true
+    open(1, 1)
+    tick(59_000)
+    expect(lines).toEqual([
+      "slow Effect: the Effect of p/commit has been running for 9 s (call a/2)",
+      expect.stringContaining("cause: an Effect on this node had not finished")
+    ])
+    expect(watch.waiting).toMatchObject({ effect: 1, awaiting_peers: 0 })
+  })
+
   it("reports leader changes but ignores brief periods without a leader", () => {
     const { engine, leaders, replaced, watch, tick } = watched()
     for (const leader of [1, 1, 0, 0, 1, 0, 3]) {

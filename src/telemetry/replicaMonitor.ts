@@ -14,7 +14,7 @@ import type { NodeId } from "../base/NodeId.ts"
 import type { EngineStatus } from "../server/engine/status.ts"
 
 /** The `reason` annotation of a line that the monitor logs. */
-type HealthChange = "unreachable" | "reconnected" | "slow" | "recovered"
+type HealthChange = "unreachable" | "reconnected" | "slow" | "recovered" | "effect_slow"
 
 /** The reasons why calls wait, in order of precedence. Only the first that applies is reported. */
 const WAIT_REASONS = {
@@ -22,6 +22,7 @@ const WAIT_REASONS = {
   catching_up: "this node was catching up",
   no_quorum: "no quorum was connected",
   disk: "the disk was writing",
+  effect: "an Effect on this node had not finished",
   no_leader: "no leader made progress",
   /** This node has found no local cause, so the calls must be waiting for other members. */
   awaiting_peers: "the group had not responded"
@@ -35,7 +36,10 @@ interface MonitoredEndpoint {
   readonly channelTo: (member: NodeId) => unknown
 }
 type NamedPeer = readonly [member: NodeId, name: string]
-type MonitoredStatus = Pick<EngineStatus, "isLagging" | "leader" | "pendingCalls">
+type MonitoredStatus = Pick<
+  EngineStatus,
+  "isLagging" | "leader" | "pendingCalls" | "awaitsEffect" | "listEffects"
+>
 
 /**
  * The grace period before a missing leader is reported. A leader with a slow disk can be briefly
@@ -46,6 +50,8 @@ const LEADERLESS_MS = 2_000
 const UNREACHABLE_MS = 3_000
 /** A call that is pending for longer than this is slow. */
 const SLOW_CALL_MS = 1_000
+/** The minimum time between two lines about slow Effects. */
+const EFFECT_REPEAT_MS = 60_000
 /** If a WAL write takes longer than this, the disk is blamed for the waiting calls. */
 const SLOW_WRITE_MS = 50
 /** A longer gap between ticks shows that the process was busy or paused. */
@@ -89,6 +95,7 @@ export class HealthMonitor {
   private samples: Array<TickSample> = []
   /** The time spent on each reason during the current slowdown, if there is one. */
   private slowMs: Map<WaitReason, number> | undefined
+  private effectsDueMs = 0
 
   constructor(options: {
     readonly endpoint: MonitoredEndpoint
@@ -118,6 +125,7 @@ export class HealthMonitor {
     const { pendingCalls } = this.status
     this.checkLeader(atMs)
     this.checkPeers(atMs)
+    if (atMs >= this.effectsDueMs) this.checkEffects(atMs)
     if (pendingCalls.every(({ count }) => count === 0)) {
       this.samples = []
       return this.recordRecovered()
@@ -192,9 +200,21 @@ export class HealthMonitor {
     }
   }
 
+  /** Names the attempt that has run the longest. The engine reports those that fail. */
+  private checkEffects(atMs: number): void {
+    const slow = this.status.listEffects().filter(({ runningMs = 0 }) => runningMs > SLOW_CALL_MS)
+    const [slowest] = slow.toSorted((a, b) => b.runningMs! - a.runningMs!)
+    this.effectsDueMs = atMs + (slowest === undefined ? SLOW_CALL_MS : EFFECT_REPEAT_MS)
+    if (slowest === undefined) return
+    const { handler, key, runningMs = 0 } = slowest
+    const duration = `has been running for ${Math.round(runningMs / 1_000)} s`
+    this.report(`slow Effect: the Effect of ${handler} ${duration} (call ${key})`, "effect_slow")
+  }
+
   private findReason(): WaitReason {
     if (!this.endpoint.isParticipating) return this.status.isLagging ? "catching_up" : "no_quorum"
     if (this.writingMs() > SLOW_WRITE_MS) return "disk"
+    if (this.status.awaitsEffect) return "effect"
     return this.status.leader === 0 ? "no_leader" : "awaiting_peers"
   }
 

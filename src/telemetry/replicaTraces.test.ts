@@ -97,6 +97,20 @@ const traces = (limits: Partial<Limits> = {}) => {
 }
 
 describe("ReplicaTracer", () => {
+  it("keeps the trace of an open call for 30 s, and never ends it as a success", () => {
+    const { it, asked, tickAt, ended } = traces()
+    const canceled = { code: "canceled", body: NOTHING } as const
+    it.status = {
+      getOutcome: ({ index }) => (index === 1 ? "open" : index === 2 ? canceled : undefined),
+      describeCall: () => undefined
+    }
+    for (const index of [1, 2, 3]) asked(request(index))
+    tickAt(31_000)
+    expect(ended.map(({ code }) => code)).toEqual(["canceled", undefined])
+    tickAt(31_001)
+    expect(ended[2]).toMatchObject({ code: "unfinished", endMs: 31_001 })
+  })
+
   it("attaches the trace context only to the traced call's phase messages", () => {
     const { asked, traceOf, parents } = traces()
     const own = envelope(SESSION, 1, NOTHING)

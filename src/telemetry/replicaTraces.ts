@@ -14,6 +14,8 @@ import type { ErrorCode } from "../base/errorCode.ts"
 import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
+import type { OpenCall } from "../server/engine/calls/openCalls.ts"
+import type { EngineStatus } from "../server/engine/status.ts"
 import type { Input } from "../server/engine/types/input.ts"
 import type { Output } from "../server/engine/types/output.ts"
 import {
@@ -68,8 +70,9 @@ export interface TracePort {
 
 /** The time for which the trace of a finished call still records late messages. */
 const LINGER_MS = 250
-/** A call that has had no events for this long is considered finished. */
+/** A trace without events ends after this long, or after the second time if its call is open. */
 const IDLE_MS = 5_000
+const OPEN_IDLE_MS = 30_000
 /** The maximum number of instances in other lanes that are attributed to one call. */
 const LINKED_INSTANCES_MAX = 16
 
@@ -90,7 +93,12 @@ export class CallTrace {
   /** Whether any event is a phase message. */
   hasPhases = false
   ended = false
-  code: ErrorCode | undefined
+  /** Whether the call has no phases, and so concerns only this node. */
+  isLocal = false
+  /** The call's error, or `"unfinished"` if the trace has ended before the call. */
+  code: ErrorCode | "unfinished" | undefined
+  /** What an unfinished multiparty call is waiting for. */
+  unfinished: OpenCall | undefined
   parent: Uint8Array
   span: ReplicaSpan | undefined
   context: Uint8Array | undefined
@@ -108,6 +116,8 @@ export class CallTrace {
 }
 
 export class ReplicaTracer {
+  /** Set once the engine exists, which is before it receives any traced input. */
+  status: Pick<EngineStatus, "getOutcome" | "describeCall"> | undefined
   private readonly limits: Limits
   private readonly system: QuorumSystem
   private readonly port: TracePort
@@ -206,7 +216,7 @@ export class ReplicaTracer {
   }
 
   private handleRequest({ session: lane, index, method: id }: Request, parent: Uint8Array): void {
-    const method = this.methods.get(id)?.fullName
+    const { fullName: method, call } = this.methods.get(id) ?? {}
     if (method === undefined) return
     const traced = this.findTrace({ lane, index }) ?? this.begin({ lane, index }, method, parent)
     if (traced === undefined) return
@@ -214,6 +224,7 @@ export class ReplicaTracer {
       traced.parent = parent
       traced.method = method
     }
+    traced.isLocal = call !== "multiparty"
     this.addEvent(traced, { kind: "request" })
     this.current = traced
   }
@@ -327,11 +338,25 @@ export class ReplicaTracer {
   private sweep(): void {
     const nowMs = this.port.nowMs()
     for (const traced of this.open) {
-      if (traced.endMs + (traced.ended ? LINGER_MS : IDLE_MS) < nowMs) this.finishTrace(traced)
+      const idleMs = this.getOutcome(traced) === "open" ? OPEN_IDLE_MS : IDLE_MS
+      if (traced.endMs + (traced.ended ? LINGER_MS : idleMs) < nowMs) this.finishTrace(traced)
     }
   }
 
+  /** Asks the engine about a call whose end the trace has not seen. */
+  private getOutcome({ ended, lane: session, index, isLocal }: CallTrace) {
+    if (ended || !isSession(session)) return undefined
+    return this.status?.getOutcome({ session, index }, isLocal)
+  }
+
   private finishTrace(traced: CallTrace): void {
+    const outcome = this.getOutcome(traced)
+    if (outcome === "open") {
+      const { lane: session, index, isLocal } = traced
+      traced.code = "unfinished"
+      traced.endMs = this.port.nowMs()
+      traced.unfinished = isLocal ? undefined : this.status!.describeCall({ session, index })
+    } else if (outcome !== undefined) traced.code = outcome.code
     this.open.delete(traced)
     for (const { lane, index } of [traced, ...traced.linkedInstances]) {
       const indexes = this.lanes.get(lane)

@@ -88,6 +88,7 @@ export const observeNode = (
         ? new ReplicaObservers({ events, metrics: replicaMetrics, traces })
         : undefined,
     begin: (host, stats) => {
+      if (traces !== undefined) traces.status = host.node.engine.status
       const unregister = metrics?.add(
         () => [
           ...replicaMetrics!.metrics(labels),

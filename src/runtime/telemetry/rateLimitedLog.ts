@@ -72,7 +72,10 @@ export class RateLimitedLogger {
   ): void {
     const { peer, group, node, thrown } = subject
     const call = formatCall(subject)
-    this.log(`${type}: ${detail}`, { reason: type, group, node, peer, call, thrown })
+    const cause = `${type}: ${detail}`
+    // An operator needs the call's key to retry or discard its Effect.
+    const text = type.startsWith("effect_") ? `${type}: call ${call}: ${detail}` : cause
+    this.log(text, { reason: type, group, node, peer, call, thrown }, cause)
   }
 
   private remember(cause: string, printedMs: number): void {

@@ -15,6 +15,7 @@ import type * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as Tracer from "effect/Tracer"
 import type { NodeId } from "../../base/NodeId.ts"
+import type { OpenCall } from "../../server/engine/calls/openCalls.ts"
 import type {
   CallTrace,
   ReplicaSpan,
@@ -170,11 +171,22 @@ const makeReplicaSpan = (
   withParent: (effect) =>
     Effect.provideService(effect as Effect.Effect<unknown>, Tracer.ParentSpan, span),
   end: (traced) => {
-    const { code, endMs } = traced
+    const { code, endMs, unfinished } = traced
+    if (unfinished !== undefined) setUnfinishedAttributes(span, unfinished)
     if (traced.hasPhases) emitPhaseSpans(tracer, span, traced, node)
     span.end(toNanos(endMs), code === undefined ? Exit.void : Exit.fail(code))
   }
 })
+
+const setUnfinishedAttributes = (span: Tracer.Span, { phases, effect }: OpenCall): void => {
+  const missing = phases.flatMap((it) => (it.missing.length > 0 ? `${it.name}: ${it.missing}` : []))
+  if (missing.length > 0) span.attribute("quorate.missing_voters", missing.join("; "))
+  if (effect === undefined) return
+  span.attribute("quorate.effect.handler", effect.handler)
+  span.attribute("quorate.effect.state", effect.state)
+  span.attribute("quorate.effect.attempts", effect.attempts)
+  if (effect.lastError !== undefined) span.attribute("quorate.effect.error", effect.lastError)
+}
 
 const emitPhaseSpans = (
   tracer: Tracer.Tracer,
@@ -182,13 +194,13 @@ const emitPhaseSpans = (
   traced: CallTrace,
   node: NodeId
 ): void => {
-  const { lane, index, missed, events, endMs } = traced
+  const { lane, index, missed, events } = traced
   span.attribute("quorate.instance", `${formatLane(lane)}/${index}`)
   if (missed > 0) span.attribute("quorate.events_dropped", missed)
   for (const { kind, atMs, method } of events) {
     if (method === undefined) span.event(kind, toNanos(atMs))
   }
-  for (const messages of groupByPhase(events)) emitPhaseSpan(tracer, span, messages, endMs, node)
+  for (const messages of groupByPhase(events)) emitPhaseSpan(tracer, span, messages, traced, node)
 }
 
 type MessageEvent = TraceEvent & { readonly method: string }
@@ -207,12 +219,12 @@ const groupByPhase = (events: CallTrace["events"]): ReadonlyArray<ReadonlyArray<
   return [...phases.values()]
 }
 
-/** Emits a span from the phase's first message to the last that arrived by `doneMs`. */
+/** Emits a span from the phase's first message to the last that arrived during the call. */
 const emitPhaseSpan = (
   tracer: Tracer.Tracer,
   parent: Tracer.Span,
   messages: ReadonlyArray<MessageEvent>,
-  doneMs: number,
+  { endMs: doneMs, code }: CallTrace,
   node: NodeId
 ): void => {
   const { atMs: startMs, method, round, key, lane = "", index } = messages[0]!
@@ -233,5 +245,5 @@ const emitPhaseSpan = (
     if (kind === "logged") span.event("logged", toNanos(atMs))
     else span.event("vote", toNanos(atMs), { "quorate.from": from })
   }
-  span.end(toNanos(endMs), Exit.void)
+  span.end(toNanos(endMs), code === "unfinished" ? Exit.fail(code) : Exit.void)
 }
