@@ -2,6 +2,7 @@
 import * as Command from "effect/cli/Command"
 import { BACKUP } from "./backup.ts"
 import { BENCH } from "./bench.ts"
+import { CALLS } from "./calls.ts"
 import { CLUSTER_COMMANDS } from "./cluster.ts"
 import { DIAGRAM } from "./diagram.ts"
 import { RECOVER } from "./recover.ts"
@@ -19,6 +20,7 @@ export const QUORATE = Command.make("quorate").pipe(
   Command.withSubcommands([
     ...CLUSTER_COMMANDS,
     KEYGEN,
+    CALLS,
     BENCH,
     BACKUP,
     RECOVER,

@@ -16,6 +16,7 @@
  *
  * - Metrics.ts serves metrics, health checks and the debug report (debugPage.ts), which
  *   `quorate debug` fetches.
+ * - operatorServer.ts answers `quorate calls`.
  * - saveBackup.ts takes backups, in the format of Backup.ts.
  *
  * Two modules integrate Quorate with other servers:
@@ -275,7 +276,8 @@ export interface MemberOptions
   extends Pick<Member["Service"], "learner" | "onStart" | "penalties" | "allowAnonymous"> {
   /**
    * The directory with the node's private key, write-ahead log and snapshots, which a durable group
-   * requires. Create it with `quorate keygen` or {@link createDataDir}.
+   * requires. Create it with `quorate keygen` or {@link createDataDir}. A node of any other group
+   * needs a directory only for `quorate calls`, and creates it.
    */
   readonly dataDir?: string
   /**
@@ -535,6 +537,8 @@ const makeMember = Effect.fnUntraced(function* (
     penalties,
     limits,
     onStart: options?.onStart,
+    serveOperator:
+      options?.dataDir === undefined ? undefined : ports.serveOperator?.bind(null, options.dataDir),
     ...ports.member
   }
   if (!group.durable) {

@@ -13,6 +13,7 @@ import type { Transport } from "../runtime/transport/Transport.ts"
 import type { StorageProblem } from "../server/wal/wal.ts"
 import { type FileDiskOptions, openFileDisk } from "./files/fileDisk.ts"
 import { makeConnectTransport } from "./http2/connectTransport.ts"
+import { serveOperator } from "./operatorServer.ts"
 
 /** All nodes share one SIGHUP listener, because Node.js warns about more than ten listeners. */
 const reloadCallbacks = new Set<() => void>()
@@ -55,6 +56,8 @@ export interface HostPorts {
   /** Opens and locks the directory of a write-ahead log. */
   readonly openDisk: (options: FileDiskOptions) => LockedDisk | StorageProblem
   readonly listenForSighup: typeof listenForSighup
+  /** Absent if the nodes have no operator. */
+  readonly serveOperator?: typeof serveOperator
   /** Adjusts every node, so that a short simulation reaches states that take days in production. */
   readonly member?: Pick<Member["Service"], "limits" | "decorateCore">
 }
@@ -62,7 +65,8 @@ export interface HostPorts {
 export const nodeHostPorts: HostPorts = {
   makeTransport: (options) => makeConnectTransport(undefined, options),
   openDisk: openFileDisk,
-  listenForSighup
+  listenForSighup,
+  serveOperator
 }
 
 export const HostPorts = Context.Reference<HostPorts>("quorate/HostPorts", {

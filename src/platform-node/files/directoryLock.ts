@@ -16,7 +16,10 @@ import type { StorageProblem } from "../../server/wal/wal.ts"
 import { formatSystemError, getSystemErrorCode } from "./systemError.ts"
 
 const LOCK_FILE = "lock"
-export const isLockFile = (name: string): boolean => name === LOCK_FILE
+/** The file that tells an operator how to reach the process that holds the lock. */
+export const OPERATOR_FILE = "operator.json"
+/** Returns true if the file belongs to a process, and not to the node's data. */
+export const isProcessFile = (name: string): boolean => name === LOCK_FILE || name === OPERATOR_FILE
 
 /** The wait for the lock. Two processes that start together can briefly block each other. */
 const LOCK_TIMEOUT_MS = 200

@@ -18,7 +18,7 @@ import { sumLengths } from "../../base/bytes.ts"
 import type { Disk, DiskFailure } from "../../base/ports.ts"
 import { FILLER } from "../../server/wal/format.ts"
 import { checkDataDir, describeMissingStore, type StorageProblem } from "../../server/wal/wal.ts"
-import { isLockFile, lockDirectory } from "./directoryLock.ts"
+import { isProcessFile, lockDirectory } from "./directoryLock.ts"
 import { formatSystemError, getSystemErrorCode, getSystemErrorHint } from "./systemError.ts"
 
 type DiskCallback = (failure: DiskFailure | undefined) => void
@@ -337,7 +337,7 @@ const toDiskError = (thrown: unknown): Error =>
 const listFiles = (folder: string): ReadonlyArray<string> =>
   fs
     .readdirSync(folder)
-    .filter((name) => !isLockFile(name))
+    .filter((name) => !isProcessFile(name))
     .sort()
 
 /**

@@ -1,9 +1,13 @@
 import * as Context from "effect/Context"
+import type * as Effect from "effect/Effect"
+import type { Scope } from "effect/Scope"
 import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Disk, Signer, Verifier } from "../../base/ports.ts"
 import type { ReplicaError } from "../../group/errors.ts"
 import type { CoreOptions } from "../../server/node.ts"
+import type { LogPrinter } from "../telemetry/operatorLog.ts"
+import type { CallOperator } from "./callOperator.ts"
 import type { PenaltyConfig } from "./penaltyOptions.ts"
 import type { Reconfigurator } from "./Reconfigurator.ts"
 
@@ -92,6 +96,13 @@ export class Member extends Context.Service<
     readonly explainsPeers?: boolean
     /** Called once the node is listening, with the handle for membership changes. */
     readonly onStart?: ((reconfigurator: Reconfigurator) => void) | undefined
+    /**
+     * Makes the node's unfinished calls available to its operator, until the scope closes.
+     * @internal
+     */
+    readonly serveOperator?:
+      | ((operator: CallOperator, print: LogPrinter) => Effect.Effect<void, never, Scope>)
+      | undefined
     /** Overrides individual resource limits on this node. */
     readonly limits?: Partial<Limits> | undefined
     /**

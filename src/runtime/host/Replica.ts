@@ -25,6 +25,7 @@ import type { Vote } from "../../quorum/Vote.ts"
 import { currentObservers, getPreciseMs } from "../telemetry/attachObservers.ts"
 import { type LogPrinter, makeLogPrinter } from "../telemetry/operatorLog.ts"
 import { Transport } from "../transport/Transport.ts"
+import { CallOperator } from "./callOperator.ts"
 import { type EpochRuntime, toReplicaError } from "./epochRuntime.ts"
 import { EpochStore } from "./epochStore.ts"
 import { GroupNode } from "./groupNode.ts"
@@ -136,6 +137,8 @@ const start = Effect.fnUntraced(function* (protocols: ReadonlyArray<Protocol<any
   yield* Effect.addFinalizer(() => stop(deps, epochs))
   yield* openEpochs(epochs, deps, group)
   yield* epochs.start
+  if (member.serveOperator !== undefined)
+    yield* member.serveOperator(new CallOperator(epochs.runtimes, print), print)
   if (group.watch !== undefined)
     yield* Effect.forkScoped(group.watch((it) => epochs.followFile(it)))
   // Call `onStart` before logging the start message. A script may wait for that message and then
