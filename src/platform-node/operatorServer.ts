@@ -1,10 +1,10 @@
 /**
  * The endpoint on which a node's own operator lists, retries and discards its calls.
  *
- * The node listens on a loopback port, and writes that port and a random token to a file in its data
- * directory that only its user can read. Every request must carry the token, because any local user
- * or proxy can reach the port. A Unix socket would need no token, but its path is limited to about
- * 100 bytes, and tools that copy a directory fail on it.
+ * The node listens on a loopback port, and writes that port and a random token to a file in its
+ * data directory that only its user can read. Every request must carry the token, because any local
+ * user or proxy can reach the port. A Unix socket would need no token, but its path is limited to
+ * about 100 bytes, and tools that copy a directory fail on it.
  *
  * @source Bitcoin Core's and Tor's cookie authentication
  */
@@ -31,7 +31,7 @@ export const OperatorRequest = Schema.Struct({
 
 const CONNECTIONS_MAX = 64
 
-/** Serves the operator until the scope closes. A node that cannot do so still serves its clients. */
+/** Serves the operator until the scope closes. If that fails, the node still serves clients. */
 export const serveOperator = (dataDir: string, operator: CallOperator, print: LogPrinter) => {
   const path = join(dataDir, OPERATOR_FILE)
   const token = randomBytes(32).toString("hex")

@@ -58,9 +58,9 @@ export const findConflict = (one: Definer, other: Definer): string | undefined =
       (it) => it !== REQUIRED && a.get(it) !== b.get(it)
     )
     if (option === undefined) continue
-    const format = (value: string | undefined) =>
-      value === undefined ? `no "${option}"` : `${option}=${value}`
-    const values = `${format(a.get(option))} on ${one[0]}, but ${format(b.get(option))} on ${other[0]}`
+    const format = ([member]: Definer, value: string | undefined) =>
+      `${value === undefined ? `no "${option}"` : `${option}=${value}`} on ${member}`
+    const values = `${format(one, a.get(option))}, but ${format(other, b.get(option))}`
     return `${name} has ${values}; keep its definition, and add a new method instead`
   }
   return undefined

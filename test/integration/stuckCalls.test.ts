@@ -68,7 +68,7 @@ describe("quorate calls", () => {
     expect(ledger.booked).toEqual(["hangs"])
   })
 
-  it("discards a parked Effect for good on a node that has no quorum", async () => {
+  it("discards a parked Effect durably on a node that has no quorum", async () => {
     const { group, start, file, protocol, calls, list, logs, readMetrics } = await setUp("fails")
     const key = await list(/last error: .*constraint failed/)
     await logs(new RegExp(`effect_failed: call ${key}: the Effect of ${ECHO}`))

@@ -84,7 +84,8 @@ describe("two members", () => {
 
   it("may not differ in a service with lanes", () => {
     expect(compare(laned, add(laned))).toBe(
-      "node 2 has rb/added, but node 1 lacks it; a service with lanes must be the same on all members"
+      "node 2 has rb/added, but node 1 lacks it; " +
+        "a service with lanes must be the same on all members"
     )
     expect(compare(bracha, laned)).toContain("node 2 has rb:slots")
     expect(compare(laned, withLane({ window: 9 }))).toContain("rb:slots has window=8 on node 1")

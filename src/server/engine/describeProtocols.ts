@@ -27,7 +27,7 @@ export const describeProtocols = (protocols: ReadonlyArray<ProtocolSpec>): strin
   const text = formatDefinitions(new Map(definitions))
   if (text.length <= DEFINITIONS_LENGTH_MAX) return text
   throw new ProtocolDefinitionError(
-    `too many methods: their description has ${text.length} bytes (limit: ${DEFINITIONS_LENGTH_MAX})`
+    `too many methods: their list has ${text.length} bytes (limit: ${DEFINITIONS_LENGTH_MAX})`
   )
 }
 

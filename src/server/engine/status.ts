@@ -104,7 +104,7 @@ export class EngineStatus {
     return this.state.pendingEffects.count
   }
 
-  /** Whether the oldest pending call of a protocol, or a state machine, is waiting for an Effect. */
+  /** Whether a state machine, or a protocol's oldest pending call, is waiting for an Effect. */
   get awaitsEffect(): boolean {
     const { handlers, machines, pendingEffects } = this.state
     const isAwaiting = (call: CallState | undefined): boolean =>

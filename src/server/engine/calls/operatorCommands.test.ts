@@ -108,7 +108,7 @@ describe("an operator", () => {
   })
 
   it.each([false, true])(
-    "discards for good before the node has started (restarts: %s)",
+    "discards durably before the node has started (restarts: %s)",
     (restarts) => {
       const { group, operate, list, getStatus, count } = start()
       group.isolate(1)
