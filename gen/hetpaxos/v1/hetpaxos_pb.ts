@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file hetpaxos/v1/hetpaxos.proto.
  */
 export const file_hetpaxos_v1_hetpaxos: GenFile = /*@__PURE__*/
-  fileDesc("ChpoZXRwYXhvcy92MS9oZXRwYXhvcy5wcm90bxILaGV0cGF4b3MudjEiRQoFQmF0Y2gSKwoIcmVxdWVzdHMYASADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSDwoHdGltZV9tcxgCIAEoASIsCgZCYWxsb3QSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZiYWxsb3QYAiABKA0icAoIUHJvcG9zYWwSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZiYWxsb3QYAiABKA0SIwoFYmF0Y2gYAyABKAsyEi5oZXRwYXhvcy52MS5CYXRjaEgAEhIKCG9yaWdpbmFsGAQgASgMSABCBwoFdmFsdWUiVwoPQWNjZXB0b3JNZXNzYWdlEhIKBHNsb3QYASABKAFCBJjkGAESEAoIcG9zaXRpb24YAiABKA0SDAoEcmVmcxgDIAMoDBIQCghwcm9wb3NhbBgEIAEoDCIsCghEZWNpc2lvbhISCgRzbG90GAEgASgBQgSY5BgBEgwKBHJlZnMYAiADKAwiKwoERm9yaxISCgRzbG90GAEgASgBQgSY5BgBEg8KB2FjY3VzZWQYAiABKA0ihAEKCkFjY3VzYXRpb24SEgoEc2xvdBgBIAEoAUIEmOQYARIPCgdhY2N1c2VkGAIgASgNEhEKCWlzX3NlY29uZBgDIAEoCBIOCgZtZXRob2QYBCABKAcSDQoFcm91bmQYBSABKA0SDAoEYm9keRgGIAEoDBIRCglzaWduYXR1cmUYByABKAwiXAoFQ2xhaW0SEgoEc2xvdBgBIAEoAUIEmOQYARIPCgdhY2N1c2VkGAIgASgNEg8KB2NsYWltZXIYAyABKA0SDAoEcGFnZRgEIAEoDRIPCgdkaWdlc3RzGAUgAygMIj4KCFNuYXBzaG90EhIKBHNsb3QYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSKdAgoGUmVjb3JkEi0KCHJlY2VpdmVkGAEgASgLMhkucXVvcmF0ZS52MS5TaWduZWRNZXNzYWdlSAASLQoOYmFsbG90X2NoYW5nZWQYAiABKAsyEy5oZXRwYXhvcy52MS5CYWxsb3RIABIXCgdkZWNpZGVkGAMgASgBQgSY5BgBSAASFgoGc3RhYmxlGAQgASgBQgSY5BgBSAASJAoHYWNjdXNlZBgFIAEoCzIRLmhldHBheG9zLnYxLkZvcmtIABIlCgdjbGFpbWVkGAYgASgLMhIuaGV0cGF4b3MudjEuQ2xhaW1IABItCgh3aXRoaGVsZBgHIAEoCzIZLnF1b3JhdGUudjEuU2lnbmVkTWVzc2FnZUgAQggKBnJlY29yZCInCgVRdWVyeRIPCgdjb250ZW50GAEgASgMEg0KBXN0YWxlGAIgASgIMrQGCghIZXRQYXhvcxJFCgZTdWJtaXQSFS5xdW9yYXRlLnYxLk9wZXJhdGlvbhoSLnF1b3JhdGUudjEuUmVzdWx0IhD44xgFguQYBG5vbmWI5BgBEjcKBFJlYWQSEi5oZXRwYXhvcy52MS5RdWVyeRoSLnF1b3JhdGUudjEuUmVzdWx0IgeQAgH44xgEEloKB1Byb3Bvc2USFS5oZXRwYXhvcy52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIg+OMYBoLkGAZBY2N1c2WC5BgERWNob4jkGAGo5BiAgAgSZgoNUHJvbWlzZU9yVm90ZRIcLmhldHBheG9zLnYxLkFjY2VwdG9yTWVzc2FnZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIf+OMYBoLkGAZBY2N1c2WC5BgERWNob4jkGAGo5BiAYBJKCgZEZWNpZGUSFS5oZXRwYXhvcy52MS5EZWNpc2lvbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIR+OMYBoLkGARub25lqOQYgGASVgoMQmFsbG90Q2hhbmdlEhMuaGV0cGF4b3MudjEuQmFsbG90GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihn44xgGguQYDEJhbGxvdENoYW5nZajkGIABElcKBkFjY3VzZRIXLmhldHBheG9zLnYxLkFjY3VzYXRpb24aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiHPjjGAaC5BgGQWNjdXNlguQYBEVjaG+o5BiQgwgSTgoERWNobxISLmhldHBheG9zLnYxLkNsYWltGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihr44xgGguQYBEVjaG+C5BgFUmVhZHmo5BiACRJHCgVSZWFkeRISLmhldHBheG9zLnYxLkNsYWltGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhL44xgGguQYBVJlYWR5qOQYgAkSTgoKQ2hlY2twb2ludBIVLmhldHBheG9zLnYxLlNuYXBzaG90GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhH44xgGguQYBG5vbmWo5BiAAWIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChpoZXRwYXhvcy92MS9oZXRwYXhvcy5wcm90bxILaGV0cGF4b3MudjEiRQoFQmF0Y2gSKwoIcmVxdWVzdHMYASADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSDwoHdGltZV9tcxgCIAEoASIsCgZCYWxsb3QSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZiYWxsb3QYAiABKA0icAoIUHJvcG9zYWwSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZiYWxsb3QYAiABKA0SIwoFYmF0Y2gYAyABKAsyEi5oZXRwYXhvcy52MS5CYXRjaEgAEhIKCG9yaWdpbmFsGAQgASgMSABCBwoFdmFsdWUiUwoIRGVjbGluZWQSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZiYWxsb3QYAiABKA0SEAoIcHJvcG9zYWwYAyABKAwSEQoJcG9zaXRpb25zGAQgAygNIlcKD0FjY2VwdG9yTWVzc2FnZRISCgRzbG90GAEgASgBQgSY5BgBEhAKCHBvc2l0aW9uGAIgASgNEgwKBHJlZnMYAyADKAwSEAoIcHJvcG9zYWwYBCABKAwiLAoIRGVjaXNpb24SEgoEc2xvdBgBIAEoAUIEmOQYARIMCgRyZWZzGAIgAygMIisKBEZvcmsSEgoEc2xvdBgBIAEoAUIEmOQYARIPCgdhY2N1c2VkGAIgASgNIoQBCgpBY2N1c2F0aW9uEhIKBHNsb3QYASABKAFCBJjkGAESDwoHYWNjdXNlZBgCIAEoDRIRCglpc19zZWNvbmQYAyABKAgSDgoGbWV0aG9kGAQgASgHEg0KBXJvdW5kGAUgASgNEgwKBGJvZHkYBiABKAwSEQoJc2lnbmF0dXJlGAcgASgMIlwKBUNsYWltEhIKBHNsb3QYASABKAFCBJjkGAESDwoHYWNjdXNlZBgCIAEoDRIPCgdjbGFpbWVyGAMgASgNEgwKBHBhZ2UYBCABKA0SDwoHZGlnZXN0cxgFIAMoDCI+CghTbmFwc2hvdBISCgRzbG90GAEgASgBQgSY5BgBEg4KBmRpZ2VzdBgCIAEoDBIOCgZsZW5ndGgYAyABKA0inQIKBlJlY29yZBItCghyZWNlaXZlZBgBIAEoCzIZLnF1b3JhdGUudjEuU2lnbmVkTWVzc2FnZUgAEi0KDmJhbGxvdF9jaGFuZ2VkGAIgASgLMhMuaGV0cGF4b3MudjEuQmFsbG90SAASFwoHZGVjaWRlZBgDIAEoAUIEmOQYAUgAEhYKBnN0YWJsZRgEIAEoAUIEmOQYAUgAEiQKB2FjY3VzZWQYBSABKAsyES5oZXRwYXhvcy52MS5Gb3JrSAASJQoHY2xhaW1lZBgGIAEoCzISLmhldHBheG9zLnYxLkNsYWltSAASLQoId2l0aGhlbGQYByABKAsyGS5xdW9yYXRlLnYxLlNpZ25lZE1lc3NhZ2VIAEIICgZyZWNvcmQiJwoFUXVlcnkSDwoHY29udGVudBgBIAEoDBINCgVzdGFsZRgCIAEoCDKMBwoISGV0UGF4b3MSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARI3CgRSZWFkEhIuaGV0cGF4b3MudjEuUXVlcnkaEi5xdW9yYXRlLnYxLlJlc3VsdCIHkAIB+OMYBBJlCgdQcm9wb3NlEhUuaGV0cGF4b3MudjEuUHJvcG9zYWwaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiK/jjGAaC5BgGQWNjdXNlguQYBEVjaG+C5BgHRGVjbGluZYjkGAGo5BiAgAgSSwoHRGVjbGluZRIVLmhldHBheG9zLnYxLkRlY2xpbmVkGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhH44xgGguQYBG5vbmWo5BiABRJmCg1Qcm9taXNlT3JWb3RlEhwuaGV0cGF4b3MudjEuQWNjZXB0b3JNZXNzYWdlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ih/44xgGguQYBkFjY3VzZYLkGARFY2hviOQYAajkGIBgEkoKBkRlY2lkZRIVLmhldHBheG9zLnYxLkRlY2lzaW9uGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhH44xgGguQYBG5vbmWo5BiAYBJWCgxCYWxsb3RDaGFuZ2USEy5oZXRwYXhvcy52MS5CYWxsb3QaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiGfjjGAaC5BgMQmFsbG90Q2hhbmdlqOQYgAESVwoGQWNjdXNlEhcuaGV0cGF4b3MudjEuQWNjdXNhdGlvbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIc+OMYBoLkGAZBY2N1c2WC5BgERWNob6jkGJCDCBJOCgRFY2hvEhIuaGV0cGF4b3MudjEuQ2xhaW0aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiGvjjGAaC5BgERWNob4LkGAVSZWFkeajkGIAJEkcKBVJlYWR5EhIuaGV0cGF4b3MudjEuQ2xhaW0aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEvjjGAaC5BgFUmVhZHmo5BiACRJOCgpDaGVja3BvaW50EhUuaGV0cGF4b3MudjEuU25hcHNob3QaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEfjjGAaC5BgEbm9uZajkGIABYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * The requests for one slot. Their clients have signed them, so a leader cannot forge a request.
@@ -109,6 +109,42 @@ export const ProposalSchema: GenMessage<Proposal> = /*@__PURE__*/
   messageDesc(file_hetpaxos_v1_hetpaxos, 2);
 
 /**
+ * @generated from message hetpaxos.v1.Declined
+ */
+export type Declined = Message<"hetpaxos.v1.Declined"> & {
+  /**
+   * @generated from field: double slot = 1;
+   */
+  slot: number;
+
+  /**
+   * @generated from field: uint32 ballot = 2;
+   */
+  ballot: number;
+
+  /**
+   * The digest of the proposal.
+   *
+   * @generated from field: bytes proposal = 3;
+   */
+  proposal: Uint8Array;
+
+  /**
+   * The positions of the rejected operations in its batch, from 0.
+   *
+   * @generated from field: repeated uint32 positions = 4;
+   */
+  positions: number[];
+};
+
+/**
+ * Describes the message hetpaxos.v1.Declined.
+ * Use `create(DeclinedSchema)` to create a new message.
+ */
+export const DeclinedSchema: GenMessage<Declined> = /*@__PURE__*/
+  messageDesc(file_hetpaxos_v1_hetpaxos, 3);
+
+/**
  * Messages reference each other by digest: see `Proof.digestOf`.
  *
  * @generated from message hetpaxos.v1.AcceptorMessage
@@ -147,7 +183,7 @@ export type AcceptorMessage = Message<"hetpaxos.v1.AcceptorMessage"> & {
  * Use `create(AcceptorMessageSchema)` to create a new message.
  */
 export const AcceptorMessageSchema: GenMessage<AcceptorMessage> = /*@__PURE__*/
-  messageDesc(file_hetpaxos_v1_hetpaxos, 3);
+  messageDesc(file_hetpaxos_v1_hetpaxos, 4);
 
 /**
  * @generated from message hetpaxos.v1.Decision
@@ -169,7 +205,7 @@ export type Decision = Message<"hetpaxos.v1.Decision"> & {
  * Use `create(DecisionSchema)` to create a new message.
  */
 export const DecisionSchema: GenMessage<Decision> = /*@__PURE__*/
-  messageDesc(file_hetpaxos_v1_hetpaxos, 4);
+  messageDesc(file_hetpaxos_v1_hetpaxos, 5);
 
 /**
  * An acceptor that has equivocated in a slot.
@@ -195,7 +231,7 @@ export type Fork = Message<"hetpaxos.v1.Fork"> & {
  * Use `create(ForkSchema)` to create a new message.
  */
 export const ForkSchema: GenMessage<Fork> = /*@__PURE__*/
-  messageDesc(file_hetpaxos_v1_hetpaxos, 5);
+  messageDesc(file_hetpaxos_v1_hetpaxos, 6);
 
 /**
  * An accusation consists of two different messages that the accused has signed for the same phase
@@ -248,7 +284,7 @@ export type Accusation = Message<"hetpaxos.v1.Accusation"> & {
  * Use `create(AccusationSchema)` to create a new message.
  */
 export const AccusationSchema: GenMessage<Accusation> = /*@__PURE__*/
-  messageDesc(file_hetpaxos_v1_hetpaxos, 6);
+  messageDesc(file_hetpaxos_v1_hetpaxos, 7);
 
 /**
  * The messages of the accused that one node had stored when it learned of the equivocation.
@@ -293,7 +329,7 @@ export type Claim = Message<"hetpaxos.v1.Claim"> & {
  * Use `create(ClaimSchema)` to create a new message.
  */
 export const ClaimSchema: GenMessage<Claim> = /*@__PURE__*/
-  messageDesc(file_hetpaxos_v1_hetpaxos, 7);
+  messageDesc(file_hetpaxos_v1_hetpaxos, 8);
 
 /**
  * @generated from message hetpaxos.v1.Snapshot
@@ -322,7 +358,7 @@ export type Snapshot = Message<"hetpaxos.v1.Snapshot"> & {
  * Use `create(SnapshotSchema)` to create a new message.
  */
 export const SnapshotSchema: GenMessage<Snapshot> = /*@__PURE__*/
-  messageDesc(file_hetpaxos_v1_hetpaxos, 8);
+  messageDesc(file_hetpaxos_v1_hetpaxos, 9);
 
 /**
  * One change to a node's protocol state.
@@ -397,7 +433,7 @@ export type Record = Message<"hetpaxos.v1.Record"> & {
  * Use `create(RecordSchema)` to create a new message.
  */
 export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
-  messageDesc(file_hetpaxos_v1_hetpaxos, 9);
+  messageDesc(file_hetpaxos_v1_hetpaxos, 10);
 
 /**
  * A read-only operation. An encoded `quorate.v1.Operation` is also a valid encoded `Query`.
@@ -425,7 +461,7 @@ export type Query = Message<"hetpaxos.v1.Query"> & {
  * Use `create(QuerySchema)` to create a new message.
  */
 export const QuerySchema: GenMessage<Query> = /*@__PURE__*/
-  messageDesc(file_hetpaxos_v1_hetpaxos, 10);
+  messageDesc(file_hetpaxos_v1_hetpaxos, 11);
 
 /**
  * The Heterogeneous Paxos service (Sheff, Wang, van Renesse and Myers, OPODIS 2020). It totally
@@ -462,6 +498,16 @@ export const HetPaxos: GenService<{
   propose: {
     methodKind: "unary";
     input: typeof ProposalSchema;
+    output: typeof EmptySchema;
+  },
+  /**
+   * The sender rejects some of a proposal's operations, for example because it is an older version.
+   *
+   * @generated from rpc hetpaxos.v1.HetPaxos.Decline
+   */
+  decline: {
+    methodKind: "unary";
+    input: typeof DeclinedSchema;
     output: typeof EmptySchema;
   },
   /**

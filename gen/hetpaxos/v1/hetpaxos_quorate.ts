@@ -3,7 +3,7 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { AcceptorMessage, Accusation, Ballot, Claim, Decision, Proposal, Query, Snapshot } from "./hetpaxos_pb.ts";
+import type { AcceptorMessage, Accusation, Ballot, Claim, Decision, Declined, Proposal, Query, Snapshot } from "./hetpaxos_pb.ts";
 import { HetPaxos as HetPaxos$1 } from "./hetpaxos_pb.ts";
 import type { Operation, Result } from "../../quorate/v1/application_pb.ts";
 
@@ -58,7 +58,13 @@ export interface HetPaxosMethods {
    *
    * @generated from rpc hetpaxos.v1.HetPaxos.Propose
    */
-  readonly propose: Service.Phase<Proposal, "accuse" | "echo", "submit">;
+  readonly propose: Service.Phase<Proposal, "accuse" | "echo" | "decline", "submit">;
+  /**
+   * The sender rejects some of a proposal's operations, for example because it is an older version.
+   *
+   * @generated from rpc hetpaxos.v1.HetPaxos.Decline
+   */
+  readonly decline: Service.Phase<Declined, never, "submit">;
   /**
    * A promise ("1b") or a vote ("2a").
    *
