@@ -3,7 +3,7 @@
  *
  * A replica that cannot interpret a committed operation must halt, so an upgraded leader could
  * otherwise halt all of its followers with one operation. Every replica therefore reports the
- * fields that it knows, in each promise and after each restart. If an operation uses a field that
+ * fields that it knows, in each promise and at each start. If an operation uses a field that
  * any replica lacks, the leader commits a rejection instead of the operation. The rejection fails
  * the call on every replica, so that a later leader cannot execute the operation either.
  *
@@ -16,17 +16,17 @@ import type { On, When } from "./state.ts"
 
 type Context = Parameters<When>[0]
 
-/** Records this replica's fields at startup. A restart may have changed them. */
+/**
+ * Announces this replica's fields at every start. Its promises would not suffice, because a leader
+ * can be elected without them.
+ */
 export const announceFields = (
   { state, update, persist, forward }: Context,
   fields: Array<number>
 ) => {
-  const recordFields = update.own({ fields })
-  // A replica that has promised nothing yet will report its fields in its first promise.
-  if (state.promised === 0) return [recordFields]
   const restarts = state.restarts + 1
   return [
-    recordFields,
+    update.own({ fields }),
     persist.restarts(restarts),
     forward.announce({ restarts, fields }, { to: "others" })
   ]

@@ -25,7 +25,7 @@ export interface Durable {
   lastTried: number
   /** The number of the node's last pre-vote. */
   lastPreVote: number
-  /** How many times the node has restarted. It announces its known fields after each restart. */
+  /** How many times the node has started. It announces its known fields at each start. */
   restarts: number
 }
 
