@@ -351,4 +351,4 @@ const getScalarWireType = (scalar: ScalarType): WireType => {
 export const formatInvalid = (problem: string): string =>
   problem.startsWith("malformed")
     ? `invalid operation: ${problem}`
-    : `invalid operation: ${problem}; upgrade every replica before using a new field`
+    : `invalid operation: ${problem}; upgrade every replica before using it`

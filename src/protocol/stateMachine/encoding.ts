@@ -58,7 +58,8 @@ export const encodeInvocation = (
     method: getId(method),
     request: getCodec(method.input).encode(request),
     idempotencyKey: options?.idempotencyKey ?? "",
-    isRelayed: options?.isRelayed ?? false
+    isRelayed: options?.isRelayed ?? false,
+    name: method.name
   })
 
 /**

@@ -72,7 +72,7 @@ export class MethodTable {
       const invocation = getCodec(InvocationSchema).decode(content) as Invocation
       const { method: id } = invocation
       const method = excluded?.has(id) === true ? undefined : this.methods.get(id)
-      if (method === undefined) return `unknown method ${id} of ${this.service.typeName}`
+      if (method === undefined) return formatUnknown(invocation, this.service)
       const { desc, run } = method
       const unknown = findUnknown(desc.input, invocation.request, excluded)
       if (unknown !== undefined) return unknown
@@ -83,3 +83,9 @@ export class MethodTable {
     }
   }
 }
+
+const NAME_LENGTH_MAX = 100
+
+/** The client has chosen the name, so it is shortened and escaped before it reaches a log. */
+const formatUnknown = ({ method, name }: Invocation, { typeName }: DescService): string =>
+  `unknown method ${JSON.stringify(name.slice(0, NAME_LENGTH_MAX))} (ID ${method}) of ${typeName}`
