@@ -126,6 +126,11 @@ describe.each([
     }
     expect(await hold("new", "bob")).toBe(0)
     await waitForBooking("new", "bob")
+    // The old version knows the call in the log, but would leave the table out when it replays it.
+    await group.kill(1)
+    await expect(group.start(1, replicate(fixed))).rejects.toThrow('it uses table "added", which')
+    await group.start(1, replicate(withTable))
+    await waitForBooking("new", "bob")
   })
 
   it("repeated exceptions cause no checkpoint", async () => {

@@ -239,6 +239,7 @@ describe("an entry that expires", () => {
 
   it("is deleted by the first ordered call at its time, and a read asks for one", () => {
     const replica = new Replica()
+    replica.write(() => {})
     const empty = encodeState(replica.state)
     replica.write(hold("a", 10))
     const isDue = (nowMs: number) => decodeOutcome(replica.read("a", nowMs)!).isDue

@@ -108,10 +108,17 @@ export class Executor {
             throw new ConnectError(formatStateFull(bytes, context), Code.ResourceExhausted)
         }
       )
+      this.recordWrite(state, call)
       return { content }
     } catch (thrown) {
       return toFailure(call, thrown, bytesMax)
     }
+  }
+
+  /** Uses a separate transaction, so that even the first call of a method can free a full state. */
+  private recordWrite(state: State, { desc, run }: ParsedCall): void {
+    if (run === undefined || isRead(desc) || state["~writes"].has(desc.name)) return
+    this.begin(state).run(() => state["~writes"].set(desc.name, 0))
   }
 
   /** Executes a read that is not ordered. Returns `undefined` if it has no response yet. */

@@ -22,7 +22,14 @@ import type { Definition, Query } from "./definition.ts"
 import { formatMethod, isRead } from "./encoding.ts"
 import { Executor } from "./executor.ts"
 import { MethodTable } from "./methods.ts"
-import { fromSnapshot, isOwnField, makeState, type State, toSnapshot } from "./state.ts"
+import {
+  fromSnapshot,
+  isOwnField,
+  makeFeatures,
+  makeState,
+  type State,
+  toSnapshot
+} from "./state.ts"
 
 /**
  * A replicated service. An application passes it to `paxos`, `pbft` or `hetpaxos`, and only the
@@ -110,6 +117,7 @@ export const make = <Service extends DescService, Fields extends object>(
     initial: makeInitial,
     toSnapshot,
     fromSnapshot: (snapshot: State) => fromSnapshot(snapshot, makeInitial()),
+    features: makeFeatures(service, initial()),
     apply: executor.apply.bind(executor),
     read: executor.read.bind(executor),
     size: executor.getSize.bind(executor),

@@ -1,11 +1,16 @@
 /**
  * The state of a replicated service, and its form in a snapshot.
  *
- * Invariant: a snapshot does not depend on which empty tables the service declares, so replicas
- * still agree while a rolling upgrade adds one.
+ * Invariants:
+ * - A snapshot does not depend on the empty tables and unused methods that the service defines, so
+ *   replicas still agree while a rolling upgrade adds one.
+ * - A state shows which methods and tables have shaped it, so that a version which lacks one of
+ *   them can reject the state.
  */
+import type { DescService } from "@bufbuild/protobuf"
 import { toHex } from "../../base/bytes.ts"
 import { sha256 } from "../../base/sha256.ts"
+import type { Features } from "../../server/engine/types/protocol.ts"
 import { encodeState } from "../../state/stateCodec.ts"
 import { Table } from "../../state/Table.ts"
 
@@ -19,6 +24,8 @@ export interface State {
   readonly "~origin": string
   /** The encoded size of the state. If the application defines `size`, only of our own tables. */
   "~bytes": number
+  /** The name of every write that has succeeded. */
+  readonly "~writes": Table<0>
   /** The time at which an entry expires, by the entry's name. */
   readonly "~expiries": Table<number>
   /** The table and the key of each entry that expires, in order of time. */
@@ -45,6 +52,7 @@ export const makeState = (service: string, fields: object, isMeasured: boolean):
     ...fields,
     "~origin": `${service} (initial state ${toHex(sha256(encoded)).slice(0, 8)})`,
     "~bytes": isMeasured ? encoded.length : 0,
+    "~writes": new Table(),
     "~expiries": new Table(),
     "~deadlines": new Table(),
     "~postponedMs": -1,
@@ -75,3 +83,17 @@ export const fromSnapshot = (snapshot: Partial<State>, initial: State): State =>
   const tables = Object.keys(initial).filter((name) => initial[name] instanceof Table)
   return { ...Object.fromEntries(tables.map((name) => [name, new Table()])), ...snapshot } as State
 }
+
+/** Lists the methods and tables that a service defines, and those that a state uses. */
+export const makeFeatures = ({ methods }: DescService, fields: object): Features => ({
+  defined: new Set([...methods.map(({ name }) => `method ${name}`), ...listTables(fields)]),
+  listUsed: (state: State) => [
+    ...Array.from(state["~writes"].entries(), ([name]) => `method ${name}`),
+    ...listTables(toSnapshot(state))
+  ]
+})
+
+const listTables = (fields: object): Array<string> =>
+  Object.entries(fields)
+    .filter(([name, value]) => value instanceof Table && !isOwnField(name))
+    .map(([name]) => `table "${name}"`)

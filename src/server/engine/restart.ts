@@ -150,7 +150,7 @@ const replayEntry = (state: EngineState, entry: WalEntry): void => {
     case "inherited":
       return assert(false, "replay must load the inherited state from its file")
     case "executed":
-      return state.machines.get(entry.protocol)?.executions.restore(entry)
+      return state.machines.get(entry.protocol)?.restoreExecutions(entry)
     case "snapshotDue":
       state.machines.get(entry.protocol)?.snapshotsAt.add(entry.index)
       return

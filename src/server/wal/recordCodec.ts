@@ -303,7 +303,7 @@ const ENTRIES: Entries = {
   effectEnded: [25, { session, index, step: text }],
   gaps: [26, { count: uint }],
   inherited: [27, { protocol, lane, index: uint, digest: block, length: uint }],
-  executed: [28, { protocol, after: uint, index: uint, failures }],
+  executed: [28, { protocol, after: uint, index: uint, failures, features: list(text) }],
   effectResumed: [29, { session, index, starts: uint }]
 }
 

@@ -262,7 +262,8 @@ export const arbEntry: fc.Arbitrary<WalEntry> = fc.oneof(
     protocol: arbUint32,
     after: arbCounter(0),
     index: arbCounter(1),
-    failures: fc.array(fc.record({ position: fc.nat(1_000), content: body }), { maxLength: 3 })
+    failures: fc.array(fc.record({ position: fc.nat(1_000), content: body }), { maxLength: 3 }),
+    features: fc.array(fc.string(), { maxLength: 3 })
   }),
   fc.record({
     kind: fc.constant("recovered" as const),

@@ -8,6 +8,8 @@
  * Invariants, for the indexes that the log marks as executed:
  * - A command that failed receives that failure again, and its method does not run.
  * - A write that succeeded does not fail. If the new code fails it, the node does not start.
+ * - The log lists the methods and tables that the state has used, because a replay with older code
+ *   would not notice that it has left a table out.
  *
  * See docs/decisions/0011-state-machine.md.
  */
@@ -38,6 +40,8 @@ export class ExecutionLog {
   private readonly failures = new Map<number, Map<number, Uint8Array>>()
   /** The indexes in `failures` that have no entry in the log yet. */
   private readonly unlogged = new Set<number>()
+  /** The features that the log lists as used. */
+  private readonly features = new Set<string>()
   /** The index of the last installed snapshot. Earlier commands may not have executed here. */
   private installedIndex = 0
   /** The last index that the log marks as executed. */
@@ -81,21 +85,28 @@ export class ExecutionLog {
   }
 
   /** Returns the entries that bring the log up to date. */
-  takeEntries(applied: number): ReadonlyArray<ExecutedEntry> {
-    const entries = this.toEntries(applied, this.unlogged)
+  takeEntries(applied: number, used: ReadonlyArray<string>): ReadonlyArray<ExecutedEntry> {
+    const features = used.filter((it) => !this.features.has(it))
+    const entries = this.toEntries(applied, this.unlogged, features)
+    for (const feature of features) this.features.add(feature)
     this.unlogged.clear()
     this.loggedIndex = Math.max(applied, this.loggedIndex)
     return entries
   }
 
-  /** Returns the entries for a checkpoint, or only those for some of the failures. */
-  toEntries(applied: number, indexes: Iterable<number> = this.failures.keys()) {
+  /** Returns the entries for a checkpoint, or only those for some failures and features. */
+  toEntries(
+    applied: number,
+    indexes: Iterable<number> = this.failures.keys(),
+    used: ReadonlyArray<string> = [...this.features]
+  ) {
     const { protocol, installedIndex: after } = this
     return [...new Set(indexes).add(Math.max(applied, this.loggedIndex))].map(
-      (index): ExecutedEntry => {
+      (index, at): ExecutedEntry => {
         const failed = this.failures.get(index) ?? []
         const failures = Array.from(failed, ([position, content]) => ({ position, content }))
-        return { kind: "executed", protocol, after, index, failures }
+        const features = at === 0 ? used : []
+        return { kind: "executed", protocol, after, index, failures, features }
       }
     )
   }
@@ -108,7 +119,8 @@ export class ExecutionLog {
     }
   }
 
-  restore({ after, index, failures }: ExecutedEntry): void {
+  restore({ after, index, failures, features }: ExecutedEntry): void {
+    for (const feature of features) this.features.add(feature)
     this.skipTo(after)
     this.loggedIndex = Math.max(this.loggedIndex, index)
     for (const { position, content } of failures) this.set(index, position, content)

@@ -746,6 +746,16 @@ export interface StateMachineOptions<
    * @internal
    */
   readonly fromSnapshot?: (snapshot: any) => unknown
+  /**
+   * The node halts at a snapshot or a log that has used a feature which is not defined.
+   * @internal
+   */
+  readonly features?: Features
+}
+/** The parts of a state machine that an upgrade can add, by the names that an error shows. */
+export interface Features {
+  readonly defined: ReadonlySet<string>
+  readonly listUsed: (state: any) => ReadonlyArray<string>
 }
 export interface StateMachineSpec extends StateMachineOptions {
   /** Returns the call that the command's `quorate.v1.CallId` field references. */

@@ -121,6 +121,8 @@ export interface ExecutedEntry {
   readonly after: number
   readonly index: number
   readonly failures: ReadonlyArray<LoggedFailure>
+  /** The methods and tables that the state uses, except those that earlier entries list. */
+  readonly features: ReadonlyArray<string>
 }
 export interface LoggedFailure {
   /** The command's position in its batch, starting at 0. */
