@@ -9,7 +9,8 @@
  * There are three kinds of session:
  * - A group session carries multiparty calls. The nodes exchange messages about such a call, so it
  *   needs the same session and index on every node. The client opens a group session only after a
- *   quorum has reported watermarks, so that it can choose an opening time above all of them.
+ *   quorum has reported watermarks, so that it can choose an opening time above all of them. In a
+ *   non-durable group, it also waits briefly for the other members.
  * - Other calls use a separate session with each target, so that a node that is stuck or has
  *   evicted its sessions does not delay calls to other nodes (P14 in docs/concepts/guarantees.md).
  * - Long polls use their own per-node sessions. A long poll stays pending, which stops its
@@ -18,9 +19,8 @@
 
 import { mark } from "../base/coverageMark.ts"
 import type { Limits } from "../base/limits.ts"
-import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { LaneKey } from "../wire/messages/laneKey.ts"
-import type { CallPorts } from "./callTypes.ts"
+import type { CallTableOptions } from "./callTypes.ts"
 import { type ClientSession, SessionPool } from "./clientSession.ts"
 import { type PendingCall, SENT, WAITING } from "./pendingCall.ts"
 import type { RequestSender } from "./retries.ts"
@@ -31,7 +31,8 @@ const QUEUED = -1
 
 export class CallSequencer {
   private readonly nowMs: () => number
-  private readonly retryMsMax: number
+  private readonly wake: (atMs: number) => void
+  private readonly limits: Limits
   private readonly sender: RequestSender
   private readonly sessionClock: SessionClock
   private readonly sessionsByKey = new Map<LaneKey, ClientSession<PendingCall>>()
@@ -42,20 +43,24 @@ export class CallSequencer {
   private readonly longPollQueues: ReadonlyArray<CallQueue>
   /** The last time that each node's watermark made the client retire a group session, by rank. */
   private readonly lastRetiredMs: Array<number>
+  /** The time at which a quorum of hellos was first complete. */
+  private quorumSinceMs: number | undefined
   private closed = false
 
-  constructor(system: QuorumSystem, limits: Limits, ports: CallPorts, sender: RequestSender) {
-    const { nowMs } = ports.clock
+  /** @param wake requests a call to {@link tick} at `atMs` or earlier */
+  constructor(options: CallTableOptions, sender: RequestSender, wake: (atMs: number) => void) {
+    const { system, durable, limits, ports } = options
+    const { clock } = ports
+    const { nowMs } = clock
     this.nowMs = nowMs
-    this.retryMsMax = limits.retryMsMax
+    this.wake = wake
+    this.limits = limits
     this.sender = sender
-    this.sessionClock = new SessionClock(system, limits, ports.clock, (rank) => sender.isUp(rank))
+    const isUp = (rank: number) => sender.isUp(rank)
+    this.sessionClock = new SessionClock({ system, durable, limits, clock, isUp })
     this.lastRetiredMs = new Array<number>(system.size).fill(Number.NEGATIVE_INFINITY)
     const pool = { limits, nowMs, key: ports.sessionKey, byKey: this.sessionsByKey }
-    this.groupQueue = new CallQueue(
-      { ...pool, opensMs: () => this.sessionClock.getGroupOpenMs() },
-      -1
-    )
+    this.groupQueue = new CallQueue({ ...pool, opensMs: (call) => this.getGroupOpenMs(call) }, -1)
     const queueOf = (_: unknown, rank: number): CallQueue =>
       new CallQueue({ ...pool, opensMs: () => this.sessionClock.getNodeOpenMs(rank) }, rank)
     this.nodeQueues = system.members.map(queueOf)
@@ -86,6 +91,7 @@ export class CallSequencer {
   /** Records the clock and the expiry watermark that a node reported in its hello. */
   handleHello(rank: number, times: PeerTimes): void {
     this.sessionClock.handleHello(rank, times)
+    if (this.missingHellos === 0) this.quorumSinceMs ??= this.nowMs()
     // The hello can advance cluster time, which may make another node's watermark plausible.
     for (const entry of this.sessionClock.watermarksMs.entries()) this.handleWatermark(...entry)
     // If the nodes restarted with their clocks set back, existing sessions now appear to have been
@@ -106,7 +112,7 @@ export class CallSequencer {
     if (!this.sessionClock.isPlausible(watermarkMs)) return mark("watermark too far ahead")
     // Limit the rate at which a faulty node can force the client to replace its group sessions.
     const nowMs = this.nowMs()
-    if (nowMs < this.lastRetiredMs[rank]! + this.retryMsMax)
+    if (nowMs < this.lastRetiredMs[rank]! + this.limits.retryMsMax)
       return mark("watermark raised too soon")
     if (this.groupQueue.retireAtOrBelow(watermarkMs)) this.lastRetiredMs[rank] = nowMs
   }
@@ -151,10 +157,10 @@ export class CallSequencer {
    * and for a multiparty call, which may have reached the node through its peers.
    */
   renumber(call: PendingCall, slot: number, nowMs: number): boolean {
-    if (call.multiparty || call.wasRetried || !call.sessions[slot]!.stale) return false
+    if (call.multiparty || call.wasRetried(slot) || !call.sessions[slot]!.stale) return false
     mark("renumbered")
     this.queue(call, slot).release(call, slot)
-    call.wasRetried = true
+    call.markRetried(slot)
     call.states[slot] = WAITING
     this.dispatchToNode(call, slot, nowMs)
     return true
@@ -165,6 +171,11 @@ export class CallSequencer {
     this.flushQueue(this.groupQueue)
     this.flushQueue(this.nodeQueues[rank]!)
     this.flushQueue(this.longPollQueues[rank]!)
+  }
+
+  /** Sends the calls that have waited long enough for the remaining hellos. */
+  tick(): void {
+    this.flushQueue(this.groupQueue)
   }
 
   /** Frees a call's index in its session with a node that has sent its final reply. */
@@ -190,6 +201,25 @@ export class CallSequencer {
     this.groupQueue.retireAtOrBelow(Number.POSITIVE_INFINITY)
     for (const queue of [...this.nodeQueues, ...this.longPollQueues])
       queue.retireAtOrBelow(Number.POSITIVE_INFINITY)
+  }
+
+  /**
+   * Returns the opening time of a group session for `call`, or `undefined` if the call must wait.
+   *
+   * Missing hellos are worth a short wait. With all of them, the opening time does not depend on
+   * whether the members' clocks agree, and is not dated ahead needlessly, which delays eviction.
+   */
+  private getGroupOpenMs(call: PendingCall): number | undefined {
+    const { sessionClock, quorumSinceMs = 0 } = this
+    const nowMs = this.nowMs()
+    if (sessionClock.mayMissWatermark && sessionClock.missingHellos === 0) {
+      const dueMs = Math.min(
+        Math.max(call.startMs, quorumSinceMs) + 2 * this.limits.retryMsMin,
+        Math.floor((call.startMs + call.deadlineAtMs) / 2)
+      )
+      if (nowMs < dueMs) return void this.wake(dueMs)
+    }
+    return sessionClock.getGroupOpenMs(nowMs - call.startMs)
   }
 
   private queues({ spec }: PendingCall): ReadonlyArray<CallQueue> {
@@ -269,7 +299,7 @@ class CallQueue extends SessionPool<PendingCall> {
   /** Returns a session that can accept the call now, or `undefined` if the call must wait. */
   findSession(call: PendingCall): ClientSession<PendingCall> | undefined {
     if (this.bytes > 0 && this.bytes + call.bytes > this.bytesMax) return undefined
-    return this.pick()
+    return this.pick(call)
   }
 
   assignIndex(call: PendingCall, session: ClientSession<PendingCall>): number {

@@ -97,7 +97,7 @@ class Run {
       names: new Map(),
       attempts: new Map(),
       unclear: new Map(),
-      repeated: false,
+      repeated: new Set(),
       canceled: false,
       ends: 0,
       endedStep: 0,
@@ -197,7 +197,7 @@ class Run {
     if (code === undefined) (body.length === 0 ? call.failed : call.replied).add(to)
     else if (TRANSIENT.some((transient) => transient === code)) attempt.refused = true
     else if (code === "session_expired" && this.oracle.renames(call, to, request)) {
-      call.repeated = true
+      call.repeated.add(to)
       call.names.delete(to)
       call.attempts.delete(to)
       call.unclear.delete(to)

@@ -58,6 +58,7 @@ import type {
   CallResult,
   CallSpec,
   CallStatus,
+  CallTableOptions,
   Failure,
   PeerStatus
 } from "./callTypes.ts"
@@ -102,7 +103,7 @@ export class CallTable {
   private wakeMs = Number.POSITIVE_INFINITY
   private closed = false
 
-  constructor(options: { system: QuorumSystem; limits: Limits; ports: CallPorts }) {
+  constructor(options: CallTableOptions) {
     const { system, limits, ports } = options
     this.system = system
     this.targets = new TargetsCache(system)
@@ -110,7 +111,7 @@ export class CallTable {
     this.calls = new RingMap(limits.callsOpenMax)
     this.ports = ports
     this.sender = new RequestSender(system, limits, ports)
-    this.sequencer = new CallSequencer(system, limits, ports, this.sender)
+    this.sequencer = new CallSequencer(options, this.sender, (atMs) => this.wakeBy(atMs))
   }
 
   /** Handles a new link to `node` by sending every call that is waiting for that node. */
@@ -316,6 +317,7 @@ export class CallTable {
         if (!call.isDone) this.timers.reschedule(call, atMs)
       }
     }
+    this.sequencer.tick()
     this.scheduleWake()
   }
 
@@ -535,8 +537,12 @@ export class CallTable {
 
   private scheduleWake(): void {
     const first = this.timers.first
-    if (first === undefined || first.atMs >= this.wakeMs) return
-    this.wakeMs = first.atMs
-    this.ports.wake(first.atMs)
+    if (first !== undefined) this.wakeBy(first.atMs)
+  }
+
+  private wakeBy(atMs: number): void {
+    if (atMs >= this.wakeMs) return
+    this.wakeMs = atMs
+    this.ports.wake(atMs)
   }
 }

@@ -1,6 +1,7 @@
 /** The types of the client's `CallTable`, which sends calls to nodes and collects their replies. */
 
 import type { Code, ErrorCode, ExecutionStatus } from "../base/errorCode.ts"
+import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { Clock } from "../base/ports.ts"
 import type { Policy } from "../quorum/Policy.ts"
@@ -12,6 +13,14 @@ import type {
   MethodId,
   RelayedIdentity
 } from "../wire/messages/message.ts"
+
+export interface CallTableOptions {
+  readonly system: QuorumSystem
+  /** Whether the members have write-ahead logs, and so remember their sessions after a restart. */
+  readonly durable: boolean
+  readonly limits: Limits
+  readonly ports: CallPorts
+}
 
 /** The clock, network and timer through which the call table performs its I/O. */
 export interface CallPorts {

@@ -57,6 +57,7 @@ class Client {
       open: ({ number, system }) => {
         const core = new CallTable({
           system,
+          durable: true,
           limits: LIMITS,
           ports: {
             clock,

@@ -59,17 +59,17 @@ describe("call indexes", () => {
       byKey,
       opensMs: () => START_MS
     })
-    const session = pool.pick()!
+    const session = pool.pick("")!
     session.next = session.ackedBelow = CALL_INDEX_MAX - 1
     expect([session.add("a"), session.add("b")]).toEqual([CALL_INDEX_MAX - 1, CALL_INDEX_MAX])
     expect(session.hasCapacity).toBe(false)
-    const next = pool.pick()!
+    const next = pool.pick("")!
     expect([next.key, next.add("c")]).toEqual(["session 2", 1])
     // The exhausted session still receives replies, and is removed when its last call completes.
     expect([...byKey.keys()]).toEqual(["session 1", "session 2"])
     for (const index of [CALL_INDEX_MAX, CALL_INDEX_MAX - 1]) pool.settle(session, index)
     expect([...byKey.keys()]).toEqual(["session 2"])
-    expect(pool.pick()).toBe(next)
+    expect(pool.pick("")).toBe(next)
   })
 
   it("that were acknowledged since the first attempt are acknowledged in a retry", () => {
@@ -394,6 +394,15 @@ describe("a session", () => {
     client.reply(renamed!, 2)
     expect(unwrapResult(call)).toBe(2)
     expect(client.core.size()).toEqual({ ...EMPTY_SIZE, sessions: 1 })
+  })
+
+  it("moves a quorum call to the next session on every node that found it expired", () => {
+    const client = new TestClient().up(1, 2, 3)
+    const call = client.call({ policy: all() })
+    for (const attempt of client.asked())
+      client.fail(attempt, "session_expired", { expiryWatermarkMs: START_MS })
+    for (const attempt of client.asked()) client.reply(attempt, 1)
+    expect(formatResult(call.result)).toBe("ok")
   })
 
   it("never moves a call that may have run to the next session", () => {

@@ -89,8 +89,8 @@ interface SessionPoolOptions<C> {
   readonly key: (openedMs: number) => LaneKey
   /** The sessions by key, for finding the session of a reply. All of a client's pools share it. */
   readonly byKey: Map<LaneKey, ClientSession<C>>
-  /** Returns the opening time for a new session, or `undefined` if no session may open yet. */
-  readonly opensMs: () => number | undefined
+  /** Returns the opening time of a new session for `call`, or `undefined` if it must wait. */
+  readonly opensMs: (call: C) => number | undefined
 }
 
 /**
@@ -107,18 +107,18 @@ export class SessionPool<C> {
   }
 
   /** Returns a session with capacity for another call, or `undefined` if the call must wait. */
-  pick(): ClientSession<C> | undefined {
+  pick(call: C): ClientSession<C> | undefined {
     const sessions = this.sessions
     const current = sessions[0]
-    if (current === undefined) return this.open()
+    if (current === undefined) return this.open(call)
     if (current.isExhausted) {
       this.end(0)
-      return this.pick()
+      return this.pick(call)
     }
     if (current.open === 0 && this.isIdle(current)) {
       sessions.shift()
       this.options.byKey.delete(current.key)
-      return this.open()
+      return this.open(call)
     }
     if (current.hasCapacity) return current
     const availableIndex = sessions.findIndex((session) => session.hasCapacity)
@@ -128,7 +128,7 @@ export class SessionPool<C> {
       return sessions[0]
     }
     return sessions.length < this.options.limits.clientSessionsMax && current.isBlocked
-      ? this.open()
+      ? this.open(call)
       : undefined
   }
 
@@ -180,9 +180,9 @@ export class SessionPool<C> {
     return this.options.nowMs() - idleSinceMs > IDLE_MS_MAX
   }
 
-  private open(): ClientSession<C> | undefined {
+  private open(call: C): ClientSession<C> | undefined {
     const { limits, nowMs, key, byKey, opensMs } = this.options
-    const openedMs = opensMs()
+    const openedMs = opensMs(call)
     if (openedMs === undefined) return undefined
     const session = new ClientSession<C>(key(openedMs), openedMs, limits.windowCalls)
     session.idleSinceMs = nowMs()

@@ -137,8 +137,8 @@ export class PendingCall implements TimerEntry {
   onEnd: EndListener<unknown> | undefined
   /** The value that `CallObserver.started` returned. */
   started = 0
-  /** Whether any node may have received more than one attempt. */
-  wasRetried = false
+  /** The slots of the targets that may have received more than one attempt. */
+  private retried: Set<number> | undefined
   /** Whether past attempts executed, by slot. A slot has no entry if none of its attempts did. */
   private pastExecutions: Map<number, ExecutionStatus> | undefined
   /** Invariant: the number of `states` below `REPLIED`. */
@@ -169,6 +169,19 @@ export class PendingCall implements TimerEntry {
 
   get pending(): number {
     return this.pendingCount
+  }
+
+  get startMs(): number {
+    return this.deadlineAtMs - Math.ceil(this.spec.timeoutMs)
+  }
+
+  markRetried(slot: number): void {
+    this.retried ??= new Set()
+    this.retried.add(slot)
+  }
+
+  wasRetried(slot: number): boolean {
+    return this.retried?.has(slot) === true
   }
 
   /** Passes the result to the caller. */

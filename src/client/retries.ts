@@ -158,7 +158,7 @@ export class RequestSender {
   /** Sends a call again, recording that an attempt that is still in flight may have executed. */
   resend(call: PendingCall, slot: number, nowMs: number): void {
     if (call.states[slot] === SENT) {
-      call.wasRetried = true
+      call.markRetried(slot)
       call.recordAttempt(slot, "maybe")
     }
     this.send(call, slot, nowMs)
@@ -235,7 +235,7 @@ export class RequestSender {
     if (call.states[slot] !== BACKING_OFF || failure!.retriedEarly) return
     mark("redirected to a node in backoff")
     failure!.retriedEarly = true
-    call.wasRetried = true
+    call.markRetried(slot)
     this.send(call, slot, nowMs)
   }
 
@@ -249,7 +249,7 @@ export class RequestSender {
       if (failure.retryMs > nowMs) atMs = Math.min(atMs, failure.retryMs)
       else {
         failure.retriedEarly = false
-        call.wasRetried = true
+        call.markRetried(slot)
         this.send(call, slot, nowMs)
       }
     }

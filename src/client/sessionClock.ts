@@ -8,7 +8,11 @@
  * - The time must be at most `sessionAheadMsMax` ahead of the node's own time.
  *
  * A node that starts without a write-ahead log has forgotten every session that it accepted, so its
- * watermark starts at the top of that range, ahead of the current time.
+ * watermark starts at the top of that range, ahead of the current time. A multiparty call cannot
+ * move to another session once it has been sent, so its session must also suit the members that are
+ * not connected yet. In a non-durable group, any of them may have started just before the call. The
+ * invariant is therefore that a new group session opens above every member's watermark: the one in
+ * its hello, or else the one that it would have if it had started together with the call.
  *
  * The client's own clock may be wrong, so it derives opening times from the clock and the watermark
  * in each node's hello. A group session is shared by all nodes, and is based on cluster time
@@ -28,15 +32,26 @@ export interface PeerTimes {
   readonly expiryWatermarkMs: number
 }
 
+export interface SessionClockOptions {
+  readonly system: QuorumSystem
+  /** Whether the members have write-ahead logs. */
+  readonly durable: boolean
+  readonly limits: Limits
+  readonly clock: Clock
+  /** Returns true if the client is connected to the member at index `rank`. */
+  readonly isUp: (rank: number) => boolean
+}
+
 export class SessionClock {
+  private readonly durable: boolean
   private readonly limits: Limits
   private readonly clusterClock: ClusterClock
   /** The highest watermark that each member has reported, even if it is implausible. */
   readonly watermarksMs: Array<number>
   private readonly isUp: (rank: number) => boolean
 
-  /** @param isUp returns true if the client is connected to the member at index `rank` */
-  constructor(system: QuorumSystem, limits: Limits, clock: Clock, isUp: (rank: number) => boolean) {
+  constructor({ system, durable, limits, clock, isUp }: SessionClockOptions) {
+    this.durable = durable
     this.limits = limits
     this.isUp = isUp
     this.clusterClock = new ClusterClock(system, clock)
@@ -80,28 +95,49 @@ export class SessionClock {
     return Math.max(...this.watermarksMs.filter((ms) => this.isPlausible(ms)))
   }
 
+  /** Whether a member that the client is not connected to may have just started without a log. */
+  get mayMissWatermark(): boolean {
+    return !this.durable && this.watermarksMs.some((_, rank) => !this.isUp(rank))
+  }
+
+  /**
+   * Whether a member has recently started without a log. Its own clock counts too, because a member
+   * that started alone with a slow clock raises its watermark after its hello.
+   */
+  private get isStarting(): boolean {
+    const nowMs = this.clusterClock.nowMs()
+    return this.watermarksMs.some((watermarkMs, rank) => {
+      const nodeMs = this.durable ? undefined : this.clusterClock.getNodeMs(rank)
+      return this.isPlausible(watermarkMs) && watermarkMs >= Math.min(nowMs, nodeMs ?? nowMs)
+    })
+  }
+
   /**
    * The number of further hellos that are needed to form a quorum.
    *
-   * If a watermark is ahead of cluster time, nodes have just started without logs, and only the
-   * hellos of connected nodes count. A disconnected node may be restarting too. It would then come
-   * back with a higher watermark than in its last hello, and reject a session that opened now.
+   * While nodes are starting without logs, only the hellos of connected nodes count. A disconnected
+   * node may be restarting too. It would then come back with a higher watermark than in its last
+   * hello, and reject a session that opened now.
    */
   get missingHellos(): number {
-    const starting = this.highestMs >= this.clusterClock.nowMs()
-    return this.clusterClock.countMissing(starting ? this.isUp : undefined)
+    return this.clusterClock.countMissing(this.isStarting ? this.isUp : undefined)
   }
 
-  /** Returns the opening time for a group session, or `undefined` before a quorum of hellos. */
-  getGroupOpenMs(): number | undefined {
+  /**
+   * Returns the opening time for a group session, or `undefined` before a quorum of hellos.
+   *
+   * @param callAgeMs the time since the start of the call that needs the session
+   */
+  getGroupOpenMs(callAgeMs = 0): number | undefined {
     if (this.missingHellos > 0) return undefined
     const { sessionAheadMsMax, retryMsMin } = this.limits
+    const { mayMissWatermark } = this
     const nowMs = this.clusterClock.nowMs()
-    const highestMs = this.highestMs
-    if (highestMs < nowMs) return nowMs
-    // Some nodes have just started without logs. Nodes that start a little later will have even
-    // higher watermarks, so open the session almost as far ahead as nodes allow. Stay `retryMsMin`
-    // below that limit as a safety margin, because the reported clocks are only approximate.
-    return Math.max(nowMs + sessionAheadMsMax - retryMsMin, highestMs + 1)
+    if (!mayMissWatermark && !this.isStarting) return nowMs
+    // Open the session almost as far ahead as nodes allow. The reported clocks are only
+    // approximate, so leave a margin below that limit, and at least as much room above the
+    // watermark of an unknown node that started together with the call.
+    const marginMs = mayMissWatermark ? Math.min(retryMsMin, callAgeMs >> 1) : retryMsMin
+    return Math.max(nowMs + sessionAheadMsMax - marginMs, this.highestMs + 1)
   }
 }

@@ -309,6 +309,8 @@ class MeasuredGroup {
     const key = proofs?.makeClientKey(`client ${route}`, random)
     const calls: CallTable = new CallTable({
       system,
+      // These nodes never restart, so the client need not wait for one that has exited.
+      durable: true,
       limits,
       ports: {
         clock,

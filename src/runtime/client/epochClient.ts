@@ -104,6 +104,7 @@ export class EpochClient {
     }
     this.core = new CallTable({
       system: group.system,
+      durable: group.durable,
       limits,
       ports: {
         clock,

@@ -25,6 +25,7 @@ class Scene {
     this.nodes = new SteppedGroup(bracha, 4, "byzantine", limits)
     this.client = new CallTable({
       system: makeQuorumSystem(this.nodes.ids, "byzantine"),
+      durable: true,
       limits: LIMITS,
       ports: {
         clock: { nowMs: () => this.nodes.atMs },

@@ -104,6 +104,7 @@ class Scene {
   constructor() {
     this.client = new CallTable({
       system: makeQuorumSystem(this.nodes.ids, "crash"),
+      durable: true,
       limits: LIMITS,
       ports: {
         clock: { nowMs: () => this.nowMs },

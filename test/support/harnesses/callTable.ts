@@ -41,6 +41,7 @@ export interface Caller<A> {
 export interface TestClientOptions {
   readonly nodes?: number
   readonly model?: FaultModel
+  readonly durable?: boolean
   readonly limits?: Partial<Limits>
   readonly random?: (below: number) => number
   readonly watch?: CallObserver
@@ -59,7 +60,7 @@ export class TestClient {
   private nonce = 0
 
   constructor(options: TestClientOptions = {}) {
-    const { nodes = 3, model = "crash", limits, random = () => 0, watch } = options
+    const { nodes = 3, model = "crash", durable = true, limits, random = () => 0, watch } = options
     this.limits = { ...LIMITS, ...limits }
     this.system = makeQuorumSystem(
       Array.from({ length: nodes }, (_, i) => i + 1),
@@ -67,6 +68,7 @@ export class TestClient {
     )
     this.core = new CallTable({
       system: this.system,
+      durable,
       limits: this.limits,
       ports: {
         clock: { nowMs: () => this.nowMs },

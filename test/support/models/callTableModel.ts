@@ -28,7 +28,7 @@ export interface TrackedCall {
   readonly attempts: Map<NodeId, { link: number; refused: boolean }>
   /** For each node, the number of attempts that it may have executed. */
   readonly unclear: Map<NodeId, number>
-  repeated: boolean
+  readonly repeated: Set<NodeId>
   canceled: boolean
   ends: number
   endedStep: number
@@ -88,7 +88,7 @@ export class CallOracle {
 
   /** Returns whether `session_expired` from this node makes the call retry under a new ID. */
   renames(call: TrackedCall, node: NodeId, request: Request): boolean {
-    if (call.kind === "multiparty" || call.repeated) return false
+    if (call.kind === "multiparty" || call.repeated.has(node)) return false
     return getOpenedMs(request.session) <= (this.expiryWatermarkMs.get(node) ?? 0)
   }
 
@@ -111,7 +111,7 @@ export class CallOracle {
     const attempt = call.attempts.get(to)
     const link = this.link.get(to)!
     if (attempt !== undefined) {
-      call.repeated = true
+      call.repeated.add(to)
       this.must(attempt.link !== link || attempt.refused, "a retry has a cause")
     }
     call.attempts.set(to, { link, refused: false })

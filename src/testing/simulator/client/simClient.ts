@@ -265,6 +265,7 @@ export class SimClient {
     if (key !== undefined) this.keys.set(plan.number, key)
     const table: CallTable = new CallTable({
       system: plan.system,
+      durable: epoch.durable,
       limits,
       ports: {
         clock: { nowMs: () => this.nowMs() },

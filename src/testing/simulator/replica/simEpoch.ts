@@ -6,6 +6,7 @@ import type { World } from "../network/world.ts"
 /** One epoch, with its own network and checkers. */
 export interface SimEpoch {
   readonly plan: EpochPlan
+  readonly durable: boolean
   readonly world: World
   readonly checkers: Checkers
 }

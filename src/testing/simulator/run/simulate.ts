@@ -393,7 +393,7 @@ class Simulator {
     })
     const network = this.makeNetwork(checkers)
     const world = makeWorld(this.time, network, this.hash, trace, events)
-    return { plan: makePlan(epoch.number, system), world, checkers }
+    return { plan: makePlan(epoch.number, system), durable, world, checkers }
   }
 
   private makeNetwork(checkers: Checkers): Network {
