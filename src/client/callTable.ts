@@ -236,10 +236,17 @@ export class CallTable {
     return call.id
   }
 
-  /** Ends a pending call without calling its `done` callback, and notifies its targets. */
-  cancel(id: number): void {
+  /**
+   * Ends a pending call and notifies its targets. With a `code`, the call fails as it would at its
+   * deadline. Otherwise its `done` callback is not called.
+   */
+  cancel(id: number, code?: "deadline_exceeded"): void {
     const call = this.calls.get(id)
     if (call === undefined) return
+    if (code !== undefined) {
+      this.sender.cancel(call)
+      return this.timeOut(call)
+    }
     this.end(call, "interrupted")
     this.sender.cancel(call)
     this.sequencer.release(call)
@@ -307,11 +314,8 @@ export class CallTable {
     for (;;) {
       const call = this.timers.first
       if (call === undefined || call.atMs > nowMs) break
-      if (call.deadlineAtMs <= nowMs) {
-        const unknown = call.multiparty && getErrorCode(call, this.system) === "outcome_unknown"
-        if (unknown) this.fail(call, "outcome_unknown")
-        else this.fail(call, "deadline_exceeded", this.describeTimeout(call))
-      } else if (call.hedgeAtMs <= nowMs) this.sendHedged(call, nowMs)
+      if (call.deadlineAtMs <= nowMs) this.timeOut(call)
+      else if (call.hedgeAtMs <= nowMs) this.sendHedged(call, nowMs)
       else {
         const atMs = this.sender.sendDue(call, nowMs)
         if (!call.isDone) this.timers.reschedule(call, atMs)
@@ -464,9 +468,11 @@ export class CallTable {
     return false
   }
 
-  /** Explains a timeout caused by unreachable nodes. Returns `undefined` for other timeouts. */
-  private describeTimeout(call: PendingCall): string | undefined {
-    return describeMissingQuorum(call, this.system, (rank) => this.sender.isUp(rank))
+  private timeOut(call: PendingCall): void {
+    if (call.multiparty && getErrorCode(call, this.system) === "outcome_unknown")
+      return this.fail(call, "outcome_unknown")
+    const detail = describeMissingQuorum(call, this.system, (rank) => this.sender.isUp(rank))
+    this.fail(call, "deadline_exceeded", detail)
   }
 
   /** Hedges early if the targets that were tried first can no longer satisfy the policy. */

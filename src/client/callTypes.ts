@@ -169,6 +169,10 @@ export interface CallPort {
   readonly system: QuorumSystem
   /** Returns each member's status, with connected members first and then by ascending latency. */
   readonly nodes: () => ReadonlyArray<PeerStatus>
-  /** Starts a call. Returns a function that cancels the call if it is still pending. */
-  readonly start: <R, A>(spec: CallSpec<R, A>) => () => void
+  /** Whether calls time out in real time. A simulated port shares its caller's `Clock` instead. */
+  readonly usesRealTime?: boolean
+  readonly start: <R, A>(spec: CallSpec<R, A>) => EndCall
 }
+
+/** Cancels a call that is still pending. With a `code`, the call times out instead. */
+export type EndCall = (code?: "deadline_exceeded") => void

@@ -18,7 +18,7 @@ import type { EpochPlan } from "../wire/messages/epochState.ts"
 import type { Reply } from "../wire/messages/message.ts"
 import { type ChainPorts, decodeChain, followChain } from "../wire/statement.ts"
 import type { CallTable } from "./callTable.ts"
-import type { CallResult, CallSpec } from "./callTypes.ts"
+import type { CallResult, CallSpec, EndCall } from "./callTypes.ts"
 
 /** A client's calls and connections in one epoch. */
 export interface EpochCalls {
@@ -65,9 +65,8 @@ export class ClientEpochs<Calls extends EpochCalls = EpochCalls> {
    *
    * @param makeSpec returns the call as it applies to an epoch, or `undefined` if the call cannot
    * be made in that epoch
-   * @returns a function that cancels the call
    */
-  start<R, A>(makeSpec: (plan: EpochPlan) => CallSpec<R, A> | undefined): () => void {
+  start<R, A>(makeSpec: (plan: EpochPlan) => CallSpec<R, A> | undefined): EndCall {
     const first = makeSpec(this.current.plan)
     assert(first !== undefined, "the latest epoch must accept the call")
     let epoch = this.current
@@ -84,7 +83,7 @@ export class ClientEpochs<Calls extends EpochCalls = EpochCalls> {
     }
     const firstId = epoch.calls.core.start(spec, onEnd)
     if (spec === first) id = firstId
-    return () => epoch.calls.core.cancel(id)
+    return (code) => epoch.calls.core.cancel(id, code)
   }
 
   onReply(number: number, node: NodeId, reply: Reply): void {

@@ -6,7 +6,7 @@ import type {
   MessageInitShape,
   MessageShape
 } from "@bufbuild/protobuf"
-import { ConnectError, type Transport } from "@connectrpc/connect"
+import { Code as ConnectCode, ConnectError, type Transport } from "@connectrpc/connect"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Scope from "effect/Scope"
@@ -16,6 +16,7 @@ import type { NodeId } from "../base/NodeId.ts"
 import type { CallError } from "../client/effect/CallError.ts"
 import type { CollectOptions } from "../client/effect/collect.ts"
 import { formatDuration, toMillis } from "../client/effect/duration.ts"
+import { hasCustomClock } from "../client/effect/effectClock.ts"
 import { isPolicy, MISPLACED_POLICY } from "../client/effect/misplacedPolicy.ts"
 import { byNode, quorumOfEffects, resolveSystem } from "../client/effect/quorumOfEffects.ts"
 import { type Policy, type PolicyResult, quorum } from "../quorum/Policy.ts"
@@ -135,7 +136,7 @@ const makeCall = (
     requestFor: (node: NodeId) => AnyRequest | undefined,
     options: CallOptions<unknown, unknown> = {}
   ) =>
-    Effect.suspend(() => {
+    Effect.withFiber((fiber) => {
       if (isPolicy(options)) throw new RangeError(MISPLACED_POLICY)
       const { policy = quorum(), to = servers.keys(), metadata } = options
       const timeoutMs = parseTimeout(options.timeout ?? CALL_TIMEOUT_MS)
@@ -150,7 +151,8 @@ const makeCall = (
         if (request === undefined) continue
         const send = async (signal: AbortSignal) =>
           (await transport.unary(method, signal, timeoutMs, headers, request)).message
-        requests.set(node, Effect.tryPromise({ try: send, catch: (it) => ConnectError.from(it) }))
+        const sent = Effect.tryPromise({ try: send, catch: (it) => ConnectError.from(it) })
+        requests.set(node, hasCustomClock(fiber) ? withTimeout(sent, timeoutMs) : sent)
       }
       // This scope is never closed. The timeout ends the requests that continue in it.
       const finishIn = options.rest === "interrupt" ? undefined : Scope.makeUnsafe()
@@ -165,6 +167,14 @@ const makeCall = (
     perNode(() => request, options)
   return Object.assign(call, { perNode })
 }
+
+/** Adds a timeout on Effect's `Clock` to the transport's own, with the same error. */
+const withTimeout = (request: Effect.Effect<unknown, ConnectError>, timeoutMs: number) =>
+  Effect.timeoutOrElse(request, {
+    duration: timeoutMs,
+    orElse: () =>
+      Effect.fail(new ConnectError("the operation timed out", ConnectCode.DeadlineExceeded))
+  })
 
 /** The codes with which Connect reports a reset connection or stream, or a truncated response. */
 const CUT_OFF = new Set<Code>(["aborted", "canceled", "internal", "invalid_argument", "unknown"])

@@ -19,6 +19,7 @@ import type { NodeId } from "../../base/NodeId.ts"
 import type { CallPort } from "../../client/callTypes.ts"
 import { CallError, toCallError } from "../../client/effect/CallError.ts"
 import { formatDuration, toMillis } from "../../client/effect/duration.ts"
+import { followClock } from "../../client/effect/effectClock.ts"
 import { isPolicy, MISPLACED_POLICY } from "../../client/effect/misplacedPolicy.ts"
 import {
   type CallDraft,
@@ -184,7 +185,7 @@ class MethodCaller {
     const { fullName, call: kind } = this.info
     const oneWay = kind === "unicast" || kind === "multicast"
     const span = oneWay ? undefined : traceCall(fiber, fullName)
-    const call = runCall(this.port, this.setPolicy(spec, policy))
+    const call = runCall(followClock(this.port, fiber), this.setPolicy(spec, policy))
     if (span === undefined) return call
     spec.trace = span.context
     return Effect.onExit(call, (exit) => Effect.sync(() => span.end(exit)))
@@ -201,18 +202,18 @@ class MethodCaller {
 
   private correctable(defaultPolicy: AnyPolicy | undefined) {
     return (request: object, options?: AnyOptions) =>
-      this.stream({ request, options }, (spec) =>
-        streamCorrectables(this.port, this.setPolicy(spec, options?.policy ?? defaultPolicy))
+      this.stream({ request, options }, (port, spec) =>
+        streamCorrectables(port, this.setPolicy(spec, options?.policy ?? defaultPolicy))
       )
   }
 
   private replies() {
     return (request: object, options?: CallOptions) =>
-      this.stream({ request, options }, (spec) => streamReplies(this.port, spec))
+      this.stream({ request, options }, streamReplies)
   }
 
   private readonly quorumStream = (request: object, options?: CallOptions) =>
-    this.stream({ request, options }, (spec) => readStreams(this.port, spec))
+    this.stream({ request, options }, readStreams)
 
   private readonly rpcStream = (node: NodeId, request: object, options?: CallOptions) =>
     Stream.map(
@@ -223,7 +224,7 @@ class MethodCaller {
   /** Returns a Stream that starts a new call, or sequence of calls, every time it runs. */
   private stream<A>(
     args: CallArgs,
-    run: (spec: Spec) => Stream.Stream<A, CallError>
+    run: (port: CallPort, spec: Spec) => Stream.Stream<A, CallError>
   ): Stream.Stream<A, CallError> {
     if (isPolicy(args.options)) return Stream.fail(this.toInvalidArgument(MISPLACED_POLICY))
     const open = (current: CallArgs) =>
@@ -231,8 +232,9 @@ class MethodCaller {
         const spec = this.makeSpec(current)
         if (spec instanceof CallError) return Effect.fail(spec)
         const span = traceCall(fiber, this.info.fullName)
-        if (span === undefined) return Effect.succeed(run(spec))
-        const tracedStream = run({ ...spec, trace: span.context })
+        const port = followClock(this.port, fiber)
+        if (span === undefined) return Effect.succeed(run(port, spec))
+        const tracedStream = run(port, { ...spec, trace: span.context })
         return Effect.succeed(
           Stream.onExit(tracedStream, (exit) => Effect.sync(() => span.end(exit)))
         )

@@ -14,7 +14,7 @@ import { bytesEqual } from "../../base/bytes.ts"
 import { LIMITS, type Limits } from "../../base/limits.ts"
 import type { Signer } from "../../base/ports.ts"
 import type { CallTable } from "../../client/callTable.ts"
-import type { CallPort, CallSpec, PeerStatus } from "../../client/callTypes.ts"
+import type { CallPort, CallSpec, EndCall, PeerStatus } from "../../client/callTypes.ts"
 import { adaptToEpoch, ClientEpochs } from "../../client/clientEpochs.ts"
 import type { Group } from "../../group/Group.ts"
 import { decodePlan, type GroupPlan, toEpochPlan } from "../../group/groupPlan.ts"
@@ -51,6 +51,7 @@ export interface GroupClientOptions {
 }
 
 export class GroupClient implements CallPort {
+  readonly usesRealTime = true
   private readonly turn: TurnScheduler
   private readonly links: LinkPool
   private readonly deps: ClientDeps
@@ -152,7 +153,7 @@ export class GroupClient implements CallPort {
     return sum
   }
 
-  start<R, A>(spec: CallSpec<R, A>): () => void {
+  start<R, A>(spec: CallSpec<R, A>): EndCall {
     if (spec.signed === true) this.signed.add(spec.method)
     const { system } = this
     return this.epochs.start((plan) => adaptToEpoch(spec, system, plan))

@@ -8,7 +8,7 @@
 
 import type { ANONYMOUS_CLIENTS, LOCAL_CLIENT } from "../../base/clientNames.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import type { CallPort, CallSpec } from "../../client/callTypes.ts"
+import type { CallPort, CallSpec, EndCall } from "../../client/callTypes.ts"
 import type { Group } from "../../group/Group.ts"
 import type { GroupPlan } from "../../group/groupPlan.ts"
 import type { Channel } from "../../link/channel.ts"
@@ -37,6 +37,7 @@ export interface ReplicaClientOptions extends Omit<GroupClientOptions, "group" |
 }
 
 export class ReplicaClient implements CallPort {
+  readonly usesRealTime = true
   private readonly options: ReplicaClientOptions
   /** Created on first use. */
   private client: GroupClient | undefined
@@ -50,7 +51,7 @@ export class ReplicaClient implements CallPort {
     return (this.client === undefined ? this.options.getPlan() : this.getClient()).system
   }
 
-  start<R, A>(spec: CallSpec<R, A>): () => void {
+  start<R, A>(spec: CallSpec<R, A>): EndCall {
     return this.getClient().start(spec)
   }
   nodes(): ReturnType<CallPort["nodes"]> {

@@ -1,0 +1,58 @@
+/**
+ * Makes the `timeout` option follow Effect's `Clock`.
+ *
+ * Real clients time their calls with the system's timers, which costs no fiber per call. A caller
+ * that has replaced the `Clock`, as `TestClock` does, also gets a timer on that clock. The real
+ * timer keeps running, because the nodes enforce the deadline in real time too.
+ */
+import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
+import type { CallPort, CallSpec } from "../callTypes.ts"
+
+type AnyFiber = Fiber.Fiber<unknown, unknown>
+
+const DEFAULT_CLOCK = Context.get(Context.empty(), Clock.Clock)
+
+export const hasCustomClock = (fiber: AnyFiber): boolean =>
+  fiber.getRef(Clock.Clock) !== DEFAULT_CLOCK
+
+/** Returns a port whose calls time out by the `Clock` of `fiber`. */
+export const followClock = (port: CallPort, fiber: AnyFiber): CallPort => {
+  if (port.usesRealTime !== true || !hasCustomClock(fiber)) return port
+  const { context } = fiber
+  return {
+    get system() {
+      return port.system
+    },
+    nodes: () => port.nodes(),
+    start: (spec) => {
+      let stopTimer: (() => void) | undefined
+      let isDone = false
+      const end = port.start({
+        ...spec,
+        done: (result) => {
+          isDone = true
+          stopTimer?.()
+          spec.done(result)
+        }
+      })
+      const timeOut = Effect.map(waitForTimeout(port, spec), () => end("deadline_exceeded"))
+      if (!isDone) stopTimer = Effect.runCallbackWith(context)(timeOut)
+      return () => {
+        stopTimer?.()
+        end()
+      }
+    }
+  }
+}
+
+/** A connected node answers a long poll in real time, however far the `Clock` has jumped. */
+const waitForTimeout = <R, A>(port: CallPort, spec: CallSpec<R, A>) => {
+  const { timeoutMs, isLongPoll, targets } = spec
+  const isConnected = () => port.nodes().some(({ node, isUp }) => isUp && targets.includes(node))
+  return Effect.repeat(Effect.sleep(timeoutMs), {
+    while: () => isLongPoll === true && isConnected()
+  })
+}
