@@ -1,5 +1,5 @@
 # The template for `npm run generate`, which generates code for Quorate itself and for the apps. For
-# your own project, copy the template of an example instead.
+# your own project, follow docs/guides/code-generation.md instead.
 version: v2
 inputs:
   - directory: proto

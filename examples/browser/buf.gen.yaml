@@ -1,15 +1,17 @@
+# The configuration of a new project, which also imports protovalidate's messages from its package.
 version: v2
+clean: true
 inputs:
-  - directory: examples/browser/proto
+  - directory: proto
 plugins:
   - local: protoc-gen-es
-    out: examples/browser/gen
-    opt:
+    out: gen
+    opt: &options
       - target=ts
       - import_extension=ts
       - erasable_syntax=true
       - map_imports=quorate/v1/:quorate/gen
       - map_imports=buf/validate/:@bufbuild/protovalidate/gen
   - local: protoc-gen-quorate
-    out: examples/browser/gen
-    opt: [target=ts, import_extension=ts]
+    out: gen
+    opt: *options

@@ -30,12 +30,18 @@ const TOOLS = [
   "@types/node",
   "@bufbuild/buf",
   "@bufbuild/protoc-gen-es",
+  "protoc-gen-quorate",
   "vite",
   "vitest",
   "@effect/vitest"
 ]
 
 const GENERATE = "node copyProtos.js && buf generate"
+const SCRIPTS = {
+  generate: GENERATE,
+  start: `${GENERATE} && node start.ts`,
+  test: `${GENERATE} && tsc && vitest run`
+}
 
 const TEMPLATES = {
   protocol: {
@@ -52,22 +58,13 @@ const TEMPLATES = {
       "start.ts",
       "group.json"
     ],
-    scripts: {
-      generate: GENERATE,
-      bench: `${GENERATE} && quorate bench bench.ts`,
-      start: `${GENERATE} && node start.ts`,
-      test: `${GENERATE} && tsc && vitest run`
-    },
-    tools: ["protoc-gen-quorate", "echarts", "rolldown"]
+    scripts: { bench: `${GENERATE} && quorate bench bench.ts` },
+    tools: ["echarts", "rolldown"]
   },
   service: {
     source: "examples/seats",
     files: ["proto", "seats.ts", "seats.test.ts", "server.ts", "http.ts", "start.ts"],
-    scripts: {
-      generate: "buf generate",
-      start: "buf generate && node start.ts",
-      test: "buf generate && tsc && vitest run"
-    },
+    scripts: {},
     tools: []
   }
 }
@@ -84,7 +81,7 @@ for (const [kind, { source, files, scripts, tools }] of Object.entries(TEMPLATES
   const project = {
     private: true,
     type: "module",
-    scripts,
+    scripts: { ...SCRIPTS, ...scripts },
     dependencies: pinVersions(...DEPENDENCIES),
     devDependencies: pinVersions(...TOOLS, ...tools),
     engines: manifest.engines

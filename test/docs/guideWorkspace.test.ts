@@ -13,7 +13,7 @@ it("a protocol project resolves options.proto when its workspace hoists quorate"
   mkdirSync(join(workspace, "node_modules"))
   symlinkSync(ROOT, join(workspace, "node_modules/quorate"))
   const cwd = join(workspace, "packages/votes")
-  cpSync(join(ROOT, "packages/create-quorate/files/protocol"), cwd, { recursive: true })
+  cpSync(join(ROOT, "packages/create-quorate/files/common"), cwd, { recursive: true })
   cpSync(join(ROOT, "apps/reliable-broadcast/proto"), join(cwd, "proto"), { recursive: true })
   writeFileSync(join(cwd, "package.json"), '{ "type": "module" }')
 

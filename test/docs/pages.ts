@@ -43,7 +43,7 @@ export const checkCodeBlocks = (
 ): ReadonlyArray<Violation> =>
   parseCodeBlocks(text).flatMap(({ language, code, line, file, whole }) => {
     const broken = (message: string) => [{ path, line, message }]
-    if (!PROGRAM.test(language)) return []
+    if (file === undefined && !PROGRAM.test(language)) return []
     if (file === undefined) return broken("a program without `<!-- file: PATH -->` above it")
     const contents = read(file)?.trimEnd()
     if (contents === undefined) return broken(`${file} does not exist`)

@@ -3,7 +3,7 @@ import { describe, expect, it } from "vitest"
 import { ERROR_CODES } from "../../src/base/errorCode.ts"
 import { formatViolations, PATHS, readSource, type Violation } from "../repository/sources.ts"
 import { DOCUMENTED_LIMITS } from "./documentedLimits.ts"
-import { checkCodeBlocks, checkCommands, checkDocumentedLimits, parseCodeBlocks } from "./pages.ts"
+import { checkCodeBlocks, checkCommands, checkDocumentedLimits } from "./pages.ts"
 
 const docs = PATHS.filter((path) => /\.md$/.test(path)).map(readSource)
 const GUIDE = /^docs\/((?!decisions|project|site|reference\/wire-protocol)[\w-]+\/.*\.md)$/
@@ -42,20 +42,10 @@ describe("a new project", () => {
       expect(readSource(path).text, path).toContain(node)
   })
 
-  it("uses the Buf configuration that the code generation guide shows", () => {
-    const shown = parseCodeBlocks(readSource("docs/guides/code-generation.md").text).find(
-      ({ code }) => code.startsWith("# buf.gen.yaml")
-    )
-    const { text } = readSource("packages/create-quorate/files/protocol/buf.gen.yaml")
-    expect(`${shown?.code}\n`).toBe(`# buf.gen.yaml\n${text}`)
-  })
-
   it("disables the same Buf lint rules for phases as this repository", () => {
     const excepted = (path: string) =>
       readSource(path).text.match(/(?<=^ {4}- )(RPC|SERVICE)_\w+/gm)
-    expect(excepted("packages/create-quorate/files/protocol/buf.yaml")).toEqual(
-      excepted("buf.yaml")
-    )
+    expect(excepted("packages/create-quorate/files/common/buf.yaml")).toEqual(excepted("buf.yaml"))
   })
 })
 

@@ -103,7 +103,7 @@ export class FreshInstall {
   async examples(): Promise<void> {
     const cwd = join(this.shell.cwd, "my-protocol")
     for (const name of EXAMPLES) {
-      const filter = (path: string): boolean => !/\/(gen|data-\d|buf\.gen\.yaml)$/.test(path)
+      const filter = (path: string): boolean => !/\/(gen|data-\d)$/.test(path)
       cpSync(join(ROOT, "examples", name), join(cwd, name), { recursive: true, filter })
     }
     const commands = `for proto in */proto; do

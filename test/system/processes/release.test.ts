@@ -3,6 +3,7 @@
  * with packages from a local registry, and the later tests inspect that installation.
  */
 import {
+  cpSync,
   existsSync,
   globSync,
   mkdirSync,
@@ -63,6 +64,32 @@ it("a generated protocol project plots its protocol beside two baselines", async
   const plot = readFileSync(join(project, directory!, "plots/01-opsPerSec-by-system.svg"), "utf8")
   for (const text of ["bracha", "pbft", "hotstuff", "crash:f"]) expect(plot).toContain(text)
 })
+
+it("a generated project runs a consensus protocol with enums in Buf's managed mode", async () => {
+  const cwd = join(newcomer.shell.cwd, "consensus")
+  const edit = (path: string, change: (text: string) => string) =>
+    writeFileSync(join(cwd, path), change(readFileSync(join(cwd, path), "utf8")))
+  // This project shares the installation, but not the files that later tests inspect.
+  mkdirSync(cwd)
+  for (const file of globSync("{package.json,tsconfig.json,*.yaml,*.js}", { cwd: project }))
+    cpSync(join(project, file), join(cwd, file))
+  await sh(`cp -al '${project}/node_modules' .`, { ...newcomer.shell, cwd })
+  for (const file of ["proto", "chain.ts", "counter.ts", "simplex.ts", "simplex.test.ts"])
+    cpSync(join("examples/simplex", file), join(cwd, file), { recursive: true })
+  edit("proto/simplex/v1/simplex.proto", (text) => `${text}enum Role { ROLE_UNSPECIFIED = 0; }\n`)
+  edit("buf.gen.yaml", (text) => `${text}${MANAGED_MODE}`)
+  const printed = await sh(
+    `npm test && node -p 'require("./gen/simplex/v1/simplex_quorate.ts").Role'`,
+    { ...newcomer.shell, cwd }
+  )
+  expect(printed).toMatch(/Tests +1 passed.*UNSPECIFIED: 0/s)
+})
+
+const MANAGED_MODE = `managed:
+  enabled: true
+  override:
+    - { file_option: go_package_prefix, value: example.com/gen }
+`
 
 it.each([
   ["npm", "package.json", "../../node_modules"],
@@ -260,8 +287,11 @@ it("the package runs with the lowest supported versions of its peer dependencies
     "@connectrpc/connect",
     "@connectrpc/connect-node"
   ].map((name) => `${name}@${peerDependencies[name].replace("^", "")}`)
+  const plugin = JSON.parse(readSource("packages/protoc-gen-quorate/package.json").text)
+  const generator = "@bufbuild/protoc-gen-es"
+  lowest.push(`${generator}@${plugin.peerDependencies[generator].replace("^", "")}`)
   // The installed test library requires the newest version, hence --legacy-peer-deps.
-  await inProject(`npm install --legacy-peer-deps ${lowest.join(" ")}`)
+  await inProject(`npm install --legacy-peer-deps ${lowest.join(" ")} && npm run generate`)
   expect(await newcomer.runInNamespace("my-protocol", ["node start.ts"])).toContain("hello\n")
 })
 
