@@ -2,6 +2,7 @@
 import * as Cause from "effect/Cause"
 import * as Exit from "effect/Exit"
 import { formatThrown, getErrorMessage } from "../base/errorMessage.ts"
+import { isError } from "../base/realm.ts"
 import { DIRECTIVES } from "../server/engine/handlers/directives.ts"
 import type { EffectFailure, HandlerResult } from "../server/engine/types/protocol.ts"
 import { HandlerError } from "./HandlerError.ts"
@@ -18,9 +19,16 @@ export const toEffectOutcome = (
   const defects = cause.reasons.filter(Cause.isDieReason).map(({ defect }) => defect)
   const unexpected = defects.filter((defect) => !(defect instanceof HandlerError))
   const error = unexpected.length > 0 ? unexpected[0] : Cause.squash(cause)
-  if (!(error instanceof HandlerError))
-    return { failure: getErrorMessage(error) || formatThrown(error), cause }
+  if (!(error instanceof HandlerError)) return { failure: describeError(error), cause }
   return { ...DIRECTIVES.fail(error.code, error.detail, error.details), cause }
+}
+
+/** Appends the error's causes, because a tagged error often has no message of its own. */
+const describeError = (error: unknown, causesMax = 3): string => {
+  const text = getErrorMessage(error) || formatThrown(error)
+  if (!isError(error) || !isError(error.cause) || causesMax === 0) return text
+  const cause = describeError(error.cause, causesMax - 1)
+  return text.includes(cause) ? text : `${text}: ${cause}`
 }
 
 /** Reports the defect, if there is one, of an Effect whose outcome nobody awaits. */

@@ -28,7 +28,8 @@ const makeLedger = () => {
           if (value.text === "large") return reply({ text: "x".repeat(1_100_000) })
           if (self !== 1) return reply({})
           if (!ledger.isRepaired && value.text === "hangs") yield* Effect.never
-          if (!ledger.isRepaired) yield* Effect.fail("constraint failed")
+          if (!ledger.isRepaired)
+            yield* Effect.fail(new Error("", { cause: new Error("constraint failed") }))
           ledger.booked.push(value.text)
           return reply({})
         })
