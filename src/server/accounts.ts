@@ -52,8 +52,8 @@ export interface PenaltyPolicy {
 export interface PenaltyOptions extends Partial<PenaltyPolicy> {
   /** Called for each new equivocation, regardless of the policy. */
   readonly onEvidence?: (evidence: Evidence) => void
-  /** For the simulator: called for each duplicate. Returns whether it counts as a fault. */
-  readonly onDuplicate?: (member: NodeId) => boolean
+  /** For the simulator: called for each fault. Returns whether it counts. */
+  readonly countsFault?: (member: NodeId, fault: Fault) => boolean
 }
 
 /** The cost of each kind of work. One unit takes about a microsecond. */
@@ -395,10 +395,10 @@ export class Accounts {
    * @returns whether the node still tolerates the member's faults
    */
   recordFault(member: NodeId, fault: Fault, evidence?: Evidence): boolean {
-    const { system, limits, clock, onEvidence, onDuplicate } = this.options
+    const { system, limits, clock, onEvidence, countsFault } = this.options
     const account = this.accounts.get(member)
     if (account === undefined) return true
-    if (fault === "duplicate" && onDuplicate?.(member) === false) return true
+    if (countsFault?.(member, fault) === false) return true
     this.counters.faults++
     if (evidence !== undefined) onEvidence?.(evidence)
     const atMs = clock.nowMs()

@@ -17,6 +17,7 @@ import type { ChannelPort, LinkEnd } from "../../../link/channel.ts"
 import { isGraceful } from "../../../link/linkPool.ts"
 import type { EndpointChannel } from "../../../server/endpoint.ts"
 import type { Engine } from "../../../server/engine/engine.ts"
+import type { Fault } from "../../../server/engine/types/output.ts"
 import type { CallRef } from "../../../server/engine/types/reply.ts"
 import { makeNode, type NodePorts, type ReplicaNode } from "../../../server/node.ts"
 import type { ReplicaPorts } from "../../../server/ports.ts"
@@ -294,7 +295,7 @@ export class SimReplica {
       wal,
       isEffect,
       epoch,
-      penalties: { ...policy, onDuplicate: (peer) => this.checkDuplicate(peer) },
+      penalties: { ...policy, countsFault: (peer, fault) => this.checkFault(peer, fault) },
       keyring,
       group: { ...GROUP, durable: disk !== undefined, keys: new Map() },
       ports: this.makePorts(incarnation, () => running.engine),
@@ -511,12 +512,14 @@ export class SimReplica {
     }
   }
 
-  /** Checks that a correct member's retransmissions are never penalized as duplicates. */
-  private checkDuplicate(peer: NodeId): boolean {
+  /** Checks that a correct node never blames a correct member. Returns whether the fault counts. */
+  private checkFault(peer: NodeId, fault: Fault): boolean {
     const { checkers, punishesDuplicates } = this.options
     if (checkers.isCorrect(this.node) && checkers.isCorrect(peer))
-      checkers.fail(`penalty: node ${this.node} penalized correct node ${peer} for a duplicate`)
-    return punishesDuplicates === true
+      checkers.fail(
+        `penalty: node ${this.node} penalized correct node ${peer} for the fault ${fault}`
+      )
+    return fault !== "duplicate" || punishesDuplicates === true
   }
 
   /** Checks that a correct node never rejects or disconnects a correct member. */
