@@ -19,6 +19,8 @@ interface Progress {
   rule?: string
   /** Whether a phase handler has returned an Effect or ended the call. */
   hasActed?: boolean
+  /** Whether an Effect has succeeded with the end of the call, even if the call was closed. */
+  hasFinalResult?: boolean
   outcome?: "replied" | "failed" | "abandoned"
   /** The nodes on which the epoch was already over when this node ended the call. */
   epochOverOn?: ReadonlyArray<NodeId>
@@ -95,6 +97,12 @@ export class EffectChecker {
       this.fail(node, call, "before its votes were durable, or after its result was")
   }
 
+  onResult(node: NodeId, call: CallRef, result: unknown): void {
+    // A directive with a cause is the Effect's error, after which the node retries.
+    const isFinal = flattenStep(result).some((it) => completesOwnCall(it) && !("cause" in it))
+    if (isFinal) this.getProgress(node, call).hasFinalResult = true
+  }
+
   /** Records a success that is never logged, because the epoch ends before the node has started. */
   onHeld(node: NodeId, call: CallRef, isFinal: boolean): void {
     const progress = this.getProgress(node, call)
@@ -146,8 +154,10 @@ export class EffectChecker {
         const isLate = finishers.every((it) => nodes.get(it)!.epochOverOn!.includes(node))
         if (isLate && !this.run.options.epoch!.continuesWithoutGap(node)) return false
         if (outcome !== "abandoned" && !mayBeLost(key)) return true
-        // An Effect that outlives its call leaves no final reply.
-        return !this.withGaps.has(node) && (rule === undefined || rule !== done.rule)
+        // An Effect that outlives its call leaves no final reply. With roles or versions, it may
+        // belong to a different rule than on the other nodes.
+        const hasRun = own?.hasFinalResult === true || (rule !== undefined && rule === done.rule)
+        return !hasRun && !this.withGaps.has(node)
       })
       if (laggard === undefined) continue
       const finished = `node ${first} finished ${this.run.formatCall(key)}`

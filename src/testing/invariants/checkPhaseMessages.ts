@@ -6,11 +6,13 @@ import {
   formatPhase,
   isPerNode,
   type MethodSpec,
+  type ProtocolSpec,
   sendsBeforeSync,
   tryDecode
 } from "../../server/engine/types/protocol.ts"
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
 import {
+  ABANDONED_METHOD,
   getMethodId,
   isAbandonment,
   type MethodId,
@@ -35,6 +37,9 @@ type ValuesByPosition = Map<string, Array<PhaseMessage>>
  * - Persist before send (P11): a message is durable before it is sent, unless its phase is marked
  *   `sendBeforeSync`.
  * - Reliable delivery (P5): every message eventually reaches the recipients that need it.
+ *
+ * A node that starts without one of its earlier phases *withdraws* its votes in that phase. From
+ * then on, it may send an abandonment notice with the same sequence number instead of such a vote.
  */
 export class PhaseMessageChecker {
   private readonly run: PhaseMessageContext
@@ -59,6 +64,9 @@ export class PhaseMessageChecker {
   private readonly receivedBy = new Map<NodeId, Map<NodeId, Set<string>>>()
   /** Messages that have passed `onSent`, which sees the same object once for each recipient. */
   private readonly approved = new WeakSet<PhaseMessage>()
+  /** The methods of the version with which each node last started. */
+  private readonly versions = new Map<NodeId, ReadonlySet<MethodId>>()
+  private readonly withdrawn = new WeakSet<PhaseMessage>()
 
   constructor(run: PhaseMessageContext) {
     const { spec, durable } = run.options
@@ -67,7 +75,27 @@ export class PhaseMessageChecker {
     this.phases = new Map(spec.methods.map((method) => [getMethodId(method.fullName), method]))
   }
 
+  /** Records the version with which a node is starting. */
+  onVersion(node: NodeId, { methods }: ProtocolSpec): void {
+    const known = methods.map(({ fullName }) => getMethodId(fullName))
+    this.versions.set(node, new Set([ABANDONED_METHOD, ...known]))
+    for (const message of this.getSent(node) ?? []) this.withdrawIfUnknown(node, message)
+  }
+
+  private withdrawIfUnknown(node: NodeId, message: PhaseMessage): void {
+    if (this.versions.get(node)?.has(message.method) === false) this.withdrawn.add(message)
+  }
+
+  /** Returns true if the message is a notice that stands in for a withdrawn vote. */
+  isWithdrawal(node: NodeId, message: PhaseMessage): boolean {
+    const vote = isAbandonment(message) ? this.getSent(node)?.[message.sequence - 1] : undefined
+    if (vote === undefined || !this.withdrawn.has(vote)) return false
+    return message.lane === vote.lane && toMessageKey(message) === toWithdrawalKey(vote)
+  }
+
   onLogged(node: NodeId, message: PhaseMessage): void {
+    // The checkers learn of some records only when the next version recovers them.
+    this.withdrawIfUnknown(node, message)
     this.recordValue(this.loggedMessages, node, message, "logged")
     const messages = this.add(node, message)
     this.checkRound(node, message)
@@ -164,7 +192,10 @@ export class PhaseMessageChecker {
   }
 
   private hasReceived(node: NodeId, author: NodeId, message: PhaseMessage): boolean {
-    return this.receivedBy.get(node)?.get(author)?.has(toMessageKey(message)) === true
+    const keys = this.receivedBy.get(node)?.get(author)
+    if (keys === undefined) return false
+    if (keys.has(toMessageKey(message))) return true
+    return this.withdrawn.has(message) && keys.has(toWithdrawalKey(message))
   }
 
   /**
@@ -196,7 +227,7 @@ export class PhaseMessageChecker {
 
   /** Checks a sent message. Returns true if it was legitimately sent before it was durable. */
   onSent(node: NodeId, message: PhaseMessage): boolean {
-    if (this.approved.has(message)) return false
+    if (this.approved.has(message) || this.isWithdrawal(node, message)) return false
     const key = this.recordValue(this.sentMessages, node, message, "sent")
     // Without a WAL, `onLogged` never runs, so the message is recorded here instead. Comparing the
     // sequence number filters out retransmissions and the copies for other recipients.
@@ -269,3 +300,6 @@ export class PhaseMessageChecker {
  */
 const toMessageKey = ({ sequence, method, index, round }: PhaseMessage): string =>
   `${sequence} ${method} ${index} ${round}`
+
+const toWithdrawalKey = (vote: PhaseMessage): string =>
+  toMessageKey({ ...vote, method: ABANDONED_METHOD, round: 0 })

@@ -65,7 +65,7 @@ export class Checkers implements CheckerContext {
   private bounds: ReturnType<typeof computeBounds> | undefined
   private readonly epoch: EpochChecker | undefined
   /** Whether the protocol has timers, in which case it may never stop writing to its WAL. */
-  readonly hasTimers: boolean
+  hasTimers: boolean
   /** The time after which no faults are injected and no client is waiting. */
   callsEndedMs = Number.POSITIVE_INFINITY
   /** The nodes that cannot make progress, with the reason for each. */
@@ -166,7 +166,9 @@ export class Checkers implements CheckerContext {
 
   /** Instruments a node's handlers and state machine. Call this at each start. */
   wrap(spec: ProtocolSpec, node: NodeId): ProtocolSpec {
+    this.hasTimers ||= spec.stateful?.timers !== undefined
     if (!this.isCorrect(node)) return spec
+    this.messages.onVersion(node, spec)
     const checked = withDuplicateCheck((reason) => this.fail(reason), spec, node)
     return this.checkApply(this.effects.wrap(checked), node)
   }
@@ -338,7 +340,9 @@ export class Checkers implements CheckerContext {
   onSent(node: NodeId, message: PeerMessage): boolean {
     if (!this.correct.has(node) || isLookupReply(message)) return false
     if (message.kind === "truncated") this.checkReceived(node, message.sequence)
-    return message.kind === "phase" && this.messages.onSent(node, message)
+    if (message.kind !== "phase") return false
+    if (this.messages.isWithdrawal(node, message)) this.sessions.onAbandoned(message)
+    return this.messages.onSent(node, message)
   }
 
   private weigh(nodes: ReadonlyArray<NodeId>): number {

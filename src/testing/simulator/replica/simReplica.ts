@@ -355,6 +355,7 @@ export class SimReplica {
         const run =
           delay === undefined ? effect : Effect.andThen(delay, effect as Effect.Effect<unknown>)
         this.effects.start(`the handler ${name}`, token, run, about, (result) => {
+          if (isPhase && correct()) checkers.effects.onResult(node, call!, result)
           observer?.onResult(
             node,
             result,
