@@ -13,7 +13,12 @@ import type { Protocol } from "../protocol/protocol.ts"
 import type { MethodsOf } from "../runtime/Service.ts"
 import type { Property } from "./linearizability/properties.ts"
 import { explain } from "./report/explain.ts"
-import type { Options, SimulationResult } from "./simulationOptions.ts"
+import type {
+  NamedProtocols,
+  Options,
+  RequirementsOf,
+  SimulationResult
+} from "./simulationOptions.ts"
 import { toSimulateOptions } from "./simulationSetup.ts"
 import { checkSteps } from "./simulator/run/checkRun.ts"
 import {
@@ -86,14 +91,21 @@ export class SimulationError extends Schema.TaggedError<SimulationError>()("Simu
  * )
  * ```
  */
-export const check = <Self, R, RC = never, Provided = never, State = unknown>(
+export const check = <
+  Self,
+  R,
+  RC = never,
+  Provided = never,
+  State = unknown,
+  Named extends NamedProtocols = never
+>(
   protocol: Protocol<Self, R>,
-  options: Options<Self, RC, Provided, State>,
+  options: Options<Self, RC, Provided, State, Named>,
   property?: Property<Run<MethodsOf<Self>, State>>
 ): Effect.Effect<
   SimulationResult,
   SimulationError,
-  Exclude<R, Self | Provided> | Exclude<RC, Self>
+  Exclude<R | RequirementsOf<Named>, Self | Provided> | Exclude<RC, Self>
 > =>
   Effect.gen(function* () {
     const context = yield* Effect.context<never>()

@@ -5,7 +5,7 @@ export { renderRunPage } from "../telemetry/runPage.ts"
 export type { Guarantees } from "./invariants/checkerContext.ts"
 export type { CallChoice } from "./invariants/simCall.ts"
 export { recordFailure } from "./report/report.ts"
-export { encodeCalls, toPrograms, toSimulateOptions } from "./simulationSetup.ts"
+export { encodeCalls, toNodeProtocols, toPrograms, toSimulateOptions } from "./simulationSetup.ts"
 export {
   FAULT_KINDS,
   type Faults,

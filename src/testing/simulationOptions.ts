@@ -22,15 +22,40 @@ import type { Stubs } from "./stubs.ts"
 type CallName<M> = KeyOf<M, "multiparty"> | KeyOf<M, "unary">
 
 /**
+ * Protocols by name, which may belong to different versions of a service.
+ * @inline
+ */
+export type NamedProtocols = { readonly [name: string]: Protocol<any, unknown> | undefined }
+
+/**
+ * The Effect services that any of the protocols requires, other than its own client.
+ * @inline
+ */
+export type RequirementsOf<Named> = Named extends unknown
+  ? {
+      [Name in keyof Named]-?: Named[Name] extends Protocol<infer Self, infer R>
+        ? Exclude<R, Self>
+        : never
+    }[keyof Named]
+  : never
+
+/**
  * The group, workload and faults of a simulation. Set at least one of `calls` and `clients`.
  *
  * @typeParam Self the generated service class
  * @typeParam R the Effect services that `clients` require
  * @typeParam Provided the services that `stubs` provide
  * @typeParam State the state of one node's `stubs`
+ * @typeParam Named the return type of `protocols`
  */
-export interface Options<Self, R = never, Provided = never, State = unknown, M = MethodsOf<Self>>
-  extends LearnerOptions,
+export interface Options<
+  Self,
+  R = never,
+  Provided = never,
+  State = unknown,
+  Named extends NamedProtocols = never,
+  M = MethodsOf<Self>
+> extends LearnerOptions,
     Pick<SimulateOptions, "allowBlocking" | "sites" | "windows" | "highIndexes" | "weights"> {
   /**
    * The number of nodes.
@@ -64,6 +89,14 @@ export interface Options<Self, R = never, Provided = never, State = unknown, M =
    * @defaultValue none: handlers have only the services of the calling Effect
    */
   readonly stubs?: Stubs<Provided, State>
+  /**
+   * Returns what a node runs, under a name for the reports: `{ bank: Bank }` for a role, or
+   * `{ v1: Old, v2: New }` for versions, from the oldest to the newest. A node starts with any of
+   * its versions, and `crash` faults upgrade it and roll it back. The protocol under test must
+   * define every method that these protocols define.
+   * @defaultValue the protocol under test
+   */
+  readonly protocols?: (node: NodeId) => Named
   /**
    * Allows correct nodes to send different replies to a call, such as signed receipts or local
    * medians. The clients of `calls` then wait for any quorum of replies.
@@ -174,7 +207,7 @@ export interface ByzantineOptions<Self> {
   readonly nodes?: number | ReadonlyArray<NodeId>
   /**
    * A different implementation of the same service, which the Byzantine nodes run.
-   * @defaultValue the protocol under test
+   * @defaultValue what they would run as correct nodes
    */
   readonly faultyProtocol?: Protocol<Self, never>
   /** Rewrites, drops, delays or repeats the messages that the Byzantine nodes send. */

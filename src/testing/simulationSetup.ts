@@ -8,15 +8,15 @@ import { getFaultsMax } from "../quorum/FaultModel.ts"
 import { quorum } from "../quorum/Policy.ts"
 import type { ProtocolSpec } from "../server/engine/types/protocol.ts"
 import type { CallChoice } from "./invariants/simCall.ts"
-import type { ByzantineOptions, Options } from "./simulationOptions.ts"
+import type { ByzantineOptions, NamedProtocols, Options } from "./simulationOptions.ts"
 import type { Program } from "./simulator/client/clientProgram.ts"
 import { type GroupOptions, loadGroupOptions } from "./simulator/run/groupFile.ts"
 import { getMethod } from "./simulator/run/run.ts"
-import type { SimulateOptions } from "./simulator/run/simulateOptions.ts"
+import type { NodeProtocol, SimulateOptions } from "./simulator/run/simulateOptions.ts"
 
 export const toSimulateOptions = <Self, R, RC>(
   protocol: Protocol<Self, R>,
-  options: Options<Self, RC>,
+  options: Options<Self, RC, never, unknown, NamedProtocols>,
   context: Context.Context<never>
 ): Omit<SimulateOptions, "seed"> => {
   const { spec } = protocol
@@ -30,7 +30,7 @@ export const toSimulateOptions = <Self, R, RC>(
       ? (byzantine as Exclude<typeof byzantine, ByzantineOptions<Self>>)
       : (scripted.nodes ?? 1)
   const programs = toPrograms(protocol, clients, context)
-  const { stubs, repliesMayDiffer = false } = options
+  const { stubs, protocols, repliesMayDiffer = false } = options
   const choices = (calls === undefined ? [] : encodeCalls(spec, calls)).map(
     (it): CallChoice =>
       repliesMayDiffer && it.method.call === "multiparty" ? { ...it, policy: quorum() } : it
@@ -73,6 +73,7 @@ export const toSimulateOptions = <Self, R, RC>(
     limits: { bodyBytesMax: LIMITS.bodyBytesMax, ...limits },
     services: context,
     stubs,
+    protocols: protocols && ((node) => toNodeProtocols(protocols(node))),
     handlerClient: protocol["~quorate/Protocol"].client,
     ...(scripted && {
       byzantineSpec: (scripted.faultyProtocol ?? protocol).spec,
@@ -81,6 +82,11 @@ export const toSimulateOptions = <Self, R, RC>(
     ...file
   }
 }
+
+export const toNodeProtocols = (named: NamedProtocols): ReadonlyArray<NodeProtocol> =>
+  Object.entries(named).flatMap(([name, it]) =>
+    it === undefined ? [] : { name, spec: it.spec, client: it["~quorate/Protocol"].client }
+  )
 
 /** The options that determine the group's size, or that name its nodes. */
 const SIZE_OPTIONS = ["nodes", "f", "group", "weights", "quorums", "learners", "leader"] as const
@@ -98,7 +104,9 @@ const FILE_OPTIONS = [
 ] as const
 
 /** @throws RangeError if both `group` and another option describe the group */
-const readFileOptions = <Self, RC>(options: Options<Self, RC>): GroupOptions | undefined => {
+const readFileOptions = <Self, RC>(
+  options: Options<Self, RC, never, unknown, NamedProtocols>
+): GroupOptions | undefined => {
   if (options.group === undefined) return undefined
   const conflict = FILE_OPTIONS.find((name) => options[name] !== undefined)
   if (conflict !== undefined)

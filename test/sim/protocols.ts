@@ -34,6 +34,7 @@ import {
   type FAULT_KINDS,
   type Property,
   type SimulateOptions,
+  toNodeProtocols,
   toPrograms
 } from "../../src/testing/internal.ts"
 import { approvalWithFees } from "./approvalWithFees.ts"
@@ -73,7 +74,7 @@ export interface SimulatedProtocol
       SimulateOptions,
       "learners" | "agree" | "allowStalls" | "allowBlocking" | "programs" | "windows"
     >,
-    Pick<SimulateOptions, "previous" | "group" | "f" | "expectedThrows">,
+    Pick<SimulateOptions, "protocols" | "group" | "f" | "expectedThrows">,
     Pick<SimulateOptions, "stubs" | "handlerClient" | "sticksEffects"> {
   readonly nodes: number
   /** The Byzantine nodes, or their number. Default: as many as the group tolerates. */
@@ -250,14 +251,17 @@ const RECONFIGURATION = { epochs: 3, decommissions: true, abandonsChanges: true 
 const makeUpgradeRun = <Self>(
   protocolOf: (application: StateMachine.StateMachine) => Protocol<Self, never>,
   client: Effect.Effect<unknown, unknown, Self>
-) => ({
-  spec: withWindow(protocolOf(newPayments).spec, 8),
-  previous: protocolOf(oldPayments).spec,
-  programs: toPrograms(protocolOf(newPayments), [client]),
-  calls: {
-    submit: [1, 20].map((amount) => StateMachine.encodeCall(OldPayments.method.pay, { amount }))
+) => {
+  const versions = toNodeProtocols({ v1: protocolOf(oldPayments), v2: protocolOf(newPayments) })
+  return {
+    spec: withWindow(protocolOf(newPayments).spec, 8),
+    protocols: () => versions.map((it) => ({ ...it, spec: withWindow(it.spec, 8) })),
+    programs: toPrograms(protocolOf(newPayments), [client]),
+    calls: {
+      submit: [1, 20].map((amount) => StateMachine.encodeCall(OldPayments.method.pay, { amount }))
+    }
   }
-})
+}
 
 /** The simulations that `npm run sim` offers, including upgrades and membership changes. */
 export const RUNS: typeof PROTOCOLS = {

@@ -18,7 +18,8 @@ const FILES = {
   "negativeStateMachines.ts": 12,
   "negativeServices.ts": 12,
   "negativeRecords.ts": 11,
-  "negativeProofs.ts": 9
+  "negativeProofs.ts": 9,
+  "negativeSimulations.ts": 3
 }
 const EXPECTED = /^\s*\/\/ @ts-expect-error (?<reason>.+)$/
 

@@ -17,7 +17,7 @@ import { getMethodId, isAbandonment } from "../../wire/messages/message.ts"
 import { toCallKey } from "../invariants/callKey.ts"
 import { HOLDS, listFailures, type Property } from "../linearizability/properties.ts"
 import { findViolation } from "../report/violation.ts"
-import type { Options } from "../Simulation.ts"
+import type { NamedProtocols, Options, RequirementsOf } from "../simulationOptions.ts"
 import { toSimulateOptions } from "../simulationSetup.ts"
 import { START_MS } from "../simulator/network/world.ts"
 import { findHandler } from "../simulator/replica/runEffect.ts"
@@ -46,9 +46,10 @@ const STEPS_MAX = 2_000
  * event; from then on, clocks stop and clients make only the calls of the original run. The server
  * stops when the scope closes.
  *
- * If the run changes the membership, only the steps of the initial membership are shown. No steps
- * are omitted if the property reads client operations, or if it fails only at the end of the run,
- * for example because a reply never arrives.
+ * If the run changes the membership, only the steps of the initial membership are shown. The steps
+ * also end when a node is upgraded or rolled back. No steps are omitted if the property reads
+ * client operations, or if it fails only at the end of the run, for example because a reply never
+ * arrives.
  *
  * @param protocol the implementation that failed
  * @param options the options of `Simulation.check` with the failing `seed`, and the `port` to
@@ -56,11 +57,25 @@ const STEPS_MAX = 2_000
  * @param property the property that was passed to `Simulation.check`
  * @returns an Effect that succeeds with the URL of the last step
  */
-export const replay = <Self, R, RC = never, Provided = never, State = unknown>(
+export const replay = <
+  Self,
+  R,
+  RC = never,
+  Provided = never,
+  State = unknown,
+  Named extends NamedProtocols = never
+>(
   protocol: Protocol<Self, R>,
-  options: Options<Self, RC, Provided, State> & { readonly seed: number; readonly port?: number },
+  options: Options<Self, RC, Provided, State, Named> & {
+    readonly seed: number
+    readonly port?: number
+  },
   property: Property<Run<MethodsOf<Self>, State>> = () => HOLDS
-): Effect.Effect<string, never, Exclude<R, Self | Provided> | Exclude<RC, Self> | Scope> =>
+): Effect.Effect<
+  string,
+  never,
+  Exclude<R | RequirementsOf<Named>, Self | Provided> | Exclude<RC, Self> | Scope
+> =>
   Effect.gen(function* () {
     const context = yield* Effect.context<Exclude<RC, Self>>()
     const baseOptions = toSimulateOptions(protocol, options, context as Context.Context<never>)
@@ -68,13 +83,15 @@ export const replay = <Self, R, RC = never, Provided = never, State = unknown>(
     const shrunk = yield* runSteps(shrink(seeded, property as never))
     const smallest = { ...seeded, drop: shrunk?.drop ?? new Set() }
     const recorded: Array<RecordedStep> = []
-    const decorate = recordSteps(recorded, baseOptions.spec)
+    const specs = new Map<NodeId, ProtocolSpec>()
+    const decorate = recordSteps(recorded, specs, baseOptions.spec)
     const checked = yield* runSteps(checkSteps({ ...smallest, decorate }, property as never))
     const { run, reason } = checked
     const { exploration, spec } = makeExplorer(
       checked,
       smallest,
       recorded,
+      specs,
       toStateProperty(run, property)
     )
     // Skip a restart if the node crashed again before it had finished starting.
@@ -111,13 +128,19 @@ const toStateProperty =
       noPendingCalls: () => HOLDS
     }
     let readsStubs = false
+    const readStubs = () => {
+      readsStubs = true
+      return stubs as ReadonlyMap<NodeId, State>
+    }
     const run = {
       ...group,
       ...runInfo,
       ...livenessStubs,
       get stubs() {
-        readsStubs = true
-        return stubs as ReadonlyMap<NodeId, State>
+        return readStubs()
+      },
+      get stubsWithGaps() {
+        return readStubs()
       }
     }
     const failures = listFailures(property, run)
@@ -125,27 +148,39 @@ const toStateProperty =
     return readsStubs ? [] : failures
   }
 
-/** Makes the engines of the initial membership append their inputs to `recorded`. */
-const recordSteps =
-  (recorded: Array<RecordedStep>, spec: ProtocolSpec): NonNullable<SimulateOptions["decorate"]> =>
-  (epoch) => {
-    const instrument = (engine: Engine, to: NodeId): Engine => {
-      const begin = (event: Event): Array<Input> => {
-        const inputs: Array<Input> = []
-        recorded.push({ to, event, inputs })
-        return inputs
-      }
-      let inputs = begin({ kind: "restart" })
-      const step: Engine["step"] = (input) => {
-        const event = toEvent(input, engine, to)
-        if (event !== undefined && isDecodable(spec, event)) inputs = begin(event)
-        inputs.push(input)
-        return engine.step(input)
-      }
-      return Object.assign(Object.create(engine) as Engine, { step })
-    }
-    return epoch === 1 ? { engine: instrument } : {}
+/**
+ * Makes the engines of the initial membership append their inputs to `recorded`.
+ * @param specs receives the protocol with which each node first starts
+ */
+const recordSteps = (
+  recorded: Array<RecordedStep>,
+  specs: Map<NodeId, ProtocolSpec>,
+  spec: ProtocolSpec
+): NonNullable<SimulateOptions["decorate"]> => {
+  // The stepper has one protocol for each node.
+  let hasChangedVersion = false
+  const observe = (own: ProtocolSpec, node: NodeId, isCorrect: boolean): ProtocolSpec => {
+    if (!specs.has(node)) specs.set(node, own)
+    hasChangedVersion ||= isCorrect && specs.get(node) !== own
+    return own
   }
+  const instrument = (engine: Engine, to: NodeId): Engine => {
+    const begin = (event: Event): Array<Input> => {
+      const inputs: Array<Input> = []
+      if (!hasChangedVersion) recorded.push({ to, event, inputs })
+      return inputs
+    }
+    let inputs = begin({ kind: "restart" })
+    const step: Engine["step"] = (input) => {
+      const event = toEvent(input, engine, to)
+      if (event !== undefined && isDecodable(spec, event)) inputs = begin(event)
+      inputs.push(input)
+      return engine.step(input)
+    }
+    return Object.assign(Object.create(engine) as Engine, { step })
+  }
+  return (epoch) => (epoch === 1 ? { spec: observe, engine: instrument } : {})
+}
 
 const toEvent = (input: Input, { state }: Engine, self: NodeId): Event | undefined => {
   switch (input.kind) {
@@ -193,6 +228,7 @@ const makeExplorer = <M>(
   checked: CheckedRun,
   options: SimulateOptions,
   recorded: ReadonlyArray<Choice>,
+  specs: ReadonlyMap<NodeId, ProtocolSpec>,
   property: Property<GroupState<M>>
 ) => {
   const { run } = checked
@@ -211,6 +247,7 @@ const makeExplorer = <M>(
   const calls = selectCheckedCalls(checked, received)
   const space = new StateSpace({
     spec,
+    specs,
     system,
     limits,
     services: options.services,

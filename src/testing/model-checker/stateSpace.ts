@@ -63,7 +63,7 @@ export class StateSpace {
     const make = (self: NodeId): ReplicaAutomaton =>
       new ReplicaAutomaton({
         self,
-        spec,
+        spec: options.specs?.get(self) ?? spec,
         timers: timers(self),
         clock,
         isCorrect,

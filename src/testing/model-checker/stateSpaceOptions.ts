@@ -13,6 +13,8 @@ import type { ClockOptions } from "./replicaAutomaton.ts"
 
 export interface StateSpaceOptions {
   readonly spec: ProtocolSpec
+  /** The protocols of the nodes that do not run `spec`. */
+  readonly specs?: ReadonlyMap<NodeId, ProtocolSpec>
   readonly system: QuorumSystem
   readonly limits?: Limits
   readonly services?: Context.Context<never> | undefined

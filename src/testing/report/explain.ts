@@ -28,7 +28,7 @@ const NONDETERMINISM_HINT =
  * @param userOptions the options that the user passed to `Simulation.check`
  */
 export function* explain(
-  userOptions: Options<any, any>,
+  userOptions: Options<any, any, never, unknown, any>,
   options: SimulateOptions,
   failed: CheckedRun & { readonly reason: string },
   property: Property | undefined,

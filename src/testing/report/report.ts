@@ -97,6 +97,7 @@ export const makeReport = (
       )
     ),
     ...(isStall ? formatLastVotes(run, steps) : []),
+    ...formatProtocols(run),
     ...formatActivity("Byzantine nodes:", byzantine, true),
     ...formatExcess(run),
     ...formatActivity("Byzantine clients:", byzantine, false),
@@ -152,6 +153,16 @@ const formatFailingCall = (call: SimCall, multicasts: ReadonlyArray<Multicast>):
   const [request = method.name] = sent?.receivers.keys() ?? []
   const made = `made by ${formatEndpoint(client)} at ${calledMs} ms`
   return `Failing call: call ${number}, ${request}, ${made}`
+}
+
+const formatProtocols = ({ deployments }: SimulationRun): ReadonlyArray<string> => {
+  const lines = deployments.map(({ node, history }) => {
+    const names = history.map(({ atMs, protocol: { name } }, i) =>
+      i === 0 ? name : `${name} from ${atMs} ms`
+    )
+    return `node ${node} ran ${names.join(", then ")}`
+  })
+  return lines.length === 0 ? [] : ["Protocols:", ...indent(lines)]
 }
 
 const formatActivity = (heading: string, activities: ReadonlyArray<Activity>, ofNodes: boolean) => {

@@ -135,6 +135,18 @@ export class Adversary {
     else if (this.recovering.push(call) === 1) this.awaitStable(this.nowMs)
   }
 
+  /** Returns true if the run's faults may include restarts of this node. */
+  mayRestart(node: NodeId): boolean {
+    return this.strategies.allows("restart") && this.listCrashing([node]).includes(node)
+  }
+
+  /** Without disks, a crash loses the node's state, so only the faulty nodes may crash. */
+  private listCrashing(nodes: ReadonlyArray<NodeId>): ReadonlyArray<NodeId> {
+    const { options, byzantine, losingDisk } = this.parts
+    const { crash, durable = true } = options
+    return !crash ? [] : durable ? nodes : [...byzantine, ...losingDisk]
+  }
+
   private get nowMs(): number {
     return this.parts.epochs[0]!.world.time.nowMs
   }
@@ -151,8 +163,7 @@ export class Adversary {
     const nodes = [...new Set(hosts.map(({ node }) => node))]
     const networks = epochs.map(({ world }) => world.network).concat(this.parts.membership ?? [])
     const endpoints = clients.map(({ endpoint }) => endpoint)
-    // Without disks, a crash loses the node's state, so only nodes that count as faulty may crash.
-    const crashing = !crash ? [] : durable ? nodes : [...byzantine, ...losingDisk]
+    const crashing = this.listCrashing(nodes)
     if (strategies.hasTimed) {
       const planned = this.planTimedFaults(random.fork(), { nodes, crashing, clients: endpoints })
       startFaults({ time, random: random.fork(), networks, hosts, clients }, planned, log)

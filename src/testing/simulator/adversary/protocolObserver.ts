@@ -142,9 +142,10 @@ export class ProtocolObserver {
     }
   }
 
-  wrap(spec: ProtocolSpec, node: NodeId): ProtocolSpec {
+  /** @param role the name of the node's own protocol, whose handlers are counted separately */
+  wrap(spec: ProtocolSpec, node: NodeId, role?: string): ProtocolSpec {
     return wrapHandlers(spec, (run, info) => {
-      const name = formatHandler(info)
+      const name = role === undefined ? formatHandler(info) : `${role}/${formatHandler(info)}`
       const counter = this.handlers.get(name) ?? { runs: 0 }
       this.handlers.set(name, counter)
       return (context) => {

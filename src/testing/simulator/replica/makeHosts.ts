@@ -21,6 +21,7 @@ import { skipAhead } from "../run/highIndexes.ts"
 import type { SimulateOptions } from "../run/simulateOptions.ts"
 import { drawDiskTiming, drawSkewMs } from "../time/randomTimings.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
+import { checkMethods, Deployment } from "./deployment.ts"
 import { SimDisk } from "./simDisk.ts"
 import type { EffectEnvironment } from "./simEffects.ts"
 import type { SimEpoch } from "./simEpoch.ts"
@@ -28,7 +29,6 @@ import { SimHost } from "./simHost.ts"
 import type { SimProofs } from "./simProofs.ts"
 import { SimReplica } from "./simReplica.ts"
 import { recordSteps } from "./stepLog.ts"
-import { RollingUpgrade } from "./upgrade.ts"
 
 interface HostContext {
   readonly options: SimulateOptions
@@ -45,7 +45,9 @@ interface HostContext {
   readonly strategies: Map<NodeId, string>
   /** The number of indexes that the run skips at its start. See {@link skipAhead}. */
   readonly skipped: number
-  readonly makeEnvironment: () => EffectEnvironment
+  /** Receives the deployment of each host that has protocols of its own. */
+  readonly deployments: Array<Deployment>
+  readonly makeEnvironment: (deployment: Deployment | undefined) => EffectEnvironment
 }
 
 /**
@@ -82,10 +84,36 @@ export const makeHosts = (node: NodeId, parts: HostContext): ReadonlyArray<SimHo
   )
 }
 
-const describeCustomStrategy = ({ spec, byzantineSpec, attack }: SimulateOptions): string => {
-  const isSame = byzantineSpec?.methods === spec.methods
-  const runs = isSame ? "runs the correct protocol" : "runs the test's faultyProtocol"
-  return attack === undefined ? runs : `${runs} with the test's attack`
+const hasFaultyProtocol = ({ spec, byzantineSpec = spec }: SimulateOptions): boolean =>
+  byzantineSpec.methods !== spec.methods
+
+const describeCustomStrategy = (options: SimulateOptions): string => {
+  const protocol = hasFaultyProtocol(options) ? "the test's faultyProtocol" : "the correct protocol"
+  return `runs ${protocol}${options.attack === undefined ? "" : " with the test's attack"}`
+}
+
+/** Returns `undefined` if the node has no protocols of its own. */
+const makeDeployment = (
+  node: NodeId,
+  { options, time, byzantine, adversary, deployments }: HostContext,
+  random: Prng,
+  restart: (downMs: number) => void
+): Deployment | undefined => {
+  const versions = options.protocols?.(node) ?? []
+  for (const version of versions) checkMethods(version, options.spec)
+  if (versions.length === 0 || (byzantine.has(node) && hasFaultyProtocol(options))) return undefined
+  const deployment = new Deployment({
+    node,
+    versions,
+    time,
+    random: random.fork(),
+    adversary,
+    // An old leader cannot order calls that use new fields, so no bound holds while it may lead.
+    endsUpgraded: options.recovery !== undefined,
+    restart
+  })
+  deployments.push(deployment)
+  return deployment
 }
 
 const makeHost = (
@@ -101,11 +129,9 @@ const makeHost = (
   // runs that have Byzantine nodes but no disks keep the skew small.
   const needsSyncedClocks = options.durable === false && byzantine.size > 0
   const skewMs = needsSyncedClocks ? random.below(200) : drawSkewMs(random)
-  const previous = byzantine.has(node) ? undefined : options.previous
-  const upgrade =
-    previous && new RollingUpgrade(previous, parts.time, random, (ms) => host.restart(ms))
-  const environment = parts.makeEnvironment()
-  const host = new SimHost({
+  const deployment = makeDeployment(node, parts, random, (downMs) => host.restart(downMs))
+  const environment = parts.makeEnvironment(deployment)
+  const host: SimHost = new SimHost({
     node,
     random,
     limits,
@@ -125,7 +151,7 @@ const makeHost = (
           environment,
           random: random.fork()
         },
-        upgrade
+        deployment
       )
   })
   return host
@@ -140,7 +166,7 @@ const makeNode = (
     ConstructorParameters<typeof SimReplica>[0],
     "network" | "corrupter" | "skewMs" | "environment" | "random"
   >,
-  upgrade: RollingUpgrade | undefined
+  deployment: Deployment | undefined
 ): SimReplica => {
   const { byzantineSpec, durable = true } = options
   const { timers, observer, coalitions } = adversary
@@ -148,14 +174,15 @@ const makeNode = (
   const { kills, expectedThrows, policy, epochs = 1, decorate: decorators = {} } = options
   const decorate = typeof decorators === "function" ? decorators(plan.number) : decorators
   const { random } = replicaOptions
-  const spec: typeof decorate.spec = (current, ...rest) => {
-    const plain = upgrade?.selectVersion(current) ?? current
+  const spec: typeof decorate.spec = (common, ...rest) => {
+    const { spec: plain = common, name } = deployment?.current ?? {}
     const changed = decorate.spec?.(plain, ...rest) ?? plain
     const isStrict = options.seed % STRICT_EVERY === 1
     const checked = isStrict ? withDeterminismCheck(withMutationCheck(changed), isEffect) : changed
     const own = isByzantine ? adversary.corruptInputs(checked, node) : checked
-    const wrapper = isByzantine ? coalitions[plan.number - 1] : observer
-    const wrapped = timers.wrap(wrapper?.wrap(own, node) ?? own, node)
+    const coalition = coalitions[plan.number - 1]
+    const observed = isByzantine ? coalition?.wrap(own, node) : observer.wrap(own, node, name)
+    const wrapped = timers.wrap(observed ?? own, node)
     return options.steps ? recordSteps(wrapped, node, () => time.nowMs, options.steps) : wrapped
   }
   const ports: typeof decorate.ports = (original) => {
@@ -164,8 +191,7 @@ const makeNode = (
       ports.halt(reason)
       onHalt()
     }
-    const epochPorts = epochs > 1 ? { ...ports, halt } : ports
-    return upgrade?.wrapPorts(epochPorts) ?? epochPorts
+    return epochs > 1 ? { ...ports, halt } : ports
   }
   const engine: typeof decorate.engine = (original) => {
     skipAhead(original, skipped)
@@ -177,6 +203,7 @@ const makeNode = (
     node,
     checkers,
     expectedThrows,
+    upgradeToFix: deployment?.upgradeToFix,
     policy,
     punishesDuplicates: options.attack !== undefined || policy !== undefined,
     spec: (isByzantine ? byzantineSpec : undefined) ?? options.spec,

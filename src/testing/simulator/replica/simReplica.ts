@@ -159,6 +159,7 @@ export class SimReplica {
     // The process may have been killed while it was truncating a torn write.
     disk?.throwIfKilled()
     if (invalid !== undefined) {
+      if (this.options.upgradeToFix?.(invalid.reason) === true) return this.crash()
       return checkers.fail(
         `node ${this.node} failed to start: ${invalid.location}: ${invalid.reason}`
       )
@@ -380,6 +381,7 @@ export class SimReplica {
         world.record(`${type} ${detail}`, this.node, 0)
         if (type === "stuck") checkers.stuck.set(this.node, detail)
         if (type === "effect_failed") checkers.effects.lastErrors.set(this.node, detail)
+        if (type === "effect_failed") this.options.upgradeToFix?.(detail)
         if (type === "other_value")
           checkers.onConflict(this.node, about!.lane!, about!.index!, detail)
         if (type === "handler_threw" && expectedThrows?.test(detail) !== true && correct()) {
@@ -388,6 +390,7 @@ export class SimReplica {
       },
       halt: (reason) => {
         world.record("halted", this.node, 0)
+        if (this.options.upgradeToFix?.(reason) === true) return
         if (this.options.disk?.hasFailedWrite === true) return later(0, () => this.restartHalted())
         const property = reason.startsWith("safety violation") ? "agreement" : "halt"
         if (correct() && this.restoreNewestDisk === undefined)

@@ -66,6 +66,8 @@ export interface SimReplicaOptions extends Pick<CoreOptions, "epoch" | "limits" 
   readonly kills?: (node: NodeId, what: KillPoint, count: number) => boolean
   /** An exception in a correct node's handler fails the run, unless its report matches this. */
   readonly expectedThrows: RegExp | undefined
+  /** Receives a problem that newer code may fix. Returns true if the node will be upgraded. */
+  readonly upgradeToFix?: ((problem: string) => boolean) | undefined
   /** The run's signing keys, or `undefined` if no method is signed. */
   readonly proofs?: SimProofs | undefined
   /** How the node penalizes misbehaving peers. Defaults to the fault model's policy. */

@@ -11,7 +11,7 @@ import { type Run, toRunView } from "./run.ts"
 import { simulateSteps } from "./simulate.ts"
 import type { SimulateOptions, SimulationRun } from "./simulateOptions.ts"
 
-export type Property = PropertyOf<Run<any>>
+export type Property = PropertyOf<Run<any, any>>
 
 export interface CheckedRun {
   readonly run: SimulationRun

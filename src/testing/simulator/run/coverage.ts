@@ -9,6 +9,7 @@ export interface Coverage {
   /**
    * How often each handler, quorum function, timer and hook ran, which may be 0. A key is the
    * function's path in the protocol, such as `commit.agreed`, `newView.each[1]` or `timers.tick`.
+   * With the option `protocols`, the protocol's name precedes the path: `bank/commit.agreed`.
    */
   readonly handlers: { readonly [name: string]: number }
   /** How often handlers returned each directive, such as `forward.commit`, `apply` or `wait`. */
@@ -87,9 +88,27 @@ export const formatCoverage = (coverage: Coverage): ReadonlyArray<string> => {
   ]
 }
 
+/** Splits a key such as `bank/commit.agreed` into the protocol's name, if any, and the method. */
+const parseHandler = (name: string) => {
+  const slash = name.lastIndexOf("/")
+  return { role: name.slice(0, slash + 1), method: name.slice(slash + 1).split(".")[0] }
+}
+
+/** Every role must define every phase, even one whose messages go only to other roles. */
+const isForOtherRoles = (name: string, { handlers, directives }: Coverage): boolean => {
+  const { role, method } = parseHandler(name)
+  const used = Object.keys(handlers).filter((it) => handlers[it]! > 0)
+  const receivers = used.map(parseHandler).filter((it) => it.method === method)
+  const isSent = `forward.${method}` in directives
+  return isSent && receivers.length > 0 && receivers.every((it) => it.role !== role)
+}
+
 /** Returns warnings about the handlers that never ran, and the lanes that were not covered. */
-export const formatUntested = ({ handlers, windows }: Coverage): ReadonlyArray<string> => {
-  const names = Object.keys(handlers).filter((name) => handlers[name] === 0)
+export const formatUntested = (coverage: Coverage): ReadonlyArray<string> => {
+  const { handlers, windows } = coverage
+  const names = Object.keys(handlers).filter(
+    (name) => handlers[name] === 0 && !isForOtherRoles(name, coverage)
+  )
   const subject = names.length === 1 ? "this handler" : "these handlers"
   const lanes = Object.keys(windows).filter((lane) => windows[lane]! < WINDOWS_MIN)
   return [

@@ -283,7 +283,7 @@ const drawSmallGroup = (options: SimulateOptions, random: Prng): SimulateOptions
 
 /** Shrinks the lanes' windows, so that they fill up quickly. */
 const drawWindows = (options: SimulateOptions, random: Prng): SimulateOptions => {
-  const { spec, byzantineSpec, windows = {} } = options
+  const { spec, byzantineSpec, protocols, windows = {} } = options
   const slack = random.below(4)
   const narrow = (protocol: ProtocolSpec): ProtocolSpec => {
     const lanes = Object.entries(protocol.stateful?.lanes ?? {}).map(([name, lane]) => {
@@ -303,6 +303,8 @@ const drawWindows = (options: SimulateOptions, random: Prng): SimulateOptions =>
   return {
     ...options,
     spec: narrow(spec),
+    protocols:
+      protocols && ((node) => protocols(node).map((it) => ({ ...it, spec: narrow(it.spec) }))),
     ...(byzantineSpec && { byzantineSpec: narrow(byzantineSpec) })
   }
 }

@@ -37,8 +37,10 @@ export interface Run<M, State = unknown> {
   readonly learners: ReadonlyArray<string>
   /** The virtual time, in milliseconds, by which all injected faults had ended. */
   readonly faultsEndMs: number
-  /** The `state` from `stubs` of each correct node, unless a limit made that node miss a call. */
+  /** The `state` from `stubs` of each correct node, unless it missed a call and reported a gap. */
   readonly stubs: ReadonlyMap<NodeId, State>
+  /** The `state` of each correct node that reported a gap, whether or not it missed a call. */
+  readonly stubsWithGaps: ReadonlyMap<NodeId, State>
   /** The history that `clients` recorded with `operation`. */
   readonly operations: ReadonlyArray<Operation<any, any>>
   /**
@@ -120,22 +122,26 @@ export const toRunView = <M>(
     onInspected(history.filter(({ outcome }) => outcome.kind === "ok").length)
     return history
   }
+  const epochs = run.epochs.map(({ checkers }) => checkers)
+  // The gap may be reported only in a later epoch.
+  const hasGap = (node: NodeId) => epochs.some(({ effects }) => effects.withGaps.has(node))
+  const hasMissed = (node: NodeId) => epochs.some(({ effects }) => effects.hasMissed(node))
+  const selectStubs = (isWanted: (node: NodeId) => boolean): ReadonlyMap<NodeId, unknown> => {
+    const isCorrect = (node: NodeId) => epochs.every(({ live }) => live.includes(node))
+    const shown = [...run.stubs].filter(([it]) => isShown(it) && isCorrect(it) && isWanted(it))
+    onInspected(shown.length * run.completed)
+    return new Map(shown)
+  }
   return {
     seed: run.seed,
     byzantine: run.byzantine,
     learners,
     faultsEndMs: run.faultsEndMs,
     get stubs() {
-      const all = run.epochs.map(({ checkers }) => checkers)
-      // The gap may be reported only in a later epoch.
-      const isExcused = (node: NodeId): boolean =>
-        all.some(({ effects }) => effects.withGaps.has(node)) &&
-        all.some(({ effects }) => effects.hasMissed(node))
-      const isComplete = (node: NodeId): boolean =>
-        all.every(({ live }) => live.includes(node)) && !isExcused(node)
-      const shown = [...run.stubs].filter(([node]) => isShown(node) && isComplete(node))
-      onInspected(shown.length * run.completed)
-      return new Map(shown)
+      return selectStubs((node) => !(hasGap(node) && hasMissed(node)))
+    },
+    get stubsWithGaps() {
+      return selectStubs(hasGap)
     },
     get operations() {
       return inspect(run.operations)

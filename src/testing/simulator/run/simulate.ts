@@ -71,6 +71,7 @@ import { type Network, type NetworkTiming, SimNetwork } from "../network/simNetw
 import { makePlan } from "../network/simPlans.ts"
 import { makeUplinks, type Uplinks } from "../network/sites.ts"
 import { makeWorld } from "../network/world.ts"
+import type { Deployment } from "../replica/deployment.ts"
 import { makeHosts } from "../replica/makeHosts.ts"
 import { isEffect, runAlone } from "../replica/runEffect.ts"
 import type { EffectEnvironment } from "../replica/simEffects.ts"
@@ -158,6 +159,7 @@ class Simulator {
   private readonly operations = new History(() => this.time.nowMs)
   private readonly calls = new History(() => this.time.nowMs)
   private readonly strategies = new Map<Endpoint, string>()
+  private readonly deployments: Array<Deployment> = []
   private readonly errors: Array<string> = []
   /** The delays of each epoch's network, which an epilogue shortens. */
   private readonly timings: Array<NetworkTiming> = []
@@ -245,10 +247,11 @@ class Simulator {
         skipped: this.skipped,
         byzantine: byzantineNodes,
         strategies: this.strategies,
+        deployments: this.deployments,
         adversary: this.adversary,
         membership,
         epochs: this.getEpochViews(node),
-        makeEnvironment: () => this.makeEnvironment(node)
+        makeEnvironment: (deployment) => this.makeEnvironment(node, deployment)
       })
     )
     const { choices, clients = choices.length > 0 ? 2 + random.below(4) : 0 } = options
@@ -309,14 +312,14 @@ class Simulator {
     })
   }
 
-  private makeEnvironment(node: NodeId): EffectEnvironment {
+  private makeEnvironment(node: NodeId, deployment: Deployment | undefined): EffectEnvironment {
     const { spec, services = Context.empty(), stubs, handlerClient = Context.empty } = this.options
     const { userCode } = this
     const { layer = Layer.empty, state } = stubs?.(node) ?? {}
     this.stubs.set(node, state)
     const connect = () => {
       const port = makeHandlerPort(spec.methods, userCode, () => this.connectHandlers(node))
-      return { context: handlerClient(port), kill: port.kill }
+      return { context: (deployment?.current.client ?? handlerClient)(port), kill: port.kill }
     }
     if (this.options.sticksEffects === true && !this.stuck.has(node) && this.random.chance(500))
       this.stuck.set(node, new StuckEffects())
@@ -464,6 +467,7 @@ class Simulator {
       correct: first!.checkers.live,
       byzantine: [...this.faulty],
       strategies: this.strategies,
+      deployments: this.deployments,
       trust: this.trust,
       faults: this.adversary.log.injected,
       plannedFaults: this.adversary.log.planned,

@@ -50,6 +50,14 @@ export interface LearnerOptions {
   readonly allowStalls?: GroupConfig["allowStalls"] | undefined
 }
 
+/** A role or a version that some nodes run. */
+export interface NodeProtocol {
+  readonly name: string
+  readonly spec: ProtocolSpec
+  /** Replaces {@link SimulateOptions.handlerClient}. */
+  readonly client: (port: CallPort) => Context.Context<never>
+}
+
 export interface SimulateOptions extends LearnerOptions {
   readonly spec: ProtocolSpec
   readonly nodes: number
@@ -63,10 +71,10 @@ export interface SimulateOptions extends LearnerOptions {
   /** The protocol that Byzantine nodes run. By default, an adversary rewrites `spec`'s messages. */
   readonly byzantineSpec?: ProtocolSpec
   /**
-   * Simulates a rolling upgrade from `previous` to `spec`. Some correct nodes start with the old
-   * version. They are upgraded at a random time, or as soon as they halt on an unknown operation.
+   * Returns the versions that a node runs instead of `spec`, from the oldest to the newest. They
+   * may lack methods of `spec`, but must not add any. See deployment.ts.
    */
-  readonly previous?: ProtocolSpec | undefined
+  readonly protocols?: ((node: NodeId) => ReadonlyArray<NodeProtocol>) | undefined
   /** Rewrites the messages that Byzantine nodes send. */
   readonly attack?: Attack | undefined
   readonly model: FaultModel
@@ -199,6 +207,12 @@ export interface SimulateOptions extends LearnerOptions {
   readonly shouldAbort?: (() => boolean) | undefined
 }
 
+export interface DeploymentHistory {
+  readonly node: NodeId
+  /** The protocols that the host has run, each with the time at which it was installed. */
+  readonly history: ReadonlyArray<{ readonly atMs: number; readonly protocol: NodeProtocol }>
+}
+
 /** The parts of a run that {@link SimulateOptions.script} may use. */
 export interface ScriptContext {
   readonly world: World
@@ -244,6 +258,8 @@ export interface SimulationRun {
   readonly byzantine: ReadonlyArray<NodeId>
   /** Describes the strategy of each Byzantine node, and of the client that floods the group. */
   readonly strategies: ReadonlyMap<Endpoint, string>
+  /** The protocols that each host ran, if the option `protocols` gave it any. */
+  readonly deployments: ReadonlyArray<DeploymentHistory>
   readonly trust: Trust
   /** What the adversary did, in order. */
   readonly faults: ReadonlyArray<InjectedFault>

@@ -1,0 +1,121 @@
+/**
+ * Three versions of a service that books payments. Version 2 defines new methods, and version 3
+ * also sends votes in the new phases.
+ *
+ * A node votes in either `vote` or `audit`, so at most one payment reaches a quorum in a call.
+ * `commit` and `seal` both spread that payment, and whichever has a quorum first books it.
+ *
+ * Version 1 drops the field `memo` from what it forwards, so the nodes agree only on the amount.
+ */
+import { Context, Data, Effect, Layer, Random } from "effect"
+import type { Simulation, Verdict } from "quorate/testing"
+import { toNodeProtocols } from "../../src/testing/internal.ts"
+import { NewBooking, OldBooking } from "./bookingService.ts"
+
+export interface Row {
+  readonly call: string
+  readonly phase: string
+  readonly cents: number
+}
+
+class Unavailable extends Data.TaggedError("Unavailable") {}
+
+export class Ledger extends Context.Service<
+  Ledger,
+  { readonly book: (row: Row) => Effect.Effect<void, Unavailable> }
+>()("booking/Ledger") {}
+
+/** Succeeds with the reply to the call. */
+export const book = (call: { readonly key: string }, phase: string, cents: number) =>
+  Effect.as(
+    Ledger.use((ledger) => ledger.book({ call: call.key, phase, cents })),
+    { cents }
+  )
+
+export const v1 = OldBooking.protocol({
+  submit: ({ message, forward }) => forward.vote(message),
+  vote: {
+    agreeOn: ({ cents }) => cents,
+    agreed: ({ votes, forward }) => forward.commit({ cents: votes.value })
+  },
+  commit: {
+    agreed: {
+      oneCorrect: ({ votes, forward }) => forward.commit(votes.value),
+      quorum: ({ votes, call, reply }) => Effect.map(book(call, "commit", votes.value.cents), reply)
+    }
+  }
+})
+
+const getCallName = ({ cents }: { readonly cents: number }) => (cents < 0 ? "refund" : "submit")
+
+const makeNewVersion = (usesNewPhases: boolean) =>
+  NewBooking.protocol({
+    submit: ({ message, forward }) =>
+      usesNewPhases && message.memo !== "" ? forward.audit(message) : forward.vote(message),
+    refund: ({ message, forward }) => forward.vote(message),
+    vote: {
+      agreeOn: ({ cents }) => cents,
+      agreed: ({ votes, forward }) =>
+        forward[usesNewPhases ? "seal" : "commit"]({ cents: votes.value })
+    },
+    audit: { agreed: ({ votes, forward }) => forward.seal({ cents: votes.value.cents }) },
+    commit: {
+      agreed: {
+        oneCorrect: ({ votes, forward }) => forward.commit(votes.value),
+        quorum: ({ votes: { value }, call, reply }) =>
+          Effect.map(book(call, "commit", value.cents), reply[getCallName(value)])
+      }
+    },
+    seal: {
+      agreed: {
+        oneCorrect: ({ votes, forward }) => forward.seal(votes.value),
+        quorum: ({ votes: { value }, call, reply }) =>
+          Effect.map(book(call, "seal", value.cents), reply[getCallName(value)])
+      }
+    }
+  })
+
+export const v2 = makeNewVersion(false)
+export const v3 = makeNewVersion(true)
+
+/** The unique key includes the phase, so that a call that is booked by both phases has two rows. */
+export const stubs = () => {
+  const rows: Array<Row> = []
+  const layer = Layer.succeed(Ledger, {
+    book: Effect.fnUntraced(function* (row) {
+      yield* Effect.sleep(yield* Random.nextIntBetween(1, 200))
+      if ((yield* Random.next) < 0.1) return yield* new Unavailable()
+      if (!rows.some((it) => it.call === row.call && it.phase === row.phase)) rows.push(row)
+    })
+  })
+  return { layer, state: rows }
+}
+
+/** Every correct node books each payment once. Only a node that reports a gap may miss any. */
+export const booksOnce = (
+  run: Pick<Simulation.Run<unknown, ReadonlyArray<Row>>, "stubs" | "stubsWithGaps">
+): ReadonlyArray<Verdict> => {
+  const { stubs: complete, stubsWithGaps } = run
+  const ledgers = new Map([...complete, ...stubsWithGaps])
+  return [...ledgers.values()].flat().flatMap(({ call, cents }) =>
+    [...ledgers].map(([node, rows]): Verdict => {
+      const booked = rows.filter((it) => it.call === call).map((it) => it.cents)
+      const reason = `ledger: node ${node} booked [${booked}] in ${call}, expected [${cents}]`
+      if (booked.length === 0) return { holds: !complete.has(node), reason, mayHoldLater: true }
+      return { holds: booked.length === 1 && booked[0] === cents, reason }
+    })
+  )
+}
+
+const versions = toNodeProtocols({ v1, v2, v3 })
+
+/** An upgrade in the wrong order: nodes and clients use methods that other nodes still lack. */
+export const mixedVersions = {
+  spec: v3.spec,
+  protocols: () => versions,
+  guarantees: { totality: "decisions", quorums: true, finalSteps: true },
+  calls: { submit: [{ cents: 1 }, { cents: 20, memo: "rent" }], refund: [{ cents: -3 }] },
+  allowBlocking: true,
+  stubs,
+  property: booksOnce
+} as const
