@@ -38,6 +38,7 @@ import {
   toPrograms
 } from "../../src/testing/internal.ts"
 import { approvalWithFees } from "./approvalWithFees.ts"
+import { mixedVersions } from "./bookings.ts"
 import { Graph } from "./dagProtocol.ts"
 import {
   expectedThrows,
@@ -416,6 +417,8 @@ export const RUNS: typeof PROTOCOLS = {
       makePrematureClient(StateMachine.client(NewPayments, HetPaxos).pay)
     )
   },
+  "versions-crash": { ...mixedVersions, model: "crash", nodes: 3 },
+  "versions-byzantine": { ...mixedVersions, model: "byzantine", nodes: 4 },
   "changing-members": { ...PROTOCOLS["reliable-broadcast"]!, ...RECONFIGURATION },
   "approval-members": { ...approvalWithFees, ...RECONFIGURATION, sticksEffects: true },
   "paxos-members": { ...PROTOCOLS["paxos"]!, ...RECONFIGURATION },

@@ -63,6 +63,8 @@ describe("npm run sim", () => {
       "paxos-upgrade",
       "pbft-upgrade",
       "hetpaxos-upgrade",
+      "versions-crash",
+      "versions-byzantine",
       "changing-members",
       "approval-members",
       "paxos-members",
