@@ -65,6 +65,27 @@ it("a Byzantine node is upgraded and rolled back like the others", () => {
   })
 })
 
+it("a node may run a finished Effect again while it is on a stale disk", () => {
+  const script: SimulateOptions["script"] = ({ world: { time }, nodes: [node] }) => {
+    const copyWhilePending = (): void => {
+      if (!node!.running?.engine.status.pendingEffects) return time.after(1, copyWhilePending)
+      time.after(30, () => {
+        const rollBack = node!.copyDisk()
+        const restartAt = (atMs: number, change: () => void) =>
+          time.at(atMs, () => {
+            change()
+            node!.boot()
+          })
+        restartAt(4_000, () => rollBack(false))
+        restartAt(4_500, () => node!.restoreDisk())
+      })
+    }
+    copyWhilePending()
+  }
+  const options = { faults: "none", protocols: undefined, script, scriptMs: 5_000 } as const
+  for (const seed of [2, 3]) expect(check("versions-crash", seed, options).reason).toBeUndefined()
+})
+
 describe("a notice with the sequence number of a vote", () => {
   const lane = makeSessionKey(1, new Uint8Array(16))
   const send = (phase: string, isRolledBack: boolean, changes: Partial<PhaseMessage> = {}) => {

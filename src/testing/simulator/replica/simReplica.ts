@@ -347,7 +347,9 @@ export class SimReplica {
         const { node } = this
         if (incarnation !== this.incarnation) return
         const { name, call, isPhase } = findHandler(getEngine().state, token)
-        if (isPhase && correct()) checkers.effects.onRun(node, call!)
+        // A node runs its recovered Effects before it can find out that its disk is stale.
+        const isStale = this.restoreNewestDisk !== undefined
+        if (isPhase && correct() && !isStale) checkers.effects.onRun(node, call!)
         const fail = (reason: string): void => checkers.fail(reason)
         const { memory } = getEngine().state
         const host = { node, random, nowMs, later, fail, memory }
