@@ -5,7 +5,13 @@ import { CALL_TIMEOUT_MS } from "../../../wire/messages/message.ts"
 
 const newVersion = makeProtocol("pay", {
   submit: ["multiparty", ({ message, forward }) => forward.vote(message)],
-  vote: ["phase", { agreed: ({ reply }) => reply({}) }]
+  vote: [
+    "phase",
+    {
+      agreed: ({ votes, reply }) =>
+        votes.value.cents === 2 ? { effect: () => reply({}) } : reply({})
+    }
+  ]
 })
 /** Like a Protobuf decoder, this one drops the fields that it does not know. */
 const oldCodec = {
@@ -47,6 +53,18 @@ describe.each(["crash", "byzantine"] as const)(
       group.callAll("submit", payment)
       group.later(2 * CALL_TIMEOUT_MS)
       expect([group.ended(4), getGaps()]).toEqual([[1], [0, 0, 0, 1]])
+    })
+
+    it.each([
+      ["its own vote", [4]],
+      ["its pending Effect", [1, 2, 3]]
+    ])("reports a gap if %s had the field before a rollback", (_, callees) => {
+      const group = new SteppedGroup(newVersion, 4, model)
+      for (const id of callees) group.call(id, "submit", { ...payment, cents: 2 })
+      group.later(200)
+      group.protocol = oldVersion
+      group.restart(4)
+      expect(group.reports(4)).toEqual([expect.stringContaining("set a field of pay/vote")])
     })
 
     it("reports no gap while the field is unused, or only a faulty member can have set it", () => {

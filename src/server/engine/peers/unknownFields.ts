@@ -11,11 +11,13 @@
 
 import { RankSet } from "../../../base/rankSet.ts"
 import { tryOrUndefined } from "../../../base/tryOrUndefined.ts"
-import { formatLane } from "../../../wire/messages/laneKey.ts"
+import { formatLane, isSession } from "../../../wire/messages/laneKey.ts"
+import type { InstanceRef } from "../../../wire/messages/message.ts"
 import { announceAbandoned } from "../calls/abandonment.ts"
 import { recordGap } from "../calls/gaps.ts"
 import type { EngineState } from "../engineState.ts"
-import type { ReceivedVote } from "../handlers/method.ts"
+import type { Method, ReceivedVote } from "../handlers/method.ts"
+import { tryDecode } from "../types/protocol.ts"
 
 /** Call this before a peer's vote in a session is counted. */
 export const checkFields = (state: EngineState, vote: ReceivedVote): void => {
@@ -24,12 +26,38 @@ export const checkFields = (state: EngineState, vote: ReceivedVote): void => {
   const earlier = instance.newerVoters
   // Equal votes share their decoded message, so the usual case needs no encoding.
   if (earlier === undefined ? voteSet.last?.decoded === message : oneCorrect.has(earlier)) return
-  const known = tryOrUndefined(() => method.spec.input.encode(message))
-  if (known === undefined || known.length >= envelope.body.length) return
+  if (!hasUnknownFields(method, message, envelope.body)) return
   const voters = (instance.newerVoters ??= new RankSet(size))
   voters.add(rank)
-  if (!oneCorrect.has(voters)) return
-  announceAbandoned(state, envelope)
-  const call = `${formatLane(envelope.lane)}/${envelope.index}`
-  recordGap(state, `the votes in call ${call} set a field of ${method.spec.fullName} that it lacks`)
+  if (oneCorrect.has(voters)) report(state, method, envelope)
+}
+
+/** Checks the votes that the node logged before a rollback: its own, and those of its Effects. */
+export const checkLoggedFields = (
+  state: EngineState,
+  ownVotes: ReadonlyArray<ReceivedVote>
+): void => {
+  const { system, handlers, pendingEffects } = state
+  for (const { method, message, envelope } of ownVotes)
+    if (isSession(envelope.lane) && hasUnknownFields(method, message, envelope.body))
+      report(state, method, envelope)
+  for (const { entry } of pendingEffects.byCall.values()) {
+    for (const { method: id, body, voters } of entry.values) {
+      const method = handlers.byId.get(id)
+      const ranks = voters.map(({ author }) => system.rank(author))
+      if (method === undefined || !system.oneCorrect.has(RankSet.of(system.size, ranks))) continue
+      const message = tryDecode(method.spec.input, body)
+      if (message !== undefined && hasUnknownFields(method, message, body))
+        report(state, method, { lane: entry.session, index: entry.index })
+    }
+  }
+}
+
+const hasUnknownFields = ({ spec }: Method, message: object, body: Uint8Array): boolean =>
+  (tryOrUndefined(() => spec.input.encode(message)) ?? body).length < body.length
+
+const report = (state: EngineState, { spec }: Method, call: InstanceRef): void => {
+  announceAbandoned(state, call)
+  const key = `${formatLane(call.lane)}/${call.index}`
+  recordGap(state, `the votes in call ${key} set a field of ${spec.fullName} that it lacks`)
 }

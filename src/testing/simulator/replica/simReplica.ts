@@ -44,7 +44,6 @@ import { SimStorage } from "./simStorage.ts"
 /** The downtime of a process that the `kills` option has killed. */
 const KILLED_DOWN_MS = 60
 
-/** A simulated node. The object persists across restarts of the node's process. */
 /** Longer than the shortest time for which a restart parks an Effect. */
 const OPERATOR_DELAY_MS = 1_500
 
@@ -54,6 +53,7 @@ const retryParked = ({ core, engine: { status } }: Pick<ReplicaNode, "core" | "e
   core.operate("retry", status.listOpenCalls().filter(isParked))
 }
 
+/** A simulated node. The object persists across restarts of the node's process. */
 export class SimReplica {
   readonly node: NodeId
   private readonly options: SimReplicaOptions
