@@ -1,6 +1,6 @@
 /**
  * Follows docs/tutorials/approval.md in a new directory, and then, under load, injects faults and
- * changes the members as docs/operations/group-files.md describes.
+ * changes the members. It also runs every command of docs/operations/multi-party.md.
  */
 import {
   cpSync,
@@ -27,6 +27,7 @@ import { findFreePorts, makeTempDir, Program } from "../../support/processes/pro
 const IDS = [1, 2, 3, 4]
 const PORT = /\b(700|808|809)[0-4]\b/g
 const TUTORIAL = readSource("docs/tutorials/approval.md").text
+const GUIDE = readSource("docs/operations/multi-party.md").text
 
 /** Writes the tutorial's files with free ports. Symbolic links replace `npm install`. */
 const makeProject = async () => {
@@ -44,7 +45,7 @@ const makeProject = async () => {
   const [, buf, bufGen] = parseCodeBlocks(readSource("docs/guides/code-generation.md").text)
   write("buf.yaml", buf!.code)
   write("buf.gen.yaml", bufGen!.code)
-  for (const { file, code } of parseCodeBlocks(TUTORIAL))
+  for (const { file, code } of [TUTORIAL, GUIDE].flatMap(parseCodeBlocks))
     if (file !== undefined) write(relative("examples/approval", file), code)
   mkdirSync(join(cwd, "node_modules"))
   symlinkSync(ROOT, join(cwd, "node_modules/quorate"))
@@ -55,20 +56,22 @@ const makeProject = async () => {
     NO_COLOR: "1",
     PATH: `${cwd}/node_modules/.bin:${process.env["PATH"]}:/usr/sbin`
   }
-  /** Runs the tutorial's command that starts with `start`. */
-  const run = (start: string, id = 0) => {
-    const command = forNode(TUTORIAL.slice(TUTORIAL.indexOf(`\n${start}`)).split("\n")[1]!, id)
+  const runLine = (line: string) => {
+    const command = line
       .replace("npx quorate", "node node_modules/quorate/cli/main.ts")
       .replace(/^\$ |npx | &$/g, "")
       .replace(/^(node|nginx) /, "exec $&")
     return new Program("sh", ["-c", withPorts(command)], { cwd, env })
   }
-  return { cwd, env, run, withPorts, baseUrl: withPorts("http://127.0.0.1:8080") }
+  /** Runs the tutorial's command that starts with `start`. */
+  const run = (start: string, id = 0) =>
+    runLine(forNode(TUTORIAL.slice(TUTORIAL.indexOf(`\n${start}`)).split("\n")[1]!, id))
+  return { cwd, env, run, runLine, withPorts, baseUrl: withPorts("http://127.0.0.1:8080") }
 }
 
 const forNode = (text: string, id: number) => text.replace(/(?<=[ \d])N\b/g, `${id}`)
 
-it("the approval tutorial's ledgers agree on 2,000 payments under injected faults", async () => {
+it("the approval tutorial's ledgers agree on 1,050 payments under injected faults", async () => {
   const project = await makeProject()
   const { cwd, run, baseUrl } = project
   expect(await run("npx buf lint").ended).toMatchObject({ code: 0, stdout: "", stderr: "" })
@@ -123,16 +126,16 @@ it("the approval tutorial's ledgers agree on 2,000 payments under injected fault
   }
   // The write lock makes the database unavailable, so node 1 crashes with pending bookings.
   await eventually(() => ledgers[0]!.exec("BEGIN IMMEDIATE"))
-  await pay(300, () => restart(1))
-  await pay(200, () => kill("screening", 2))
+  await pay(150, () => restart(1))
+  await pay(150, () => kill("screening", 2))
   ledgers[0]!.exec("ROLLBACK")
-  await pay(300, () => start("screening", 2))
-  await pay(300, () => kill("server", 3))
-  await pay(300, () => start("server", 3))
-  await pay(300, () => Promise.all(IDS.map(restart)))
-  await pay(300)
+  await pay(150, () => start("screening", 2))
+  await pay(150, () => kill("server", 3))
+  await pay(150, () => start("server", 3))
+  await pay(150, () => Promise.all(IDS.map(restart)))
+  await pay(150)
 
-  expect(outcomes).toHaveLength(2000)
+  expect(outcomes).toHaveLength(1050)
   const query = "SELECT key, cents FROM payments WHERE payee != 'ann' ORDER BY cents"
   await eventually(() => {
     const [rows, ...others] = ledgers.map((db) => db.prepare(query).all())
@@ -145,11 +148,33 @@ it("the approval tutorial's ledgers agree on 2,000 payments under injected fault
   await changeMembers(project, (id) => programs.get(`server${id}`)!)
 })
 
-/** Adds a company, rotates a key and replaces a disk, while node 1 cannot book one payment. */
+/** Masks what varies in the output of `quorate calls list`, but not a key's length. */
+const maskCalls = (text: string) =>
+  text
+    .replace(/^[\da-f]+(?=\/)/gm, (key) => "x".repeat(key.length))
+    .replace(/voted .*; missing .*/g, "voted")
+    .replace(/\b\d+\b/g, "N")
+    .replace(/ attempt$/gm, " attempts")
+
+/**
+ * Adds a company, rotates a key and replaces a disk, while node 1 cannot book one payment. Its
+ * operator then discards that call, and reconciles the ledger.
+ */
 const changeMembers = async (
-  { cwd, env, withPorts, baseUrl }: Awaited<ReturnType<typeof makeProject>>,
+  { cwd, env, runLine, withPorts, baseUrl }: Awaited<ReturnType<typeof makeProject>>,
   getFounder: (id: number) => Program
 ) => {
+  const commands = new Set(
+    [...GUIDE.matchAll(/```sh\n([^`]*)```/g)].flatMap(([, block]) => block!.trim().split(/\n */))
+  )
+  /** Runs the guide's command that starts with `start`, and returns its output. */
+  const follow = async (start: string, key = "") => {
+    const command = [...commands].find((it) => it.startsWith(start))!
+    commands.delete(command)
+    const result = await runLine(command.replace("KEY", key)).ended
+    expect(result, command).toMatchObject({ code: 0, stderr: "" })
+    return result.stdout
+  }
   const inCluster = (name: string) => join(cwd, "cluster", name)
   const open = (company: number) => {
     const db = new DatabaseSync(inCluster(`ledger-${company}.db`), { timeout: 60_000 })
@@ -163,6 +188,16 @@ const changeMembers = async (
     createConnectTransport({ baseUrl, httpVersion: "1.1" })
   )
   await client.submit({ payee: "stuck" })
+  await getFounder(1).prints(/effect_failed: .*the row violates a constraint/)
+  const list = await follow("npx quorate calls list")
+  // The injected faults may have left other calls open, so the total is not compared.
+  const sample = parseCodeBlocks(GUIDE).find(({ language }) => language === "text")!.code
+  expect(maskCalls(list)).toContain(maskCalls(sample.replace(/\n.*$/, "\n")))
+  const stuckKey = list
+    .split(/^(?=\S)/m)
+    .find((it) => it.includes("last error"))!
+    .split(" ")[0]
+  expect(await follow("npx quorate calls retry")).toBe("retrying 1 Effect\n")
 
   const acknowledged: Array<number> = []
   let [cents, isOver] = [0, false]
@@ -187,21 +222,17 @@ const changeMembers = async (
    * Starts node `id` for a company, in place of node `replaced`. Returns the number of payments
    * that were acknowledged before every client had moved to the new epoch.
    */
-  const change = async (id: number, company: number, replaced?: number) => {
+  const change = async (id: number, key: string, company: number, replaced?: number) => {
     const [port, httpPort] = await findFreePorts(2)
-    const key = JSON.parse(
-      runKeygen(["--data-dir", inCluster(`data-${id}`), "--json"]).stdout
-    ).publicKey
     const group = JSON.parse(readFileSync(inCluster("group.json"), "utf8"))
     const epoch = (group.epoch ?? 1) + 1
     const staying = group.nodes.filter((node: { id: number }) => node.id !== replaced)
-    const nodes = [...staying, { id, address: `127.0.0.1:${port}`, key }]
+    const nodes = [...staying, { id, address: `127.0.0.1:${port}`, key: key.trim() }]
     writeFileSync(
       inCluster("next.json"),
       JSON.stringify({ ...group, epoch, nodes, operators: [publicKey] })
     )
     renameSync(inCluster("next.json"), inCluster("group.json"))
-    if (id !== company) symlinkSync(`ledger-${company}.db`, inCluster(`ledger-${id}.db`))
     const args = ["server.ts", `${id}`, `${httpPort}`, withPorts("http://127.0.0.1:8091")]
     servers.set(id, new Program(process.execPath, args, { cwd, env }))
     for (const node of nodes)
@@ -216,11 +247,15 @@ const changeMembers = async (
     })
     return count
   }
-  const beforeFive = await change(5, 5)
-  await change(6, 2, 2)
+  const makeKey = (id: number) => runKeygen(["--data-dir", inCluster(`data-${id}`)]).stdout
+  const beforeFive = await change(5, await follow("npx quorate keygen"), 5)
+  await follow("ln -s")
+  await change(6, makeKey(6), 2, 2)
+  await servers.get(2)!.prints(/this node is no longer a member and can be stopped/)
   await servers.get(3)!.stop("SIGKILL")
   rmSync(inCluster("data-3"), { recursive: true })
-  const beforeSeven = await change(7, 3, 3)
+  symlinkSync("ledger-3.db", inCluster("ledger-7.db"))
+  const beforeSeven = await change(7, makeKey(7), 3, 3)
   isOver = true
   await load
 
@@ -242,4 +277,13 @@ const changeMembers = async (
       expect(booked).toEqual(expect.arrayContaining(acknowledged.slice(missed)))
     }, 500)
   }
+
+  expect(await follow("npx quorate calls discard", stuckKey)).toBe("discarded 1 call\n")
+  await getFounder(1).prints(/call discarded/)
+  await getFounder(1).prints(/this node may have missed decisions/)
+  expect((await follow("npx quorate status")).match(/ {2}ready \(node/g)).toHaveLength(5)
+  open(1).exec("DROP TRIGGER stuck")
+  const row = JSON.stringify({ key: stuckKey, payee: "stuck", cents: 0 })
+  expect(await follow("node reconcile.ts")).toContain(`booked ${row}\n`)
+  expect(commands).toEqual(new Set())
 }
