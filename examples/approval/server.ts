@@ -33,7 +33,12 @@ const Node = Layer.provide(Replica.layer(Approval), [
 ])
 const listen = Effect.acquireRelease(
   Effect.promise(() => once(server.listen(Number(port), "127.0.0.1"), "listening")),
-  () => Effect.promise(() => once(server.close(), "close"))
+  () =>
+    Effect.promise(() => {
+      // A client that keeps reusing its connection would otherwise keep the server open.
+      AbortSignal.timeout(2_000).onabort = () => server.closeAllConnections()
+      return once(server.close(), "close")
+    })
 ).pipe(Effect.andThen(Effect.log(`serving company ${id}`)))
 // The server starts after the node and stops before it, so that requests in flight can finish.
 Layer.effectDiscard(listen).pipe(Layer.provide(Node), Layer.launch, runMain)
