@@ -59,16 +59,23 @@ const post = async (file: string, request: typeof OperatorRequest.Type) => {
 
 const formatSeconds = (ms: number): string => `${Math.round(ms / 1_000)} s`
 
-const REQUEST_NOTES = {
-  received: [],
-  missing: ["request: not on this node, because it never arrived or the node has restarted"],
-  abstained: ["request: its handler failed on this node, which abstains"]
-}
+const formatRequest = ({ request, abstention }: OpenCall<string>): string =>
+  abstention === undefined
+    ? `request: ${request ?? "not on this node, because it never arrived or the node has restarted"}`
+    : `request: its handler failed on this node, which abstains: ${toSingleLine(abstention)}`
 
-const formatPhase = ({ name, round, voters, missing }: OpenPhase): string => {
-  const voted = voters.map((group) => group.join(", ")).join(" versus ")
+/** Shows the messages only if they differ, or if no request says what the call is about. */
+const formatPhase = (
+  { name, round, values, missing }: OpenPhase<string>,
+  hasRequest: boolean
+): ReadonlyArray<string> => {
+  const voted = values.map(({ voters }) => voters.join(", ")).join(" versus ")
   const lacking = missing.length === 0 ? "none" : missing.join(", ")
-  return `phase ${name}${round === 0 ? "" : `, round ${round}`}: voted ${voted}; missing ${lacking}`
+  const shown = hasRequest && values.length === 1 ? [] : values
+  return [
+    `phase ${name}${round === 0 ? "" : `, round ${round}`}: voted ${voted}; missing ${lacking}`,
+    ...shown.flatMap(({ voters, message }) => (message ? `  ${voters.join(", ")}: ${message}` : []))
+  ]
 }
 
 const formatEffect = (effect: OpenEffect): ReadonlyArray<string> => {
@@ -84,13 +91,15 @@ const formatEffect = (effect: OpenEffect): ReadonlyArray<string> => {
   return [`Effect of ${handler}: ${parts.flat().join("; ")}`, ...error]
 }
 
-const formatCall = ({ key, method, ageMs, request, phases, effect }: OpenCall): string =>
-  [
-    `${key} ${method ?? "(unknown method)"}, open for ${formatSeconds(ageMs)}`,
-    ...REQUEST_NOTES[request],
-    ...phases.map(formatPhase),
+const formatCall = (call: OpenCall<string>): string => {
+  const { key, method = "(unknown method)", ageMs, request, phases, effect } = call
+  return [
+    `${key} ${method}, open for ${formatSeconds(ageMs)}`,
+    formatRequest(call),
+    ...phases.flatMap((phase) => formatPhase(phase, request !== undefined)),
     ...(effect === undefined ? [] : formatEffect(effect))
   ].join("\n  ")
+}
 
 const formatList = ({ total, calls }: CallList): string => {
   const note = total > calls.length ? `, of which the oldest ${calls.length} are listed` : ""

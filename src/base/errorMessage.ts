@@ -20,3 +20,7 @@ export const getErrorHint = (thrown: unknown, otherwise: string): string =>
 /** Returns true if a disk error indicates that stored data is unreadable or missing. */
 export const isDataLoss = (thrown: unknown): boolean =>
   isError(thrown) && "dataLoss" in thrown && thrown.dataLoss === true
+
+/** Returns the start of a text to retain. A slice would keep the whole text in memory. */
+export const copyStart = (text: string, lengthMax: number): string =>
+  [...text.slice(0, lengthMax)].join("")

@@ -8,6 +8,8 @@ import { type Hello, LINK_VERSIONS } from "../wire/channelHello.ts"
 import { findConflict } from "../wire/definitions.ts"
 import type { Goodbye } from "../wire/goodbye.ts"
 
+export const PROTOCOL_MISMATCH = "protocol mismatch"
+
 /** Returns a goodbye if two hellos are incompatible. Every `ChannelPort.check` starts with this. */
 export const checkHello = (local: Hello, peer: Hello): Goodbye | undefined => {
   const [self, peerName] = [describeSender(local), describeSender(peer)]
@@ -44,7 +46,7 @@ export const checkHello = (local: Hello, peer: Hello): Goodbye | undefined => {
     peer.definitions &&
     local.definitions &&
     findConflict([peerName, peer.definitions], [self, local.definitions])
-  if (conflict) return { code: "wrong_group", detail: `protocol mismatch: ${conflict}` }
+  if (conflict) return { code: "wrong_group", detail: `${PROTOCOL_MISMATCH}: ${conflict}` }
   if (differ(peer.requesters, local.requesters)) {
     const reason = `${peerName} and ${self} began this epoch with different clients or operators`
     const hint = "start every node with the same group file first, and add keys in a new epoch"

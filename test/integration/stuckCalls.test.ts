@@ -58,7 +58,7 @@ describe("quorate calls", () => {
   it("shows a hanging Effect, as the log and the metrics do, and retries it", async () => {
     const { ledger, calls, list, logs, readMetrics } = await setUp("hangs")
     const key = await list(
-      /Broadcast, open for \d+ s\n.*missing none\n +Effect of \S+Echo: running;/
+      /Broadcast, open for \d+ s\n +request: {"text":"hangs"}\n.*missing none\n +Effect of \S+Echo: running;/
     )
     await logs(new RegExp(`slow Effect: the Effect of ${ECHO} .*call ${key}`))
     expect(readMetrics()).toMatch(/node_effects\{.*node="1",state="running"\} 1/)
@@ -119,6 +119,21 @@ describe("quorate calls", () => {
     await group.stop(1)
     expect((await calls("list")).stderr).toContain("no node is running")
   })
+})
+
+it("quorate status names a protocol mismatch until it is undone", async () => {
+  const { start, makeFile, getStatus } = await makeChangingGroup({ size: 3 })
+  const { protocol } = makeLedger()
+  const methods = protocol.spec.methods.map((it) => ({ ...it, signed: it.fullName === ECHO }))
+  const file = makeFile(1, [1, 2, 3])
+  await Promise.all([start(1, file, protocol), start(2, file, protocol)])
+  await start(3, file, { ...protocol, spec: { ...protocol.spec, methods } })
+  const note = `last refusal: protocol mismatch: ${ECHO} has`
+  await eventually(async () =>
+    expect(await getStatus(file)).toMatch(new RegExp(`node 3\\)\n +${note}`))
+  )
+  await start(3, file, protocol)
+  await eventually(async () => expect(await getStatus(file)).not.toContain(note))
 })
 
 it("an Effect whose reply is too large runs once, and fails its call with the reason", async () => {

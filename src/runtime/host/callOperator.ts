@@ -4,7 +4,9 @@ import type { OperatorAction } from "../../server/engine/calls/operatorCommands.
 import { formatCall } from "../../server/engine/types/output.ts"
 import type { ReplicaNode } from "../../server/node.ts"
 import type { Wal } from "../../server/wal/wal.ts"
+import { toBoundedJson } from "../../telemetry/json.ts"
 import type { LogPrinter } from "../telemetry/operatorLog.ts"
+import { toSingleLine } from "../telemetry/rateLimitedLog.ts"
 
 /** The number of calls that a list describes. */
 const LISTED_MAX = 1_000
@@ -13,7 +15,8 @@ const POLL_MS = 5
 export interface CallList {
   /** The number of unfinished calls, of which `calls` has the oldest. */
   readonly total: number
-  readonly calls: ReadonlyArray<OpenCall & { readonly epoch: number }>
+  /** Each message is an excerpt of its JSON. */
+  readonly calls: ReadonlyArray<OpenCall<string> & { readonly epoch: number }>
 }
 
 type Epoch = { readonly node: Pick<ReplicaNode, "core" | "engine">; readonly log: Wal | undefined }
@@ -30,7 +33,12 @@ export class CallOperator {
   list(): CallList {
     const open = this.listOpen()
     const calls = open.slice(0, LISTED_MAX).map(({ epoch, node, call }) => {
-      return { epoch, ...node.engine.status.describeCall(call)! }
+      const description = node.engine.status.describeCall(call)!
+      const phases = description.phases.map((phase) => ({
+        ...phase,
+        values: phase.values.map(({ voters, message }) => ({ voters, message: toExcerpt(message) }))
+      }))
+      return { epoch, ...description, request: toExcerpt(description.request), phases }
     })
     return { total: open.length, calls }
   }
@@ -90,6 +98,9 @@ export class CallOperator {
     )
   }
 }
+
+const toExcerpt = (message: object | undefined): string | undefined =>
+  message && toSingleLine(JSON.stringify(toBoundedJson(message)))
 
 const awaitDurable = async ({ node, log }: Epoch): Promise<void> => {
   const record = log?.appended ?? 0

@@ -34,6 +34,7 @@ import {
 } from "../../group/hostIdentity.ts"
 import { getCaller, isLoopback, type Requesters } from "../../group/linkPolicy.ts"
 import type { Channel } from "../../link/channel.ts"
+import { PROTOCOL_MISMATCH } from "../../link/checkHello.ts"
 import type { PersistentChannel } from "../../link/linkPool.ts"
 import { HandlerFibers } from "../../protocol/handlerFibers.ts"
 import { shouldDial } from "../../server/dialOrder.ts"
@@ -55,6 +56,7 @@ import { deriveAnonymousKey } from "../../wire/signedBytes.ts"
 import { getPreciseMs, observeNode } from "../telemetry/attachObservers.ts"
 import { IncidentReporter } from "../telemetry/incidents.ts"
 import { recordLine } from "../telemetry/operatorLog.ts"
+import { toSingleLine } from "../telemetry/rateLimitedLog.ts"
 import { makeClock, randomBytes } from "../transport/clocks.ts"
 import { Gateway } from "./gateway.ts"
 import type { HandlerServices, ReplicaDeps } from "./handlerServices.ts"
@@ -106,6 +108,7 @@ export class EpochRuntime {
   private readonly cleanups = { disconnect: [] as Array<() => void>, end: [] as Array<() => void> }
   private wakeTimer: ReturnType<typeof setTimeout> | undefined
   private ignored = 0
+  private lastMismatch: string | undefined
 
   /**
    * Creates the runtime incrementally, yielding the fraction of the WAL that has been replayed.
@@ -303,6 +306,7 @@ export class EpochRuntime {
   }
 
   tick(): void {
+    if (this.lastMismatch !== undefined && this.isFullyConnected) this.lastMismatch = undefined
     this.fetches.tick()
     this.node.core.tick()
     this.gateway.tick(getPreciseMs())
@@ -315,6 +319,18 @@ export class EpochRuntime {
    */
   get isIdle(): boolean {
     return this.node.core.isIdle && this.fetches.isIdle && this.group.transport !== "unary"
+  }
+
+  /** The last protocol mismatch since this node was connected to all members, for its operator. */
+  get notes(): ReadonlyArray<string> {
+    return this.lastMismatch === undefined
+      ? []
+      : [`last refusal: ${toSingleLine(this.lastMismatch)}`]
+  }
+
+  private get isFullyConnected(): boolean {
+    const { id } = this.options.deps.member
+    return this.group.system.members.every((it) => it === id || this.node.endpoint.channelTo(it))
   }
 
   /** The counters for metrics. The link counters cover all groups on the host. */
@@ -426,7 +442,11 @@ export class EpochRuntime {
         const delayMs = Math.max(0, Math.min(atMs - this.clock.nowMs(), DELAY_MS_MAX))
         this.wakeTimer = setTimeout(() => this.node.core.handleTimer(), delayMs)
       },
-      onChannelClosed: (remote, end, wasOpen) => host.onLinkEnd(remote, end, wasOpen)
+      onChannelClosed: (remote, end, wasOpen) => {
+        const detail = end.goodbye?.detail
+        if (!wasOpen && detail?.startsWith(PROTOCOL_MISMATCH)) this.lastMismatch = detail
+        host.onLinkEnd(remote, end, wasOpen)
+      }
     }
   }
 }

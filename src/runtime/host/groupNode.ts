@@ -516,7 +516,8 @@ export class GroupNode implements Reconfigurator, HostedReplica {
     const isReady = this.runtimes.get(epoch)?.node.endpoint.isReady === true
     const { newest = this.file } = this.membership
     const configuration = digestConfiguration(newest)
-    return create(NodeReportSchema, { epoch, isReady, notes: listNotes(info), configuration })
+    const notes = [...listNotes(info), ...(this.runtimes.get(epoch)?.notes ?? [])]
+    return create(NodeReportSchema, { epoch, isReady, notes, configuration })
   }
 
   private get role(): EpochInfo["role"] {

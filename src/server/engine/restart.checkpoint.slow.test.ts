@@ -172,7 +172,7 @@ describe("a checkpoint", () => {
     const { state } = bootFrom([], bracha, 3)
     const session = state.sessions.add(makeSession(1))
     for (let index = 1; index <= 200_000; index++) {
-      session.abstained.add(index)
+      session.abstained.set(index, "")
       announceAbandoned(state, { lane: session.key, index })
     }
     expect(buildCheckpoint(state).entries.length).toBeGreaterThan(400_000)

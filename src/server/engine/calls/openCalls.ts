@@ -13,26 +13,31 @@ import type { Instance } from "../voting/lanes.ts"
 import { getParkedMs, type PendingEffect } from "../voting/pendingEffects.ts"
 import { listActions, type OperatorAction } from "./operatorCommands.ts"
 
-export interface OpenCall {
+export interface OpenCall<Message = object> {
   /** The same string as `call.key`. */
   readonly key: string
   /** The full name of the method, unless the node lacks the request and cannot infer it. */
   readonly method: string | undefined
   /** The time since the node learned of the call, or else since it started. */
   readonly ageMs: number
-  /** Whether the node holds the client's request, or has sent an error instead of a vote. */
-  readonly request: "received" | "missing" | "abstained"
-  readonly phases: ReadonlyArray<OpenPhase>
+  /** The client's request, if the node holds it. */
+  readonly request: Message | undefined
+  /** The error of the call's handler, if the node has sent it instead of a vote. */
+  readonly abstention: string | undefined
+  readonly phases: ReadonlyArray<OpenPhase<Message>>
   readonly effect: OpenEffect | undefined
   readonly actions: ReadonlyArray<OperatorAction>
 }
 
 /** One round of a phase in which some member has voted. */
-export interface OpenPhase {
+export interface OpenPhase<Message = object> {
   readonly name: string
   readonly round: number
-  /** The voters, with one list for each value. */
-  readonly voters: ReadonlyArray<ReadonlyArray<NodeId>>
+  /** The voters for each value, and one of their messages, unless the call has yet to open. */
+  readonly values: ReadonlyArray<{
+    readonly voters: ReadonlyArray<NodeId>
+    readonly message: Message | undefined
+  }>
   readonly missing: ReadonlyArray<NodeId>
 }
 
@@ -94,18 +99,18 @@ export const describeCall = (state: EngineState, call: CallRef): OpenCall | unde
   const phase = rounds[0]?.phase ?? handlers.byId.get(pending?.entry.values[0]?.method ?? 0)
   const [only, ...others] = phase?.spec.replies ?? []
   const inferred = others.length === 0 ? phase?.protocol.methods.get(only ?? "") : undefined
-  const isAbstained = session?.abstained.has(call.index) === true
   return {
     key: toKey(call),
     method: (instance?.call?.method ?? inferred)?.spec.fullName,
     ageMs: getAgeMs(state, call),
-    request: isAbstained ? "abstained" : instance?.call ? "received" : "missing",
-    phases: rounds.map(({ phase: { spec }, round: at, ranks }) => {
+    request: instance?.call?.message,
+    abstention: session?.abstained.get(call.index),
+    phases: rounds.map(({ phase: { spec }, round: at, values }) => {
       const position = { lane: call.session, index: call.index, round: at }
       const { round, key } = describeRound(spec.nested, position, system)
-      const voters = ranks.map((group) => group.map((rank) => system.member(rank)))
-      const missing = system.members.filter((it) => !voters.flat().includes(it))
-      return { name: key ? `${spec.fullName}[${key}]` : spec.fullName, round, voters, missing }
+      const voted = values.flatMap(({ voters }) => voters)
+      const missing = system.members.filter((it) => !voted.includes(it))
+      return { name: key ? `${spec.fullName}[${key}]` : spec.fullName, round, values, missing }
     }),
     effect: pending
       ? describePending(state, pending)
@@ -114,18 +119,20 @@ export const describeCall = (state: EngineState, call: CallRef): OpenCall | unde
   }
 }
 
-interface Round {
+interface Round extends Pick<OpenPhase, "round" | "values"> {
   readonly phase: Method
-  readonly round: number
-  readonly ranks: ReadonlyArray<ReadonlyArray<number>>
 }
 
-const listRounds = ({ handlers }: EngineState, { votes }: Instance): ReadonlyArray<Round> =>
+const listRounds = ({ handlers, system }: EngineState, { votes }: Instance): ReadonlyArray<Round> =>
   [...handlers.byId.values()].flatMap((phase) =>
     votes
       .filter((it) => it.phase === phase.number && phase.spec.nested?.isLocal !== true)
       .map(({ round, tally }) => {
-        return { phase, round, ranks: tally.groups.map(({ voters }) => voters.ranks()) }
+        const values = tally.groups.map(({ voters }) => ({
+          voters: voters.ranks().map((rank) => system.member(rank)),
+          message: tally.getVote(voters.ranks()[0]!)?.message
+        }))
+        return { phase, round, values }
       })
   )
 
@@ -135,8 +142,12 @@ const listEarlyRounds = (state: EngineState, { session, index }: CallRef): Reado
   const rounds = Map.groupBy(votes, ({ message }) => `${message.method} ${message.round}`)
   return Array.from(rounds.values(), (same) => {
     const { method, round } = same[0]!.message
-    const ranks = [[...new Set(same.map(({ rank }) => rank))]]
-    return { phase: state.handlers.getMethod(method), round, ranks }
+    const voters = [...new Set(same.map(({ rank }) => state.system.member(rank)))]
+    return {
+      phase: state.handlers.getMethod(method),
+      round,
+      values: [{ voters, message: undefined }]
+    }
   })
 }
 

@@ -61,9 +61,11 @@ describe("the list of open calls", () => {
   })
 
   it("shows who has voted for which value", () => {
-    expect(start("splits").list()[0]!.phases[0]!.voters).toEqual([
-      [1, 3],
-      [2, 4]
+    const [call] = start("splits").list()
+    expect(call!.request).toEqual({ how: "splits" })
+    expect(call!.phases[0]!.values).toEqual([
+      { voters: [1, 3], message: { value: 1 } },
+      { voters: [2, 4], message: { value: 0 } }
     ])
   })
 
@@ -75,10 +77,18 @@ describe("the list of open calls", () => {
     expect(list()[0]!.effect).toMatchObject({ state: "interrupted" })
   })
 
+  it("shows why the node abstains, even after an acknowledgment and a checkpoint", () => {
+    const { group, getStatus } = start("fails")
+    group.call(1, "submit", {}, { index: 2, ackedBelow: 2 })
+    group.compact(1)
+    group.restart(1)
+    expect(getStatus().describeCall(CALL)).toMatchObject({ abstention: "down" })
+  })
+
   it("shows that the node abstains, or has only one member's vote", () => {
-    expect(start("fails").list()).toMatchObject([{ request: "abstained", method: "pay/submit" }])
+    expect(start("fails").list()).toMatchObject([{ abstention: "down", method: "pay/submit" }])
     expect(start("", [2]).list()).toMatchObject([
-      { request: "missing", phases: [{ missing: [1, 3, 4] }], actions: [] }
+      { request: undefined, phases: [{ missing: [1, 3, 4] }], actions: [] }
     ])
   })
 })

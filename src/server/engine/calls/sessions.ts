@@ -18,6 +18,7 @@
 
 import { assert } from "../../../base/assert.ts"
 import { NO_BYTES } from "../../../base/bytes.ts"
+import { copyStart } from "../../../base/errorMessage.ts"
 import { IndexRanges } from "../../../base/indexRanges.ts"
 import type { Limits } from "../../../base/limits.ts"
 import { getInstanceBytes, Memory, OVERHEAD, type Work } from "../../../base/memory.ts"
@@ -29,6 +30,9 @@ import type { FinalReply } from "../types/reply.ts"
 import type { SessionEntry, WalEntry } from "../types/walRecord.ts"
 import { type Instance, Lane } from "../voting/lanes.ts"
 import { VoteBudget } from "../voting/voteBudget.ts"
+
+/** So much of an error fits in the memory that is charged for a record. */
+const ABSTAINED_DETAIL_MAX = 64
 
 /**
  * One client's numbered calls. A session is a lane (lanes.ts), with one instance per multiparty
@@ -48,8 +52,8 @@ export class Session extends Lane {
   ackedBelow = 1
   /** The cached final replies at or above `ackedBelow`, and the errors of the `abstained` calls. */
   readonly replies: RingMap<FinalReply>
-  /** The unfinished calls whose handlers have failed. */
-  readonly abstained = new Set<number>()
+  /** The unfinished calls whose handlers have failed, with the start of each error's detail. */
+  readonly abstained = new Map<number, string>()
   /** The calls that this node has given up. A peer that still votes in one is told again. */
   readonly abandoned = new Set<number>()
   /** The last `window` multiparty calls for which the account had no room. */
@@ -100,8 +104,10 @@ export class Session extends Lane {
     ]
     for (const [index, reply] of replies)
       if (!abstained.has(index)) entries.push({ kind: "final", session, index, ...reply })
-    for (const index of abstained)
-      entries.push({ kind: "abstained", session, index, ...(replies.get(index) ?? REPLY_DELETED) })
+    for (const [index, detail] of abstained) {
+      const error = index < ackedBelow ? { ...REPLY_DELETED, detail } : replies.get(index)
+      entries.push({ kind: "abstained", session, index, ...(error ?? REPLY_DELETED) })
+    }
     for (const { index, endedSteps = [] } of open.values())
       for (const step of endedSteps) entries.push({ kind: "effectEnded", session, index, step })
     return entries
@@ -110,7 +116,7 @@ export class Session extends Lane {
   override get fingerprint(): ReadonlyArray<unknown> {
     const { ackedBelow, late, replies, abstained } = this
     const cached = replies.keys().map((index) => [index, replies.get(index)])
-    const sets = [abstained, this.abandoned, this.refused].map((set) => [...set].sort())
+    const sets = [abstained.keys(), this.abandoned, this.refused].map((set) => [...set].sort())
     return [...super.fingerprint, ackedBelow, cached, [...late.bounds], ...sets]
   }
 
@@ -166,7 +172,7 @@ export class Session extends Lane {
       this.endCall(instance.call, true)
       instance.call = undefined
     }
-    this.abstained.add(index)
+    this.abstained.set(index, copyStart(error.detail ?? "", ABSTAINED_DETAIL_MAX))
     if (index >= this.ackedBelow) this.cache(index, error, OVERHEAD.call)
     this.chargeRecords()
   }
@@ -363,13 +369,13 @@ export class Session extends Lane {
   trimRecords(below: number): { readonly lost: number; readonly last: number } | undefined {
     const { late, abstained, abandoned, open, window } = this
     const starts = late.bounds.filter((_, at) => at % 2 === 0)
-    const newestFirst = [...starts, ...abstained, ...abandoned].sort((a, b) => b - a)
+    const newestFirst = [...starts, ...abstained.keys(), ...abandoned].sort((a, b) => b - a)
     const cut = Math.min(below, newestFirst[window]!)
     let lost = late.trim(
       cut,
       open.keys().filter((index) => index < cut)
     )
-    for (const index of abstained) {
+    for (const index of abstained.keys()) {
       if (index >= cut || open.has(index)) continue
       abstained.delete(index)
       this.lastForgotten = Math.max(this.lastForgotten, index)

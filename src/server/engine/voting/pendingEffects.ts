@@ -24,7 +24,7 @@
 
 import { assert } from "../../../base/assert.ts"
 import { toHex } from "../../../base/bytes.ts"
-import { formatThrown } from "../../../base/errorMessage.ts"
+import { copyStart, formatThrown } from "../../../base/errorMessage.ts"
 import { Usage } from "../../../base/fairShare.ts"
 import type { Limits } from "../../../base/limits.ts"
 import { OVERHEAD } from "../../../base/memory.ts"
@@ -309,8 +309,7 @@ const getHandlerError = (result: Directive | undefined): Error | undefined =>
 const retryLater = (state: EngineState, pending: PendingEffect, thrown: unknown): void => {
   const { session: lane, index, phase, rule } = pending.entry
   pending.dueMs = state.atMs + Math.min(RETRY_MS_MIN * 2 ** (pending.attempts - 1), RETRY_MS_MAX)
-  // A slice alone would keep the whole string in memory.
-  pending.lastError = [...formatThrown(thrown).slice(0, ERROR_LENGTH_MAX)].join("")
+  pending.lastError = copyStart(formatThrown(thrown), ERROR_LENGTH_MAX)
   state.pendingEffects.requeue(pending)
   const detail = `the Effect of ${phase} (${rule}) failed and will be retried`
   state.outbox.report(
