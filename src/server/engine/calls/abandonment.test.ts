@@ -129,6 +129,20 @@ describe("a node that has only one peer's vote in a Byzantine group", () => {
     expect(getGaps(group)).toEqual([1, 0, 0, 0])
   })
 
+  it.each(["its log was full", "the request was lost"])(
+    "reports a gap if %s, and the session expires within that minute",
+    (cause) => {
+      const group = new SteppedGroup(fromLeader, 4, "byzantine", { sessionsMax: 2 })
+      causes[cause]!(group)
+      for (const id of [2, 3, 4]) group.call(id, "run", {})
+      for (const client of [2, 3, 4]) {
+        group.callAll("run", {}, { client, openedMs: group.atMs })
+        group.later(STALE_MS)
+      }
+      expect([group.sizes(1)["instances"], getGaps(group)]).toEqual([0, [1, 0, 0, 0]])
+    }
+  )
+
   it("reports no gap if the client retries in time", () => {
     const group = start("its log was full")
     group.call(1, "run", {})

@@ -95,11 +95,6 @@ export class MessageBuffer<T> {
     return oldest
   }
 
-  /** Removes the messages that wait for any index of `name`. */
-  forget(name: string): void {
-    for (const index of this.waiting.get(name)?.keys() ?? []) this.takeAt(name, index)
-  }
-
   /** Removes a member's messages for which `isObsolete` returns true. */
   purge(rank: number, isObsolete: (message: T) => boolean): void {
     for (const entry of (this.quotas[rank] ?? UNUSED).entries)
