@@ -103,6 +103,21 @@ describe("a pending Effect", () => {
     expect(node.group.ended(1)).toEqual([6])
   })
 
+  it.each([
+    ["returns its directives directly", ({ reply }: any) => reply({}), 5],
+    ["throws for one call", (it: any) => (it.votes.value.ms === 1 ? it.lost() : it.reply({})), 4]
+  ])("does not wait for another whose upgraded handler %s", (_, agreed, ended) => {
+    const node = new Node([{ ms: 1 }, ...times(4, 0)])
+    node.restart()
+    node.group.protocol = makeProtocol("pay", {
+      submit: ["multiparty", ({ wait }) => wait],
+      vote: ["phase", { agreed }]
+    })
+    node.restart()
+    node.run(1_250)
+    expect(node.group.ended(1)).toHaveLength(ended)
+  })
+
   it("starts at once after an operator's retry, and is parked for longer if it crashes", () => {
     const node = new Node([{ ms: 0, crashes: true }])
     node.run(100_000)

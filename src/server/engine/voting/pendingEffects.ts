@@ -248,12 +248,7 @@ const park = ({ atMs, outbox }: EngineState, pending: PendingEffect): void => {
 
 /** Counts this process's start of a recovered Effect. Returns false if it must wait its turn. */
 const resume = ({ pendingEffects, atMs, outbox }: EngineState, pending: PendingEffect): boolean => {
-  const parkedMs = getParkedMs(pending)
-  if (parkedMs > 0) {
-    if (atMs < (pendingEffects.probe?.untilMs ?? atMs)) return false
-    // An Effect that hangs must not block the others forever.
-    pendingEffects.probe = { pending, untilMs: atMs + parkedMs }
-  }
+  if (getParkedMs(pending) > 0 && atMs < (pendingEffects.probe?.untilMs ?? atMs)) return false
   pending.starts++
   pending.isRecovered = false
   outbox.log(toResumedEntry(pending))
@@ -262,7 +257,8 @@ const resume = ({ pendingEffects, atMs, outbox }: EngineState, pending: PendingE
 
 const startIfDue = (state: EngineState, pending: PendingEffect): void => {
   const { atMs, pendingEffects } = state
-  if (pending.sinceMs === undefined && getParkedMs(pending) > 0) park(state, pending)
+  const parkedMs = getParkedMs(pending)
+  if (pending.sinceMs === undefined && parkedMs > 0) park(state, pending)
   pending.sinceMs ??= atMs
   if (pending.dueMs > atMs || !pendingEffects.canRun(pending.entry.client)) return
   if (pending.isRecovered && !resume(state, pending)) return
@@ -283,6 +279,8 @@ const startIfDue = (state: EngineState, pending: PendingEffect): void => {
   if (!state.isEffect(effect)) return endEffect(state, pending, run, effect)
   const token = state.outbox.nextToken()
   state.pendingEffects.beginRun(token, pending, run)
+  // An Effect that hangs must not block the others forever.
+  if (parkedMs > 0) pendingEffects.probe = { pending, untilMs: atMs + parkedMs }
   state.outbox.emit({ kind: "run", token, effect, about: { lane, index } })
 }
 
