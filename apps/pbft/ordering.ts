@@ -249,15 +249,17 @@ export const prePrepare = (stateMachine: StateMachine.StateMachine): On<"prePrep
 
 /**
  * During a rolling upgrade, upgraded replicas can accept an operation that the older replicas
- * reject. Once a correct replica has declined the operation, every replica fails its call.
- * Otherwise each upgraded primary would propose it again, and force another view change.
+ * reject. Once a correct replica has declined the operation, and so many replicas that the others
+ * are no quorum, every replica fails its call. Otherwise each upgraded primary would propose it
+ * again, and force another view change.
  */
 export const decline: On<"decline"> = {
   ...slots,
   agreed: {
-    oneCorrect: ({ votes: { value }, state, reject, wait }) => {
+    blocking: ({ votes, state, system, reject, wait }) => {
+      const { value } = votes
       const batch = getBatch(state, value)
-      if (batch === undefined) return wait
+      if (batch === undefined || !votes.agreed(system.oneCorrect)) return wait
       const commands = decodeCached(batch)
       return value.positions.map((position) => reject(commands[position]!.call, DECLINED))
     }

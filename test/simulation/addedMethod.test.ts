@@ -37,7 +37,8 @@ describe.each([
   const run = (
     versions: Array<Version>,
     client: (group: Group) => Effect.Effect<void, unknown, Pbft>,
-    expected: object = { isFinished: true }
+    expected: object = { isFinished: true },
+    seed = 1
   ) => {
     const halts: Array<string> = []
     const transfers = new Set<Version>()
@@ -68,10 +69,10 @@ describe.each([
     const program = Effect.map(client({ stop, restart }), () => void (isFinished = true))
     const { failure, errors } = simulate({
       spec: specOf(newSeats),
-      nodes,
+      nodes: versions.length,
       model: protocol.replicate === paxos ? "crash" : "byzantine",
       byzantine: 0,
-      seed: 1,
+      seed,
       faults: "none",
       crash: false,
       choices: [],
@@ -173,5 +174,20 @@ describe.each([
       })
     )
     expect(halts).toEqual([])
+  })
+
+  it.each([1, 2])("never both rejects and executes a call on six nodes (seed %i)", (seed) => {
+    run(
+      [newSeats, newSeats, newSeats, newSeats, oldSeats, oldSeats],
+      Effect.fnUntraced(function* ({ restart }) {
+        yield* seats.hold(ANN)
+        const isRejected = yield* Effect.isFailure(seats.confirmV2(ANN))
+        for (const node of [5, 6]) yield* restart(node, newSeats)
+        // Confirm fails once ConfirmV2 has executed.
+        expect(yield* Effect.isSuccess(seats.confirm(ANN))).toBe(isRejected)
+      }),
+      undefined,
+      seed
+    )
   })
 })
