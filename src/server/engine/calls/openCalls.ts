@@ -64,16 +64,20 @@ const toRef = ({ lane, index }: Instance): CallRef => ({ session: lane.key, inde
 const listInstances = ({ sessions }: EngineState): ReadonlyArray<Instance> =>
   [...sessions.table.values()].flatMap(({ open }) => open.values())
 
-/** Lists the unfinished calls, oldest first. A pending Effect can outlive its instance. */
+/**
+ * Lists the unfinished calls, oldest first. A pending Effect can outlive its instance. Calls with
+ * only early votes come last, because a Byzantine member can invent enough of them to fill a list.
+ */
 export const listOpenCalls = (state: EngineState): ReadonlyArray<CallRef> => {
-  const calls = [
-    ...listInstances(state).map(toRef),
-    ...Array.from(state.pendingEffects.byCall.values(), ({ entry }) => entry),
-    ...state.earlyVotes.all().map(({ name: session, index }) => ({ session, index }))
-  ].filter((call) => isOpen(state, call))
+  const pending = Array.from(state.pendingEffects.byCall.values(), ({ entry }) => entry)
+  const early = state.earlyVotes.all().map(({ name: session, index }) => ({ session, index }))
+  const calls = [[...listInstances(state).map(toRef), ...pending], early].flatMap((part) =>
+    part
+      .filter((call) => isOpen(state, call))
+      .map(({ session, index }) => ({ session, index, ageMs: getAgeMs(state, { session, index }) }))
+      .sort((a, b) => b.ageMs - a.ageMs)
+  )
   return [...new Map(calls.map((call) => [toKey(call), call])).values()]
-    .map(({ session, index }) => ({ session, index, ageMs: getAgeMs(state, { session, index }) }))
-    .sort((a, b) => b.ageMs - a.ageMs)
 }
 
 const isOpen = (state: EngineState, call: CallRef): boolean =>

@@ -85,6 +85,15 @@ describe("the list of open calls", () => {
     expect(getStatus().describeCall(CALL)).toMatchObject({ abstention: "down" })
   })
 
+  it("puts the calls that a Byzantine member may have invented last", () => {
+    const group = new SteppedGroup(protocol, 4, "byzantine")
+    group.isolate(4)
+    group.send(4, 1, "vote", {}, { client: 2 })
+    group.later(2_000)
+    group.call(1, "submit", {})
+    expect(group.engines.get(1)!.status.listOpenCalls()).toMatchObject([CALL, { index: 1 }])
+  })
+
   it("shows that the node abstains, or has only one member's vote", () => {
     expect(start("fails").list()).toMatchObject([{ abstention: "down", method: "pay/submit" }])
     expect(start("", [2]).list()).toMatchObject([
