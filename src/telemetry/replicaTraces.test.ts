@@ -111,6 +111,15 @@ describe("ReplicaTracer", () => {
     expect(ended[2]).toMatchObject({ code: "unfinished", endMs: 31_001 })
   })
 
+  it("does not end a call at the notice that its epoch is closing", () => {
+    const { it, asked, ended } = traces()
+    const reply = { kind: "reply", session: SESSION, index: 1, body: NOTHING } as const
+    asked(request(1))
+    it.replied({ ...reply, code: "epoch_closing" })
+    it.replied(reply)
+    expect(ended.map(({ code }) => code)).toEqual([undefined])
+  })
+
   it("attaches the trace context only to the traced call's phase messages", () => {
     const { asked, traceOf, parents } = traces()
     const own = envelope(SESSION, 1, NOTHING)

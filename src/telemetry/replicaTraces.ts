@@ -187,7 +187,8 @@ export class ReplicaTracer {
   }
 
   replied({ session: lane, index, tentative, code }: Reply): void {
-    if (this.open.size === 0 || tentative !== undefined) return
+    // The call proceeds after the notice `epoch_closing`.
+    if (this.open.size === 0 || tentative !== undefined || code === "epoch_closing") return
     const traced = this.findTrace({ lane, index })
     if (traced === undefined) return
     this.end(traced, "replied", code)

@@ -14,6 +14,7 @@ import {
   type OpenEffect
 } from "./calls/openCalls.ts"
 import { getLeader } from "./calls/replies.ts"
+import { REPLY_DELETED } from "./calls/sessions.ts"
 import type { EngineState } from "./engineState.ts"
 import type { CallState } from "./handlers/method.ts"
 import { isLagging } from "./peers/lagging.ts"
@@ -21,6 +22,8 @@ import type { ExecutedTotals } from "./replication/stateMachine.ts"
 import { getReconfigurable } from "./replication/stopSign.ts"
 import type { Gauges } from "./types/protocol.ts"
 import type { CallRef, FinalReply } from "./types/reply.ts"
+
+type Outcome = Pick<FinalReply, "code">
 
 /** A protocol's pending calls, which are numbered in arrival order. */
 interface PendingCallsStatus {
@@ -130,11 +133,16 @@ export class EngineStatus {
     return listEffects(this.state)
   }
 
-  /** Returns the final reply of a call, `"open"`, or `undefined` if the reply is not cached. */
-  getOutcome({ session, index }: CallRef, isLocal: boolean): FinalReply | "open" | undefined {
-    const known = this.state.sessions.get(session, isLocal)
-    if (known === undefined) return this.state.sessions.isExpired(session) ? undefined : "open"
-    return known.isFinished(index) ? known.replies.get(index) : "open"
+  /** Returns how a call has ended, `"open"`, or `undefined` if its reply is no longer cached. */
+  getOutcome({ session, index }: CallRef, isLocal: boolean): Outcome | "open" | undefined {
+    const { sessions } = this.state
+    const known = sessions.get(session, isLocal)
+    if (known === undefined && sessions.isExpired(session))
+      return sessions.wasFinished(session, index) ? undefined : { code: "session_expired" }
+    if (known?.isFinished(index) !== true) return "open"
+    const reply = known.replies.get(index)
+    if (reply !== undefined && reply !== REPLY_DELETED) return reply
+    return known.abandoned.has(index) ? { code: "outcome_unknown" } : undefined
   }
 
   /** The number of times that this node may have missed decisions. It survives restarts. */

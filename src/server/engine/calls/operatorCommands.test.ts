@@ -1,6 +1,6 @@
 /** Tests what an operator sees of unfinished calls (openCalls.ts), and can do about them. */
 import { describe, expect, it } from "vitest"
-import { makeProtocol, makeSession } from "../../../../test/support/stepped/jsonProtocol.ts"
+import { bracha, makeProtocol, makeSession } from "../../../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
 import { findWrongAccount } from "../../../testing/invariants/checkAccounts.ts"
 import { CALL_TIMEOUT_MS } from "../../../wire/messages/message.ts"
@@ -99,6 +99,33 @@ describe("the list of open calls", () => {
     expect(start("", [2]).list()).toMatchObject([
       { request: undefined, phases: [{ missing: [1, 3, 4] }], actions: [] }
     ])
+  })
+})
+
+describe("the outcome of a call, with which its span ends,", () => {
+  it("is an error if the node has evicted the session of the open call", () => {
+    const group = new SteppedGroup(protocol, 4, "byzantine", { sessionsMax: 1 })
+    group.callAll("submit", { how: "splits" })
+    group.later(20_000)
+    group.call(1, "submit", {}, { client: 2, openedMs: group.atMs })
+    const { status } = group.engines.get(1)!
+    expect(status.getOutcome(CALL, false)).toMatchObject({ code: "session_expired" })
+  })
+
+  it("is an error after a discard, even once the client has acknowledged the call", () => {
+    const { group, operate, getStatus } = start()
+    operate("discard")
+    group.call(1, "submit", {}, { index: 2, ackedBelow: 2 })
+    expect(getStatus().getOutcome(CALL, false)).toMatchObject({ code: "outcome_unknown" })
+  })
+
+  it("is no error if the node has only dropped the reply", () => {
+    const group = new SteppedGroup(bracha, 4, "byzantine")
+    group.callAll("broadcast", { text: "a" })
+    group.pass()
+    const { state, status } = group.engines.get(1)!
+    state.sessions.get(CALL.session)!.deleteReplies()
+    expect(status.getOutcome(CALL, false)).toBeUndefined()
   })
 })
 

@@ -603,7 +603,7 @@ export const withOwnBody = <Message extends { readonly body: Uint8Array }>(
 ): Message => ({ ...message, body: new Uint8Array(message.body) })
 
 /** The tombstone for a reply that was dropped before the client acknowledged it. */
-const REPLY_DELETED: FinalReply = {
+export const REPLY_DELETED: FinalReply = {
   code: "outcome_unknown",
   detail: "the call took effect on this node, but its reply was dropped to free memory",
   body: NO_BYTES
