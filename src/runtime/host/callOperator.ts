@@ -104,7 +104,8 @@ const toExcerpt = (message: object | undefined): string | undefined =>
 
 const awaitDurable = async ({ node, log }: Epoch): Promise<void> => {
   const record = log?.appended ?? 0
-  while ((log?.durable ?? 0) < record && !node.core.stopped)
+  while ((log?.durable ?? 0) < record) {
+    if (node.core.stopped) throw new Error("the node has stopped; list its calls after a restart")
     await new Promise((resolve) => setTimeout(resolve, POLL_MS))
-  if (node.core.stopped) throw new Error("the node has stopped; list its calls after a restart")
+  }
 }
