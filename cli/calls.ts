@@ -61,7 +61,7 @@ const formatSeconds = (ms: number): string => `${Math.round(ms / 1_000)} s`
 
 const formatRequest = ({ request, abstention }: OpenCall<string>): string =>
   abstention === undefined
-    ? `request: ${request ?? "not on this node, because it never arrived or the node has restarted"}`
+    ? `request: ${request ?? "it never arrived, or the node has restarted since"}`
     : `request: its handler failed on this node, which abstains: ${toSingleLine(abstention)}`
 
 /** Shows the messages only if they differ, or if no request says what the call is about. */

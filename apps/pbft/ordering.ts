@@ -249,9 +249,9 @@ export const prePrepare = (stateMachine: StateMachine.StateMachine): On<"prePrep
 
 /**
  * During a rolling upgrade, upgraded replicas can accept an operation that the older replicas
- * reject. Once a correct replica has declined the operation, and so many replicas that the others
- * are no quorum, every replica fails its call. Otherwise each upgraded primary would propose it
- * again, and force another view change.
+ * reject. Once a blocking set that includes a correct replica has declined the operation, every
+ * replica fails its call. Otherwise each upgraded primary would propose it again, and force another
+ * view change.
  */
 export const decline: On<"decline"> = {
   ...slots,

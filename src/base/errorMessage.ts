@@ -21,6 +21,6 @@ export const getErrorHint = (thrown: unknown, otherwise: string): string =>
 export const isDataLoss = (thrown: unknown): boolean =>
   isError(thrown) && "dataLoss" in thrown && thrown.dataLoss === true
 
-/** Returns the start of a text to retain. A slice would keep the whole text in memory. */
+/** Returns the start of a string to retain. A slice would keep the whole string in memory. */
 export const copyStart = (text: string, lengthMax: number): string =>
   [...text.slice(0, lengthMax)].join("")

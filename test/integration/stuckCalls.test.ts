@@ -57,9 +57,7 @@ const setUp = async (text: string) => {
 describe("quorate calls", () => {
   it("shows a hanging Effect, as the log and the metrics do, and retries it", async () => {
     const { ledger, calls, list, logs, readMetrics } = await setUp("hangs")
-    const key = await list(
-      /Broadcast, open for \d+ s\n +request: {"text":"hangs"}\n.*missing none\n +Effect of \S+Echo: running;/
-    )
+    const key = await list(/Broadcast, open for \d+ s\n.*"hangs"}\n.*voted 1.*\n.*Echo: running;/)
     await logs(new RegExp(`slow Effect: the Effect of ${ECHO} .*call ${key}`))
     expect(readMetrics()).toMatch(/node_effects\{.*node="1",state="running"\} 1/)
     expect(readMetrics()).toMatch(/oldest_effect_seconds\{.*node="1",handler=".*Echo"\} [1-9]/)
