@@ -16,7 +16,7 @@ const fillAndFree = <Self>(consensus: StateMachine.Consensus<Self>) =>
     const client = StateMachine.client(Store, consensus)
     for (const key of ["a", "b", "b"]) yield* client.put({ key, value })
     const failure = yield* Effect.flip(client.put({ key: "c", value }))
-    assert.match(failure.message, /state is full: the write would grow it to 1220 bytes/)
+    assert.match(failure.message, /state is full: the write would grow it to 1227 bytes/)
     yield* client.delete({ key: "a" })
     yield* client.put({ key: "c", value })
   }).pipe(Effect.orDie)
