@@ -98,11 +98,11 @@ const listExamples = ({ path, text }: Source): ReadonlyArray<Example> =>
 /** Returns one line per error. */
 const checkExamples = async (examples: ReadonlyArray<Example>): Promise<ReadonlyArray<string>> => {
   const projects = PATHS.flatMap(
-    (path) => /^((?:apps|examples)\/[^/]+)\/buf\.gen\.yaml$/.exec(path)?.[1] ?? []
+    (path) => /^((?:apps|examples)\/[^/]+)\/proto\//.exec(path)?.[1] ?? []
   )
   const files = new Map(examples.map(({ name, code = "" }) => [name, code]))
   const errors = await compileFiles("tsconfig.json", files, {
-    rootDirs: [".", ...projects.map((path) => ROOT + path)],
+    rootDirs: [".", ...new Set(projects.map((path) => ROOT + path))],
     moduleDetection: "force",
     noUnusedLocals: false
   })
