@@ -9,7 +9,7 @@ import { Pbft, pbft } from "quorate/pbft"
 import { NodeGroup } from "quorate/platform-node"
 import { describe, expect, it } from "vitest"
 import { runQuorate, runRecover } from "../support/cli.ts"
-import { LONG_TIMEOUT } from "../support/eventually.ts"
+import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { BYZANTINE } from "../support/groupFiles.ts"
 import { newSeats, oldSeats, Seats } from "../support/protocols/upgradedSeats.ts"
 import { change } from "../support/sockets/changingGroup.ts"
@@ -71,7 +71,8 @@ describe.each([
     await change(nodes, group.config)
     for (const id of group.ids.slice(2)) nodes[id - 1] = await group.deploy(id, newer)
 
-    await seats.confirmV2(ANN, LONG_TIMEOUT)
+    // A Multi-Paxos leader rejects the method until it has heard from the upgraded replica.
+    await eventually(() => seats.confirmV2(ANN, LONG_TIMEOUT), 100)
     await expect(seats.confirm(ANN, LONG_TIMEOUT)).rejects.toMatchObject({
       code: Code.Unimplemented
     })
