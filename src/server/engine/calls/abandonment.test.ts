@@ -6,6 +6,7 @@ import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
 import { LIMITS } from "../../../base/limits.ts"
 import { findWrongAccount } from "../../../testing/invariants/checkAccounts.ts"
 import { ABANDONED_METHOD, CALL_TIMEOUT_MS } from "../../../wire/messages/message.ts"
+import { announceAbandoned } from "./abandonment.ts"
 import { EVICTED } from "./eviction.ts"
 import { BACKLOG_MS, giveUp } from "./replies.ts"
 
@@ -286,6 +287,16 @@ describe("the peers of a node that gives up a call", () => {
   }
 
   it("report a gap", () => expectGaps(evict()))
+
+  it("pass on a notice that only one of them has received", () => {
+    const group = new SteppedGroup(unanimous, 3, "crash")
+    for (const id of [2, 3]) group.call(id, "run", {})
+    const lane = group.engines.get(2)!.state.sessions.all()[0]!.key
+    announceAbandoned(group.engines.get(1)!.state, { lane, index: 1 }, { to: 2 })
+    group.later(CALL_TIMEOUT_MS + 4_000)
+    expect(getGaps(group).slice(1)).toEqual([1, 0])
+    expectGaps(group)
+  })
 
   it.each([false, true])("are told after the node restarts (compacted: %s)", (compacts) => {
     const group = evict((it) => it.cut(1, 2))

@@ -96,7 +96,7 @@ export const handleAbandoned = (state: EngineState, rank: number, message: Phase
   for (const overflow of abandoned.evictOverflow(rank)) {
     const instance = findAwaited(state, overflow.notice)
     if (instance === undefined) state.outbox.count("notice_dropped")
-    else report(state, instance)
+    else report(state, rank, instance)
   }
 }
 
@@ -114,20 +114,28 @@ export const findAwaited = (
 export const reportAbandoned = (state: EngineState): void => {
   const { abandoned, sessions, atMs } = state
   for (const entry of abandoned.all()) {
-    const { name, index, message } = entry
+    const { name, index, rank, message } = entry
     const instance = findAwaited(state, message.notice)
     const oldest = index || (sessions.get(name)?.lowest ?? 1)
     if (oldest > message.notice.index || state.isFinished(name, oldest)) abandoned.remove(entry)
     else if (instance === undefined || instance.postponed !== undefined) message.dueMs = 0
     else if ((message.dueMs ||= atMs + CALL_TIMEOUT_MS) <= atMs) {
       message.dueMs = 0
-      report(state, instance)
+      report(state, rank, instance)
     }
   }
 }
 
-const report = (state: EngineState, instance: Instance): void => {
+/**
+ * Reports a gap, and passes the notice on. This node's next vote may depend on the missing one, and
+ * a peer that waits for it may have had no notice of its own.
+ */
+const report = (state: EngineState, rank: number, instance: Instance): void => {
   instance.isDeserted = true
+  const sender = state.peer(state.system.member(rank))
+  if (sender?.repeatedNotices.tryTake(0, state.atMs) === false) state.outbox.count("notice_dropped")
+  else if (state.epoch.state !== "over")
+    announceAbandoned(state, { lane: instance.lane.key, index: instance.index })
   const call = `${formatLane(instance.lane.key)}/${instance.index}`
   recordGap(state, `a peer has given up on call ${call}, which is undecided`)
 }
