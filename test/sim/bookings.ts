@@ -2,8 +2,9 @@
  * Three versions of a service that books payments. Version 2 defines new methods, and version 3
  * also sends votes in the new phases.
  *
- * A node votes in either `vote` or `audit`, so at most one payment reaches a quorum in a call.
- * `commit` and `seal` both spread that payment, and whichever has a quorum first books it.
+ * `vote` and `audit` both choose a payment. `commit` and `seal` both spread it, and whichever has
+ * a quorum first books it. A node that finishes by `commit` no longer amplifies `seal`, so one that
+ * finishes by `seal` sends `commit` too. Large payments are only sealed, so version 1 misses them.
  *
  * Version 1 drops the field `memo` from what it forwards, so the nodes agree only on the amount.
  */
@@ -32,11 +33,14 @@ export const book = (call: { readonly key: string }, phase: string, cents: numbe
     { cents }
   )
 
+const isLarge = (cents: number) => cents > 100
+
 export const v1 = OldBooking.protocol({
   submit: ({ message, forward }) => forward.vote(message),
   vote: {
     agreeOn: ({ cents }) => cents,
-    agreed: ({ votes, forward }) => forward.commit({ cents: votes.value })
+    agreed: ({ votes: { value: cents }, forward }) =>
+      isLarge(cents) ? [] : forward.commit({ cents })
   },
   commit: {
     agreed: {
@@ -55,8 +59,10 @@ const makeNewVersion = (usesNewPhases: boolean) =>
     refund: ({ message, forward }) => forward.vote(message),
     vote: {
       agreeOn: ({ cents }) => cents,
-      agreed: ({ votes, forward }) =>
-        forward[usesNewPhases ? "seal" : "commit"]({ cents: votes.value })
+      agreed: ({ votes: { value: cents }, forward }) => {
+        if (usesNewPhases) return forward.seal({ cents })
+        return isLarge(cents) ? [] : forward.commit({ cents })
+      }
     },
     audit: { agreed: ({ votes, forward }) => forward.seal({ cents: votes.value.cents }) },
     commit: {
@@ -69,8 +75,11 @@ const makeNewVersion = (usesNewPhases: boolean) =>
     seal: {
       agreed: {
         oneCorrect: ({ votes, forward }) => forward.seal(votes.value),
-        quorum: ({ votes: { value }, call, reply }) =>
-          Effect.map(book(call, "seal", value.cents), reply[getCallName(value)])
+        quorum: ({ votes: { value }, call, forward, reply }) =>
+          Effect.map(book(call, "seal", value.cents), (booked) => [
+            isLarge(value.cents) ? [] : forward.commit(value),
+            reply[getCallName(value)](booked)
+          ])
       }
     }
   })
@@ -114,7 +123,10 @@ export const mixedVersions = {
   spec: v3.spec,
   protocols: () => versions,
   guarantees: { totality: "decisions", quorums: true, finalSteps: true },
-  calls: { submit: [{ cents: 1 }, { cents: 20, memo: "rent" }], refund: [{ cents: -3 }] },
+  calls: {
+    submit: [{ cents: 1 }, { cents: 20, memo: "rent" }, { cents: 500 }],
+    refund: [{ cents: -3 }]
+  },
   allowBlocking: true,
   stubs,
   property: booksOnce
