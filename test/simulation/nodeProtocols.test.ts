@@ -116,7 +116,7 @@ describe("Simulation.check with versions", () => {
       const protocols = (node: number) => (node === 3 ? { v1 } : { v3 })
       const options = { nodes: 3, runs: 1, faults: "none", stubs, protocols } as const
       let seen: unknown
-      yield* Simulation.check(v3, { ...options, calls: { submit: [{ memo: "a" }] } }, (run) => {
+      yield* Simulation.check(v3, { ...options, calls: { submit: [{ cents: 500 }] } }, (run) => {
         seen = { complete: [...run.stubs.keys()], old: run.stubsWithGaps.get(3) }
         return booksOnce(run)
       })
