@@ -14,7 +14,6 @@ import { formatThrown } from "../../base/errorMessage.ts"
 import { decodeState, encodeState } from "../../state/stateCodec.ts"
 import { COUNT_MAX, isSession, type LaneKey, parseLaneKey } from "../../wire/messages/laneKey.ts"
 import { getMethodId, isAbandonment, type PhaseMessage } from "../../wire/messages/message.ts"
-import { AND_EARLIER } from "./calls/abandonment.ts"
 import { DISCARDED_STEP, strandDiscarded } from "./calls/operatorCommands.ts"
 import { completeCall } from "./calls/replies.ts"
 import { Session } from "./calls/sessions.ts"
@@ -262,7 +261,7 @@ const replayMessage = (state: EngineState, envelope: PhaseMessage): void => {
 /** A notice opens no session, because it may be about a request that the node has refused. */
 const replayNotice = (state: EngineState, { lane, index, round }: PhaseMessage): void => {
   const session = state.sessions.get(lane)
-  if (round !== AND_EARLIER && session?.isFinished(index) === true) session.markAbandoned(index)
+  if (round === 0 && session?.isFinished(index) === true) session.markAbandoned(index)
 }
 
 /** Returns the session of a call that the WAL mentions, unless the call has finished. */

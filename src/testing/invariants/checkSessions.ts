@@ -1,5 +1,5 @@
 import type { NodeId } from "../../base/NodeId.ts"
-import { AND_EARLIER } from "../../server/engine/calls/abandonment.ts"
+import { AND_EARLIER, PASSED_ON } from "../../server/engine/calls/abandonment.ts"
 import { getOpenedMs, isSession, type LaneKey } from "../../wire/messages/laneKey.ts"
 import type { PhaseMessage } from "../../wire/messages/message.ts"
 import { type CallFormatter, type CallKey, toCallKey } from "./callKey.ts"
@@ -32,6 +32,7 @@ export class SessionChecker {
 
   /** Records a node's notice that it has given up a call. */
   onAbandoned({ lane, index, round }: PhaseMessage): void {
+    if (round === PASSED_ON) return
     if (round !== AND_EARLIER) this.abandoned.add(toCallKey(lane, index))
     else this.abandonedUpTo.set(lane, Math.max(index, this.abandonedUpTo.get(lane) ?? 0))
   }

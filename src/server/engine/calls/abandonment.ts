@@ -30,6 +30,8 @@ export interface Abandonment {
 
 /** The `round` of a notice that also covers the session's earlier calls. */
 export const AND_EARLIER = 1
+/** The `round` of a notice that is passed on. Its sender can still finish the call. */
+export const PASSED_ON = 2
 
 export const makeNotice = ({ lane, index }: InstanceRef, sequence: number): PhaseMessage => ({
   kind: "phase",
@@ -46,12 +48,12 @@ export const makeNotice = ({ lane, index }: InstanceRef, sequence: number): Phas
 export const announceAbandoned = (
   state: EngineState,
   call: InstanceRef,
-  { andEarlier = false, to }: { readonly andEarlier?: boolean; readonly to?: NodeId } = {}
+  { round = 0, to }: { readonly round?: number; readonly to?: NodeId } = {}
 ): void => {
   if (!state.hasCallPhases) return
   const notice: PhaseMessage = {
     ...makeNotice(call, state.sent.last + 1),
-    ...(andEarlier && { round: AND_EARLIER }),
+    round,
     ...(to !== undefined && { to: [to] })
   }
   state.sent.push(notice)
@@ -62,7 +64,7 @@ export const announceAbandoned = (
 export const announceExpired = (state: EngineState, peer: PeerProgress, lane: LaneKey): void => {
   // A correct peer's sessions are all covered long before it reaches this limit.
   if (!peer.notices.tryTake(0, state.atMs)) return state.outbox.count("notice_dropped")
-  announceAbandoned(state, { lane, index: CALL_INDEX_MAX }, { andEarlier: true, to: peer.node })
+  announceAbandoned(state, { lane, index: CALL_INDEX_MAX }, { round: AND_EARLIER, to: peer.node })
 }
 
 /** Answers a vote that this node cannot use. A restart can make a peer forget an earlier notice. */
@@ -135,7 +137,11 @@ const report = (state: EngineState, rank: number, instance: Instance): void => {
   const sender = state.peer(state.system.member(rank))
   if (sender?.repeatedNotices.tryTake(0, state.atMs) === false) state.outbox.count("notice_dropped")
   else if (state.epoch.state !== "over")
-    announceAbandoned(state, { lane: instance.lane.key, index: instance.index })
+    announceAbandoned(
+      state,
+      { lane: instance.lane.key, index: instance.index },
+      { round: PASSED_ON }
+    )
   const call = `${formatLane(instance.lane.key)}/${instance.index}`
   recordGap(state, `a peer has given up on call ${call}, which is undecided`)
 }
