@@ -71,7 +71,7 @@ const makeProject = async () => {
 
 const forNode = (text: string, id: number) => text.replace(/(?<=[ \d])N\b/g, `${id}`)
 
-it("the approval tutorial's ledgers agree on 1,050 payments under injected faults", async () => {
+it("the approval tutorial's ledgers agree on 2,000 payments under injected faults", async () => {
   const project = await makeProject()
   const { cwd, run, baseUrl } = project
   expect(await run("npx buf lint").ended).toMatchObject({ code: 0, stdout: "", stderr: "" })
@@ -126,16 +126,16 @@ it("the approval tutorial's ledgers agree on 1,050 payments under injected fault
   }
   // The write lock makes the database unavailable, so node 1 crashes with pending bookings.
   await eventually(() => ledgers[0]!.exec("BEGIN IMMEDIATE"))
-  await pay(150, () => restart(1))
-  await pay(150, () => kill("screening", 2))
+  await pay(300, () => restart(1))
+  await pay(200, () => kill("screening", 2))
   ledgers[0]!.exec("ROLLBACK")
-  await pay(150, () => start("screening", 2))
-  await pay(150, () => kill("server", 3))
-  await pay(150, () => start("server", 3))
-  await pay(150, () => Promise.all(IDS.map(restart)))
-  await pay(150)
+  await pay(300, () => start("screening", 2))
+  await pay(300, () => kill("server", 3))
+  await pay(300, () => start("server", 3))
+  await pay(300, () => Promise.all(IDS.map(restart)))
+  await pay(300)
 
-  expect(outcomes).toHaveLength(1050)
+  expect(outcomes).toHaveLength(2000)
   const query = "SELECT key, cents FROM payments WHERE payee != 'ann' ORDER BY cents"
   await eventually(() => {
     const [rows, ...others] = ledgers.map((db) => db.prepare(query).all())
