@@ -634,7 +634,7 @@ export class ReplicaCore {
     if (hasSnapshot) wal.queueParts(this.encodeInParts(record, true))
     else wal.queue(encodeRecord(record, this.recentBodies), canWait)
     if (!canWait) this.lastMustSync = wal.appended
-    if (entries.some(({ kind }) => kind === "effectEnded")) this.lastEffectEnd = wal.appended
+    if (entries.some(({ kind }) => kind === "stepEnded")) this.lastEffectEnd = wal.appended
   }
 
   private checkpoint(log: Wal): void {

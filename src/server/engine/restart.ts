@@ -117,7 +117,7 @@ const replayEntry = (state: EngineState, entry: WalEntry): void => {
       if (pending !== undefined) pending.starts = entry.starts
       return
     }
-    case "effectEnded": {
+    case "stepEnded": {
       const instance = reopenInstance(reopenCall(state, entry), entry.index)
       endStep(state, entry, entry.step)
       if (entry.step === DISCARDED_STEP) strandDiscarded(state, entry)

@@ -64,7 +64,7 @@ export const findPendingEffects = (replay: (each: (record: WalRecord) => void) =
     for (const entry of entries) {
       if (entry.kind === "gaps") gaps = entry.count
       else if (entry.kind === "effectStarted") pending.set(`${entry.session}/${entry.index}`, entry)
-      else if (entry.kind === "effectEnded" && entry.step !== CALL_STEP)
+      else if (entry.kind === "stepEnded" && entry.step !== CALL_STEP)
         pending.delete(`${entry.session}/${entry.index}`)
     }
   })
@@ -103,7 +103,7 @@ const MEMBERSHIP_KINDS: ReadonlySet<WalEntry["kind"]> = new Set([
   "member",
   "effectStarted",
   "effectResumed",
-  "effectEnded",
+  "stepEnded",
   "heard",
   "heardBy",
   "epoch",

@@ -300,7 +300,7 @@ const ENTRIES: Entries = {
       waitedMs: uint
     }
   ],
-  effectEnded: [25, { session, index, step: text }],
+  stepEnded: [25, { session, index, step: text }],
   gaps: [26, { count: uint }],
   inherited: [27, { protocol, lane, index: uint, digest: block, length: uint }],
   executed: [28, { protocol, after: uint, index: uint, failures, features: list(text) }],

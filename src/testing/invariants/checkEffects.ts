@@ -79,7 +79,7 @@ export class EffectChecker {
       const progress = this.getProgress(node, entry)
       progress.isPending = true
       progress.rule = `${entry.phase} ${entry.rule}`
-    } else if (entry.kind === "effectEnded") {
+    } else if (entry.kind === "stepEnded") {
       const progress = this.getProgress(node, entry)
       if (progress.endedSteps.has(entry.step)) this.fail(node, entry, "again after its success")
       progress.endedSteps.add(entry.step)

@@ -224,7 +224,7 @@ export const arbEntry: fc.Arbitrary<WalEntry> = fc.oneof(
   fc.record({ kind: fc.constant("lowWatermark" as const), lane, index: arbCounter(1) }),
   fc.record({ kind: fc.constant("stored" as const), protocol: arbUint32, body }),
   fc.record({ kind: fc.constant("effectResumed" as const), ...call, starts: fc.nat() }),
-  fc.record({ kind: fc.constant("effectEnded" as const), ...call, step: fc.string() }),
+  fc.record({ kind: fc.constant("stepEnded" as const), ...call, step: fc.string() }),
   fc.record({ kind: fc.constant("gaps" as const), count: arbCounter(1) }),
   arbCheckpointEntry,
   fc.record({

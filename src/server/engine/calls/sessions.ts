@@ -109,7 +109,7 @@ export class Session extends Lane {
       entries.push({ kind: "abstained", session, index, ...(error ?? REPLY_DELETED) })
     }
     for (const { index, endedSteps = [] } of open.values())
-      for (const step of endedSteps) entries.push({ kind: "effectEnded", session, index, step })
+      for (const step of endedSteps) entries.push({ kind: "stepEnded", session, index, step })
     return entries
   }
 

@@ -52,9 +52,9 @@ export interface EffectResumedEntry {
   readonly index: number
   readonly starts: number
 }
-/** An Effect has ended, so a retransmitted vote or request must not trigger its step again. */
-export interface EffectEndedEntry {
-  readonly kind: "effectEnded"
+/** A step has voted or its Effect has ended, so no retransmission may trigger it again. */
+export interface StepEndedEntry {
+  readonly kind: "stepEnded"
   readonly session: LaneKey
   readonly index: number
   readonly step: string
@@ -225,7 +225,7 @@ export type WalEntry =
   | AbstainedEntry
   | EffectStartedEntry
   | EffectResumedEntry
-  | EffectEndedEntry
+  | StepEndedEntry
   | GapsEntry
   | PersistedEntry
   | DecidedEntry

@@ -11,7 +11,7 @@
  *
  * Invariants:
  * - An Effect starts only once its entry is durable, because the host holds the `run` output.
- * - Its directives and its `effectEnded` entry are in one record, after which it never runs again.
+ * - Its directives and its `stepEnded` entry are in one record, after which it never runs again.
  * - A call has at most one pending Effect, and its other rules wait for it. A `reply` could
  *   otherwise overtake a `forward` that the peers need.
  * - A pending Effect outlives its call and its session. Only its result or an operator removes it.
@@ -204,7 +204,7 @@ export const getStepName = ({ rule, received, group }: RuleRun): string => {
 
 /** Records that a step's Effect has ended, including during replay. */
 export const endStep = (state: EngineState, { session, index }: CallRef, step: string): void => {
-  state.outbox.log({ kind: "effectEnded", session, index, step })
+  state.outbox.log({ kind: "stepEnded", session, index, step })
   if (step !== CALL_STEP) state.pendingEffects.delete(state, { session, index })
   const instance = state.sessions.get(session)?.open.get(index)
   if (instance !== undefined) instance.endedSteps = [...(instance.endedSteps ?? []), step]
