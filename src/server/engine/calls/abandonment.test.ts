@@ -298,6 +298,22 @@ describe("the peers of a node that gives up a call", () => {
     expectGaps(group)
   })
 
+  it("have not given up a call that they finish after they have passed its notice on", () => {
+    const group = new SteppedGroup(unanimous, 3, "crash")
+    for (const id of [2, 3]) group.call(id, "run", {})
+    const lane = group.engines.get(2)!.state.sessions.all()[0]!.key
+    announceAbandoned(group.engines.get(1)!.state, { lane, index: 1 }, { to: 2 })
+    group.later(CALL_TIMEOUT_MS + 4_000)
+    group.cut(2, 3)
+    group.call(1, "run", {})
+    group.pass()
+    // A checkpoint replays the finished call before the notice.
+    group.compact(2)
+    group.restart(2)
+    const session = group.engines.get(2)!.state.sessions.get(lane)!
+    expect([session.isFinished(1), session.abandoned.has(1)]).toEqual([true, false])
+  })
+
   it.each([false, true])("are told after the node restarts (compacted: %s)", (compacts) => {
     const group = evict((it) => it.cut(1, 2))
     if (compacts) group.compact(1)

@@ -9,6 +9,7 @@
 
 import { NO_BYTES } from "../../../base/bytes.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
+import { getQuorumValue } from "../../../quorum/QuorumSystem.ts"
 import { CALL_INDEX_MAX, formatLane, type LaneKey } from "../../../wire/messages/laneKey.ts"
 import {
   ABANDONED_METHOD,
@@ -32,6 +33,9 @@ export interface Abandonment {
 export const AND_EARLIER = 1
 /** The `round` of a notice that is passed on. Its sender can still finish the call. */
 export const PASSED_ON = 2
+
+/** How many more votes one member may cast than another, for example as a leader. */
+const VOTE_RATIO_MAX = 16
 
 export const makeNotice = ({ lane, index }: InstanceRef, sequence: number): PhaseMessage => ({
   kind: "phase",
@@ -67,10 +71,23 @@ export const announceExpired = (state: EngineState, peer: PeerProgress, lane: La
   announceAbandoned(state, { lane, index: CALL_INDEX_MAX }, { round: AND_EARLIER, to: peer.node })
 }
 
-/** Answers a vote that this node cannot use. A restart can make a peer forget an earlier notice. */
+/**
+ * Answers a vote that this node cannot use. A restart can make a peer forget an earlier notice.
+ *
+ * A rollback needs a notice for every call, so the rate limit applies only to a peer that sends far
+ * more such votes than a correct member does. In a crash group, there is no such peer.
+ */
 export const announceAgain = (state: EngineState, peer: PeerProgress, call: InstanceRef): void => {
-  if (!peer.repeatedNotices.tryTake(0, state.atMs)) return state.outbox.count("notice_dropped")
-  announceAbandoned(state, call, { to: peer.node })
+  const { system, peers } = state
+  peer.unusableVotes++
+  const counts = peers.map(({ rank, unusableVotes }) => [rank, unusableVotes] as const)
+  const confirmed = getQuorumValue(system.oneCorrect, system.size, counts) ?? 0
+  if (
+    peer.unusableVotes <= VOTE_RATIO_MAX * confirmed ||
+    peer.repeatedNotices.tryTake(0, state.atMs)
+  )
+    announceAbandoned(state, call, { to: peer.node })
+  else state.outbox.count("notice_dropped")
 }
 
 /** Announces that a relayed request has not opened its call. The client's own request still may. */
@@ -98,7 +115,7 @@ export const handleAbandoned = (state: EngineState, rank: number, message: Phase
   for (const overflow of abandoned.evictOverflow(rank)) {
     const instance = findAwaited(state, overflow.notice)
     if (instance === undefined) state.outbox.count("notice_dropped")
-    else report(state, rank, instance)
+    else report(state, instance)
   }
 }
 
@@ -116,14 +133,14 @@ export const findAwaited = (
 export const reportAbandoned = (state: EngineState): void => {
   const { abandoned, sessions, atMs } = state
   for (const entry of abandoned.all()) {
-    const { name, index, rank, message } = entry
+    const { name, index, message } = entry
     const instance = findAwaited(state, message.notice)
     const oldest = index || (sessions.get(name)?.lowest ?? 1)
     if (oldest > message.notice.index || state.isFinished(name, oldest)) abandoned.remove(entry)
     else if (instance === undefined || instance.postponed !== undefined) message.dueMs = 0
     else if ((message.dueMs ||= atMs + CALL_TIMEOUT_MS) <= atMs) {
       message.dueMs = 0
-      report(state, rank, instance)
+      report(state, instance)
     }
   }
 }
@@ -132,16 +149,11 @@ export const reportAbandoned = (state: EngineState): void => {
  * Reports a gap, and passes the notice on. This node's next vote may depend on the missing one, and
  * a peer that waits for it may have had no notice of its own.
  */
-const report = (state: EngineState, rank: number, instance: Instance): void => {
+const report = (state: EngineState, instance: Instance): void => {
+  const { lane, index } = instance
   instance.isDeserted = true
-  const sender = state.peer(state.system.member(rank))
-  if (sender?.repeatedNotices.tryTake(0, state.atMs) === false) state.outbox.count("notice_dropped")
-  else if (state.epoch.state !== "over")
-    announceAbandoned(
-      state,
-      { lane: instance.lane.key, index: instance.index },
-      { round: PASSED_ON }
-    )
-  const call = `${formatLane(instance.lane.key)}/${instance.index}`
+  if (state.epoch.state !== "over")
+    announceAbandoned(state, { lane: lane.key, index }, { round: PASSED_ON })
+  const call = `${formatLane(lane.key)}/${index}`
   recordGap(state, `a peer has given up on call ${call}, which is undecided`)
 }

@@ -63,6 +63,17 @@ describe.each(["crash", "byzantine"] as const)("a %s group with two versions", (
     expect(getGaps()).toEqual([1, 1, 1, 1])
   })
 
+  it("answers every such vote with a notice, however many calls there are", () => {
+    const { group, deploy } = start()
+    deploy(oldVersion)
+    for (let index = 1; index <= 4_200; index++) {
+      for (const id of [1, 2, 3]) group.call(id, "refund", {}, { index, ackedBelow: index })
+      if (index % 200 === 0) group.pass()
+    }
+    const { unknown_phase: votes, notice_dropped: dropped } = group.counts(4)
+    expect([votes, dropped]).toEqual([3 * 4_200, undefined])
+  })
+
   it("blames a member for a vote in a phase that its own hello lacks", () => {
     const { group, deploy, getGaps, getFaults } = start()
     deploy(oldVersion)
