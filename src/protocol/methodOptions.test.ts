@@ -34,7 +34,7 @@ describe("on_cancel", () => {
     const nodes = new SteppedGroup(abandoning, 4, "byzantine")
     for (const id of nodes.ids) nodes.call(id, broadcast())
     for (const id of [1, 2]) nodes.input(id, cancel)
-    expect(nodes.logged(1)).toEqual(["phase", "final", "phase", "gaps"])
+    expect(nodes.logged(1)).toEqual(["stepEnded", "phase", "final", "phase", "gaps"])
     nodes.settle()
     // Only two nodes remain in the call, which is not a quorum.
     expect([1, 2, 3, 4].map((id) => open(nodes, id))).toEqual([0, 0, 1, 1])

@@ -42,6 +42,8 @@ export interface TallyGroup<V> {
    * `"pending"` while the host is combining the votes' shares.
    */
   thresholdSignature?: Uint8Array | "pending" | undefined
+  /** The hash of `value`, once the engine has needed it. */
+  digest?: string
   /** Returns the votes in rank order. */
   votes(): ReadonlyArray<RankedVote<V>>
 }

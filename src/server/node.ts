@@ -174,6 +174,7 @@ export const makeCore = (options: CoreOptions): CoreParts => {
     getCaller: options.getCaller,
     secret: options.secret,
     hasWal: wal !== undefined,
+    isVolatile: wal === undefined,
     reportsWork: system.model === "byzantine",
     listsClients: keyring?.isListed !== undefined,
     sign: signer && ((message) => signer.signNow(message)),

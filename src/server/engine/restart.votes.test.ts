@@ -1,6 +1,7 @@
-import { expect, it } from "vitest"
+import { describe, expect, it } from "vitest"
 import { makeProtocol } from "../../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../../test/support/stepped/steppedGroup.ts"
+import type { HandlerFunction } from "./types/protocol.ts"
 
 const protocol = makeProtocol("p", {
   send: ["multiparty", ({ message, forward }) => forward.vote({}, { to: message.to })],
@@ -19,4 +20,66 @@ it.each([
   nodes.call(2, "send", { to: [1] })
   nodes.settle()
   expect(nodes.answers()).toEqual(answers)
+})
+
+describe.each([false, true])("after a restart (compacted: %s), a node", (compacts) => {
+  const getPhases = (nodes: SteppedGroup) => new Set(nodes.sent(1).flatMap((it) => it.phase ?? []))
+  const restart = (nodes: SteppedGroup) => {
+    if (compacts) nodes.compact(1)
+    nodes.restart(1)
+    nodes.reconnect(1)
+  }
+  const makeVersion = (trigger: string, first: string, second: string) =>
+    makeProtocol("p", {
+      send: ["multiparty", ({ forward }) => forward[first]({})],
+      vote: [
+        "phase",
+        { [trigger]: (({ forward }) => forward[second]({})) satisfies HandlerFunction }
+      ],
+      audit: ["phase", () => []],
+      commit: ["phase", () => []],
+      seal: ["phase", () => []]
+    })
+
+  it.each(["each", "agreed", "heard"])("does not vote again by a new %s handler", (trigger) => {
+    const nodes = new SteppedGroup(makeVersion(trigger, "vote", "commit"), 3, "crash")
+    nodes.callAll("send", {})
+    nodes.settle()
+    nodes.protocol = makeVersion(trigger, "audit", "seal")
+    restart(nodes)
+    nodes.callAll("send", {})
+    nodes.settle()
+    expect(getPhases(nodes)).toEqual(new Set(["vote", "commit"]))
+  })
+
+  /** Node 1 hears from node 2 before its restart, and from node 3 first after it. */
+  const reorder = (handlers: object) => {
+    const spec = makeProtocol("p", {
+      send: ["multiparty", ({ self, forward }) => forward.vote({ isYes: self !== 3 })],
+      vote: ["phase", handlers],
+      fast: ["phase", () => []],
+      slow: ["phase", () => []]
+    })
+    const nodes = new SteppedGroup(spec, 3, "crash")
+    nodes.callAll("send", {})
+    nodes.pass(({ from }) => from !== 3)
+    restart(nodes)
+    nodes.pass(({ from }) => from !== 2)
+    nodes.settle()
+    return getPhases(nodes)
+  }
+
+  it("takes only one of two paths, although it hears another quorum", () => {
+    const heard: HandlerFunction = ({ votes, forward }) =>
+      votes.all.every((it: { message: { isYes: boolean } }) => it.message.isYes)
+        ? forward.fast({})
+        : forward.slow({})
+    expect(reorder({ heard })).toEqual(new Set(["vote", "fast"]))
+  })
+
+  it("still reaches a threshold that an each handler counts", () => {
+    const each: HandlerFunction = ({ seen, forward }) =>
+      seen("vote").all.length < 3 ? forward.slow({}) : forward.fast({})
+    expect(reorder({ each })).toEqual(new Set(["vote", "slow", "fast"]))
+  })
 })

@@ -53,8 +53,9 @@ export interface OpenEffect {
   /** How long the current attempt has run, or how long until the next one may start. */
   readonly runningMs?: number
   readonly dueInMs?: number
-  /** The attempts since the node started, and the processes that have started the Effect. */
+  /** The number of runs since the node started. */
   readonly attempts: number
+  /** The number of the node's processes that have run the Effect. Each restart adds one. */
   readonly starts: number
   readonly lastError?: string | undefined
 }

@@ -33,7 +33,11 @@ describe("the expiry watermark", () => {
 
   it("is the first entry of its WAL record", () => {
     const record = nodes.logs.get(1)!.find(({ entries }) => entries[0]!.kind === "expiryWatermark")!
-    expect(record.entries.map(({ kind }) => kind)).toEqual(["expiryWatermark", "phase"])
+    expect(record.entries.map(({ kind }) => kind)).toEqual([
+      "expiryWatermark",
+      "stepEnded",
+      "phase"
+    ])
   })
 
   it("never decreases, even if the node starts with a lower value", () => {

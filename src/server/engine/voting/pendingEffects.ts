@@ -198,11 +198,12 @@ export const CALL_STEP = "call"
 /** Names one firing of a rule within its call, regardless of the order in which votes arrived. */
 export const getStepName = ({ rule, received, group }: RuleRun): string => {
   const name = `${received.method.spec.name}.${rule.name} ${received.round}`
-  if (rule.trigger === "agreed") return `${name} ${toHex(sha256(encodeState(group.value)))}`
+  if (rule.trigger === "agreed")
+    return `${name} ${(group.digest ??= toHex(sha256(encodeState(group.value))))}`
   return rule.trigger === "heard" ? name : `${name} ${received.rank}`
 }
 
-/** Records that a step's Effect has ended, including during replay. */
+/** Records that a step must not run again, including during replay. */
 export const endStep = (state: EngineState, { session, index }: CallRef, step: string): void => {
   state.outbox.log({ kind: "stepEnded", session, index, step })
   if (step !== CALL_STEP) state.pendingEffects.delete(state, { session, index })

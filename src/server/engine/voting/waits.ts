@@ -194,6 +194,10 @@ export class WaitingRules {
     this.currentReads.bits |= VOTES
   }
 
+  get hasReadVotes(): boolean {
+    return (this.currentReads.bits & VOTES) !== 0
+  }
+
   /**
    * Marks the pending calls dirty after a call's handler has run. Polling alone would miss a call
    * that finished immediately: such a call is never pending, yet `calls.hasSeen` reports it.
