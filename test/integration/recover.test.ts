@@ -25,7 +25,7 @@ import { openDirectory } from "../../src/platform-node/files/fileDisk.ts"
 import { generateKey } from "../../src/platform-node/keys/nodeKeys.ts"
 import { EpochStore } from "../../src/runtime/host/epochStore.ts"
 import { encodeMetadataFile } from "../../src/server/wal/metadataFile.ts"
-import { runRecover } from "../support/cli.ts"
+import { runQuorate, runRecover } from "../support/cli.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { makeTempDir } from "../support/processes/program.ts"
 import { Bracha, ReliableBroadcast } from "../support/protocols/services.ts"
@@ -221,6 +221,38 @@ it("quorate recover drops pending Effects only if it is told to, and counts gaps
   assert.deepEqual(attempts, [])
   // One gap is the dropped Effect, and the other stands for the undecided calls.
   assert.match(readMetrics(), /gaps_total\{[^}]*\} 2\n.*table="pendingEffects"\} 0\n/s)
+})
+
+it("quorate recover keeps the gap of a discarded Effect, and does not revive it", async () => {
+  const { group, start, connect, recover, out, readMetrics } = await setUpSurvivor()
+  const attempts: Array<number> = []
+  const stuck = ReliableBroadcast.protocol({
+    broadcast: ({ message, forward }) => forward.echo(message),
+    echo: {
+      agreed: ({ self, reply }) =>
+        Effect.suspend(() => {
+          attempts.push(self)
+          return self === 1 ? Effect.never : Effect.succeed(reply({}))
+        })
+    },
+    ready: () => []
+  })
+  const calls = (...args: Array<string>) =>
+    runQuorate(["calls", ...args, "--data-dir", group.dataDir(1)])
+  for (const id of group.ids) await start(id, group.config, paxos(store), stuck)
+  const client = connect(ReliableBroadcast.layer, group.config)
+  await client.runPromise(ReliableBroadcast.use((it) => it.broadcast({}, LONG_TIMEOUT)))
+  await eventually(() => attempts.includes(1))
+  await calls("discard", (await calls("list")).stdout.split(" ")[0]!)
+  await start(1, group.config, paxos(store))
+  assert.strictEqual((await recover()).code, 0)
+  rmSync(group.dataDir(1), { recursive: true })
+  cpSync(out, group.dataDir(1), { recursive: true })
+  const node = await start(1, JSON.parse(readFileSync(`${out}.json`, "utf8")), paxos(store), stuck)
+  await eventually(() => node.clients() !== undefined)
+  assert.strictEqual((await calls("list")).stdout, "0 open calls\n")
+  // The second gap stands for the calls that only the lost members have decided.
+  assert.match(readMetrics(), /gaps_total\{[^}]*\} 2\n/)
 })
 
 it("quorate recover omits the keys that were removed from the group file", async () => {

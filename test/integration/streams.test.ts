@@ -157,6 +157,28 @@ it.live("a stream fails with an explanation if its node restarts", () =>
   }).pipe(Effect.scoped)
 )
 
+it.live("an added stream method is served by the nodes that have it", () =>
+  Effect.gen(function* () {
+    const group = yield* SocketGroup.effect({ network: "memory", size: NODES.length })
+    const newer = feed({ made: 0, open: 0 })
+    const methods = newer.spec.methods.filter(({ isLongPoll }) => isLongPoll !== true)
+    const older = { ...newer, spec: { ...newer.spec, methods } }
+    for (const id of NODES) yield* Layer.build(group.node(id, id === 3 ? older : newer))
+    yield* Effect.gen(function* () {
+      const { watch, follow } = yield* Feed
+      const senders: Array<number> = []
+      const { message } = yield* watch({ name: "a", from: 2 }, LONG_TIMEOUT).pipe(
+        Stream.runForEach(({ from }) => Effect.sync(() => senders.push(from))),
+        Effect.flip
+      )
+      assert.deepStrictEqual(senders.sort(), [1, 1, 2, 2])
+      assert.include(message, "node 3 failed (unimplemented)")
+      const { code } = yield* Effect.flip(Stream.runDrain(follow(3, {}, LONG_TIMEOUT)))
+      assert.strictEqual(code, "unimplemented")
+    }).pipe(Effect.provide(Feed.layer.pipe(Layer.provide(group.client))))
+  }).pipe(Effect.scoped)
+)
+
 it.live("nodes release streams that the client ends early", () =>
   Effect.gen(function* () {
     const { seen, client } = yield* start("memory")

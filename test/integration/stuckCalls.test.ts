@@ -1,13 +1,15 @@
 /** An operator finds and ends stuck calls on real nodes, whose logs, metrics and spans agree. */
 import { readFileSync, statSync } from "node:fs"
 import { join } from "node:path"
+import { Code, createClient } from "@connectrpc/connect"
+import { createConnectTransport } from "@connectrpc/connect-node"
 import { Effect, Exit, Layer, Logger, Tracer } from "effect"
 import { NodeGroup } from "quorate/platform-node"
 import { Replica } from "quorate/runtime"
 import { describe, expect, it } from "vitest"
 import { runQuorate } from "../support/cli.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
-import { ReliableBroadcast } from "../support/protocols/services.ts"
+import { broadcastDescriptor, ReliableBroadcast } from "../support/protocols/services.ts"
 import { change, makeChangingGroup, waitForOldEpochs } from "../support/sockets/changingGroup.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
@@ -96,6 +98,28 @@ describe("quorate calls", () => {
     await waitForOldEpochs(nodes[0]!, [{ number: 1, waitingFor: "effects" }])
     await calls("discard", await list(/running/))
     await waitForOldEpochs(nodes[0]!, [])
+  })
+
+  it("discards a standard client's call, whose shared session serves later calls", async () => {
+    const group = await SocketGroup.make({ size: 1, f: 0, durable: true })
+    const { ledger, protocol } = makeLedger()
+    await group.deploy(1, protocol)
+    const calls = (...args: Array<string>) =>
+      runQuorate(["calls", ...args, "--data-dir", group.dataDir(1)])
+    const baseUrl = `http://${group.address(1)}`
+    const transport = createConnectTransport({ baseUrl, httpVersion: "2" })
+    const client = createClient(broadcastDescriptor, transport)
+    const stuck = client.broadcast({ text: "hangs" }).catch((error: unknown) => error)
+    await eventually(() => ledger.attempts > 0)
+    ledger.isRepaired = true
+    await client.broadcast({ text: "before" })
+    await calls("discard", (await calls("list")).stdout.split(" ")[0]!)
+    expect(await stuck).toMatchObject({
+      code: Code.Unknown,
+      message: expect.stringContaining("an operator discarded it")
+    })
+    await client.broadcast({ text: "after" })
+    expect(ledger.booked).toEqual(["before", "after"])
   })
 
   it("obeys only the holder of the node's own data directory", async () => {

@@ -170,6 +170,27 @@ describe("an operator", () => {
     }
   )
 
+  it("frees an account that parked Effects have filled by discarding them", () => {
+    const group = new SteppedGroup(protocol, 1, "crash", { clientsBytesMax: 200_000 })
+    const submit = (index: number, name = "a") => {
+      group.forgetAnswers()
+      group.call(1, "submit", {}, { name, client: name.charCodeAt(0), index })
+      return group.answers()
+    }
+    let next = 1
+    while (submit(next).length === 0) next++
+    group.restart(1)
+    group.restart(1)
+    const { state, status } = group.engines.get(1)!
+    const calls = status.listOpenCalls()
+    expect(status.listEffects().map((it) => it.state)).toEqual(new Array(next - 1).fill("parked"))
+    while (submit(next).length === 0) next++
+    expect([submit(next), submit(1, "b")]).toEqual([["1: resource_exhausted"], []])
+    group.input(1, { kind: "operator", action: "discard", calls })
+    expect([submit(next), status.gaps]).toEqual([[], calls.length])
+    expect(findWrongAccount(state)).toBeUndefined()
+  })
+
   it("cannot discard a call that a lane orders", () => {
     const ordered = makeProtocol("log", { put: ["multiparty", ({ wait }) => wait] })
     const group = new SteppedGroup(ordered, 3, "crash")
