@@ -243,6 +243,9 @@ it("quorate recover keeps the gap of a discarded Effect, and does not revive it"
   const client = connect(ReliableBroadcast.layer, group.config)
   await client.runPromise(ReliableBroadcast.use((it) => it.broadcast({}, LONG_TIMEOUT)))
   await eventually(() => attempts.includes(1))
+  // Without a quorum, the node cannot end the call yet.
+  for (const id of group.ids) await group.stop(id)
+  await start(1, group.config, paxos(store), stuck)
   await calls("discard", (await calls("list")).stdout.split(" ")[0]!)
   await start(1, group.config, paxos(store))
   assert.strictEqual((await recover()).code, 0)
@@ -251,8 +254,8 @@ it("quorate recover keeps the gap of a discarded Effect, and does not revive it"
   const node = await start(1, JSON.parse(readFileSync(`${out}.json`, "utf8")), paxos(store), stuck)
   await eventually(() => node.clients() !== undefined)
   assert.strictEqual((await calls("list")).stdout, "0 open calls\n")
-  // The second gap stands for the calls that only the lost members have decided.
-  assert.match(readMetrics(), /gaps_total\{[^}]*\} 2\n/)
+  // The discard, the end of its call, and the calls that only the lost members have decided.
+  assert.match(readMetrics(), /gaps_total\{[^}]*\} 3\n/)
 })
 
 it("quorate recover omits the keys that were removed from the group file", async () => {

@@ -27,6 +27,7 @@ import type { RecoveredEntry, WalEntry, WalRecord } from "./types/walRecord.ts"
 import { type Instance, type Lane, ProtocolLane } from "./voting/lanes.ts"
 import { endStep } from "./voting/pendingEffects.ts"
 import { evolve } from "./voting/plan.ts"
+import { replayVoted } from "./voting/votedSteps.ts"
 import { countVote } from "./voting/votes.ts"
 
 /**
@@ -123,6 +124,10 @@ const replayEntry = (state: EngineState, entry: WalEntry): void => {
       if (entry.step === DISCARDED_STEP) strandDiscarded(state, entry)
       if (instance !== undefined && !state.pendingEffects.has(entry)) instance.postponed = undefined
       return
+    }
+    case "voted": {
+      const session = reopenCall(state, entry)
+      return session && replayVoted(state, session, entry)
     }
     case "gaps":
       state.gaps = entry.count

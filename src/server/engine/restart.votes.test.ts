@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import { makeProtocol } from "../../../test/support/stepped/jsonProtocol.ts"
+import { bracha, makeProtocol } from "../../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../../test/support/stepped/steppedGroup.ts"
 import type { HandlerFunction } from "./types/protocol.ts"
 
@@ -22,6 +22,15 @@ it.each([
   expect(nodes.answers()).toEqual(answers)
 })
 
+it("a step that only repeats a vote logs nothing, and so needs no sync", () => {
+  const nodes = new SteppedGroup(bracha, 4, "byzantine")
+  nodes.call(1, "broadcast", { text: "a" })
+  for (const from of [2, 3]) nodes.send(from, 1, "echo", { text: "a" })
+  const logged = nodes.logged(1)
+  nodes.send(2, 1, "ready", { text: "a" })
+  expect(nodes.logged(1)).toEqual(logged)
+})
+
 describe.each([false, true])("after a restart (compacted: %s), a node", (compacts) => {
   const getPhases = (nodes: SteppedGroup) => new Set(nodes.sent(1).flatMap((it) => it.phase ?? []))
   const restart = (nodes: SteppedGroup) => {
@@ -34,7 +43,10 @@ describe.each([false, true])("after a restart (compacted: %s), a node", (compact
       send: ["multiparty", ({ forward }) => forward[first]({})],
       vote: [
         "phase",
-        { [trigger]: (({ forward }) => forward[second]({})) satisfies HandlerFunction }
+        {
+          [trigger]: (({ author = 2, forward }) =>
+            author === 2 ? forward[second]({}) : []) satisfies HandlerFunction
+        }
       ],
       audit: ["phase", () => []],
       commit: ["phase", () => []],
@@ -50,6 +62,28 @@ describe.each([false, true])("after a restart (compacted: %s), a node", (compact
     nodes.callAll("send", {})
     nodes.settle()
     expect(getPhases(nodes)).toEqual(new Set(["vote", "commit"]))
+  })
+
+  it("gives up a call whose handler has moved to another trigger", () => {
+    const nodes = new SteppedGroup(makeVersion("agreed", "vote", "commit"), 3, "crash")
+    nodes.callAll("send", {})
+    nodes.settle()
+    nodes.protocol = makeVersion("heard", "vote", "seal")
+    restart(nodes)
+    nodes.settle()
+    expect([getPhases(nodes).has("seal"), nodes.engines.get(1)!.status.gaps]).toEqual([false, 1])
+  })
+
+  it("carries out the other directives of a step that has voted", () => {
+    const spec = makeProtocol("p", {
+      send: ["multiparty", ({ forward, reply }) => [forward.vote({}), reply.tentative({})]],
+      vote: ["phase", () => []]
+    })
+    const nodes = new SteppedGroup(spec, 3, "crash")
+    nodes.call(1, "send", {})
+    restart(nodes)
+    nodes.call(1, "send", {})
+    expect(nodes.answers()).toEqual(["1: {}", "1: {}"])
   })
 
   /** Node 1 hears from node 2 before its restart, and from node 3 first after it. */

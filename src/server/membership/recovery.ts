@@ -11,6 +11,7 @@ import { NO_BYTES } from "../../base/bytes.ts"
 import { splitAtValues } from "../../state/stateCodec.ts"
 import { isSession, type LaneKey } from "../../wire/messages/laneKey.ts"
 import { getMethodId } from "../../wire/messages/message.ts"
+import { DISCARDED_STEP } from "../engine/calls/operatorCommands.ts"
 import type { EffectStartedEntry, WalEntry, WalRecord } from "../engine/types/walRecord.ts"
 import { CALL_STEP } from "../engine/voting/pendingEffects.ts"
 
@@ -41,10 +42,14 @@ export const buildRecoveryWal = (
       else lane.ahead.add(entry.index)
       while (lane.ahead.delete(lane.index + 1)) lane.index++
     }
-    append({ entries: entries.filter(({ kind }) => !MEMBERSHIP_KINDS.has(kind)).map(voidVote) })
+    append({ entries: entries.filter(isKept).map(voidVote) })
   })
   return Array.from(lanes, ([lane, { index }]) => ({ lane, index }))
 }
+
+/** A discard without a quorum has only this entry, because its call ends at the next boot. */
+const isKept = (entry: WalEntry): boolean =>
+  !MEMBERSHIP_KINDS.has(entry.kind) || (entry.kind === "stepEnded" && entry.step === DISCARDED_STEP)
 
 /**
  * In a group of one, the survivor's vote would decide a call that never had a quorum. The vote is
@@ -104,6 +109,7 @@ const MEMBERSHIP_KINDS: ReadonlySet<WalEntry["kind"]> = new Set([
   "effectStarted",
   "effectResumed",
   "stepEnded",
+  "voted",
   "heard",
   "heardBy",
   "epoch",

@@ -304,7 +304,8 @@ const ENTRIES: Entries = {
   gaps: [26, { count: uint }],
   inherited: [27, { protocol, lane, index: uint, digest: block, length: uint }],
   executed: [28, { protocol, after: uint, index: uint, failures, features: list(text) }],
-  effectResumed: [29, { session, index, starts: uint }]
+  effectResumed: [29, { session, index, starts: uint }],
+  voted: [30, { session, index, method: protocol, rule: text, step: text }]
 }
 
 interface Layout {

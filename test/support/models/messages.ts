@@ -225,6 +225,13 @@ export const arbEntry: fc.Arbitrary<WalEntry> = fc.oneof(
   fc.record({ kind: fc.constant("stored" as const), protocol: arbUint32, body }),
   fc.record({ kind: fc.constant("effectResumed" as const), ...call, starts: fc.nat() }),
   fc.record({ kind: fc.constant("stepEnded" as const), ...call, step: fc.string() }),
+  fc.record({
+    kind: fc.constant("voted" as const),
+    ...call,
+    method: arbUint32,
+    rule: fc.string(),
+    step: fc.string()
+  }),
   fc.record({ kind: fc.constant("gaps" as const), count: arbCounter(1) }),
   arbCheckpointEntry,
   fc.record({

@@ -9,6 +9,7 @@
 
 import { NO_BYTES } from "../../../base/bytes.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
+import { RankSet } from "../../../base/rankSet.ts"
 import { getQuorumValue } from "../../../quorum/QuorumSystem.ts"
 import { CALL_INDEX_MAX, formatLane, type LaneKey } from "../../../wire/messages/laneKey.ts"
 import {
@@ -146,14 +147,36 @@ export const reportAbandoned = (state: EngineState): void => {
 }
 
 /**
+ * Reports a gap for each call that has waited too long since the peers finished it. They send no
+ * notice, but may run a version that ends the call before a phase for which this node waits.
+ */
+export const reportOvertaken = (state: EngineState): void => {
+  const { sessions, system, peers, atMs } = state
+  for (const { open } of sessions.table.values()) {
+    for (const instance of open.values()) {
+      const votes = instance.isDeserted || instance.postponed ? [] : instance.sentMessages()
+      const finished = peers.flatMap((peer) => (hasFinished(peer, votes) ? peer.rank : []))
+      if (finished.length === 0 || !system.blocking.has(RankSet.of(system.size, finished)))
+        instance.overtakenMs = undefined
+      else if ((instance.overtakenMs ??= atMs) + CALL_TIMEOUT_MS <= atMs)
+        report(state, instance, "its peers have finished")
+    }
+  }
+}
+
+const hasFinished = ({ node, up, outbound }: PeerProgress, votes: ReadonlyArray<PhaseMessage>) =>
+  up &&
+  votes.some(({ sequence, to }) => sequence <= outbound.finished && to?.includes(node) !== false)
+
+/**
  * Reports a gap, and passes the notice on. This node's next vote may depend on the missing one, and
  * a peer that waits for it may have had no notice of its own.
  */
-const report = (state: EngineState, instance: Instance): void => {
+const report = (state: EngineState, instance: Instance, cause = "a peer has given up on"): void => {
   const { lane, index } = instance
   instance.isDeserted = true
   if (state.epoch.state !== "over")
     announceAbandoned(state, { lane: lane.key, index }, { round: PASSED_ON })
   const call = `${formatLane(lane.key)}/${index}`
-  recordGap(state, `a peer has given up on call ${call}, which is undecided`)
+  recordGap(state, `${cause} call ${call}, which is undecided`)
 }

@@ -26,7 +26,7 @@ it("P6: a node delivers a multiparty call whose ID the client also used for an R
     .at(-1)
   expect(progress).toMatchObject({ received: 1, finished: 0 })
   nodes.settle()
-  expect(nodes.logged(1)).toEqual(["stepEnded", "phase", "stepEnded", "final"])
+  expect(nodes.logged(1)).toEqual(["phase", "voted", "final"])
   nodes.replies.length = 0
   nodes.call(1, makeRequest("rb", "broadcast", { text: "a" }))
   nodes.call(1, makeRequest("rb", "info", {}))

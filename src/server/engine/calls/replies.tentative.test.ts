@@ -47,7 +47,7 @@ describe("a node that replies tentatively", () => {
     expect(takeReplies(nodes).sort()).toEqual(['1>1 ~{"by":2,"key":1}', '2>1 ~{"by":2,"key":1}'])
     nodes.call(1, makeAskRequest(1, { text: "a" }), 9)
     expect(takeReplies(nodes)).toEqual(['1>9 ~{"by":2,"key":1}'])
-    expect(nodes.logged(1)).toEqual(["stepEnded", "phase"])
+    expect(nodes.logged(1)).toEqual(["phase", "voted"])
   })
 
   it("can answer another instance's call, which stays open until its final reply", () => {

@@ -33,11 +33,7 @@ describe("the expiry watermark", () => {
 
   it("is the first entry of its WAL record", () => {
     const record = nodes.logs.get(1)!.find(({ entries }) => entries[0]!.kind === "expiryWatermark")!
-    expect(record.entries.map(({ kind }) => kind)).toEqual([
-      "expiryWatermark",
-      "stepEnded",
-      "phase"
-    ])
+    expect(record.entries.map(({ kind }) => kind)).toEqual(["expiryWatermark", "phase", "voted"])
   })
 
   it("never decreases, even if the node starts with a lower value", () => {

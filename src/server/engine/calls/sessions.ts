@@ -108,8 +108,10 @@ export class Session extends Lane {
       const error = index < ackedBelow ? { ...REPLY_DELETED, detail } : replies.get(index)
       entries.push({ kind: "abstained", session, index, ...(error ?? REPLY_DELETED) })
     }
-    for (const { index, endedSteps = [] } of open.values())
+    for (const { index, endedSteps = [], voted = [] } of open.values()) {
       for (const step of endedSteps) entries.push({ kind: "stepEnded", session, index, step })
+      entries.push(...voted)
+    }
     return entries
   }
 

@@ -9,13 +9,14 @@ const base: Methods = {
   book: ["multiparty", ({ forward }) => forward.hold({})],
   hold: ["phase", { agreed: ({ reply }) => reply({}) }, { replies: ["book"] }]
 }
-const newVersion = makeProtocol("trip", {
+const methods: Methods = {
   ...base,
   refund: ["multiparty", ({ forward }) => forward.release({})],
   release: ["phase", { agreed: ({ reply }) => reply({}) }, { replies: ["refund"] }],
   cancel: ["multiparty", ({ forward }) => forward.consent({})],
   consent: ["phase", { agreed: { all: ({ reply }) => reply({}) } }, { replies: ["cancel"] }]
-})
+}
+const newVersion = makeProtocol("trip", methods)
 const oldVersion = makeProtocol("trip", base)
 const withoutPhases = makeProtocol("trip", { ping: ["rpc", ({ reply }) => reply({})] })
 
@@ -72,6 +73,18 @@ describe.each(["crash", "byzantine"] as const)("a %s group with two versions", (
     }
     const { unknown_phase: votes, notice_dropped: dropped } = group.counts(4)
     expect([votes, dropped]).toEqual([3 * 4_200, undefined])
+  })
+
+  it("reports a gap if the peers end a call before the phase for which the node waits", () => {
+    const { group, deploy, getGaps } = start()
+    const hold = [
+      "phase",
+      { agreed: ({ forward }) => forward.release({}) }
+    ] satisfies Methods[string]
+    deploy(makeProtocol("trip", { ...methods, hold }))
+    group.callAll("book", {})
+    group.later(2 * CALL_TIMEOUT_MS)
+    expect([group.ended(1), group.ended(4), getGaps()]).toEqual([[1], [], [0, 0, 0, 1]])
   })
 
   it("blames a member for a vote in a phase that its own hello lacks", () => {

@@ -52,7 +52,16 @@ export interface EffectResumedEntry {
   readonly index: number
   readonly starts: number
 }
-/** A step has voted or its Effect has ended, so no retransmission may trigger it again. */
+/** A step has voted, and must not vote again. `rule` is empty for the call's own handler. */
+export interface VotedEntry {
+  readonly kind: "voted"
+  readonly session: LaneKey
+  readonly index: number
+  readonly method: MethodId
+  readonly rule: string
+  readonly step: string
+}
+/** A step's Effect has ended or its call was discarded, so nothing may trigger the step again. */
 export interface StepEndedEntry {
   readonly kind: "stepEnded"
   readonly session: LaneKey
@@ -226,6 +235,7 @@ export type WalEntry =
   | EffectStartedEntry
   | EffectResumedEntry
   | StepEndedEntry
+  | VotedEntry
   | GapsEntry
   | PersistedEntry
   | DecidedEntry

@@ -61,13 +61,7 @@ describe("a pending Effect", () => {
   it("logs no count in the process that created it", () => {
     const node = new Node([{ ms: 0 }])
     node.run(250)
-    expect(node.group.logged(1)).toEqual([
-      "stepEnded",
-      "phase",
-      "effectStarted",
-      "stepEnded",
-      "final"
-    ])
+    expect(node.group.logged(1)).toEqual(["phase", "voted", "effectStarted", "stepEnded", "final"])
   })
 
   it.each([

@@ -51,6 +51,7 @@ import { captureRun, divideCharges, restoreRun } from "./loggedVotes.ts"
 import { type Plan, planStep } from "./plan.ts"
 import { isHandlerBug, resumeRules } from "./steps.ts"
 import type { LoggedCharge } from "./voteBudget.ts"
+import { dropRepeatedVotes } from "./votedSteps.ts"
 import type { RuleRun } from "./waits.ts"
 
 const RETRY_MS_MIN = 100
@@ -203,7 +204,7 @@ export const getStepName = ({ rule, received, group }: RuleRun): string => {
   return rule.trigger === "heard" ? name : `${name} ${received.rank}`
 }
 
-/** Records that a step must not run again, including during replay. */
+/** Records that a step's Effect has ended, including during replay. */
 export const endStep = (state: EngineState, { session, index }: CallRef, step: string): void => {
   state.outbox.log({ kind: "stepEnded", session, index, step })
   if (step !== CALL_STEP) state.pendingEffects.delete(state, { session, index })
@@ -335,7 +336,11 @@ const endEffect = (state: EngineState, pending: PendingEffect, run: RuleRun, res
   try {
     if (flattenStep(step).some(isWait))
       throw new InvalidStepError("succeeded with wait; wait before you return the Effect")
-    plan = planStep(state, { method, instance, call: undefined, received }, step)
+    plan = planStep(
+      state,
+      { method, instance, call: undefined, received },
+      dropRepeatedVotes(open, run, step)
+    )
   } catch (thrown) {
     return rejectResult(state, pending, run, open, thrown)
   }

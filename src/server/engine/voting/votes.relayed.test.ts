@@ -8,7 +8,7 @@ import {
 } from "../../../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
 import { LIMITS } from "../../../base/limits.ts"
-import { getMethodId, type PhaseMessage } from "../../../wire/messages/message.ts"
+import { getMethodId } from "../../../wire/messages/message.ts"
 import { makeCertificate } from "../../../wire/messages/signedMessage.ts"
 
 const votes: Array<ReadonlyArray<number>> = []
@@ -124,10 +124,7 @@ describe("proofs in handlers", () => {
     )
     nodes.call(1, makeRequest("rb", "broadcast", { text: "a" }))
     for (const from of [2, 3]) receive(nodes, 1, from, echo(1, { signature }))
-    const show = nodes.logs
-      .get(1)!
-      .flatMap(({ entries }) => entries)
-      .at(-1) as PhaseMessage
+    const show = nodes.logEntries(1).findLast((it) => it.kind === "phase")!
     expect(jsonCodec.decode(show.body)).toMatchObject({
       proof: {
         index: 1,
