@@ -19,6 +19,7 @@ import { parseGroup } from "../group/Group.ts"
 import { generateKey, parseSigner, verify } from "../platform-node/keys/nodeKeys.ts"
 import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
 import { garble } from "../testing/simulator/adversary/forgedMessages.ts"
+import { isQuorumCertificate } from "../wire/certificateCheck.ts"
 import { decodeMessage, encodeMessage } from "../wire/envelope.ts"
 import { makeSessionKey } from "../wire/messages/laneKey.ts"
 import { getMethodId, type PhaseMessage, type Request } from "../wire/messages/message.ts"
@@ -28,7 +29,6 @@ import {
   encodePhasePreimage,
   encodeRequestPreimage
 } from "../wire/signedBytes.ts"
-import { isQuorumCertificate } from "./certificateCheck.ts"
 import { type Certificate, verifyCertificate } from "./Proof.ts"
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex")

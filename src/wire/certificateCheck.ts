@@ -9,7 +9,7 @@ import { RankSet } from "../base/rankSet.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { Quorum } from "../quorum/quorumPredicate.ts"
 import { type VoteValue, valuesEqual } from "../quorum/tally.ts"
-import type { Certificate } from "../wire/messages/signedMessage.ts"
+import type { Certificate } from "./messages/signedMessage.ts"
 
 /**
  * Returns true if the certificate's signers form the quorum, and every signer voted for the same
