@@ -18,7 +18,6 @@
  */
 import { type Directive, Proof, type QuorumSystem, type ReadOnly, type Step } from "quorate"
 import type { Accusation, Claim } from "../../gen/hetpaxos/v1/hetpaxos_quorate.ts"
-import { WINDOW } from "./checkpoints.ts"
 import { ACCEPTORS_MAX, hasBit } from "./learnerGraph.ts"
 import {
   type Context,
@@ -29,7 +28,8 @@ import {
   PAGE_ROUNDS,
   PHASES,
   ROUNDS,
-  type State
+  type State,
+  WINDOW
 } from "./state.ts"
 
 type Signed = Proof.SignedMessage

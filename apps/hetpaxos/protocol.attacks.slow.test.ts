@@ -205,6 +205,7 @@ it("a node answers a retried call from a checkpoint that it has fetched", () => 
   group.passes = (from, message, to) =>
     message.kind !== "phase" || message.method === checkpoint || (from !== 4 && to !== 4)
   for (let index = 1; index <= 16; index++) expect(group.append(index, 300)).toEqual([1, 2, 3])
+  group.append(16, 300)
   const outputs = group.outputs.map(({ output }) => output)
   const { protocol, digest } = outputs.find((output) => output.kind === "fetch")!
   const { blob } = outputs.find((output) => output.kind === "offer")!

@@ -97,15 +97,6 @@ export interface Volatile {
   readonly waiting:
     | { readonly slot: number; readonly ballot: number; readonly untilMs: number }
     | undefined
-  /**
-   * The newest checkpoint that is ahead of this node and that a correct node has vouched for, with
-   * the nodes from which its snapshot can be fetched.
-   */
-  readonly offered:
-    | (Service.SnapshotMetadata & { readonly from: ReadonlyArray<NodeId> })
-    | undefined
-  /** The newest checkpoint that became stable before this node reached it, or 0. */
-  readonly stableAhead: number
 }
 
 /** The declarations of the protocol, for the types of its handlers. */
@@ -113,8 +104,8 @@ interface Declarations {
   readonly state: State
   readonly volatile: Volatile
   readonly record: typeof RecordSchema
-  readonly lanes: "slots" | "forks" | "checkpoints"
-  readonly timers: "ballotTimeout" | "catchUp" | "audit"
+  readonly lanes: "slots" | "forks"
+  readonly timers: "ballotTimeout" | "audit"
   readonly command: typeof CommandSchema
   readonly query: Replication.Query
 }
@@ -158,9 +149,7 @@ export const initialState = ({
 
 export const initialVolatile = ({ system }: { readonly system: QuorumSystem }): Volatile => ({
   progress: system.members.map(() => 0),
-  waiting: undefined,
-  offered: undefined,
-  stableAhead: 0
+  waiting: undefined
 })
 
 /** Applies WAL records. A record that has no function here overwrites the field of that name. */
@@ -285,3 +274,6 @@ export const getBatch = (
   const proposal = Proof.read(HetPaxos, "propose", signed.get(value)!)?.message
   return proposal?.value.case === "batch" ? proposal.value.value : undefined
 }
+
+/** The maximum number of open slots above the last stable checkpoint. */
+export const WINDOW = 32

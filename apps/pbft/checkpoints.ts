@@ -1,22 +1,13 @@
 /**
  * Checkpoints and garbage collection. Replicas periodically broadcast the digest of their state. A
  * checkpoint with a quorum of matching digests is stable: it advances the low water mark, and the
- * log up to it is discarded. A replica that is behind fetches a checkpoint's snapshot once f + 1
- * replicas have vouched for its digest.
- *
- * A replica keeps only its latest snapshot, whereas the paper also keeps the stable one. Two rules
- * ensure that a lagging replica can still verify some snapshot that a correct replica holds:
- * - A replica takes a checkpoint only once the previous one is stable at a correct replica. The
- *   f + 1 correct replicas that have reached the highest stable checkpoint are therefore all at the
- *   next checkpoint, or one of them still holds the stable one.
- * - Each replica relays the proof of its stable checkpoint.
+ * log up to it is discarded. The engine sends these messages, and transfers the state to a replica
+ * that is behind. This module chooses the checkpoints and keeps their proofs.
  *
  * @source Castro and Liskov, OSDI 1999, section 4.3
  */
-import { Proof, type QuorumSystem, type Service } from "quorate"
-import { Replication } from "quorate/consensus"
-import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
-import type { On, When } from "./state.ts"
+import type { QuorumSystem, Service } from "quorate"
+import type { When } from "./state.ts"
 
 /** The maximum number of slots between the low and high water marks. */
 export const WINDOW = 128
@@ -60,28 +51,15 @@ export const getLastProvableSlot = (
     (context.state.stable?.round ?? 0) + getWindow(context.system)
   )
 
-export const onSnapshotTaken: When<Service.SnapshotMetadata> = (context) => {
-  const { index: slot, digest, length, forward } = context
-  return [forward.checkpoint({ slot, digest, length }), acceptReached(context)]
-}
-
-/** Announces a fetched snapshot as this replica's own checkpoint, and lets peers download it. */
-export const onSnapshotInstalled: When = (context) => {
-  const { state, snapshot, offer, persist } = context
-  const installed = snapshot()
-  const { index, digest, length } = installed
+/** Discards the log through a stable checkpoint, and keeps its proof for a view change. */
+export const onCheckpoint: When<Service.CheckpointEvent> = (context) => {
+  const { index, certificate, state, persist } = context
   const hasSkipped = state.counted.bytes > 0 && state.counted.slot <= index
-  return [
-    offer(installed),
-    hasSkipped ? persist.counted({ slot: index, bytes: 0 }) : [],
-    onSnapshotTaken({ ...context, index, digest, length })
-  ]
+  const counted = hasSkipped ? persist.counted({ slot: index, bytes: 0 }) : []
+  return [persist.stable(certificate), persist.discarded(index), counted]
 }
 
 type Context<Part extends keyof Parameters<When>[0]> = Pick<Parameters<When>[0], Part>
-type CheckpointContext = Context<"state" | "lanes" | "persist" | "update" | "setLowWatermark"> & {
-  readonly forward: Pick<Context<"forward">["forward"], "stable">
-}
 
 /**
  * The size of the batches after which a checkpoint is due, if their number has not caused one.
@@ -106,89 +84,9 @@ export const countBatch = (
   isDue: boolean
 ) => {
   const total = state.counted.bytes + (batchBytes < COUNTED_BYTES_MIN ? 0 : batchBytes)
-  const snapshot = isDue || total >= CHECKPOINT_BYTES
-  const bytes = snapshot ? 0 : total
+  const checkpoint = isDue || total >= CHECKPOINT_BYTES
+  const bytes = checkpoint ? 0 : total
   const counted = bytes === state.counted.bytes ? [] : persist.counted({ slot, bytes })
   const committed = update.committedBytes(state.committedBytes + batchBytes)
-  return { snapshot, counting: [update.lastCommitted(slot), committed, counted] }
-}
-
-/** Returns true if the replica may take a checkpoint after this slot, which replaces its last. */
-export const mayTakeCheckpoint = (
-  { state, lanes: { slots }, offeredSnapshot }: Context<"state" | "lanes" | "offeredSnapshot">,
-  slot: number
-): boolean => {
-  // An earlier slot's checkpoint may not have been taken yet.
-  if (slot > slots.applied + 1) return false
-  const last = offeredSnapshot()?.index ?? 0
-  return last <= (state.stable?.round ?? 0) || last < (state.offered?.index ?? 0)
-}
-
-/** Records a snapshot to fetch. Peers may have discarded any snapshot but the newest. */
-const recordOffer = (
-  certificate: Proof.Verified<Proof.Certificate>,
-  { state, update }: Context<"state" | "update">
-) => {
-  const { slot: index, digest, length } = Proof.read(Pbft, "checkpoint", certificate)!.message
-  const from = certificate.votes.map(({ author }) => author)
-  return index < (state.offered?.index ?? 0)
-    ? []
-    : [update.offered({ index, digest, length, from })]
-}
-
-/** The number of stable checkpoints that a lagging replica remembers. */
-const UPCOMING_MAX = 128
-
-/**
- * Advances the low water mark past a stable checkpoint. A replica that is behind keeps the proof,
- * because its peers will have replaced it by the time that the replica has fetched the snapshot.
- */
-export const acceptStable = (
-  stable: Proof.Verified<Proof.Certificate>,
-  context: CheckpointContext
-) => {
-  const { state, lanes, persist, update, forward, setLowWatermark } = context
-  if (stable.round <= (state.stable?.round ?? 0)) return []
-  if (stable.round > lanes.slots.applied) {
-    const others = state.upcoming.filter(({ round }) => round !== stable.round)
-    const upcoming = [...others, stable].sort((a, b) => a.round - b.round).slice(-UPCOMING_MAX)
-    return [update.upcoming(upcoming), ...recordOffer(stable, context)]
-  }
-  return [
-    persist.stable(stable),
-    setLowWatermark("slots", stable.round + 1),
-    forward.stable({ votes: stable }, { to: "others" })
-  ]
-}
-
-/** Accepts the latest remembered checkpoint that the replica has now reached. */
-const acceptReached = (context: CheckpointContext) => {
-  const { state, lanes, update } = context
-  const reached = state.upcoming.findLastIndex(({ round }) => round <= lanes.slots.applied)
-  if (reached < 0) return []
-  const rest = state.upcoming.slice(reached + 1)
-  return [update.upcoming(rest), ...acceptStable(state.upcoming[reached]!, context)]
-}
-
-const checkpoints = { lane: "checkpoints", index: () => 1 } as const
-
-export const checkpoint: On<"checkpoint"> = {
-  ...checkpoints,
-  round: (m) => m.slot,
-  each: ({ votes, round: slot, self, system, halt, ...context }) => {
-    const diverged = Replication.checkDivergence(self, system, votes.all)
-    if (diverged !== undefined) return halt(diverged)
-    if (votes.agreed(system.quorum)) return acceptStable(votes.certificate, context)
-    const isOffered = slot > context.lanes.slots.applied && votes.agreed(system.oneCorrect)
-    return isOffered ? recordOffer(votes.certificate, context) : []
-  }
-}
-
-export const stable: On<"stable"> = {
-  ...checkpoints,
-  round: (m) => m.votes?.round ?? 0,
-  isValid: ({ message: { votes }, system }) =>
-    votes !== undefined &&
-    Proof.agreed(Pbft, "checkpoint", votes, system, system.quorum) !== undefined,
-  each: ({ message, ...context }) => acceptStable(message.votes!, context)
+  return { checkpoint, counting: [update.lastCommitted(slot), committed, counted] }
 }

@@ -23,13 +23,7 @@ import {
 } from "quorate"
 import { Batches, Replication } from "quorate/consensus"
 import { type Batch, Pbft, type Proposal as PrePrepare } from "../../gen/pbft/v1/pbft_quorate.ts"
-import {
-  countBatch,
-  getLastCommitted,
-  getLastProvableSlot,
-  getWatermarks,
-  mayTakeCheckpoint
-} from "./checkpoints.ts"
+import { countBatch, getLastCommitted, getLastProvableSlot, getWatermarks } from "./checkpoints.ts"
 import {
   cacheBatch,
   getBatch,
@@ -338,10 +332,9 @@ export const commit: On<"commit"> = {
     const time = getNextClusterTime(state, view, batch, clock.nowMs)
     const commands = decodeCached(batch)
     const bytes = state.batches.get(getBatchKey(votes.value))?.bytes.length ?? 0
-    const isDue = Batches.isCheckpoint(slot, getWatermarks(context))
-    const { snapshot, counting } = countBatch(context, { slot, bytes }, isDue)
-    if (snapshot && !mayTakeCheckpoint(context, slot)) return wait
-    return [apply(commands, { snapshot }), counting, time ? persist.time(time) : []]
+    const isDue = slot % Math.ceil(getWatermarks(context).window / 2) === 0
+    const { checkpoint, counting } = countBatch(context, { slot, bytes }, isDue)
+    return [apply(commands, { checkpoint }), counting, time ? persist.time(time) : []]
   }
 }
 

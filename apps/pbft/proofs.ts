@@ -24,8 +24,7 @@ export const isValidViewChange = (
   system: QuorumSystem,
   { view, stable, prepared }: Proof.Verified<ViewChangeMessage>
 ): boolean => {
-  if (stable !== undefined && verifyCertificate(system, "checkpoint", stable) === undefined)
-    return false
+  if (stable !== undefined && !Proof.isStableCheckpoint(Pbft, stable, system)) return false
   const stableSlot = stable?.round ?? 0
   const last = stableSlot + getWindow(system)
   const slots = prepared.map(({ index }) => index)
@@ -37,7 +36,7 @@ export const isValidViewChange = (
 
 const verifyCertificate = (
   system: QuorumSystem,
-  phase: "checkpoint" | "prepare",
+  phase: "prepare",
   certificate: Proof.Verified<Proof.Certificate>
 ) => Proof.agreed(Pbft, phase, certificate, system, system.quorum)
 

@@ -7,7 +7,7 @@
  */
 import type { StateMachine } from "quorate"
 import { Pbft, RecordSchema } from "../../gen/pbft/v1/pbft_quorate.ts"
-import { checkpoint, onSnapshotInstalled, onSnapshotTaken, stable, WINDOW } from "./checkpoints.ts"
+import { onCheckpoint, WINDOW } from "./checkpoints.ts"
 import {
   commit,
   decline,
@@ -75,8 +75,7 @@ export const pbft = (stateMachine: StateMachine.StateMachine, { tickMs = 250 }: 
       requires: { faults: "byzantine" },
       checkGroup,
       lanes: {
-        slots: { window: WINDOW, rounds: "latest", manualWatermark: true },
-        checkpoints: { rounds: "latest" },
+        slots: { window: WINDOW, rounds: "latest" },
         suspicions: { rounds: "latest" },
         views: { rounds: "latest" },
         relays: { rounds: "latest" }
@@ -90,8 +89,7 @@ export const pbft = (stateMachine: StateMachine.StateMachine, { tickMs = 250 }: 
         getPrimary(context.state.view, context.system) === context.self
           ? propose(context)
           : relayNewCalls(context),
-      onSnapshotTaken,
-      onSnapshotInstalled
+      onCheckpoint
     },
     {
       submit: submit(stateMachine),
@@ -108,8 +106,6 @@ export const pbft = (stateMachine: StateMachine.StateMachine, { tickMs = 250 }: 
       prepare: prepare(stateMachine),
       decline,
       commit,
-      checkpoint,
-      stable,
       relay,
       suspect,
       viewChange,

@@ -60,27 +60,18 @@ export interface Volatile {
     readonly view: number
     readonly pipeline: Parameters<typeof Replication.planBatch>[0]
   }
-  /**
-   * The latest checkpoint that was ahead of this replica when a correct replica vouched for it,
-   * with the replicas from which its snapshot can be fetched.
-   */
-  offered: (Service.SnapshotMetadata & { readonly from: ReadonlyArray<NodeId> }) | undefined
-  /** The proofs of the stable checkpoints that this replica has not reached, in ascending order. */
-  upcoming: ReadonlyArray<Proof.Verified<Proof.Certificate>>
   /** The last slot that has committed, which may not have been applied yet. */
   lastCommitted: number
   /** The sample that this primary uses in one view, because its peers would reject its own. */
   adoptedTime: Durable["time"]
-  /** The lag with which the replica compares its progress, and the time since it had that lag. */
-  catchUp: { readonly lag?: ReturnType<typeof Batches.assessLag>; readonly waitedMs: number }
   /** The last call relayed to a primary that is suspected to be slow; see throughputMonitor.ts. */
   lastRelayedCall: Service.CallCursor
   /** See `unseenBytes` in viewTimer.ts. */
   unseenBytes: number
   /** See `committedBytes` in throughputMonitor.ts. */
   committedBytes: number
-  /** A postponed tick: the slot that the replica must first reach, and the time that has passed. */
-  postponed: { readonly slot: number; readonly waitedMs: number } | undefined
+  /** The slot that the replica must reach before a postponed tick counts. */
+  postponed: number | undefined
   timer: ViewTimer
   throughput: Throughput
 }
@@ -90,7 +81,7 @@ interface Declarations {
   readonly state: Durable
   readonly volatile: Volatile
   readonly record: typeof RecordSchema
-  readonly lanes: "slots" | "checkpoints" | "suspicions" | "views" | "relays"
+  readonly lanes: "slots" | "suspicions" | "views" | "relays"
   readonly timers: "tick"
   readonly command: typeof CommandSchema
   readonly query: Replication.Query
@@ -134,11 +125,8 @@ export const initialState = (): Durable => ({
 
 export const initialVolatile = (): Volatile => ({
   proposed: { view: 0, pipeline: undefined },
-  offered: undefined,
-  upcoming: [],
   lastCommitted: 0,
   adoptedTime: undefined,
-  catchUp: { waitedMs: 0 },
   lastRelayedCall: 0,
   unseenBytes: 0,
   committedBytes: 0,
@@ -157,10 +145,8 @@ export const evolve: Service.EvolveOf<Durable, typeof RecordSchema> = {
   },
   fetched: (state, fetched) => void storeBatch(state, fetched),
   prepared: ({ prepared }, certificate) => void prepared.set(certificate.index, certificate),
-  stable: (state, certificate) => {
-    state.stable = certificate
-    discardThrough(state, certificate.round)
-  },
+  stable: (state, certificate) => void (state.stable = certificate),
+  discarded: (state, slot) => discardThrough(state, slot),
   viewChangeStarted: (state, view) => {
     state.view = view
     state.active = false

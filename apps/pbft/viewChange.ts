@@ -17,27 +17,18 @@
  */
 import type { QuorumSystem, ReadOnly } from "quorate"
 import { Batches } from "quorate/consensus"
-import { acceptStable, getWindow, onSnapshotInstalled } from "./checkpoints.ts"
 import { findTimeToAdopt, takeBatch } from "./ordering.ts"
 import { computeNewView, dropSurplusVotes, isValidViewChange, trimCertificate } from "./proofs.ts"
 import { getPrimary, isFutureView, type On, type State, type When } from "./state.ts"
 import { lowerExpectation, sampleThroughput } from "./throughputMonitor.ts"
 import { advanceTimer, hasExpired, startTimer, type ViewTimer } from "./viewTimer.ts"
 
-/**
- * Starts the timer. After a membership change, a replica starts from the final state of the
- * previous membership, and announces that state as a checkpoint. New members need the checkpoint to
- * catch up, and a view change needs it to prove where the log begins.
- */
 export const onStart =
   (tickMs: number): When =>
-  (context) => {
-    const { state, lanes, update, setTimer } = context
-    const hasBegun = state.batches.size > 0 || state.stable !== undefined
-    const isInherited = lanes.slots.applied > 0 && !hasBegun
-    const timer = update.timer(startTimer(state.view, state.active))
-    return [timer, setTimer("tick", tickMs), isInherited ? onSnapshotInstalled(context) : []]
-  }
+  ({ state, update, setTimer }) => [
+    update.timer(startTimer(state.view, state.active)),
+    setTimer("tick", tickMs)
+  ]
 
 /** Builds a `ViewChange` message from the stable checkpoint and the prepared certificates. */
 const makeViewChange = (
@@ -47,6 +38,7 @@ const makeViewChange = (
 ) => ({
   view,
   prepared: [...prepared]
+    .filter(([slot]) => slot > (stable?.round ?? 0))
     .sort(([a], [b]) => a - b)
     .map(([, certificate]) => dropSurplusVotes(certificate, system)),
   ...(stable && { stable: dropSurplusVotes(stable, system) })
@@ -61,21 +53,17 @@ const BYTES_PER_MS_MIN = 1_000
  *
  * A replica that is behind cannot tell whether its calls have been served, so it postpones a tick
  * until it reaches the checkpoint that it knew of then. If it skipped the tick, a Byzantine primary
- * could censor a call forever by keeping backups behind. It could also feed them one slot per tick,
- * so a replica that is slow to reach that checkpoint fetches it, even if it is closing in.
+ * could censor a call forever by keeping backups behind.
  */
 export const tick =
   (tickMs: number): When =>
   ({ state, system, self, lanes: { slots }, calls, ...directives }) => {
-    const { view, active, offered } = state
+    const { view, active } = state
     const { applied } = slots
     const bytesPerTick = BYTES_PER_MS_MIN * tickMs
-    const isBehind = offered !== undefined && offered.index > applied
-    const postponed = {
-      slot: state.postponed?.slot ?? offered?.index ?? 0,
-      waitedMs: (state.postponed?.waitedMs ?? 0) + tickMs
-    }
-    const isPostponed = postponed.slot > applied
+    const isBehind = slots.stable > applied
+    const postponed = state.postponed ?? slots.stable
+    const isPostponed = postponed > applied
     const primary = getPrimary(view, system)
     const observation = {
       view,
@@ -105,24 +93,11 @@ export const tick =
       isBehind || timer.backoff > 0 ? 0 : calls.count,
       (timer.pause?.earnedMs ?? 0) > 0
     )
-    const { catchUp } = state
-    const lane = { applied, fetching: slots.fetching, window: getWindow(system) }
-    const lag = Batches.assessLag(
-      lane,
-      isBehind ? offered : { index: applied, length: 0 },
-      catchUp.lag
-    )
-    const waitedMs = catchUp.waitedMs + tickMs
-    const isPatient = slots.fetching === 0 && waitedMs <= lag.waitMs
-    const isOverdue = isPostponed && postponed.waitedMs > 2 * (tickMs + 4 * lag.waitMs)
     const steps = [
       directives.update.timer(timer),
       directives.update.throughput(throughput),
-      directives.update.catchUp(isPatient ? { ...catchUp, waitedMs } : { lag, waitedMs: 0 }),
       directives.update.postponed(isPostponed ? postponed : undefined),
-      directives.setTimer("tick", tickMs),
-      // A replica that is about to reach the checkpoint from messages in flight needs no transfer.
-      isBehind && (isOverdue || !(isPatient || lag.isClosingIn)) ? directives.fetch(offered) : []
+      directives.setTimer("tick", tickMs)
     ]
     if (isPostponed) return steps
     const suspects =
@@ -254,6 +229,6 @@ export const newView: On<"newView"> = {
     const steps = [directives.persist.viewInstalled(start.view)]
     // A replica that was down may have missed the votes for this checkpoint. It needs the state,
     // and must advance its water marks, because its peers may have no quorum without its votes.
-    return stable === undefined ? steps : [...acceptStable(stable, directives), ...steps]
+    return stable === undefined ? steps : [directives.adoptCheckpoint(stable), ...steps]
   }
 }

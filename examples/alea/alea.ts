@@ -37,7 +37,6 @@ const aba = subprotocol(AgreementNode, {
   key: { round: { lane: "rounds" } },
   parameters: () => ({ fixedCoins: [true, false] })
 })
-const checkpoints = Batches.makeMemberCheckpoints("rounds", "queues")
 const inRound = { lane: "rounds", index: (m: { round: number }) => m.round } as const
 
 /** The paper's F: returns the member whose queue a round considers. */
@@ -65,24 +64,26 @@ export const alea = (
   return Alea.protocol(
     {
       subprotocols: { vcbc, aba },
-      state: checkpoints.state,
+      // The last decided round, and the first unexecuted batch of each queue after it, by rank.
+      state: ({ system }) => ({ position: { round: 0, heads: system.members.map(() => 1) } }),
       // This node has proposed its share of the calls up to `proposed`, and must propose all of
       // those whose number is at most `overdue`.
-      volatile: () => ({
-        ...checkpoints.volatile(),
-        proposed: 0 as Service.CallCursor,
-        overdue: 0
-      }),
+      volatile: () => ({ proposed: 0 as Service.CallCursor, overdue: 0 }),
       lanes: {
-        rounds: { window: 2 * checkpointInterval, manualWatermark: true },
-        queues: { window: 2 * checkpointInterval, manualWatermark: true, perMember: true },
-        checkpoints: checkpoints.lane
+        rounds: { window: 2 * checkpointInterval },
+        queues: { window: 2 * checkpointInterval, manualWatermark: true, perMember: true }
       },
       stateMachine: stateMachine.spec,
-      ...checkpoints.hooks,
-      onStart: (context) => [checkpoints.hooks.onStart(context), context.setTimer("overdue", 0, 0)],
+      // After a membership change, every queue starts again.
+      onCheckpoint: ({ index: round, position, state, system, persist, setLowWatermark }) => {
+        const heads = position?.heads ?? system.members.map(() => 1)
+        return [
+          round > state.position.round ? persist.position({ round, heads }) : [],
+          heads.map((head, rank) => setLowWatermark("queues", head, system.member(rank)))
+        ]
+      },
+      onStart: ({ setTimer }) => setTimer("overdue", 0, 0),
       timers: {
-        catchUp: checkpoints.catchUp,
         // The paper's client sends a slow request to more nodes. Ours has already sent it to all.
         overdue: ({ calls, update, setTimer }, before: number) => {
           const newest = [...calls.after(0)].reduce((max, it) => Math.max(max, it.number), before)
@@ -91,7 +92,7 @@ export const alea = (
       },
       onTurnEnd: (context) => {
         const { state, self, system, calls, lanes, outputs, isConnected, start, update } = context
-        const { index: round, watermarks: heads } = checkpoints.getNext(context)
+        const [round, heads] = [state.position.round + 1, state.position.heads]
         const steps = []
         // Algorithm 2, the broadcast component. A node has one batch at a time in its queue.
         const slot = lanes.queues.next
@@ -112,7 +113,11 @@ export const alea = (
         }
         // Algorithm 3, the agreement component. Rounds run only while some queue has a batch.
         const has = (at: number) => outputs.vcbc(getHead(at, heads, system)) !== undefined
-        if (round <= lanes.rounds.last && heads.some((_, rank) => has(rank)))
+        if (
+          round >= lanes.rounds.lowWatermark &&
+          round <= lanes.rounds.last &&
+          heads.some((_, rank) => has(rank))
+        )
           steps.push(start.aba({ round }, { yes: has(round) ? [self] : [] }))
         return steps
       }
@@ -123,11 +128,19 @@ export const alea = (
         return error === undefined ? context.wait : context.fail("invalid_argument", error)
       },
       aba: (context) => {
-        const { key, output, system, outputs, seen, proofOf, forward, wait } = context
-        const { index, watermarks } = checkpoints.getNext(context)
+        const { key, output, state, system, outputs, seen, proofOf, forward, wait } = context
+        const [index, { heads }] = [state.position.round + 1, state.position]
         if (key.round !== index) return key.round > index ? wait : []
-        if (!output.yes) return checkpoints.decide(context, { index, watermarks }, [])
-        const head = getHead(index, watermarks, system)
+        const decide = (heads: ReadonlyArray<number>, commands: ReturnType<typeof toCommands>) => {
+          const position = { round: index, heads }
+          const checkpoint = index % checkpointInterval === 0 && position
+          return [
+            context.persist.position(position),
+            context.apply(commands, { index, checkpoint })
+          ]
+        }
+        if (!output.yes) return decide(heads, [])
+        const head = getHead(index, heads, system)
         const batch =
           outputs.vcbc(head) ??
           seen("filler")
@@ -135,8 +148,8 @@ export const alea = (
             .find((it) => isVcbcProof(it.data, proofOf(vcbc, head, it.certificate), system))
         // A correct node has voted yes, so it can supply the batch.
         if (batch === undefined) return [forward.fillGap({ round: index, slot: head.slot }), wait]
-        const decided = { index, watermarks: watermarks.with(index % system.size, head.slot + 1) }
-        return checkpoints.decide(context, decided, toCommands(context, batch.data))
+        const next = heads.with(index % system.size, head.slot + 1)
+        return decide(next, toCommands(context, batch.data))
       },
       fillGap: {
         ...inRound,
@@ -149,8 +162,7 @@ export const alea = (
         }
       },
       // A Byzantine node can ask for another slot, so the answers to one round can differ.
-      filler: { ...inRound, perNode: true, each: () => [] },
-      checkpoint: checkpoints.phase(checkpointInterval)
+      filler: { ...inRound, perNode: true, each: () => [] }
     }
   )
 }

@@ -25,7 +25,6 @@ type Calls = Service.PendingCalls<Service.MethodsOf<HoneyBadger>>
 const OVERHEAD_BYTES = 32
 
 const acs = subprotocol(CommonSubsetNode, { call: "propose", key: { epoch: { lane: "epochs" } } })
-const checkpoints = Batches.makeCheckpoints("epochs")
 
 /** Returns the limits of one node's batch. All batches of an epoch must fit in one message. */
 const getRoom = ({ system, bodyBytesMax }: Context, batchMax: number) => ({
@@ -65,20 +64,14 @@ export const honeyBadger = (
   return HoneyBadger.protocol(
     {
       subprotocols: { acs },
-      state: () => ({ compacted: 0 }),
-      volatile: checkpoints.volatile,
-      lanes: {
-        epochs: { window: 2 * checkpointInterval, manualWatermark: true },
-        checkpoints: checkpoints.lane
-      },
-      stateMachine: { ...stateMachine.spec, reconfigurable: false },
+      lanes: { epochs: { window: 2 * checkpointInterval } },
+      stateMachine: stateMachine.spec,
       // Epochs run only while calls are pending, so an idle group sends no messages.
       onTurnEnd: ({ calls, lanes: { epochs }, forward }) =>
         calls.count > 0 && epochs.applied < epochs.last
           ? forward.begin({ epoch: epochs.applied + 1 })
           : [],
-      timers: { catchUp: checkpoints.catchUp },
-      ...checkpoints.hooks
+      onCheckpoint: () => []
     },
     {
       submit: (context) => {
@@ -104,9 +97,8 @@ export const honeyBadger = (
         epoch <= lanes.epochs.applied
           ? []
           : apply(toCommands(context, output.proposals), {
-              snapshot: epoch % checkpointInterval === 0
-            }),
-      checkpoint: checkpoints.phase(checkpointInterval)
+              checkpoint: epoch % checkpointInterval === 0
+            })
     }
   )
 }

@@ -8,7 +8,7 @@
  * @source Yin, Malkhi, Reiter, Gueta and Abraham, HotStuff, PODC 2019, algorithms 4 and 5
  */
 import { create } from "@bufbuild/protobuf"
-import { Proof, type QuorumSystem, type ReadOnly, type Service } from "quorate"
+import { Proof, type QuorumSystem, type Service } from "quorate"
 import { Batches } from "quorate/consensus"
 import {
   type Block,
@@ -20,7 +20,6 @@ import {
   CommandSchema,
   HotStuff,
   RecordSchema,
-  type Snapshot,
   type StoredBlock
 } from "./gen/hotstuff/v1/hotstuff_quorate.ts"
 
@@ -30,8 +29,6 @@ const BATCH = 256
 const WINDOW = 64
 /** The base interval at which a node checks that the leader is serving its calls. */
 const VIEW_TIMEOUT_MS = 1000
-/** A node that is behind a checkpoint fetches it unless it closes in during this time. */
-const CATCH_UP_MS = VIEW_TIMEOUT_MS / 2
 
 interface State {
   view: number
@@ -53,19 +50,13 @@ interface Volatile {
   proposed: { height: number; view: number; call: Service.CallCursor; callHeight: number }
   /** The highest view in which a proposal from this node has committed a block of that view. */
   settledView: number
-  /** The height of the last checkpoint whose QC this node has relayed. */
-  decidedCheckpoint: number
-  /** A checkpoint that was ahead of this node when peers announced it, and those peers. */
-  offered: { state: Snapshot; from: Array<number> } | undefined
-  /** The height of the newest checkpoint that became stable before this node reached it. */
-  stableAhead: number
 }
 interface Declared {
   readonly state: State
   readonly volatile: Volatile
   readonly record: typeof RecordSchema
-  readonly lanes: "blocks" | "views" | "relays" | "checkpoints"
-  readonly timers: "tick" | "catchUp"
+  readonly lanes: "blocks" | "views" | "relays"
+  readonly timers: "tick"
   readonly command: typeof CommandSchema
   readonly query: never
 }
@@ -109,58 +100,35 @@ const updateHighQc = (
 ) =>
   isAbove(getTip(chain), getTip(state.high.chain)) ? [persist.high({ chain, certificate })] : []
 
-type Committer = Context<"state" | "lanes" | "update" | "forward" | "apply">
+type Committer = Context<"state" | "lanes" | "apply">
 
-/**
- * The paper's `onCommit`: decides a block and its ancestors that have not been applied.
- *
- * A lagging node needs f + 1 announcements of one checkpoint, but a faulty leader may have shown
- * the QC to this node only. A node therefore relays every QC that commits a checkpoint.
- */
-const commit = (
-  { state, lanes, update, forward, apply }: Committer,
-  top: BlockRef,
-  justify: Proof.Verified<Proof.Certificate> | undefined
-) => {
+/** The paper's `onCommit`: decides a block and its ancestors that have not been applied. */
+const commit = ({ state, lanes, apply }: Committer, top: BlockRef) => {
   const decisions = []
-  let checkpoint = 0
   for (let ref = top; ref.height > lanes.blocks.applied;) {
     const { bytes } = state.blocks.get(toKey(ref))!
     const block = Proof.assumeVerified(Batches.unpack(BlockSchema, bytes))
-    const snapshot = Batches.isCheckpoint(ref.height, lanes.blocks)
-    if (snapshot) checkpoint ||= ref.height
-    decisions.push(apply(toCommands(block), { index: ref.height, snapshot }))
+    const checkpoint = ref.height % Math.ceil(lanes.blocks.window / 2) === 0
+    decisions.push(apply(toCommands(block), { index: ref.height, checkpoint }))
     ref = getTip(getAncestors(block))
   }
-  if (checkpoint <= state.decidedCheckpoint) return decisions
-  const relayed = forward.decide({ height: checkpoint, justify }, { to: "others" })
-  return [...decisions, update.decidedCheckpoint(checkpoint), relayed]
+  return decisions
 }
 
 /** The paper's `update`: given a QC for b'', locks b', and commits b if all three share a view. */
 const update = (
   { persist, setTimer, ...context }: Committer & Context<"persist" | "setTimer">,
-  { blocks: [top, parent, block] }: Chain,
-  justify: Proof.Verified<Proof.Certificate> | undefined
+  { blocks: [top, parent, block] }: Chain
 ) => {
   const { locked, committedView, view } = context.state
   const locks = parent && isAbove(parent, locked) ? [persist.locked(parent)] : []
   if (block === undefined || block.view !== top!.view) return locks
-  const decisions = [...locks, ...commit(context, block, justify)]
+  const decisions = [...locks, ...commit(context, block)]
   if (block.view <= committedView) return decisions
   // Only a commit resets the backoff: a view may be long enough for one QC, but not for three.
   const restart = block.view >= view ? [setTimer("tick", VIEW_TIMEOUT_MS, NO_PROGRESS)] : []
   return [...decisions, persist.committedView(block.view), ...restart]
 }
-
-/** Keeps the blocks since the previous checkpoint, which a slightly lagging node may fetch. */
-const prune = ({ lanes, persist }: Context<"lanes" | "persist">, checkpoint: number) =>
-  persist.pruned(Math.max(0, checkpoint - Math.ceil(lanes.blocks.window / 2)))
-
-const discard = (context: Context<"lanes" | "persist" | "setLowWatermark">, checkpoint: number) => [
-  prune(context, checkpoint),
-  context.setLowWatermark("blocks", checkpoint + 1)
-]
 
 /** The paper's `onNextSyncView`: requests a view and sends `qc_high` with the request. */
 const requestView = (
@@ -185,9 +153,6 @@ type RelayContext = Context<
 /** Doubles the timeout for each view since the last committed block, up to 64 times the base. */
 const viewTimeoutMs = (view: number, { committedView }: Pick<State, "committedView">) =>
   VIEW_TIMEOUT_MS * 2 ** Math.max(0, Math.min(6, view - committedView))
-/** Returns true if a correct node has announced a checkpoint that this node has not reached. */
-const isBehind = ({ offered }: ReadOnly<Pick<Volatile, "offered">>, applied: number) =>
-  offered !== undefined && offered.state.index > applied
 /** The progress that a node observed on its previous tick. */
 interface Progress {
   /** The number of the oldest pending call, or 0 if there was none. */
@@ -226,10 +191,7 @@ export const HotStuffNode = HotStuff.protocol(
     volatile: (): Volatile => ({
       requestedView: 0,
       proposed: { height: 0, view: 0, call: 0, callHeight: 0 },
-      settledView: 0,
-      decidedCheckpoint: 0,
-      offered: undefined,
-      stableAhead: 0
+      settledView: 0
     }),
     record: RecordSchema,
     evolve: {
@@ -243,10 +205,9 @@ export const HotStuffNode = HotStuff.protocol(
       return block?.height === index ? { content: block.bytes } : undefined
     },
     lanes: {
-      blocks: { window: WINDOW, rounds: "latest", manualWatermark: true, grows: "window" },
+      blocks: { window: WINDOW, rounds: "latest", grows: "window" },
       views: { rounds: "latest" },
-      relays: { rounds: "latest" },
-      checkpoints: { rounds: "latest" }
+      relays: { rounds: "latest" }
     },
     stateMachine: {
       command: CommandSchema,
@@ -271,24 +232,11 @@ export const HotStuffNode = HotStuff.protocol(
           ended: endedCount,
           due
         })
-        if (isBehind(context.state, lanes.blocks.applied)) return nextTick
+        if (lanes.blocks.stable > lanes.blocks.applied) return nextTick
         const isStarved = isStillPending && (endedCount === before.ended || endedCount >= due)
         return isStarved && requestedView <= view
           ? [nextTick, ...requestView(context, view + 1)]
           : [nextTick, ...relay({ ...context, calls })]
-      },
-      // This timer never backs off. A node that a faulty leader excludes sees no QC that would end
-      // its backoff, and the next leader may need its vote.
-      catchUp: (
-        { state, lanes, fetch, setTimer },
-        before: ReturnType<typeof Batches.assessLag>
-      ) => {
-        const { applied } = lanes.blocks
-        if (!isBehind(state, applied)) return []
-        const { state: snapshot, from } = state.offered!
-        const lag = Batches.assessLag(lanes.blocks, snapshot, before)
-        const next = setTimer("catchUp", CATCH_UP_MS, lag)
-        return lag.isClosingIn ? next : [next, fetch({ ...snapshot, from })]
       }
     },
     // onBeat: propose once the previous block has a QC. Empty blocks commit the blocks below them.
@@ -314,21 +262,9 @@ export const HotStuffNode = HotStuff.protocol(
         forward.propose({ height, view, justify: high.certificate, requests })
       ]
     },
-    // A lagging node reaches a checkpoint only after its peers have replaced their votes for it.
-    onSnapshotTaken: ({ index, digest, length, forward, ...context }) => [
-      forward.checkpoint({ index, digest, length }),
-      index <= context.state.stableAhead ? discard(context, index) : []
-    ],
-    onSnapshotInstalled: ({ snapshot, offer, forward, ...context }) => {
-      const installed = snapshot()
-      const { index, digest, length } = installed
-      return [
-        prune(context, index),
-        discard(context, Math.min(index, context.state.stableAhead)),
-        offer(installed),
-        forward.checkpoint({ index, digest, length })
-      ]
-    }
+    // Keeps the blocks since the previous checkpoint, which a slightly lagging node may fetch.
+    onCheckpoint: ({ index, lanes, persist }) =>
+      persist.pruned(Math.max(0, index - Math.ceil(lanes.blocks.window / 2)))
   },
   {
     submit: ({ proof, bodyBytesMax, fail, wait }) =>
@@ -338,7 +274,6 @@ export const HotStuffNode = HotStuff.protocol(
     propose: {
       ...blocks,
       isValid: ({ message: { height, view, justify, requests }, author, system }) => {
-        // A certified block that is too large to apply would stop the chain permanently.
         if (requests.length > BATCH) return false
         const chain = getCertified(justify, system)
         const parent = chain && getTip(chain)
@@ -362,7 +297,7 @@ export const HotStuffNode = HotStuff.protocol(
         const learned = [
           persist.block(toStored(message)),
           updateHighQc(context, chain, justify),
-          update(context, chain, justify)
+          update(context, chain)
         ]
         const isSafe = isAbove(message, state.voted) && !isAbove(state.locked, getTip(chain))
         return view === state.view && isSafe
@@ -411,38 +346,6 @@ export const HotStuffNode = HotStuff.protocol(
             : []
         }
       ]
-    },
-    decide: {
-      lane: "checkpoints",
-      index: () => 1,
-      round: (m) => m.height,
-      each: ({ message: { justify }, system, ...context }) => {
-        const chain = getCertified(justify, system)
-        const hasBlocks = chain !== undefined && context.state.blocks.has(toKey(getTip(chain)))
-        return hasBlocks ? update(context, chain, justify) : []
-      }
-    },
-    checkpoint: {
-      lane: "checkpoints",
-      index: () => 1,
-      round: (m) => m.index,
-      agreed: {
-        oneCorrect: ({ votes, state, lanes, update, setTimer }) => {
-          const { applied } = lanes.blocks
-          if (votes.value.index <= applied) return []
-          return [
-            update.offered({ state: votes.value, from: votes.matching.map(({ from }) => from) }),
-            // If this node was already behind, the timer is running and must not be postponed.
-            isBehind(state, applied)
-              ? []
-              : setTimer("catchUp", CATCH_UP_MS, Batches.assessLag(lanes.blocks, votes.value))
-          ]
-        },
-        quorum: ({ round: index, update, ...context }) =>
-          index > context.lanes.blocks.applied
-            ? update.stableAhead(Math.max(index, context.state.stableAhead))
-            : discard(context, index)
-      }
     }
   }
 )

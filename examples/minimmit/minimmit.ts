@@ -18,10 +18,10 @@ import * as Views from "./views.ts"
 interface Declared {
   readonly state: Chain.State
   /** `timing` is the view for which the timeout is running, or 0 if the node is idle. */
-  readonly volatile: { timing: number } & ReturnType<typeof checkpoints.volatile>
+  readonly volatile: { timing: number }
   readonly quorums: "mini" | "large"
-  readonly timers: "timeout" | "catchUp"
-  readonly lanes: "views" | "checkpoints"
+  readonly timers: "timeout"
+  readonly lanes: "views"
   readonly record: typeof RecordSchema
   readonly command: typeof CommandSchema
   readonly query: never
@@ -88,7 +88,6 @@ const certifies = (
   return agreed !== undefined && Chain.isSame(agreed.message, block)
 }
 
-const checkpoints = Batches.makeCheckpoints("views")
 const views = { lane: "views", index: (m: { view: number }) => Chain.toIndex(m.view) } as const
 
 /** Replicates a deterministic state machine with Minimmit. Every node needs the same options. */
@@ -121,8 +120,8 @@ export const minimmit = (stateMachine: StateMachine.StateMachine, options: Views
     const commands = new Map(chain.map((block) => [block.view, toCommands(block)]))
     const steps = [persist.finalized(view), ...Views.adoptTime(chain[0]!, context)]
     for (let index = state.finalized + 1; index <= view; index++) {
-      const snapshot = index % checkpointInterval === 0
-      steps.push(apply(commands.get(index) ?? [], { index, snapshot }))
+      const checkpoint = index % checkpointInterval === 0
+      steps.push(apply(commands.get(index) ?? [], { index, checkpoint }))
     }
     // This node may now become idle, although its peers need its timeout to end a later view.
     return [...steps, forward.finalized({ view, digest, votes }, { to: "others" })]
@@ -134,15 +133,12 @@ export const minimmit = (stateMachine: StateMachine.StateMachine, options: Views
       quorums: { mini: ({ f }) => 2 * f + 1, large: ({ n, f }) => n - f },
       intersecting: [["mini", "large"]],
       state: Chain.initialState,
-      volatile: (): Declared["volatile"] => ({ timing: 0, ...checkpoints.volatile() }),
+      volatile: (): Declared["volatile"] => ({ timing: 0 }),
       record: RecordSchema,
       evolve: Chain.evolve,
-      lanes: {
-        views: { window: Views.WINDOW, manualWatermark: true, grows: "window" },
-        checkpoints: checkpoints.lane
-      },
+      lanes: { views: { window: Views.WINDOW, grows: "window" } },
       stateMachine: { ...stateMachine.spec, reconfigurable: false },
-      ...checkpoints.hooks,
+      onCheckpoint: ({ index, persist }) => persist.compacted(index),
       lookup: ({ state, name }) => state.blocks.get(Views.toKey(name)),
       leader: ({ state, system }) => Views.getLeader(state.view, system),
       // A node runs a timer and proposes only while calls are pending.
@@ -159,8 +155,7 @@ export const minimmit = (stateMachine: StateMachine.StateMachine, options: Views
       timers: {
         // A node that has voted must not time out, because its block may be final elsewhere.
         timeout: (context, view: number) =>
-          mayVote(context, view) && view === context.state.timing ? nullify(context, view) : [],
-        catchUp: checkpoints.catchUp
+          mayVote(context, view) && view === context.state.timing ? nullify(context, view) : []
       }
     },
     {
@@ -238,8 +233,7 @@ export const minimmit = (stateMachine: StateMachine.StateMachine, options: Views
         ...views,
         each: ({ message, state, countVotes }) =>
           message.votes && !state.nullified.has(message.view) ? countVotes(message.votes) : []
-      },
-      checkpoint: checkpoints.phase(checkpointInterval)
+      }
     }
   )
 }

@@ -9,15 +9,7 @@
  *
  * @source Babel et al., Mysticeti: Reaching the Latency Limits with Uncertified DAGs, NDSS 2025
  */
-import { create } from "@bufbuild/protobuf"
-import {
-  type Directive,
-  Proof,
-  type QuorumSystem,
-  type ReadOnly,
-  type Service,
-  type StateMachine
-} from "quorate"
+import { type Directive, Proof, type QuorumSystem, type Service, type StateMachine } from "quorate"
 import { Batches, type Replication } from "quorate/consensus"
 import type { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import {
@@ -42,12 +34,9 @@ import {
   type Block,
   type Claim,
   Mysticeti,
-  type Position,
-  PositionSchema,
-  RecordSchema,
-  type Snapshot
+  RecordSchema
 } from "./gen/mysticeti/v1/mysticeti_quorate.ts"
-import { type Schedule, selectRequests, splitRequests } from "./requests.ts"
+import { type Schedule, selectRequests } from "./requests.ts"
 
 /** The settings of {@link mysticeti}. All nodes must use the same `depth` and `interval`. */
 export interface Options {
@@ -71,6 +60,16 @@ const ACTIVE_ROUNDS = 4
 /** A leader postpones its requests if their commit would get a timestamp older than this. */
 const STALE_MS = 1000
 
+/** What a node needs, apart from the DAG, to continue the total order. All nodes agree on it. */
+interface Position {
+  /** The leaders of this round and of all earlier rounds are committed or skipped. */
+  readonly round: number
+  /** The round of the last committed leader, and the timestamp of its commit. */
+  readonly committed: number
+  readonly timeMs: number
+  /** The round of each member's last ordered block, by rank. */
+  readonly ordered: ReadonlyArray<number>
+}
 interface State {
   /**
    * The number of rounds of history that a committed leader orders. It spans the longest run of
@@ -79,28 +78,20 @@ interface State {
   readonly depth: number
   readonly dag: Map<number, Map<string, Vertex>>
   readonly disputes: Disputes
-  decided: Position
-  /** The positions of this node's recent snapshots, by index. */
-  readonly checkpoints: Map<number, Position>
+  position: Position
 }
 interface Volatile {
   schedule: Schedule
   /** The round for which the leader timer was last set, and the round for which it last expired. */
   awaited: number
   expired: number
-  /** The latest snapshot that a correct node has announced, and the nodes that hold it. */
-  offered: { snapshot: Snapshot; from: Array<number> } | undefined
-  /** The position of the latest stable checkpoint that a peer has relayed. */
-  stable: Position | undefined
-  /** The position of the snapshot that this node is fetching. */
-  fetching: Position | undefined
 }
 interface Declared {
   readonly state: State
   readonly volatile: Volatile
   readonly record: typeof RecordSchema
-  readonly lanes: "log" | "dag" | "checkpoints"
-  readonly timers: "leader" | "catchUp"
+  readonly lanes: "log" | "dag"
+  readonly timers: "leader"
   readonly command: typeof CommandSchema
   readonly query: Replication.Query
 }
@@ -123,39 +114,28 @@ const toCommands = (
     Proof.readRequest(Mysticeti, "submit", signed)
   ).filter(({ command }) => application.validate(command) === undefined)
 
-/** Orders the round after `before`. Returns the new position, and one batch for each log index. */
-const advance = (context: Hook, before: Position, leader: Decision) => {
-  const { state, system, bodyBytesMax } = context
-  const next = { ...before, round: before.round + 1, index: before.index + 1 }
-  if (leader === "skip") return { position: next, batches: [[]] }
+/** Orders the round after `before`. Returns the new position and the round's requests. */
+const advance = ({ state, system }: Hook, before: Position, leader: Decision) => {
+  const round = before.round + 1
+  if (leader === "skip") return { position: { ...before, round }, requests: [] }
   const { blocks, ordered } = linearize(state.dag, leader, before.ordered, state.depth, system)
   const requests = blocks.flatMap((it) => (it.hasRequests ? readBlock(it.proof).requests : []))
-  const batches = splitRequests(requests, bodyBytesMax)
   const timeMs = Math.max(before.timeMs, getAgreedTimeMs(state.dag, leader, system))
-  const index = before.index + batches.length
-  return { position: { ...next, index, committed: leader.round, timeMs, ordered }, batches }
+  return { position: { round, committed: leader.round, timeMs, ordered }, requests }
 }
 
 /** Applies the rounds that have been decided since the last turn. */
 const commit = (context: Hook, application: StateMachine.StateMachine, { interval }: Options) => {
   const { state, system, lanes, persist, apply } = context
   const directives: Array<Directive> = []
-  let before: Position = state.decided
+  let before: Position = state.position
   for (const decision of decide(state.dag, before.round, system)) {
-    const { position, batches } = advance(context, before, decision)
-    const isCheckpoint = position.round % interval === 0
-    for (const [offset, requests] of batches.entries()) {
-      const index = before.index + 1 + offset
-      // If the log's window is full, a later turn computes the same batches and applies the rest.
-      if (index > lanes.log.last) return directives
-      if (index < lanes.log.lowWatermark) continue
-      const snapshot = isCheckpoint && index === position.index
-      if (snapshot) directives.push(persist.checkpoint(position))
-      directives.push(
-        apply(toCommands(application, requests, position.timeMs), { index, snapshot })
-      )
-    }
-    directives.push(persist.decided(position))
+    const { position, requests } = advance(context, before, decision)
+    const { round: index, timeMs } = position
+    if (index > lanes.log.last) break
+    const checkpoint = index % interval === 0 && position
+    directives.push(apply(toCommands(application, requests, timeMs), { index, checkpoint }))
+    directives.push(persist.position(position))
     before = position
   }
   return directives
@@ -179,7 +159,7 @@ const isEarly = ({ state: { dag }, system, isConnected }: Hook, round: number): 
 /** Proposes this node's next block, once a quorum has completed the previous round. */
 const propose = (context: Hook, { timeoutMs }: Options) => {
   const { state, self, system, lanes, calls, clock, update, forward, setTimer } = context
-  const { dag, decided, depth } = state
+  const { dag, position: decided, depth } = state
   // A node jumps over decided rounds only, because other rounds may still need its certificate.
   const round = Math.max(lanes.dag.next, decided.round + 1)
   const isIdle = calls.count === 0 && !getBlocks(dag, round).some(({ hasQuorum }) => hasQuorum)
@@ -237,7 +217,7 @@ const store = ({
  * and any other message in the round would advance `lanes.dag.next` past that block.
  */
 const hasPassed = ({ state, lanes }: Pick<Hook, "state" | "lanes">, round: number): boolean =>
-  round < lanes.dag.next || round <= state.decided.round
+  round < lanes.dag.next || round <= state.position.round
 
 /** Makes this node's claims for the disputed rounds that it has passed. */
 const claim = (context: Hook) => {
@@ -257,56 +237,6 @@ const claims = {
   isValid: ({ message, system }: { message: Claim; system: QuorumSystem }) =>
     message.claimer < system.size && message.digests.length <= system.size
 } as const
-
-/** Discards the rounds that no leader after the checkpoint can order. */
-const prune = (
-  { persist, setLowWatermark }: Pick<Hook, "persist" | "setLowWatermark">,
-  checkpoint: Position,
-  depth: number
-) => {
-  const first = Math.max(1, checkpoint.round + 1 - depth)
-  return [persist.pruned(first), setLowWatermark("dag", first)]
-}
-
-/** Continues the total order after a checkpoint that this node has not reached through the DAG. */
-const skipTo = (
-  context: Pick<Hook, "state" | "persist" | "setLowWatermark">,
-  position: Position
-) =>
-  position.round > context.state.decided.round
-    ? [context.persist.decided(position), ...prune(context, position, context.state.depth)]
-    : []
-
-type Lag = ReturnType<typeof Batches.assessLag>
-
-/** Returns how far this node is behind a snapshot, and the timer that gives it time to close in. */
-const assessLag = (
-  { lanes, setTimer }: Pick<Hook, "lanes" | "setTimer">,
-  { position, length }: ReadOnly<Snapshot>,
-  { timeoutMs }: Options,
-  before?: Lag
-) => {
-  const lag = Batches.assessLag(lanes.log, { index: position!.index, length }, before)
-  return { ...lag, timer: setTimer("catchUp", timeoutMs + lag.waitMs, lag) }
-}
-
-/** Records a snapshot that a correct node has announced, if this node has not reached it. */
-const recordOffer = (
-  { state, lanes, update, setTimer }: Pick<Hook, "state" | "lanes" | "update" | "setTimer">,
-  certificate: Proof.Verified<Proof.Certificate>,
-  options: Options
-) => {
-  const snapshot = Proof.read(Mysticeti, "checkpoint", certificate)!.message
-  const { index } = snapshot.position!
-  const known = state.offered?.snapshot.position?.index ?? 0
-  if (index <= Math.max(lanes.log.applied, known)) return []
-  const offered = update.offered({ snapshot, from: certificate.votes.map(({ author }) => author) })
-  return known > lanes.log.applied
-    ? [offered]
-    : [offered, assessLag({ lanes, setTimer }, snapshot, options).timer]
-}
-
-const checkpoints = { lane: "checkpoints", index: () => 1 } as const
 
 /** Rejects a group that is too large, or in which faulty leaders could exhaust the window. */
 const checkGroup = (system: QuorumSystem, { depth, interval }: Options) => {
@@ -343,17 +273,9 @@ export const mysticeti = (
         depth: depth + getFaultyRoundsMax(system),
         dag: new Map(),
         disputes: new Map(),
-        decided: create(PositionSchema, { ordered: system.members.map(() => 0) }),
-        checkpoints: new Map()
+        position: { round: 0, committed: 0, timeMs: 0, ordered: system.members.map(() => 0) }
       }),
-      volatile: (): Volatile => ({
-        schedule: new Map(),
-        awaited: 0,
-        expired: 0,
-        offered: undefined,
-        stable: undefined,
-        fetching: undefined
-      }),
+      volatile: (): Volatile => ({ schedule: new Map(), awaited: 0, expired: 0 }),
       record: RecordSchema,
       evolve: {
         block: ({ dag }, { id, proof, hasQuorum, supports, certifies }) => {
@@ -372,71 +294,34 @@ export const mysticeti = (
             certifies
           })
         },
-        checkpoint: ({ checkpoints }, position) => void checkpoints.set(position.index, position),
         disputed: ({ disputes }, round) => void openDispute(disputes, round),
         claimed: ({ disputes }, round) => void (openDispute(disputes, round).isClaimed = true),
         delivered: ({ disputes }, { round, digests }) => {
           for (const digest of digests) openDispute(disputes, round).accepted.add(toId(digest))
         },
-        pruned: ({ dag, disputes, checkpoints }, first) => {
+        pruned: ({ dag, disputes }, first) => {
           for (const byRound of [dag, disputes])
             for (const round of byRound.keys()) if (round < first) byRound.delete(round)
-          for (const [index, { round }] of checkpoints) if (round < first) checkpoints.delete(index)
         }
       },
       lookup: ({ state, index, name }) => state.dag.get(index)?.get(toId(name))?.proof,
       checkGroup: (system) => checkGroup(system, settings),
       lanes: {
-        log: { window: 256 },
-        dag: { window: WINDOW, rounds: MEMBERS_MAX, manualWatermark: true, grows: "window" },
-        checkpoints: { rounds: "latest" }
+        log: { window: WINDOW, grows: "window" },
+        dag: { window: WINDOW, rounds: MEMBERS_MAX, manualWatermark: true, grows: "window" }
       },
       stateMachine: { ...stateMachine.spec, reconfigurable: false },
-      timers: {
-        leader: ({ update }, round: number) => update.expired(round),
-        // Fetches the latest snapshot unless this node is catching up through the DAG.
-        // The node rejoins at the stable checkpoint without waiting for that snapshot. The other
-        // correct nodes may be at different checkpoints, and need its blocks to reach the same one.
-        catchUp: ({ lanes, update, fetch, setTimer, ...context }, before: Lag) => {
-          const { offered, stable } = context.state
-          const { snapshot, from } = offered!
-          const { position, digest, length } = snapshot
-          if (lanes.log.applied >= position!.index) return []
-          const { isClosingIn, timer: again } = assessLag(
-            { lanes, setTimer },
-            snapshot,
-            settings,
-            before
-          )
-          if (isClosingIn) return again
-          const fetched = fetch({ index: position!.index, digest, length, from })
-          // Skipping past the snapshot in transfer would leave a gap that needs another transfer.
-          if (lanes.log.fetching > 0) return [again, fetched]
-          const skipped = stable === undefined ? [] : skipTo(context, stable)
-          return [again, skipped, update.fetching(position), fetched]
-        }
-      },
+      timers: { leader: ({ update }, round: number) => update.expired(round) },
       onTurnEnd: (context) => [
         claim(context),
         commit(context, stateMachine, settings),
         propose(context, settings)
       ],
-      onSnapshotTaken: ({ index, digest, length, state, forward, ...context }) => {
-        const position = state.checkpoints.get(index)
-        if (position === undefined) return []
-        // A lagging node reaches a checkpoint after its peers have replaced their votes for it.
-        const isStable = position.round <= (state.stable?.round ?? 0)
-        const pruned = isStable ? prune(context, position, state.depth) : []
-        return [forward.checkpoint({ position, digest, length }), pruned]
-      },
-      // The position tells this node which blocks the snapshot already includes.
-      onSnapshotInstalled: ({ snapshot, offer, forward, ...context }) => {
-        const [installed, position] = [snapshot(), context.state.fetching!]
-        return [
-          skipTo(context, position),
-          offer(installed),
-          forward.checkpoint({ position, digest: installed.digest, length: installed.length })
-        ]
+      // No leader after the checkpoint can order the rounds below `first`.
+      onCheckpoint: ({ index, position, state, persist, setLowWatermark }) => {
+        const first = Math.max(1, index + 1 - state.depth)
+        const skipped = position && index > state.position.round ? persist.position(position) : []
+        return [skipped, persist.pruned(first), setLowWatermark("dag", first)]
       }
     },
     {
@@ -484,31 +369,6 @@ export const mysticeti = (
           oneCorrect: ({ votes: { value }, ...context }) =>
             hasPassed(context, value.round) ? context.forward.ready(value) : context.wait,
           quorum: ({ votes, persist }) => persist.delivered(votes.value)
-        }
-      },
-      checkpoint: {
-        ...checkpoints,
-        round: (m) => m.position!.round,
-        agreed: {
-          oneCorrect: ({ votes, ...context }) => recordOffer(context, votes.certificate, settings),
-          quorum: ({ votes, round, state, forward, wait, ...context }) => {
-            if (round > state.decided.round) return wait
-            const stable = forward.stable({ votes: votes.certificate }, { to: "others" })
-            return [stable, ...prune(context, votes.value.position!, state.depth)]
-          }
-        }
-      },
-      stable: {
-        ...checkpoints,
-        round: (m) => m.votes?.round ?? 0,
-        each: ({ message: { votes }, round, system, ignore, ...context }) => {
-          const { stable, decided } = context.state
-          if (round <= Math.max(stable?.round ?? 0, decided.round)) return []
-          const agreed =
-            votes && Proof.agreed(Mysticeti, "checkpoint", votes, system, system.quorum)
-          if (agreed === undefined) return ignore("invalid checkpoint certificate")
-          const { position } = agreed.message
-          return [context.update.stable(position), ...recordOffer(context, votes!, settings)]
         }
       }
     }

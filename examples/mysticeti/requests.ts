@@ -11,7 +11,7 @@ import { Batches } from "quorate/consensus"
 
 /** How long each node waits for the previous one. A request normally commits within five rounds. */
 const TAKEOVER_ROUNDS = 8
-/** The maximum number of requests in a block, and at one index of the state machine's log. */
+/** The maximum number of requests in a block. */
 const REQUESTS_MAX = 4096
 
 interface Call {
@@ -56,19 +56,4 @@ export const selectRequests = (
   const { requests, taken } = Batches.takeBatch(due, { bytes, countMax: REQUESTS_MAX })
   for (const { number } of taken) schedule.set(number, round + depth + TAKEOVER_ROUNDS)
   return { requests, schedule }
-}
-
-/** Splits the requests of a commit into one or more batches, each of which fits in one index. */
-export const splitRequests = (
-  requests: ReadonlyArray<Proof.Verified<Proof.SignedRequest>>,
-  bytes: number
-) => {
-  const rest = requests.map((proof) => ({ proof }))
-  const batches: Array<ReadonlyArray<Proof.Verified<Proof.SignedRequest>>> = []
-  do {
-    const batch = Batches.takeBatch(rest, { bytes, countMax: REQUESTS_MAX }).requests
-    batches.push(batch)
-    rest.splice(0, batch.length)
-  } while (rest.length > 0)
-  return batches
 }

@@ -132,11 +132,6 @@ export const LIMITS = {
    * stops finishing instances, which fills the leader's window and applies backpressure.
    */
   applyAheadMax: 1024,
-  /**
-   * The maximum number of commands in one `apply` directive. The commands must also fit in
-   * `bodyBytesMax` together. The node rejects the result of a handler that returns a larger batch.
-   */
-  applyItemsMax: 4096,
 
   // ---------------------------------------------------------------- Links
   /** The maximum size of a frame. A receiver closes the link if a larger frame arrives. */

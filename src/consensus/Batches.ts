@@ -15,14 +15,6 @@ import { decodeLane, isStopSignSession } from "../wire/messages/laneKey.ts"
 import type { SignedRequest } from "../wire/messages/signedMessage.ts"
 import { takePrefix } from "./batchPrefix.ts"
 
-export {
-  assessLag,
-  type Checkpoints,
-  isCheckpoint,
-  makeCheckpoints
-} from "./checkpoints.ts"
-export { type MemberCheckpoints, makeMemberCheckpoints } from "./memberCheckpoints.ts"
-
 /** The value that a leader proposes for one slot. */
 export interface Batch {
   /** The signed client requests, in execution order. */

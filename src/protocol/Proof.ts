@@ -174,6 +174,15 @@ export const agreed = <M, K extends KeyOf<M, "phase"> & string>(
   return { ...first, votes }
 }
 
+/** Returns true if the certificate proves that the checkpoint at its `round` is stable. */
+export const isStableCheckpoint = <M>(
+  { descriptor }: ServiceOf<M>,
+  certificate: Verified<Certificate>,
+  system: QuorumSystem
+): boolean =>
+  certificate.method === getMethodId(`${descriptor.typeName}/Checkpoint`) &&
+  isQuorumCertificate(system, certificate, system.quorum)
+
 /**
  * Decodes a client's verified request.
  *

@@ -21,6 +21,7 @@ import type {
 } from "../server/engine/types/protocol.ts"
 import { ProtocolDefinitionError } from "../server/engine/types/protocol.ts"
 import { isStanding } from "../server/engine/voting/lanes.ts"
+import { addCheckpointPhases } from "./checkpointPhases.ts"
 import { getCodec } from "./codec.ts"
 import { type AnyEvolve, compileRecords } from "./compileRecords.ts"
 import { findNarrowIndex, formatCounterField } from "./counters.ts"
@@ -104,7 +105,7 @@ export const compileProtocol = (
     }
   })
   if (stateful === undefined) return { name, methods }
-  const spec = { name, methods, stateful: compileStateful(name, stateful) }
+  const spec = addCheckpointPhases({ name, methods, stateful: compileStateful(name, stateful) })
   return Object.values(children)[0]?.compose(spec, children, handlers as never) ?? spec
 }
 

@@ -619,7 +619,7 @@ export interface CallPhaseContext<M, K extends keyof M> extends Pick<Directives,
   readonly reply: Reply<M, K>
 }
 /** The additional context of a phase handler in a protocol with lanes. */
-export interface LanePhaseContext<M, K extends keyof M, Command>
+export interface LanePhaseContext<M, K extends keyof M, Command, Checkpoint = true>
   extends Pick<Directives, "reject"> {
   /** The index of this instance in its lane, starting at 1. */
   readonly index: number
@@ -639,18 +639,18 @@ export interface LanePhaseContext<M, K extends keyof M, Command>
    * @param command a command, or a batch of `{ command, call }` items. An empty batch is a no-op
    * that fills a gap in the log. Do not modify a batch after passing it.
    * @param options the index, the call to reply to, and whether to execute tentatively or take a
-   * snapshot
+   * checkpoint
    */
   readonly apply: (
     command: Command | ReadonlyArray<BatchItem<Command>>,
-    options?: ApplyOptions
+    options?: ApplyOptions<Checkpoint>
   ) => Directive
 }
 /**
  * The additional context of request handlers, hooks and timers in a protocol that declares a
  * `stateMachine`. They have no index of their own, so their `apply` requires one.
  */
-export interface HasApplyDirective<Command> {
+export interface HasApplyDirective<Command, Checkpoint = true> {
   /**
    * Decides `options.index` in the state machine's lane. A step may decide several indexes, such as
    * a block and its ancestors: `chain.map((block) => apply(block.batch, { index: block.height }))`.
@@ -660,10 +660,10 @@ export interface HasApplyDirective<Command> {
    *
    * @param command a command, or a batch of `{ command, call }` items. An empty batch is a no-op.
    * @param options the index, the call to reply to, and whether to execute tentatively or take a
-   * snapshot
+   * checkpoint
    */
   readonly apply: (
     command: Command | ReadonlyArray<BatchItem<Command>>,
-    options: ApplyOptions & { readonly index: number }
+    options: ApplyOptions<Checkpoint> & { readonly index: number }
   ) => Directive
 }

@@ -23,6 +23,7 @@ import type {
 } from "./context.ts"
 import type { HandlerError } from "./HandlerError.ts"
 import type { KeyOf, OutputInit, Received, WithAnyStep } from "./method.ts"
+import type { PositionOf } from "./stateful.ts"
 import type { HasOutput, Subprotocols } from "./subprotocolTypes.ts"
 
 /**
@@ -96,18 +97,19 @@ type EffectsIn<A> = A extends Effect.Effect<any, any, infer R> ? AnyToNever<R | 
 // shape with a conditional type would make TypeScript settle on a return type for `agreeOn` before
 // it has seen the function. The difference is expressed elsewhere: `PhaseScope` selects the
 // handler's context, and `LaneKeys` makes `lane` and `index` required.
-type PhaseScope<M, K extends keyof M, L extends string, E> = [L] extends [never]
+type PhaseScope<M, K extends keyof M, S, L extends string, E> = [L] extends [never]
   ? CallPhaseContext<M, K>
-  : LanePhaseContext<M, K, E>
-type AppliesOf<E> = [E] extends [never] ? unknown : HasApplyDirective<E>
+  : LanePhaseContext<M, K, E, PositionIn<S>>
+type AppliesOf<E, S> = [E] extends [never] ? unknown : HasApplyDirective<E, PositionIn<S>>
+type PositionIn<S> = S extends { readonly state: infer State } ? PositionOf<State, true> : true
 
 /** A phase's handlers share `A`, which TypeScript infers from only one of them. */
 type Widened<A> = [A] extends [Step] ? NoInfer<Step> : A
 type MessageRule<M, K extends keyof M, S, L extends string, E, A, P> = (
-  context: MessageContext<M, K, P> & PhaseScope<M, K, L, E> & S
+  context: MessageContext<M, K, P> & PhaseScope<M, K, S, L, E> & S
 ) => Widened<A>
 type VotesRule<M, K extends keyof M, S, L extends string, E, A, P> = (
-  context: VotesContext<M, K, P> & PhaseScope<M, K, L, E> & S
+  context: VotesContext<M, K, P> & PhaseScope<M, K, S, L, E> & S
 ) => Widened<A>
 /**
  * The definition of a phase: its handlers (`each`, `agreed` and `heard`), and the options that
@@ -175,14 +177,14 @@ export type Handler<
 }
   ? PhaseHandler<M, K, S, L, E, A, P, N, Params>
   : M[K] extends { readonly call: "oneway" }
-    ? (context: OneWayContext<M, K> & S & AppliesOf<E>) => A
+    ? (context: OneWayContext<M, K> & S & AppliesOf<E, S>) => A
     : M[K] extends { readonly call: "unary" }
-      ? (context: UnaryContext<M, K> & S & AppliesOf<E>) => A
+      ? (context: UnaryContext<M, K> & S & AppliesOf<E, S>) => A
       : M[K] extends { readonly call: "stream" }
         ? (context: StreamContext<M, K> & StreamState<S>) => A
-        : (context: CallContext<M, K> & S & AppliesOf<E>) => A
+        : (context: CallContext<M, K> & S & AppliesOf<E, S>) => A
 /** A streaming handler has no directives. It can read the state, which may change while it runs. */
-type StreamState<S> = Pick<S, keyof S & ("state" | "offeredSnapshot")>
+type StreamState<S> = Pick<S, keyof S & "state">
 
 type OutputRule<
   M extends { readonly "~any": unknown },
@@ -194,7 +196,7 @@ type OutputRule<
 > = (
   context: Omit<VotesContext<M, "~any", never>, "votes"> &
     HasOutput<Sub> &
-    PhaseScope<M, "~any", L, E> &
+    PhaseScope<M, "~any", S, L, E> &
     S
 ) => Widened<A>
 

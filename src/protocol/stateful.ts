@@ -10,6 +10,7 @@ import type * as Spec from "../server/engine/types/protocol.ts"
 import type { Snapshot } from "../server/engine/types/snapshot.ts"
 import type { LaneView } from "../server/engine/voting/lanes.ts"
 import type { Table } from "../state/Table.ts"
+import type { Certificate } from "../wire/messages/signedMessage.ts"
 import type {
   BaseContext,
   CallIdentity,
@@ -107,11 +108,64 @@ export interface Stateful<
   /** The replicated state machine that executes the commands passed to the `apply` directive. */
   readonly stateMachine?: StateMachine<M, L, Cmd, App, R, Q>
   /**
+   * Runs once a checkpoint is stable and this node has reached it, by execution or by state
+   * transfer, and again after a restart. Discard what `index` covers, and continue from `position`
+   * if the protocol is behind it.
+   *
+   * With this hook, the node certifies the checkpoints that `apply` requests, advances the low
+   * watermark of the state machine's lane, and catches up by itself. It reserves the phases
+   * `Checkpoint` and `Stable` and the lane `checkpoints`, and requires a group with keys.
+   *
+   * @source Castro and Liskov, Practical Byzantine Fault Tolerance, OSDI 1999, section 4.3
+   */
+  readonly onCheckpoint?: (
+    context: HookContext<
+      M,
+      NoInfer<State>,
+      NoInfer<Rec>,
+      NoInfer<L>,
+      NoInfer<T>,
+      NoInfer<Cmd>,
+      NoInfer<Q>,
+      NoInfer<Vol>,
+      NoInfer<N>,
+      NoInfer<Params>,
+      NoInfer<Subs>
+    > &
+      CheckpointEvent<PositionOf<ReadOnly<NoInfer<State>>, undefined>>
+  ) => Step
+  /**
    * The protocols that run inside this protocol, by name. Create each with `subprotocol`. A handler
    * of the same name, or an array of handlers, runs for each output, and again after a restart. The
    * protocol inherits the requirements of its subprotocols.
    */
   readonly subprotocols?: Subs
+}
+
+/**
+ * The type of the state's field `position`, or `Otherwise` if it has no such field.
+ * @inline
+ */
+export type PositionOf<State, Otherwise> = [State] extends [never]
+  ? Otherwise
+  : State extends { readonly position: infer Position }
+    ? Position
+    : Otherwise
+
+/**
+ * A stable checkpoint that this node has reached.
+ * @typeParam Position the type of the state's field `position`
+ */
+export interface CheckpointEvent<Position = undefined> {
+  /** The last index that the checkpoint includes. */
+  readonly index: number
+  /**
+   * What `apply` received as `checkpoint`. A state that a membership change or a backup has
+   * supplied is a checkpoint without a position.
+   */
+  readonly position: Position | undefined
+  /** Proves that the checkpoint at `certificate.round`, which is at least `index`, is stable. */
+  readonly certificate: Verified<Certificate>
 }
 
 /**
@@ -132,7 +186,9 @@ export type HookContext<
   Subs extends Subprotocols = never
 > = BaseContext &
   StatefulContext<M, State, Rec, L, T, Cmd, Q, Vol, N, Params, Subs> &
-  ([Cmd] extends [never] ? unknown : HasApplyDirective<MessageInitShape<Cmd>>) & {
+  ([Cmd] extends [never]
+    ? unknown
+    : HasApplyDirective<MessageInitShape<Cmd>, PositionOf<ReadOnly<State>, true>>) & {
     /**
      * Sends a message in any phase, by default to all members: `forward.PHASE(message, { to })`.
      * Available only in a protocol with lanes.
@@ -398,8 +454,7 @@ export interface HasLanes<M, L extends string> {
  *
  * @typeParam Q the query type of the state machine's `read` function
  */
-export interface HasStateMachine<Q>
-  extends Pick<Directives, "install" | "offer" | "fetch" | "halt"> {
+export interface HasStateMachine<Q> extends Pick<Directives, "offer" | "fetch" | "halt"> {
   /**
    * Replies to a call with the result of `stateMachine.read(state, query)`, without deciding an
    * index. The read uses the current local state, which may be stale, unless `options.index` delays
@@ -408,12 +463,6 @@ export interface HasStateMachine<Q>
    */
   readonly read: (query: Q, options?: ReadOptions) => Directive
   /**
-   * Returns a snapshot of the state machine's current state, for state transfer. Reading its
-   * `bytes`, `digest` or `length` encodes the state synchronously, so prefer `recentSnapshot` for a
-   * large state.
-   */
-  readonly snapshot: () => Snapshot
-  /**
    * Returns an encoded snapshot whose index is at least `least`, ready to be offered. Encoding runs
    * in the background and can take seconds for a large state. Until it finishes, the function
    * returns `undefined`, and you must call it again later: completion does not wake a waiting
@@ -421,10 +470,11 @@ export interface HasStateMachine<Q>
    */
   readonly recentSnapshot: (least: number) => Snapshot | undefined
   /**
-   * Returns the snapshot that this node offered most recently, or `undefined` if there is none or
-   * no member needs it.
+   * Passes the certificate of a stable checkpoint from one of the protocol's own messages to the
+   * node, which catches up with it. It requires `onCheckpoint`. The node ignores a certificate that
+   * is invalid or old.
    */
-  readonly offeredSnapshot: () => Snapshot | undefined
+  readonly adoptCheckpoint: (certificate: Verified<Certificate>) => Directive
 }
 /** The context properties of a protocol that declares `timers`. */
 export interface HasTimers<T extends string> {

@@ -84,6 +84,7 @@ export type {
 export type { PhaseRules } from "../protocol/handlers.ts"
 export type { MethodsOf, Multiparty, OneWay, Phase, Streaming, Unary } from "../protocol/method.ts"
 export type {
+  CheckpointEvent,
   EvolveOf,
   HasLanes,
   HasState,
@@ -95,7 +96,6 @@ export type {
 } from "../protocol/stateful.ts"
 export type { CallCursor } from "../server/engine/calls/fairQueue.ts"
 export type { StateDigest } from "../server/engine/replication/stateDigests.ts"
-export type { SnapshotMetadata } from "../server/engine/types/snapshot.ts"
 
 import type { Subprotocols } from "../protocol/subprotocolTypes.ts"
 

@@ -23,6 +23,7 @@
  */
 
 import { Memory } from "../base/memory.ts"
+import type { Blob } from "../state/blob.ts"
 import { getMethodId, type MethodId } from "../wire/messages/message.ts"
 import type { Keyring } from "../wire/signedBytes.ts"
 import { Accounts, type PenaltyOptions } from "./accounts.ts"
@@ -133,6 +134,7 @@ export const makeCore = (options: CoreOptions): CoreParts => {
     limits,
     clock,
     request: ports.requestRange,
+    findCheckpoint: (digest): Blob | undefined => engine.findCheckpoint(digest),
     deliver
   })
   const accounts = new Accounts({

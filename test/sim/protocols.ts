@@ -228,7 +228,6 @@ const avid: SimulatedProtocol = {
 const simplexCounterRun: SimulatedProtocol = {
   // Frequent checkpoints make a few calls exercise garbage collection and state transfer.
   spec: simplex(simplexCounter, { checkpointInterval: 4 }).spec,
-  startsAtOne: true,
   model: "byzantine",
   // A node that fell behind installs a snapshot, and a block also decides its ancestors.
   guarantees: { totality: false, quorums: false },
@@ -242,7 +241,6 @@ const aleaRun: SimulatedProtocol = {
   ...simplexCounterRun,
   // With windows of four, a few calls exercise garbage collection and state transfer.
   spec: alea(Badger.counter, { checkpointInterval: 2 }).spec,
-  startsAtOne: false,
   calls: { submit: amounts.map(({ amount }) => Badger.toAddition(amount)) }
 }
 
@@ -301,6 +299,7 @@ export const RUNS: typeof PROTOCOLS = {
   minimmit: {
     ...simplexCounterRun,
     spec: minimmit(simplexCounter, { checkpointInterval: 4 }).spec,
+    startsAtOne: true,
     nodes: 6
   },
   "binary-agreement": {
@@ -320,7 +319,6 @@ export const RUNS: typeof PROTOCOLS = {
   "honey-badger": {
     // Frequent checkpoints make a few calls exercise garbage collection and state transfer.
     spec: honeyBadger(Badger.counter, { checkpointInterval: 2 }).spec,
-    startsAtOne: true,
     model: "byzantine",
     // A node that fell behind installs a snapshot.
     guarantees: { totality: false, quorums: true },
@@ -424,6 +422,12 @@ export const RUNS: typeof PROTOCOLS = {
   "paxos-members": { ...PROTOCOLS["paxos"]!, ...RECONFIGURATION },
   "pbft-members": { ...pbftStore, ...RECONFIGURATION },
   "hetpaxos-members": { ...hetpaxos, ...RECONFIGURATION },
+  "simplex-members": { ...simplexCounterRun, ...RECONFIGURATION },
+  "honey-badger-members": {
+    ...aleaRun,
+    spec: honeyBadger(Badger.counter, { checkpointInterval: 2 }).spec,
+    ...RECONFIGURATION
+  },
   "alea-members": { ...aleaRun, ...RECONFIGURATION }
 }
 

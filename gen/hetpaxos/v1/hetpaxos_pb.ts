@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file hetpaxos/v1/hetpaxos.proto.
  */
 export const file_hetpaxos_v1_hetpaxos: GenFile = /*@__PURE__*/
-  fileDesc("ChpoZXRwYXhvcy92MS9oZXRwYXhvcy5wcm90bxILaGV0cGF4b3MudjEiRQoFQmF0Y2gSKwoIcmVxdWVzdHMYASADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSDwoHdGltZV9tcxgCIAEoASIsCgZCYWxsb3QSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZiYWxsb3QYAiABKA0icAoIUHJvcG9zYWwSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZiYWxsb3QYAiABKA0SIwoFYmF0Y2gYAyABKAsyEi5oZXRwYXhvcy52MS5CYXRjaEgAEhIKCG9yaWdpbmFsGAQgASgMSABCBwoFdmFsdWUiUwoIRGVjbGluZWQSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZiYWxsb3QYAiABKA0SEAoIcHJvcG9zYWwYAyABKAwSEQoJcG9zaXRpb25zGAQgAygNIlcKD0FjY2VwdG9yTWVzc2FnZRISCgRzbG90GAEgASgBQgSY5BgBEhAKCHBvc2l0aW9uGAIgASgNEgwKBHJlZnMYAyADKAwSEAoIcHJvcG9zYWwYBCABKAwiLAoIRGVjaXNpb24SEgoEc2xvdBgBIAEoAUIEmOQYARIMCgRyZWZzGAIgAygMIisKBEZvcmsSEgoEc2xvdBgBIAEoAUIEmOQYARIPCgdhY2N1c2VkGAIgASgNIoQBCgpBY2N1c2F0aW9uEhIKBHNsb3QYASABKAFCBJjkGAESDwoHYWNjdXNlZBgCIAEoDRIRCglpc19zZWNvbmQYAyABKAgSDgoGbWV0aG9kGAQgASgHEg0KBXJvdW5kGAUgASgNEgwKBGJvZHkYBiABKAwSEQoJc2lnbmF0dXJlGAcgASgMIlwKBUNsYWltEhIKBHNsb3QYASABKAFCBJjkGAESDwoHYWNjdXNlZBgCIAEoDRIPCgdjbGFpbWVyGAMgASgNEgwKBHBhZ2UYBCABKA0SDwoHZGlnZXN0cxgFIAMoDCI+CghTbmFwc2hvdBISCgRzbG90GAEgASgBQgSY5BgBEg4KBmRpZ2VzdBgCIAEoDBIOCgZsZW5ndGgYAyABKA0inQIKBlJlY29yZBItCghyZWNlaXZlZBgBIAEoCzIZLnF1b3JhdGUudjEuU2lnbmVkTWVzc2FnZUgAEi0KDmJhbGxvdF9jaGFuZ2VkGAIgASgLMhMuaGV0cGF4b3MudjEuQmFsbG90SAASFwoHZGVjaWRlZBgDIAEoAUIEmOQYAUgAEhYKBnN0YWJsZRgEIAEoAUIEmOQYAUgAEiQKB2FjY3VzZWQYBSABKAsyES5oZXRwYXhvcy52MS5Gb3JrSAASJQoHY2xhaW1lZBgGIAEoCzISLmhldHBheG9zLnYxLkNsYWltSAASLQoId2l0aGhlbGQYByABKAsyGS5xdW9yYXRlLnYxLlNpZ25lZE1lc3NhZ2VIAEIICgZyZWNvcmQiJwoFUXVlcnkSDwoHY29udGVudBgBIAEoDBINCgVzdGFsZRgCIAEoCDKMBwoISGV0UGF4b3MSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARI3CgRSZWFkEhIuaGV0cGF4b3MudjEuUXVlcnkaEi5xdW9yYXRlLnYxLlJlc3VsdCIHkAIB+OMYBBJlCgdQcm9wb3NlEhUuaGV0cGF4b3MudjEuUHJvcG9zYWwaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiK/jjGAaC5BgGQWNjdXNlguQYBEVjaG+C5BgHRGVjbGluZYjkGAGo5BiAgAgSSwoHRGVjbGluZRIVLmhldHBheG9zLnYxLkRlY2xpbmVkGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhH44xgGguQYBG5vbmWo5BiABRJmCg1Qcm9taXNlT3JWb3RlEhwuaGV0cGF4b3MudjEuQWNjZXB0b3JNZXNzYWdlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ih/44xgGguQYBkFjY3VzZYLkGARFY2hviOQYAajkGIBgEkoKBkRlY2lkZRIVLmhldHBheG9zLnYxLkRlY2lzaW9uGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhH44xgGguQYBG5vbmWo5BiAYBJWCgxCYWxsb3RDaGFuZ2USEy5oZXRwYXhvcy52MS5CYWxsb3QaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiGfjjGAaC5BgMQmFsbG90Q2hhbmdlqOQYgAESVwoGQWNjdXNlEhcuaGV0cGF4b3MudjEuQWNjdXNhdGlvbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIc+OMYBoLkGAZBY2N1c2WC5BgERWNob6jkGJCDCBJOCgRFY2hvEhIuaGV0cGF4b3MudjEuQ2xhaW0aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiGvjjGAaC5BgERWNob4LkGAVSZWFkeajkGIAJEkcKBVJlYWR5EhIuaGV0cGF4b3MudjEuQ2xhaW0aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEvjjGAaC5BgFUmVhZHmo5BiACRJOCgpDaGVja3BvaW50EhUuaGV0cGF4b3MudjEuU25hcHNob3QaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEfjjGAaC5BgEbm9uZajkGIABYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChpoZXRwYXhvcy92MS9oZXRwYXhvcy5wcm90bxILaGV0cGF4b3MudjEiRQoFQmF0Y2gSKwoIcmVxdWVzdHMYASADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSDwoHdGltZV9tcxgCIAEoASIsCgZCYWxsb3QSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZiYWxsb3QYAiABKA0icAoIUHJvcG9zYWwSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZiYWxsb3QYAiABKA0SIwoFYmF0Y2gYAyABKAsyEi5oZXRwYXhvcy52MS5CYXRjaEgAEhIKCG9yaWdpbmFsGAQgASgMSABCBwoFdmFsdWUiUwoIRGVjbGluZWQSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZiYWxsb3QYAiABKA0SEAoIcHJvcG9zYWwYAyABKAwSEQoJcG9zaXRpb25zGAQgAygNIlcKD0FjY2VwdG9yTWVzc2FnZRISCgRzbG90GAEgASgBQgSY5BgBEhAKCHBvc2l0aW9uGAIgASgNEgwKBHJlZnMYAyADKAwSEAoIcHJvcG9zYWwYBCABKAwiLAoIRGVjaXNpb24SEgoEc2xvdBgBIAEoAUIEmOQYARIMCgRyZWZzGAIgAygMIisKBEZvcmsSEgoEc2xvdBgBIAEoAUIEmOQYARIPCgdhY2N1c2VkGAIgASgNIoQBCgpBY2N1c2F0aW9uEhIKBHNsb3QYASABKAFCBJjkGAESDwoHYWNjdXNlZBgCIAEoDRIRCglpc19zZWNvbmQYAyABKAgSDgoGbWV0aG9kGAQgASgHEg0KBXJvdW5kGAUgASgNEgwKBGJvZHkYBiABKAwSEQoJc2lnbmF0dXJlGAcgASgMIlwKBUNsYWltEhIKBHNsb3QYASABKAFCBJjkGAESDwoHYWNjdXNlZBgCIAEoDRIPCgdjbGFpbWVyGAMgASgNEgwKBHBhZ2UYBCABKA0SDwoHZGlnZXN0cxgFIAMoDCKdAgoGUmVjb3JkEi0KCHJlY2VpdmVkGAEgASgLMhkucXVvcmF0ZS52MS5TaWduZWRNZXNzYWdlSAASLQoOYmFsbG90X2NoYW5nZWQYAiABKAsyEy5oZXRwYXhvcy52MS5CYWxsb3RIABIXCgdkZWNpZGVkGAMgASgBQgSY5BgBSAASFgoGc3RhYmxlGAQgASgBQgSY5BgBSAASJAoHYWNjdXNlZBgFIAEoCzIRLmhldHBheG9zLnYxLkZvcmtIABIlCgdjbGFpbWVkGAYgASgLMhIuaGV0cGF4b3MudjEuQ2xhaW1IABItCgh3aXRoaGVsZBgHIAEoCzIZLnF1b3JhdGUudjEuU2lnbmVkTWVzc2FnZUgAQggKBnJlY29yZCInCgVRdWVyeRIPCgdjb250ZW50GAEgASgMEg0KBXN0YWxlGAIgASgIMrwGCghIZXRQYXhvcxJFCgZTdWJtaXQSFS5xdW9yYXRlLnYxLk9wZXJhdGlvbhoSLnF1b3JhdGUudjEuUmVzdWx0IhD44xgFguQYBG5vbmWI5BgBEjcKBFJlYWQSEi5oZXRwYXhvcy52MS5RdWVyeRoSLnF1b3JhdGUudjEuUmVzdWx0IgeQAgH44xgEEmUKB1Byb3Bvc2USFS5oZXRwYXhvcy52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIr+OMYBoLkGAZBY2N1c2WC5BgERWNob4LkGAdEZWNsaW5liOQYAajkGICACBJLCgdEZWNsaW5lEhUuaGV0cGF4b3MudjEuRGVjbGluZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEfjjGAaC5BgEbm9uZajkGIAFEmYKDVByb21pc2VPclZvdGUSHC5oZXRwYXhvcy52MS5BY2NlcHRvck1lc3NhZ2UaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiH/jjGAaC5BgGQWNjdXNlguQYBEVjaG+I5BgBqOQYgGASSgoGRGVjaWRlEhUuaGV0cGF4b3MudjEuRGVjaXNpb24aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEfjjGAaC5BgEbm9uZajkGIBgElYKDEJhbGxvdENoYW5nZRITLmhldHBheG9zLnYxLkJhbGxvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIZ+OMYBoLkGAxCYWxsb3RDaGFuZ2Wo5BiAARJXCgZBY2N1c2USFy5oZXRwYXhvcy52MS5BY2N1c2F0aW9uGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihz44xgGguQYBkFjY3VzZYLkGARFY2hvqOQYkIMIEk4KBEVjaG8SEi5oZXRwYXhvcy52MS5DbGFpbRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIa+OMYBoLkGARFY2hvguQYBVJlYWR5qOQYgAkSRwoFUmVhZHkSEi5oZXRwYXhvcy52MS5DbGFpbRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIS+OMYBoLkGAVSZWFkeajkGIAJYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * The requests for one slot. Their clients have signed them, so a leader cannot forge a request.
@@ -332,35 +332,6 @@ export const ClaimSchema: GenMessage<Claim> = /*@__PURE__*/
   messageDesc(file_hetpaxos_v1_hetpaxos, 8);
 
 /**
- * @generated from message hetpaxos.v1.Snapshot
- */
-export type Snapshot = Message<"hetpaxos.v1.Snapshot"> & {
-  /**
-   * @generated from field: double slot = 1;
-   */
-  slot: number;
-
-  /**
-   * SHA-256 of the encoded state.
-   *
-   * @generated from field: bytes digest = 2;
-   */
-  digest: Uint8Array;
-
-  /**
-   * @generated from field: uint32 length = 3;
-   */
-  length: number;
-};
-
-/**
- * Describes the message hetpaxos.v1.Snapshot.
- * Use `create(SnapshotSchema)` to create a new message.
- */
-export const SnapshotSchema: GenMessage<Snapshot> = /*@__PURE__*/
-  messageDesc(file_hetpaxos_v1_hetpaxos, 9);
-
-/**
  * One change to a node's protocol state.
  *
  * @generated from message hetpaxos.v1.Record
@@ -433,7 +404,7 @@ export type Record = Message<"hetpaxos.v1.Record"> & {
  * Use `create(RecordSchema)` to create a new message.
  */
 export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
-  messageDesc(file_hetpaxos_v1_hetpaxos, 10);
+  messageDesc(file_hetpaxos_v1_hetpaxos, 9);
 
 /**
  * A read-only operation. An encoded `quorate.v1.Operation` is also a valid encoded `Query`.
@@ -461,7 +432,7 @@ export type Query = Message<"hetpaxos.v1.Query"> & {
  * Use `create(QuerySchema)` to create a new message.
  */
 export const QuerySchema: GenMessage<Query> = /*@__PURE__*/
-  messageDesc(file_hetpaxos_v1_hetpaxos, 11);
+  messageDesc(file_hetpaxos_v1_hetpaxos, 10);
 
 /**
  * The Heterogeneous Paxos service (Sheff, Wang, van Renesse and Myers, OPODIS 2020). It totally
@@ -566,16 +537,6 @@ export const HetPaxos: GenService<{
   ready: {
     methodKind: "unary";
     input: typeof ClaimSchema;
-    output: typeof EmptySchema;
-  },
-  /**
-   * The sender offers its snapshot at this slot to nodes that have fallen behind.
-   *
-   * @generated from rpc hetpaxos.v1.HetPaxos.Checkpoint
-   */
-  checkpoint: {
-    methodKind: "unary";
-    input: typeof SnapshotSchema;
     output: typeof EmptySchema;
   },
 }> = /*@__PURE__*/

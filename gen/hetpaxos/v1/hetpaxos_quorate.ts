@@ -3,7 +3,7 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { AcceptorMessage, Accusation, Ballot, Claim, Decision, Declined, Proposal, Query, Snapshot } from "./hetpaxos_pb.ts";
+import type { AcceptorMessage, Accusation, Ballot, Claim, Decision, Declined, Proposal, Query } from "./hetpaxos_pb.ts";
 import { HetPaxos as HetPaxos$1 } from "./hetpaxos_pb.ts";
 import type { Operation, Result } from "../../quorate/v1/application_pb.ts";
 
@@ -99,10 +99,4 @@ export interface HetPaxosMethods {
    * @generated from rpc hetpaxos.v1.HetPaxos.Ready
    */
   readonly ready: Service.Phase<Claim, "ready", "submit">;
-  /**
-   * The sender offers its snapshot at this slot to nodes that have fallen behind.
-   *
-   * @generated from rpc hetpaxos.v1.HetPaxos.Checkpoint
-   */
-  readonly checkpoint: Service.Phase<Snapshot, never, "submit">;
 }

@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file pbft/v1/pbft.proto.
  */
 export const file_pbft_v1_pbft: GenFile = /*@__PURE__*/
-  fileDesc("ChJwYmZ0L3YxL3BiZnQucHJvdG8SB3BiZnQudjEibgoKTm9kZVN0YXR1cxISCgR2aWV3GAEgASgBQgSY5BgBEg8KB3ByaW1hcnkYAiABKA0SDgoGYWN0aXZlGAMgASgIEhUKB2FwcGxpZWQYBCABKAFCBJjkGAESFAoGc3RhYmxlGAUgASgBQgSY5BgBIkwKB1JlbGF5ZWQSFAoGbnVtYmVyGAEgASgBQgSY5BgBEisKCHJlcXVlc3RzGAIgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0IkUKBUJhdGNoEisKCHJlcXVlc3RzGAEgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0Eg8KB3RpbWVfbXMYAiABKAEiYQoIUHJvcG9zYWwSEgoEdmlldxgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBEh0KBWJhdGNoGAMgASgLMg4ucGJmdC52MS5CYXRjaBIOCgZkaWdlc3QYBCABKAwiPgoEVm90ZRISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESDgoGZGlnZXN0GAMgASgMIlUKCERlY2xpbmVkEhIKBHZpZXcYASABKAFCBJjkGAESEgoEc2xvdBgCIAEoAUIEmOQYARIOCgZkaWdlc3QYAyABKAwSEQoJcG9zaXRpb25zGAQgAygNIj4KCFNuYXBzaG90EhIKBHNsb3QYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSI6ChBTdGFibGVDaGVja3BvaW50EiYKBXZvdGVzGAEgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSIfCglTdXNwaWNpb24SEgoEdmlldxgBIAEoAUIEmOQYASKMAQoRVmlld0NoYW5nZU1lc3NhZ2USEgoEdmlldxgBIAEoAUIEmOQYARInCgZzdGFibGUYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlEikKCHByZXBhcmVkGAMgAygLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZRIPCgd0aW1lX21zGAQgASgBIlMKDk5ld1ZpZXdNZXNzYWdlEhIKBHZpZXcYASABKAFCBJjkGAESLQoMdmlld19jaGFuZ2VzGAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJGCgRWaWV3EhIKBHZpZXcYASABKAFCBJjkGAESGQoLc3RhYmxlX3Nsb3QYAiABKAFCBJjkGAESDwoHZGlnZXN0cxgDIAMoDCJRCghBY2NlcHRlZBISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESDgoGZGlnZXN0GAMgASgMEg0KBWJhdGNoGAQgASgMIoUCCgZSZWNvcmQSJQoIYWNjZXB0ZWQYASABKAsyES5wYmZ0LnYxLkFjY2VwdGVkSAASKwoIcHJlcGFyZWQYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlSAASKQoGc3RhYmxlGAMgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZUgAEiMKE3ZpZXdfY2hhbmdlX3N0YXJ0ZWQYBCABKAFCBJjkGAFIABInCg52aWV3X2luc3RhbGxlZBgFIAEoCzINLnBiZnQudjEuVmlld0gAEiQKB2ZldGNoZWQYBiABKAsyES5wYmZ0LnYxLkFjY2VwdGVkSABCCAoGcmVjb3JkMvoHCgRQYmZ0EkUKBlN1Ym1pdBIVLnF1b3JhdGUudjEuT3BlcmF0aW9uGhIucXVvcmF0ZS52MS5SZXN1bHQiEPjjGAWC5BgEbm9uZYjkGAESOgoEUmVhZBIVLnF1b3JhdGUudjEuT3BlcmF0aW9uGhIucXVvcmF0ZS52MS5SZXN1bHQiB5ACAfjjGAQSOwoGU3RhdHVzEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhMucGJmdC52MS5Ob2RlU3RhdHVzIgT44xgBEksKBVJlbGF5EhAucGJmdC52MS5SZWxheWVkGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihj44xgGguQYClByZVByZXBhcmWo5BiAgEASWQoKUHJlUHJlcGFyZRIRLnBiZnQudjEuUHJvcG9zYWwaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiIPjjGAaC5BgHUHJlcGFyZYLkGAdEZWNsaW5lqOQYgIBAEkcKB0RlY2xpbmUSES5wYmZ0LnYxLkRlY2xpbmVkGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhH44xgGguQYBG5vbmWo5BiAEBJUCgdQcmVwYXJlEg0ucGJmdC52MS5Wb3RlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IiL44xgGguQYB1ByZXBhcmWC5BgGQ29tbWl0iOQYAajkGIABEkIKBkNvbW1pdBINLnBiZnQudjEuVm90ZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIR+OMYBoLkGARub25lqOQYgAESUAoKQ2hlY2twb2ludBIRLnBiZnQudjEuU25hcHNob3QaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiF/jjGAaC5BgGU3RhYmxliOQYAajkGIABEksKBlN0YWJsZRIZLnBiZnQudjEuU3RhYmxlQ2hlY2twb2ludBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIO+OMYBoLkGAZTdGFibGUSWQoHU3VzcGVjdBISLnBiZnQudjEuU3VzcGljaW9uGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IiL44xgGguQYB1N1c3BlY3SC5BgKVmlld0NoYW5nZajkGIABElsKClZpZXdDaGFuZ2USGi5wYmZ0LnYxLlZpZXdDaGFuZ2VNZXNzYWdlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihn44xgGguQYB05ld1ZpZXeI5BgBqOQYgIBAElAKB05ld1ZpZXcSFy5wYmZ0LnYxLk5ld1ZpZXdNZXNzYWdlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhT44xgGguQYBlN0YWJsZajkGICAQGIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChJwYmZ0L3YxL3BiZnQucHJvdG8SB3BiZnQudjEibgoKTm9kZVN0YXR1cxISCgR2aWV3GAEgASgBQgSY5BgBEg8KB3ByaW1hcnkYAiABKA0SDgoGYWN0aXZlGAMgASgIEhUKB2FwcGxpZWQYBCABKAFCBJjkGAESFAoGc3RhYmxlGAUgASgBQgSY5BgBIkwKB1JlbGF5ZWQSFAoGbnVtYmVyGAEgASgBQgSY5BgBEisKCHJlcXVlc3RzGAIgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0IkUKBUJhdGNoEisKCHJlcXVlc3RzGAEgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0Eg8KB3RpbWVfbXMYAiABKAEiYQoIUHJvcG9zYWwSEgoEdmlldxgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBEh0KBWJhdGNoGAMgASgLMg4ucGJmdC52MS5CYXRjaBIOCgZkaWdlc3QYBCABKAwiPgoEVm90ZRISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESDgoGZGlnZXN0GAMgASgMIlUKCERlY2xpbmVkEhIKBHZpZXcYASABKAFCBJjkGAESEgoEc2xvdBgCIAEoAUIEmOQYARIOCgZkaWdlc3QYAyABKAwSEQoJcG9zaXRpb25zGAQgAygNIh8KCVN1c3BpY2lvbhISCgR2aWV3GAEgASgBQgSY5BgBIowBChFWaWV3Q2hhbmdlTWVzc2FnZRISCgR2aWV3GAEgASgBQgSY5BgBEicKBnN0YWJsZRgCIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUSKQoIcHJlcGFyZWQYAyADKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlEg8KB3RpbWVfbXMYBCABKAEiUwoOTmV3Vmlld01lc3NhZ2USEgoEdmlldxgBIAEoAUIEmOQYARItCgx2aWV3X2NoYW5nZXMYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlIkYKBFZpZXcSEgoEdmlldxgBIAEoAUIEmOQYARIZCgtzdGFibGVfc2xvdBgCIAEoAUIEmOQYARIPCgdkaWdlc3RzGAMgAygMIlEKCEFjY2VwdGVkEhIKBHZpZXcYASABKAFCBJjkGAESEgoEc2xvdBgCIAEoAUIEmOQYARIOCgZkaWdlc3QYAyABKAwSDQoFYmF0Y2gYBCABKAwioAIKBlJlY29yZBIlCghhY2NlcHRlZBgBIAEoCzIRLnBiZnQudjEuQWNjZXB0ZWRIABIrCghwcmVwYXJlZBgCIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGVIABIpCgZzdGFibGUYAyABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlSAASGQoJZGlzY2FyZGVkGAcgASgBQgSY5BgBSAASIwoTdmlld19jaGFuZ2Vfc3RhcnRlZBgEIAEoAUIEmOQYAUgAEicKDnZpZXdfaW5zdGFsbGVkGAUgASgLMg0ucGJmdC52MS5WaWV3SAASJAoHZmV0Y2hlZBgGIAEoCzIRLnBiZnQudjEuQWNjZXB0ZWRIAEIICgZyZWNvcmQy2QYKBFBiZnQSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARI6CgRSZWFkEhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIHkAIB+OMYBBI7CgZTdGF0dXMSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaEy5wYmZ0LnYxLk5vZGVTdGF0dXMiBPjjGAESSwoFUmVsYXkSEC5wYmZ0LnYxLlJlbGF5ZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiGPjjGAaC5BgKUHJlUHJlcGFyZajkGICAQBJZCgpQcmVQcmVwYXJlEhEucGJmdC52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIg+OMYBoLkGAdQcmVwYXJlguQYB0RlY2xpbmWo5BiAgEASRwoHRGVjbGluZRIRLnBiZnQudjEuRGVjbGluZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEfjjGAaC5BgEbm9uZajkGIAQElQKB1ByZXBhcmUSDS5wYmZ0LnYxLlZvdGUaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiIvjjGAaC5BgHUHJlcGFyZYLkGAZDb21taXSI5BgBqOQYgAESQgoGQ29tbWl0Eg0ucGJmdC52MS5Wb3RlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhH44xgGguQYBG5vbmWo5BiAARJZCgdTdXNwZWN0EhIucGJmdC52MS5TdXNwaWNpb24aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiIvjjGAaC5BgHU3VzcGVjdILkGApWaWV3Q2hhbmdlqOQYgAESWwoKVmlld0NoYW5nZRIaLnBiZnQudjEuVmlld0NoYW5nZU1lc3NhZ2UaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiGfjjGAaC5BgHTmV3Vmlld4jkGAGo5BiAgEASTgoHTmV3VmlldxIXLnBiZnQudjEuTmV3Vmlld01lc3NhZ2UaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEvjjGAaC5BgEbm9uZajkGICAQGIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message pbft.v1.NodeStatus
@@ -212,52 +212,6 @@ export const DeclinedSchema: GenMessage<Declined> = /*@__PURE__*/
   messageDesc(file_pbft_v1_pbft, 5);
 
 /**
- * @generated from message pbft.v1.Snapshot
- */
-export type Snapshot = Message<"pbft.v1.Snapshot"> & {
-  /**
-   * @generated from field: double slot = 1;
-   */
-  slot: number;
-
-  /**
-   * @generated from field: bytes digest = 2;
-   */
-  digest: Uint8Array;
-
-  /**
-   * @generated from field: uint32 length = 3;
-   */
-  length: number;
-};
-
-/**
- * Describes the message pbft.v1.Snapshot.
- * Use `create(SnapshotSchema)` to create a new message.
- */
-export const SnapshotSchema: GenMessage<Snapshot> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 6);
-
-/**
- * @generated from message pbft.v1.StableCheckpoint
- */
-export type StableCheckpoint = Message<"pbft.v1.StableCheckpoint"> & {
-  /**
-   * A quorum of `Checkpoint` messages.
-   *
-   * @generated from field: quorate.v1.Certificate votes = 1;
-   */
-  votes?: Certificate | undefined;
-};
-
-/**
- * Describes the message pbft.v1.StableCheckpoint.
- * Use `create(StableCheckpointSchema)` to create a new message.
- */
-export const StableCheckpointSchema: GenMessage<StableCheckpoint> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 7);
-
-/**
  * @generated from message pbft.v1.Suspicion
  */
 export type Suspicion = Message<"pbft.v1.Suspicion"> & {
@@ -272,7 +226,7 @@ export type Suspicion = Message<"pbft.v1.Suspicion"> & {
  * Use `create(SuspicionSchema)` to create a new message.
  */
 export const SuspicionSchema: GenMessage<Suspicion> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 8);
+  messageDesc(file_pbft_v1_pbft, 6);
 
 /**
  * @generated from message pbft.v1.ViewChangeMessage
@@ -310,7 +264,7 @@ export type ViewChangeMessage = Message<"pbft.v1.ViewChangeMessage"> & {
  * Use `create(ViewChangeMessageSchema)` to create a new message.
  */
 export const ViewChangeMessageSchema: GenMessage<ViewChangeMessage> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 9);
+  messageDesc(file_pbft_v1_pbft, 7);
 
 /**
  * @generated from message pbft.v1.NewViewMessage
@@ -334,7 +288,7 @@ export type NewViewMessage = Message<"pbft.v1.NewViewMessage"> & {
  * Use `create(NewViewMessageSchema)` to create a new message.
  */
 export const NewViewMessageSchema: GenMessage<NewViewMessage> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 10);
+  messageDesc(file_pbft_v1_pbft, 8);
 
 /**
  * A view, with the digests of the batches that its primary must propose first.
@@ -365,7 +319,7 @@ export type View = Message<"pbft.v1.View"> & {
  * Use `create(ViewSchema)` to create a new message.
  */
 export const ViewSchema: GenMessage<View> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 11);
+  messageDesc(file_pbft_v1_pbft, 9);
 
 /**
  * @generated from message pbft.v1.Accepted
@@ -401,7 +355,7 @@ export type Accepted = Message<"pbft.v1.Accepted"> & {
  * Use `create(AcceptedSchema)` to create a new message.
  */
 export const AcceptedSchema: GenMessage<Accepted> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 12);
+  messageDesc(file_pbft_v1_pbft, 10);
 
 /**
  * One change to a node's protocol state.
@@ -438,6 +392,14 @@ export type Record = Message<"pbft.v1.Record"> & {
     case: "stable";
   } | {
     /**
+     * The slots up to this one are discarded.
+     *
+     * @generated from field: double discarded = 7;
+     */
+    value: number;
+    case: "discarded";
+  } | {
+    /**
      * The node no longer participates in any view below this view.
      *
      * @generated from field: double view_change_started = 4;
@@ -468,7 +430,7 @@ export type Record = Message<"pbft.v1.Record"> & {
  * Use `create(RecordSchema)` to create a new message.
  */
 export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 13);
+  messageDesc(file_pbft_v1_pbft, 11);
 
 /**
  * The Practical Byzantine Fault Tolerance service (Castro and Liskov, OSDI 1999). It totally orders
@@ -555,26 +517,6 @@ export const Pbft: GenService<{
   commit: {
     methodKind: "unary";
     input: typeof VoteSchema;
-    output: typeof EmptySchema;
-  },
-  /**
-   * The digest of a node's state after this slot.
-   *
-   * @generated from rpc pbft.v1.Pbft.Checkpoint
-   */
-  checkpoint: {
-    methodKind: "unary";
-    input: typeof SnapshotSchema;
-    output: typeof EmptySchema;
-  },
-  /**
-   * Relays the proof of a stable checkpoint, which replaces the messages that the sender discards.
-   *
-   * @generated from rpc pbft.v1.Pbft.Stable
-   */
-  stable: {
-    methodKind: "unary";
-    input: typeof StableCheckpointSchema;
     output: typeof EmptySchema;
   },
   /**

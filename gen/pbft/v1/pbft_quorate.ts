@@ -3,7 +3,7 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { Declined, NewViewMessage, NodeStatus, Proposal, Relayed, Snapshot, StableCheckpoint, Suspicion, ViewChangeMessage, Vote } from "./pbft_pb.ts";
+import type { Declined, NewViewMessage, NodeStatus, Proposal, Relayed, Suspicion, ViewChangeMessage, Vote } from "./pbft_pb.ts";
 import { Pbft as Pbft$1 } from "./pbft_pb.ts";
 import type { Operation, Result } from "../../quorate/v1/application_pb.ts";
 import type { Empty } from "@bufbuild/protobuf/wkt";
@@ -97,18 +97,6 @@ export interface PbftMethods {
    */
   readonly commit: Service.Phase<Vote, never, "submit">;
   /**
-   * The digest of a node's state after this slot.
-   *
-   * @generated from rpc pbft.v1.Pbft.Checkpoint
-   */
-  readonly checkpoint: Service.Phase<Snapshot, "stable", "submit">;
-  /**
-   * Relays the proof of a stable checkpoint, which replaces the messages that the sender discards.
-   *
-   * @generated from rpc pbft.v1.Pbft.Stable
-   */
-  readonly stable: Service.Phase<StableCheckpoint, "stable", "submit">;
-  /**
    * A replica asks for this view. It keeps voting in its current view until a quorum has asked too.
    *
    * @generated from rpc pbft.v1.Pbft.Suspect
@@ -126,5 +114,5 @@ export interface PbftMethods {
    *
    * @generated from rpc pbft.v1.Pbft.NewView
    */
-  readonly newView: Service.Phase<NewViewMessage, "stable", "submit">;
+  readonly newView: Service.Phase<NewViewMessage, never, "submit">;
 }

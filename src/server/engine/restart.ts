@@ -20,7 +20,7 @@ import { Session } from "./calls/sessions.ts"
 import type { EngineState } from "./engineState.ts"
 import { replayUnknownVote } from "./peers/unknownPhases.ts"
 import { restoreDurable } from "./protocolState.ts"
-import { endIfDecided, execute, queueDecided, raiseLowWatermark } from "./replication/execution.ts"
+import { endIfDecided, execute, queueDecided, replayLowWatermark } from "./replication/execution.ts"
 import { replayInstalled } from "./replication/installSnapshot.ts"
 import type { CallRef } from "./types/reply.ts"
 import type { RecoveredEntry, WalEntry, WalRecord } from "./types/walRecord.ts"
@@ -143,7 +143,7 @@ const replayEntry = (state: EngineState, entry: WalEntry): void => {
     case "decided":
       return queueDecided(state, entry)
     case "lowWatermark":
-      return raiseLowWatermark(state, entry)
+      return replayLowWatermark(state, entry)
     case "expiryWatermark":
       sessions.raiseWatermark(entry.expiryWatermarkMs)
       return
@@ -155,17 +155,8 @@ const replayEntry = (state: EngineState, entry: WalEntry): void => {
       return assert(false, "replay must load the inherited state from its file")
     case "executed":
       return state.machines.get(entry.protocol)?.restoreExecutions(entry)
-    case "snapshotDue":
-      state.machines.get(entry.protocol)?.snapshotsAt.add(entry.index)
-      return
-    case "offered": {
-      const machine = state.machines.get(entry.protocol)
-      if (machine === undefined) return
-      machine.offeredIndex = entry.index
-      machine.dropSnapshots(entry.index)
-      // Apply the decisions that replay had paused at the previously offered snapshot.
-      return execute(state, machine)
-    }
+    case "checkpointDue":
+      return state.machines.get(entry.protocol)?.checkpoints.add(entry.index, entry.position)
     case "recovered":
       return replayRecovered(state, entry)
     case "checkpoint":

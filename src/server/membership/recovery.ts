@@ -113,6 +113,5 @@ const MEMBERSHIP_KINDS: ReadonlySet<WalEntry["kind"]> = new Set([
   "heard",
   "heardBy",
   "epoch",
-  "offered",
-  "snapshotDue"
+  "checkpointDue"
 ])

@@ -103,8 +103,13 @@ export class Offers {
    * because it is the one that lagging members are told to fetch.
    */
   offer(protocol: MethodId, blob: Blob, nowMs: number): void {
+    this.newest.set(protocol, toHex(blob.digest))
+    this.keep(blob, nowMs)
+  }
+
+  /** Like {@link offer}, but for a blob that need not be the newest. */
+  keep(blob: Blob, nowMs: number): void {
     const key = toHex(blob.digest)
-    this.newest.set(protocol, key)
     const existing = this.offers.get(key)
     if (existing !== undefined) {
       existing.usedMs = nowMs

@@ -21,6 +21,8 @@ export interface StateTransferOptions {
   readonly clock: Clock
   /** Sends a request to a peer. It is `undefined` if this host cannot download snapshots. */
   readonly request: ((ask: PeerFetch) => void) | undefined
+  /** Returns a snapshot that the node holds, whether or not it is among the latest offers. */
+  readonly findCheckpoint: (digest: Uint8Array) => Blob | undefined
   readonly deliver: (input: Input) => void
 }
 
@@ -65,7 +67,11 @@ export class StateTransfer {
 
   /** @param peer the requester, whom the caller must have authenticated */
   serve(peer: NodeId, range: FetchRange): RangeReply {
-    return this.offers.serve(peer, range, this.options.clock.nowMs())
+    const { clock, findCheckpoint } = this.options
+    const checkpoint = findCheckpoint(range.digest)
+    // The download must be able to finish, even if a later checkpoint becomes stable meanwhile.
+    if (checkpoint !== undefined) this.offers.keep(checkpoint, clock.nowMs())
+    return this.offers.serve(peer, range, clock.nowMs())
   }
 
   tick(): void {

@@ -280,10 +280,9 @@ const ENTRIES: Entries = {
   epoch: [14, { state: epochState, chain: block }],
   heard: [15, { node, sequence: uint }],
   heardBy: [16, { node, sequence: uint }],
-  offered: [17, { protocol, index: uint }],
   part: [18, { protocol, partNumber: uint, body: block }],
   recovered: [19, { name: text, timeMs: uint, service: text }],
-  snapshotDue: [20, { protocol, index }],
+  checkpointDue: [20, { protocol, index, position: block }],
   abstained: [23, { session, index, code, detail, body: block, status }],
   effectStarted: [
     24,

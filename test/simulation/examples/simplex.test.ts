@@ -91,11 +91,11 @@ describe.each([
     const nodes = new Map<number, any>()
     const installed = new Set<number>()
     const record = ({ self, state, lanes, index }: any) => {
-      if (index !== undefined) installed.add(self)
+      if (index > state.finalized) installed.add(self)
       const size = state.blocks.size + state.notarized.size + state.nullified.size
       nodes.set(self, { applied: lanes.views.applied, size })
     }
-    observe(["onTurnEnd", "onSnapshotInstalled"], record, {
+    observe(["onTurnEnd", "onCheckpoint"], record, {
       spec,
       nodes: size,
       clients: 2,

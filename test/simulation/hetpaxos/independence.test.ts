@@ -159,6 +159,17 @@ describe("a learner with a live quorum", () => {
     expect(lateAnswers("customer")).not.toEqual([])
   })
 
+  it("lets the other learner catch up if that learner's quorum needs the nodes that lag", () => {
+    const [red, blue] = [threshold(4, "12345"), threshold(4, "34567")]
+    const group = {
+      nodes: 7,
+      learners: { red: { quorum: red }, blue: { quorum: blue } },
+      agree: [agree("red", red), agree("blue", blue), agree("red blue", threshold(7, "1234567"))],
+      allowStalls: true as const
+    }
+    expect(outage(group, [6, 7], { appends: 24 }).fetches).toBeGreaterThan(0)
+  })
+
   it("keeps memory and disk bounded while the other learner's nodes are down", () => {
     const { peak, limits, indexes, fetches } = outage(PAYMENTS, [4, 5], { appends: 36 })
     // The messages that the customer's nodes missed are gone, so they catch up from a checkpoint.

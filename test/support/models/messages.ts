@@ -258,9 +258,9 @@ export const arbEntry: fc.Arbitrary<WalEntry> = fc.oneof(
     index: arbCounter(0),
     body
   }),
-  fc.record({ kind: fc.constant("offered" as const), protocol: arbUint32, index: arbCounter(0) }),
   fc.record({
-    kind: fc.constant("snapshotDue" as const),
+    kind: fc.constant("checkpointDue" as const),
+    position: body,
     protocol: arbUint32,
     index: arbCounter(1)
   }),

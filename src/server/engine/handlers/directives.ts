@@ -97,11 +97,14 @@ export const DIRECTIVES = {
     overloaded: (): Directive => ({ kind: "refuse", code: "resource_exhausted" })
   }),
   persist: (record: object): Directive => ({ kind: "persist", record }),
-  apply: (command: object | ReadonlyArray<BatchItem>, options?: ApplyOptions): Directive => ({
+  apply: (
+    command: object | ReadonlyArray<BatchItem>,
+    options?: ApplyOptions<unknown>
+  ): Directive => ({
     kind: "apply",
     items: Array.isArray(command) ? command : [{ command, call: options?.call }],
     ...(options?.tentative && { tentative: true }),
-    ...(options?.snapshot && { snapshot: true }),
+    ...((options?.checkpoint ?? false) !== false && { checkpoint: options?.checkpoint }),
     ...(options?.index !== undefined && { index: options.index })
   }),
   read: (query: unknown, options?: ReadOptions): Directive => ({
@@ -109,15 +112,9 @@ export const DIRECTIVES = {
     query,
     ...options
   }),
-  /**
-   * Replaces the state machine's state with a snapshot that arrived in a message, then runs the
-   * `onSnapshotInstalled` hook. A snapshot that is older than the current state is ignored. For a
-   * snapshot that does not fit in one message, use `offer` and `fetch`.
-   */
-  install: ({ index, bytes }: Pick<Snapshot, "index" | "bytes">): Directive => ({
-    kind: "install",
-    index,
-    bytes
+  adoptCheckpoint: (certificate: Certificate): Directive => ({
+    kind: "adoptCheckpoint",
+    certificate
   }),
   /**
    * Makes a snapshot available for state transfer. Send its `index`, `digest` and `length` to the

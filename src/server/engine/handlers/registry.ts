@@ -73,9 +73,7 @@ interface MemberInfo {
 
 /** The engine functions that handler contexts expose. */
 export interface EngineAccess {
-  readonly snapshot: (protocol: MethodId) => Snapshot
   readonly recentSnapshot: (protocol: MethodId, least: number) => Snapshot | undefined
-  readonly offeredSnapshot: (protocol: MethodId) => Snapshot | undefined
   /** Returns true if this node has accepted the call, whether it is pending or has finished. */
   readonly hasSeen: (protocol: MethodId, call: CallRef, body?: Uint8Array) => boolean
   /** Returns the message that this node has sent at a position of an open instance. */
@@ -182,9 +180,7 @@ export class Registry {
       arrivedBytes,
       verifier: this.verifier,
       lanes,
-      snapshot: () => engine.snapshot(id),
       recentSnapshot: (least: number) => engine.recentSnapshot(id, least),
-      offeredSnapshot: () => engine.offeredSnapshot(id),
       calls: new PendingCallsView(calls, hasSeen, () => void (this.reads.bits |= CALLS))
     }
     const protocol: Protocol = {

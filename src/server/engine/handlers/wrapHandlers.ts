@@ -5,7 +5,7 @@ import {
   type Codec,
   type HandlerFunction,
   HOOKS,
-  type Hooks,
+  type HookName,
   type IsEffect,
   type MethodSpec,
   type ProtocolSpec
@@ -28,7 +28,7 @@ export const wrapHandlers = (spec: ProtocolSpec, wrap: HandlerWrapper): Protocol
   }))
   const { stateful } = spec
   if (stateful === undefined) return { ...spec, methods }
-  const hooks: { -readonly [K in keyof Hooks]: Hooks[K] } = {}
+  const hooks: { [Name in HookName]?: HandlerFunction } = {}
   for (const name of HOOKS) {
     const hook = stateful[name]
     if (hook !== undefined) hooks[name] = wrap(hook, { kind: "hook", name })

@@ -1,7 +1,7 @@
 /**
  * Brings a lagging state machine up to date by fetching and installing a snapshot.
  *
- * The protocol decides which snapshot to trust, and the host downloads it (src/server/transfer).
+ * The protocol or catchUp.ts chooses the snapshot, and the host downloads it (src/server/transfer).
  * This module tracks the fetch, decodes the result over several ticks and installs it.
  *
  * Invariants:
@@ -19,9 +19,10 @@ import { rejectPendingAttempts } from "../calls/replies.ts"
 import type { EngineState } from "../engineState.ts"
 import { resumeLane } from "../peers/voteRouting.ts"
 import type { Input } from "../types/input.ts"
-import type { SnapshotMetadata } from "../types/snapshot.ts"
+import type { WantedSnapshot } from "../types/snapshot.ts"
 import type { InstalledEntry } from "../types/walRecord.ts"
 import { runLaneHook } from "../voting/steps.ts"
+import { addCheckpoint, settleCheckpoints, takeCheckpoint } from "./checkpoints.ts"
 import { execute, raiseLowWatermark } from "./execution.ts"
 import { serveReads } from "./reads.ts"
 import type { DecodedSnapshot } from "./snapshotDecoder.ts"
@@ -31,7 +32,7 @@ import type { StateMachineRunner } from "./stateMachine.ts"
 export const fetchState = (
   state: EngineState,
   { lane, protocol, decoder }: StateMachineRunner,
-  wanted: SnapshotMetadata,
+  wanted: WantedSnapshot,
   from: ReadonlyArray<NodeId>
 ): void => {
   const { index, digest, length } = wanted
@@ -87,28 +88,31 @@ const endFetch = (
 ): void => {
   const { lane } = machine
   assert(lane.fetching !== undefined, "a fetch must end only once")
-  const { index } = lane.fetching
+  const wanted = lane.fetching
   lane.fetching = undefined
-  // A Byzantine protocol announces the digest of the installed state in the same step.
+  // A checkpoint's digest is announced in the same step.
   if (decoded !== undefined)
     machine.manifestBuilder.withKnown(decoded, () =>
-      installSnapshot(state, machine, index, decoded.parts)
+      installSnapshot(state, machine, wanted, decoded.parts)
     )
-  if (lane.applied < index) runLaneHook(state, "onLagging", lane.key, { lowWatermark: index + 1 })
+  if (lane.applied < wanted.index)
+    runLaneHook(state, "onLagging", lane.key, { lowWatermark: wanted.index + 1 })
 }
 
-export const installSnapshot = (
+const installSnapshot = (
   state: EngineState,
   machine: StateMachineRunner,
-  index: number,
+  { index, position }: WantedSnapshot,
   parts: unknown
 ): void => {
   if (index <= machine.lane.applied) return state.outbox.count("install_old")
   if (!machine.install(index, parts))
     return state.outbox.report("ignored", "failed to decode a snapshot")
+  if (position !== undefined) addCheckpoint(state, machine, index, position)
   state.outbox.log(machine.toInstalledEntry(machine.snapshot()))
-  // Run the hook before applying later decisions, because the protocol may need to vote on the
-  // state at exactly this index.
+  // The protocol must move to this index before it sees a later decision.
+  takeCheckpoint(state, machine)
+  settleCheckpoints(state, machine)
   runLaneHook(state, "onSnapshotInstalled", machine.lane.key, { index })
   resumeStateMachine(state, machine)
   rejectPendingAttempts(state, machine.protocol)

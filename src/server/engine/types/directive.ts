@@ -28,8 +28,11 @@ export interface Position {
   readonly round: number
 }
 
-/** Options for the `apply` directive. */
-export interface ApplyOptions {
+/**
+ * Options for the `apply` directive.
+ * @typeParam Checkpoint the type of the protocol's position, or `true` if it has none
+ */
+export interface ApplyOptions<Checkpoint = true> {
   /**
    * The index to decide in the state machine's lane, from 1 to `lanes.NAME.last`. It is required
    * everywhere except in the phase handlers of that lane. One step may decide several different
@@ -55,12 +58,14 @@ export interface ApplyOptions {
    */
   readonly tentative?: boolean
   /**
-   * Takes a snapshot after this index, offers it for state transfer and runs the `onSnapshotTaken`
-   * hook. Nodes that take a snapshot at the same index compute the same digest.
+   * Takes a checkpoint after this index, which requires the hook `onCheckpoint`. All nodes must
+   * choose the same indexes, at least one in each half of the window. If the durable state has a
+   * field `position`, pass the value of that field after this index instead of `true`. It must be
+   * the same on all nodes, and encode to at most 4,000 bytes.
    *
    * @defaultValue false
    */
-  readonly snapshot?: boolean
+  readonly checkpoint?: false | Checkpoint
 }
 /** One command in a batch that is decided at a single index. */
 export interface BatchItem<Command = object> extends Pick<ApplyOptions, "call"> {
@@ -118,7 +123,8 @@ export type Target = "all" | "others" | NodeId | ReadonlyArray<NodeId>
  * | `read(query)` | Replies from the state machine without deciding an index. |
  * | `start.NAME(key, input)` | Gives an instance of a subprotocol its input. |
  * | `setLowWatermark(lane, index)` | Discards the instances below an index. |
- * | `offer`, `fetch`, `install` | Transfer a snapshot to a lagging node. |
+ * | `offer`, `fetch` | Transfer a snapshot to a lagging node. |
+ * | `adoptCheckpoint(certificate)` | Catches up with a stable checkpoint. |
  * | `countVotes(proof)` | Counts relayed signed messages as votes. |
  * | `admit(request)` | Starts a call from a relayed client request. |
  * | `halt(reason)` | Shuts the node down. |
@@ -179,12 +185,12 @@ export type Directive =
       readonly kind: "apply"
       readonly items: ReadonlyArray<BatchItem>
       readonly tentative?: boolean
-      readonly snapshot?: boolean
+      readonly checkpoint?: unknown
       readonly index?: number
     }
   /** Replies to `call` from the state machine's state, once `index` has been applied. */
   | ({ readonly kind: "read"; readonly query: unknown } & ReadOptions)
-  | { readonly kind: "install"; readonly index: number; readonly bytes: Uint8Array }
+  | { readonly kind: "adoptCheckpoint"; readonly certificate: Certificate }
   | { readonly kind: "offer"; readonly snapshot: Snapshot }
   | ({ readonly kind: "fetch" } & FetchOptions)
   /** Durably finishes the instances below `index`, in a lane with `manualWatermark: true`. */

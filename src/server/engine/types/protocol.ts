@@ -16,7 +16,6 @@ import type { Proof, SignedMessage } from "../../../wire/messages/signedMessage.
 import type { StateDigest } from "../replication/stateDigests.ts"
 import type { CallView } from "./batch.ts"
 import type { CallId, Position, Step } from "./directive.ts"
-import type { SnapshotMetadata } from "./snapshot.ts"
 import type { Recovery } from "./walRecord.ts"
 
 /**
@@ -451,6 +450,9 @@ export interface LaneSpec {
   readonly perMember?: boolean
 }
 
+/** The maximum encoded size of a checkpoint's position: a few counters for each member. */
+export const POSITION_BYTES_MAX = 4_000
+
 /** Lifecycle hooks. Like phase handlers, they are synchronous and return directives. */
 export interface Hooks<Context = any, Result = unknown> {
   /** Runs after the node has replayed its write-ahead log. Start the protocol's timers here. */
@@ -482,10 +484,6 @@ export interface Hooks<Context = any, Result = unknown> {
     }
   ) => Result
   /**
-   * Runs after the node has taken and offered a snapshot for `apply(command, { snapshot: true })`.
-   */
-  readonly onSnapshotTaken?: (context: Context & SnapshotMetadata) => Result
-  /**
    * Runs with the digest of the state machine's state after `index`, so that replicas can detect
    * divergence. A node computes digests only if this hook is defined. Replicas with the same state
    * choose the same indexes.
@@ -495,12 +493,12 @@ export interface Hooks<Context = any, Result = unknown> {
   readonly onTurnEnd?: (context: Context) => Result
 }
 
-export type HookName = keyof Hooks
+export type HookName = keyof Hooks | "onCheckpoint"
 export const HOOKS: ReadonlyArray<HookName> = [
   "onStart",
   "onLagging",
   "onSnapshotInstalled",
-  "onSnapshotTaken",
+  "onCheckpoint",
   "onStateDigest",
   "onTurnEnd"
 ]
@@ -657,6 +655,8 @@ export interface StatefulSpec extends Declarations {
   /** Unlike in the public API, these handlers read `argument` from their context. */
   readonly timers?: { readonly [name: string]: HandlerFunction }
   readonly stateMachine?: StateMachineSpec
+  /** src/protocol/checkpointPhases.ts adds the phases and the lane that this hook requires. */
+  readonly onCheckpoint?: HandlerFunction
 }
 
 /** Gauge values, keyed by Prometheus metric name. */

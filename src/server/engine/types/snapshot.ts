@@ -125,3 +125,8 @@ export interface SnapshotMetadata {
   /** The size of the encoded snapshot, in bytes. */
   readonly length: number
 }
+
+/** A snapshot to fetch. Only that of a checkpoint has a position, which may be empty. */
+export interface WantedSnapshot extends SnapshotMetadata {
+  readonly position?: Uint8Array
+}

@@ -105,12 +105,6 @@ export interface SnapshotPartEntry {
   readonly partNumber: number
   readonly body: Uint8Array
 }
-/** Records that the protocol offered the snapshot after `index` for state transfer. */
-export interface OfferedEntry {
-  readonly kind: "offered"
-  readonly protocol: MethodId
-  readonly index: number
-}
 /** The commands that were decided at an index. The state machine reexecutes them on replay. */
 export interface DecidedEntry {
   readonly kind: "decided"
@@ -138,11 +132,12 @@ export interface LoggedFailure {
   readonly position: number
   readonly content: Uint8Array
 }
-/** Records that a snapshot must be taken once this decided index has been applied. */
-export interface SnapshotDueEntry {
-  readonly kind: "snapshotDue"
+/** Records that a checkpoint follows this index, with the protocol's encoded position. */
+export interface CheckpointDueEntry {
+  readonly kind: "checkpointDue"
   readonly protocol: MethodId
   readonly index: number
+  readonly position: Uint8Array
 }
 /**
  * Records that the sessions opened at or before this time were evicted, so none of their calls may
@@ -240,11 +235,10 @@ export type WalEntry =
   | PersistedEntry
   | DecidedEntry
   | ExecutedEntry
-  | SnapshotDueEntry
+  | CheckpointDueEntry
   | InstalledEntry
   | InheritedEntry
   | SnapshotPartEntry
-  | OfferedEntry
   | WatermarkEntry
   | ExpiryEntry
   | EpochStatus

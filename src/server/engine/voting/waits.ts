@@ -275,8 +275,8 @@ export class WaitingRules {
     this.dirty |= VOTES
     if ((this.combinedReadSet & (LANES | CALLS)) === 0) return
     const counters = [this.calls.newest, this.calls.count]
-    for (const { lastUsed, lowWatermark, end, applied, fetching } of this.lanes)
-      counters.push(lastUsed, lowWatermark, end, applied, fetching?.index ?? 0)
+    for (const { lastUsed, lowWatermark, end, applied, fetching, stable } of this.lanes)
+      counters.push(lastUsed, lowWatermark, end, applied, fetching?.index ?? 0, stable?.index ?? 0)
     if (counters.some((it, i) => it !== this.lastCounters[i])) this.dirty |= LANES | CALLS
     this.lastCounters = counters
   }

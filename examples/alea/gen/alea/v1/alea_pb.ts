@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file alea/v1/alea.proto.
  */
 export const file_alea_v1_alea: GenFile = /*@__PURE__*/
-  fileDesc("ChJhbGVhL3YxL2FsZWEucHJvdG8SB2FsZWEudjEiNAoFQmF0Y2gSKwoIcmVxdWVzdHMYASADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QiLgoDR2FwEhMKBXJvdW5kGAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAEiWAoFRW50cnkSEwoFcm91bmQYASABKAFCBJjkGAESDAoEZGF0YRgCIAEoDBIsCgtjZXJ0aWZpY2F0ZRgDIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUiUgoIU25hcHNob3QSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwSDgoGbGVuZ3RoGAMgASgNEhIKCndhdGVybWFya3MYBCADKAEiGAoGQW1vdW50Eg4KBmFtb3VudBgBIAEoBTKFAgoEQWxlYRJFCgZTdWJtaXQSFS5xdW9yYXRlLnYxLk9wZXJhdGlvbhoSLnF1b3JhdGUudjEuUmVzdWx0IhD44xgFguQYBG5vbmWI5BgBEjkKB0ZpbGxHYXASDC5hbGVhLnYxLkdhcBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSII+OMYBqjkGEASPAoGRmlsbGVyEg4uYWxlYS52MS5FbnRyeRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIK+OMYBqjkGICAQBI9CgpDaGVja3BvaW50EhEuYWxlYS52MS5TbmFwc2hvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBjIyCgdDb3VudGVyEicKA0FkZBIPLmFsZWEudjEuQW1vdW50Gg8uYWxlYS52MS5BbW91bnRiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChJhbGVhL3YxL2FsZWEucHJvdG8SB2FsZWEudjEiNAoFQmF0Y2gSKwoIcmVxdWVzdHMYASADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QiLgoDR2FwEhMKBXJvdW5kGAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAEiWAoFRW50cnkSEwoFcm91bmQYASABKAFCBJjkGAESDAoEZGF0YRgCIAEoDBIsCgtjZXJ0aWZpY2F0ZRgDIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUiGAoGQW1vdW50Eg4KBmFtb3VudBgBIAEoBTLGAQoEQWxlYRJFCgZTdWJtaXQSFS5xdW9yYXRlLnYxLk9wZXJhdGlvbhoSLnF1b3JhdGUudjEuUmVzdWx0IhD44xgFguQYBG5vbmWI5BgBEjkKB0ZpbGxHYXASDC5hbGVhLnYxLkdhcBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSII+OMYBqjkGEASPAoGRmlsbGVyEg4uYWxlYS52MS5FbnRyeRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIK+OMYBqjkGICAQDIyCgdDb3VudGVyEicKA0FkZBIPLmFsZWEudjEuQW1vdW50Gg8uYWxlYS52MS5BbW91bnRiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message alea.v1.Batch
@@ -90,42 +90,6 @@ export const EntrySchema: GenMessage<Entry> = /*@__PURE__*/
   messageDesc(file_alea_v1_alea, 2);
 
 /**
- * @generated from message alea.v1.Snapshot
- */
-export type Snapshot = Message<"alea.v1.Snapshot"> & {
-  /**
-   * The last round that the snapshot includes.
-   *
-   * @generated from field: double slot = 1;
-   */
-  slot: number;
-
-  /**
-   * @generated from field: bytes digest = 2;
-   */
-  digest: Uint8Array;
-
-  /**
-   * @generated from field: uint32 length = 3;
-   */
-  length: number;
-
-  /**
-   * The head of each member's queue after that round, by rank.
-   *
-   * @generated from field: repeated double watermarks = 4;
-   */
-  watermarks: number[];
-};
-
-/**
- * Describes the message alea.v1.Snapshot.
- * Use `create(SnapshotSchema)` to create a new message.
- */
-export const SnapshotSchema: GenMessage<Snapshot> = /*@__PURE__*/
-  messageDesc(file_alea_v1_alea, 3);
-
-/**
  * @generated from message alea.v1.Amount
  */
 export type Amount = Message<"alea.v1.Amount"> & {
@@ -140,7 +104,7 @@ export type Amount = Message<"alea.v1.Amount"> & {
  * Use `create(AmountSchema)` to create a new message.
  */
 export const AmountSchema: GenMessage<Amount> = /*@__PURE__*/
-  messageDesc(file_alea_v1_alea, 4);
+  messageDesc(file_alea_v1_alea, 3);
 
 /**
  * Alea-BFT (Antunes et al., NSDI 2024). Its broadcast and its agreement declare their own phases.
@@ -176,16 +140,6 @@ export const Alea: GenService<{
   filler: {
     methodKind: "unary";
     input: typeof EntrySchema;
-    output: typeof EmptySchema;
-  },
-  /**
-   * Announces the sender's snapshot. Once a quorum has it, earlier rounds can be discarded.
-   *
-   * @generated from rpc alea.v1.Alea.Checkpoint
-   */
-  checkpoint: {
-    methodKind: "unary";
-    input: typeof SnapshotSchema;
     output: typeof EmptySchema;
   },
 }> = /*@__PURE__*/

@@ -3,7 +3,7 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { Entry, Gap, Snapshot } from "./alea_pb.ts";
+import type { Entry, Gap } from "./alea_pb.ts";
 import { Alea as Alea$1 } from "./alea_pb.ts";
 import type { Operation, Result } from "quorate/gen/quorate/v1/application_pb.js";
 
@@ -45,17 +45,11 @@ export interface AleaMethods {
    *
    * @generated from rpc alea.v1.Alea.FillGap
    */
-  readonly fillGap: Service.Phase<Gap, "fillGap" | "filler" | "checkpoint", "submit">;
+  readonly fillGap: Service.Phase<Gap, "fillGap" | "filler", "submit">;
   /**
    * Answers FillGap.
    *
    * @generated from rpc alea.v1.Alea.Filler
    */
-  readonly filler: Service.Phase<Entry, "fillGap" | "filler" | "checkpoint", "submit">;
-  /**
-   * Announces the sender's snapshot. Once a quorum has it, earlier rounds can be discarded.
-   *
-   * @generated from rpc alea.v1.Alea.Checkpoint
-   */
-  readonly checkpoint: Service.Phase<Snapshot, "fillGap" | "filler" | "checkpoint", "submit">;
+  readonly filler: Service.Phase<Entry, "fillGap" | "filler", "submit">;
 }

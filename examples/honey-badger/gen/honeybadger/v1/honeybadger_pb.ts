@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file honeybadger/v1/honeybadger.proto.
  */
 export const file_honeybadger_v1_honeybadger: GenFile = /*@__PURE__*/
-  fileDesc("CiBob25leWJhZGdlci92MS9ob25leWJhZGdlci5wcm90bxIOaG9uZXliYWRnZXIudjEiHAoFRXBvY2gSEwoFZXBvY2gYASABKAFCBJjkGAEiRQoFQmF0Y2gSKwoIcmVxdWVzdHMYASADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSDwoHdGltZV9tcxgCIAEoASI+CghTbmFwc2hvdBISCgRzbG90GAEgASgBQgSY5BgBEg4KBmRpZ2VzdBgCIAEoDBIOCgZsZW5ndGgYAyABKA0iGAoGQW1vdW50Eg4KBmFtb3VudBgBIAEoBTLgAQoLSG9uZXlCYWRnZXISRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARJACgVCZWdpbhIVLmhvbmV5YmFkZ2VyLnYxLkVwb2NoGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igj44xgGqOQYQBJICgpDaGVja3BvaW50EhguaG9uZXliYWRnZXIudjEuU25hcHNob3QaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCPjjGAao5BhAMkAKB0NvdW50ZXISNQoDQWRkEhYuaG9uZXliYWRnZXIudjEuQW1vdW50GhYuaG9uZXliYWRnZXIudjEuQW1vdW50YgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("CiBob25leWJhZGdlci92MS9ob25leWJhZGdlci5wcm90bxIOaG9uZXliYWRnZXIudjEiHAoFRXBvY2gSEwoFZXBvY2gYASABKAFCBJjkGAEiRQoFQmF0Y2gSKwoIcmVxdWVzdHMYASADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSDwoHdGltZV9tcxgCIAEoASIYCgZBbW91bnQSDgoGYW1vdW50GAEgASgFMpYBCgtIb25leUJhZGdlchJFCgZTdWJtaXQSFS5xdW9yYXRlLnYxLk9wZXJhdGlvbhoSLnF1b3JhdGUudjEuUmVzdWx0IhD44xgFguQYBG5vbmWI5BgBEkAKBUJlZ2luEhUuaG9uZXliYWRnZXIudjEuRXBvY2gaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCPjjGAao5BhAMkAKB0NvdW50ZXISNQoDQWRkEhYuaG9uZXliYWRnZXIudjEuQW1vdW50GhYuaG9uZXliYWRnZXIudjEuQW1vdW50YgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message honeybadger.v1.Epoch
@@ -63,35 +63,6 @@ export const BatchSchema: GenMessage<Batch> = /*@__PURE__*/
   messageDesc(file_honeybadger_v1_honeybadger, 1);
 
 /**
- * @generated from message honeybadger.v1.Snapshot
- */
-export type Snapshot = Message<"honeybadger.v1.Snapshot"> & {
-  /**
-   * The last epoch that the snapshot includes.
-   *
-   * @generated from field: double slot = 1;
-   */
-  slot: number;
-
-  /**
-   * @generated from field: bytes digest = 2;
-   */
-  digest: Uint8Array;
-
-  /**
-   * @generated from field: uint32 length = 3;
-   */
-  length: number;
-};
-
-/**
- * Describes the message honeybadger.v1.Snapshot.
- * Use `create(SnapshotSchema)` to create a new message.
- */
-export const SnapshotSchema: GenMessage<Snapshot> = /*@__PURE__*/
-  messageDesc(file_honeybadger_v1_honeybadger, 2);
-
-/**
  * @generated from message honeybadger.v1.Amount
  */
 export type Amount = Message<"honeybadger.v1.Amount"> & {
@@ -106,7 +77,7 @@ export type Amount = Message<"honeybadger.v1.Amount"> & {
  * Use `create(AmountSchema)` to create a new message.
  */
 export const AmountSchema: GenMessage<Amount> = /*@__PURE__*/
-  messageDesc(file_honeybadger_v1_honeybadger, 3);
+  messageDesc(file_honeybadger_v1_honeybadger, 2);
 
 /**
  * HoneyBadgerBFT (Miller et al., CCS 2016). The common subset declares the phases of an epoch.
@@ -132,16 +103,6 @@ export const HoneyBadger: GenService<{
   begin: {
     methodKind: "unary";
     input: typeof EpochSchema;
-    output: typeof EmptySchema;
-  },
-  /**
-   * Announces the sender's snapshot. Once a quorum has it, earlier epochs can be discarded.
-   *
-   * @generated from rpc honeybadger.v1.HoneyBadger.Checkpoint
-   */
-  checkpoint: {
-    methodKind: "unary";
-    input: typeof SnapshotSchema;
     output: typeof EmptySchema;
   },
 }> = /*@__PURE__*/

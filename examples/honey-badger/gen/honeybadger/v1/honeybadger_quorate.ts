@@ -3,7 +3,7 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { Epoch, Snapshot } from "./honeybadger_pb.ts";
+import type { Epoch } from "./honeybadger_pb.ts";
 import { HoneyBadger as HoneyBadger$1 } from "./honeybadger_pb.ts";
 import type { Operation, Result } from "quorate/gen/quorate/v1/application_pb.js";
 
@@ -45,11 +45,5 @@ export interface HoneyBadgerMethods {
    *
    * @generated from rpc honeybadger.v1.HoneyBadger.Begin
    */
-  readonly begin: Service.Phase<Epoch, "begin" | "checkpoint", "submit">;
-  /**
-   * Announces the sender's snapshot. Once a quorum has it, earlier epochs can be discarded.
-   *
-   * @generated from rpc honeybadger.v1.HoneyBadger.Checkpoint
-   */
-  readonly checkpoint: Service.Phase<Snapshot, "begin" | "checkpoint", "submit">;
+  readonly begin: Service.Phase<Epoch, "begin", "submit">;
 }

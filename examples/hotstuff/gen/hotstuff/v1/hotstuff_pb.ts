@@ -15,7 +15,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file hotstuff/v1/hotstuff.proto.
  */
 export const file_hotstuff_v1_hotstuff: GenFile = /*@__PURE__*/
-  fileDesc("Chpob3RzdHVmZi92MS9ob3RzdHVmZi5wcm90bxILaG90c3R1ZmYudjEiKgoHQ29tbWFuZBIOCgZhbW91bnQYASABKAUSDwoHcGF5bG9hZBgCIAEoDCIVCgZSZXN1bHQSCwoDc3VtGAEgASgFIogBCgVCbG9jaxIUCgZoZWlnaHQYASABKAFCBJjkGAESEgoEdmlldxgCIAEoAUIEmOQYARIoCgdqdXN0aWZ5GAMgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZRIrCghyZXF1ZXN0cxgEIAMoCzIZLnF1b3JhdGUudjEuU2lnbmVkUmVxdWVzdCJACghCbG9ja1JlZhIUCgZoZWlnaHQYASABKAFCBJjkGAESEgoEdmlldxgCIAEoAUIEmOQYARIKCgJpZBgDIAEoDCIuCgVDaGFpbhIlCgZibG9ja3MYASADKAsyFS5ob3RzdHVmZi52MS5CbG9ja1JlZiJECgRWaWV3EhIKBHZpZXcYASABKAFCBJjkGAESKAoHanVzdGlmeRgCIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUiTAoHUmVsYXllZBIUCgZudW1iZXIYASABKAFCBJjkGAESKwoIcmVxdWVzdHMYAiADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QiSgoIRGVjaXNpb24SFAoGaGVpZ2h0GAEgASgBQgSY5BgBEigKB2p1c3RpZnkYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlIj8KCFNuYXBzaG90EhMKBWluZGV4GAEgASgBQgSY5BgBEg4KBmRpZ2VzdBgCIAEoDBIOCgZsZW5ndGgYAyABKA0iVQoGUmVjb3JkEikKBWJsb2NrGAEgASgLMhguaG90c3R1ZmYudjEuU3RvcmVkQmxvY2tIABIWCgZwcnVuZWQYAiABKAFCBJjkGAFIAEIICgZyZWNvcmQiQgoLU3RvcmVkQmxvY2sSFAoGaGVpZ2h0GAEgASgBQgSY5BgBEg0KBWJ5dGVzGAIgASgMEg4KBmRpZ2VzdBgDIAEoDDLTAwoISG90U3R1ZmYSRQoGU3VibWl0EhQuaG90c3R1ZmYudjEuQ29tbWFuZBoTLmhvdHN0dWZmLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARJBCgdQcm9wb3NlEhIuaG90c3R1ZmYudjEuQmxvY2saFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCvjjGAao5BiAgEASPAoEVm90ZRISLmhvdHN0dWZmLnYxLkNoYWluGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igj44xgGiOQYARI6CgdOZXdWaWV3EhEuaG90c3R1ZmYudjEuVmlldxoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhJBCgVSZWxheRIULmhvdHN0dWZmLnYxLlJlbGF5ZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCvjjGAao5BiAgEASPQoGRGVjaWRlEhUuaG90c3R1ZmYudjEuRGVjaXNpb24aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSQQoKQ2hlY2twb2ludBIVLmhvdHN0dWZmLnYxLlNuYXBzaG90GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("Chpob3RzdHVmZi92MS9ob3RzdHVmZi5wcm90bxILaG90c3R1ZmYudjEiKgoHQ29tbWFuZBIOCgZhbW91bnQYASABKAUSDwoHcGF5bG9hZBgCIAEoDCIVCgZSZXN1bHQSCwoDc3VtGAEgASgFIogBCgVCbG9jaxIUCgZoZWlnaHQYASABKAFCBJjkGAESEgoEdmlldxgCIAEoAUIEmOQYARIoCgdqdXN0aWZ5GAMgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZRIrCghyZXF1ZXN0cxgEIAMoCzIZLnF1b3JhdGUudjEuU2lnbmVkUmVxdWVzdCJACghCbG9ja1JlZhIUCgZoZWlnaHQYASABKAFCBJjkGAESEgoEdmlldxgCIAEoAUIEmOQYARIKCgJpZBgDIAEoDCIuCgVDaGFpbhIlCgZibG9ja3MYASADKAsyFS5ob3RzdHVmZi52MS5CbG9ja1JlZiJECgRWaWV3EhIKBHZpZXcYASABKAFCBJjkGAESKAoHanVzdGlmeRgCIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUiTAoHUmVsYXllZBIUCgZudW1iZXIYASABKAFCBJjkGAESKwoIcmVxdWVzdHMYAiADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QiVQoGUmVjb3JkEikKBWJsb2NrGAEgASgLMhguaG90c3R1ZmYudjEuU3RvcmVkQmxvY2tIABIWCgZwcnVuZWQYAiABKAFCBJjkGAFIAEIICgZyZWNvcmQiQgoLU3RvcmVkQmxvY2sSFAoGaGVpZ2h0GAEgASgBQgSY5BgBEg0KBWJ5dGVzGAIgASgMEg4KBmRpZ2VzdBgDIAEoDDLRAgoISG90U3R1ZmYSRQoGU3VibWl0EhQuaG90c3R1ZmYudjEuQ29tbWFuZBoTLmhvdHN0dWZmLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARJBCgdQcm9wb3NlEhIuaG90c3R1ZmYudjEuQmxvY2saFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCvjjGAao5BiAgEASPAoEVm90ZRISLmhvdHN0dWZmLnYxLkNoYWluGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igj44xgGiOQYARI6CgdOZXdWaWV3EhEuaG90c3R1ZmYudjEuVmlldxoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhJBCgVSZWxheRIULmhvdHN0dWZmLnYxLlJlbGF5ZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCvjjGAao5BiAgEBiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message hotstuff.v1.Command
@@ -192,57 +192,6 @@ export const RelayedSchema: GenMessage<Relayed> = /*@__PURE__*/
   messageDesc(file_hotstuff_v1_hotstuff, 6);
 
 /**
- * @generated from message hotstuff.v1.Decision
- */
-export type Decision = Message<"hotstuff.v1.Decision"> & {
-  /**
-   * The height of the checkpoint.
-   *
-   * @generated from field: double height = 1;
-   */
-  height: number;
-
-  /**
-   * @generated from field: quorate.v1.Certificate justify = 2;
-   */
-  justify?: Certificate | undefined;
-};
-
-/**
- * Describes the message hotstuff.v1.Decision.
- * Use `create(DecisionSchema)` to create a new message.
- */
-export const DecisionSchema: GenMessage<Decision> = /*@__PURE__*/
-  messageDesc(file_hotstuff_v1_hotstuff, 7);
-
-/**
- * @generated from message hotstuff.v1.Snapshot
- */
-export type Snapshot = Message<"hotstuff.v1.Snapshot"> & {
-  /**
-   * @generated from field: double index = 1;
-   */
-  index: number;
-
-  /**
-   * @generated from field: bytes digest = 2;
-   */
-  digest: Uint8Array;
-
-  /**
-   * @generated from field: uint32 length = 3;
-   */
-  length: number;
-};
-
-/**
- * Describes the message hotstuff.v1.Snapshot.
- * Use `create(SnapshotSchema)` to create a new message.
- */
-export const SnapshotSchema: GenMessage<Snapshot> = /*@__PURE__*/
-  messageDesc(file_hotstuff_v1_hotstuff, 8);
-
-/**
  * A write-ahead log record.
  *
  * @generated from message hotstuff.v1.Record
@@ -273,7 +222,7 @@ export type Record = Message<"hotstuff.v1.Record"> & {
  * Use `create(RecordSchema)` to create a new message.
  */
 export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
-  messageDesc(file_hotstuff_v1_hotstuff, 9);
+  messageDesc(file_hotstuff_v1_hotstuff, 7);
 
 /**
  * @generated from message hotstuff.v1.StoredBlock
@@ -302,7 +251,7 @@ export type StoredBlock = Message<"hotstuff.v1.StoredBlock"> & {
  * Use `create(StoredBlockSchema)` to create a new message.
  */
 export const StoredBlockSchema: GenMessage<StoredBlock> = /*@__PURE__*/
-  messageDesc(file_hotstuff_v1_hotstuff, 10);
+  messageDesc(file_hotstuff_v1_hotstuff, 8);
 
 /**
  * Chained HotStuff (Yin, Malkhi, Reiter, Gueta, Abraham, PODC 2019, algorithms 4 and 5).
@@ -356,26 +305,6 @@ export const HotStuff: GenService<{
   relay: {
     methodKind: "unary";
     input: typeof RelayedSchema;
-    output: typeof EmptySchema;
-  },
-  /**
-   * Relays a QC that has committed a checkpoint, so that the QC's voters take that checkpoint too.
-   *
-   * @generated from rpc hotstuff.v1.HotStuff.Decide
-   */
-  decide: {
-    methodKind: "unary";
-    input: typeof DecisionSchema;
-    output: typeof EmptySchema;
-  },
-  /**
-   * Announces the sender's snapshot. Once a quorum has it, earlier blocks can be discarded.
-   *
-   * @generated from rpc hotstuff.v1.HotStuff.Checkpoint
-   */
-  checkpoint: {
-    methodKind: "unary";
-    input: typeof SnapshotSchema;
     output: typeof EmptySchema;
   },
 }> = /*@__PURE__*/

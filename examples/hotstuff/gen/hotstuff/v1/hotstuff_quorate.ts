@@ -3,7 +3,7 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { Block, Chain, Command, Decision, Relayed, Result, Snapshot, View } from "./hotstuff_pb.ts";
+import type { Block, Chain, Command, Relayed, Result, View } from "./hotstuff_pb.ts";
 import { HotStuff as HotStuff$1 } from "./hotstuff_pb.ts";
 
 export * from "./hotstuff_pb.ts";
@@ -40,35 +40,23 @@ export interface HotStuffMethods {
    *
    * @generated from rpc hotstuff.v1.HotStuff.Propose
    */
-  readonly propose: Service.Phase<Block, "propose" | "vote" | "newView" | "relay" | "decide" | "checkpoint", "submit">;
+  readonly propose: Service.Phase<Block, "propose" | "vote" | "newView" | "relay", "submit">;
   /**
    * A signed vote for a block, which is sent only to the leader that proposed it.
    *
    * @generated from rpc hotstuff.v1.HotStuff.Vote
    */
-  readonly vote: Service.Phase<Chain, "propose" | "vote" | "newView" | "relay" | "decide" | "checkpoint", "submit">;
+  readonly vote: Service.Phase<Chain, "propose" | "vote" | "newView" | "relay", "submit">;
   /**
    * The sender requests this view, because the current leader is not serving its calls.
    *
    * @generated from rpc hotstuff.v1.HotStuff.NewView
    */
-  readonly newView: Service.Phase<View, "propose" | "vote" | "newView" | "relay" | "decide" | "checkpoint", "submit">;
+  readonly newView: Service.Phase<View, "propose" | "vote" | "newView" | "relay", "submit">;
   /**
    * Passes pending calls to the leader, to which their clients may not have sent them.
    *
    * @generated from rpc hotstuff.v1.HotStuff.Relay
    */
-  readonly relay: Service.Phase<Relayed, "propose" | "vote" | "newView" | "relay" | "decide" | "checkpoint", "submit">;
-  /**
-   * Relays a QC that has committed a checkpoint, so that the QC's voters take that checkpoint too.
-   *
-   * @generated from rpc hotstuff.v1.HotStuff.Decide
-   */
-  readonly decide: Service.Phase<Decision, "propose" | "vote" | "newView" | "relay" | "decide" | "checkpoint", "submit">;
-  /**
-   * Announces the sender's snapshot. Once a quorum has it, earlier blocks can be discarded.
-   *
-   * @generated from rpc hotstuff.v1.HotStuff.Checkpoint
-   */
-  readonly checkpoint: Service.Phase<Snapshot, "propose" | "vote" | "newView" | "relay" | "decide" | "checkpoint", "submit">;
+  readonly relay: Service.Phase<Relayed, "propose" | "vote" | "newView" | "relay", "submit">;
 }

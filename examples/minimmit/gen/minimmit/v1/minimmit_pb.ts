@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file minimmit/v1/minimmit.proto.
  */
 export const file_minimmit_v1_minimmit: GenFile = /*@__PURE__*/
-  fileDesc("ChptaW5pbW1pdC92MS9taW5pbW1pdC5wcm90bxILbWluaW1taXQudjEihgEKBUJsb2NrEhIKBHZpZXcYASABKAFCBJjkGAESFAoGcGFyZW50GAIgASgBQgSY5BgBEhUKDXBhcmVudF9kaWdlc3QYAyABKAwSKwoIcmVxdWVzdHMYBCADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSDwoHdGltZV9tcxgFIAEoASIaCgRWaWV3EhIKBHZpZXcYASABKAFCBJjkGAEiLgoIQmxvY2tSZWYSEgoEdmlldxgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwiSwoNTnVsbGlmaWNhdGlvbhISCgR2aWV3GAEgASgBQgSY5BgBEiYKBXZvdGVzGAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJaCgxOb3Rhcml6YXRpb24SEgoEdmlldxgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwSJgoFdm90ZXMYAyABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlIj4KCFNuYXBzaG90EhIKBHNsb3QYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSKgAQoGUmVjb3JkEioKBWJsb2NrGAEgASgLMhkucXVvcmF0ZS52MS5TaWduZWRNZXNzYWdlSAASKgoJbm90YXJpemVkGAIgASgLMhUubWluaW1taXQudjEuQmxvY2tSZWZIABIZCgludWxsaWZpZWQYAyABKAFCBJjkGAFIABIZCgljb21wYWN0ZWQYBCABKAFCBJjkGAFIAEIICgZyZWNvcmQiGAoGQW1vdW50Eg4KBmFtb3VudBgBIAEoBTKvBAoITWluaW1taXQSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARJFCgdQcm9wb3NlEhIubWluaW1taXQudjEuQmxvY2saFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaI5BgBqOQYgIBAEj8KBFZvdGUSFS5taW5pbW1pdC52MS5CbG9ja1JlZhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSII+OMYBojkGAESPgoHTnVsbGlmeRIRLm1pbmltbWl0LnYxLlZpZXcaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCPjjGAaI5BgBEkQKCU5vdGFyaXplZBIZLm1pbmltbWl0LnYxLk5vdGFyaXphdGlvbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhJECglGaW5hbGl6ZWQSGS5taW5pbW1pdC52MS5Ob3Rhcml6YXRpb24aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSRQoJTnVsbGlmaWVkEhoubWluaW1taXQudjEuTnVsbGlmaWNhdGlvbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhJBCgpDaGVja3BvaW50EhUubWluaW1taXQudjEuU25hcHNob3QaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYyOgoHQ291bnRlchIvCgNBZGQSEy5taW5pbW1pdC52MS5BbW91bnQaEy5taW5pbW1pdC52MS5BbW91bnRiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChptaW5pbW1pdC92MS9taW5pbW1pdC5wcm90bxILbWluaW1taXQudjEihgEKBUJsb2NrEhIKBHZpZXcYASABKAFCBJjkGAESFAoGcGFyZW50GAIgASgBQgSY5BgBEhUKDXBhcmVudF9kaWdlc3QYAyABKAwSKwoIcmVxdWVzdHMYBCADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSDwoHdGltZV9tcxgFIAEoASIaCgRWaWV3EhIKBHZpZXcYASABKAFCBJjkGAEiLgoIQmxvY2tSZWYSEgoEdmlldxgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwiSwoNTnVsbGlmaWNhdGlvbhISCgR2aWV3GAEgASgBQgSY5BgBEiYKBXZvdGVzGAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJaCgxOb3Rhcml6YXRpb24SEgoEdmlldxgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwSJgoFdm90ZXMYAyABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlIqABCgZSZWNvcmQSKgoFYmxvY2sYASABKAsyGS5xdW9yYXRlLnYxLlNpZ25lZE1lc3NhZ2VIABIqCglub3Rhcml6ZWQYAiABKAsyFS5taW5pbW1pdC52MS5CbG9ja1JlZkgAEhkKCW51bGxpZmllZBgDIAEoAUIEmOQYAUgAEhkKCWNvbXBhY3RlZBgEIAEoAUIEmOQYAUgAQggKBnJlY29yZCIYCgZBbW91bnQSDgoGYW1vdW50GAEgASgFMuwDCghNaW5pbW1pdBJFCgZTdWJtaXQSFS5xdW9yYXRlLnYxLk9wZXJhdGlvbhoSLnF1b3JhdGUudjEuUmVzdWx0IhD44xgFguQYBG5vbmWI5BgBEkUKB1Byb3Bvc2USEi5taW5pbW1pdC52MS5CbG9jaxoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIO+OMYBojkGAGo5BiAgEASPwoEVm90ZRIVLm1pbmltbWl0LnYxLkJsb2NrUmVmGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igj44xgGiOQYARI+CgdOdWxsaWZ5EhEubWluaW1taXQudjEuVmlldxoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSII+OMYBojkGAESRAoJTm90YXJpemVkEhkubWluaW1taXQudjEuTm90YXJpemF0aW9uGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEkQKCUZpbmFsaXplZBIZLm1pbmltbWl0LnYxLk5vdGFyaXphdGlvbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhJFCglOdWxsaWZpZWQSGi5taW5pbW1pdC52MS5OdWxsaWZpY2F0aW9uGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGMjoKB0NvdW50ZXISLwoDQWRkEhMubWluaW1taXQudjEuQW1vdW50GhMubWluaW1taXQudjEuQW1vdW50YgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message minimmit.v1.Block
@@ -151,33 +151,6 @@ export const NotarizationSchema: GenMessage<Notarization> = /*@__PURE__*/
   messageDesc(file_minimmit_v1_minimmit, 4);
 
 /**
- * @generated from message minimmit.v1.Snapshot
- */
-export type Snapshot = Message<"minimmit.v1.Snapshot"> & {
-  /**
-   * @generated from field: double slot = 1;
-   */
-  slot: number;
-
-  /**
-   * @generated from field: bytes digest = 2;
-   */
-  digest: Uint8Array;
-
-  /**
-   * @generated from field: uint32 length = 3;
-   */
-  length: number;
-};
-
-/**
- * Describes the message minimmit.v1.Snapshot.
- * Use `create(SnapshotSchema)` to create a new message.
- */
-export const SnapshotSchema: GenMessage<Snapshot> = /*@__PURE__*/
-  messageDesc(file_minimmit_v1_minimmit, 5);
-
-/**
  * A write-ahead log record. Each counter is a view; chain.ts describes the state.
  *
  * @generated from message minimmit.v1.Record
@@ -218,7 +191,7 @@ export type Record = Message<"minimmit.v1.Record"> & {
  * Use `create(RecordSchema)` to create a new message.
  */
 export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
-  messageDesc(file_minimmit_v1_minimmit, 6);
+  messageDesc(file_minimmit_v1_minimmit, 5);
 
 /**
  * @generated from message minimmit.v1.Amount
@@ -235,7 +208,7 @@ export type Amount = Message<"minimmit.v1.Amount"> & {
  * Use `create(AmountSchema)` to create a new message.
  */
 export const AmountSchema: GenMessage<Amount> = /*@__PURE__*/
-  messageDesc(file_minimmit_v1_minimmit, 7);
+  messageDesc(file_minimmit_v1_minimmit, 6);
 
 /**
  * Minimmit (Chou, Lewis-Pye and O'Grady, 2025).
@@ -311,16 +284,6 @@ export const Minimmit: GenService<{
   nullified: {
     methodKind: "unary";
     input: typeof NullificationSchema;
-    output: typeof EmptySchema;
-  },
-  /**
-   * Announces the sender's snapshot of the views up to `slot`.
-   *
-   * @generated from rpc minimmit.v1.Minimmit.Checkpoint
-   */
-  checkpoint: {
-    methodKind: "unary";
-    input: typeof SnapshotSchema;
     output: typeof EmptySchema;
   },
 }> = /*@__PURE__*/

@@ -3,7 +3,7 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { Block, BlockRef, Notarization, Nullification, Snapshot, View } from "./minimmit_pb.ts";
+import type { Block, BlockRef, Notarization, Nullification, View } from "./minimmit_pb.ts";
 import { Minimmit as Minimmit$1 } from "./minimmit_pb.ts";
 import type { Operation, Result } from "quorate/gen/quorate/v1/application_pb.js";
 
@@ -45,41 +45,35 @@ export interface MinimmitMethods {
    *
    * @generated from rpc minimmit.v1.Minimmit.Propose
    */
-  readonly propose: Service.Phase<Block, "propose" | "vote" | "nullify" | "notarized" | "finalized" | "nullified" | "checkpoint", "submit">;
+  readonly propose: Service.Phase<Block, "propose" | "vote" | "nullify" | "notarized" | "finalized" | "nullified", "submit">;
   /**
    * 2f + 1 votes notarize a block, and n - f votes finalize it.
    *
    * @generated from rpc minimmit.v1.Minimmit.Vote
    */
-  readonly vote: Service.Phase<BlockRef, "propose" | "vote" | "nullify" | "notarized" | "finalized" | "nullified" | "checkpoint", "submit">;
+  readonly vote: Service.Phase<BlockRef, "propose" | "vote" | "nullify" | "notarized" | "finalized" | "nullified", "submit">;
   /**
    * 2f + 1 of these messages prove that the view finalizes no block.
    *
    * @generated from rpc minimmit.v1.Minimmit.Nullify
    */
-  readonly nullify: Service.Phase<View, "propose" | "vote" | "nullify" | "notarized" | "finalized" | "nullified" | "checkpoint", "submit">;
+  readonly nullify: Service.Phase<View, "propose" | "vote" | "nullify" | "notarized" | "finalized" | "nullified", "submit">;
   /**
    * Relays the sender's first M-notarization of a view.
    *
    * @generated from rpc minimmit.v1.Minimmit.Notarized
    */
-  readonly notarized: Service.Phase<Notarization, "propose" | "vote" | "nullify" | "notarized" | "finalized" | "nullified" | "checkpoint", "submit">;
+  readonly notarized: Service.Phase<Notarization, "propose" | "vote" | "nullify" | "notarized" | "finalized" | "nullified", "submit">;
   /**
    * Relays an L-notarization.
    *
    * @generated from rpc minimmit.v1.Minimmit.Finalized
    */
-  readonly finalized: Service.Phase<Notarization, "propose" | "vote" | "nullify" | "notarized" | "finalized" | "nullified" | "checkpoint", "submit">;
+  readonly finalized: Service.Phase<Notarization, "propose" | "vote" | "nullify" | "notarized" | "finalized" | "nullified", "submit">;
   /**
    * Relays a nullification.
    *
    * @generated from rpc minimmit.v1.Minimmit.Nullified
    */
-  readonly nullified: Service.Phase<Nullification, "propose" | "vote" | "nullify" | "notarized" | "finalized" | "nullified" | "checkpoint", "submit">;
-  /**
-   * Announces the sender's snapshot of the views up to `slot`.
-   *
-   * @generated from rpc minimmit.v1.Minimmit.Checkpoint
-   */
-  readonly checkpoint: Service.Phase<Snapshot, "propose" | "vote" | "nullify" | "notarized" | "finalized" | "nullified" | "checkpoint", "submit">;
+  readonly nullified: Service.Phase<Nullification, "propose" | "vote" | "nullify" | "notarized" | "finalized" | "nullified", "submit">;
 }

@@ -9,7 +9,7 @@ import { file_google_protobuf_empty } from "@bufbuild/protobuf/wkt";
 import type { OperationSchema, ResultSchema } from "quorate/gen/quorate/v1/application_pb.js";
 import { file_quorate_v1_application } from "quorate/gen/quorate/v1/application_pb.js";
 import { file_quorate_v1_options } from "quorate/gen/quorate/v1/options_pb.js";
-import type { Certificate, SignedMessage, SignedRequest } from "quorate/gen/quorate/v1/proof_pb.js";
+import type { SignedMessage, SignedRequest } from "quorate/gen/quorate/v1/proof_pb.js";
 import { file_quorate_v1_proof } from "quorate/gen/quorate/v1/proof_pb.js";
 import type { Message } from "@bufbuild/protobuf";
 
@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file mysticeti/v1/mysticeti.proto.
  */
 export const file_mysticeti_v1_mysticeti: GenFile = /*@__PURE__*/
-  fileDesc("ChxteXN0aWNldGkvdjEvbXlzdGljZXRpLnByb3RvEgxteXN0aWNldGkudjEiiQEKBUJsb2NrEhMKBXJvdW5kGAEgASgBQgSY5BgBEicKB3BhcmVudHMYAiADKAsyFi5teXN0aWNldGkudjEuQmxvY2tSZWYSKwoIcmVxdWVzdHMYAyADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSFQoHdGltZV9tcxgEIAEoAUIEmOQYASIvCghCbG9ja1JlZhITCgVyb3VuZBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwiPgoFQ2xhaW0SEwoFcm91bmQYASABKAFCBJjkGAESDwoHY2xhaW1lchgCIAEoDRIPCgdkaWdlc3RzGAMgAygMInsKCFBvc2l0aW9uEhMKBXJvdW5kGAEgASgBQgSY5BgBEhMKBWluZGV4GAIgASgBQgSY5BgBEhcKCWNvbW1pdHRlZBgDIAEoAUIEmOQYARIVCgd0aW1lX21zGAQgASgBQgSY5BgBEhUKB29yZGVyZWQYBSADKAFCBJjkGAEiVAoIU25hcHNob3QSKAoIcG9zaXRpb24YASABKAsyFi5teXN0aWNldGkudjEuUG9zaXRpb24SDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSI6ChBTdGFibGVDaGVja3BvaW50EiYKBXZvdGVzGAEgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSLhAQoGUmVjb3JkEioKBWJsb2NrGAEgASgLMhkubXlzdGljZXRpLnYxLlN0b3JlZEJsb2NrSAASLAoKY2hlY2twb2ludBgCIAEoCzIWLm15c3RpY2V0aS52MS5Qb3NpdGlvbkgAEhYKBnBydW5lZBgDIAEoAUIEmOQYAUgAEhgKCGRpc3B1dGVkGAQgASgBQgSY5BgBSAASFwoHY2xhaW1lZBgFIAEoAUIEmOQYAUgAEigKCWRlbGl2ZXJlZBgGIAEoCzITLm15c3RpY2V0aS52MS5DbGFpbUgAQggKBnJlY29yZCJ8CgtTdG9yZWRCbG9jaxIKCgJpZBgBIAEoCRIoCgVwcm9vZhgCIAEoCzIZLnF1b3JhdGUudjEuU2lnbmVkTWVzc2FnZRISCgpoYXNfcXVvcnVtGAMgASgIEhAKCHN1cHBvcnRzGAQgASgJEhEKCWNlcnRpZmllcxgFIAEoCSIYCgZBbW91bnQSDgoGYW1vdW50GAEgASgFMt8DCglNeXN0aWNldGkSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARJOCgdQcm9wb3NlEhMubXlzdGljZXRpLnYxLkJsb2NrGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihb44xgGguQYBG5vbmWI5BgBqOQYgIBAEk8KBEVjaG8SEy5teXN0aWNldGkudjEuQ2xhaW0aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiGvjjGAaC5BgERWNob4LkGAVSZWFkeajkGIAkEkgKBVJlYWR5EhMubXlzdGljZXRpLnYxLkNsYWltGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhL44xgGguQYBVJlYWR5qOQYgCQSUAoKQ2hlY2twb2ludBIWLm15c3RpY2V0aS52MS5TbmFwc2hvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIS+OMYBoLkGAZTdGFibGWI5BgBEk4KBlN0YWJsZRIeLm15c3RpY2V0aS52MS5TdGFibGVDaGVja3BvaW50GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igz44xgGguQYBG5vbmUyPAoHQ291bnRlchIxCgNBZGQSFC5teXN0aWNldGkudjEuQW1vdW50GhQubXlzdGljZXRpLnYxLkFtb3VudGIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChxteXN0aWNldGkvdjEvbXlzdGljZXRpLnByb3RvEgxteXN0aWNldGkudjEiiQEKBUJsb2NrEhMKBXJvdW5kGAEgASgBQgSY5BgBEicKB3BhcmVudHMYAiADKAsyFi5teXN0aWNldGkudjEuQmxvY2tSZWYSKwoIcmVxdWVzdHMYAyADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSFQoHdGltZV9tcxgEIAEoAUIEmOQYASIvCghCbG9ja1JlZhITCgVyb3VuZBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwiPgoFQ2xhaW0SEwoFcm91bmQYASABKAFCBJjkGAESDwoHY2xhaW1lchgCIAEoDRIPCgdkaWdlc3RzGAMgAygMIrMBCgZSZWNvcmQSKgoFYmxvY2sYASABKAsyGS5teXN0aWNldGkudjEuU3RvcmVkQmxvY2tIABIWCgZwcnVuZWQYAyABKAFCBJjkGAFIABIYCghkaXNwdXRlZBgEIAEoAUIEmOQYAUgAEhcKB2NsYWltZWQYBSABKAFCBJjkGAFIABIoCglkZWxpdmVyZWQYBiABKAsyEy5teXN0aWNldGkudjEuQ2xhaW1IAEIICgZyZWNvcmQifAoLU3RvcmVkQmxvY2sSCgoCaWQYASABKAkSKAoFcHJvb2YYAiABKAsyGS5xdW9yYXRlLnYxLlNpZ25lZE1lc3NhZ2USEgoKaGFzX3F1b3J1bRgDIAEoCBIQCghzdXBwb3J0cxgEIAEoCRIRCgljZXJ0aWZpZXMYBSABKAkiGAoGQW1vdW50Eg4KBmFtb3VudBgBIAEoBTK9AgoJTXlzdGljZXRpEkUKBlN1Ym1pdBIVLnF1b3JhdGUudjEuT3BlcmF0aW9uGhIucXVvcmF0ZS52MS5SZXN1bHQiEPjjGAWC5BgEbm9uZYjkGAESTgoHUHJvcG9zZRITLm15c3RpY2V0aS52MS5CbG9jaxoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIW+OMYBoLkGARub25liOQYAajkGICAQBJPCgRFY2hvEhMubXlzdGljZXRpLnYxLkNsYWltGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihr44xgGguQYBEVjaG+C5BgFUmVhZHmo5BiAJBJICgVSZWFkeRITLm15c3RpY2V0aS52MS5DbGFpbRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIS+OMYBoLkGAVSZWFkeajkGIAkMjwKB0NvdW50ZXISMQoDQWRkEhQubXlzdGljZXRpLnYxLkFtb3VudBoULm15c3RpY2V0aS52MS5BbW91bnRiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message mysticeti.v1.Block
@@ -109,98 +109,6 @@ export const ClaimSchema: GenMessage<Claim> = /*@__PURE__*/
   messageDesc(file_mysticeti_v1_mysticeti, 2);
 
 /**
- * Everything that a node needs, apart from the DAG, to continue the total order after a round.
- * All nodes compute the same position for a round.
- *
- * @generated from message mysticeti.v1.Position
- */
-export type Position = Message<"mysticeti.v1.Position"> & {
-  /**
-   * The leaders of this round and of all earlier rounds are committed or skipped.
-   *
-   * @generated from field: double round = 1;
-   */
-  round: number;
-
-  /**
-   * The last index of the state machine's log that these rounds occupy.
-   *
-   * @generated from field: double index = 2;
-   */
-  index: number;
-
-  /**
-   * The round of the last committed leader, and the timestamp of its commit.
-   *
-   * @generated from field: double committed = 3;
-   */
-  committed: number;
-
-  /**
-   * @generated from field: double time_ms = 4;
-   */
-  timeMs: number;
-
-  /**
-   * The round of each member's last ordered block, by rank.
-   *
-   * @generated from field: repeated double ordered = 5;
-   */
-  ordered: number[];
-};
-
-/**
- * Describes the message mysticeti.v1.Position.
- * Use `create(PositionSchema)` to create a new message.
- */
-export const PositionSchema: GenMessage<Position> = /*@__PURE__*/
-  messageDesc(file_mysticeti_v1_mysticeti, 3);
-
-/**
- * @generated from message mysticeti.v1.Snapshot
- */
-export type Snapshot = Message<"mysticeti.v1.Snapshot"> & {
-  /**
-   * @generated from field: mysticeti.v1.Position position = 1;
-   */
-  position?: Position | undefined;
-
-  /**
-   * @generated from field: bytes digest = 2;
-   */
-  digest: Uint8Array;
-
-  /**
-   * @generated from field: uint32 length = 3;
-   */
-  length: number;
-};
-
-/**
- * Describes the message mysticeti.v1.Snapshot.
- * Use `create(SnapshotSchema)` to create a new message.
- */
-export const SnapshotSchema: GenMessage<Snapshot> = /*@__PURE__*/
-  messageDesc(file_mysticeti_v1_mysticeti, 4);
-
-/**
- * @generated from message mysticeti.v1.StableCheckpoint
- */
-export type StableCheckpoint = Message<"mysticeti.v1.StableCheckpoint"> & {
-  /**
-   * @generated from field: quorate.v1.Certificate votes = 1;
-   */
-  votes?: Certificate | undefined;
-};
-
-/**
- * Describes the message mysticeti.v1.StableCheckpoint.
- * Use `create(StableCheckpointSchema)` to create a new message.
- */
-export const StableCheckpointSchema: GenMessage<StableCheckpoint> = /*@__PURE__*/
-  messageDesc(file_mysticeti_v1_mysticeti, 5);
-
-/**
  * A write-ahead log record.
  *
  * @generated from message mysticeti.v1.Record
@@ -215,14 +123,6 @@ export type Record = Message<"mysticeti.v1.Record"> & {
      */
     value: StoredBlock;
     case: "block";
-  } | {
-    /**
-     * The position of a snapshot that the node is about to take.
-     *
-     * @generated from field: mysticeti.v1.Position checkpoint = 2;
-     */
-    value: Position;
-    case: "checkpoint";
   } | {
     /**
      * The rounds below this round are discarded.
@@ -263,7 +163,7 @@ export type Record = Message<"mysticeti.v1.Record"> & {
  * Use `create(RecordSchema)` to create a new message.
  */
 export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
-  messageDesc(file_mysticeti_v1_mysticeti, 6);
+  messageDesc(file_mysticeti_v1_mysticeti, 3);
 
 /**
  * A block, and the patterns that it forms with its parents. See `Vertex` in dag.ts.
@@ -302,7 +202,7 @@ export type StoredBlock = Message<"mysticeti.v1.StoredBlock"> & {
  * Use `create(StoredBlockSchema)` to create a new message.
  */
 export const StoredBlockSchema: GenMessage<StoredBlock> = /*@__PURE__*/
-  messageDesc(file_mysticeti_v1_mysticeti, 7);
+  messageDesc(file_mysticeti_v1_mysticeti, 4);
 
 /**
  * @generated from message mysticeti.v1.Amount
@@ -319,7 +219,7 @@ export type Amount = Message<"mysticeti.v1.Amount"> & {
  * Use `create(AmountSchema)` to create a new message.
  */
 export const AmountSchema: GenMessage<Amount> = /*@__PURE__*/
-  messageDesc(file_mysticeti_v1_mysticeti, 8);
+  messageDesc(file_mysticeti_v1_mysticeti, 5);
 
 /**
  * Mysticeti-C (Babel et al., NDSS 2025), which replicates any state machine.
@@ -361,26 +261,6 @@ export const Mysticeti: GenService<{
   ready: {
     methodKind: "unary";
     input: typeof ClaimSchema;
-    output: typeof EmptySchema;
-  },
-  /**
-   * Announces the sender's snapshot. Once a quorum has it, old rounds can be discarded.
-   *
-   * @generated from rpc mysticeti.v1.Mysticeti.Checkpoint
-   */
-  checkpoint: {
-    methodKind: "unary";
-    input: typeof SnapshotSchema;
-    output: typeof EmptySchema;
-  },
-  /**
-   * Relays a quorum of `Checkpoint` messages, which replaces the rounds that the sender discards.
-   *
-   * @generated from rpc mysticeti.v1.Mysticeti.Stable
-   */
-  stable: {
-    methodKind: "unary";
-    input: typeof StableCheckpointSchema;
     output: typeof EmptySchema;
   },
 }> = /*@__PURE__*/

@@ -3,7 +3,7 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { Block, Claim, Snapshot, StableCheckpoint } from "./mysticeti_pb.ts";
+import type { Block, Claim } from "./mysticeti_pb.ts";
 import { Mysticeti as Mysticeti$1 } from "./mysticeti_pb.ts";
 import type { Operation, Result } from "quorate/gen/quorate/v1/application_pb.js";
 
@@ -52,16 +52,4 @@ export interface MysticetiMethods {
    * @generated from rpc mysticeti.v1.Mysticeti.Ready
    */
   readonly ready: Service.Phase<Claim, "ready", "submit">;
-  /**
-   * Announces the sender's snapshot. Once a quorum has it, old rounds can be discarded.
-   *
-   * @generated from rpc mysticeti.v1.Mysticeti.Checkpoint
-   */
-  readonly checkpoint: Service.Phase<Snapshot, "stable", "submit">;
-  /**
-   * Relays a quorum of `Checkpoint` messages, which replaces the rounds that the sender discards.
-   *
-   * @generated from rpc mysticeti.v1.Mysticeti.Stable
-   */
-  readonly stable: Service.Phase<StableCheckpoint, never, "submit">;
 }

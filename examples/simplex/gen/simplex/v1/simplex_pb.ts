@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file simplex/v1/simplex.proto.
  */
 export const file_simplex_v1_simplex: GenFile = /*@__PURE__*/
-  fileDesc("ChhzaW1wbGV4L3YxL3NpbXBsZXgucHJvdG8SCnNpbXBsZXgudjEibwoFQmxvY2sSEgoEdmlldxgBIAEoAUIEmOQYARIUCgZwYXJlbnQYAiABKAFCBJjkGAESKwoIcmVxdWVzdHMYAyADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSDwoHdGltZV9tcxgEIAEoASIuCghCbG9ja1JlZhISCgR2aWV3GAEgASgBQgSY5BgBEg4KBmRpZ2VzdBgCIAEoDCIaCgRWaWV3EhIKBHZpZXcYASABKAFCBJjkGAEiWgoMTm90YXJpemF0aW9uEhIKBHZpZXcYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEiYKBXZvdGVzGAMgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJNCg9WaWV3Q2VydGlmaWNhdGUSEgoEdmlldxgBIAEoAUIEmOQYARImCgV2b3RlcxgCIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUiPgoIU25hcHNob3QSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwSDgoGbGVuZ3RoGAMgASgNIp0BCgZSZWNvcmQSKAoFYmxvY2sYASABKAsyFy5zaW1wbGV4LnYxLlN0b3JlZEJsb2NrSAASKQoJbm90YXJpemVkGAIgASgLMhQuc2ltcGxleC52MS5CbG9ja1JlZkgAEhkKCW51bGxpZmllZBgDIAEoAUIEmOQYAUgAEhkKCWNvbXBhY3RlZBgEIAEoAUIEmOQYAUgAQggKBnJlY29yZCJdCgtTdG9yZWRCbG9jaxIOCgZkaWdlc3QYASABKAwSFAoGcGFyZW50GAIgASgBQgSY5BgBEigKBXByb29mGAMgASgLMhkucXVvcmF0ZS52MS5TaWduZWRNZXNzYWdlIhgKBkFtb3VudBIOCgZhbW91bnQYASABKAUy7AQKB1NpbXBsZXgSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARJECgdQcm9wb3NlEhEuc2ltcGxleC52MS5CbG9jaxoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIO+OMYBojkGAGo5BiAgEASPgoEVm90ZRIULnNpbXBsZXgudjEuQmxvY2tSZWYaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCPjjGAaI5BgBEj0KB051bGxpZnkSEC5zaW1wbGV4LnYxLlZpZXcaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCPjjGAaI5BgBEj4KCEZpbmFsaXplEhAuc2ltcGxleC52MS5WaWV3GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igj44xgGiOQYARJDCglOb3Rhcml6ZWQSGC5zaW1wbGV4LnYxLk5vdGFyaXphdGlvbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhJGCglOdWxsaWZpZWQSGy5zaW1wbGV4LnYxLlZpZXdDZXJ0aWZpY2F0ZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhJGCglGaW5hbGl6ZWQSGy5zaW1wbGV4LnYxLlZpZXdDZXJ0aWZpY2F0ZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhJACgpDaGVja3BvaW50EhQuc2ltcGxleC52MS5TbmFwc2hvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBjI4CgdDb3VudGVyEi0KA0FkZBISLnNpbXBsZXgudjEuQW1vdW50GhIuc2ltcGxleC52MS5BbW91bnRiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChhzaW1wbGV4L3YxL3NpbXBsZXgucHJvdG8SCnNpbXBsZXgudjEibwoFQmxvY2sSEgoEdmlldxgBIAEoAUIEmOQYARIUCgZwYXJlbnQYAiABKAFCBJjkGAESKwoIcmVxdWVzdHMYAyADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSDwoHdGltZV9tcxgEIAEoASIuCghCbG9ja1JlZhISCgR2aWV3GAEgASgBQgSY5BgBEg4KBmRpZ2VzdBgCIAEoDCIaCgRWaWV3EhIKBHZpZXcYASABKAFCBJjkGAEiWgoMTm90YXJpemF0aW9uEhIKBHZpZXcYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEiYKBXZvdGVzGAMgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJNCg9WaWV3Q2VydGlmaWNhdGUSEgoEdmlldxgBIAEoAUIEmOQYARImCgV2b3RlcxgCIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUinQEKBlJlY29yZBIoCgVibG9jaxgBIAEoCzIXLnNpbXBsZXgudjEuU3RvcmVkQmxvY2tIABIpCglub3Rhcml6ZWQYAiABKAsyFC5zaW1wbGV4LnYxLkJsb2NrUmVmSAASGQoJbnVsbGlmaWVkGAMgASgBQgSY5BgBSAASGQoJY29tcGFjdGVkGAQgASgBQgSY5BgBSABCCAoGcmVjb3JkIl0KC1N0b3JlZEJsb2NrEg4KBmRpZ2VzdBgBIAEoDBIUCgZwYXJlbnQYAiABKAFCBJjkGAESKAoFcHJvb2YYAyABKAsyGS5xdW9yYXRlLnYxLlNpZ25lZE1lc3NhZ2UiGAoGQW1vdW50Eg4KBmFtb3VudBgBIAEoBTLiAwoHU2ltcGxleBJFCgZTdWJtaXQSFS5xdW9yYXRlLnYxLk9wZXJhdGlvbhoSLnF1b3JhdGUudjEuUmVzdWx0IhD44xgFguQYBG5vbmWI5BgBEkQKB1Byb3Bvc2USES5zaW1wbGV4LnYxLkJsb2NrGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ig744xgGiOQYAajkGICAQBI+CgRWb3RlEhQuc2ltcGxleC52MS5CbG9ja1JlZhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSII+OMYBojkGAESPQoHTnVsbGlmeRIQLnNpbXBsZXgudjEuVmlldxoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSII+OMYBojkGAESPgoIRmluYWxpemUSEC5zaW1wbGV4LnYxLlZpZXcaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCPjjGAaI5BgBEkMKCU5vdGFyaXplZBIYLnNpbXBsZXgudjEuTm90YXJpemF0aW9uGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEkYKCU51bGxpZmllZBIbLnNpbXBsZXgudjEuVmlld0NlcnRpZmljYXRlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGMjgKB0NvdW50ZXISLQoDQWRkEhIuc2ltcGxleC52MS5BbW91bnQaEi5zaW1wbGV4LnYxLkFtb3VudGIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message simplex.v1.Block
@@ -146,35 +146,6 @@ export const ViewCertificateSchema: GenMessage<ViewCertificate> = /*@__PURE__*/
   messageDesc(file_simplex_v1_simplex, 4);
 
 /**
- * @generated from message simplex.v1.Snapshot
- */
-export type Snapshot = Message<"simplex.v1.Snapshot"> & {
-  /**
-   * The last view that the snapshot includes.
-   *
-   * @generated from field: double slot = 1;
-   */
-  slot: number;
-
-  /**
-   * @generated from field: bytes digest = 2;
-   */
-  digest: Uint8Array;
-
-  /**
-   * @generated from field: uint32 length = 3;
-   */
-  length: number;
-};
-
-/**
- * Describes the message simplex.v1.Snapshot.
- * Use `create(SnapshotSchema)` to create a new message.
- */
-export const SnapshotSchema: GenMessage<Snapshot> = /*@__PURE__*/
-  messageDesc(file_simplex_v1_simplex, 5);
-
-/**
  * A write-ahead log record. Each counter is a view; chain.ts describes the state.
  *
  * @generated from message simplex.v1.Record
@@ -215,7 +186,7 @@ export type Record = Message<"simplex.v1.Record"> & {
  * Use `create(RecordSchema)` to create a new message.
  */
 export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
-  messageDesc(file_simplex_v1_simplex, 6);
+  messageDesc(file_simplex_v1_simplex, 5);
 
 /**
  * @generated from message simplex.v1.StoredBlock
@@ -244,7 +215,7 @@ export type StoredBlock = Message<"simplex.v1.StoredBlock"> & {
  * Use `create(StoredBlockSchema)` to create a new message.
  */
 export const StoredBlockSchema: GenMessage<StoredBlock> = /*@__PURE__*/
-  messageDesc(file_simplex_v1_simplex, 7);
+  messageDesc(file_simplex_v1_simplex, 6);
 
 /**
  * @generated from message simplex.v1.Amount
@@ -261,7 +232,7 @@ export type Amount = Message<"simplex.v1.Amount"> & {
  * Use `create(AmountSchema)` to create a new message.
  */
 export const AmountSchema: GenMessage<Amount> = /*@__PURE__*/
-  messageDesc(file_simplex_v1_simplex, 8);
+  messageDesc(file_simplex_v1_simplex, 7);
 
 /**
  * Simplex (Chan and Pass, TCC 2023).
@@ -337,26 +308,6 @@ export const Simplex: GenService<{
   nullified: {
     methodKind: "unary";
     input: typeof ViewCertificateSchema;
-    output: typeof EmptySchema;
-  },
-  /**
-   * Relays a quorum of `Finalize` messages that has decided a checkpoint.
-   *
-   * @generated from rpc simplex.v1.Simplex.Finalized
-   */
-  finalized: {
-    methodKind: "unary";
-    input: typeof ViewCertificateSchema;
-    output: typeof EmptySchema;
-  },
-  /**
-   * Announces the sender's snapshot. Once a quorum has it, earlier views can be discarded.
-   *
-   * @generated from rpc simplex.v1.Simplex.Checkpoint
-   */
-  checkpoint: {
-    methodKind: "unary";
-    input: typeof SnapshotSchema;
     output: typeof EmptySchema;
   },
 }> = /*@__PURE__*/

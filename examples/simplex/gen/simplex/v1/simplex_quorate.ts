@@ -3,7 +3,7 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { Block, BlockRef, Notarization, Snapshot, View, ViewCertificate } from "./simplex_pb.ts";
+import type { Block, BlockRef, Notarization, View, ViewCertificate } from "./simplex_pb.ts";
 import { Simplex as Simplex$1 } from "./simplex_pb.ts";
 import type { Operation, Result } from "quorate/gen/quorate/v1/application_pb.js";
 
@@ -45,47 +45,35 @@ export interface SimplexMethods {
    *
    * @generated from rpc simplex.v1.Simplex.Propose
    */
-  readonly propose: Service.Phase<Block, "propose" | "vote" | "nullify" | "finalize" | "notarized" | "nullified" | "finalized" | "checkpoint", "submit">;
+  readonly propose: Service.Phase<Block, "propose" | "vote" | "nullify" | "finalize" | "notarized" | "nullified", "submit">;
   /**
    * A quorum of votes notarizes a block.
    *
    * @generated from rpc simplex.v1.Simplex.Vote
    */
-  readonly vote: Service.Phase<BlockRef, "propose" | "vote" | "nullify" | "finalize" | "notarized" | "nullified" | "finalized" | "checkpoint", "submit">;
+  readonly vote: Service.Phase<BlockRef, "propose" | "vote" | "nullify" | "finalize" | "notarized" | "nullified", "submit">;
   /**
    * The paper's vote for the dummy block. A quorum allows later blocks to skip the view.
    *
    * @generated from rpc simplex.v1.Simplex.Nullify
    */
-  readonly nullify: Service.Phase<View, "propose" | "vote" | "nullify" | "finalize" | "notarized" | "nullified" | "finalized" | "checkpoint", "submit">;
+  readonly nullify: Service.Phase<View, "propose" | "vote" | "nullify" | "finalize" | "notarized" | "nullified", "submit">;
   /**
    * The sender has seen the view's block notarized, and will never nullify the view.
    *
    * @generated from rpc simplex.v1.Simplex.Finalize
    */
-  readonly finalize: Service.Phase<View, "propose" | "vote" | "nullify" | "finalize" | "notarized" | "nullified" | "finalized" | "checkpoint", "submit">;
+  readonly finalize: Service.Phase<View, "propose" | "vote" | "nullify" | "finalize" | "notarized" | "nullified", "submit">;
   /**
    * Relays a quorum of `Vote` messages.
    *
    * @generated from rpc simplex.v1.Simplex.Notarized
    */
-  readonly notarized: Service.Phase<Notarization, "propose" | "vote" | "nullify" | "finalize" | "notarized" | "nullified" | "finalized" | "checkpoint", "submit">;
+  readonly notarized: Service.Phase<Notarization, "propose" | "vote" | "nullify" | "finalize" | "notarized" | "nullified", "submit">;
   /**
    * Relays a quorum of `Nullify` messages.
    *
    * @generated from rpc simplex.v1.Simplex.Nullified
    */
-  readonly nullified: Service.Phase<ViewCertificate, "propose" | "vote" | "nullify" | "finalize" | "notarized" | "nullified" | "finalized" | "checkpoint", "submit">;
-  /**
-   * Relays a quorum of `Finalize` messages that has decided a checkpoint.
-   *
-   * @generated from rpc simplex.v1.Simplex.Finalized
-   */
-  readonly finalized: Service.Phase<ViewCertificate, "propose" | "vote" | "nullify" | "finalize" | "notarized" | "nullified" | "finalized" | "checkpoint", "submit">;
-  /**
-   * Announces the sender's snapshot. Once a quorum has it, earlier views can be discarded.
-   *
-   * @generated from rpc simplex.v1.Simplex.Checkpoint
-   */
-  readonly checkpoint: Service.Phase<Snapshot, "propose" | "vote" | "nullify" | "finalize" | "notarized" | "nullified" | "finalized" | "checkpoint", "submit">;
+  readonly nullified: Service.Phase<ViewCertificate, "propose" | "vote" | "nullify" | "finalize" | "notarized" | "nullified", "submit">;
 }

@@ -1,0 +1,159 @@
+/**
+ * Checkpoints and garbage collection, for a protocol that declares `onCheckpoint`.
+ *
+ * A node signs and announces each of its checkpoints. A quorum of matching announcements is a
+ * certificate, and makes the checkpoint *stable*. A node that has reached a stable checkpoint
+ * *settles* it: the hook runs, and the log up to it is discarded. A node that is behind fetches its
+ * snapshot (catchUp.ts). src/protocol/checkpointPhases.ts defines the messages.
+ *
+ * Invariants:
+ * 1. A node discards an index only after it has relayed a certificate that covers the index.
+ * 2. A node installs only a stable checkpoint.
+ * 3. A node keeps its stable snapshot and all later ones, across restarts. Execution pauses before
+ *    a fourth snapshot.
+ * 4. The digest and the position are signed together.
+ * 5. An installation and its hook are logged in one record.
+ *
+ * Every correct node therefore learns of the highest certificate, whose correct signers still hold
+ * its snapshot. See docs/decisions/0097-checkpoints.md.
+ *
+ * @source Castro and Liskov, Practical Byzantine Fault Tolerance, OSDI 1999, section 4.3
+ */
+
+import { bytesEqual, NO_BYTES } from "../../../base/bytes.ts"
+import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
+import { decodeState } from "../../../state/stateCodec.ts"
+import { isQuorumCertificate } from "../../../wire/certificateCheck.ts"
+import type { Certificate } from "../../../wire/messages/signedMessage.ts"
+import type { EngineState } from "../engineState.ts"
+import type { Invocation } from "../handlers/method.ts"
+import type { Directive } from "../types/directive.ts"
+import type { SnapshotMetadata } from "../types/snapshot.ts"
+import type { Plan } from "../voting/plan.ts"
+import { executeStep, runHook } from "../voting/steps.ts"
+import { planForward } from "../voting/validation.ts"
+import type { TakenCheckpoint } from "./checkpointTable.ts"
+import { raiseLowWatermark } from "./execution.ts"
+import { offerState } from "./snapshots.ts"
+import type { StateMachineRunner } from "./stateMachine.ts"
+
+/** The content of a `quorate.v1.Checkpoint`. */
+interface Announcement extends SnapshotMetadata {
+  readonly position: Uint8Array
+}
+
+export interface StableCheckpoint extends Announcement {
+  readonly certificate: Certificate
+  /** False if the signers are only a quorum of another learner. */
+  readonly hasOwnQuorum: boolean
+}
+
+/** The engine sends its messages on behalf of the hook. */
+const toInvocation = ({ protocol }: StateMachineRunner): Invocation => ({
+  method: protocol.hooks.get("onCheckpoint")!,
+  instance: undefined,
+  call: undefined
+})
+
+/**
+ * Schedules a checkpoint. Call it before logging the decision or the snapshot that reaches `index`,
+ * because replay would otherwise run past that index, and could not take the snapshot again.
+ */
+export const addCheckpoint = (
+  { outbox }: EngineState,
+  { checkpoints, protocol }: StateMachineRunner,
+  index: number,
+  position = NO_BYTES
+): void => {
+  checkpoints.add(index, position)
+  outbox.log({ kind: "checkpointDue", protocol: protocol.id, index, position })
+}
+
+/** Takes a snapshot if a checkpoint is due at the applied index. */
+export const takeCheckpoint = (state: EngineState, machine: StateMachineRunner): void => {
+  const due = machine.checkpoints.get(machine.lane.applied)
+  if (!state.booted || due === undefined) return
+  due.snapshot = machine.snapshot()
+  offerState(state, machine, due.snapshot)
+  state.unsettled.add(machine)
+}
+
+/**
+ * With learners, the members discard their logs on a quorum of any learner, and this node's own
+ * quorum may need this node. It therefore follows them, if a signer must be correct.
+ */
+const hasOtherQuorum = (system: QuorumSystem, certificate: Certificate): boolean =>
+  Object.keys(system.learners?.named ?? {}).some((learner) =>
+    isQuorumCertificate(system, certificate, system.forLearner(learner).quorum)
+  ) && isQuorumCertificate(system, certificate, system.oneCorrect)
+
+/** Relays and records a certificate, unless it is invalid or tells the node nothing new. */
+export const planAdoption = (
+  state: EngineState,
+  machine: StateMachineRunner,
+  plan: Plan,
+  certificate: Certificate
+): void => {
+  const { system } = state
+  const { lane, protocol } = machine
+  const { id, spec } = protocol.methods.get("checkpoint")!
+  const { index: known = 0, hasOwnQuorum: isFinal = true } = lane.stable ?? {}
+  const isLater = certificate.round > known
+  if (certificate.method !== id || certificate.round < known || (!isLater && isFinal)) return
+  const hasOwnQuorum = isQuorumCertificate(system, certificate, system.quorum)
+  if (!hasOwnQuorum && !(isLater && hasOtherQuorum(system, certificate))) return
+  const announcement = spec.input.decode(certificate.body) as Announcement
+  // The node relays the certificate to itself too, which restores it after a restart.
+  const message = { votes: certificate }
+  const relay = { kind: "forward", method: "stable", message, to: "all" } as const
+  if (isLater) plan.send(state, planForward(state, toInvocation(machine), relay))
+  plan.actions.push(() => {
+    if (certificate.round < (lane.stable?.index ?? 0)) return
+    lane.stable = { ...announcement, certificate, hasOwnQuorum }
+    state.unsettled.add(machine)
+  })
+}
+
+/** Announces the new checkpoints, and settles the last one that a certificate covers. */
+export const settleCheckpoints = (state: EngineState, machine: StateMachineRunner): void => {
+  const { checkpoints, lane, protocol } = machine
+  for (const checkpoint of checkpoints.taken) announce(state, machine, checkpoint)
+  const { stable } = lane
+  // A lagging node passes checkpoints whose certificates its peers have replaced with later ones.
+  const own = stable && checkpoints.taken.findLast(({ index }) => index <= stable.index)
+  if (stable === undefined || own === undefined || own.isSettled) return
+  const difference = own.index === stable.index && findDifference(own, stable)
+  // Another learner may rightly have decided other values.
+  if (difference && !stable.hasOwnQuorum) return
+  if (difference) {
+    return state.outbox.halt(
+      `replica state diverged: its ${difference} after ${lane.key}/${own.index} differs from ` +
+        "that of a quorum; make it deterministic and identical on every replica, then replace " +
+        "the replicas whose state is wrong"
+    )
+  }
+  own.isSettled = true
+  const { index } = own
+  const position = own.position.length === 0 ? undefined : decodeState(own.position)
+  runHook(state, protocol, "onCheckpoint", { index, position, certificate: stable.certificate })
+  raiseLowWatermark(state, { kind: "lowWatermark", lane: lane.key, index: index + 1 })
+}
+
+const announce = (state: EngineState, machine: StateMachineRunner, own: TakenCheckpoint): void => {
+  if (own.isAnnounced) return
+  own.isAnnounced = true
+  const { index, position, snapshot } = own
+  const message: Announcement = {
+    index,
+    position,
+    digest: snapshot.digest,
+    length: snapshot.length
+  }
+  const step: Directive = { kind: "forward", method: "checkpoint", message, to: "all" }
+  executeStep(state, toInvocation(machine), step)
+}
+
+const findDifference = ({ snapshot, position }: TakenCheckpoint, stable: Announcement) => {
+  if (!bytesEqual(snapshot.digest, stable.digest)) return "digest"
+  return bytesEqual(position, stable.position) ? undefined : "position"
+}
