@@ -12,7 +12,6 @@
  *   because any of them could be wrong.
  */
 import type { NodeId, Service } from "quorate"
-import { Replication } from "quorate/consensus"
 import type { On, When } from "./state.ts"
 
 /** How long a mismatch may wait for the digests of slow or restarting replicas. */
@@ -40,7 +39,7 @@ export const checkpoint: On<"checkpoint"> = {
     if (mismatches.length === 0) return []
     const nodes = mismatches.map(({ from }) => from)
     if (mismatches.some(({ message }) => votes.for(message).agreed(system.quorum)))
-      return halt(Replication.formatDivergence(slot, nodes))
+      return halt(formatDivergence(slot, nodes))
     return state.disputed
       ? []
       : [update.disputed(true), setTimer("dispute", DISPUTE_TIMEOUT_MS, { slot, nodes })]
@@ -51,4 +50,9 @@ export const checkpoint: On<"checkpoint"> = {
 export const dispute = (
   { state, halt }: Parameters<When>[0],
   { slot, nodes }: { readonly slot: number; readonly nodes: ReadonlyArray<NodeId> }
-) => (state.disputed ? halt(Replication.formatDivergence(slot, nodes)) : [])
+) => (state.disputed ? halt(formatDivergence(slot, nodes)) : [])
+
+const formatDivergence = (slot: number, others: ReadonlyArray<NodeId>): string =>
+  `replica state diverged: its digest after slot ${slot} differs from that of nodes ` +
+  `[${others.join(", ")}]; make the state machine deterministic and identical on every replica, ` +
+  "then replace the replicas whose state is wrong"

@@ -74,7 +74,7 @@ export const alea = (
         queues: { window: 2 * checkpointInterval, manualWatermark: true, perMember: true }
       },
       stateMachine: stateMachine.spec,
-      // After a membership change, every queue starts again.
+      // After a membership change, every queue restarts.
       onCheckpoint: ({ index: round, position, state, system, persist, setLowWatermark }) => {
         const heads = position?.heads ?? system.members.map(() => 1)
         return [

@@ -3,7 +3,6 @@ import type { Operation } from "../../gen/quorate/v1/application_pb.ts"
 import { type CallerFields, toCaller } from "../protocol/caller.ts"
 import type { Query } from "../protocol/stateMachine/definition.ts"
 
-export { formatDivergence } from "./divergence.ts"
 export { planBatch } from "./pipelining.ts"
 export { pauseTimeout } from "./timeoutPause.ts"
 export type { Query }
