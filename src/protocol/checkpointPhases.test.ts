@@ -65,20 +65,19 @@ it.each([false, true])("1. a node relays its certificate (compacted: %s)", (comp
   expect(getMachine(4).state).toEqual({ sum: 1 })
 })
 
-it("2. a node fetches no checkpoint without a quorum, whatever a member relays", () => {
+it.each([
+  { signers: [1, 2], fetched: undefined },
+  { signers: [1, 2, 3], fetched: 1 }
+])("2. a node fetches only with the signatures of a quorum ($signers)", ({ signers, fetched }) => {
   const { group, decide, getMachine } = start()
-  decide([1, 2], 1)
-  group.pass()
+  decide([1], 1)
   const { method, body } = group.logEntries(1).find((it) => it.kind === "phase")!
-  const signatures = [1, 2].map((author) => ({ author, signature: new Uint8Array(64) }))
+  const signatures = signers.map((author) => ({ author, signature: new Uint8Array(64) }))
   const lane = new TextEncoder().encode("checkpoints")
   const votes = { lane, index: 1, round: 1, method, body, votes: signatures }
   group.send(3, 4, "stable", { votes }, { lane: "checkpoints", round: 1 })
-  group.later(2_000)
-  expect([getMachine(4).lane.stable, getMachine(4).lane.fetching]).toEqual([undefined, undefined])
-  decide([3], 1)
   group.later(1_000)
-  expect(getMachine(4).lane.fetching).toMatchObject({ index: 1 })
+  expect(getMachine(4).lane.fetching?.index).toBe(fetched)
 })
 
 it.each(["never", "from its log", "after compaction"])(
@@ -125,17 +124,17 @@ describe("4. the digest and the position", () => {
   })
 })
 
-it("5. an installation and its hook are in one record, from which a restart recovers", () => {
+it.each([[[1]], [[1, 2]]])("5. an installation and its hook are one record (%j)", (indexes) => {
   const { group, decide, settled, getMachine, getTaken } = start()
   decide([1, 2, 3], 1)
-  decide([4], 2)
+  for (const index of indexes.slice(1)) decide([4], index)
   group.later(1_000)
   transfer(group, 4, [1])
   expect(settled.at(-1)).toEqual([4, 1, { next: 2 }])
   const log = group.logs.get(4)!
   const installed = log.findIndex(({ entries }) => entries.some((it) => it.kind === "installed"))
   group.restart(4, log.slice(0, installed + 1))
-  expect([getTaken(4), getMachine(4).state]).toEqual([[1, 2], { sum: 2 }])
+  expect([getTaken(4), getMachine(4).state]).toEqual([indexes, { sum: indexes.length }])
   expect(log[installed]!.entries).toContainEqual({ kind: "lowWatermark", lane: "side", index: 2 })
 })
 
