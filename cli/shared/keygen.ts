@@ -233,8 +233,8 @@ const checkFile = (file: string, spec: ProtocolSpec): Output => {
   return { stdout: `${file} meets the requirements of ${spec.name}\n` }
 }
 
-const checkRequirements = (spec: ProtocolSpec, { system, durable }: ParsedGroup): void => {
-  const problem = validateGroup([spec], system)
+const checkRequirements = (spec: ProtocolSpec, { system, durable, clients }: ParsedGroup): void => {
+  const problem = validateGroup([spec], system, clients)
   if (problem !== undefined) throw new CommandError(`${problem.reason}; ${problem.hint}`)
   if (!durable && requiresDisk(spec))
     throw new CommandError(`${spec.name} requires a durable group; set "durable": true`)

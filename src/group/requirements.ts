@@ -15,6 +15,7 @@ import {
   inheritsState,
   type ProtocolSpec
 } from "../server/engine/types/protocol.ts"
+import type { ParsedGroup } from "./groupConfig.ts"
 import { getThreshold } from "./thresholdKeys.ts"
 
 /** The fix for quorums that may not intersect. */
@@ -53,10 +54,14 @@ export const deriveGroup = (
 export const requiresDisk = ({ stateful }: ProtocolSpec): boolean =>
   stateful?.requires?.durable === true || Object.keys(stateful?.lanes ?? {}).length > 0
 
-/** Returns the first requirement that the group violates. */
+/**
+ * Returns the first requirement that the group violates.
+ * @param clients the clients of the group file. A simulated group always lists its clients.
+ */
 export const validateGroup = (
   specs: ReadonlyArray<ProtocolSpec>,
-  system: QuorumSystem
+  system: QuorumSystem,
+  clients?: ParsedGroup["clients"]
 ): GroupProblem | undefined => {
   const threshold = findThresholdPhase(specs) && getThreshold(system)
   if (typeof threshold === "object") return threshold
@@ -70,6 +75,11 @@ export const validateGroup = (
       return {
         reason: `${carrier?.fullName} is not signed, so one faulty member could end the epoch`,
         hint: 'set the signed option on the method, or "reconfigurable: false" on the state machine'
+      }
+    if (system.model === "byzantine" && stateful?.requires?.listedClients && clients === "any")
+      return {
+        reason: `${spec.name} requires listed clients, or one faulty member could invent clients`,
+        hint: 'set "security": "encrypted", and set "clients" to a list of keys'
       }
     const custom = stateful?.checkGroup?.(system)
     if (custom !== undefined) return custom

@@ -36,6 +36,12 @@ export interface Requirements {
    */
   readonly unweighted?: boolean
   /**
+   * Whether a Byzantine group must list its clients. Declare it if nodes vote for requests without
+   * checking `calls.hasSeen`, or a faulty member could invent clients that lock out the real ones.
+   * @defaultValue false
+   */
+  readonly listedClients?: boolean
+  /**
    * The longest message delay, in milliseconds, with which the protocol makes progress. Declare it
    * if the timeouts do not grow, as in Raft. The simulator then tests liveness only up to it.
    * @defaultValue no bound

@@ -180,6 +180,17 @@ describe("a Byzantine group", () => {
     return { ...test, before, after, added: added!, writeAs }
   }
 
+  it("is never open if its protocol requires listed clients", async () => {
+    const { start, before } = await setUp()
+    const { spec } = PBFT
+    const stateful = { ...spec.stateful, requires: { listedClients: true } }
+    const listing = { ...PBFT, spec: { ...spec, stateful } }
+    const open = { ...before, clients: "any" } as const
+    await expect(start(1, open, listing)).rejects.toThrow("requires listed clients")
+    const node = await start(1, before, listing)
+    await expect(change([node], { ...open, epoch: 2 })).rejects.toThrow("requires listed clients")
+  })
+
   it("adds a client only in a new epoch, but removes one by an edit", async () => {
     const { start, before, after, added, writeAs, lines } = await setUp()
     const nodes = await Promise.all(FOUR.map((id) => start(id, before, PBFT)))

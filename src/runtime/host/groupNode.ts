@@ -603,7 +603,7 @@ export class GroupNode implements Reconfigurator, HostedReplica {
     }
     const blocked =
       validateReconfigurable(specs) ??
-      validateGroup(specs, group.system) ??
+      validateGroup(specs, group.system, group.clients) ??
       (previous && validateHandover(previous.system, group.system, hasSameKey))
     if (blocked !== undefined) return fail(blocked.reason, blocked.hint)
     // A stop sign must fit in a batch, and its certificate in the messages that lead clients on.

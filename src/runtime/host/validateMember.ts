@@ -141,7 +141,8 @@ export const validateMember = (
     .map((name) => checkIntersection(system.forLearner(name), [name, name]))
     .find((reason) => reason !== undefined)
   if (intersectionProblem !== undefined) return fail(intersectionProblem, INTERSECTION_HINT)
-  const problem = validateGroup(specs, system) ?? resolveThresholdKeyring(setup, group)
+  const problem =
+    validateGroup(specs, system, group.clients) ?? resolveThresholdKeyring(setup, group)
   if (problem !== undefined && "reason" in problem) return fail(problem.reason, problem.hint)
   // Keys put the group's identity into its digest. Without them, two deployments of one program
   // would take each other's nodes for their own.

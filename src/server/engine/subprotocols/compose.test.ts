@@ -327,6 +327,11 @@ describe("compose", () => {
       .stateful!
     expect([1, 2].map(requires!.nodesMin!)).toEqual([7, 11])
     expect(Object.keys(quorums!)).toEqual(["child.big"])
+    const listing = { requires: { listedClients: true } }
+    expect(withChild(listing).stateful).toMatchObject(listing)
+    expect(withChild({ requires: { listedClients: false } }, {}, listing).stateful).toMatchObject(
+      listing
+    )
   })
 })
 

@@ -357,6 +357,7 @@ const mergeRequirements = (
     ...b,
     durable: a.durable === true || b.durable === true,
     unweighted: a.unweighted === true || b.unweighted === true,
+    listedClients: a.listedClients === true || b.listedClients === true,
     ...(a.delayMsMax && b.delayMsMax && { delayMsMax: Math.min(a.delayMsMax, b.delayMsMax) }),
     ...(a.nodesMin && b.nodesMin && { nodesMin: (f) => Math.max(a.nodesMin!(f), b.nodesMin!(f)) })
   }
