@@ -7,14 +7,14 @@ import { generateGroup } from "../../cli/shared/keygen.ts"
 import { deriveGroup, requiresDisk } from "../../src/group/requirements.ts"
 import { getSharePath } from "../../src/platform-node/keys/keyShares.ts"
 import { type Point, type ProtocolSystem, resolveAt } from "./experiment.ts"
-import type { GroupKeys } from "./host/protocolSystem.ts"
+import { allowAnyClient, type GroupKeys } from "./host/protocolSystem.ts"
 
 /**
  * Returns a group file, whose addresses are placeholders, and its nodes' secrets.
  * @throws CommandError if the protocol does not support such a group
  */
 export const buildGroup = async (system: ProtocolSystem, point: Point): Promise<GroupKeys> => {
-  const { spec } = resolveAt(system.protocol, point)
+  const { spec } = allowAnyClient(resolveAt(system.protocol, point))
   const { faults, f: chosen, durable = requiresDisk(spec), ...rest } = system.group ?? {}
   const { model, f } = deriveGroup(spec, { model: faults, f: chosen, nodes: point.nodes })
   const ids = Array.from({ length: point.nodes }, (_, i) => i + 1)

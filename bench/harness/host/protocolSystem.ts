@@ -14,6 +14,7 @@ import { limitHeap } from "../../../src/platform-node/limitHeap.ts"
 import * as NodeGroup from "../../../src/platform-node/NodeGroup.ts"
 import { Member } from "../../../src/runtime/host/Member.ts"
 import * as Replica from "../../../src/runtime/host/Replica.ts"
+import type { ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
 import type { Operation } from "../../../src/telemetry/loadGenerator.ts"
 import * as Attack from "../../../src/testing/Attack.ts"
 import {
@@ -37,6 +38,14 @@ const withAddresses = (config: GroupConfig, { addresses }: Placement): GroupConf
   ...config,
   nodes: config.nodes.map((node, i) => ({ ...node, address: addresses[i]! }))
 })
+
+/** A benchmark needs an open group, as it adds clients on demand. Its nodes invent none. */
+export const allowAnyClient = <P extends { readonly spec: ProtocolSpec }>(protocol: P): P => {
+  const { spec } = protocol
+  if (spec.stateful?.requires?.listedClients !== true) return protocol
+  const requires = { ...spec.stateful.requires, listedClients: false }
+  return { ...protocol, spec: { ...spec, stateful: { ...spec.stateful, requires } } }
+}
 
 export interface NodeOptions {
   readonly config: GroupConfig
@@ -99,7 +108,7 @@ export const startNode = (
     : member
   const observed = Effect.map(Member, (it) => observe(it, state))
   const node = Layer.provideMerge(Layer.effect(Member, observed), attacking)
-  const replica = Replica.layer(resolveAt(protocol, placement)).pipe(
+  const replica = Replica.layer(allowAnyClient(resolveAt(protocol, placement))).pipe(
     Layer.provide([node, bls ?? Layer.empty, layer ?? Layer.empty])
   ) as Layer.Layer<unknown, unknown>
   return new Promise((resolve) => {
