@@ -63,6 +63,8 @@ export const alea = (
 
   return Alea.protocol(
     {
+      // A node that refused a correct proposer's batch over one request could block its queue.
+      requires: { listedClients: true },
       subprotocols: { vcbc, aba },
       // The last decided round, and the first unexecuted batch of each queue after it, by rank.
       state: ({ system }) => ({ position: { round: 0, heads: system.members.map(() => 1) } }),

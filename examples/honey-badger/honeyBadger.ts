@@ -63,6 +63,8 @@ export const honeyBadger = (
 
   return HoneyBadger.protocol(
     {
+      // The common subset may choose a faulty node's batch, whatever requests it contains.
+      requires: { listedClients: true },
       subprotocols: { acs },
       lanes: { epochs: { window: 2 * checkpointInterval } },
       stateMachine: stateMachine.spec,

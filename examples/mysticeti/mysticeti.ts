@@ -268,7 +268,8 @@ export const mysticeti = (
   const { depth } = settings
   return Mysticeti.protocol(
     {
-      requires: { faults: "byzantine" },
+      // A node that refused a correct author's block over one request could stall the whole DAG.
+      requires: { faults: "byzantine", listedClients: true },
       state: ({ system }): State => ({
         depth: depth + getFaultyRoundsMax(system),
         dag: new Map(),
