@@ -178,7 +178,7 @@ const blocks = {
 
 export const HotStuffNode = HotStuff.protocol(
   {
-    requires: { faults: "byzantine" },
+    requires: { faults: "byzantine", listedClients: true },
     state: (): State => ({
       view: 0,
       voted: GENESIS,
@@ -287,33 +287,27 @@ export const HotStuffNode = HotStuff.protocol(
       },
       digest: (block) => toBlockRef(block).id,
       fetched: ({ message, persist }) => persist.block(toStored(message)),
-      each: [
-        // A Byzantine leader can invent clients, so a node votes only for calls that it can admit.
-        ({ message, calls, admit }) =>
-          message.requests.filter((it) => !calls.hasSeen(it)).map(admit),
-        // onReceiveProposal
-        ({ message, author, calls, wait, ...context }) => {
-          const { state, persist, forward } = context
-          const { view, justify, requests } = message
-          if (view > state.view) return wait
-          if (view === state.view && !requests.every(calls.hasSeen)) return wait
-          const chain = getAncestors(message)
-          const ref = toBlockRef(message)
-          const learned = [
-            persist.block(toStored(message)),
-            updateHighQc(context, chain, justify),
-            update(context, chain)
-          ]
-          const isSafe = isAbove(message, state.voted) && !isAbove(state.locked, getTip(chain))
-          return view === state.view && isSafe
-            ? [
-                ...learned,
-                persist.voted(ref),
-                forward.vote({ blocks: [ref, ...chain.blocks.slice(0, 2)] }, { to: author })
-              ]
-            : learned
-        }
-      ]
+      // onReceiveProposal
+      each: ({ message, author, wait, ...context }) => {
+        const { state, persist, forward } = context
+        const { view, justify } = message
+        if (view > state.view) return wait
+        const chain = getAncestors(message)
+        const ref = toBlockRef(message)
+        const learned = [
+          persist.block(toStored(message)),
+          updateHighQc(context, chain, justify),
+          update(context, chain)
+        ]
+        const isSafe = isAbove(message, state.voted) && !isAbove(state.locked, getTip(chain))
+        return view === state.view && isSafe
+          ? [
+              ...learned,
+              persist.voted(ref),
+              forward.vote({ blocks: [ref, ...chain.blocks.slice(0, 2)] }, { to: author })
+            ]
+          : learned
+      }
     },
     vote: {
       lane: "blocks",
