@@ -88,7 +88,8 @@ export const measureRun = async (point: Point, context: RunContext): Promise<Mea
     }
     // In a dead group, only the calls that the fault has spared have a latency.
     const isDead = warnings.has("not recovered") && measured.errors + measured.unfinished > 0
-    if (!isDead && measured.meanUs > (settings.seconds * 1e6) / 10) warnings.add("short window")
+    const usualUs = [measured.meanUs, measured.p50Us].find(Number.isFinite) ?? 0
+    if (!isDead && usualUs > (settings.seconds * 1e6) / 10) warnings.add("short window")
     return { ...measured, ...timeline, ...(isDead && NO_LATENCY), warnings: [...warnings] }
   } finally {
     await stopRun(context)

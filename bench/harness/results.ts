@@ -15,6 +15,7 @@ import {
 import { join } from "node:path"
 import type { LoadResult } from "../../src/telemetry/loadGenerator.ts"
 import type { MachineInfo } from "./connection.ts"
+import { toJson } from "./host/rpc.ts"
 import { formatPoint, type Run } from "./plan.ts"
 import type { Timeline } from "./timeline.ts"
 
@@ -103,7 +104,7 @@ export class ResultStore {
 
   save(result: Result): void {
     const file = join(this.getRunDirectory(result), "result.json")
-    writeAtomically(file, `${JSON.stringify(result, undefined, 2)}\n`)
+    writeAtomically(file, `${toJson(result, 2)}\n`)
   }
 
   load(run: Run): Result | undefined {
@@ -129,7 +130,7 @@ const PROCESS_COLUMNS = ["process", "machine", "cpuPercent", "userPercent", "rss
 /** Formats RFC 4180, with an empty cell for an unknown value. */
 const formatCsv = (columns: ReadonlyArray<string>, rows: ReadonlyArray<object>): string => {
   const formatCell = (value: unknown): string => {
-    if (typeof value === "number") return Number.isFinite(value) ? `${+value.toFixed(3)}` : ""
+    if (typeof value === "number") return Number.isNaN(value) ? "" : `${+value.toFixed(3)}`
     const text = [value ?? []].flat().join("; ")
     return /[",\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text
   }

@@ -49,11 +49,27 @@ it.each([
   expect(measure(load)).toMatchObject({ ...expected, errors: 0, unfinished: 0 })
 })
 
-it("reports the calls that outlast the drain, and includes their age in the latency", () => {
-  const { unfinished, maxUs } = measure({ ratePerSec: 500 })
+it("reports the calls that outlast the drain, which count as infinitely slow", () => {
+  const { unfinished, p50Us, p99Us } = measure({ ratePerSec: 500 })
   // Of the 1,500 calls before second 3, the server has answered about 1,300 by second 13.
   expect(unfinished).toBeCloseTo(205, -1)
-  expect(maxUs).toBeCloseTo(10_410_000, -5)
+  expect(p50Us).toBeCloseTo(8_050_000, -5)
+  expect(p99Us).toBe(Infinity)
+})
+
+it.each([
+  [{ ratePerSec: 100 }, 1, 50_000],
+  [{ ratePerSec: 100 }, 3, Infinity],
+  [{ inflight: 8 }, 1, 50_000],
+  [{ inflight: 8 }, 3, Infinity]
+])("counts fast failures as the slowest calls under %j, if %i in 4 fail", (load, fails, p50Us) => {
+  let calls = 0
+  const flaky = (clock: Clock) => (done: (failed: boolean) => void) => {
+    const failed = calls++ % 4 < fails
+    clock.at(clock.nowMs + (failed ? 5 : 50), () => done(failed))
+  }
+  const infinite = { p99Us: Infinity, meanUs: Infinity }
+  expect(measure(load, flaky)).toMatchObject({ p50Us, ...infinite, slowestErrorMs: 5 })
 })
 
 it("reports calls that hang or fail, even if they started before the window", () => {

@@ -5,8 +5,9 @@
  * calls of the window have ended:
  * - Throughput counts the calls that succeed in the window, whenever they started.
  * - Latency covers the calls that start in the window, whenever they end, so that it includes the
- *   slowest ones. A call that outlasts the drain counts with its age. If a fault strikes as the
- *   window opens, it delays the pending calls most, so they count too.
+ *   slowest ones. If a fault strikes as the window opens, it delays the pending calls most, so they
+ *   count too. A call that fails or outlasts the drain is *lost*, and its latency is infinite.
+ *   Otherwise a system could improve its latency by failing its slowest calls.
  * - Errors and unfinished calls cover every call that was in flight during the window.
  */
 import { LIMITS } from "../base/limits.ts"
@@ -41,7 +42,7 @@ export interface LoadClock {
 }
 
 /** What one generator has counted. It can be sent as JSON. */
-export interface Tally extends Pick<LoadResult, "completions"> {
+export interface Tally extends Pick<LoadResult, "completions" | "slowestErrorMs"> {
   readonly seconds: number
   readonly started: number
   readonly operations: number
@@ -50,11 +51,14 @@ export interface Tally extends Pick<LoadResult, "completions"> {
   /** The number of calls in flight at the end of the window. */
   readonly inflight: number
   readonly latencies: ReadonlyArray<readonly [us: number, count: number]>
+  /** The number of calls that are missing from `latencies` because they did not succeed. */
+  readonly lost: number
 }
 
 /**
- * The throughput and latency of a load. Latencies have up to four significant digits, exclude
- * failed calls, and are NaN if no other call started during the measurement.
+ * The throughput and latency of a load. Latencies have up to four significant digits, and are
+ * NaN if no call started during the measurement. A call that failed or did not finish counts as
+ * infinitely slow, so the p99 latency is `Infinity` if more than 1% of the calls did.
  * @inline
  */
 export interface LoadResult {
@@ -66,6 +70,8 @@ export interface LoadResult {
   readonly operations: number
   /** The number of calls that were in flight during the measurement and failed. */
   readonly errors: number
+  /** The longest time after which such a call failed, or 0 if there are no errors. */
+  readonly slowestErrorMs: number
   /** The number of such calls that had not ended after as long again, or at least ten seconds. */
   readonly unfinished: number
   /** The mean latency of the calls that started during the measurement, in microseconds. */
@@ -89,6 +95,8 @@ export interface LoadResult {
 export const summarize = (tallies: ReadonlyArray<Tally>): LoadResult => {
   const sum = (get: (tally: Tally) => number) => tallies.reduce((all, it) => all + get(it), 0)
   const buckets = tallies.flatMap(({ latencies }) => latencies).sort(([a], [b]) => a - b)
+  const lost = sum(({ lost }) => lost)
+  if (lost > 0) buckets.push([Number.POSITIVE_INFINITY, lost])
   const calls = buckets.reduce((all, [, count]) => all + count, 0)
   const percentile = (share: number): number => {
     let left = Math.ceil(share * calls)
@@ -99,6 +107,7 @@ export const summarize = (tallies: ReadonlyArray<Tally>): LoadResult => {
     opsPerSec: sum(({ operations, seconds }) => operations / seconds),
     operations: sum(({ operations }) => operations),
     errors: sum(({ errors }) => errors),
+    slowestErrorMs: Math.max(...tallies.map(({ slowestErrorMs }) => slowestErrorMs)),
     unfinished: sum(({ unfinished }) => unfinished),
     meanUs: buckets.reduce((all, [us, count]) => all + us * count, 0) / calls,
     p50Us: percentile(0.5),
@@ -123,7 +132,8 @@ export class LoadGenerator {
   private readonly operation: Operation
   private readonly clock: LoadClock
   private readonly pendingByClient: Array<number> = []
-  private readonly counts = { started: 0, operations: 0, errors: 0, unfinished: 0 }
+  private readonly counts = { started: 0, operations: 0, errors: 0, unfinished: 0, lost: 0 }
+  private slowestErrorMs = 0
   private readonly latencies = new Map<number, number>()
   private readonly completions: Array<[ms: number, calls: number]> = []
   private stage: Stage = "warmup"
@@ -156,10 +166,11 @@ export class LoadGenerator {
       const finish = (): void => {
         if (this.isStopped) return
         this.isStopped = true
-        for (const call of this.pending) if (call.stage === "window") this.record(call)
+        for (const call of this.pending) if (call.stage === "window") counts.lost++
+        const { slowestErrorMs } = this
         const [seconds, latencies] = [windowMs / 1000, [...this.latencies]]
         const completions = this.completions.map(([ms, calls]) => [ms - fromMs, calls] as const)
-        done({ ...counts, inflight, seconds, latencies, completions })
+        done({ ...counts, slowestErrorMs, inflight, seconds, latencies, completions })
       }
       this.stage = "drain"
       counts.unfinished = inflight
@@ -225,9 +236,14 @@ export class LoadGenerator {
 
   private count(call: Call, failed: boolean): void {
     const { counts } = this
-    if (failed) counts.errors++
-    else if (this.stage === "window") counts.operations++
-    if (!failed && call.stage === "window") this.record(call)
+    if (failed) {
+      counts.errors++
+      this.slowestErrorMs = Math.max(this.slowestErrorMs, this.clock.nowMs - call.sinceMs)
+      if (call.stage === "window") counts.lost++
+    } else {
+      if (this.stage === "window") counts.operations++
+      if (call.stage === "window") this.record(call)
+    }
     if (this.stage === "drain" && --counts.unfinished === 0) this.onDrained!()
   }
 

@@ -17,7 +17,7 @@ import { createInterface } from "node:readline"
 import { fileURLToPath } from "node:url"
 import { dialSocket } from "../../../src/platform-node/http2/dialer.ts"
 import { findFreePorts } from "./freePorts.ts"
-import { Caller, HEARTBEAT_MS, type Response, respond } from "./rpc.ts"
+import { Caller, HEARTBEAT_MS, type Response, respond, toJson } from "./rpc.ts"
 import { type Route, WanEmulator } from "./wan.ts"
 
 const SILENCE_MS_MAX = 60_000
@@ -139,6 +139,7 @@ const makeMethods = (program: string, workers: Map<string, Worker>) => {
         env,
         execArgv: [],
         stdio: [...stdio],
+        serialization: "advanced",
         detached: isGroup
       })
       fs.closeSync(log)
@@ -193,7 +194,7 @@ export const runAgent = (): void => {
     .on("line", async (line) => {
       silence.refresh()
       if (line === "") return
-      process.stdout.write(`${JSON.stringify(await respond(methods, JSON.parse(line)))}\n`)
+      process.stdout.write(`${toJson(await respond(methods, JSON.parse(line)))}\n`)
     })
   // The leading newline ends any text that a login script has printed.
   process.stdout.write(`\n${JSON.stringify({ id: 0 })}\n`)

@@ -17,6 +17,10 @@ export interface Response {
 /** Each side of a connection to a host sends at least one line in this time. */
 export const HEARTBEAT_MS = 2_000
 
+/** Like `JSON.stringify`, but preserves `Infinity`, which is the latency of a lost call. */
+export const toJson = (value: unknown, indent?: number): string =>
+  JSON.stringify(value, (_, it) => (it === Infinity ? JSON.rawJSON("1e999") : it), indent)
+
 export const respond = async (methods: Methods, request: Request): Promise<Response> => {
   const { id, method, args } = request
   try {

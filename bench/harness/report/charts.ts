@@ -3,6 +3,7 @@ import { formatConditions, formatLoad } from "../plan.ts"
 import type { Result } from "../results.ts"
 import type { Panel } from "./curves.ts"
 import { drawPlots } from "./drawPlots.ts"
+import { isKnown } from "./tables.ts"
 
 export interface Plot {
   /** The heading under which the report shows the plot. */
@@ -19,6 +20,7 @@ const toRow = (result: Result) => {
     loop: result.ratePerSec === undefined ? "closed loop" : "open loop",
     size: `${result.nodes} nodes`,
     conditions: formatConditions(result),
+    hasLostCalls: result.errors + result.unfinished > 0,
     cpuPercent: Math.max(...nodes.map(({ cpuPercent = Number.NaN }) => cpuPercent))
   }
 }
@@ -28,10 +30,20 @@ type Label = "system" | "size" | "load" | "loop" | "conditions"
 const listVarying = (rows: ReadonlyArray<Row>, ...labels: ReadonlyArray<Label>) =>
   labels.filter((label) => rows.some((row) => row[label] !== rows[0]![label]))
 
-/** A plot is printed without the report's tables, so it must carry this warning itself. */
-const listUnrecovered = (rows: ReadonlyArray<Row>): ReadonlyArray<string> => {
-  const stalled = rows.filter(({ warnings }) => warnings.includes("not recovered"))
-  return [...new Set(stalled.map(({ system, fault }) => `Not recovered: ${system} after ${fault}`))]
+/** A plot is printed without the report's tables, so it must carry these warnings itself. */
+const listNotes = (rows: ReadonlyArray<Row>): ReadonlyArray<string> => {
+  const hasFaults = rows.some(({ fault }) => fault !== rows[0]!.fault)
+  const name = ({ system, fault }: Row) => (hasFaults ? `${system} (${fault})` : system)
+  const note = (text: string, holds: (row: Row) => boolean) => {
+    const systems = new Set(rows.filter(holds).map(name))
+    return systems.size === 0 ? [] : `${text}: ${[...systems].join(", ")}`
+  }
+  const warn = (text: string, warning: string) =>
+    note(text, ({ warnings }) => warnings.includes(warning))
+  return [
+    note(`${"second" in rows[0]! ? "" : "× "}Calls lost`, ({ hasLostCalls }) => hasLostCalls),
+    warn("Not recovered", "not recovered")
+  ].flat()
 }
 
 /**
@@ -49,9 +61,10 @@ const plan = (
   const groups = [...Map.groupBy(rows, (row) => others.map((label) => row[label]).join(", "))]
   return measures.flatMap((y) =>
     groups.flatMap(([title, all]) => {
-      const runs = all.filter((row) => Number.isFinite(row[y]))
-      const notes = listUnrecovered(all)
-      return runs.length === 0 ? [] : { section, runs, ...axis, y, title, notes, curves }
+      const runs = all.filter((row) => isKnown(row[y]))
+      const notes = listNotes(all)
+      const crossed = "hasLostCalls"
+      return runs.length === 0 ? [] : { section, runs, ...axis, y, title, notes, curves, crossed }
     })
   )
 }

@@ -25,7 +25,9 @@ export interface Panel {
    */
   readonly points?: string
   readonly title?: string
-  /** Lines of text below the title. */
+  /** A boolean field. A point is crossed out if any of its runs has it. */
+  readonly crossed?: string
+  /** Text below the title. */
   readonly notes?: ReadonlyArray<string>
 }
 
@@ -56,6 +58,7 @@ export const resolveAxis = (field: string): Required<Axis> => ({
 export interface Point {
   readonly x: number | string
   readonly y: Interval
+  readonly isCrossed: boolean
 }
 
 /** @throws RangeError if a run lacks the field */
@@ -77,7 +80,8 @@ export const computeCurves = (panel: Panel): ReadonlyMap<string, ReadonlyArray<P
     computeInterval(runs.map((run) => Number(getField(run, field)) * scale))
   const pointOf = (runs: ReadonlyArray<object>): Point => ({
     x: isCategorical ? getField(runs[0]!, x.field) : intervalIn(runs, x).median,
-    y: intervalIn(runs, y)
+    y: intervalIn(runs, y),
+    isCrossed: runs.some((run) => panel.crossed !== undefined && getField(run, panel.crossed))
   })
   return new Map(
     Array.from(groupRuns(panel.runs, panel.curves), ([name, runs]) => [

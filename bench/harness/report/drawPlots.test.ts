@@ -1,6 +1,7 @@
 /** Tests the charts. test/docs/benchmarksPage.test.ts also draws those of the benchmarks page. */
 
 import { expect, it } from "vitest"
+import { drawCharts } from "./charts.ts"
 import { computeCurves } from "./curves.ts"
 import { drawPlots } from "./drawPlots.ts"
 
@@ -47,18 +48,18 @@ it("drawPlots rejects an unknown field and lists the available fields", () => {
   )
 })
 
-it("drawPlots gives a field one scale in all panels, and on both axes", () => {
-  const byNodes = (opsPerSec: number) => ({
-    runs: [{ nodes: 4, opsPerSec }],
-    x: "nodes",
-    y: "opsPerSec"
-  })
-  const runs = [{ load: 1, opsPerSec: 300, p50Us: 7_000 }]
-  const latency = { runs, x: "opsPerSec", y: "p50Us", points: "load" }
-  for (const svg of drawPlots([byNodes(10), byNodes(20_000), byNodes(0), latency]))
-    expect(listTexts(svg)).toEqual(
-      expect.arrayContaining(["Throughput (ops/s), log scale", "0", "10", "100", "1K", "10K"])
-    )
+it("drawPlots fits each axis to its own points, whatever the other panels show", () => {
+  const runs = [40, 1_000].map((opsPerSec, load) => ({ load, opsPerSec, p50Us: 3_000 }))
+  const bursts = [0, 0.1, 600].map((currentPerSec, second) => ({ second, currentPerSec }))
+  const sizes = [0, 10, 20_000].map((opsPerSec, i) => ({ nodes: 4 + i, opsPerSec }))
+  const [latency, timeline, scaling] = drawPlots([
+    { runs, x: "opsPerSec", y: "p50Us", points: "load" },
+    { runs: bursts, x: "second", y: "currentPerSec" },
+    { runs: sizes, x: "nodes", y: "opsPerSec" }
+  ]).map((svg) => listTexts(svg).join(" "))
+  expect(latency).toMatch(/ 2.5 3 20 50 100 200 500 1K$/)
+  expect(timeline).toMatch(/Throughput \(ops\/s\) .*0 100 200 300 400 500 600 /)
+  expect(scaling).toMatch(/log scale .*0 10 100 1K 10K /)
 })
 
 it("drawPlots fits a column at 8 points, and distinguishes curves without color", () => {
@@ -69,9 +70,18 @@ it("drawPlots fits a column at 8 points, and distinguishes curves without color"
   expect(new Set(svg!.match(/stroke-dasharray="[^"]+"/g)).size).toBe(3)
 })
 
-it("drawPlots gives the throughput over time the scale of the results", () => {
-  const result = { runs: [{ nodes: 4, opsPerSec: 100 }], x: "nodes", y: "opsPerSec" }
-  const runs = [0.1, 600].map((currentPerSec, second) => ({ second, currentPerSec }))
-  for (const svg of drawPlots([result, { runs, x: "second", y: "currentPerSec" }]))
-    expect(listTexts(svg)).toEqual(expect.arrayContaining(["Throughput (ops/s)", "0", "600"]))
+it("drawCharts crosses out the points that lost calls, and plots an infinite latency", () => {
+  const draw = (...runs: ReadonlyArray<readonly [p50Us: number, errors: number]>) => {
+    const point = { system: "a", nodes: 4, payloadBytes: 16, fault: "none", unfinished: 0 }
+    const empty = { processes: [], timeline: [], warnings: [], settings: {} }
+    const results = runs.map(([p50Us, errors], i) => {
+      return { ...point, ...empty, ratePerSec: 1 + i, opsPerSec: 1 + i, p50Us, errors }
+    })
+    return drawCharts(results as never)[0]!.svg
+  }
+  const countCrosses = (svg: string) => svg.match(/ d="M(?:[^"L]+L){11}[^"L]+Z"/g)?.length ?? 0
+  const [healthy, lossy] = [draw([900, 0], [800, 0]), draw([900, 0], [800, 1], [Infinity, 9])]
+  expect([healthy, lossy].map(countCrosses)).toEqual([0, 2])
+  expect(listTexts(lossy)).toEqual(expect.arrayContaining(["× Calls lost: a", "∞"]))
+  expect(healthy).not.toMatch(/Calls lost|∞/)
 })

@@ -22,6 +22,14 @@ const STYLES = [
   { color: "#e69f00", symbol: "emptyCircle", type: [2, 5] },
   { color: "#56b4e9", symbol: "diamond", type: [4, 4] }
 ] as const
+/** Replaces the marker of a point that is crossed out. */
+const CROSS = {
+  type: "scatter",
+  symbol: "path://M0 1L1 0 5 4 9 0 10 1 6 5 10 9 9 10 5 6 1 10 0 9 4 5Z",
+  symbolSize: 11,
+  itemStyle: { opacity: 1 },
+  z: 4
+}
 /** A curve over time has a marker at only one in this many points. */
 const MARKER_SPACING = 5
 /** The distance between the curves in one row of a dot plot, in pixels. */
@@ -31,32 +39,17 @@ type Curves = ReturnType<typeof computeCurves>
 const listPoints = (curves: Curves): ReadonlyArray<Point> => [...curves.values()].flat()
 
 /**
- * Returns an SVG document for each panel. A metric has the same scale in all of them, and a curve
- * has the same style. A scale that spans more than a factor of 20 is logarithmic, and says so.
+ * Returns an SVG document for each panel. A curve has the same style in all of them, but each axis
+ * covers only its own points. A scale that spans more than a factor of 20 is logarithmic.
  *
  * @throws RangeError if a run lacks a field that a panel names
  */
 export const drawPlots = (panels: ReadonlyArray<Panel>): ReadonlyArray<string> => {
   const all = panels.map((panel) => ({ panel, curves: computeCurves(panel) }))
-  const getScale = (field: string): Scale => {
-    const { label } = resolveAxis(field)
-    const listValues = (isTimeline: boolean) =>
-      all
-        .filter(({ panel }) => (panel.x === "second") === isTimeline)
-        .flatMap(({ panel, curves }) =>
-          listPoints(curves).flatMap(({ x, y }) => [
-            ...(resolveAxis(panel.y).label === label ? [y.low, y.high] : []),
-            ...(resolveAxis(panel.x).label === label ? [Number(x)] : [])
-          ])
-        )
-    // Timelines fall close to zero during a stall, so only the results choose the kind of scale.
-    const results = listValues(false)
-    return makeScale(label, [...results, ...listValues(true)], needsLogScale(results))
-  }
   return all.map(({ panel, curves }) => {
     const alike = all.filter((other) => other.panel.curves === panel.curves)
     const names = [...new Set(alike.flatMap((other) => [...other.curves.keys()]))]
-    return render(panel, [...curves.keys()], buildPlot(panel, curves, getScale, names))
+    return render(panel, [...curves.keys()], buildPlot(panel, curves, names))
   })
 }
 
@@ -70,8 +63,11 @@ interface Plot {
   readonly height: number
 }
 
+const LINE = new RegExp(`\\S.{0,${Math.floor(WIDTH.pixels / CHAR_WIDTH)}}(?= |$)|\\S+`, "g")
+const wrap = (text: string): ReadonlyArray<string> => text.match(LINE) ?? []
+
 const render = (panel: Panel, names: ReadonlyArray<string>, plot: Plot): string => {
-  const headings = [panel.title || [], panel.notes ?? []].flat()
+  const headings = [panel.title || [], (panel.notes ?? []).flatMap(wrap)].flat()
   const legend = names.filter((name) => name !== "")
   const itemWidth = 56 + CHAR_WIDTH * Math.max(0, ...legend.map(({ length }) => length))
   const perRow = Math.max(1, Math.floor(WIDTH.pixels / itemWidth))
@@ -117,17 +113,16 @@ const render = (panel: Panel, names: ReadonlyArray<string>, plot: Plot): string 
  * Builds a line chart for numeric x values, and a horizontal dot plot for categories.
  * @param names the names of the curves in all panels, whose order determines each curve's style
  */
-const buildPlot = (
-  panel: Panel,
-  curves: Curves,
-  getScale: (field: string) => Scale,
-  names: ReadonlyArray<string>
-): Plot => {
+const buildPlot = (panel: Panel, curves: Curves, names: ReadonlyArray<string>): Plot => {
   const xs = [...new Set(listPoints(curves).map(({ x }) => x))]
   const numbers = xs.filter((value) => typeof value === "number")
   const [isDotPlot, isTimeline] = [numbers.length === 0, panel.x === "second"]
-  const yScale = getScale(panel.y)
-  const xScale = panel.points === undefined ? undefined : getScale(panel.x)
+  const { label } = resolveAxis(panel.x)
+  const ys = listPoints(curves).flatMap(({ y }) => [y.low, y.median, y.high])
+  // A timeline falls close to zero during a stall, which says nothing about its range.
+  const yScale = makeScale(resolveAxis(panel.y).label, ys, !isTimeline && needsLogScale(ys))
+  const xScale =
+    panel.points === undefined ? undefined : makeScale(label, numbers, needsLogScale(numbers))
   const series = [...curves].flatMap(([name, points], position) => {
     // Equal results would hide each other in a row.
     const offset = isDotPlot ? DOT_SPACING * (position - (curves.size - 1) / 2) : 0
@@ -140,14 +135,22 @@ const buildPlot = (
       ...[y.median, y.low, y.high].map(yScale.place)
     ])
     const [across, along] = isDotPlot ? ["y", "x"] : ["x", "y"]
-    const symbolSize = (_: unknown, { dataIndex }: { readonly dataIndex: number }) =>
-      isTimeline && (dataIndex + index) % MARKER_SPACING > 0 ? 0 : 8
+    const symbolSize = (_: unknown, { dataIndex: i }: { readonly dataIndex: number }) =>
+      (isTimeline ? (i + index) % MARKER_SPACING > 0 : points[i]!.isCrossed) ? 0 : 8
     const marker = { symbol, symbolSize, symbolOffset: [0, offset] }
     const shape = { type: isDotPlot ? "scatter" : "line", ...marker, lineStyle: { type } }
     const whisker = { type: "custom", renderItem: drawWhisker(isDotPlot, offset), z: 3 }
     const curve = { name, color, data, ...shape, encode: { [across]: 0, [along]: 1 } }
     const interval = { name, color, data, ...whisker, encode: { [across]: 0, [along]: [1, 2, 3] } }
-    return isTimeline ? [curve] : [curve, interval]
+    const crossed = data.filter((_, i) => points[i]!.isCrossed)
+    const crosses = {
+      ...CROSS,
+      color,
+      data: crossed,
+      symbolOffset: [0, offset],
+      encode: curve.encode
+    }
+    return isTimeline ? [curve] : [curve, interval, ...(crossed.length > 0 ? [crosses] : [])]
   })
   if (isDotPlot) {
     const yAxis = {
@@ -160,7 +163,6 @@ const buildPlot = (
     const height = (16 + DOT_SPACING * curves.size) * xs.length
     return { xAxis: yScale.axis, yAxis, series, hasLines: false, left, height }
   }
-  const { label } = resolveAxis(panel.x)
   const xAxis = xScale?.axis ?? (isTimeline ? makeTimeAxis(label) : makeTickAxis(label, numbers))
   return { xAxis, yAxis: yScale.axis, series, hasLines: true, left: 62, height: 180 }
 }
@@ -169,7 +171,7 @@ const BLACK = { color: "#000" }
 
 /** Returns whether the values span so wide a range that a linear scale would hide small ones. */
 const needsLogScale = (values: ReadonlyArray<number>): boolean =>
-  Math.max(...values) > 20 * Math.min(...values.filter((it) => it > 0))
+  Math.max(...values.filter(Number.isFinite)) > 20 * Math.min(...values.filter((it) => it > 0))
 
 const makeAxis = (label: string, isLogarithmic: boolean) => ({
   name: isLogarithmic ? `${label}, log scale` : label,
@@ -193,29 +195,46 @@ interface Scale {
   readonly place: (value: number) => number
 }
 
-/** Covers `values`. A linear scale starts at 0, and a logarithmic one can have a tick for 0. */
+/**
+ * Covers `all`. A linear scale starts at 0, and a logarithmic one can have a tick for 0. Infinite
+ * values have their own tick beyond the others.
+ */
 const makeScale = (label: string, all: ReadonlyArray<number>, isLogarithmic: boolean): Scale => {
-  const values = [...new Set(all)]
-  const most = Math.max(...values) || 1
-  const axis = { ...makeAxis(label, isLogarithmic), axisLine: { show: false } }
-  if (!isLogarithmic) {
-    const interval = ROUND_NUMBERS.find((step) => 6 * step >= most)!
-    const range = { min: 0, max: interval * Math.ceil(most / interval), interval }
-    const marks = { axisLabel: { ...BLACK, formatter: formatTick }, axisTick: { show: false } }
-    return { axis: { ...axis, ...range, ...marks }, place: (value) => value }
+  const values = [...new Set(all)].filter(Number.isFinite)
+  const { min, max, beyond, ticks } = (isLogarithmic ? getLogRange : getLinearRange)(values)
+  const hasInfinity = all.includes(Infinity)
+  const customValues = hasInfinity ? [...ticks, beyond] : ticks
+  const formatter = (value: number) => {
+    if (value > 1.01 * max) return "∞"
+    return formatTick(values.includes(0) && value < 1.01 * min ? 0 : value)
   }
-  const least = Math.min(...values.filter((it) => it > 0))
-  const zero = values.includes(0) ? 10 ** Math.floor(Math.log10(least / 2)) : undefined
-  const min = zero ?? ROUND_NUMBERS.findLast((it) => it <= least)!
-  const max = ROUND_NUMBERS.find((it) => it >= most)!
-  const round = ROUND_NUMBERS.filter((it) => it >= min && it <= max)
-  const customValues = round.length > 7 ? round.filter((it) => Math.log10(it) % 1 === 0) : round
-  const formatter = (value: number) => formatTick(value < 1.01 * (zero ?? 0) ? 0 : value)
-  const marks = {
+  const axis = {
+    ...makeAxis(label, isLogarithmic),
+    min,
+    max: hasInfinity ? beyond : max,
+    axisLine: { show: false },
     axisLabel: { ...BLACK, customValues, formatter },
     axisTick: { show: false, customValues }
   }
-  return { axis: { ...axis, min, max, ...marks }, place: (value) => Math.max(value, min) }
+  return { axis, place: (value) => Math.min(Math.max(value, min), beyond) }
+}
+
+const getLinearRange = (values: ReadonlyArray<number>) => {
+  const most = Math.max(0, ...values) || 1
+  const step = ROUND_NUMBERS.find((it) => 6 * it >= most)!
+  const ticks = Array.from({ length: Math.ceil(most / step) + 1 }, (_, i) => i * step)
+  return { min: 0, max: ticks.at(-1)!, beyond: ticks.at(-1)! + step, ticks }
+}
+
+const getLogRange = (values: ReadonlyArray<number>) => {
+  const least = Math.min(...values.filter((it) => it > 0))
+  const min = values.includes(0)
+    ? 10 ** Math.floor(Math.log10(least / 2))
+    : ROUND_NUMBERS.findLast((it) => it <= least)!
+  const max = ROUND_NUMBERS.find((it) => it >= Math.max(...values))!
+  const round = ROUND_NUMBERS.filter((it) => it >= min && it <= max)
+  const ticks = round.length > 7 ? round.filter((it) => Math.log10(it) % 1 === 0) : round
+  return { min, max, beyond: max * (max / min) ** 0.15, ticks }
 }
 
 const makeTimeAxis = (label: string): object => ({

@@ -57,6 +57,7 @@ const formatFigure = ({ section, file, svg }: Plot): string => {
   return `<figure>${image}${element("figcaption", `plots/${file}`)}</figure>`
 }
 
+const LOST_NOTE = "calls failed or did not finish. They count as infinitely slow."
 const VIRTUAL_NOTE =
   "Virtual time charges less CPU time than real nodes use, and nothing for disks and clients. " +
   "Rely on its throughput and latency only where the network limits them."
@@ -70,7 +71,7 @@ export const formatReport = (report: Report): string => {
     results.length < planned ? `Only ${results.length} of ${planned} runs are finished.` : [],
     omitted,
     target === "virtual" ? VIRTUAL_NOTE : [],
-    failing > 0 ? `In ${failing} of ${results.length} runs, calls failed or did not finish.` : [],
+    failing > 0 ? `In ${failing} of ${results.length} runs, ${LOST_NOTE}` : [],
     Object.entries(WARNINGS).flatMap(([warning, advice]) => {
       const runs = count(({ warnings }) => warnings.includes(warning))
       return runs > 0 ? `In ${runs} of ${results.length} runs: ${warning}. ${advice}` : []

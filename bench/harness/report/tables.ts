@@ -6,18 +6,19 @@ import { computeInterval } from "./statistics.ts"
 /** The first row has the titles. */
 export type Table = ReadonlyArray<ReadonlyArray<string>>
 
-export const formatNumber = (value: number): string =>
-  Number.isFinite(value) ? value.toLocaleString("en-US", { maximumSignificantDigits: 3 }) : ""
+/** An infinite latency is known, and omitting it would flatter the runs that lost calls. */
+export const isKnown = (value: unknown): value is number =>
+  typeof value === "number" && !Number.isNaN(value)
 
-const known = (values: ReadonlyArray<number | undefined>) =>
-  values.filter((it): it is number => Number.isFinite(it))
+export const formatNumber = (value: number): string =>
+  isKnown(value) ? value.toLocaleString("en-US", { maximumSignificantDigits: 3 }) : ""
 
 const formatMedian = (values: ReadonlyArray<number | undefined>): string =>
-  formatNumber(computeInterval(known(values)).median)
+  formatNumber(computeInterval(values.filter(isKnown)).median)
 
 /** Formats a median, followed by its confidence interval unless that is a single value. */
 const formatInterval = (values: ReadonlyArray<number | undefined>): string => {
-  const { median, low, high } = computeInterval(known(values))
+  const { median, low, high } = computeInterval(values.filter(isKnown))
   const [text, from, to] = [median, low, high].map(formatNumber)
   return from === to ? text! : `${text} (${from}–${to})`
 }
@@ -171,7 +172,7 @@ export const formatProgress = (result: Result, done: number, all: number, leftMs
   const outcome = [
     `${formatNumber(opsPerSec)} ops/s`,
     result.recoveryMs ? `recovered after ${formatNumber(result.recoveryMs)} ms` : [],
-    Number.isFinite(p50Us) ? `p50 ${formatNumber(p50Us / 1000)} ms` : [],
+    isKnown(p50Us) ? `p50 ${formatNumber(p50Us / 1000)} ms` : [],
     errors > 0 ? `${errors} errors` : [],
     unfinished > 0 ? `${unfinished} unfinished` : [],
     warnings

@@ -52,20 +52,17 @@ const (
 	drain
 )
 
-type call struct {
-	stage stage
-	since time.Time
-}
-
 type tally struct {
-	Seconds     float64    `json:"seconds"`
-	Started     int        `json:"started"`
-	Operations  int        `json:"operations"`
-	Errors      int        `json:"errors"`
-	Unfinished  int        `json:"unfinished"`
-	Inflight    int        `json:"inflight"`
-	Latencies   [][2]int64 `json:"latencies"`
-	Completions [][2]int64 `json:"completions"`
+	Seconds        float64    `json:"seconds"`
+	Started        int        `json:"started"`
+	Operations     int        `json:"operations"`
+	Errors         int        `json:"errors"`
+	Unfinished     int        `json:"unfinished"`
+	Inflight       int        `json:"inflight"`
+	Lost           int        `json:"lost"`
+	SlowestErrorMs int64      `json:"slowestErrorMs"`
+	Latencies      [][2]int64 `json:"latencies"`
+	Completions    [][2]int64 `json:"completions"`
 }
 
 type generator struct {
@@ -76,16 +73,16 @@ type generator struct {
 	last      int
 	hasFault  bool
 	origin    time.Time
-	pending   map[int]call
+	pending   map[int]stage
 	latencies map[int64]int64
 }
 
 func (g *generator) run(since time.Time) error {
 	g.Lock()
 	g.last++
-	number, own := g.last, call{g.stage, since}
+	number, own := g.last, g.stage
 	g.pending[number] = own
-	if own.stage == window {
+	if own == window {
 		g.Started++
 	}
 	g.Unlock()
@@ -96,16 +93,21 @@ func (g *generator) run(since time.Time) error {
 	if err == nil && g.stage != drain {
 		g.succeed(time.Since(g.origin).Milliseconds())
 	}
-	if g.stage == warmup || own.stage == drain {
+	if g.stage == warmup || own == drain {
 		return err
 	}
 	if err != nil {
 		g.Errors++
+		g.SlowestErrorMs = max(g.SlowestErrorMs, time.Since(since).Milliseconds())
 	} else if g.stage == window {
 		g.Operations++
 	}
-	if err == nil && (own.stage == window || g.hasFault) {
-		g.latencies[time.Since(since).Microseconds()]++
+	if own == window || g.hasFault {
+		if err == nil {
+			g.latencies[time.Since(since).Microseconds()]++
+		} else {
+			g.Lost++
+		}
 	}
 	if g.stage == drain {
 		g.Unfinished--
@@ -159,8 +161,8 @@ func (g *generator) measure(length time.Duration) tally {
 		wait(10 * time.Millisecond)
 	}
 	for _, it := range g.pending {
-		if it.stage == window || it.stage == warmup && g.hasFault {
-			g.latencies[time.Since(it.since).Microseconds()]++
+		if it == window || it == warmup && g.hasFault {
+			g.Lost++
 		}
 	}
 	for i := range g.Completions {
@@ -176,7 +178,7 @@ func (g *generator) measure(length time.Duration) tally {
 // Measure invokes operation repeatedly, each time with a unique number, and answers the requests on
 // standard input until that closes.
 func Measure(options Options, operation func(number int) error) {
-	g := &generator{operation: operation, pending: map[int]call{}, latencies: map[int64]int64{}}
+	g := &generator{operation: operation, pending: map[int]stage{}, latencies: map[int64]int64{}}
 	g.origin, g.Completions = time.Now(), [][2]int64{}
 	for range options.Inflight {
 		go g.closedLoop()

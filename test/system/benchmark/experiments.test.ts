@@ -88,7 +88,7 @@ it.each(["local", "virtual"])(
     expect(results[0]!.timeline.at(-1)![1]).toBe(0)
     expect(results[0]!.p50Us || undefined).toBeUndefined()
     const plot = readFileSync(globSync(join(out, "plots/01-*.svg"))[0]!, "utf8")
-    expect(plot).toContain("Not recovered: ")
+    expect(plot).toContain("Not recovered: system")
     expect(results[0]!.longestGapMs).toBeGreaterThan(300)
     if (target === "virtual") expect(results[0]!.operations).toBeLessThan(2)
     expect(stdout).toMatch(/Recovery.*\n.* never /)
