@@ -12,8 +12,8 @@ import type { Sites } from "../../src/testing/simulator/network/sites.ts"
 /**
  * `KIND[:NODES][@start]`, such as `"crash:leader"` or `"pause:2+3@start"`. `pause` stops a process
  * without closing its connections, and `byzantine` starts the system's `attack`. `NODES` is node 1
- * by default. It is `leader` or an ID, then further IDs after `+`, or `f` for the f highest IDs.
- * The fault strikes when the measurement begins, or with `@start` before the warm-up.
+ * by default. It is `leader` or an ID, then further IDs after `+`, or `f` for f nodes that include
+ * the leader. The fault strikes when the measurement begins, or with `@start` before the warm-up.
  * @inline
  */
 export type Fault = "none" | `${"crash" | "pause" | "byzantine"}${"" | `${":" | "@"}${string}`}`

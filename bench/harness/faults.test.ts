@@ -9,7 +9,8 @@ it.each<[Fault, object]>([
   ["crash", { kind: "crash", nodes: [1], isFromStart: false }],
   ["pause:leader+3", { kind: "pause", nodes: ["leader", 3] }],
   ["byzantine:2+2@start", { kind: "byzantine", nodes: [2], isFromStart: true }],
-  ["crash:f", { nodes: [7, 6] }]
+  ["crash:f", { nodes: ["leader", "other"] }],
+  ["crash:f@start", { nodes: [1, "other"] }]
 ])("planFault parses %s", (fault, plan) => {
   expect(planFault(fault, GROUP)).toMatchObject(plan)
 })

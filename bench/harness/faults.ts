@@ -1,5 +1,5 @@
 /** Parses the faults of an experiment, such as `crash:leader` or `pause:2+3@start`. */
-import type { NodeId } from "../../src/base/NodeId.ts"
+import type { Fault as SimulatedFault } from "../../src/testing/measure.ts"
 import type { Fault } from "./experiment.ts"
 
 export const FAULT_PATTERN =
@@ -8,7 +8,7 @@ export const FAULT_PATTERN =
 /** A fault whose nodes have been checked against a group. It can be sent as JSON. */
 export interface FaultPlan {
   readonly kind: "none" | "crash" | "pause" | "byzantine"
-  readonly nodes: ReadonlyArray<NodeId | "leader">
+  readonly nodes: ReadonlyArray<SimulatedFault["node"]>
   /** Whether the fault precedes the warm-up instead of the measurement. */
   readonly isFromStart: boolean
 }
@@ -24,13 +24,18 @@ interface Target {
 export const planFault = (fault: Fault, { nodes, f, hasLeader }: Target): FaultPlan | string => {
   const [, kind, list = "1", start] = FAULT_PATTERN.exec(fault)!
   if (kind === undefined) return { kind: "none", nodes: [], isFromStart: false }
-  if (list === "f" && !f) return "the group's f is 0 or unknown"
-  const names = list === "f" ? Array.from({ length: f! }, (_, i) => nodes - i) : list.split("+")
-  const chosen = [...new Set(names.map((it) => (it === "leader" ? it : Number(it))))]
+  const plan = { kind: kind as FaultPlan["kind"], isFromStart: start !== undefined }
+  if (list === "f") {
+    if (!f) return "the group's f is 0 or unknown"
+    // Sparing the leader would spare the protocol its failover. By convention, node 1 leads first.
+    const leader = hasLeader && !plan.isFromStart ? "leader" : 1
+    return { ...plan, nodes: [leader, ...Array.from({ length: f - 1 }, () => "other" as const)] }
+  }
+  const chosen = [...new Set(list.split("+").map((it) => (it === "leader" ? it : Number(it))))]
   if (chosen.includes("leader") && !hasLeader) return "the system reports no leader"
   if (chosen.includes("leader") && start !== undefined) return "there is no leader at the start"
   const unknown = chosen.find((it) => it !== "leader" && (it < 1 || it > nodes))
   if (unknown !== undefined) return `the group has no node ${unknown}`
   if (chosen.length > (f ?? nodes - 1)) return `the group tolerates fewer than ${chosen.length}`
-  return { kind: kind as FaultPlan["kind"], nodes: chosen, isFromStart: start !== undefined }
+  return { ...plan, nodes: chosen }
 }

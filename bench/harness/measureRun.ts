@@ -141,7 +141,10 @@ const findLeader = async (nodes: ReadonlyArray<Worker>): Promise<number> => {
 
 /** Returns the nodes that the fault leaves running, and a function that injects it. */
 const prepareFault = async (nodes: ReadonlyArray<Worker>, { kind, nodes: chosen }: FaultPlan) => {
-  const ids = await Promise.all(chosen.map((it) => (it === "leader" ? findLeader(nodes) : it)))
+  const ids: Array<number> = []
+  const findOther = () => 1 + nodes.findLastIndex((_, i) => !ids.includes(i + 1))
+  for (const it of chosen)
+    ids.push(it === "leader" ? await findLeader(nodes) : it === "other" ? findOther() : it)
   const faulty = nodes.filter((_, i) => ids.includes(i + 1))
   if (faulty.length < ids.length)
     throw new Error(`the fault names node ${ids[0]} twice, because it is the leader`)
@@ -283,7 +286,7 @@ const startProcesses = async (point: Point, context: RunContext) => {
     endpoints.map(async (endpoint, i) => {
       const { id, listen, peerListen } = endpoint
       const mayAttack =
-        fault.kind === "byzantine" && fault.nodes.some((it) => it === id || it === "leader")
+        fault.kind === "byzantine" && fault.nodes.some((it) => it === id || typeof it === "string")
       const own = group && { config: group.config, secrets: group.secrets[i]!, mayAttack }
       await nodes[i]!.call("serve", { ...(await place(endpoint)), id, listen, peerListen }, own)
     })

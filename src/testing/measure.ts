@@ -155,8 +155,11 @@ export interface MeasureOptions extends Pick<Options<never>, "f" | "quorums" | "
  * @inline
  */
 export interface Fault {
-  /** The ID of the node that fails, or the node that most nodes follow at that time. */
-  readonly node: NodeId | "leader"
+  /**
+   * The ID of the node that fails. `"leader"` is the node that most nodes follow at that time, and
+   * `"other"` is the node with the highest ID that has not failed yet.
+   */
+  readonly node: NodeId | "leader" | "other"
   /** The time of the failure, in seconds after the warm-up. It is negative during the warm-up. */
   readonly afterSeconds: number
   /**
@@ -414,7 +417,9 @@ class MeasuredGroup {
     }
   }
 
-  private findLeader(): MeasuredReplica | undefined {
+  private findNode({ node }: Fault): MeasuredReplica | undefined {
+    if (node === "other") return this.nodes.findLast(({ fault }) => fault === undefined)
+    if (node !== "leader") return this.nodes[node - 1]
     const countFollowers = ({ id }: MeasuredReplica) =>
       this.nodes.filter(({ engine }) => engine.status.leader === id).length
     const [leader] = this.nodes.toSorted((a, b) => countFollowers(b) - countFollowers(a))
@@ -422,7 +427,7 @@ class MeasuredGroup {
   }
 
   private fail(fault: Fault): void {
-    const faulty = fault.node === "leader" ? this.findLeader() : this.nodes[fault.node - 1]
+    const faulty = this.findNode(fault)
     if (faulty === undefined) return this.abort("no node has a leader at the time of the fault")
     const [{ id: node }, { attack, isSilent }] = [faulty, fault]
     if (faulty.fault !== undefined)
@@ -448,6 +453,7 @@ class MeasuredGroup {
 /** @throws RangeError unless each fault names a different member */
 const checkFaults = (faults: ReadonlyArray<Fault>, nodes: number): void => {
   for (const [i, { node }] of faults.entries()) {
+    if (node === "other" && i < nodes) continue
     if (node !== "leader" && !(Number.isInteger(node) && node >= 1 && node <= nodes))
       throw new RangeError(`invalid faults[${i}].node ${node}: expected a node from 1 to ${nodes}`)
     if (faults.findIndex((other) => other.node === node) < i)
@@ -560,7 +566,7 @@ class MeasuredReplica {
       })
     return faults.reduce((ports, fault) => {
       const { node, attack } = fault
-      if (attack === undefined || (node !== this.id && node !== "leader")) return ports
+      if (attack === undefined || (node !== this.id && typeof node === "number")) return ports
       const isActive = () => this.fault === fault
       return makeAttackPorts({ ...attack, isActive }, { ...options, ports }, later)
     }, options.ports)

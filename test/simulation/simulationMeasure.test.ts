@@ -209,6 +209,17 @@ it.effect("a crashed, paused or equivocating PBFT primary delays calls by two to
   })
 )
 
+it.effect("Simulation.measure fails the leader and other nodes, each of them once", () =>
+  Effect.gen(function* () {
+    const faults = (["leader", "other", "other"] as const).map((node) => ({
+      node,
+      afterSeconds: 0
+    }))
+    const { bytesPerOpByNode } = yield* ordered({ nodes: 10, faults, seconds: 0.1 })
+    expect(bytesPerOpByNode.flatMap((bytes, i) => (bytes > 0 ? [] : i + 1))).toEqual([1, 9, 10])
+  })
+)
+
 it.effect("Simulation.measure does not start a delay attack before afterSeconds", () =>
   Effect.gen(function* () {
     const attack = ATTACKS["delay"]!
