@@ -38,7 +38,7 @@ const preVotes = {
   round: (m: { number: number }) => m.number
 } as const
 
-/** The interval between progress checks. An idle cluster ticks less often; see idle.ts. */
+/** The default interval between progress checks. An idle cluster ticks less often; see idle.ts. */
 const TICK_MS = 100
 /** The number of ticks without progress after which a node grants pre-votes, before any backoff. */
 const LEADER_TIMEOUT_TICKS = 5
@@ -126,14 +126,14 @@ export const onSnapshotInstalled: When<{ readonly index: number }> = (context) =
 }
 
 /** Checks for progress. If there is none, proposes a no-op or starts a pre-vote when one is due. */
-export const tick: When = (context) => {
+export const tick = (context: HookContext, timeoutMs = LEADER_TIMEOUT_TICKS * TICK_MS) => {
   const { state, self, system, update, forward, setTimer } = context
   const { slots } = context.lanes
   // A state transfer counts as progress only while its snapshot is ahead of this node. The transfer
   // can keep running for seconds after the missing slots have arrived by other means, and must not
   // hide a failed leader during that time.
   const hasProgressed = slots.applied > state.progress.applied || slots.fetching > slots.applied
-  const delayMs = getNextTickDelayMs(context, TICK_MS)
+  const delayMs = getNextTickDelayMs(context, Math.ceil(timeoutMs / LEADER_TIMEOUT_TICKS))
   const leader = getLeader(context)
   const pause = Replication.pauseTimeout(state.pause, {
     leader,

@@ -9,7 +9,6 @@ import { recordActivity } from "./idle.ts"
 import { renewLease } from "./lease.ts"
 import { canPropose, type On, type When } from "./state.ts"
 
-const BATCH_MAX = 512
 /** An upper bound on the size of a proposal, excluding its batch. */
 const PROPOSAL_OVERHEAD_BYTES = 64
 
@@ -26,15 +25,19 @@ export const submit =
   }
 
 export const onTurnEnd =
-  (stateMachine: StateMachine.StateMachine): When =>
+  (stateMachine: StateMachine.StateMachine, batchMax: number): When =>
   (context) => [
     compactSlots(context),
     completeTransfer(context),
-    propose(stateMachine, context),
+    propose(stateMachine, batchMax, context),
     context.calls.count > 0 ? recordActivity(context) : []
   ]
 
-const propose = (stateMachine: StateMachine.StateMachine, context: Parameters<When>[0]) => {
+const propose = (
+  stateMachine: StateMachine.StateMachine,
+  batchMax: number,
+  context: Parameters<When>[0]
+) => {
   const { state, lanes, calls, clock, bodyBytesMax, update, forward } = context
   const { slots } = lanes
   const { next: slot, pipeline } = state
@@ -42,7 +45,7 @@ const propose = (stateMachine: StateMachine.StateMachine, context: Parameters<Wh
   const { nowMs } = clock
   const plan = Replication.planBatch(pipeline, { slot, applied: slots.applied, nowMs }, calls)
   if (plan === undefined) return []
-  const limits = { bytes: bodyBytesMax - PROPOSAL_OVERHEAD_BYTES, countMax: BATCH_MAX }
+  const limits = { bytes: bodyBytesMax - PROPOSAL_OVERHEAD_BYTES, countMax: batchMax }
   const { batch, taken } = Commands.takeBatch(plan.ready, limits, nowMs, (operation) =>
     stateMachine.checkPeers(operation, state.unknownFields)
   )

@@ -49,8 +49,29 @@ const status: On<"status"> = ({ state, self, system, lanes: { slots }, reply }) 
     version: VERSION
   })
 
+/**
+ * The options of {@link paxos}.
+ * @inline
+ */
+export interface PaxosOptions {
+  /**
+   * The maximum number of operations in one slot.
+   * @defaultValue 512
+   */
+  readonly batchMax?: number
+  /**
+   * The time without progress after which a node suspects the leader, in milliseconds. Failover
+   * also waits for the leader's lease, which lasts 400 ms.
+   * @defaultValue 500
+   */
+  readonly timeoutMs?: number
+}
+
 /** Returns the parts of the protocol, from which benchmarks also build variants. */
-export const makePaxosParts = (stateMachine: StateMachine.StateMachine) => ({
+export const makePaxosParts = (
+  stateMachine: StateMachine.StateMachine,
+  { batchMax = 512, timeoutMs }: PaxosOptions = {}
+) => ({
   declarations: {
     state: initialState,
     volatile: initialVolatile,
@@ -64,7 +85,13 @@ export const makePaxosParts = (stateMachine: StateMachine.StateMachine) => ({
     },
     // A chosen slot is already durable on a quorum, so results need not wait for a local fsync.
     stateMachine: { ...stateMachine.spec, sendBeforeSync: true },
-    timers: { tick, catchUp, requestTransfer, raiseBallot, dispute },
+    timers: {
+      tick: (context: Parameters<When>[0]) => tick(context, timeoutMs),
+      catchUp,
+      requestTransfer,
+      raiseBallot,
+      dispute
+    },
     requires: { faults: "crash" },
     // A group file can replace the majorities with flexible quorums.
     quorums: { elect: "quorum", accept: "quorum" },
@@ -81,7 +108,7 @@ export const makePaxosParts = (stateMachine: StateMachine.StateMachine) => ({
     onLagging,
     onSnapshotInstalled,
     onStateDigest: onDigest,
-    onTurnEnd: onTurnEnd(stateMachine)
+    onTurnEnd: onTurnEnd(stateMachine, batchMax)
   } as const,
   handlers: {
     submit: submit(stateMachine),
@@ -107,6 +134,7 @@ export const makePaxosParts = (stateMachine: StateMachine.StateMachine) => ({
  * Clients call it with `StateMachine.client`.
  *
  * @param stateMachine the result of `StateMachine.make`
+ * @param options the batch limit and the leader timeout
  * @returns the protocol, to pass to `Replica.layer` or `Simulation.check`
  * @source Lamport, Paxos Made Simple, 2001
  * @example
@@ -126,7 +154,7 @@ export const makePaxosParts = (stateMachine: StateMachine.StateMachine) => ({
  * )
  * ```
  */
-export const paxos = (stateMachine: StateMachine.StateMachine) => {
-  const { declarations, handlers } = makePaxosParts(stateMachine)
+export const paxos = (stateMachine: StateMachine.StateMachine, options?: PaxosOptions) => {
+  const { declarations, handlers } = makePaxosParts(stateMachine, options)
   return Paxos.protocol(declarations, handlers)
 }

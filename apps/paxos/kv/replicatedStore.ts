@@ -5,14 +5,14 @@ import { OutcomeSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import { Replica } from "quorate/runtime"
 import { Paxos } from "../../../gen/paxos/v1/paxos_pb.ts"
 import { Store } from "../../../gen/paxos/v1/store_pb.ts"
-import { paxos } from "../protocol.ts"
+import { type PaxosOptions, paxos } from "../protocol.ts"
 import { selectResult } from "./client.ts"
 import type { CommandInit } from "./commands.ts"
 import { store } from "./store.ts"
 
 /** Every write changes the revision in a read's replies, so the node must select one of them. */
-export const replicate = (stateMachine: StateMachine.StateMachine) =>
-  Replica.combine(paxos(stateMachine), Paxos.method.read, (replies) => {
+export const replicate = (stateMachine: StateMachine.StateMachine, options?: PaxosOptions) =>
+  Replica.combine(paxos(stateMachine, options), Paxos.method.read, (replies) => {
     // The error of an invalid command must reach the client, but `decodeResult` would throw it.
     const failed = replies.find(
       ({ message }) => fromBinary(OutcomeSchema, message.content).code > 0
