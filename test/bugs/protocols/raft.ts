@@ -4,7 +4,7 @@ import { delayVotes, restartBeforeSync, restartVoter } from "../counterexamples/
 
 const RAFT = "examples/raft/raft.ts"
 const SET_TIMER = 'setTimer("election", electionTimeoutMs(self, system))'
-const ON_START = `onStart: ({ self, system, setTimer }) => ${SET_TIMER}`
+const ON_START = `onStart: ({ self, system, setTimer }) =>\n        ${SET_TIMER}`
 
 export const suite = defineSuite(
   {

@@ -15,7 +15,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file raft/v1/raft.proto.
  */
 export const file_raft_v1_raft: GenFile = /*@__PURE__*/
-  fileDesc("ChJyYWZ0L3YxL3JhZnQucHJvdG8SB3JhZnQudjEiGAoGQW1vdW50Eg4KBmFtb3VudBgBIAEoESIWCgVUb3RhbBINCgV0b3RhbBgBIAEoESI7CgdDb21tYW5kEiAKBGNhbGwYASABKAsyEi5xdW9yYXRlLnYxLkNhbGxJZBIOCgZhbW91bnQYAiABKBEicAoFRW50cnkSEwoFaW5kZXgYASABKAFCBJjkGAESEgoEdGVybRgCIAEoAUIEmOQYARIbCg1wcmV2X2xvZ190ZXJtGAMgASgBQgSY5BgBEiEKB2NvbW1hbmQYBCABKAsyEC5yYWZ0LnYxLkNvbW1hbmQiWgoJQ2FuZGlkYXRlEhIKBHRlcm0YASABKAFCBJjkGAESHAoObGFzdF9sb2dfaW5kZXgYAiABKAFCBJjkGAESGwoNbGFzdF9sb2dfdGVybRgDIAEoAUIEmOQYASIvCgRUZXJtEhIKBHRlcm0YASABKAFCBJjkGAESEwoFaW5kZXgYAiABKAFCBJjkGAEiOwoGQXBwZW5kEhIKBHRlcm0YASABKAFCBJjkGAESHQoFZW50cnkYAiABKAsyDi5yYWZ0LnYxLkVudHJ5ImwKBlJlY29yZBIcCgxjdXJyZW50X3Rlcm0YASABKAFCBJjkGAFIABIfCgVlbnRyeRgCIAEoCzIOLnJhZnQudjEuRW50cnlIABIZCgljb21wYWN0ZWQYAyABKAFCBJjkGAFIAEIICgZyZWNvcmQypQMKBFJhZnQSNAoDQWRkEg8ucmFmdC52MS5BbW91bnQaDi5yYWZ0LnYxLlRvdGFsIgz44xgFguQYBG5vbmUSRwoLUmVxdWVzdFZvdGUSEi5yYWZ0LnYxLkNhbmRpZGF0ZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARWb3RlEkQKBFZvdGUSDS5yYWZ0LnYxLlRlcm0aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiFfjjGAaC5BgNQXBwZW5kRW50cmllcxJKCg1BcHBlbmRFbnRyaWVzEg8ucmFmdC52MS5BcHBlbmQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEPjjGAaC5BgIQXBwZW5kZWQSRAoIQXBwZW5kZWQSDS5yYWZ0LnYxLlRlcm0aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEfjjGAaC5BgJQ29tbWl0dGVkEkYKCUNvbW1pdHRlZBIOLnJhZnQudjEuRW50cnkaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEfjjGAaC5BgJQ29tbWl0dGVkYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_call, file_quorate_v1_options]);
+  fileDesc("ChJyYWZ0L3YxL3JhZnQucHJvdG8SB3JhZnQudjEiKQoGQW1vdW50Eg4KBmFtb3VudBgBIAEoERIPCgdwYXlsb2FkGAIgASgMIhYKBVRvdGFsEg0KBXRvdGFsGAEgASgRIkwKB0NvbW1hbmQSIAoEY2FsbBgBIAEoCzISLnF1b3JhdGUudjEuQ2FsbElkEg4KBmFtb3VudBgCIAEoERIPCgdwYXlsb2FkGAMgASgMInEKBUVudHJ5EhMKBWluZGV4GAEgASgBQgSY5BgBEhIKBHRlcm0YAiABKAFCBJjkGAESGwoNcHJldl9sb2dfdGVybRgDIAEoAUIEmOQYARIiCghjb21tYW5kcxgEIAMoCzIQLnJhZnQudjEuQ29tbWFuZCJaCglDYW5kaWRhdGUSEgoEdGVybRgBIAEoAUIEmOQYARIcCg5sYXN0X2xvZ19pbmRleBgCIAEoAUIEmOQYARIbCg1sYXN0X2xvZ190ZXJtGAMgASgBQgSY5BgBIi8KBFRlcm0SEgoEdGVybRgBIAEoAUIEmOQYARITCgVpbmRleBgCIAEoAUIEmOQYASI7CgZBcHBlbmQSEgoEdGVybRgBIAEoAUIEmOQYARIdCgVlbnRyeRgCIAEoCzIOLnJhZnQudjEuRW50cnkibAoGUmVjb3JkEhwKDGN1cnJlbnRfdGVybRgBIAEoAUIEmOQYAUgAEh8KBWVudHJ5GAIgASgLMg4ucmFmdC52MS5FbnRyeUgAEhkKCWNvbXBhY3RlZBgDIAEoAUIEmOQYAUgAQggKBnJlY29yZDKxAwoEUmFmdBI0CgNBZGQSDy5yYWZ0LnYxLkFtb3VudBoOLnJhZnQudjEuVG90YWwiDPjjGAWC5BgEbm9uZRJHCgtSZXF1ZXN0Vm90ZRISLnJhZnQudjEuQ2FuZGlkYXRlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igz44xgGguQYBFZvdGUSRAoEVm90ZRINLnJhZnQudjEuVGVybRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIV+OMYBoLkGA1BcHBlbmRFbnRyaWVzElAKDUFwcGVuZEVudHJpZXMSDy5yYWZ0LnYxLkFwcGVuZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIW+OMYBoLkGAhBcHBlbmRlZKjkGICAQBJECghBcHBlbmRlZBINLnJhZnQudjEuVGVybRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIR+OMYBoLkGAlDb21taXR0ZWQSTAoJQ29tbWl0dGVkEg4ucmFmdC52MS5FbnRyeRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIX+OMYBoLkGAlDb21taXR0ZWSo5BiAgEBiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_call, file_quorate_v1_options]);
 
 /**
  * @generated from message raft.v1.Amount
@@ -25,6 +25,13 @@ export type Amount = Message<"raft.v1.Amount"> & {
    * @generated from field: sint32 amount = 1;
    */
   amount: number;
+
+  /**
+   * Ignored by the state machine. Benchmarks use it to vary the size of a command.
+   *
+   * @generated from field: bytes payload = 2;
+   */
+  payload: Uint8Array;
 };
 
 /**
@@ -64,6 +71,11 @@ export type Command = Message<"raft.v1.Command"> & {
    * @generated from field: sint32 amount = 2;
    */
   amount: number;
+
+  /**
+   * @generated from field: bytes payload = 3;
+   */
+  payload: Uint8Array;
 };
 
 /**
@@ -97,11 +109,11 @@ export type Entry = Message<"raft.v1.Entry"> & {
   prevLogTerm: number;
 
   /**
-   * Unset for a no-op, which serves as a heartbeat.
+   * Empty for a no-op, which serves as a heartbeat.
    *
-   * @generated from field: raft.v1.Command command = 4;
+   * @generated from field: repeated raft.v1.Command commands = 4;
    */
-  command?: Command | undefined;
+  commands: Command[];
 };
 
 /**
