@@ -38,12 +38,12 @@ import {
   type When
 } from "./state.ts"
 
-const BATCH_MAX = 512
 /**
- * The maximum size of a batch, which leaves room for 512 small requests. Without this limit,
- * batches of 64 large requests were so slow that replicas kept replacing correct primaries.
+ * The default limits of a batch, whose size leaves room for 512 small requests. Without a limit on
+ * bytes, batches of 64 large requests were so slow that replicas kept replacing correct primaries.
  */
-const BATCH_BYTES_MAX = 262_144
+export const BATCH_LIMITS = { batchMax: 512, batchBytesMax: 262_144 }
+export type BatchLimits = Readonly<typeof BATCH_LIMITS>
 
 const slots = {
   lane: "slots",
@@ -54,10 +54,11 @@ const slots = {
 /** Returns the longest prefix of the calls that fits in one batch. */
 export const takeBatch = <Call extends { readonly proof: Proof.Verified<Proof.SignedRequest> }>(
   calls: Iterable<Call>,
-  bodyBytesMax: number
+  bodyBytesMax: number,
+  { batchMax, batchBytesMax } = BATCH_LIMITS
 ) => {
-  const bytes = Math.min(bodyBytesMax, BATCH_BYTES_MAX) - Batches.REQUEST_OVERHEAD_BYTES
-  return Batches.takeBatch(calls, { bytes, countMax: BATCH_MAX })
+  const bytes = Math.min(bodyBytesMax, batchBytesMax) - Batches.REQUEST_OVERHEAD_BYTES
+  return Batches.takeBatch(calls, { bytes, countMax: batchMax })
 }
 
 /** Avoids decoding a batch twice when it is executed tentatively and then committed. */
@@ -95,7 +96,7 @@ export const read =
   }
 
 /** The primary proposes the batches that `NewView` carried over, and then pending requests. */
-export const propose: When = (context) => {
+export const propose = (context: Parameters<When>[0], limits: BatchLimits) => {
   const { state, lanes, calls, clock, bodyBytesMax, update, forward } = context
   const { view, active } = state
   if (!active) return []
@@ -112,7 +113,7 @@ export const propose: When = (context) => {
   const pipeline = state.proposed.view === view ? state.proposed.pipeline : undefined
   const plan = Replication.planBatch(pipeline, { slot, applied, nowMs: clock.nowMs }, calls)
   if (slot > last || plan === undefined) return steps
-  const { requests, taken } = takeBatch(plan.ready, bodyBytesMax)
+  const { requests, taken } = takeBatch(plan.ready, bodyBytesMax, limits)
   if (requests.length === 0) return steps
   const proposed = { view, pipeline: plan.record(taken) }
   const sample = state.adoptedTime?.view === view ? state.adoptedTime : state.time
@@ -125,14 +126,14 @@ export const propose: When = (context) => {
 }
 
 /** Admits requests that a backup relayed, as their clients may not have reached the primary. */
-export const relay: On<"relay"> = {
+export const relay = ({ batchMax }: BatchLimits): On<"relay"> => ({
   lane: "relays",
   index: () => 1,
   round: (m) => m.number,
-  isValid: ({ message }) => message.requests.length <= BATCH_MAX,
+  isValid: ({ message }) => message.requests.length <= batchMax,
   // A client may have made this replica drop a call that it has seen, so admit all of them.
   each: ({ message, admit }) => message.requests.map(admit)
-}
+})
 
 /** In a slot that the `NewView` message covers, a pre-prepare names its batch by digest. */
 const isByDigest = ({ batch, digest }: PrePrepare): boolean =>
@@ -178,11 +179,14 @@ export const isInNewView = (state: ReadOnly<State>, slot: number, digest: Uint8A
 }
 
 /** Handles a pre-prepare in two steps: the first stores the batch, and the second votes on it. */
-export const prePrepare = (stateMachine: StateMachine.StateMachine): On<"prePrepare"> => ({
+export const prePrepare = (
+  stateMachine: StateMachine.StateMachine,
+  { batchMax } = BATCH_LIMITS
+): On<"prePrepare"> => ({
   ...slots,
   // The number of commands that a replica can apply in one slot is bounded.
   isValid: ({ message: { view, batch = NULL_BATCH }, author, system }) =>
-    author === getPrimary(view, system) && Batches.isWellFormed(batch, BATCH_MAX),
+    author === getPrimary(view, system) && Batches.isWellFormed(batch, batchMax),
   parents: (message) => (isByDigest(message) ? [message.digest] : []),
   digest: ({ batch }) => packBatch(batch).digest,
   // A Byzantine primary can reference any batch, so store only those that the view must order.

@@ -9,6 +9,7 @@ import type { StateMachine } from "quorate"
 import { Pbft, RecordSchema } from "../../gen/pbft/v1/pbft_quorate.ts"
 import { onCheckpoint, WINDOW } from "./checkpoints.ts"
 import {
+  BATCH_LIMITS,
   commit,
   decline,
   isInNewView,
@@ -34,6 +35,16 @@ export interface PbftOptions {
    * @defaultValue 250
    */
   readonly tickMs?: number
+  /**
+   * The maximum number of requests in a batch. Every replica needs the same value.
+   * @defaultValue 512
+   */
+  readonly batchMax?: number
+  /**
+   * The maximum size of a batch. A replica allows the primary about one timeout for each batch.
+   * @defaultValue 262,144
+   */
+  readonly batchBytesMax?: number
 }
 
 /**
@@ -63,8 +74,12 @@ export interface PbftOptions {
  * )
  * ```
  */
-export const pbft = (stateMachine: StateMachine.StateMachine, { tickMs = 250 }: PbftOptions = {}) =>
-  Pbft.protocol(
+export const pbft = (
+  stateMachine: StateMachine.StateMachine,
+  { tickMs = 250, ...options }: PbftOptions = {}
+) => {
+  const limits = { ...BATCH_LIMITS, ...options }
+  return Pbft.protocol(
     {
       state: initialState,
       volatile: initialVolatile,
@@ -82,13 +97,13 @@ export const pbft = (stateMachine: StateMachine.StateMachine, { tickMs = 250 }: 
       },
       // A committed batch is durable on a quorum, so results need not wait for a local fsync.
       stateMachine: { ...stateMachine.spec, sendBeforeSync: true },
-      timers: { tick: tick(tickMs) },
+      timers: { tick: tick(tickMs, limits) },
       leader: ({ state, system }) => (state.active ? getPrimary(state.view, system) : 0),
       onStart: onStart(tickMs),
       onTurnEnd: (context) =>
         getPrimary(context.state.view, context.system) === context.self
-          ? propose(context)
-          : relayNewCalls(context),
+          ? propose(context, limits)
+          : relayNewCalls(context, limits),
       onCheckpoint
     },
     {
@@ -102,13 +117,14 @@ export const pbft = (stateMachine: StateMachine.StateMachine, { tickMs = 250 }: 
           applied: lanes.slots.applied,
           stable: state.stable?.round ?? 0
         }),
-      prePrepare: prePrepare(stateMachine),
+      prePrepare: prePrepare(stateMachine, limits),
       prepare: prepare(stateMachine),
       decline,
       commit,
-      relay,
+      relay: relay(limits),
       suspect,
       viewChange,
       newView
     }
   )
+}

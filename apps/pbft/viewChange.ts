@@ -17,7 +17,7 @@
  */
 import type { QuorumSystem, ReadOnly } from "quorate"
 import { Batches } from "quorate/consensus"
-import { findTimeToAdopt, takeBatch } from "./ordering.ts"
+import { BATCH_LIMITS, type BatchLimits, findTimeToAdopt, takeBatch } from "./ordering.ts"
 import { computeNewView, dropSurplusVotes, isValidViewChange, trimCertificate } from "./proofs.ts"
 import { getPrimary, isFutureView, type On, type State, type When } from "./state.ts"
 import { lowerExpectation, sampleThroughput } from "./throughputMonitor.ts"
@@ -56,7 +56,7 @@ const BYTES_PER_MS_MIN = 1_000
  * could censor a call forever by keeping backups behind.
  */
 export const tick =
-  (tickMs: number): When =>
+  (tickMs: number, limits = BATCH_LIMITS): When =>
   ({ state, system, self, lanes: { slots }, calls, ...directives }) => {
     const { view, active } = state
     const { applied } = slots
@@ -69,7 +69,7 @@ export const tick =
       view,
       active,
       isLastPrimaryConnected: directives.isConnected(getPrimary(state.timer.view, system)),
-      nextBatch: listCallsToAwait(state.timer, calls, directives.bodyBytesMax),
+      nextBatch: listCallsToAwait(state.timer, calls, directives.bodyBytesMax, limits),
       calls,
       unseenBytes: state.unseenBytes,
       bytesPerTick,
@@ -131,11 +131,12 @@ export const tick =
 const listCallsToAwait = (
   { awaitsOldest }: ViewTimer,
   calls: Parameters<When>[0]["calls"],
-  bodyBytesMax: number
+  bodyBytesMax: number,
+  limits: BatchLimits
 ): ReadonlyArray<number> => {
-  let { taken } = takeBatch(calls.after(0), bodyBytesMax)
+  let { taken } = takeBatch(calls.after(0), bodyBytesMax, limits)
   if (awaitsOldest && taken.length < calls.count)
-    taken = takeBatch(calls.after(calls.oldest!.cursor), bodyBytesMax).taken
+    taken = takeBatch(calls.after(calls.oldest!.cursor), bodyBytesMax, limits).taken
   return taken.map(({ number }) => number)
 }
 
@@ -157,10 +158,10 @@ const sendRelay = (
 const RELAYED_MAX = { bytes: 2_097_152, countMax: 2_048 }
 
 /** Relays new calls to a primary that is on probation; see throughputMonitor.ts. */
-export const relayNewCalls: When = (context) => {
+export const relayNewCalls = (context: Parameters<When>[0], limits: BatchLimits) => {
   const { state, calls, bodyBytesMax, update } = context
   if (state.throughput.probationTicks === 0 || !state.active) return []
-  const { requests, taken } = takeBatch(calls.after(state.lastRelayedCall), bodyBytesMax)
+  const { requests, taken } = takeBatch(calls.after(state.lastRelayedCall), bodyBytesMax, limits)
   const first = Batches.takeBatch(calls.after(0), RELAYED_MAX).taken
   if (!first.some(({ number }) => number === taken[0]?.number)) return []
   return [update.lastRelayedCall(taken.at(-1)!.cursor), ...sendRelay(context, requests)]
