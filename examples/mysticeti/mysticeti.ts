@@ -49,8 +49,10 @@ export interface Options {
   readonly interval: number
   /** How long a node waits for a leader's block or for its supporters, in milliseconds. */
   readonly timeoutMs: number
+  /** The maximum number of requests in a block. */
+  readonly batchMax: number
 }
-const DEFAULTS: Options = { depth: 16, interval: 8, timeoutMs: 500 }
+const DEFAULTS: Options = { depth: 16, interval: 8, timeoutMs: 500, batchMax: 4_096 }
 
 /** The number of rounds that a node stores, unless they pass without a checkpoint. */
 const WINDOW = 512
@@ -157,7 +159,7 @@ const isEarly = ({ state: { dag }, system, isConnected }: Hook, round: number): 
 }
 
 /** Proposes this node's next block, once a quorum has completed the previous round. */
-const propose = (context: Hook, { timeoutMs }: Options) => {
+const propose = (context: Hook, { timeoutMs, batchMax }: Options) => {
   const { state, self, system, lanes, calls, clock, update, forward, setTimer } = context
   const { dag, position: decided, depth } = state
   // A node jumps over decided rounds only, because other rounds may still need its certificate.
@@ -184,7 +186,7 @@ const propose = (context: Hook, { timeoutMs }: Options) => {
   const active = system.members.filter(
     (node) => node === self || round <= ACTIVE_ROUNDS || recent.some((it) => it.author === node)
   )
-  const proposer = { self, active, depth, bytes: context.bodyBytesMax / 2 }
+  const proposer = { self, active, depth, batchMax, bytes: context.bodyBytesMax / 2 }
   const selected = selectRequests(calls.after(0), state.schedule, round, proposer)
   return [
     update.schedule(selected.schedule),
@@ -258,7 +260,8 @@ const checkGroup = (system: QuorumSystem, { depth, interval }: Options) => {
 /**
  * Returns a Mysticeti node that replicates `stateMachine`.
  *
- * @param options overrides the defaults: `depth` 16, `interval` 8 and `timeoutMs` 500
+ * @param options overrides the defaults: `depth` 16, `interval` 8, `timeoutMs` 500 and `batchMax`
+ * 4,096
  */
 export const mysticeti = (
   stateMachine: StateMachine.StateMachine,

@@ -11,8 +11,6 @@ import { Batches } from "quorate/consensus"
 
 /** How long each node waits for the previous one. A request normally commits within five rounds. */
 const TAKEOVER_ROUNDS = 8
-/** The maximum number of requests in a block. */
-const REQUESTS_MAX = 4096
 
 interface Call {
   readonly number: number
@@ -29,6 +27,8 @@ interface Proposer {
   readonly depth: number
   /** The space for requests in a block. */
   readonly bytes: number
+  /** The maximum number of requests in a block. */
+  readonly batchMax: number
 }
 
 /** Returns 0 for the call's owner, 1 for the first node to take over, and so on. */
@@ -44,7 +44,7 @@ export const selectRequests = (
   calls: Iterable<Call>,
   before: Schedule,
   round: number,
-  { self, active, depth, bytes }: Proposer
+  { self, active, depth, bytes, batchMax }: Proposer
 ) => {
   const schedule = new Map<number, number>()
   const due: Array<Call> = []
@@ -53,7 +53,7 @@ export const selectRequests = (
     schedule.set(call.number, from)
     if (from <= round) due.push(call)
   }
-  const { requests, taken } = Batches.takeBatch(due, { bytes, countMax: REQUESTS_MAX })
+  const { requests, taken } = Batches.takeBatch(due, { bytes, countMax: batchMax })
   for (const { number } of taken) schedule.set(number, round + depth + TAKEOVER_ROUNDS)
   return { requests, schedule }
 }

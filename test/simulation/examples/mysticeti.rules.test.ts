@@ -102,7 +102,7 @@ it("the nodes propose a pending call one after another, and again once its block
   const rounds = system.members.map((self) => {
     let schedule: Schedule = new Map()
     return Array.from({ length: 26 }, (_, i) => i + 1).filter((round) => {
-      const options = { self, active: system.members, depth: 16, bytes: 1000 }
+      const options = { self, active: system.members, depth: 16, bytes: 1000, batchMax: 1 }
       const selected = selectRequests(calls, schedule, round, options)
       schedule = selected.schedule
       return selected.requests.length > 0
