@@ -24,8 +24,8 @@ const listFlag = (name: string, metavar: string, description: string) =>
 const toNumber = (text: string): number => (text.trim() === "" ? Number.NaN : Number(text))
 const numbersFlag = (name: string, description: string) =>
   Flag.map(listFlag(name, "N", description), (it) => it?.map(toNumber))
-const secondsFlag = (name: string, description: string) =>
-  optional(Flag.map(stringFlag(name, "SECONDS", description), toNumber))
+const numberFlag = (name: string, metavar: string, description: string) =>
+  optional(Flag.map(stringFlag(name, metavar, description), toNumber))
 
 const FLAGS = {
   file: stringArgument("FILE", "The experiment file"),
@@ -42,10 +42,13 @@ const FLAGS = {
     ratePerSec: numbersFlag("rate", "The calls per second, in open loops"),
     payloadBytes: numbersFlag("payload", "The payload sizes in bytes"),
     fault: listFlag("fault", "FAULT", "The faults: none, or KIND[:NODES][@start]"),
+    batchMax: numberFlag("batch", "N", "The maximum number of calls in a proposal"),
+    deadlineMs: numberFlag("deadline", "MS", "The deadline of a call"),
+    timeoutMs: numberFlag("timeout", "MS", "The protocols' base timeout"),
     site: listFlag("site", "NAME", "The clients' sites"),
     repetitions: optional(integerFlag("repetitions", 1, 1_000, "The number of runs of each point")),
-    warmupSeconds: secondsFlag("warmup", "The duration of the warm-up"),
-    seconds: secondsFlag("seconds", "The duration of each measurement")
+    warmupSeconds: numberFlag("warmup", "SECONDS", "The duration of the warm-up"),
+    seconds: numberFlag("seconds", "SECONDS", "The duration of each measurement")
   },
   hosts: stringFlag("host", "DESTINATION[=ADDRESS]", "An SSH host; repeat for each machine").pipe(
     Flag.atLeast(0)
@@ -115,8 +118,9 @@ order. Flags such as --nodes replace the file's values. Writes these files to th
   processes.csv  the CPU, memory and bytes of each process in each run
   runs/          each run's result with its settings and machines, its logs and its profiles
 
-A fault's KIND is crash, pause or byzantine. NODES joins IDs and "leader" with "+", or is "f"
-(default: 1). The fault strikes when the measurement begins, or with @start before the warm-up.
+A fault's KIND is crash, pause or byzantine. NODES joins IDs and "leader" with "+", or is "f" for
+f nodes that include the leader (default: 1). The fault strikes when the measurement begins, or with
+@start before the warm-up.
 
 To resume an interrupted experiment, repeat the command. A machine needs only Node.js. This one also
 needs the packages rolldown and echarts.`,

@@ -7,9 +7,9 @@ const bracha = defineSystem({
   service: ReliableBroadcast,
   protocol: Bracha,
   group: { faults: "byzantine" },
-  call: ({ payloadBytes }) => {
+  call: ({ payloadBytes, deadlineMs }) => {
     const text = "a".repeat(payloadBytes)
-    return ReliableBroadcast.use((client) => client.broadcast({ text }))
+    return ReliableBroadcast.use((client) => client.broadcast({ text }, { timeout: deadlineMs }))
   }
 })
 

@@ -4,6 +4,7 @@ import type { ProtocolSystem } from "../harness/experiment.ts"
 import { buildGroup } from "../harness/group.ts"
 import { findFreeAddresses } from "../harness/host/freePorts.ts"
 import { connectClients, startNode } from "../harness/host/protocolSystem.ts"
+import { getTuning } from "../harness/plan.ts"
 import type { HeapTraffic } from "./heapTraffic.ts"
 
 interface Workload {
@@ -17,12 +18,14 @@ interface Workload {
   readonly budget: HeapTraffic
 }
 
-/** @param load imports the system, so that a process loads only the protocol that it measures */
+/** @param load imports the system, so that a process loads only the workload that it measures */
 const startSystem =
   (load: () => Promise<System>, nodes: number, payloadBytes = 16): Workload["start"] =>
   async (directory) => {
     const system = (await load()) as ProtocolSystem
-    const point = { system: "", nodes, payloadBytes, fault: "none" } as const
+    // The nodes share one thread, which must not make them suspect their leader.
+    const tuning = getTuning({ timeoutMs: 10_000, deadlineMs: 30_000 })
+    const point = { system: "", nodes, payloadBytes, fault: "none", ...tuning } as const
     const { config, secrets } = await buildGroup(system, point)
     const addresses = await findFreeAddresses(nodes)
     const placement = { ...point, addresses, peerAddresses: [], directory }
@@ -42,6 +45,7 @@ const startSystem =
       )
   }
 
+const loadConsensus = () => import("../workloads/consensus.ts")
 const loadPaxos = async () => (await import("../workloads/paxos.ts")).paxos
 
 export const WORKLOADS: { readonly [name: string]: Workload } = {
@@ -64,16 +68,13 @@ export const WORKLOADS: { readonly [name: string]: Workload } = {
     budget: { allocated: 125_000, promoted: 59_000, external: 320_000 }
   },
   pbft: {
-    start: startSystem(
-      async () => (await import("../workloads/pbft.ts")).makePbft({ tickMs: 5_000 }),
-      4
-    ),
+    start: startSystem(async () => (await loadConsensus()).pbftStore, 4),
     waveSize: 200,
     waves: 30,
     budget: { allocated: 104_000, promoted: 23_000, external: 26_000 }
   },
   hotstuff: {
-    start: startSystem(async () => (await import("../workloads/byzantine.ts")).hotstuff, 4),
+    start: startSystem(async () => (await loadConsensus()).consensus.hotstuff, 4),
     waveSize: 200,
     waves: 30,
     budget: { allocated: 84_000, promoted: 13_500, external: 27_000 }

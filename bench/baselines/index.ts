@@ -1,15 +1,16 @@
 /**
- * Our Byzantine consensus protocols, as systems to compare your own with in `quorate bench`.
+ * Our consensus protocols, as systems to compare your own with in `quorate bench`.
  *
  * @packageDocumentation
  */
 import type { System } from "quorate/bench"
-import { honeyBadger, hotstuff, mysticeti, simplex } from "../workloads/byzantine.ts"
-import { makePbft } from "../workloads/pbft.ts"
+import { consensus } from "../workloads/consensus.ts"
 
 /**
- * Each system orders signed calls of `payloadBytes`, syncs its log and encrypts its links.
- * `honeyBadger` requires the package `mcl-wasm`.
+ * Each system orders calls of `payloadBytes`, syncs its log, encrypts its links, and uses the
+ * experiment's `batchMax`, `deadlineMs` and `timeoutMs`. `paxos` and `raft` tolerate crashes. The
+ * others tolerate Byzantine faults, and their clients sign each call. `honeyBadger` has no timeout,
+ * and requires the package `mcl-wasm`.
  *
  * @example
  * ```ts
@@ -22,5 +23,5 @@ import { makePbft } from "../workloads/pbft.ts"
  * ```
  */
 export const baselines: Readonly<
-  Record<"pbft" | "hotstuff" | "simplex" | "mysticeti" | "honeyBadger", System>
-> = { pbft: makePbft(), hotstuff, simplex, mysticeti, honeyBadger }
+  Record<"pbft" | "hotstuff" | "simplex" | "mysticeti" | "honeyBadger" | "paxos" | "raft", System>
+> = consensus

@@ -19,10 +19,34 @@ import type { Sites } from "../../src/testing/simulator/network/sites.ts"
 export type Fault = "none" | `${"crash" | "pause" | "byzantine"}${"" | `${":" | "@"}${string}`}`
 
 /**
+ * The settings that would decide a comparison if its systems differed in them. Every baseline uses
+ * them, and your own system can read them from its point. A result has a warning if one of them
+ * has limited it.
+ * @inline
+ */
+export interface Tuning {
+  /**
+   * The maximum number of calls in one proposal.
+   * @defaultValue 512
+   */
+  readonly batchMax: number
+  /**
+   * The time after which a client gives up on a call, in milliseconds.
+   * @defaultValue 5,000, as for any call
+   */
+  readonly deadlineMs: number
+  /**
+   * How long a node waits for a leader before any backoff, in milliseconds.
+   * @defaultValue 1,000
+   */
+  readonly timeoutMs: number
+}
+
+/**
  * One combination of an experiment's settings.
  * @inline
  */
-export interface Point {
+export interface Point extends Tuning {
   /** The system's name in the experiment. */
   readonly system: string
   /** The number of nodes. */
@@ -74,6 +98,11 @@ export interface ProtocolSystem<Self = any, R = any> {
    * @defaultValue the system skips that fault
    */
   readonly attack?: Attack
+  /**
+   * The nodes whose proposals make up one decision, which determines the size of a full decision.
+   * @defaultValue `"one"`
+   */
+  readonly proposers?: "one" | "all"
   /**
    * Fields of the group file.
    * @defaultValue what the protocol requires, or else a crash-tolerant group without disks. Links
@@ -135,7 +164,7 @@ export interface ExternalSystem {
 export type System = ProtocolSystem | ExternalSystem
 
 /** The systems to measure, and the settings to sweep in every combination. */
-export interface Experiment {
+export interface Experiment extends Partial<Tuning> {
   /** The systems, by name. The report compares the first with each of the others. */
   readonly systems: { readonly [name: string]: System }
   /**

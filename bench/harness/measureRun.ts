@@ -1,12 +1,14 @@
 /** Performs one run with new processes, on machines whose agents are connected. */
 
 import { setTimeout as sleep } from "node:timers/promises"
+import type { Decisions } from "../../src/telemetry/decisionMeter.ts"
 import {
   INFLIGHT_MAX,
   type Load,
   type LoadResult,
   summarize
 } from "../../src/telemetry/loadGenerator.ts"
+import { findBottlenecks, type Traits } from "./bottlenecks.ts"
 import type { Connection } from "./connection.ts"
 import type { Point } from "./experiment.ts"
 import type { FaultPlan } from "./faults.ts"
@@ -34,13 +36,15 @@ export interface RunContext {
   readonly settings: Settings
   /** Absent for an external system. */
   readonly group: GroupKeys | undefined
+  readonly traits: Traits | undefined
   readonly fault: FaultPlan
   readonly isProfiling: boolean
   /** Saves a log or a profile. */
   readonly save: (name: string, text: string) => void
 }
 
-type Observed = Omit<Measured, keyof Timeline> & Pick<LoadResult, "completions">
+type Observed = Omit<Measured, keyof Timeline | "callsPerDecision"> &
+  Pick<LoadResult, "completions"> & { readonly decisionsByNode: ReadonlyArray<Decisions> }
 
 interface Worker {
   readonly name: string
@@ -79,18 +83,28 @@ export const measureRun = async (point: Point, context: RunContext): Promise<Mea
   const { settings } = context
   try {
     const run = "costUs" in settings ? simulateRun : measureProcesses
-    const { completions, ...measured } = await run(point, context)
+    const { completions, decisionsByNode, ...measured } = await run(point, context)
     const timeline = analyzeTimeline({ ...measured, completions }, settings, context.fault)
-    const warnings = new Set([...measured.warnings, ...timeline.warnings])
+    const limits = findBottlenecks(point, context.traits, measured, decisionsByNode)
+    const warnings = new Set([measured, timeline, limits].flatMap((it) => it.warnings))
     if (isBehind(measured.opsPerSec, point, context) && !warnings.has("generator saturated")) {
       warnings.add("overloaded")
       warnings.delete("not warm")
     }
-    // In a dead group, only the calls that the fault has spared have a latency.
-    const isDead = warnings.has("not recovered") && measured.errors + measured.unfinished > 0
+    // A closed loop starts few calls in a dead group, so those that the fault spared dominate.
+    const isDead =
+      point.ratePerSec === undefined &&
+      warnings.has("not recovered") &&
+      measured.errors + measured.unfinished > 0
     const usualUs = [measured.meanUs, measured.p50Us].find(Number.isFinite) ?? 0
     if (!isDead && usualUs > (settings.seconds * 1e6) / 10) warnings.add("short window")
-    return { ...measured, ...timeline, ...(isDead && NO_LATENCY), warnings: [...warnings] }
+    return {
+      ...measured,
+      ...timeline,
+      ...limits,
+      ...(isDead && NO_LATENCY),
+      warnings: [...warnings]
+    }
   } finally {
     await stopRun(context)
   }
@@ -172,6 +186,8 @@ const measureProcesses = async (point: Point, context: RunContext): Promise<Obse
   const { running: nodes, inject } = early ?? (await prepareFault(all, fault))
   const workers = [...nodes, ...generators]
   if (context.isProfiling) await Promise.all(workers.map(({ call }) => call("startProfile")))
+  const takeDecisions = () => Promise.all(nodes.map(({ call }) => call("takeDecisions")))
+  await takeDecisions()
   const before = await Promise.all(workers.map(({ call }) => call("usage")))
   const finish = async (worker: Worker): Promise<Usage> => {
     await sleep(1000 * seconds)
@@ -180,11 +196,12 @@ const measureProcesses = async (point: Point, context: RunContext): Promise<Obse
     return usage
   }
   const isStriking = fault.kind !== "none" && !fault.isFromStart
-  const [, tallies, after, utilization] = await Promise.all([
+  const [, tallies, after, utilization, decisions] = await Promise.all([
     isStriking && inject(),
     Promise.all(generators.map(({ call }) => call("measure", seconds, isStriking))),
     Promise.all(workers.map(finish)),
-    measureMachines(context)
+    measureMachines(context),
+    sleep(1000 * seconds).then(takeDecisions)
   ])
   const load = summarize(tallies)
   const processes = workers.map(({ name, connection }, i) => ({
@@ -219,6 +236,7 @@ const measureProcesses = async (point: Point, context: RunContext): Promise<Obse
     bytesPerOp: sum(ofNodes.map((it) => it.bytesPerOp)),
     messagesPerOp: sum(ofNodes.map((it) => it.messagesPerOp)),
     busiestBytesPerOp: Math.max(...ofNodes.map((it) => it.bytesPerOp)),
+    decisionsByNode: decisions.flat(),
     processes,
     warnings: Object.entries(warnings).flatMap(([warning, holds]) => (holds ? warning : []))
   }

@@ -4,7 +4,8 @@ import { LIMITS } from "../../src/base/limits.ts"
 import { deriveGroup } from "../../src/group/requirements.ts"
 import { INFLIGHT_MAX } from "../../src/telemetry/loadGenerator.ts"
 import { checkSites, findSiteIndex } from "../../src/testing/simulator/network/sites.ts"
-import { type Experiment, type Point, resolveAt, type System } from "./experiment.ts"
+import { CALL_TIMEOUT_MS, CALL_TIMEOUT_MS_MAX } from "../../src/wire/messages/message.ts"
+import { type Experiment, type Point, resolveAt, type System, type Tuning } from "./experiment.ts"
 import { FAULT_PATTERN } from "./faults.ts"
 
 const integer = (minimum: number, maximum: number) =>
@@ -26,6 +27,9 @@ const ExperimentSchema = Schema.Struct({
       Schema.isPattern(FAULT_PATTERN, { expected: "none, or a fault such as crash:leader" })
     )
   ),
+  batchMax: Schema.optional(integer(1, INFLIGHT_MAX)),
+  deadlineMs: Schema.optional(integer(1, CALL_TIMEOUT_MS_MAX)),
+  timeoutMs: Schema.optional(integer(1, CALL_TIMEOUT_MS_MAX)),
   sites: Schema.optional(Schema.ObjectKeyword),
   site: sweep(Schema.String),
   repetitions: Schema.optional(integer(1, 1_000)),
@@ -60,6 +64,14 @@ export const checkExperiment = (experiment: Experiment): void => {
   for (const name of site ?? []) findSiteIndex(sites!, name)
 }
 
+export const getTuning = (experiment: Partial<Tuning>): Tuning => {
+  const { batchMax = 512, deadlineMs = CALL_TIMEOUT_MS, timeoutMs = 1_000 } = experiment
+  return { batchMax, deadlineMs, timeoutMs }
+}
+
+export const formatTuning = ({ batchMax, deadlineMs, timeoutMs }: Tuning): string =>
+  `Batch limit: ${batchMax} calls. Deadline: ${deadlineMs} ms. Base timeout: ${timeoutMs} ms.`
+
 /** The settings that all runs share, with their defaults. */
 export const getSettings = (experiment: Experiment, isVirtual: boolean) => {
   const { seconds = isVirtual ? 5 : 10, warmupSeconds = isVirtual ? 1 : 30 } = experiment
@@ -68,6 +80,7 @@ export const getSettings = (experiment: Experiment, isVirtual: boolean) => {
     seconds,
     warmupSeconds,
     sites,
+    ...getTuning(experiment),
     ...(isVirtual ? { costUs: { ...COST_US, ...costUs } } : { generators })
   }
 }
@@ -99,6 +112,7 @@ export const listPoints = (experiment: Experiment): ReadonlyArray<Point> => {
     ...ratePerSec.map((ratePerSec) => ({ ratePerSec }))
   ]
   const dimensions: ReadonlyArray<ReadonlyArray<object>> = [
+    [getTuning(experiment)],
     site.map((site) => ({ site })),
     fault.map((fault) => ({ fault })),
     payloadBytes.map((payloadBytes) => ({ payloadBytes })),

@@ -41,6 +41,8 @@ export interface Measured extends Omit<LoadResult, "completions">, Timeline {
   readonly bytesPerOp: number
   readonly busiestBytesPerOp: number
   readonly messagesPerOp: number
+  /** The mean size of the decisions that contain calls. */
+  readonly callsPerDecision: number
   readonly processes: ReadonlyArray<ProcessResult>
   /** The reasons to distrust this result. */
   readonly warnings: ReadonlyArray<string>
@@ -122,7 +124,8 @@ const RESULT_COLUMNS = [
   ...["offeredPerSec", "opsPerSec", "operations", "errors", "unfinished"],
   ...["longestGapMs", "recoveryMs"],
   ...["meanUs", "p50Us", "p99Us", "p999Us", "maxUs", "cpuUsPerOp", "userUsPerOp", "nodesUsPerOp"],
-  ...["rssMiB", "bytesPerOp", "busiestBytesPerOp", "messagesPerOp", "warnings"],
+  ...["rssMiB", "bytesPerOp", "busiestBytesPerOp", "messagesPerOp", "callsPerDecision"],
+  ...["warnings", "batchMax", "deadlineMs", "timeoutMs"],
   ...["group", "target", "seconds", "warmupSeconds", "bundle", "machines", "time"]
 ]
 const PROCESS_COLUMNS = ["process", "machine", "cpuPercent", "userPercent", "rssMiB", "bytesPerOp"]

@@ -9,6 +9,7 @@ import { CommandError } from "../../cli/shared/errors.ts"
 import { describeGroup } from "../../cli/shared/keygen.ts"
 import { getErrorMessage } from "../../src/base/errorMessage.ts"
 import { type ParsedGroup, parseGroup } from "../../src/group/Group.ts"
+import { getTraits } from "./bottlenecks.ts"
 import { makeBundle } from "./bundle.ts"
 import { Connection } from "./connection.ts"
 import { type Experiment, type Point, resolveAt } from "./experiment.ts"
@@ -66,7 +67,7 @@ const loadExperiment = async ({ file, only, overrides }: BenchOptions): Promise<
 
 /** Builds each point's group, or finds the reason why the point cannot be measured. */
 const preparePoints = async (experiment: Experiment, isVirtual: boolean) => {
-  const points = new Map<Point, Pick<RunContext, "group" | "fault">>()
+  const points = new Map<Point, Pick<RunContext, "group" | "fault" | "traits">>()
   const skipped = new Set<string>()
   const rejections = new Map<string, string>()
   for (const point of listPoints(experiment)) {
@@ -76,7 +77,7 @@ const preparePoints = async (experiment: Experiment, isVirtual: boolean) => {
       const f = group && (parseGroup(group.config, "group") as ParsedGroup).system.faults
       const fault = planFault(point.fault, { nodes: point.nodes, f, hasLeader })
       if (typeof fault === "string") skip(`with ${point.fault} on ${point.nodes} nodes`, fault)
-      else points.set(point, { group, fault })
+      else points.set(point, { group, fault, traits: getTraits(system, point) })
     }
     if (point.fault.startsWith("byzantine") && !("attack" in system))
       skip("with a Byzantine node", "the system has no attack")
@@ -149,9 +150,9 @@ export const runExperiment = Effect.fnUntraced(function* (options: BenchOptions)
       const { repetition: _, ...point } = run
       const label = formatPoint(point)
       if (failures.has(label)) continue
-      const { group, fault } = prepared.get(label)!
+      const { group, fault, traits } = prepared.get(label)!
       const save = store.begin(run)
-      const context = { connections, settings, group, fault, isProfiling: profile, save }
+      const context = { connections, settings, group, fault, traits, isProfiling: profile, save }
       const saveLogs = Effect.timeoutOption(
         Effect.promise(() => stopRun(context)),
         "3 seconds"

@@ -11,8 +11,10 @@ export const hetpaxos = defineSystem({
   service: HetPaxos,
   protocol: makeHetpaxos(log),
   group: { faults: "byzantine" },
-  call: ({ payloadBytes }) =>
-    StateMachine.client(Log, HetPaxos).append({ text: makeValue(payloadBytes) }),
+  call: ({ payloadBytes, deadlineMs }) =>
+    StateMachine.client(Log, HetPaxos, { timeout: deadlineMs }).append({
+      text: makeValue(payloadBytes)
+    }),
   // The Byzantine leader equivocates: half of the nodes receive a batch without its first request.
   attack: Attack.equivocate(HetPaxos, {
     propose: ({ value }) => {

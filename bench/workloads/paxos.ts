@@ -2,7 +2,8 @@
 import * as Effect from "effect/Effect"
 import { defineSystem } from "quorate/bench"
 import { put } from "../../apps/paxos/kv/commands.ts"
-import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
+import { encodeCommand, replicate } from "../../apps/paxos/kv/replicatedStore.ts"
+import { store } from "../../apps/paxos/kv/store.ts"
 import { Paxos } from "../../apps/paxos/protocol.ts"
 import { makeValue } from "./makeValue.ts"
 
@@ -19,13 +20,15 @@ const electFirstNode = Paxos.use(({ transferLeadership, status }) =>
 
 export const paxos = defineSystem({
   service: Paxos,
-  protocol: ReplicatedStore,
+  protocol: (point) => replicate(store, point),
   // The systems that it is compared with do not encrypt either.
   group: { security: "plaintext" },
   setup: electFirstNode,
-  call: ({ payloadBytes }) => {
+  call: ({ payloadBytes, deadlineMs }) => {
     const value = makeValue(payloadBytes)
     let last = 0
-    return Paxos.use((paxos) => paxos.submit(encodeCommand(put(`key-${++last % KEYS}`, value))))
+    return Paxos.use((paxos) =>
+      paxos.submit(encodeCommand(put(`key-${++last % KEYS}`, value)), { timeout: deadlineMs })
+    )
   }
 })

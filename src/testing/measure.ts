@@ -26,6 +26,7 @@ import type { ProtocolSpec } from "../server/engine/types/protocol.ts"
 import type { CoreOptions, CoreParts } from "../server/node.ts"
 import { makeCore } from "../server/node.ts"
 import type { ReplicaCore } from "../server/replicaCore.ts"
+import { DecisionMeter, type Decisions } from "../telemetry/decisionMeter.ts"
 import {
   LoadGenerator,
   type LoadResult,
@@ -148,6 +149,11 @@ export interface MeasureOptions extends Pick<Options<never>, "f" | "quorums" | "
    * @defaultValue none
    */
   readonly faults?: ReadonlyArray<Fault>
+  /**
+   * Makes one call before the warm-up, so that the first election is not measured.
+   * @defaultValue false
+   */
+  readonly awaitsFirstCall?: boolean
 }
 
 /**
@@ -197,6 +203,8 @@ export interface Measurement extends LoadResult {
    * those costs, and does not predict CPU time.
    */
   readonly chargedUsPerOp: number
+  /** Each node's decisions, or an empty list if the protocol has no state machine. */
+  readonly decisionsByNode: ReadonlyArray<Decisions>
 }
 
 /**
@@ -258,8 +266,8 @@ export const measure = <Self, R, A, E, RC>(
 /** A batch of messages for one endpoint: a node's ID, or the negated route of a client. */
 type Frame = Array<Message>
 const isClient = (endpoint: number): boolean => endpoint < 0
-/** How long the last calls may take to finish after the load has stopped. */
-const STOP_MS_MAX = 10_000
+/** How long the first call may take, and the last calls after the load has stopped. */
+const WAIT_MS_MAX = 10_000
 
 /** The nodes, the clients and the network of one measurement. */
 class MeasuredGroup {
@@ -374,32 +382,52 @@ class MeasuredGroup {
 
   private *workUntil(ms: number) {
     yield* this.runWhile(() => this.time.nowMs < ms)
-    return { ...this.work, busyMs: this.nodes.reduce((sum, node) => sum + node.getBusyMs(ms), 0) }
+    const busyMs = this.nodes.reduce((sum, node) => sum + node.getBusyMs(ms), 0)
+    const decisionsByNode = this.nodes.flatMap(({ meter }) => meter?.take() ?? [])
+    return { ...this.work, busyMs, decisionsByNode }
+  }
+
+  private *awaitCall(operation: Operation): Steps<void> {
+    const { time } = this
+    let hasEnded = false
+    time.at(0, () => operation(() => (hasEnded = true), 0))
+    yield* this.runWhile(() => !hasEnded && time.nowMs < WAIT_MS_MAX)
+    this.resetTraffic()
+  }
+
+  private resetTraffic(): void {
+    this.work.messages = 0
+    for (const node of this.nodes) node.sentBytes = 0
   }
 
   *measure(operation: Operation): Steps<Measurement> {
     const { time, nodes } = this
     const { inflight = 64, ratePerSec, warmupSeconds = 1, seconds = 5, faults = [] } = this.options
-    const fromMs = warmupSeconds * 1000
+    const early = faults.filter(
+      (it) => this.options.awaitsFirstCall === true && it.afterSeconds <= -warmupSeconds
+    )
+    for (const fault of early) time.at(0, () => this.fail(fault))
+    if (this.options.awaitsFirstCall === true) yield* this.awaitCall(operation)
+    const startMs = time.nowMs
+    const fromMs = startMs + warmupSeconds * 1000
     const load = new LoadGenerator(operation, time)
     const tallies: Array<Tally> = []
     time.at(fromMs, () => load.measure(seconds, (tally) => tallies.push(tally)))
     if (faults.some((it) => it.afterSeconds === 0)) time.at(fromMs, () => load.includePending())
-    time.at(0, () => load.start({ inflight, ratePerSec }))
+    time.at(startMs, () => load.start({ inflight, ratePerSec }))
     let uncounted = 0
-    for (const fault of faults)
+    for (const fault of faults.filter((it) => !early.includes(it)))
       time.at(Math.max(0, fromMs + fault.afterSeconds * 1000), () => {
         this.fail(fault)
         uncounted = load.succeeded
-        this.work.messages = 0
-        for (const node of nodes) node.sentBytes = 0
+        this.resetTraffic()
       })
     const before = yield* this.workUntil(fromMs)
     const after = yield* this.workUntil(fromMs + seconds * 1000)
     yield* this.runWhile(() => tallies.length === 0)
     // Large batches are sent in bursts, so any period would include the bytes of calls that it
     // does not count. Traffic is therefore counted until all calls have ended.
-    const endMs = time.nowMs + STOP_MS_MAX
+    const endMs = time.nowMs + WAIT_MS_MAX
     yield* this.runWhile(() => load.pending.size > 0 && time.nowMs < endMs)
     if (load.succeeded === 0 && this.handlerError !== undefined)
       throw new Error(`no call succeeded: ${this.handlerError}`)
@@ -413,6 +441,7 @@ class MeasuredGroup {
       bytesPerOp: bytesPerOpByNode.reduce((sum, bytes) => sum + bytes),
       busiestBytesPerOp: Math.max(...bytesPerOpByNode),
       bytesPerOpByNode,
+      decisionsByNode: after.decisionsByNode,
       chargedUsPerOp: (1000 * (after.busyMs - before.busyMs)) / result.operations
     }
   }
@@ -428,7 +457,8 @@ class MeasuredGroup {
 
   private fail(fault: Fault): void {
     const faulty = this.findNode(fault)
-    if (faulty === undefined) return this.abort("no node has a leader at the time of the fault")
+    if (faulty === undefined)
+      return this.abort(`no node is the ${fault.node} at the time of the fault`)
     const [{ id: node }, { attack, isSilent }] = [faulty, fault]
     if (faulty.fault !== undefined)
       return this.abort(`the fault names node ${node} twice, because it is the leader`)
@@ -453,7 +483,7 @@ class MeasuredGroup {
 /** @throws RangeError unless each fault names a different member */
 const checkFaults = (faults: ReadonlyArray<Fault>, nodes: number): void => {
   for (const [i, { node }] of faults.entries()) {
-    if (node === "other" && i < nodes) continue
+    if (node === "other") continue
     if (node !== "leader" && !(Number.isInteger(node) && node >= 1 && node <= nodes))
       throw new RangeError(`invalid faults[${i}].node ${node}: expected a node from 1 to ${nodes}`)
     if (faults.findIndex((other) => other.node === node) < i)
@@ -475,6 +505,7 @@ class MeasuredReplica {
   readonly id: NodeId
   readonly core: ReplicaCore
   readonly engine: CoreParts["engine"]
+  readonly meter: DecisionMeter | undefined
   private readonly group: MeasuredGroup
   /** The outgoing frames of the current turn, by recipient. */
   private readonly frames = new Map<NodeId, Frame>()
@@ -512,7 +543,9 @@ class MeasuredReplica {
         fail: (reason) => group.abort(reason),
         memory: engine.state.memory
       })
+    this.meter = spec.stateful?.stateMachine && new DecisionMeter(() => time.nowMs)
     const options: CoreOptions = {
+      decorateEngine: this.meter?.decorateEngine,
       self: id,
       system,
       protocols: [spec],

@@ -11,9 +11,9 @@ import {
   resolveAt,
   type System
 } from "../../bench/harness/experiment.ts"
-import { hotstuff, mysticeti, simplex } from "../../bench/workloads/byzantine.ts"
+import { getTuning } from "../../bench/harness/plan.ts"
+import { consensus } from "../../bench/workloads/consensus.ts"
 import { hetpaxos } from "../../bench/workloads/hetpaxos.ts"
-import { makePbft } from "../../bench/workloads/pbft.ts"
 import { mysticeti as makeMysticeti } from "../../examples/mysticeti/mysticeti.ts"
 import { simplex as makeSimplex } from "../../examples/simplex/simplex.ts"
 import { LIMITS } from "../../src/base/limits.ts"
@@ -27,13 +27,15 @@ import { withWindow } from "../sim/protocols.ts"
 const [RESTART_MS, END_MS] = [4_000, 8_000]
 const TRANSFER_MS = 900
 
-const getSpec = (system: System) =>
-  ((system as ProtocolSystem).protocol as Protocol<any, never>).spec
+const POINT = { payloadBytes: 16, ...getTuning({}) } as Point
+const { pbft, hotstuff, simplex, mysticeti } = consensus
+
+const getSpec = (system: System) => resolveAt((system as ProtocolSystem).protocol, POINT).spec
 const SIMPLEX = makeSimplex(store, { checkpointInterval: 4, timeoutMs: 50 })
 const MYSTICETI = makeMysticeti(store, { depth: 4, interval: 8, timeoutMs: 50 })
 
 it.each([
-  ["PBFT", makePbft(), withWindow(getSpec(makePbft()), 8)],
+  ["PBFT", pbft, withWindow(getSpec(pbft), 8)],
   ["Heterogeneous Paxos", hetpaxos, withWindow(getSpec(hetpaxos), 8)],
   ["HotStuff", hotstuff, withWindow(getSpec(hotstuff), 16, "blocks")],
   ["Simplex", simplex, withWindow(SIMPLEX.spec, 16, "views")],
@@ -44,7 +46,7 @@ it.each([
   const lags: Array<number> = []
   const load = Effect.whileLoop({
     while: () => time.nowMs < END_MS,
-    body: () => resolveAt(call, { payloadBytes: 16 } as Point),
+    body: () => resolveAt(call, POINT),
     step: () => {}
   })
   const delayChunks = (ports: ReplicaPorts): ReplicaPorts => ({
@@ -63,7 +65,11 @@ it.each([
   } as const
   const { reason } = checkRun(
     {
-      ...toSimulateOptions(protocol as Protocol<any, never>, options, Context.empty()),
+      ...toSimulateOptions(
+        resolveAt(protocol, POINT) as Protocol<any, never>,
+        options,
+        Context.empty()
+      ),
       spec,
       seed: 1,
       behavior: { gapMsMax: 1 },

@@ -13,10 +13,10 @@ import {
 } from "quorate/blocks"
 import { Simulation } from "quorate/testing"
 import { type ProtocolSystem, resolveAt, type System } from "../../bench/harness/experiment.ts"
-import { honeyBadger, hotstuff, mysticeti, simplex } from "../../bench/workloads/byzantine.ts"
+import { getTuning } from "../../bench/harness/plan.ts"
+import { consensus } from "../../bench/workloads/consensus.ts"
 import { hetpaxos } from "../../bench/workloads/hetpaxos.ts"
 import { paxos } from "../../bench/workloads/paxos.ts"
-import { makePbft } from "../../bench/workloads/pbft.ts"
 import alea from "../../examples/alea/bench.ts"
 import benOr from "../../examples/ben-or/bench.ts"
 import { EPaxosNode } from "../../examples/epaxos/epaxos.ts"
@@ -34,7 +34,7 @@ import tendermint from "../../examples/tendermint/bench.ts"
 import { ROOT, readSource } from "../repository/sources.ts"
 
 const DELAY_MS = 25
-const POINT = { system: "", nodes: 4, payloadBytes: 16, fault: "none" } as const
+const POINT = { system: "", nodes: 4, payloadBytes: 16, fault: "none", ...getTuning({}) } as const
 
 type Case = readonly [Protocol<any, any>, Effect.Effect<unknown, unknown, any>, object?]
 
@@ -65,15 +65,15 @@ const CASES: Readonly<Record<string, Case>> = {
   epaxos: [EPaxosNode, swap(1, "key", "value"), { nodes: 5 }],
   "fast-paxos": [FastPaxosNode, FastPaxos.use((it) => it.propose({ text: "a" })), FAST],
   hetpaxos: fromSystem(hetpaxos),
-  "honey-badger": fromSystem(honeyBadger),
-  hotstuff: fromSystem(hotstuff),
+  "honey-badger": fromSystem(consensus.honeyBadger),
+  hotstuff: fromSystem(consensus.hotstuff),
   minimmit: fromSystem(minimmit.systems["minimmit"], { nodes: 6 }),
   "multi-paxos": fromSystem(paxos, { nodes: 5 }),
-  mysticeti: fromSystem(mysticeti),
+  mysticeti: fromSystem(consensus.mysticeti),
   paxos: [DecreeNode, Decree.use((it) => it.propose({ text: "a" })), FIRST_CALL],
-  pbft: fromSystem(makePbft()),
+  pbft: fromSystem(consensus.pbft),
   raft: [RaftNode, Raft.use((it) => it.add({ amount: 1 })), { nodes: 5 }],
-  simplex: fromSystem(simplex),
+  simplex: fromSystem(consensus.simplex),
   tendermint: fromSystem(tendermint.systems["tendermint"])
 }
 

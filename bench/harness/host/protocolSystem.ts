@@ -15,6 +15,7 @@ import * as NodeGroup from "../../../src/platform-node/NodeGroup.ts"
 import { Member } from "../../../src/runtime/host/Member.ts"
 import * as Replica from "../../../src/runtime/host/Replica.ts"
 import type { ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
+import { DecisionMeter } from "../../../src/telemetry/decisionMeter.ts"
 import type { Operation } from "../../../src/telemetry/loadGenerator.ts"
 import * as Attack from "../../../src/testing/Attack.ts"
 import {
@@ -59,6 +60,8 @@ export interface NodeState {
   leader: number
   sentMessages: number
   isAttacking: boolean
+  /** Absent if the protocol has no state machine. */
+  readonly meter: DecisionMeter | undefined
 }
 
 /** Counts messages as `Simulation.measure` does, so that the two can be compared. */
@@ -77,7 +80,8 @@ const observe = (member: Member["Service"], state: NodeState): Member["Service"]
         inner.sendToClient(route, reply)
       }
     }
-    return member.decorateCore?.({ ...options, ports }) ?? { ...options, ports }
+    const observed = { ...options, ports, decorateEngine: state.meter?.decorateEngine }
+    return member.decorateCore?.(observed) ?? observed
   }
 })
 
@@ -102,13 +106,15 @@ export const startNode = (
     listen,
     keyShare: secrets.share && write("share", secrets.share)
   })
-  const state = { leader: 0, sentMessages: 0, isAttacking: false }
+  const resolved = resolveAt(protocol, placement)
+  const meter = resolved.spec.stateful?.stateMachine && new DecisionMeter(() => performance.now())
+  const state = { leader: 0, sentMessages: 0, isAttacking: false, meter }
   const attacking = mayAttack
     ? Layer.provideMerge(Attack.layer({ ...attack, isActive: () => state.isAttacking }), member)
     : member
   const observed = Effect.map(Member, (it) => observe(it, state))
   const node = Layer.provideMerge(Layer.effect(Member, observed), attacking)
-  const replica = Replica.layer(allowAnyClient(resolveAt(protocol, placement))).pipe(
+  const replica = Replica.layer(allowAnyClient(resolved)).pipe(
     Layer.provide([node, bls ?? Layer.empty, layer ?? Layer.empty])
   ) as Layer.Layer<unknown, unknown>
   return new Promise((resolve) => {

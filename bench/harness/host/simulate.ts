@@ -40,11 +40,10 @@ export const simulate = (
       attack: fault.kind === "byzantine" ? attack : undefined
     }))
     const options = { ...settings, nodes, inflight, ratePerSec, site, model, f, quorums, faults }
-    const measured = yield* measure(
-      resolveAt(protocol, point),
-      operation,
-      options as MeasureOptions
-    )
+    const measured = yield* measure(resolveAt(protocol, point), operation, {
+      ...options,
+      awaitsFirstCall: true
+    } as MeasureOptions)
     if (firstCause === undefined) return measured
     console.error(Cause.pretty(firstCause))
     return hasSucceeded ? measured : yield* Effect.failCause(firstCause)

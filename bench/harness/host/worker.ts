@@ -139,6 +139,7 @@ const makeMethods = ({ systems }: Experiment, extensions: Extensions) => {
 
     measure: (seconds: number, hasFault: boolean) => generator.measure(seconds, hasFault),
     usage: () => ({ ...readUsage(), ...(node && { sentMessages: node.sentMessages }) }),
+    takeDecisions: () => node?.meter?.take() ?? [],
     leader: () => node!.leader,
     attack: () => void (node!.isAttacking = true),
 

@@ -32,17 +32,25 @@ const listVarying = (rows: ReadonlyArray<Row>, ...labels: ReadonlyArray<Label>) 
 
 /** A plot is printed without the report's tables, so it must carry these warnings itself. */
 const listNotes = (rows: ReadonlyArray<Row>): ReadonlyArray<string> => {
-  const hasFaults = rows.some(({ fault }) => fault !== rows[0]!.fault)
-  const name = ({ system, fault }: Row) => (hasFaults ? `${system} (${fault})` : system)
+  const { batchMax, timeoutMs } = rows[0]!
   const note = (text: string, holds: (row: Row) => boolean) => {
-    const systems = new Set(rows.filter(holds).map(name))
-    return systems.size === 0 ? [] : `${text}: ${[...systems].join(", ")}`
+    const systems = [...new Set(rows.map(({ system }) => system))].filter((it) =>
+      rows.some((row) => row.system === it && holds(row))
+    )
+    return systems.length === 0 ? [] : `${text}: ${systems.join(", ")}`
   }
   const warn = (text: string, warning: string) =>
     note(text, ({ warnings }) => warnings.includes(warning))
   return [
     note(`${"second" in rows[0]! ? "" : "× "}Calls lost`, ({ hasLostCalls }) => hasLostCalls),
-    warn("Not recovered", "not recovered")
+    ...[...new Set(rows.map(({ fault }) => fault))].map((fault) =>
+      note(
+        `Not recovered after ${fault}`,
+        (it) => it.fault === fault && it.warnings.includes("not recovered")
+      )
+    ),
+    warn(`Full batches of ${batchMax}`, "batches full"),
+    warn(`Timeout of ${timeoutMs} ms reached`, "timeout reached")
   ].flat()
 }
 

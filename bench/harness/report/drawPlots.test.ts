@@ -82,6 +82,6 @@ it("drawCharts crosses out the points that lost calls, and plots an infinite lat
   const countCrosses = (svg: string) => svg.match(/ d="M(?:[^"L]+L){11}[^"L]+Z"/g)?.length ?? 0
   const [healthy, lossy] = [draw([900, 0], [800, 0]), draw([900, 0], [800, 1], [Infinity, 9])]
   expect([healthy, lossy].map(countCrosses)).toEqual([0, 2])
-  expect(listTexts(lossy)).toEqual(expect.arrayContaining(["× Calls lost: a", "∞"]))
-  expect(healthy).not.toMatch(/Calls lost|∞/)
+  expect(listTexts(lossy)).toEqual(expect.arrayContaining(["× Calls lost: a", "lost"]))
+  expect(healthy).not.toMatch(/lost/)
 })

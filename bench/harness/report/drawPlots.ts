@@ -69,9 +69,13 @@ const wrap = (text: string): ReadonlyArray<string> => text.match(LINE) ?? []
 const render = (panel: Panel, names: ReadonlyArray<string>, plot: Plot): string => {
   const headings = [panel.title || [], (panel.notes ?? []).flatMap(wrap)].flat()
   const legend = names.filter((name) => name !== "")
-  const itemWidth = 56 + CHAR_WIDTH * Math.max(0, ...legend.map(({ length }) => length))
-  const perRow = Math.max(1, Math.floor(WIDTH.pixels / itemWidth))
-  const rows = [...Map.groupBy(legend, (_, i) => Math.floor(i / perRow)).values()]
+  const rows: Array<Array<string>> = []
+  for (const name of legend) {
+    const row = [...(rows.at(-1) ?? []), name]
+    const fits = 48 * row.length + CHAR_WIDTH * row.join("").length <= WIDTH.pixels
+    if (fits && row.length > 1) rows.at(-1)!.push(name)
+    else rows.push([name])
+  }
   const top = LINE_HEIGHT * (headings.length + rows.length) + 12
   const size = { width: WIDTH.pixels, height: top + plot.height + 44 }
   const chart = init(null, null, { renderer: "svg", ssr: true, ...size })
@@ -91,7 +95,7 @@ const render = (panel: Panel, names: ReadonlyArray<string>, plot: Plot): string 
         top: LINE_HEIGHT * (headings.length + i),
         itemWidth: plot.hasLines ? 34 : 10,
         itemHeight: 10,
-        itemGap: 16,
+        itemGap: 12,
         textStyle: BLACK
       })),
       grid: { left: plot.left, right: 24, top, height: plot.height, outerBoundsMode: "none" },
@@ -197,7 +201,7 @@ interface Scale {
 
 /**
  * Covers `all`. A linear scale starts at 0, and a logarithmic one can have a tick for 0. Infinite
- * values have their own tick beyond the others.
+ * values have their own tick beyond the others, labeled with a word because ∞ prints too small.
  */
 const makeScale = (label: string, all: ReadonlyArray<number>, isLogarithmic: boolean): Scale => {
   const values = [...new Set(all)].filter(Number.isFinite)
@@ -205,7 +209,7 @@ const makeScale = (label: string, all: ReadonlyArray<number>, isLogarithmic: boo
   const hasInfinity = all.includes(Infinity)
   const customValues = hasInfinity ? [...ticks, beyond] : ticks
   const formatter = (value: number) => {
-    if (value > 1.01 * max) return "∞"
+    if (value > 1.01 * max) return "lost"
     return formatTick(values.includes(0) && value < 1.01 * min ? 0 : value)
   }
   const axis = {
@@ -233,7 +237,7 @@ const getLogRange = (values: ReadonlyArray<number>) => {
     : ROUND_NUMBERS.findLast((it) => it <= least)!
   const max = ROUND_NUMBERS.find((it) => it >= Math.max(...values))!
   const round = ROUND_NUMBERS.filter((it) => it >= min && it <= max)
-  const ticks = round.length > 7 ? round.filter((it) => Math.log10(it) % 1 === 0) : round
+  const ticks = round.length > 8 ? round.filter((it) => Math.log10(it) % 1 === 0) : round
   return { min, max, beyond: max * (max / min) ** 0.15, ticks }
 }
 

@@ -1,4 +1,5 @@
 /** Formats the report: one HTML file without scripts or links to other files. */
+import { formatTuning } from "../plan.ts"
 import { formatMachine, type Result } from "../results.ts"
 import type { Plot } from "./charts.ts"
 import { describeIntervals, listProcesses, listRatios, listResults, type Table } from "./tables.ts"
@@ -21,6 +22,10 @@ const WARNINGS: { readonly [warning: string]: string } = {
   "machine saturated":
     "Processes competed for cores, so the results reflect their total CPU time. Add machines.",
   overloaded: "Calls queued up or failed. To find the system's capacity, use a closed loop.",
+  "batches full": "Most calls were in full batches, so a higher batchMax may be faster.",
+  "deadline reached": "Calls timed out. To see how long they would take, raise deadlineMs.",
+  "timeout reached":
+    "Without a fault, nodes waited for a decision for longer than timeoutMs. Raise timeoutMs.",
   "not warm": "The throughput was still rising. Lengthen the warm-up, or stop other programs.",
   "not recovered":
     "Calls still stalled in the last third of the measurement, and may never recover.",
@@ -82,7 +87,7 @@ export const formatReport = (report: Report): string => {
   const ratios = listRatios(results, baseline)
   const body = [
     element("h1", name),
-    element("p", `Target: ${target}. ${describeIntervals(results)}`),
+    element("p", `Target: ${target}. ${formatTuning(results[0]!)} ${describeIntervals(results)}`),
     notes.map((note) => element("p", note, ' class="warning"')),
     [...Map.groupBy(plots, ({ section }) => section)].flatMap(([section, own]) => [
       element("h2", section),

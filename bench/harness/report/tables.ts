@@ -1,5 +1,5 @@
 /** Summarizes the repetitions of each point as rows of text, for the terminal and the report. */
-import { formatConditions, formatLoad, formatPoint } from "../plan.ts"
+import { formatConditions, formatLoad, formatPoint, formatTuning } from "../plan.ts"
 import type { Result } from "../results.ts"
 import { computeInterval } from "./statistics.ts"
 
@@ -76,6 +76,7 @@ const RESULT_COLUMNS: ReadonlyArray<Column> = [
   ["Max (ms)", (runs) => formatMedian(runs.map((it) => it.maxUs / 1000))],
   ["Longest gap (ms)", (runs) => formatInterval(runs.map((it) => it.longestGapMs))],
   ["Recovery (ms)", formatRecovery],
+  ["Calls per decision", (runs) => formatMedian(runs.map((it) => it.callsPerDecision))],
   ["CPU (µs/op)", (runs) => formatMedian(runs.map((it) => it.cpuUsPerOp))],
   ["Node memory (MiB)", (runs) => formatMedian(runs.map((it) => it.rssMiB))],
   ["Errors", (runs) => total(runs.map((it) => it.errors))],
@@ -164,7 +165,7 @@ export const formatSummary = (results: ReadonlyArray<Result>, baseline: string):
   [listResults(results), listRatios(results, baseline)]
     .filter(({ length }) => length > 0)
     .map(alignColumns)
-    .concat(describeIntervals(results))
+    .concat(`${formatTuning(results[0]!)}\n${describeIntervals(results)}`)
     .join("\n\n")
 
 export const formatProgress = (result: Result, done: number, all: number, leftMs: number) => {

@@ -57,12 +57,14 @@ it("a generated protocol project runs the benchmarking guide's first look", asyn
   expect(readFileSync(join(project, report!), "utf8")).toContain("Latency and throughput")
 })
 
-it("a generated protocol project plots its protocol beside two baselines", async () => {
+it("a generated protocol project plots its protocol beside three baselines", async () => {
   const blocks = parseCodeBlocks(readSource("docs/guides/benchmarking.md").text)
   const { code } = blocks.find(({ code }) => code.includes("quorate bench compare.ts"))!
-  const [, directory] = /^Report: (.*)report.html/m.exec(await inProject(code))!
-  const plot = readFileSync(join(project, directory!, "plots/01-opsPerSec-by-system.svg"), "utf8")
-  for (const text of ["bracha", "pbft", "hotstuff", "crash:f"]) expect(plot).toContain(text)
+  const printed = await inProject(`${code.trim()} --rate 25,300 --seconds 1 --deadline 400`)
+  const [, directory] = /^Report: (.*)report.html/m.exec(printed)!
+  const plot = readFileSync(join(project, directory!, "plots/01-p50Us-by-opsPerSec.svg"), "utf8")
+  expect(plot).toContain("Calls lost: bracha, pbft, hotstuff, paxos")
+  expect(printed).toContain("Batch limit: 128 calls")
 })
 
 it("a generated project runs a consensus protocol with enums in Buf's managed mode", async () => {
