@@ -184,7 +184,6 @@ export const prePrepare = (
   { batchMax } = BATCH_LIMITS
 ): On<"prePrepare"> => ({
   ...slots,
-  // The number of commands that a replica can apply in one slot is bounded.
   isValid: ({ message: { view, batch = NULL_BATCH }, author, system }) =>
     author === getPrimary(view, system) && Batches.isWellFormed(batch, batchMax),
   parents: (message) => (isByDigest(message) ? [message.digest] : []),

@@ -63,25 +63,15 @@ const validateOpen = (name: string) => {
   return validateGroup([spec], makeQuorumSystem(members, "byzantine"), "any")?.reason
 }
 
-it.each(["pbft", "simplex", "minimmit", "hetpaxos-homogeneous", "hotstuff"])(
+it.each(["pbft", "simplex", "minimmit", "hetpaxos-homogeneous"])(
   "%s serves the real clients of an open group while a member invents clients",
   (name) => expect([validateOpen(name), attack(name)]).toEqual([undefined, "success"])
 )
 
-it.each(["mysticeti", "alea", "honey-badger", "tendermint"])(
+it.each(["hotstuff", "mysticeti", "alea", "honey-badger", "tendermint"])(
   "%s rejects an open group, in which invented clients would lock out the real ones",
   (name) => {
     expect(attack(name)).toBe("outcome_unknown")
     expect(validateOpen(name)).toMatch(/requires listed clients/)
   }
 )
-
-it("a HotStuff node executes a committed call that it could not admit", () => {
-  const { group, makeRequest } = makeGroup("hotstuff", 4, { sessionsMax: 2 })
-  for (let i = 0; i < 3; i++) {
-    group.call(1, makeRequest(group.atMs))
-    group.later(300)
-  }
-  expect(group.counts(4)).toHaveProperty("resource_exhausted")
-  expect([group.application(1), group.application(4)]).toEqual([{ sum: 3 }, { sum: 3 }])
-})
