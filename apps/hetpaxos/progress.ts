@@ -10,7 +10,7 @@ import type { NodeId, ReadOnly } from "quorate"
 import { formatAcceptors } from "./describe.ts"
 import { type Bits, containsSet, type SetFamily, toBits } from "./learnerGraph.ts"
 import { getVotedValues } from "./slot.ts"
-import { type Context, getPendingSlot, type State, type Volatile } from "./state.ts"
+import { type Context, getPendingSlot, type On, type State, type Volatile } from "./state.ts"
 
 type StateView = ReadOnly<State & Volatile>
 
@@ -27,6 +27,14 @@ export const recordProgress = (
 ) => {
   const rank = system.rank(node)
   return slot > state.progress[rank]! ? [update.progress(state.progress.with(rank, slot))] : []
+}
+
+/** A node that restarts, or whose peer fetches a checkpoint, sees no `Decide` for those slots. */
+export const reach: On<"reach"> = {
+  lane: "progress",
+  index: () => 1,
+  round: (m) => m.slot,
+  each: (context) => recordProgress(context, context.author, context.round)
 }
 
 const getNodesAt = ({ progress }: StateView, slot: number): Bits =>

@@ -23,6 +23,7 @@ import { receive } from "../../test/support/stepped/engineHelpers.ts"
 import { makeRequest, makeSession } from "../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 import { ENTRY_LENGTH_MAX, log } from "./log.ts"
+import { AUDIT_MS } from "./progress.ts"
 import { hetpaxos } from "./protocol.ts"
 import type { State } from "./state.ts"
 
@@ -211,6 +212,17 @@ it("a node answers a retried call from a checkpoint that it has fetched", () => 
   const { blob } = outputs.find((output) => output.kind === "offer")!
   group.input(4, { kind: "fetched", protocol, digest, result: blob.bytes })
   expect(group.append(16, 50)).toEqual([1, 2, 3, 4])
+})
+
+it("a restarted node learns its peers' progress, although their decisions are discarded", () => {
+  const group = new Group()
+  group.passes = () => true
+  for (let index = 1; index <= 16; index++) group.append(index, 50)
+  group.restart(1)
+  group.reconnect(1)
+  group.advance(3 * AUDIT_MS)
+  expect(Object.values(group.engines.get(1)!.status.learnerIndexes)).toEqual([16])
+  expect(group.reports(1)).toEqual([])
 })
 
 it("repeated restarts shorten only the first 32 ballots of a slot", () => {

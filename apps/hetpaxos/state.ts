@@ -104,7 +104,7 @@ interface Declarations {
   readonly state: State
   readonly volatile: Volatile
   readonly record: typeof RecordSchema
-  readonly lanes: "slots" | "forks"
+  readonly lanes: "slots" | "forks" | "progress"
   readonly timers: "ballotTimeout" | "audit"
   readonly command: typeof CommandSchema
   readonly query: Replication.Query

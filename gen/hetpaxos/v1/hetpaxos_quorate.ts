@@ -3,7 +3,7 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { AcceptorMessage, Accusation, Ballot, Claim, Decision, Declined, Proposal, Query } from "./hetpaxos_pb.ts";
+import type { AcceptorMessage, Accusation, Ballot, Claim, Decision, Declined, Progress, Proposal, Query } from "./hetpaxos_pb.ts";
 import { HetPaxos as HetPaxos$1 } from "./hetpaxos_pb.ts";
 import type { Operation, Result } from "../../quorate/v1/application_pb.ts";
 
@@ -77,6 +77,12 @@ export interface HetPaxosMethods {
    * @generated from rpc hetpaxos.v1.HetPaxos.Decide
    */
   readonly decide: Service.Phase<Decision, never, "submit">;
+  /**
+   * The sender has reached a stable checkpoint, which replaces its `Decide` messages up to there.
+   *
+   * @generated from rpc hetpaxos.v1.HetPaxos.Reach
+   */
+  readonly reach: Service.Phase<Progress, never, "submit">;
   /**
    * The sender has timed out and requests the next ballot.
    *
