@@ -1,6 +1,5 @@
 /** A lagging node catches up by receiving the missing slots or by state transfer. */
 import { describe, expect, it } from "vitest"
-import { installSnapshot } from "../../src/server/engine/replication/installSnapshot.ts"
 import {
   ELECTION_TIMEOUT_MS,
   PaxosGroup,
@@ -91,14 +90,10 @@ describe("a lagging Paxos node", () => {
 it("a Paxos leader that receives the previous epoch's state proposes after that state", () => {
   const [previous, group] = [new PaxosGroup(3), new PaxosGroup(3)]
   previous.put(5)
-  const [source] = previous.engines.get(1)!.state.machines.values()
-  const { index, bytes } = source!.snapshot()
-  for (const { state } of group.engines.values()) {
-    const [machine] = state.machines.values()
-    installSnapshot(state, machine!, index, machine!.decoder.decode(bytes))
-  }
+  const snapshot = previous.snapshot(1)
+  for (const id of group.ids) group.transferState(id, snapshot)
   group.again(1, 6)
-  expect(group.applied(1)).toBe(index + 1)
+  expect(group.applied(1)).toBe(snapshot.index + 1)
 })
 
 it("a Paxos node that has fetched a snapshot offers it to other lagging nodes", () => {

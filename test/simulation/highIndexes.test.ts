@@ -1,7 +1,5 @@
 /** Runs the protocols across slots 2^31 and 2^32. */
 import { describe, expect, it } from "vitest"
-import { store } from "../../apps/paxos/kv/store.ts"
-import { makePaxosParts, Paxos } from "../../apps/paxos/protocol.ts"
 import type { Codec } from "../../src/server/engine/types/protocol.ts"
 import { encodeCalls, type SimulateOptions, simulate } from "../../src/testing/internal.ts"
 import { drawSkipped } from "../../src/testing/simulator/run/highIndexes.ts"
@@ -54,13 +52,9 @@ describe("simulation with highIndexes", () => {
 
 describe("Paxos", () => {
   it("commits puts across slot 2^32, and again after every node restarts", () => {
-    const { declarations, handlers } = makePaxosParts(store)
-    const onStart: typeof declarations.onStart = (context) => {
-      const { lanes, install, snapshot } = context
-      const state = { index: 2 ** 32 - 8, bytes: snapshot().bytes }
-      return [lanes.slots.applied === 0 ? install(state) : [], declarations.onStart(context)].flat()
-    }
-    const group = new PaxosGroup(3, Paxos.protocol({ ...declarations, onStart }, handlers).spec)
+    const group = new PaxosGroup(3)
+    const { bytes } = group.snapshot(1)
+    for (const id of group.ids) group.transferState(id, { index: 2 ** 32 - 8, bytes })
     const answered = () =>
       new Set(group.replies.flatMap(({ reply }) => (reply.code ? [] : [reply.index]))).size
     group.later(1_000)

@@ -7,6 +7,7 @@ import {
   PHASES,
   PROTOCOLS,
   SESSIONS,
+  STATES,
   TEXTS
 } from "../../../test/support/protocols/arbitraryProtocol.ts"
 import { jsonCodec, latin1Bytes } from "../../../test/support/stepped/jsonProtocol.ts"
@@ -82,7 +83,13 @@ class Fuzz {
   }
 
   step(input: Input): void {
-    for (const output of this.engine.step(input)) this.output(output)
+    const outputs = this.engine.step(input)
+    for (const output of outputs) this.output(output)
+    for (const output of outputs) {
+      if (output.kind !== "fetch") continue
+      const result = this.random.pick([...STATES, "no peer can provide the snapshot"])
+      this.step({ ...output, kind: "fetched", atMs: this.atMs, result })
+    }
   }
 
   private output(output: Output): void {

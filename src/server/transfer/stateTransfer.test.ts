@@ -15,6 +15,7 @@ const make = (request?: (ask: PeerFetch) => void) => {
     limits: LIMITS,
     clock: { nowMs: () => time.atMs },
     request,
+    findCheckpoint: () => undefined,
     deliver: (input) => inputs.push(input)
   })
   return { fetches: transfer, inputs, time }

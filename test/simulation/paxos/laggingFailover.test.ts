@@ -19,6 +19,7 @@ class TransferGroup extends PaxosGroup {
         limits: LIMITS,
         clock: { nowMs: () => this.atMs },
         request: (request) => void this.requests.push([id, request]),
+        findCheckpoint: (digest) => this.engines.get(id)!.findCheckpoint(digest),
         deliver: (input) => this.input(id, input)
       })
   )

@@ -26,6 +26,7 @@ class Group extends SteppedGroup {
   override input(id: number, input: Parameters<SteppedGroup["input"]>[1]): void {
     if (input.kind === "message" && this.lost(id, input.message)) return
     super.input(id, input)
+    if (this.engines.get(id)!.status.awaitsTransfer) this.endFetch(id)
   }
   lead(id: number, ballot: number): void {
     this.call(id, makeRequest("bal", "lead", { ballot }, { index: ++this.calls }))

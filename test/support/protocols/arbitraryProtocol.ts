@@ -41,12 +41,8 @@ const anything = (c: any): unknown => {
     case "applyJunk":
       // An empty item list would be a valid decision, so replace it with an invalid value.
       return { kind: "apply", items: message.junk?.length === 0 ? 1 : message.junk }
-    case "install":
-      return {
-        kind: message.text,
-        index: message.slot,
-        bytes: STATES[message.slot % STATES.length]
-      }
+    case "fetch":
+      return { kind: "fetch", ...makeWanted(message.slot) }
     case "read":
       return { kind: "read", query: 1, call: message.call, index: message.junk }
     case "replyAndForward":
@@ -84,7 +80,9 @@ const makeItems = (slot: number): ReadonlyArray<object> => [
     }
   }
 ]
-const STATES = [
+const makeWanted = (index: number) => ({ index, digest: new Uint8Array(32), length: 1, from: 2 })
+/** The results of state transfers. */
+export const STATES = [
   encodeState([0, new ReplyCache().data, {}]),
   encodeState([7, new ReplyCache().data, { a: new Table() }]),
   encodeState([0, "no reply cache", {}]),
@@ -155,10 +153,10 @@ const wild: ProtocolSpec = makeProtocol(
     },
     onTurnEnd: ({ forward, state }) => forward.view({ slot: 1, round: state.n }),
     onStart: ({ lanes, forward }) => forward.view({ slot: 1, round: lanes.slots.applied }),
-    onLagging: ({ lane, own, lanes, state, install, setLowWatermark }) =>
+    onLagging: ({ lane, own, lanes, state, fetch, setLowWatermark }) =>
       lane === "high"
         ? setLowWatermark(lane, own)
-        : { ...install({ index: lanes.slots.lowWatermark + state.n, bytes: STATES[0]! }) },
+        : fetch(makeWanted(lanes.slots.lowWatermark + state.n)),
     onSnapshotInstalled: ({ index, forward }) => forward.view({ slot: 1, round: index }),
     stateMachine: {
       command: jsonCodec,
@@ -189,6 +187,5 @@ export const SESSIONS = [0, 1, 2].flatMap((period) =>
 )
 export const TEXTS =
   `a throw effect junk reply replyTo refuse refuseOdd fail apply tentative applyJunk
-  install
-  read replyAndForward count admit store unwritable setLowWatermark arm`.split(/\s+/)
+  fetch read replyAndForward count admit store unwritable setLowWatermark arm`.split(/\s+/)
 export const PHASES = ["echo", "ready", "each", "tally", "slot", "learn", "high", "view", "nope"]

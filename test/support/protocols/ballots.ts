@@ -82,9 +82,10 @@ export const ballots: ProtocolSpec = makeProtocol(
         lane: "states",
         index: () => 1,
         round: (m) => m.attempt,
-        each: ({ author, snapshot, forward }) => {
-          const { index, bytes } = snapshot()
-          return forward.state({ index, bytes }, { to: author })
+        each: ({ author, lanes, recentSnapshot, offer, forward }) => {
+          const snapshot = recentSnapshot(lanes.slots.applied)
+          const { index, digest, length } = snapshot
+          return [offer(snapshot), forward.state({ index, digest, length }, { to: author })]
         }
       }
     ],
@@ -94,7 +95,7 @@ export const ballots: ProtocolSpec = makeProtocol(
         lane: "states",
         index: () => 1,
         round: (m) => m.index,
-        each: ({ message, install }) => install(message)
+        each: ({ message, author, fetch }) => fetch({ ...message, from: author })
       }
     ]
   },

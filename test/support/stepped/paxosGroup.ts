@@ -1,7 +1,6 @@
 /** A `SteppedGroup` that runs the key-value store's Multi-Paxos protocol. */
 import { get, put as putOf } from "../../../apps/paxos/kv/commands.ts"
 import { encodeCommand, ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
-import { bytesEqual } from "../../../src/base/bytes.ts"
 import { getMethodId, type Request } from "../../../src/wire/messages/message.ts"
 import { makeRequest, makeSession } from "./jsonProtocol.ts"
 import { SteppedGroup, type SteppedInput } from "./steppedGroup.ts"
@@ -69,13 +68,7 @@ export class PaxosGroup extends SteppedGroup {
   }
   /** Completes the latest state transfer with the offered snapshot, or fails it with `result`. */
   fetched(result?: string): void {
-    const { id, fetch } = this.fetches.at(-1)!
-    const blobs = this.outputs.flatMap(({ output }) =>
-      output.kind === "offer" ? [output.blob] : []
-    )
-    const blob = blobs.find(({ digest }) => bytesEqual(digest, fetch.digest))!
-    const { protocol, digest } = fetch
-    this.input(id, { kind: "fetched", protocol, digest, result: result ?? blob.bytes })
+    this.endFetch(this.fetches.at(-1)!.id, result)
     this.settle()
   }
   /** Asks a node to become the leader. */

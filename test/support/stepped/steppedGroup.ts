@@ -11,14 +11,17 @@
  * group.settle()
  * expect(group.answers()).toHaveLength(4)
  */
+import { bytesEqual } from "../../../src/base/bytes.ts"
 import { LIMITS, type Limits } from "../../../src/base/limits.ts"
 import type { NodeId } from "../../../src/base/NodeId.ts"
 import { makeQuorumSystem, type QuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
 import { describeProtocols } from "../../../src/server/engine/describeProtocols.ts"
 import { Engine } from "../../../src/server/engine/engine.ts"
+import { fetchState } from "../../../src/server/engine/replication/installSnapshot.ts"
 import type { Input } from "../../../src/server/engine/types/input.ts"
 import type { Output } from "../../../src/server/engine/types/output.ts"
 import { type ProtocolSpec, tryDecode } from "../../../src/server/engine/types/protocol.ts"
+import type { Snapshot } from "../../../src/server/engine/types/snapshot.ts"
 import type { WalEntry, WalRecord } from "../../../src/server/engine/types/walRecord.ts"
 import { decodeState } from "../../../src/state/stateCodec.ts"
 import { listAddedPhases } from "../../../src/wire/definitions.ts"
@@ -220,6 +223,33 @@ export class SteppedGroup {
     const { token, effect } = started.output as { token: number; effect: any }
     this.input(node, { kind: "effectResult", token, result: effect.effect() })
     return true
+  }
+
+  /**
+   * Ends a node's latest state transfer.
+   * @param result the bytes, or the reason for a failure. Defaults to the offered snapshot.
+   */
+  endFetch(node: NodeId, result?: Uint8Array | string): void {
+    const { protocol, digest } = this.outputs
+      .flatMap(({ from, output }) => (from === node && output.kind === "fetch" ? output : []))
+      .at(-1)!
+    result ??= this.outputs
+      .flatMap(({ output }) => (output.kind === "offer" ? output.blob : []))
+      .find((blob) => bytesEqual(blob.digest, digest))!.bytes
+    this.input(node, { kind: "fetched", protocol, digest, result })
+  }
+  /** Makes a node fetch and install a state that its protocol has not asked for. */
+  transferState(node: NodeId, { index, bytes }: { index: number; bytes: Uint8Array }): void {
+    const { state } = this.engines.get(node)!
+    const [machine] = state.machines.values()
+    const [protocol, digest] = [machine!.protocol.id, new Uint8Array(32)]
+    fetchState(state, machine!, { index, digest, length: bytes.length }, [])
+    this.input(node, { kind: "fetched", protocol, digest, result: bytes })
+  }
+  /** Returns a snapshot of a node's state machine. */
+  snapshot(node: NodeId): Snapshot {
+    const [machine] = this.engines.get(node)!.state.machines.values()
+    return machine!.snapshot()
   }
 
   /** Delivers messages until each link is empty or `only` blocks the link's next message. */

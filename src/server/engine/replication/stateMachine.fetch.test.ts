@@ -1,4 +1,4 @@
-/** Tests state transfer, which offers, fetches and installs snapshots too large for a message. */
+/** Tests state transfer, which offers, fetches and installs snapshots. */
 import { describe, expect, it } from "vitest"
 import { ask, makeLedger, put, readable } from "../../../../test/support/protocols/ledger.ts"
 import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
@@ -12,15 +12,14 @@ const hookCalls: Array<unknown> = []
 let fetching = 0
 /** Decides each value in its slot. Node 3 fetches any snapshot that another node offers. */
 const script = (context: any) => {
-  const { message, apply, offer, fetch, install, read, snapshot, forward, wait, self } = context
+  const { message, apply, offer, fetch, read, recentSnapshot, forward, wait, self } = context
   if (self === 3) fetching = context.lanes.slots.fetching
   if (message.prefix !== undefined) return read(message)
-  if (message.bytes !== undefined) return install({ index: 3, bytes: message.bytes })
   if (message.digest !== undefined) {
     return self === 3 ? fetch({ ...message, from: context.author, ...message.instead }) : wait
   }
   if (message.offers === self) {
-    const state: Snapshot = snapshot()
+    const state: Snapshot = recentSnapshot(context.lanes.slots.applied)
     const { index, digest, length } = state
     const { slot, instead } = message
     const round = message.round + 1
@@ -171,48 +170,14 @@ describe("state transfer", () => {
     offers(nodes, 1)
     const [{ protocol, digest } = {} as Of<"fetch">] = outputs(nodes, 3, "fetch")
     const blob = outputs(nodes, 1, "offer")[0]!.blob
-    nodes.call(3, put(7, { slot: 6, bytes: blob.bytes }))
-    hookCalls.length = 0
+    for (const [at, value] of [..."abc"].entries())
+      nodes.call(3, put(7 + at, { slot: 1 + at, value }))
     expect(state(nodes)).toBe('3: {"all":"abc"}')
     nodes.input(3, { kind: "fetched", protocol, digest, result: blob.bytes })
     nodes.input(3, { kind: "fetched", protocol, digest, result: blob.bytes })
     expect(hookCalls).toEqual([])
     offers(nodes, 1, { slot: 5 })
     expect(counters(nodes)).toMatchObject({ install_old: 2 })
-  })
-
-  it("offers the same snapshot after a restart, even if the state has advanced", () => {
-    const nodes = group()
-    offers(nodes, 1)
-    const digest = outputs(nodes, 1, "offer")[0]!.blob.digest
-    for (const again of [() => nodes.logs.set(1, [nodes.engines.get(1)!.checkpoint()]), () => {}]) {
-      nodes.outputs.length = 0
-      nodes.boot(1)
-      expect(outputs(nodes, 1, "offer").map(({ blob }) => blob.digest)).toContainEqual(digest)
-      again()
-    }
-    nodes.outputs.length = 0
-    nodes.boot(2)
-    nodes.call(1, put(20, { slot: 4, value: "d", round: 2 }))
-    nodes.boot(1)
-    // Lagging members were told about this snapshot, and the next one may be a long way off.
-    expect(outputs(nodes, 1, "offer").map(({ blob }) => blob.digest)).toContainEqual(digest)
-    expect(outputs(nodes, 2, "offer")).toEqual([])
-    nodes.call(1, ask(900, { prefix: "" }))
-    expect(nodes.answers().at(-1)).toMatch(/^1: .*d/)
-  })
-
-  it("keeps an offered snapshot in a checkpoint, although the state has advanced", () => {
-    // Only a lane with a manual watermark retains the batches that follow the snapshot.
-    const lanes = { slots: { window: 8, rounds: 4, manualWatermark: true } }
-    const nodes = group({}, { ...spec, stateful: { ...spec.stateful, lanes } })
-    offers(nodes, 1)
-    const { digest } = outputs(nodes, 1, "offer")[0]!.blob
-    nodes.call(1, put(20, { slot: 4, value: "d", round: 2 }))
-    nodes.compact(1)
-    nodes.outputs.length = 0
-    nodes.boot(1)
-    expect(outputs(nodes, 1, "offer").map(({ blob }) => blob.digest)).toContainEqual(digest)
   })
 
   it("makes clients retry open calls, because the snapshot may include them", () => {

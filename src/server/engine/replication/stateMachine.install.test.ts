@@ -14,15 +14,10 @@ import { LIMITS } from "../../../base/limits.ts"
 import { makeBlob } from "../../../state/blob.ts"
 import { encodeState } from "../../../state/stateCodec.ts"
 
-/** Decides each value in its slot. A `fetch` message sends a snapshot for node 3 to install. */
-const script = ({ message, apply, install, read, snapshot, forward, wait, self }: any) => {
+/** Decides each value in its slot. */
+const script = ({ message, apply, read, wait }: any) => {
   if (message.prefix !== undefined) {
     return read(message, message.at === undefined ? {} : { index: message.at })
-  }
-  if (message.bytes !== undefined) return self === 3 ? install(message) : wait
-  if (message.fetch === self) {
-    const { index, bytes, digest } = snapshot()
-    return forward.slot({ slot: 8, index, bytes, digest, round: 3 })
   }
   return message.value === undefined ? wait : apply({ value: message.value })
 }
@@ -167,30 +162,19 @@ describe("a state machine read", () => {
 })
 
 describe("a snapshot", () => {
+  /** Builds a group in which nodes 1 and 2 have applied slots 1 to 3, and node 3 none. */
   const lagging = (): SteppedGroup => {
     const nodes = new SteppedGroup(spec, 3, "crash")
     for (const id of [1, 2]) nodes.cut(id, 3)
     decide(nodes, 1, 3)
     return nodes
   }
-  /**
-   * Builds a group in which nodes 1 and 2 applied slots 1 to 3, and node 3 has node 1's snapshot.
-   */
-  const makeInstalledGroup = (): SteppedGroup => sendSnapshot(lagging())
-  const sendSnapshot = (nodes: SteppedGroup, slot = 4): SteppedGroup => {
-    const { queues } = nodes
-    nodes.call(1, put(9, { slot, fetch: 1 }))
-    const entries = nodes.logs.get(1)!.flatMap(({ entries }) => entries)
-    const message = entries.findLast((entry) => entry.kind === "phase")!
-    nodes.input(3, { kind: "peerUp", peer: 1, storeId: "s1" })
-    nodes.input(3, { kind: "message", from: 1, message: { ...message, sequence: 1 } as any })
-    queues.clear()
-    return nodes
-  }
+  const sendSnapshot = (nodes: SteppedGroup): void => nodes.transferState(3, nodes.snapshot(1))
 
   it("durably replaces the state and runs onSnapshotInstalled", () => {
     events.length = 0
-    const nodes = makeInstalledGroup()
+    const nodes = lagging()
+    sendSnapshot(nodes)
     expect(events).toEqual([["slots", 3, 3, 4]])
     expect(readLedger(nodes, 3)).toBe('3: {"all":"abc"}')
     nodes.boot(3)
@@ -203,7 +187,7 @@ describe("a snapshot", () => {
     events.length = 0
     const nodes = lagging()
     nodes.call(3, put(4, { slot: 4, value: "d" }))
-    sendSnapshot(nodes, 5)
+    sendSnapshot(nodes)
     expect(events).toEqual([["slots", 3, 3, 4]])
     expect(readLedger(nodes, 3)).toBe('3: {"all":"abcd"}')
   })
@@ -219,7 +203,7 @@ describe("a snapshot", () => {
   it("has the same digest on all nodes that have applied the same indexes", () => {
     const digests: Array<Uint8Array> = []
     const looking = makeLedger((context) => {
-      const { index, bytes, digest } = context.snapshot()
+      const { index, bytes, digest } = context.recentSnapshot(context.lanes.slots.applied)
       if (index === 2) {
         expect(makeBlob(bytes, LIMITS.fetchChunkBytes).digest).toEqual(digest)
         digests.push(digest)
@@ -240,8 +224,7 @@ describe("a snapshot", () => {
     const nodes = new SteppedGroup(throwing, 3, "crash")
     decide(nodes, 1, 3)
     expect(readLedger(nodes, 3)).toBe('3: {"all":"a"}')
-    nodes.call(1, put(9, { slot: 4, fetch: 1 }))
-    nodes.settle()
+    sendSnapshot(nodes)
     expect(readLedger(nodes, 3)).toBe('3: {"all":"abc"}')
   })
 
@@ -250,14 +233,9 @@ describe("a snapshot", () => {
     decide(nodes, 1, 2)
     // A snapshot from a different version, which encoded the reply cache differently.
     const foreign = encodeState([0, { answers: new Map() }, ["x"]])
-    for (const [slot, index, bytes] of [
-      [3, 1, new Uint8Array(3)],
-      [4, 9, new Uint8Array(3)],
-      [5, 9, foreign]
-    ] as const) {
-      nodes.call(1, put(slot, { slot, index, bytes }))
-      nodes.settle()
-    }
+    nodes.transferState(3, { index: 1, bytes: new Uint8Array(3) })
+    nodes.transferState(3, { index: 9, bytes: new Uint8Array(3) })
+    nodes.transferState(3, { index: 9, bytes: foreign })
     expect(readLedger(nodes, 3)).toBe('3: {"all":"ab"}')
     expect(nodes.engines.get(3)!.status.counters).toMatchObject({ install_old: 1, ignored: 2 })
   })
@@ -268,12 +246,7 @@ describe("a snapshot", () => {
     decide(nodes, 1, 1)
     const from = new SteppedGroup(spec, 3, "crash")
     decide(from, 1, 2)
-    from.call(1, put(9, { slot: 3, fetch: 1 }))
-    const envelope = from.logs
-      .get(1)!
-      .flatMap(({ entries }) => entries)
-      .findLast((e) => e.kind === "phase")
-    nodes.input(3, { kind: "message", from: 1, message: { ...envelope, sequence: 99 } as any })
+    nodes.transferState(3, from.snapshot(1))
     const kinds = nodes.outputs.flatMap(({ from: id, output }) => (id === 3 ? [output.kind] : []))
     expect(kinds).toContain("interrupt")
     expect(readLedger(nodes, 3)).toBe('3: {"all":"ab"}')
