@@ -59,7 +59,7 @@ class Group extends SteppedGroup {
   private forged = 0
 
   constructor() {
-    super(SPEC, 4, "byzantine", { applyItemsMax: 256 })
+    super(SPEC, 4, "byzantine")
   }
 
   /** Broadcasts a message for slot 1 from the Byzantine node. */
@@ -116,7 +116,7 @@ it("a client cannot stall the log with a request that is too large to propose", 
   expect(group.append(1)).toEqual([1, 3, 4])
 })
 
-it("a leader cannot stall the log with a batch that exceeds applyItemsMax", () => {
+it("a leader cannot stall the log with an oversized batch", () => {
   const group = new Group()
   group.forge("Propose", 0, makeProposal(Array.from({ length: 257 }, () => signed(1))))
   expect(group.append(1)).toEqual([1, 3, 4])

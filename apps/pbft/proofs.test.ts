@@ -8,10 +8,10 @@ import { Proof } from "quorate"
 import { expect, it } from "vitest"
 import {
   NewViewMessageSchema,
-  SnapshotSchema,
   ViewChangeMessageSchema,
   VoteSchema
 } from "../../gen/pbft/v1/pbft_pb.ts"
+import { CheckpointSchema } from "../../gen/quorate/v1/checkpoint_pb.ts"
 import { CertificateSchema } from "../../gen/quorate/v1/proof_pb.ts"
 import { Prng } from "../../src/base/prng.ts"
 import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
@@ -109,7 +109,7 @@ const makeViewChange = ({ view, stable, prepared }: ViewChangeProofs) =>
       stable: certificate(
         stable,
         { index: 1, round: stable.slot },
-        encoded(SnapshotSchema, { slot: stable.slot })
+        encoded(CheckpointSchema, { index: stable.slot })
       )
     }),
     prepared: prepared.map((one) => {
@@ -186,28 +186,19 @@ it("4.4: computeNewView accepts, rejects and computes new views as the paper spe
   expect(proven).toBeLessThan(350)
 })
 
-it("4.4: a lagging replica schedules a state transfer to the new view's checkpoint", () => {
+it("4.4: a replica adopts the new view's checkpoint", () => {
   const all = [1, 2, 3, 4]
   const stable = { phase: "Checkpoint", authors: [1, 2, 3], slot: 4 } as const
   const shown = all.slice(1).map(() => ({ view: 1, stable, prepared: [] }))
   const begins = { phase: "ViewChange", authors: [2, 3, 4], members: 4, view: 1, shown } as const
   const message = makeNewView({ ...begins, signedView: 1 })
-  const say = (kind: string) => (value: unknown) => [kind, value]
-  const after = (applied: number, offered = 0) => {
-    const [rule] = getRules(newView as AnyHandler)
-    const steps = rule!.run({
-      message,
-      state: { ...initialState(), offered: { index: offered }, upcoming: [] },
-      system: makeQuorumSystem(all, "byzantine"),
-      lanes: { slots: { applied } },
-      persist: { viewInstalled: say("viewInstalled"), stable: say("stable") },
-      update: { offered: say("offered"), upcoming: say("upcoming") },
-      forward: { stable: say("relayed") },
-      setLowWatermark: say("setLowWatermark")
-    }) as ReadonlyArray<Array<unknown>>
-    return steps.map(([kind]) => kind)
-  }
-  expect(after(0)).toEqual(["upcoming", "offered", "viewInstalled"])
-  expect(after(0, 8)).toEqual(["upcoming", "viewInstalled"])
-  expect(after(4)).toEqual(["stable", "setLowWatermark", "relayed", "viewInstalled"])
+  const [rule] = getRules(newView as AnyHandler)
+  const steps = rule!.run({
+    message,
+    state: initialState(),
+    system: makeQuorumSystem(all, "byzantine"),
+    persist: { viewInstalled: () => "view installed" },
+    adoptCheckpoint: ({ round }: Proof.Certificate) => `checkpoint ${round} adopted`
+  })
+  expect(steps).toEqual(["checkpoint 4 adopted", "view installed"])
 })

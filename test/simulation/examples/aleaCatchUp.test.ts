@@ -1,7 +1,6 @@
 import { expect, it } from "vitest"
 import { alea } from "../../../examples/alea/alea.ts"
 import { counter, toAddition } from "../../../examples/honey-badger/counter.ts"
-import { bytesEqual } from "../../../src/base/bytes.ts"
 import { getMethodId } from "../../../src/wire/messages/message.ts"
 import { makeSession } from "../../support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
@@ -38,6 +37,5 @@ it("a lagging node fetches a stable checkpoint that only one peer still announce
   for (let turns = 0; turns < 10; turns++) group.later(100)
   const fetch = group.outputs.find(({ from, output }) => from === 3 && output.kind === "fetch")
   const wanted = fetch?.output.kind === "fetch" ? fetch.output.digest : new Uint8Array()
-  const { offer } = [...group.engines.get(2)!.state.machines.values()][0]!
-  expect(bytesEqual(offer!.digest, wanted)).toBe(true)
+  expect(group.engines.get(2)!.findCheckpoint(wanted)).toBeDefined()
 })

@@ -92,7 +92,6 @@ const SCENARIOS: { readonly [name: string]: AttackOptions } = {
     }))
   },
   "proposes an oversized batch": {
-    limits: { applyItemsMax: 512 },
     faultyProtocol: proposeFirst(...Array.from({ length: 513 }, () => request))
   },
   "advances the timestamp by a year": {

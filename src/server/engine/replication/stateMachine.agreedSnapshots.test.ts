@@ -1,73 +1,98 @@
-/** Tests snapshots that all nodes take at the same index, so that they can agree on a digest. */
+/** Tests the snapshots of checkpoints, which all nodes take at the same index. */
 import { expect, it } from "vitest"
 import { makeLedger, put } from "../../../../test/support/protocols/ledger.ts"
 import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
+import { addCheckpointPhases } from "../../../protocol/checkpointPhases.ts"
+
+const spec = addCheckpointPhases(
+  makeLedger(
+    ({ message: { value, checkpoint }, apply }) => apply({ value }, { checkpoint }),
+    {},
+    { onCheckpoint: () => [] }
+  )
+)
+
+const listOffers = (nodes: SteppedGroup, id: number) =>
+  nodes.outputs.flatMap(({ from, output }) =>
+    from === id && output.kind === "offer"
+      ? { index: output.blob.index, digest: output.blob.digest, length: output.blob.length }
+      : []
+  )
+const listAnnounced = (nodes: SteppedGroup, id: number) =>
+  nodes.sent(id).flatMap(({ phase, message }) => (phase === "checkpoint" ? message : []))
 
 it("every node takes the snapshot that a decision requests once that index is applied", () => {
-  const taken: Array<{ index: number; digest: Uint8Array }> = []
-  const spec = makeLedger(
-    ({ message, apply }) => apply({ value: message.value }, { snapshot: message.snapshot }),
-    {},
-    {
-      onSnapshotTaken: ({ index, digest, length, wait }) => {
-        expect(length).toBeGreaterThan(0)
-        taken.push({ index, digest })
-        return wait
-      }
-    }
-  )
   const nodes = new SteppedGroup(spec, 2, "crash")
-  nodes.call(1, put(1, { slot: 2, value: "b", snapshot: true }))
+  nodes.call(1, put(1, { slot: 2, value: "b", checkpoint: true }))
   nodes.call(1, put(2, { slot: 3, value: "c" }))
   nodes.settle()
-  expect(taken).toEqual([])
+  for (const id of nodes.ids) expect(listOffers(nodes, id)).toEqual([])
   nodes.call(1, put(3, { slot: 1, value: "a" }))
   nodes.settle()
-  expect(taken.map(({ index }) => index)).toEqual([2, 2])
-  expect(taken[0]!.digest).toEqual(taken[1]!.digest)
-  const offers = nodes.outputs.filter(({ output }) => output.kind === "offer")
-  expect(offers.map(({ from }) => from)).toEqual([1, 2])
+  const offers = listOffers(nodes, 1)
+  expect(offers).toMatchObject([{ index: 2 }])
+  expect(offers[0]!.length).toBeGreaterThan(0)
+  expect(listOffers(nodes, 2)).toEqual(offers)
+  for (const id of nodes.ids) expect(listAnnounced(nodes, id)).toMatchObject(offers)
 })
 
 it("a node takes a requested snapshot even if it restarts before applying that index", () => {
-  const taken: Array<number> = []
-  const spec = makeLedger(
-    ({ message, apply }) => apply({ value: message.value }, { snapshot: message.snapshot }),
-    {},
-    {
-      onSnapshotTaken: ({ index, wait }) => {
-        taken.push(index)
-        return wait
-      }
-    }
-  )
-  // The second restart replays a checkpoint instead of the original WAL.
+  // The second restart replays a compacted WAL instead of the original one.
   for (const restarts of [1, 2]) {
-    taken.length = 0
     const nodes = new SteppedGroup(spec, 1, "crash")
-    nodes.call(1, put(1, { slot: 2, value: "b", snapshot: true }))
+    nodes.call(1, put(1, { slot: 2, value: "b", checkpoint: true }))
     nodes.call(1, put(2, { slot: 3, value: "c" }))
     for (let i = 0; i < restarts; i++) {
       nodes.boot(1)
-      nodes.logs.set(1, [nodes.engines.get(1)!.checkpoint()])
+      nodes.compact(1)
     }
     // Slot 1 is decided only after the restarts, so slot 2 was still unapplied at each crash.
     nodes.call(1, put(3, { slot: 1, value: "a" }))
-    expect(taken, `${restarts} restarts`).toEqual([2])
+    expect(listOffers(nodes, 1), `${restarts} restarts`).toMatchObject([{ index: 2 }])
     nodes.boot(1)
-    expect(taken).toEqual([2])
+    expect(listAnnounced(nodes, 1)).toMatchObject([{ index: 2 }])
     expect(nodes.engines.get(1)!.status.applied).toEqual({ slots: 3 })
   }
 })
 
 it("a restarted node offers its snapshot again, even if the next index was decided first", () => {
-  const spec = makeLedger(({ message, apply }) =>
-    apply({ value: message.value }, { snapshot: message.snapshot })
-  )
   const nodes = new SteppedGroup(spec, 1, "crash")
   nodes.call(1, put(1, { slot: 2, value: "b" }))
-  nodes.call(1, put(2, { slot: 1, value: "a", snapshot: true }))
+  nodes.call(1, put(2, { slot: 1, value: "a", checkpoint: true }))
   nodes.boot(1)
-  const offers = nodes.outputs.flatMap(({ output }) => (output.kind === "offer" ? output.blob : []))
-  expect(offers).toMatchObject([{ index: 1 }, { index: 1 }])
+  expect(listOffers(nodes, 1)).toMatchObject([{ index: 1 }, { index: 1 }])
+})
+
+it.each([
+  { isStable: false, isCompacted: false },
+  { isStable: false, isCompacted: true },
+  { isStable: true, isCompacted: false },
+  { isStable: true, isCompacted: true }
+])("a restarted node offers the same snapshot, although its state has advanced: %o", (setup) => {
+  const nodes = new SteppedGroup(spec, 2, "crash")
+  nodes.call(1, put(1, { slot: 1, value: "a", checkpoint: true }))
+  if (setup.isStable) nodes.settle()
+  nodes.call(1, put(2, { slot: 2, value: "b" }))
+  if (setup.isCompacted) nodes.compact(1)
+  const [offer] = listOffers(nodes, 1)
+  nodes.boot(1)
+  expect(listOffers(nodes, 1)).toEqual([offer, offer])
+  expect(nodes.engines.get(1)!.status.applied).toEqual({ slots: 2 })
+})
+
+it("a node checkpoints the previous epoch's final state, but no later state", () => {
+  const previous = new SteppedGroup(spec, 1, "crash")
+  previous.call(1, put(1, { slot: 1, value: "a" }))
+  const snapshot = previous.snapshot(1)
+  const nodes = new SteppedGroup(spec, 2, "crash", {}, { start: false })
+  const [protocol] = nodes.replay(1).state.machines.keys()
+  nodes.input(1, { kind: "inherit", protocol: protocol!, snapshot, pieces: [snapshot.bytes] })
+  nodes.input(1, { kind: "started", expiryWatermarkMs: 0 })
+  nodes.call(1, put(2, { slot: 2, value: "b" }))
+  nodes.compact(1)
+  nodes.outputs.length = 0
+  nodes.boot(1)
+  expect(nodes.engines.get(1)!.status.applied).toEqual({ slots: 2 })
+  expect(listOffers(nodes, 1)).toMatchObject([{ index: 1, digest: snapshot.digest }])
+  expect(listAnnounced(nodes, 1)).toMatchObject([{ index: 1, digest: snapshot.digest }])
 })

@@ -180,12 +180,12 @@ describe("a batch of commands", () => {
     expect(halts(nodes)).toEqual(["safety violation: conflicting commands were decided at slots/2"])
   })
 
-  it("is reported as a handler error if it exceeds applyItemsMax", () => {
-    const nodes = new SteppedGroup(makeLedger(applyHere), 1, "crash", { applyItemsMax: 2 })
-    nodes.call(1, put(1, { slot: 1, values: ["a", "b", "c"] }))
-    const reports = nodes.outputs.flatMap(({ output }) =>
-      output.kind === "report" ? [output.detail] : []
-    )
-    expect(reports).toEqual(["ledger/slot applied too many commands at one index: 3 (limit: 2)"])
+  it("may exceed the size of a message, and survives a restart", () => {
+    const values = Array.from({ length: 5_000 }, () => "abc")
+    const spec = makeLedger(({ apply }) => apply(values.map((value) => ({ command: { value } }))))
+    const nodes = new SteppedGroup(spec, 1, "crash", { bodyBytesMax: 4_096 })
+    nodes.call(1, put(1, { slot: 1 }))
+    nodes.boot(1)
+    expect(nodes.application<Ledger>(1).size).toBe(5_000)
   })
 })
