@@ -153,7 +153,7 @@ export const proposalBelowCheckpoint = scripted({
   faultyProtocol: overrideHandlers({
     checkpoint: doNothing,
     // Skip the checkpoint at which the new view starts, in order to propose below it.
-    newView: withContext(({ lanes }) => ({ lanes: { ...lanes, slots: { applied: 0 } } })),
+    newView: withContext(() => ({ adoptCheckpoint: () => [] })),
     tick: ({ state: { view }, lanes: { slots }, forward, setTimer }) => {
       const again = setTimer("tick", 400)
       return slots.applied < CHECKPOINT_EVERY || view > 0

@@ -21,8 +21,8 @@ export const suite = defineSuite(
       edits: {
         [HOTSTUFF]: [
           [
-            "{ blocks: [top, parent, block] }: Chain,",
-            "{ blocks: [top, parent], block = parent }: any,"
+            "{ blocks: [top, parent, block] }: Chain",
+            "{ blocks: [top, parent], block = parent }: any"
           ]
         ]
       },

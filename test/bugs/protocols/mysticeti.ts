@@ -50,8 +50,8 @@ export const suite: Suite = defineSuite(
       edits: {
         [MYSTICETI]: [
           [
-            "context.persist.decided(position)",
-            "context.persist.decided({ ...position, ordered: context.state.decided.ordered })"
+            "? persist.position(position) :",
+            "? persist.position({ ...position, ordered: state.position.ordered }) :"
           ]
         ]
       },

@@ -4,7 +4,8 @@ import { replicated, served, writer } from "../../simulation/pbft/byzantine.ts"
 import { defineSuite } from "../bug.ts"
 import * as show from "../counterexamples/pbft.ts"
 
-const CHECKPOINTS = "apps/pbft/checkpoints.ts"
+const CHECKPOINT_PHASES = "src/protocol/checkpointPhases.ts"
+const CHECKPOINTS = "src/server/engine/replication/checkpoints.ts"
 const CLIENT = "src/protocol/stateMachine/client.ts"
 const ORDERING = "apps/pbft/ordering.ts"
 const PROOFS = "apps/pbft/proofs.ts"
@@ -57,7 +58,7 @@ export const suite = defineSuite(
         [ORDERING]: [
           [
             "{ tentative: true }",
-            "{ snapshot: Batches.isCheckpoint(slot, getWatermarks(context)) }"
+            "{ checkpoint: slot % Math.ceil(getWatermarks(context).window / 2) === 0 }"
           ]
         ]
       },
@@ -136,14 +137,18 @@ export const suite = defineSuite(
     "pbft-watermark-off-by-one": {
       summary: "A stable checkpoint advances the low water mark one slot too far",
       source: "Castro and Liskov, 1999, section 4.3",
-      edits: { [CHECKPOINTS]: [["stable.round + 1", "stable.round + 2"]] },
-      violation: /set the low watermark of lane "slots" to \d+, which is beyond the next index/
+      edits: { [CHECKPOINTS]: [["index: index + 1", "index: index + 2"]] },
+      violation: STALLED
     },
     "pbft-small-checkpoint-quorum": {
       summary: "A checkpoint becomes stable with f + 1 votes",
       source: "Castro and Liskov, 1999, section 4.3",
       edits: {
-        [CHECKPOINTS]: [["votes.agreed(system.quorum)", "votes.agreed(system.oneCorrect)"]]
+        [CHECKPOINT_PHASES]: [
+          ["agreed: ({", "agreed: { oneCorrect: ({"],
+          ["(votes.certificate)", "(votes.certificate) }"]
+        ],
+        [CHECKPOINTS]: [["certificate, system.quorum)", "certificate, system.oneCorrect)"]]
       },
       violation: /"isValid" check|liveness/
     },
@@ -151,8 +156,17 @@ export const suite = defineSuite(
       summary: "A replica fetches a snapshot that only one replica has announced",
       source: "Castro and Liskov, 2002 (state transfer)",
       edits: {
+        [CHECKPOINT_PHASES]: [["agreed: ({", "each: ({"]],
         [CHECKPOINTS]: [
-          ["agreed(system.oneCorrect)", "agreed({ ...system.oneCorrect, has: () => true })"]
+          [
+            "import { offerState }",
+            'import { fetchState } from "./installSnapshot.ts"; import { offerState }'
+          ],
+          [
+            "certificate))) return",
+            "certificate))) return fetchState(state, machine, " +
+              "spec.input.decode(certificate.body), certificate.votes.map(({ author }) => author))"
+          ]
         ]
       },
       // The replica stalls, or installs a snapshot and replies from a state that nobody decided.
@@ -267,8 +281,8 @@ export const suite = defineSuite(
       source: "Castro and Liskov, 1999, section 4.4",
       edits: {
         [ORDERING]: [["slot <= state.viewStart.stableSlot", "false"]],
-        [VIEW_CHANGE]: [["...acceptStable(stable, directives), ", ""]],
-        [CHECKPOINTS]: [['{ votes: stable }, { to: "others" }', "{ votes: stable }, { to: [] }"]]
+        [VIEW_CHANGE]: [["directives.adoptCheckpoint(stable), ", ""]],
+        [CHECKPOINTS]: [['"stable", message, to: "all"', '"stable", message, to: state.self']]
       },
       violation: UNSAFE,
       isRare: true,
@@ -280,7 +294,7 @@ export const suite = defineSuite(
       edits: {
         [STATE]: [
           ["  prepared: new Map(),\n", ""],
-          ["upcoming: [],", "upcoming: [], prepared: new Map(),"],
+          ["lastCommitted: 0,", "lastCommitted: 0, prepared: new Map(),"],
           ["for (const slot of prepared.keys()) if (slot <= stable) prepared.delete(slot)", ""]
         ],
         [ORDERING]: [
@@ -288,9 +302,6 @@ export const suite = defineSuite(
             "persist.prepared(votes.certificate)",
             "context.update.prepared(new Map(state.prepared).set(slot, votes.certificate))"
           ]
-        ],
-        [VIEW_CHANGE]: [
-          ["[...prepared]", "[...prepared].filter(([n]) => n > (stable?.round ?? 0))"]
         ]
       },
       violation: UNSAFE
@@ -304,7 +315,10 @@ export const suite = defineSuite(
           ["state.viewStart = { stableSlot,", "state.viewStart = { view, stableSlot,"]
         ],
         [VIEW_CHANGE]: [
-          ["[timer,", "[timer, state.active ? [] : context.persist.viewInstalled(state.viewStart),"]
+          [
+            "setTimer }) => [",
+            "setTimer, persist }) => [state.active ? [] : persist.viewInstalled(state.viewStart),"
+          ]
         ]
       },
       violation: UNSAFE,
