@@ -11,6 +11,8 @@ import { buildGraph } from "./groupGraph.ts"
 import { type Bits, type LearnerGraph, merge, type SetFamily } from "./learnerGraph.ts"
 import { addMessage, makeSlot, type Slot } from "./slot.ts"
 
+/** The maximum number of open slots above the last stable checkpoint. */
+export const WINDOW = 32
 /** The ballots of a slot, and the positions of an acceptor's messages, before the lane grows. */
 export const ROUNDS = 64
 
@@ -274,6 +276,3 @@ export const getBatch = (
   const proposal = Proof.read(HetPaxos, "propose", signed.get(value)!)?.message
   return proposal?.value.case === "batch" ? proposal.value.value : undefined
 }
-
-/** The maximum number of open slots above the last stable checkpoint. */
-export const WINDOW = 32
