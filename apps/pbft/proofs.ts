@@ -28,17 +28,13 @@ export const isValidViewChange = (
   const stableSlot = stable?.round ?? 0
   const last = stableSlot + getWindow(system)
   const slots = prepared.map(({ index }) => index)
+  const getPrepared = (proof: Proof.Verified<Proof.Certificate>) =>
+    Proof.agreed(Pbft, "prepare", proof, system, system.quorum)
   return (
     slots.every((slot, i) => slot > (slots[i - 1] ?? stableSlot) && slot <= last) &&
-    prepared.every((proof) => (verifyCertificate(system, "prepare", proof)?.round ?? view) < view)
+    prepared.every((proof) => (getPrepared(proof)?.round ?? view) < view)
   )
 }
-
-const verifyCertificate = (
-  system: QuorumSystem,
-  phase: "prepare",
-  certificate: Proof.Verified<Proof.Certificate>
-) => Proof.agreed(Pbft, phase, certificate, system, system.quorum)
 
 /** Returns the shortest prefix of the votes that forms a quorum. */
 const takeQuorum = <Vote extends { readonly author: NodeId }>(

@@ -241,7 +241,7 @@ export const suite = defineSuite(
       summary: "A replica does not verify the prepared certificates in a ViewChange message",
       source: "Sigma Prime's Anchor#549",
       edits: {
-        [PROOFS]: [['(verifyCertificate(system, "prepare", proof)?.round ?? view)', "proof.round"]]
+        [PROOFS]: [["(getPrepared(proof)?.round ?? view)", "proof.round"]]
       },
       violation: UNSAFE,
       isRare: true,
