@@ -107,11 +107,26 @@ const omitInternals = (text: string): string =>
     .replace(MODULE_COMMENT, "")
     .replaceAll(CONSTANT, (all, name) => (mentions.get(name)!.length > 1 ? all : ""))
 
+const INTERNAL_LAYERS = /^dist.src.(?:server|link)\b/
+const MEMBER_COMMENT = /^ *\/\*\*(?:(?!\*\/).)*\*\/\n/gms
+const publicWords = new Set(
+  declarations.flatMap(({ path, text }) =>
+    importable.has(resolve(path)) ? (text.match(/\w+/g) ?? []) : []
+  )
+)
+
+/** Users never hold an object of the server or the links, so no editor shows its comments. */
+const omitMemberComments = (declaration: string): string =>
+  publicWords.has(/class (\w+)/.exec(declaration)![1]!)
+    ? declaration
+    : declaration.replaceAll(MEMBER_COMMENT, "")
+
 for (const { path, text: compiled } of declarations) {
   // The compiler indents by four spaces, and the sources by two, which makes the package smaller.
   const text = (importable.has(resolve(path)) ? compiled : omitInternals(compiled))
     .replaceAll(/^( {4})+/gm, (it) => it.slice(it.length / 2))
     .replaceAll(CLASS, omitPrivateMembers)
+    .replaceAll(CLASS, (it) => (INTERNAL_LAYERS.test(path) ? omitMemberComments(it) : it))
     .replaceAll(GENERATED_TAG, "")
   // The compiler spells out this default type argument, which TypeScript 5.6 rejects.
   writeFileSync(path, text.replaceAll("Uint8Array<ArrayBufferLike>", "Uint8Array"))
