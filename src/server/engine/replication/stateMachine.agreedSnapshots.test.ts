@@ -3,6 +3,7 @@ import { expect, it } from "vitest"
 import { makeLedger, put } from "../../../../test/support/protocols/ledger.ts"
 import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
 import { addCheckpointPhases } from "../../../protocol/checkpointPhases.ts"
+import type { Snapshot } from "../types/snapshot.ts"
 
 const spec = addCheckpointPhases(
   makeLedger(
@@ -13,11 +14,11 @@ const spec = addCheckpointPhases(
 )
 
 const listOffers = (nodes: SteppedGroup, id: number) =>
-  nodes.outputs.flatMap(({ from, output }) =>
-    from === id && output.kind === "offer"
-      ? { index: output.blob.index, digest: output.blob.digest, length: output.blob.length }
-      : []
-  )
+  nodes.outputs.flatMap(({ from, output }) => {
+    if (from !== id || output.kind !== "offer") return []
+    const { index, digest, length } = output.blob as Snapshot
+    return { index, digest, length }
+  })
 const listAnnounced = (nodes: SteppedGroup, id: number) =>
   nodes.sent(id).flatMap(({ phase, message }) => (phase === "checkpoint" ? message : []))
 
