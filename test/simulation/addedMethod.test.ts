@@ -6,7 +6,12 @@ import { HetPaxos, hetpaxos } from "quorate/hetpaxos"
 import { Paxos, paxos } from "quorate/paxos"
 import { Pbft, pbft } from "quorate/pbft"
 import { describe, expect, it } from "vitest"
-import { type ScriptContext, simulate, toPrograms } from "../../src/testing/internal.ts"
+import {
+  type ScriptContext,
+  type SimulateOptions,
+  simulate,
+  toPrograms
+} from "../../src/testing/internal.ts"
 import { withWindow } from "../sim/protocols.ts"
 import { newSeats, oldSeats, Seats } from "../support/protocols/upgradedSeats.ts"
 
@@ -38,7 +43,7 @@ describe.each([
     versions: Array<Version>,
     client: (group: Group) => Effect.Effect<void, unknown, Pbft>,
     expected: object = { isFinished: true },
-    seed = 1
+    options: Partial<SimulateOptions> = {}
   ) => {
     const halts: Array<string> = []
     const transfers = new Set<Version>()
@@ -47,7 +52,7 @@ describe.each([
       const { onSnapshotInstalled: hook } = spec.stateful!
       const onSnapshotInstalled: typeof hook = (context) => {
         transfers.add(version)
-        return hook!(context)
+        return hook?.(context) ?? []
       }
       return { ...spec, stateful: { ...spec.stateful, onSnapshotInstalled } }
     }
@@ -72,7 +77,7 @@ describe.each([
       nodes: versions.length,
       model: protocol.replicate === paxos ? "crash" : "byzantine",
       byzantine: 0,
-      seed,
+      seed: 1,
       faults: "none",
       crash: false,
       choices: [],
@@ -83,7 +88,8 @@ describe.each([
       decorate: {
         spec: (_, node) => specOf(versions[node - 1]!),
         ports: (ports, node) => ({ ...ports, halt: (why) => void halts.push(`${node}: ${why}`) })
-      }
+      },
+      ...options
     })
     expect({ failure, errors, isFinished }).toEqual({ errors: [], ...expected })
     return { halts, transfers }
@@ -105,7 +111,12 @@ describe.each([
         // The seat is taken, so only its idempotency key lets this call succeed.
         yield* keyed
         yield* seats.confirm(ANN)
-      })
+      }),
+      undefined,
+      // With a larger sent log, the Byzantine protocols would catch up without a snapshot.
+      protocol.replicate === paxos
+        ? {}
+        : { limits: { bodyBytesMax: 8_192, sentLogBytesMax: 16_384 } }
     )
     expect([halts, transfers.size]).toEqual([[], 2])
   })
@@ -187,7 +198,7 @@ describe.each([
         expect(yield* Effect.isSuccess(seats.confirm(ANN))).toBe(isRejected)
       }),
       undefined,
-      seed
+      { seed }
     )
   })
 })

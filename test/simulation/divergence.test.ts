@@ -96,7 +96,8 @@ describe.each(PROTOCOLS)("$name", ({ protocolOf, calls, nodes }) => {
   it("halts only the replica whose state differs from that of a quorum", () => {
     const client = Effect.forEach(new Array(34), () => calls.pay({ amount: 1 }))
     const { halts } = run(protocolOf, versions([newPayments, deviant(1)], newPayments), client)
-    expect([...halts]).toEqual([[2, expect.stringMatching(/^replica state diverged: .* slot \d+/)]])
+    const reason = expect.stringMatching(/^replica state diverged: .* (slot |slots\/)\d+/)
+    expect([...halts]).toEqual([[2, reason]])
   })
 })
 

@@ -7,6 +7,7 @@ import { Mysticeti } from "../../../examples/mysticeti/gen/mysticeti/v1/mysticet
 import { mysticeti } from "../../../examples/mysticeti/mysticeti.ts"
 import { Store } from "../../../gen/pbft/v1/applications_pb.ts"
 import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
+import { flattenStep } from "../../../src/server/engine/types/directive.ts"
 import { type SimulateOptions, simulate, toPrograms } from "../../../src/testing/internal.ts"
 import { RUNS } from "../../sim/protocols.ts"
 import { mutateHandlers } from "../../support/protocols/mutateHandlers.ts"
@@ -16,18 +17,16 @@ const node = mysticeti(counter)
 const addAll = (count: number) =>
   Effect.forEach(new Array<number>(count).fill(1), add, { concurrency: "unbounded" })
 
-/** Runs one client on a timely network, and counts the proposed requests and the indexes. */
+/** Runs one client on a timely network, and counts the proposed requests. */
 const observe = (
   protocol: typeof node,
   client: Effect.Effect<unknown, unknown, Mysticeti>,
   options: Partial<SimulateOptions> = {}
 ) => {
   const requests = new Map<string, number>()
-  const positions = new Map<number, number>()
   const spec = mutateHandlers(protocol.spec, ["propose"], (context, run) => {
-    const { author, message, state } = context
+    const { author, message } = context
     requests.set(`${author}/${message.round}`, message.requests.length)
-    positions.set(state.decided.round, state.decided.index)
     return run(context)
   })
   const { model, guarantees, nodes, limits } = RUNS["mysticeti"]!
@@ -50,9 +49,8 @@ const observe = (
     ...options
   })
   expect([failure, ...errors]).toEqual([undefined])
-  const [round, index] = [...positions].at(-1)!
   const proposed = [...requests.values()].reduce((sum, count) => sum + count, 0)
-  return { completed, proposed, extraIndexes: index - round }
+  return { completed, proposed }
 }
 
 describe("Mysticeti", () => {
@@ -87,18 +85,28 @@ describe("Mysticeti", () => {
     expect(check(81)).toMatch(/may need 515 rounds/)
   })
 
-  it("splits a large commit across indexes, even if only one index is open at a time", () => {
+  it("applies a commit that exceeds a message, even if only one index is open at a time", () => {
     const { spec, ...protocol } = mysticeti(store)
     const lanes = { ...spec.stateful!.lanes, log: { window: 1 } }
-    const narrow = { ...protocol, spec: { ...spec, stateful: { ...spec.stateful, lanes } } }
-    // Each block holds one of these requests, and each index holds two.
+    let commandsMax = 0
+    const narrow = mutateHandlers(
+      { ...spec, stateful: { ...spec.stateful, lanes } },
+      ["onTurnEnd"],
+      (context, run) => {
+        const step = run(context)
+        for (const it of flattenStep(step))
+          if (it.kind === "apply") commandsMax = Math.max(commandsMax, it.items.length)
+        return step
+      }
+    )
+    // Each block holds one of these requests, and a message could hold two.
     const large = StateMachine.encodeCall(Store.method.put, { value: "v".repeat(7_000) })
     const submit = Mysticeti.use((client) => client.submit(large))
     const calls = Effect.all(new Array<typeof submit>(8).fill(submit), { concurrency: 8 })
-    findSeed("a commit that needs several indexes", 100, (seed) => {
-      const { completed, extraIndexes } = observe(narrow, calls, { seed })
+    findSeed("a commit that exceeds a message", 100, (seed) => {
+      const { completed } = observe({ ...protocol, spec: narrow }, calls, { seed })
       expect(completed, `seed ${seed}`).toBe(8)
-      return extraIndexes > 0
+      return commandsMax > 2
     })
   })
 })
