@@ -15,7 +15,7 @@ const FILES = {
   "negativeStreams.ts": 10,
   "negativeDirectives.ts": 6,
   "negativeTimers.ts": 11,
-  "negativeStateMachines.ts": 12,
+  "negativeStateMachines.ts": 16,
   "negativeServices.ts": 12,
   "negativeRecords.ts": 11,
   "negativeProofs.ts": 9,

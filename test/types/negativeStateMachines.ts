@@ -37,19 +37,18 @@ const slow = Slots.protocol(
     }
   },
   {
-    submit: ({ read, snapshot, install, offer, fetch, lanes, wait, call }) => {
-      is<ReturnType<typeof snapshot>["bytes"], Uint8Array>(true)
-      if (call.index === 1) return install(snapshot())
+    submit: ({ read, recentSnapshot, offer, fetch, lanes, wait, call }) => {
+      const snapshot = recentSnapshot(1)
+      if (snapshot === undefined) return wait
+      is<typeof snapshot.bytes, Uint8Array>(true)
       // @ts-expect-error Type 'string' is not assignable to type 'number'
       read({ below: "" })
-      // @ts-expect-error Property 'bytes' is missing
-      install({ index: 1 })
       // @ts-expect-error Property 'digest' is missing: only a snapshot can be offered
       offer({ index: 1, bytes: new Uint8Array() })
       // @ts-expect-error Property 'from' is missing
       fetch({ index: 1, digest: new Uint8Array(), length: 1 })
-      const { index, digest, length } = snapshot()
-      if (call.index === 3) return [offer(snapshot()), fetch({ index, digest, length, from: 2 })]
+      const { index, digest, length } = snapshot
+      if (call.index === 3) return [offer(snapshot), fetch({ index, digest, length, from: 2 })]
       is<typeof lanes.slots.fetching, number>(true)
       return call.index === 2 ? read({ below: 1 }, { index: 7 }) : wait
     },
@@ -73,7 +72,7 @@ Slots.protocol(
     stateMachine,
     onTurnEnd: ({ apply }) => [1, 2].map((index) => apply([{ command: { text: "" } }], { index })),
     // @ts-expect-error Property 'index' is missing: a hook has no index of its own
-    onStart: ({ apply }) => apply([], { snapshot: true })
+    onStart: ({ apply }) => apply([], { checkpoint: true })
   },
   { submit: idle, accept, learn }
 )
@@ -119,11 +118,53 @@ Slots.protocol(
   { lanes },
   {
     submit: ({ wait, ...context }) => {
-      // @ts-expect-error Property 'snapshot' does not exist: the protocol has no state machine
-      context.snapshot
+      // @ts-expect-error Property 'recentSnapshot' does not exist without a state machine
+      context.recentSnapshot
       return wait
     },
     accept,
     learn
   }
+)
+
+// The durable field `position` types the position of a checkpoint.
+Slots.protocol(
+  {
+    lanes,
+    stateMachine,
+    state: () => ({ position: { round: 0 } }),
+    // @ts-expect-error Type 'string' is not assignable to type 'number'
+    onStart: ({ apply }) => apply([], { index: 1, checkpoint: { round: "1" } }),
+    onCheckpoint: ({ position }) => {
+      is<typeof position, { readonly round: number } | undefined>(true)
+      // @ts-expect-error 'position' is possibly 'undefined': an inherited state has none
+      position.round
+      // @ts-expect-error Property 'height' does not exist
+      position?.height
+      return []
+    }
+  },
+  {
+    submit: idle,
+    accept: { ...accept, each: ({ apply, state }) => apply([], { checkpoint: state.position }) },
+    learn: {
+      ...learn,
+      // @ts-expect-error Type 'true' is not assignable: the checkpoint needs a position
+      agreed: ({ apply }) => apply([], { checkpoint: true })
+    }
+  }
+)
+Slots.protocol(
+  {
+    lanes,
+    stateMachine,
+    state: () => ({ round: 0 }),
+    // @ts-expect-error the state has no field `position`
+    onStart: ({ apply }) => apply([], { index: 1, checkpoint: { round: 1 } }),
+    onCheckpoint: ({ position }) => {
+      is<typeof position, undefined>(true)
+      return []
+    }
+  },
+  { submit: idle, accept, learn }
 )
