@@ -4,6 +4,7 @@ import { jsonCodec, makeProtocol } from "../../test/support/stepped/jsonProtocol
 import { type InFlightMessage, SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 import { transfer } from "../../test/support/stepped/transfer.ts"
 import type { HandlerFunction, StatefulSpec } from "../server/engine/types/protocol.ts"
+import { buildRestoreWal } from "../server/membership/recovery.ts"
 import { addCheckpointPhases } from "./checkpointPhases.ts"
 
 const LOG: StatefulSpec = {
@@ -16,15 +17,20 @@ const LOG: StatefulSpec = {
 }
 
 /** Four nodes, on which the test decides each index. Every index is a checkpoint. */
-const start = (run: HandlerFunction = () => []) => {
+const start = (run: HandlerFunction = () => [], hook: HandlerFunction = () => []) => {
   const settled: Array<[node: number, index: number, position: unknown]> = []
   const decide: HandlerFunction = ({ message: { index, amount, position, items }, apply }) =>
     apply(items ?? { amount }, { index, checkpoint: position })
-  const onCheckpoint: HandlerFunction = ({ self, index, position, setLowWatermark }) => {
+  const onCheckpoint: HandlerFunction = (context) => {
+    const { self, index, position, setLowWatermark } = context
     settled.push([self, index, position])
-    return setLowWatermark("side", index + 1)
+    return [setLowWatermark("side", index + 1), hook(context)]
   }
-  const methods = { decide: ["multiparty", decide], run: ["multiparty", run] } as const
+  const methods = {
+    decide: ["multiparty", decide],
+    run: ["multiparty", run],
+    vote: ["phase", { lane: "log", index: ({ index }: { index: number }) => index, each: () => [] }]
+  } as const
   const spec = addCheckpointPhases(makeProtocol("p", methods, { ...LOG, onCheckpoint }))
   const group = new SteppedGroup(spec, 4, "byzantine")
   const getMachine = (node: number) => [...group.engines.get(node)!.state.machines.values()][0]!
@@ -150,6 +156,50 @@ it("a lagging node that closes in from messages fetches nothing, until it is ove
     return getMachine(4).lane.fetching?.index
   })
   expect([fetching[1], fetching[4]]).toEqual([undefined, 8])
+})
+
+it("a diverged node halts although a later certificate always arrives first", () => {
+  const { group, decide } = start()
+  for (const index of [1, 2]) {
+    decide([1, 2, 3], index)
+    group.pass()
+  }
+  decide([4], 1, { amount: 2 })
+  expect(getHalts(group)).toEqual([expect.stringMatching(/^4: .* diverged: .* after log\/1 /)])
+})
+
+describe("the hook of a node that has installed a snapshot", () => {
+  const install = (hook: HandlerFunction) => {
+    const { group, decide } = start(undefined, (context) =>
+      context.self === 4 ? hook(context) : []
+    )
+    for (let index = 1; index <= 9; index++) {
+      decide([1, 2, 3], index)
+      group.pass()
+    }
+    group.later(1_000)
+    transfer(group, 4, [1])
+    return group
+  }
+
+  it("can vote in the new window", () => {
+    const group = install(({ index, forward }) => forward.vote({ index: index + 1 }))
+    expect([group.reports(4), getHalts(group)]).toEqual([[], []])
+  })
+
+  it.each<[string, HandlerFunction]>([
+    ["throws", () => JSON.parse("{")],
+    ["returns an invalid step", ({ forward }) => forward.vote({ index: 99 })]
+  ])("halts the node if it %s", (_, hook) => {
+    expect(getHalts(install(hook))).toEqual([expect.stringMatching(/^4: .*onCheckpoint failed/)])
+  })
+})
+
+it("a protocol that is not reconfigurable refuses a restored state", () => {
+  const { group } = start()
+  const log = { service: group.protocol.name, lane: "log", index: 1_003 }
+  group.restart(1, [...buildRestoreWal(log, [group.snapshot(1).bytes])])
+  expect(getHalts(group)).toEqual([expect.stringMatching(/^1: cannot start from the restored/)])
 })
 
 it("one index holds any number of commands", () => {

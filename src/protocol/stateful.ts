@@ -110,7 +110,7 @@ export interface Stateful<
   /**
    * Runs once a checkpoint is stable and this node has reached it, by execution or by state
    * transfer, and again after a restart. Discard what `index` covers, and continue from `position`
-   * if the protocol is behind it.
+   * if the protocol is behind it. The node halts if this hook throws or returns an invalid step.
    *
    * With this hook, the node certifies the checkpoints that `apply` requests, advances the low
    * watermark of the state machine's lane, and catches up by itself. It reserves the phases

@@ -9,8 +9,8 @@
  * Invariants:
  * 1. A node discards an index only after it has relayed a certificate that covers the index.
  * 2. A node installs only a stable checkpoint.
- * 3. A node keeps its stable snapshot and all later ones, across restarts. Execution pauses before
- *    a fourth snapshot.
+ * 3. A node keeps its stable snapshot and all later ones, across restarts, until the final state of
+ *    the epoch supersedes them. Execution pauses before a fourth snapshot.
  * 4. The digest and the position are signed together.
  * 5. An installation and its hook are logged in one record.
  *
@@ -69,6 +69,18 @@ export const addCheckpoint = (
   outbox.log({ kind: "checkpointDue", protocol: protocol.id, index, position })
 }
 
+/** Makes a state that was inherited or restored the first checkpoint. */
+export const addFirstCheckpoint = (state: EngineState, machine: StateMachineRunner): void => {
+  const { checkpoints, lane, protocol, spec } = machine
+  if (!protocol.hooks.has("onCheckpoint") || lane.lowWatermark === 1) return
+  if (checkpoints.all.length > 0) return
+  if (spec.reconfigurable === true) return addCheckpoint(state, machine, lane.applied)
+  state.outbox.halt(
+    `cannot start from the restored state at ${lane.key}/${lane.applied}, because the protocol's ` +
+      'state machine is not "reconfigurable"'
+  )
+}
+
 /** Takes a snapshot if a checkpoint is due at the applied index. */
 export const takeCheckpoint = (state: EngineState, machine: StateMachineRunner): void => {
   const due = machine.checkpoints.get(machine.lane.applied)
@@ -110,6 +122,7 @@ export const planAdoption = (
   plan.actions.push(() => {
     if (certificate.round < (lane.stable?.index ?? 0)) return
     lane.stable = { ...announcement, certificate, hasOwnQuorum }
+    if (hasOwnQuorum) machine.unreached ??= lane.stable
     state.unsettled.add(machine)
   })
 }
@@ -119,24 +132,35 @@ export const settleCheckpoints = (state: EngineState, machine: StateMachineRunne
   const { checkpoints, lane, protocol } = machine
   for (const checkpoint of checkpoints.taken) announce(state, machine, checkpoint)
   const { stable } = lane
+  if (stable === undefined) return
+  for (const certified of [machine.unreached, stable]) haltIfDiverged(state, machine, certified)
+  if ((machine.unreached?.index ?? 0) <= lane.applied) machine.unreached = undefined
   // A lagging node passes checkpoints whose certificates its peers have replaced with later ones.
-  const own = stable && checkpoints.taken.findLast(({ index }) => index <= stable.index)
-  if (stable === undefined || own === undefined || own.isSettled) return
-  const difference = own.index === stable.index && findDifference(own, stable)
+  const own = checkpoints.taken.findLast(({ index }) => index <= stable.index)
+  if (own === undefined || own.isSettled || state.outbox.halted) return
   // Another learner may rightly have decided other values.
-  if (difference && !stable.hasOwnQuorum) return
-  if (difference) {
-    return state.outbox.halt(
-      `replica state diverged: its ${difference} after ${lane.key}/${own.index} differs from ` +
-        "that of a quorum; make it deterministic and identical on every replica, then replace " +
-        "the replicas whose state is wrong"
-    )
-  }
+  if (own.index === stable.index && findDifference(own, stable) !== undefined) return
   own.isSettled = true
   const { index } = own
   const position = own.position.length === 0 ? undefined : decodeState(own.position)
-  runHook(state, protocol, "onCheckpoint", { index, position, certificate: stable.certificate })
   raiseLowWatermark(state, { kind: "lowWatermark", lane: lane.key, index: index + 1 })
+  runHook(state, protocol, "onCheckpoint", { index, position, certificate: stable.certificate })
+}
+
+const haltIfDiverged = (
+  { outbox }: EngineState,
+  { checkpoints, lane }: StateMachineRunner,
+  certified: StableCheckpoint | undefined
+): void => {
+  if (certified?.hasOwnQuorum !== true || outbox.halted) return
+  const own = checkpoints.taken.find(({ index }) => index === certified.index)
+  const difference = own && findDifference(own, certified)
+  if (difference === undefined) return
+  outbox.halt(
+    `replica state diverged: its ${difference} after ${lane.key}/${certified.index} differs from ` +
+      "that of a quorum; make it deterministic and identical on every replica, then replace " +
+      "the replicas whose state is wrong"
+  )
 }
 
 const announce = (state: EngineState, machine: StateMachineRunner, own: TakenCheckpoint): void => {
