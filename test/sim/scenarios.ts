@@ -47,7 +47,7 @@ export const SCENARIOS: { readonly [name: string]: Scenario } = {
   "reliable-broadcast checkpoints": (seed) => ({
     ...makeFaultFreeRun("reliable-broadcast", seed),
     limits: SMALL_LIMITS,
-    callsPerClient: 6,
+    callsPerClient: 10,
     choices: encodeCalls(PROTOCOLS["reliable-broadcast"]!.spec, { broadcast: [{ text }] })
   }),
   "paxos checkpoints": (seed) => ({
