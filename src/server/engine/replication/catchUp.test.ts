@@ -20,7 +20,7 @@ class Laggard extends SteppedGroup {
     this.countFetchesAfter(0)
   }
   stabilize(index: number, length = 1): void {
-    const [digest, position] = [new Uint8Array(32).fill(index), new Uint8Array()]
+    const [digest, position] = [this.snapshot(1).digest, new Uint8Array()]
     const at = { lane: "checkpoints", round: index, signature: new Uint8Array(64) }
     for (const from of [1, 2])
       this.send(from, 3, "checkpoint", { index, digest, length, position }, at)

@@ -8,7 +8,7 @@ import type { Snapshot } from "../types/snapshot.ts"
 const spec = addCheckpointPhases(
   makeLedger(
     ({ message: { value, checkpoint }, apply }) => apply({ value }, { checkpoint }),
-    {},
+    { reconfigurable: true },
     { onCheckpoint: () => [] }
   )
 )
