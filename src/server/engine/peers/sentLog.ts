@@ -137,21 +137,28 @@ export class SentLog {
   truncate(sequence: number, bytesMax: number, keep: (message: PhaseMessage) => boolean): void {
     // A node with a full log calls this in every turn, so return early if nothing has advanced.
     if (sequence <= this.examined) return
-    const { list, head } = this
-    const kept: Array<PhaseMessage> = []
     let excessBytes = this.deletableBytes - bytesMax
-    let slot = head
-    for (; slot < list.length && excessBytes > 0 && list[slot]!.sequence <= sequence; slot++) {
+    for (let slot = this.findPosition(this.examined + 1); excessBytes > 0; slot++) {
+      const message = this.list[slot]
+      if (message === undefined || message.sequence > sequence) break
+      excessBytes -= getMessageBytes(message)
+      this.examined = message.sequence
+    }
+    this.sweep(keep)
+  }
+
+  /** Deletes the messages that `truncate` has examined, except those that `keep` selects. */
+  sweep(keep: (message: PhaseMessage) => boolean): void {
+    const { list, head } = this
+    const end = this.findPosition(this.examined + 1)
+    const kept: Array<PhaseMessage> = []
+    for (let slot = head; slot < end; slot++) {
       const message = list[slot]!
-      if (message.sequence > this.examined) {
-        excessBytes -= getMessageBytes(message)
-        this.examined = message.sequence
-      }
       if (keep(message)) kept.push(message)
       else this.first = Math.max(this.first, message.sequence + 1)
     }
-    if (kept.length === slot - head) return
-    const rest = list.slice(slot) as ReadonlyArray<PhaseMessage>
+    if (kept.length === end - head) return
+    const rest = list.slice(end) as ReadonlyArray<PhaseMessage>
     this.list = []
     this.starts = []
     this.head = 0
