@@ -34,6 +34,19 @@ describe("Offers", () => {
     expect(all).toEqual({ kind: "ok", bytes: manifest })
   })
 
+  it("serves a stored blob without ending another download", () => {
+    const stored = blob(3)
+    const store = new Offers({ ...limits, fetchSmallBytes: 0 }, (digest) =>
+      digest === stored.digest ? stored : undefined
+    )
+    for (const fill of [1, 2]) {
+      store.offer(1, blob(fill), 0)
+      has(store, blob(fill))
+    }
+    store.keep(stored, 0)
+    expect([blob(1), blob(2), stored].map((it) => has(store, it))).toEqual([true, true, true])
+  })
+
   it("rejects a range that is too long, starts past the end or has an unknown digest", () => {
     const store = new Offers(limits)
     const { digest } = blob(1)

@@ -104,11 +104,15 @@ export class Offers {
    */
   offer(protocol: MethodId, blob: Blob, nowMs: number): void {
     this.newest.set(protocol, toHex(blob.digest))
-    this.keep(blob, nowMs)
+    this.add(blob, nowMs)
   }
 
-  /** Like {@link offer}, but for a blob that need not be the newest. */
+  /** Holds on to a blob that a peer is downloading, unless that could end another download. */
   keep(blob: Blob, nowMs: number): void {
+    if (this.hasCapacity(blob) || this.listIdle(nowMs).length > 0) this.add(blob, nowMs)
+  }
+
+  private add(blob: Blob, nowMs: number): void {
     const key = toHex(blob.digest)
     const existing = this.offers.get(key)
     if (existing !== undefined) {
@@ -195,12 +199,14 @@ export class Offers {
 
   /** Evicts the oldest offer, preferring one that is not being downloaded and is not the newest. */
   private evictOne(nowMs: number): void {
-    const all = [...this.offers]
-    const idle = all.filter(
-      ([, { wasRequested, usedMs }]) =>
-        !wasRequested || nowMs - usedMs >= this.limits.fetchTimeoutMs
+    const idle = this.listIdle(nowMs)
+    const [oldest] = this.offers.keys()
+    this.offers.delete(idle.find((key) => !this.isNewest(key)) ?? idle[0] ?? oldest!)
+  }
+
+  private listIdle(nowMs: number): ReadonlyArray<string> {
+    return [...this.offers].flatMap(([key, { wasRequested, usedMs }]) =>
+      !wasRequested || nowMs - usedMs >= this.limits.fetchTimeoutMs ? key : []
     )
-    const [key] = idle.find(([digest]) => !this.isNewest(digest)) ?? idle[0] ?? all[0]!
-    this.offers.delete(key)
   }
 }

@@ -34,7 +34,7 @@ export class StateTransfer {
   constructor(options: StateTransferOptions) {
     const { limits } = options
     this.options = options
-    this.offers = new Offers(limits)
+    this.offers = new Offers(limits, options.findCheckpoint)
     this.downloader = new Downloader(limits, {
       request: (ask) => options.request?.(ask),
       onEnd: (key, digest, result, manifest) =>
