@@ -1,13 +1,15 @@
 import { expect, it } from "vitest"
-import { GRAPHS } from "../../../../test/support/hetpaxos/graphs.ts"
+import { agree, GRAPHS, graph, threshold } from "../../../../test/support/hetpaxos/graphs.ts"
 import { makeLedger } from "../../../../test/support/protocols/ledger.ts"
 import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
 import { addCheckpointPhases } from "../../../protocol/checkpointPhases.ts"
 import { makeQuorumSystem } from "../../../quorum/QuorumSystem.ts"
+import { getMethodId } from "../../../wire/messages/message.ts"
 
 const spec = addCheckpointPhases(makeLedger(() => [], {}, { onCheckpoint: () => [] }))
 /** One learner needs three of nodes 1 to 4, and the other three of nodes 2 to 5. */
 const system = makeQuorumSystem([1, 2, 3, 4, 5, 6], "byzantine", 1, {}, GRAPHS.sharedCore).merged()!
+const checkpoint = { index: 4, digest: new Uint8Array(32), length: 1 }
 
 class Group extends SteppedGroup {
   protected override readonly system = system
@@ -17,7 +19,6 @@ const isStableWith = (voters: ReadonlyArray<number>): boolean => {
   const group = new Group(spec, 6, "byzantine", {}, { start: false })
   for (const id of group.ids) group.boot(id)
   group.reconnect(6)
-  const checkpoint = { index: 4, digest: new Uint8Array(32), length: 1 }
   const at = { lane: "checkpoints", round: 4, signature: new Uint8Array(64) }
   for (const from of voters) group.send(from, 6, "checkpoint", checkpoint, at)
   return group.sent(6).some(({ phase }) => phase === "stable")
@@ -31,4 +32,38 @@ it.each([
   [[3, 4, 5], true]
 ])("a checkpoint is stable only if its voters %j are a learner's quorum", (voters, isStable) => {
   expect(isStableWith(voters)).toBe(isStable)
+})
+
+it.each([
+  ["follows signers of which one serves its own learner", "34", true],
+  ["ignores signers that serve only other learners", "45", false]
+])("a node that has no merged view %s", (_, signers, follows) => {
+  const learners = graph(
+    { red: threshold(2, "123"), blue: threshold(2, signers) },
+    agree("red", threshold(4, "1234")),
+    agree("blue", threshold(2, signers))
+  )
+  class RedGroup extends SteppedGroup {
+    protected override readonly system = makeQuorumSystem(
+      [1, 2, 3, 4, 5],
+      "byzantine",
+      1,
+      {},
+      learners
+    )
+  }
+  const group = new RedGroup(spec, 5, "byzantine", {}, { start: false })
+  for (const id of group.ids) group.boot(id)
+  group.reconnect(1)
+  const body = spec.methods.find(({ name }) => name === "checkpoint")!.input.encode(checkpoint)
+  const votes = {
+    lane: new TextEncoder().encode("checkpoints"),
+    index: 1,
+    round: 4,
+    method: getMethodId(`${spec.name}/Checkpoint`),
+    body,
+    votes: [...signers].map((id) => ({ author: Number(id), signature: new Uint8Array(64) }))
+  }
+  group.send(4, 1, "stable", { votes }, { lane: "checkpoints", round: 4 })
+  expect(group.sent(1).some(({ phase }) => phase === "stable")).toBe(follows)
 })

@@ -21,7 +21,9 @@
  */
 
 import { bytesEqual, NO_BYTES } from "../../../base/bytes.ts"
+import { getQuorumRule } from "../../../quorum/learners.ts"
 import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
+import { listRuleMembers } from "../../../quorum/quorumRule.ts"
 import { decodeState } from "../../../state/stateCodec.ts"
 import { isQuorumCertificate } from "../../../wire/certificateCheck.ts"
 import type { Certificate } from "../../../wire/messages/signedMessage.ts"
@@ -92,12 +94,20 @@ export const takeCheckpoint = (state: EngineState, machine: StateMachineRunner):
 
 /**
  * With learners, the members discard their logs on a quorum of any learner, and this node's own
- * quorum may need this node. It therefore follows them, if a signer must be correct.
+ * quorum may need this node. It therefore follows them, if one signer must be correct and serves
+ * this node's learner. Any other signer may rightly have decided other values.
  */
-const hasOtherQuorum = (system: QuorumSystem, certificate: Certificate): boolean =>
-  Object.keys(system.learners?.named ?? {}).some((learner) =>
-    isQuorumCertificate(system, certificate, system.forLearner(learner).quorum)
-  ) && isQuorumCertificate(system, certificate, system.oneCorrect)
+const hasOtherQuorum = (system: QuorumSystem, certificate: Certificate): boolean => {
+  const { learners, learner } = system
+  if (learners === undefined) return false
+  const own = listRuleMembers(getQuorumRule(learners, learner))
+  const signers = certificate.votes.map(({ author }) => author).filter((it) => own.includes(it))
+  const quorums = Object.keys(learners.named).map((name) => system.forLearner(name).quorum)
+  return (
+    quorums.some((quorum) => isQuorumCertificate(system, certificate, quorum)) &&
+    system.isQuorum(signers, system.oneCorrect)
+  )
+}
 
 /** Relays and records a certificate, unless it is invalid or tells the node nothing new. */
 export const planAdoption = (
