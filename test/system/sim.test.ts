@@ -70,6 +70,8 @@ describe("npm run sim", () => {
       "paxos-members",
       "pbft-members",
       "hetpaxos-members",
+      "simplex-members",
+      "honey-badger-members",
       "alea-members"
     ])
     for (const { runs, failures, decided, steps, virtualSeconds, traffic } of alone) {
