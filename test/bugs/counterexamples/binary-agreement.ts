@@ -113,7 +113,9 @@ const runAttack = ({ mayArrive, forge }: Strategy, seed: number): string | undef
         sendToPeer: (to, original) => {
           const deliver = () => ports.sendToPeer(to, original)
           if (original.kind !== "phase" || isHealed) return deliver()
-          const { name } = methods.find((it) => getMethodId(it.fullName) === original.method)!
+          const name = methods.find((it) => getMethodId(it.fullName) === original.method)?.name
+          // The attacker never finishes the call, so its engine sends a notice.
+          if (name === undefined) return deliver()
           const message = toMessage(from, to, name, original.round)
           sent.add([from, name, message.round].join())
           held.push({ ...message, deliver })
