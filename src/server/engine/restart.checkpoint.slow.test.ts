@@ -266,7 +266,9 @@ describe("a checkpoint", () => {
       route: 1,
       request: makeRequest("rb", "broadcast", { text: "b" })
     })
-    expect(store).toMatchObject({ record: { entries: [{ kind: "phase", sequence: 8 }] } })
+    expect(store).toMatchObject({
+      record: { entries: [{ kind: "phase", sequence: 8 }, { kind: "voted" }] }
+    })
   })
 
   it("requires serializable state, so the node refuses to start otherwise", () => {

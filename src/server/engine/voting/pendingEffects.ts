@@ -339,7 +339,7 @@ const endEffect = (state: EngineState, pending: PendingEffect, run: RuleRun, res
     plan = planStep(
       state,
       { method, instance, call: undefined, received },
-      dropRepeatedVotes(open, run, step)
+      dropRepeatedVotes(method.protocol, open, run, step)
     )
   } catch (thrown) {
     return rejectResult(state, pending, run, open, thrown)

@@ -9,7 +9,7 @@
 
 import type { Session } from "../calls/sessions.ts"
 import type { EngineState } from "../engineState.ts"
-import type { Invocation } from "../handlers/method.ts"
+import type { Invocation, Method, Protocol } from "../handlers/method.ts"
 import { flattenStep, type Step } from "../types/directive.ts"
 import type { VotedEntry } from "../types/walRecord.ts"
 import type { Instance } from "./lanes.ts"
@@ -39,17 +39,25 @@ export const recordVoted = (
 }
 
 /**
- * Returns a handler's result, without its votes if the step has voted before.
+ * Returns a handler's result, without new votes if the step has voted before.
  * @param run the step's rule, unless it is the call's own handler
  */
 export const dropRepeatedVotes = (
+  { methods }: Protocol,
   instance: Instance | undefined,
   run: RuleRun | undefined,
   result: Step
 ): Step => {
   const rule = run?.rule.name ?? ""
   const hasVoted = instance?.voted?.some((it) => it.rule === rule && it.step === getName(run))
-  return hasVoted ? flattenStep(result).filter((it) => it?.kind !== "forward") : result
+  if (instance === undefined || hasVoted !== true) return result
+  const sent = instance.sentMessages()
+  // votes.ts compares a repeated vote with the first one, and counts a different value.
+  const isRepeated = (phase: Method | undefined) =>
+    phase?.phaseSpec.round === undefined && sent.some(({ method }) => method === phase?.id)
+  return flattenStep(result).filter(
+    (it) => it?.kind !== "forward" || isRepeated(methods.get(it.method))
+  )
 }
 
 /** If this version has replaced the step's rule, it cannot tell which rule must not vote. */
