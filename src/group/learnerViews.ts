@@ -21,20 +21,16 @@ export const withLearnerView = (group: Parsed, learner: string | undefined): Par
 }
 
 /**
- * Returns the view that a node uses: the merged view if the group has one, and otherwise the view
- * of the node's configured learner. If the group defines no such learner, the node uses the first
- * learner whose quorum rule lists the node.
+ * Returns the view that a node uses: the merged view if the group has one, and otherwise that of
+ * the first learner whose quorum rule lists the node. The node has no choice, because its peers
+ * must know whose log it stores before they follow its checkpoints.
  */
-export const withMemberView = (
-  group: Parsed,
-  { id, learner }: { readonly id: NodeId; readonly learner?: string | undefined }
-): Parsed => {
+export const withMemberView = (group: Parsed, id: NodeId): Parsed => {
   const { learners } = group.system
   if (learners === undefined) return group
   const merged = group.system.merged()
   if (merged !== undefined) return { ...group, system: merged }
-  const isKnown = learner !== undefined && hasLearner(group, learner)
-  return withLearnerView(group, isKnown ? learner : findLearner(learners, id))
+  return withLearnerView(group, findLearner(learners, id))
 }
 
 /** Returns a problem if `learner` is specified but the group does not define it. */

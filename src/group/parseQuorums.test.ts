@@ -41,20 +41,17 @@ it("an epoch description carries the learners to hosts that lack the group file"
   assert.deepEqual(read.digest, group.digest)
 })
 
-it("withMemberView uses the configured learner, or else the first that includes the member", () => {
-  const group = parsed(config)
-  const view = (id: number, learner?: string) =>
-    withMemberView(group, { id, learner }).system.learner
+it("withMemberView uses the first learner that includes the member", () => {
+  const view = (id: number) => withMemberView(parsed(config), id).system.learner
   assert.deepEqual([view(1), view(4), view(5)], ["red", "red", "blue"])
-  assert.deepEqual([view(1, "blue"), view(5, "red"), view(5, "gone")], ["blue", "red", "blue"])
-  assert.isUndefined(withMemberView(parsed({ ...config, ...NONE }), { id: 1 }).system.learner)
+  assert.isUndefined(withMemberView(parsed({ ...config, ...NONE }), 1).system.learner)
 })
 
-it("withMemberView prefers the merged learner, even if a learner is configured", () => {
+it("withMemberView prefers the merged learner", () => {
   const group = parsed({ ...config, agree: config.agree.slice(-1) })
   assert.isDefined(group.system.merged())
-  for (const member of [{ id: 1 }, { id: 5, learner: "red" }])
-    assert.strictEqual(withMemberView(group, member).system, group.system.merged())
+  for (const id of [1, 5])
+    assert.strictEqual(withMemberView(group, id).system, group.system.merged())
 })
 
 it("decodePlan keeps the learner view in later epochs as long as that learner exists", () => {

@@ -273,7 +273,7 @@ const makeMemberTransport = Effect.fnUntraced(function* (
 
 /** The options of a node's layer; see {@link layerMember}. */
 export interface MemberOptions
-  extends Pick<Member["Service"], "learner" | "onStart" | "penalties" | "allowAnonymous"> {
+  extends Pick<Member["Service"], "onStart" | "penalties" | "allowAnonymous"> {
   /**
    * The directory with the node's private key, write-ahead log and snapshots, which a durable group
    * requires. Create it with `quorate keygen` or {@link createDataDir}. A node of any other group
@@ -425,8 +425,8 @@ export const layerMember = (
   const location = typeof group === "string" ? group : INLINE_GROUP
   const loaded =
     options?.watch === true && typeof group === "string"
-      ? loadWatchedGroup("node", group, options.learner)
-      : loadGroup(group, options?.learner)
+      ? loadWatchedGroup("node", group)
+      : loadGroup(group)
   const withKey = Effect.flatMap(Group, (it) => withOwnKey(it, location, options))
   return Layer.unwrap(
     Effect.map(withKey, (resolved) =>
@@ -439,9 +439,7 @@ export const layerMember = (
     Layer.provideMerge(
       Layer.effect(
         Group,
-        Effect.map(loaded, (file) =>
-          withMemberView(resolveLeaving(file, id, options), { id, learner: options?.learner })
-        )
+        Effect.map(loaded, (file) => withMemberView(resolveLeaving(file, id, options), id))
       )
     )
   )
@@ -518,7 +516,7 @@ const makeMember = Effect.fnUntraced(function* (
   const listenProblem = checkListenAddress(group, listenAddress)
   if (listenProblem !== undefined)
     return yield* new GroupConfigError({ location: path, ...listenProblem })
-  const { allowAnonymous, learner, penalties, limits } = options ?? {}
+  const { allowAnonymous, penalties, limits } = options ?? {}
   const problem = (limits && validateLimits(limits)) ?? (penalties && validatePenalties(penalties))
   if (problem !== undefined) return yield* new GroupConfigError({ location: path, ...problem })
   const ports = yield* HostPorts
@@ -533,7 +531,6 @@ const makeMember = Effect.fnUntraced(function* (
     keyShares:
       sharePath === undefined ? undefined : yield* tryConfig(() => readKeyShares(sharePath)),
     allowAnonymous,
-    learner,
     penalties,
     limits,
     onStart: options?.onStart,
@@ -619,7 +616,7 @@ const checkMemberKey = Effect.fnUntraced(function* (
  */
 const loadGroup = (
   source: string | GroupConfig,
-  learner: string | undefined
+  learner?: string
 ): Effect.Effect<Group["Service"], GroupConfigError> =>
   tryConfig(() => {
     const location = typeof source === "string" ? source : INLINE_GROUP
@@ -633,7 +630,7 @@ const loadGroup = (
 const loadWatchedGroup = Effect.fnUntraced(function* (
   reader: "client" | "node",
   path: string,
-  learner: string | undefined
+  learner?: string
 ) {
   const read = loadGroup(path, learner)
   const group = yield* read

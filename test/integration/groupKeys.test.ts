@@ -121,18 +121,16 @@ describe("a group with learners", () => {
       )
     )
 
-  it("gives clients and nodes the requested learner, or a default", async () => {
+  it("gives a client the requested learner, and a node the first that lists it", async () => {
     expect(await viewIn(NodeGroup.layer(RED_AND_BLUE))).toBe("red")
     expect(await viewIn(NodeGroup.layer(RED_AND_BLUE, { learner: "blue" }))).toBe("blue")
     expect(await viewIn(NodeGroup.layerMember(RED_AND_BLUE, 5))).toBe("blue")
-    expect(await viewIn(NodeGroup.layerMember(RED_AND_BLUE, 5, { learner: "red" }))).toBe("red")
   })
 
   it("rejects an unknown learner with a one-line error", async () => {
     const learner = "green"
     const line = 'group: unknown learner "green" in group "payments"; expected one of red, blue'
     expect(await getRejection(NodeGroup.layer(RED_AND_BLUE, { learner }))).toBe(line)
-    expect(await getRejection(NodeGroup.layerMember(RED_AND_BLUE, 1, { learner }))).toBe(line)
     expect(await getRejection(NodeGroup.layerFile(plaintext, { learner }))).toBe(
       `${plaintext}: unknown learner "green" in group "demo"; ` +
         'omit "learner", because the group has no learners'

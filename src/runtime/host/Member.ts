@@ -45,13 +45,6 @@ export class Member extends Context.Service<
     /** The storage for the node's write-ahead log. A durable group requires it. */
     readonly disk: Disk | undefined
     /**
-     * The learner in the group file whose quorums this node uses. It is ignored if one quorum
-     * system can safely serve all learners; see `QuorumSystem.merged`.
-     *
-     * @defaultValue the first learner whose quorum rule includes this node
-     */
-    readonly learner?: string | undefined
-    /**
      * The address to listen on, as `host:port`.
      *
      * @defaultValue the node's address in the group file

@@ -18,7 +18,7 @@ import * as Option from "effect/Option"
 import { LIMITS } from "../../base/limits.ts"
 import { ReplicaError } from "../../group/errors.ts"
 import { Group } from "../../group/Group.ts"
-import { validateLearner, withMemberView } from "../../group/learnerViews.ts"
+import { withMemberView } from "../../group/learnerViews.ts"
 import { getPlaintextWarning, isLocalGroup } from "../../group/linkPolicy.ts"
 import type { Protocol } from "../../protocol/protocol.ts"
 import type { Vote } from "../../quorum/Vote.ts"
@@ -111,16 +111,12 @@ export const combine = <Self, R, O extends DescMessage>(
 
 const start = Effect.fnUntraced(function* (protocols: ReadonlyArray<Protocol<any, any>>) {
   const [configuredGroup, member, transport] = [yield* Group, yield* Member, yield* Transport]
-  const group = withMemberView(configuredGroup, member)
+  const group = withMemberView(configuredGroup, member.id)
   const context = yield* Effect.context<never>()
   const print = makeLogPrinter(context, { group: group.name, node: member.id })
   const thresholdScheme = Option.getOrUndefined(yield* Effect.serviceOption(ThresholdCrypto))
   const setup = { protocols, member, transport, thresholdScheme }
   yield* checkProtocols(setup, group)
-  const learnerProblem = validateLearner(group, member.learner)
-  if (learnerProblem !== undefined) {
-    return yield* new ReplicaError({ location: `node ${member.id}`, ...learnerProblem })
-  }
   const invalid = validateMember(setup, group)
   if (invalid !== undefined) return yield* invalid
   yield* checkKeyShares(setup)
@@ -171,7 +167,7 @@ const openStore = (
 ): Effect.Effect<EpochStore | undefined, ReplicaError> =>
   Effect.suspend(() => {
     if (member.disk === undefined || !group.durable) return Effect.undefined
-    const store = EpochStore.open(member.disk, group.name, (one) => withMemberView(one, member))
+    const store = EpochStore.open(member.disk, group.name, (one) => withMemberView(one, member.id))
     return "reason" in store ? new ReplicaError(store) : Effect.succeed(store)
   })
 

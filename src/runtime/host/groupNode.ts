@@ -114,7 +114,7 @@ export class GroupNode implements Reconfigurator, HostedReplica {
   private hasReportedWithdrawal = false
   private membershipTickMs = 0
   private isStopped = false
-  private readonly view = (group: Group["Service"]) => withMemberView(group, this.deps.member)
+  private readonly view = (group: Group["Service"]) => withMemberView(group, this.deps.member.id)
   private readonly parsePlan = (config: Uint8Array) =>
     decodePlan(config, this.file.group.name, this.view)
 
