@@ -3,9 +3,9 @@
  * fills the reply cache with sessions that are dated in the future, the cache evicts one of them,
  * and from then on treats the session of every real client as expired.
  */
-import { expect, it, vi } from "vitest"
+import { describe, expect, it, vi } from "vitest"
 import { toBigEndian } from "../../src/base/bytes.ts"
-import { type Limits, REPLY_CACHE_LIMITS } from "../../src/base/limits.ts"
+import { LIMITS, type Limits, REPLY_CACHE_LIMITS } from "../../src/base/limits.ts"
 import { sha256 } from "../../src/base/sha256.ts"
 import { validateGroup } from "../../src/group/requirements.ts"
 import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
@@ -41,20 +41,23 @@ const makeGroup = (name: string, node: number, limits: Partial<Limits>) => {
   return { group, makeRequest }
 }
 
+/** Sends a new client's call to every node, and returns its outcome within 10 s. */
+const call = ({ group, makeRequest }: ReturnType<typeof makeGroup>) => {
+  const request = makeRequest(group.atMs)
+  const findReply = () =>
+    group.replies.find(({ from, reply }) => from === 3 && reply.session === request.session)
+  for (const node of group.ids) group.call(node, request)
+  for (let steps = 0; steps < 100 && findReply() === undefined; steps++) group.later(100)
+  return findReply() && (findReply()!.reply.code ?? "success")
+}
+
 /** Returns the outcome of the last of ten real calls, during which node 1 gets its turn to lead. */
 const attack = (name: string) => {
   // Node 1 follows the protocol, except that it accepts sessions from the future.
-  const { group, makeRequest } = makeGroup(name, 1, { sessionAheadMsMax: YEAR_MS })
-  for (let i = 0; i <= REPLY_CACHE_LIMITS.sessionsMax; i++) group.call(1, makeRequest(YEAR_MS))
-  const call = () => {
-    const request = makeRequest(group.atMs)
-    const findReply = () =>
-      group.replies.find(({ from, reply }) => from === 3 && reply.session === request.session)
-    for (const node of group.ids) group.call(node, request)
-    for (let steps = 0; steps < 100 && findReply() === undefined; steps++) group.later(100)
-    return findReply()!.reply.code ?? "success"
-  }
-  return Array.from({ length: 10 }, call).at(-1)
+  const open = makeGroup(name, 1, { sessionAheadMsMax: YEAR_MS })
+  for (let i = 0; i <= REPLY_CACHE_LIMITS.sessionsMax; i++)
+    open.group.call(1, open.makeRequest(YEAR_MS))
+  return Array.from({ length: 10 }, () => call(open)).at(-1)
 }
 
 const validateOpen = (name: string) => {
@@ -63,10 +66,35 @@ const validateOpen = (name: string) => {
   return validateGroup([spec], makeQuorumSystem(members, "byzantine"), "any")?.reason
 }
 
-it.each(["pbft", "simplex", "minimmit", "hetpaxos-homogeneous"])(
-  "%s serves the real clients of an open group while a member invents clients",
-  (name) => expect([validateOpen(name), attack(name)]).toEqual([undefined, "success"])
-)
+describe.each(["pbft", "simplex", "minimmit", "hetpaxos-homogeneous"])("%s, if open,", (name) => {
+  it("serves the real clients while a member invents clients", () => {
+    expect([validateOpen(name), attack(name)]).toEqual([undefined, "success"])
+  })
+
+  it.each([
+    ["a year", YEAR_MS, LIMITS.clientSessionsMax],
+    ["as far as allowed", LIMITS.sessionAheadMsMax, 1]
+  ])(
+    "continues if each node has its own sessions that are dated %s ahead",
+    (_, aheadMs, sessions) => {
+      const open = makeGroup(name, 1, {})
+      for (const node of open.group.ids)
+        for (let i = 0; i < sessions; i++) open.group.call(node, open.makeRequest(aheadMs))
+      expect([call(open), call(open)]).toEqual(["success", "success"])
+    }
+  )
+
+  it("continues if each node has its own new session, and the session tables are full", () => {
+    const { spec, nodes } = RUNS[name]!
+    const group = new SteppedGroup(spec, nodes, "byzantine", { sessionsMax: 16 })
+    const open = { ...makeGroup(name, 1, {}), group }
+    group.later(100)
+    for (let i = 0; i < 16; i++) call(open)
+    group.later(LIMITS.sessionEvictAgeMs)
+    for (const node of group.ids) group.call(node, open.makeRequest(group.atMs))
+    expect([call(open), call(open)]).toEqual(["success", "success"])
+  })
+})
 
 it.each(["hotstuff", "mysticeti", "alea", "honey-badger", "tendermint"])(
   "%s rejects an open group, in which invented clients would lock out the real ones",

@@ -517,6 +517,14 @@ export class Sessions {
     return this.table.size + this.local.size >= this.limits.sessionsMax
   }
 
+  /** Returns true if sessions that are too young to be evicted take half of the table. */
+  isCrowded(atMs: number): boolean {
+    const { sessionsMax, sessionEvictAgeMs } = this.limits
+    if (2 * this.table.size < sessionsMax) return false
+    const oldMs = atMs + this.clusterOffsetMs - sessionEvictAgeMs
+    return 2 * this.all().filter(({ openedMs }) => openedMs > oldMs).length >= sessionsMax
+  }
+
   /**
    * Returns the expiry watermark that would evict the oldest session, which may be `newcomer`
    * itself. Returns `undefined` if every session is too young to be evicted.
