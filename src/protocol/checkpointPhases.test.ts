@@ -165,7 +165,12 @@ it("a diverged node halts although a later certificate always arrives first", ()
     group.pass()
   }
   decide([4], 1, { amount: 2 })
-  expect(getHalts(group)).toEqual([expect.stringMatching(/^4: .* diverged: .* after log\/1 /)])
+  const halt = expect.stringMatching(/^4: .* diverged: .* after log\/1 /)
+  expect(getHalts(group)).toEqual([halt])
+  group.restart(4)
+  group.reconnect(4)
+  group.later(100)
+  expect(getHalts(group)).toEqual([halt, halt])
 })
 
 describe("the hook of a node that has installed a snapshot", () => {

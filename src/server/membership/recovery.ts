@@ -113,5 +113,6 @@ const MEMBERSHIP_KINDS: ReadonlySet<WalEntry["kind"]> = new Set([
   "heard",
   "heardBy",
   "epoch",
-  "checkpointDue"
+  "checkpointDue",
+  "unreached"
 ])

@@ -283,6 +283,7 @@ const ENTRIES: Entries = {
   part: [18, { protocol, partNumber: uint, body: block }],
   recovered: [19, { name: text, timeMs: uint, service: text }],
   checkpointDue: [20, { protocol, index, position: block }],
+  unreached: [21, { protocol, index, digest: block, position: block }],
   abstained: [23, { session, index, code, detail, body: block, status }],
   effectStarted: [
     24,

@@ -265,6 +265,13 @@ export const arbEntry: fc.Arbitrary<WalEntry> = fc.oneof(
     index: arbCounter(1)
   }),
   fc.record({
+    kind: fc.constant("unreached" as const),
+    protocol: arbUint32,
+    index: arbCounter(1),
+    digest: body,
+    position: body
+  }),
+  fc.record({
     kind: fc.constant("executed" as const),
     protocol: arbUint32,
     after: arbCounter(0),

@@ -44,6 +44,8 @@ interface Announcement extends SnapshotMetadata {
   readonly position: Uint8Array
 }
 
+type Certified = Pick<Announcement, "index" | "digest" | "position">
+
 export interface StableCheckpoint extends Announcement {
   readonly certificate: Certificate
   /** False if the signers are only a quorum of another learner. */
@@ -95,7 +97,8 @@ export const takeCheckpoint = (state: EngineState, machine: StateMachineRunner):
 /**
  * With learners, the members discard their logs on a quorum of any learner, and this node's own
  * quorum may need this node. It therefore follows them, if one signer must be correct and serves
- * this node's learner. Any other signer may rightly have decided other values.
+ * this node's learner. Such a signer stores that learner's log, or the log of an earlier learner on
+ * which it depends (`withMemberView`). Any other signer may rightly have decided other values.
  */
 const hasOtherQuorum = (system: QuorumSystem, certificate: Certificate): boolean => {
   const { learners, learner } = system
@@ -131,10 +134,23 @@ export const planAdoption = (
   if (isLater) plan.send(state, planForward(state, toInvocation(machine), relay))
   plan.actions.push(() => {
     if (certificate.round < (lane.stable?.index ?? 0)) return
+    keepUnreached(state, machine, certificate.round)
     lane.stable = { ...announcement, certificate, hasOwnQuorum }
-    if (hasOwnQuorum) machine.unreached ??= lane.stable
     state.unsettled.add(machine)
   })
+}
+
+/**
+ * Keeps the stable checkpoint that the one at `next` replaces, unless this node has been compared
+ * with it. A trailing node may never reach the latest one in time to learn that it has diverged.
+ */
+const keepUnreached = ({ outbox }: EngineState, machine: StateMachineRunner, next: number) => {
+  const { checkpoints, lane, protocol } = machine
+  if (machine.unreached !== undefined || lane.stable?.hasOwnQuorum !== true) return
+  const { index, digest, position } = lane.stable
+  if (index === next || checkpoints.get(index)?.isSettled) return
+  machine.unreached = { kind: "unreached", protocol: protocol.id, index, digest, position }
+  outbox.log(machine.unreached)
 }
 
 /** Announces the new checkpoints, and settles the last one that a certificate covers. */
@@ -143,11 +159,13 @@ export const settleCheckpoints = (state: EngineState, machine: StateMachineRunne
   for (const checkpoint of checkpoints.taken) announce(state, machine, checkpoint)
   const { stable } = lane
   if (stable === undefined) return
-  for (const certified of [machine.unreached, stable]) haltIfDiverged(state, machine, certified)
+  if (machine.unreached !== undefined) haltIfDiverged(state, machine, machine.unreached)
+  if (stable.hasOwnQuorum) haltIfDiverged(state, machine, stable)
+  if (state.outbox.halted) return
   if ((machine.unreached?.index ?? 0) <= lane.applied) machine.unreached = undefined
   // A lagging node passes checkpoints whose certificates its peers have replaced with later ones.
   const own = checkpoints.taken.findLast(({ index }) => index <= stable.index)
-  if (own === undefined || own.isSettled || state.outbox.halted) return
+  if (own === undefined || own.isSettled) return
   // Another learner may rightly have decided other values.
   if (own.index === stable.index && findDifference(own, stable) !== undefined) return
   own.isSettled = true
@@ -160,9 +178,9 @@ export const settleCheckpoints = (state: EngineState, machine: StateMachineRunne
 const haltIfDiverged = (
   { outbox }: EngineState,
   { checkpoints, lane }: StateMachineRunner,
-  certified: StableCheckpoint | undefined
+  certified: Certified
 ): void => {
-  if (certified?.hasOwnQuorum !== true || outbox.halted) return
+  if (outbox.halted) return
   const own = checkpoints.taken.find(({ index }) => index === certified.index)
   const difference = own && findDifference(own, certified)
   if (difference === undefined) return
@@ -187,7 +205,7 @@ const announce = (state: EngineState, machine: StateMachineRunner, own: TakenChe
   executeStep(state, toInvocation(machine), step)
 }
 
-const findDifference = ({ snapshot, position }: TakenCheckpoint, stable: Announcement) => {
+const findDifference = ({ snapshot, position }: TakenCheckpoint, stable: Certified) => {
   if (!bytesEqual(snapshot.digest, stable.digest)) return "digest"
   return bytesEqual(position, stable.position) ? undefined : "position"
 }

@@ -139,6 +139,11 @@ export interface CheckpointDueEntry {
   readonly index: number
   readonly position: Uint8Array
 }
+/** A superseded stable checkpoint, with which the node must still compare its own. */
+export interface UnreachedEntry extends Omit<CheckpointDueEntry, "kind"> {
+  readonly kind: "unreached"
+  readonly digest: Uint8Array
+}
 /**
  * Records that the sessions opened at or before this time were evicted, so none of their calls may
  * execute on this node again. It is the first entry that its step logs.
@@ -236,6 +241,7 @@ export type WalEntry =
   | DecidedEntry
   | ExecutedEntry
   | CheckpointDueEntry
+  | UnreachedEntry
   | InstalledEntry
   | InheritedEntry
   | SnapshotPartEntry
