@@ -1,6 +1,7 @@
 import { expect, it } from "vitest"
 import { agree, GRAPHS, graph, threshold } from "../../../../test/support/hetpaxos/graphs.ts"
 import { makeLedger } from "../../../../test/support/protocols/ledger.ts"
+import { jsonCodec, makeProtocol } from "../../../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
 import { addCheckpointPhases } from "../../../protocol/checkpointPhases.ts"
 import { makeQuorumSystem } from "../../../quorum/QuorumSystem.ts"
@@ -66,4 +67,44 @@ it.each([
   }
   group.send(4, 1, "stable", { votes }, { lane: "checkpoints", round: 4 })
   expect(group.sent(1).some(({ phase }) => phase === "stable")).toBe(follows)
+})
+
+it("a diverged node stays halted, although another learner's certificate came first", () => {
+  const deciding = makeProtocol(
+    "p",
+    {
+      decide: [
+        "multiparty",
+        ({ message, apply, reply }) => [apply(message, { index: 1, checkpoint: true }), reply({})]
+      ]
+    },
+    {
+      lanes: { log: { window: 8 } },
+      onCheckpoint: () => [],
+      stateMachine: {
+        command: jsonCodec,
+        initial: () => ({ sum: 0 }),
+        apply: (state, { amount }) => void (state.sum += amount)
+      }
+    }
+  )
+  const unmerged = makeQuorumSystem([1, 2, 3, 4, 5], "byzantine", 1, {}, GRAPHS.redAndBlue)
+  class RedAndBlue extends SteppedGroup {
+    protected override system = unmerged
+    override replay(node: number) {
+      this.system = unmerged.forLearner(node === 5 ? "blue" : "red")
+      return super.replay(node)
+    }
+  }
+  const group = new RedAndBlue(addCheckpointPhases(deciding), 5, "byzantine", {}, { start: false })
+  for (const id of group.ids) group.boot(id)
+  for (const id of group.ids) group.reconnect(id)
+  for (const node of [3, 4, 5, 2, 1]) {
+    group.call(node, "decide", { amount: node === 1 ? 2 : 1 })
+    group.pass()
+  }
+  group.compact(1)
+  group.restart(1)
+  const halts = group.outputs.filter(({ output }) => output.kind === "halt")
+  expect(halts.map(({ from }) => from)).toEqual([1, 1])
 })

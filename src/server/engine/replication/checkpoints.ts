@@ -134,21 +134,20 @@ export const planAdoption = (
   if (isLater) plan.send(state, planForward(state, toInvocation(machine), relay))
   plan.actions.push(() => {
     if (certificate.round < (lane.stable?.index ?? 0)) return
-    keepUnreached(state, machine, certificate.round)
     lane.stable = { ...announcement, certificate, hasOwnQuorum }
+    keepUnreached(state, machine)
     state.unsettled.add(machine)
   })
 }
 
 /**
- * Keeps the stable checkpoint that the one at `next` replaces, unless this node has been compared
- * with it. A trailing node may never reach the latest one in time to learn that it has diverged.
+ * Logs the first stable checkpoint with which this node has yet to compare its own. A trailing node
+ * may never reach the latest one in time to learn that it has diverged.
  */
-const keepUnreached = ({ outbox }: EngineState, machine: StateMachineRunner, next: number) => {
-  const { checkpoints, lane, protocol } = machine
+const keepUnreached = ({ outbox }: EngineState, machine: StateMachineRunner): void => {
+  const { lane, protocol } = machine
   if (machine.unreached !== undefined || lane.stable?.hasOwnQuorum !== true) return
   const { index, digest, position } = lane.stable
-  if (index === next || checkpoints.get(index)?.isSettled) return
   machine.unreached = { kind: "unreached", protocol: protocol.id, index, digest, position }
   outbox.log(machine.unreached)
 }
@@ -163,6 +162,7 @@ export const settleCheckpoints = (state: EngineState, machine: StateMachineRunne
   if (stable.hasOwnQuorum) haltIfDiverged(state, machine, stable)
   if (state.outbox.halted) return
   if ((machine.unreached?.index ?? 0) <= lane.applied) machine.unreached = undefined
+  if (stable.index > lane.applied) keepUnreached(state, machine)
   // A lagging node passes checkpoints whose certificates its peers have replaced with later ones.
   const own = checkpoints.taken.findLast(({ index }) => index <= stable.index)
   if (own === undefined || own.isSettled) return

@@ -139,7 +139,7 @@ export interface CheckpointDueEntry {
   readonly index: number
   readonly position: Uint8Array
 }
-/** A superseded stable checkpoint, with which the node must still compare its own. */
+/** A stable checkpoint with which the node must still compare its own. */
 export interface UnreachedEntry extends Omit<CheckpointDueEntry, "kind"> {
   readonly kind: "unreached"
   readonly digest: Uint8Array
