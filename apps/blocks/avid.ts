@@ -3,6 +3,7 @@ import { Avid } from "../../gen/avid/v1/avid_quorate.ts"
 import { getThreshold, isConsistent, isFragmentOf, reconstruct, toFragments } from "./fragments.ts"
 import { HASH_BYTES } from "./merkle.ts"
 import { SHARDS_MAX } from "./reedSolomon.ts"
+import { acceptAll } from "./validity.ts"
 
 /** The tag and length that precede a value in a reply. */
 const FIELD_HEADER_BYTES = 4
@@ -27,7 +28,8 @@ export const AvidNode = Avid.protocol(
     checkGroup,
     parameters: ({ system, bodyBytesMax }) => ({
       dealer: system.member(0),
-      valueBytesMax: bodyBytesMax - FIELD_HEADER_BYTES
+      valueBytesMax: bodyBytesMax - FIELD_HEADER_BYTES,
+      accepts: acceptAll
     })
   },
   {

@@ -2,6 +2,7 @@ import { subprotocol } from "quorate"
 import { CommonSubset } from "../../gen/subset/v1/subset_quorate.ts"
 import { AgreementNode } from "./agreement.ts"
 import { AvidNode } from "./avid.ts"
+import { acceptAll, type Validity } from "./validity.ts"
 
 /** An upper bound on the bytes that a proposal adds to the output, beyond its data. */
 const OVERHEAD_BYTES = 16
@@ -9,8 +10,9 @@ const OVERHEAD_BYTES = 16
 const rbc = subprotocol(AvidNode, {
   call: "disperse",
   key: { proposer: "member" },
-  parameters: ({ key, system, bodyBytesMax }) => ({
+  parameters: ({ key, system, bodyBytesMax }, { accepts }: { accepts: Validity }) => ({
     dealer: key.proposer,
+    accepts,
     // All proposals must fit in one output, even those of Byzantine nodes.
     valueBytesMax: Math.floor(bodyBytesMax / system.size) - OVERHEAD_BYTES
   })
@@ -24,12 +26,17 @@ const aba = subprotocol(AgreementNode, {
 /**
  * Asynchronous common subset. Once n - f correct nodes have proposed a value, every correct node
  * outputs the same proposals, which are those of at least n - f nodes. A proposal may have up to
- * `bodyBytesMax / n - 16` bytes. The group needs threshold keys.
+ * `bodyBytesMax / n - 16` bytes. The group needs threshold keys. The parameter `accepts`
+ * restricts the output to proposals that some correct node has accepted.
  *
  * @source Miller, Xia, Croman, Shi and Song, The Honey Badger of BFT protocols, CCS 2016, figure 4
  */
 export const CommonSubsetNode = CommonSubset.protocol(
-  { subprotocols: { rbc, aba }, quorums: { enough: ({ n, f }) => n - f } },
+  {
+    parameters: () => ({ accepts: acceptAll }),
+    subprotocols: { rbc, aba },
+    quorums: { enough: ({ n, f }) => n - f }
+  },
   {
     // Upon receiving an input, broadcast it.
     propose: ({ message: { data }, self, start }) => start.rbc({ proposer: self }, { data }),

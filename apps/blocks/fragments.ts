@@ -1,15 +1,16 @@
 /** Converts between a value and its fragments: erasure-coded shards with Merkle proofs. */
-import type { NodeId, QuorumSystem, Vote } from "quorate"
+import type { NodeId, QuorumSystem, Service, Vote } from "quorate"
 import type { Fragment } from "../../gen/avid/v1/avid_quorate.ts"
 import { commit, isSameHash, verify } from "./merkle.ts"
 import { decode, encode, getShardBytes } from "./reedSolomon.ts"
+import type { Validity } from "./validity.ts"
 
 type Echoes = ReadonlyArray<Vote<Fragment>>
 
 /** The parts of a handler's context that limit a value. */
 interface Group {
   readonly system: QuorumSystem
-  readonly parameters: { readonly valueBytesMax: number }
+  readonly parameters: { readonly valueBytesMax: number; readonly accepts: Validity }
 }
 
 /**
@@ -40,10 +41,15 @@ export const reconstruct = (echoes: Echoes, system: QuorumSystem): Uint8Array =>
 
 /**
  * Returns true if all fragments under the echoes' root, including those that this node has not
- * received, encode the same value. Otherwise, different subsets could decode to different values.
+ * received, encode the same valid value. Otherwise, different subsets could decode to different
+ * values.
  */
-export const isConsistent = (echoes: Echoes, { system, parameters }: Group): boolean => {
+export const isConsistent = (
+  echoes: Echoes,
+  { system, parameters, verifier }: Group & Pick<Service.BaseContext, "verifier">
+): boolean => {
   const value = reconstruct(echoes, system)
-  if (value.length > parameters.valueBytesMax) return false
+  if (value.length > parameters.valueBytesMax || !parameters.accepts(value, { verifier }))
+    return false
   return isSameHash(toFragments(value, system)[0]!.root, echoes[0]!.message.root)
 }

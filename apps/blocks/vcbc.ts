@@ -1,5 +1,6 @@
 import { Proof, type QuorumSystem, sha256 } from "quorate"
 import { Vcbc } from "../../gen/vcbc/v1/vcbc_quorate.ts"
+import { acceptAll } from "./validity.ts"
 
 /** Upper bounds on the bytes that a certificate and each of its votes add to a value. */
 const [CERTIFICATE_BYTES, VOTE_BYTES] = [128, 336]
@@ -28,6 +29,7 @@ export const isVcbcProof = (
  * are:
  * - `sender`: the node that broadcasts, by default the member with the lowest ID.
  * - `valueBytesMax`: the size of the largest value, by default as much as fits in an output.
+ * - `accepts`: whether this node may vouch for a value, by default for any.
  *
  * @source Cachin, Kursawe, Petzold and Shoup, Secure and efficient asynchronous broadcast
  * protocols, CRYPTO 2001, section 3.2
@@ -37,7 +39,8 @@ export const VcbcNode = Vcbc.protocol(
     requires: { faults: "byzantine" },
     parameters: ({ system, bodyBytesMax }) => ({
       sender: system.member(0),
-      valueBytesMax: bodyBytesMax - CERTIFICATE_BYTES - system.size * VOTE_BYTES
+      valueBytesMax: bodyBytesMax - CERTIFICATE_BYTES - system.size * VOTE_BYTES,
+      accepts: acceptAll
     })
   },
   {
@@ -49,8 +52,10 @@ export const VcbcNode = Vcbc.protocol(
     send: {
       isValid: ({ message, author, parameters: { sender, valueBytesMax } }) =>
         author === sender && message.data.length <= valueBytesMax,
-      each: ({ message, author, forward }) =>
-        forward.echo({ digest: sha256(message.data) }, { to: author })
+      each: ({ message: { data }, author, parameters, verifier, forward, ignore }) =>
+        parameters.accepts(data, { verifier })
+          ? forward.echo({ digest: sha256(data) }, { to: author })
+          : ignore("invalid value")
     },
     echo: {
       agreed: ({ votes, self, parameters, forward }) =>

@@ -20,6 +20,7 @@ export interface AleaOptions {
 }
 
 type Group = Pick<Service.BaseContext, "system" | "bodyBytesMax">
+type Verifying = Pick<Service.BaseContext, "verifier">
 
 /** A node proposes a call that it was not assigned once the call has waited for about this long. */
 const OVERDUE_MS = 500
@@ -27,11 +28,6 @@ const OVERDUE_MS = 500
 /** Leaves the rest of a `filler` message for the certificate. */
 const getBatchBytesMax = ({ bodyBytesMax }: Group) => bodyBytesMax / 2
 
-const vcbc = subprotocol(VcbcNode, {
-  call: "broadcast",
-  key: { proposer: "member", slot: { lane: "queues" } },
-  parameters: (it) => ({ sender: it.key.proposer, valueBytesMax: getBatchBytesMax(it) })
-})
 const aba = subprotocol(AgreementNode, {
   call: "agree",
   key: { round: { lane: "rounds" } },
@@ -53,12 +49,24 @@ export const alea = (
   stateMachine: StateMachine.StateMachine,
   { batchMax = 1_024, checkpointInterval = 16 }: AleaOptions = {}
 ) => {
+  const vcbc = subprotocol(VcbcNode, {
+    call: "broadcast",
+    key: { proposer: "member", slot: { lane: "queues" } },
+    parameters: (it) => ({
+      sender: it.key.proposer,
+      valueBytesMax: getBatchBytesMax(it),
+      // Skipping a request after the agreement would let different versions diverge.
+      accepts: (data: Uint8Array, context: Verifying) =>
+        Batches.isValid(stateMachine, toCommands(context, data))
+    })
+  })
+
   /** A Byzantine node can broadcast any bytes. Every node skips the same batches and requests. */
-  const toCommands = ({ verifier }: Service.BaseContext, data: Uint8Array) => {
+  const toCommands = ({ verifier }: Verifying, data: Uint8Array) => {
     const { requests = [] } = Proof.verify(verifier, BatchSchema, data) ?? {}
     return Batches.toCommands({ requests: requests.slice(0, batchMax), timeMs: 0 }, (signed) =>
       Proof.readRequest(Alea, "submit", signed)
-    ).filter((command) => Batches.isValid(stateMachine, [command]))
+    )
   }
 
   return Alea.protocol(

@@ -24,7 +24,8 @@ type Calls = Service.PendingCalls<Service.MethodsOf<HoneyBadger>>
 /** An upper bound on what a batch's timestamp and the common subset add to its requests. */
 const OVERHEAD_BYTES = 32
 
-const acs = subprotocol(CommonSubsetNode, { call: "propose", key: { epoch: { lane: "epochs" } } })
+const toCommands = (batch: Batches.Batch) =>
+  Batches.toCommands(batch, (signed) => Proof.readRequest(HoneyBadger, "submit", signed))
 
 /** Returns the limits of one node's batch. All batches of an epoch must fit in one message. */
 const getRoom = ({ system, bodyBytesMax }: Context, batchMax: number) => ({
@@ -48,17 +49,26 @@ export const honeyBadger = (
   stateMachine: StateMachine.StateMachine,
   { batchMax = 1_024, checkpointInterval = 8 }: HoneyBadgerOptions = {}
 ) => {
-  /** Step 3: merges the chosen batches. Every node skips the same invalid batches and requests. */
-  const toCommands = (context: Context, proposals: ReadonlyArray<{ data: Uint8Array }>) => {
+  /** Skipping a request after the agreement would let different versions diverge. */
+  const accepts = (data: Uint8Array, { verifier }: Pick<Context, "verifier">): boolean => {
+    const batch = Proof.verify(verifier, BatchSchema, data)
+    return batch !== undefined && Batches.isValid(stateMachine, toCommands(batch))
+  }
+  const acs = subprotocol(CommonSubsetNode, {
+    call: "propose",
+    key: { epoch: { lane: "epochs" } },
+    parameters: () => ({ accepts })
+  })
+
+  /** Step 3: merges the chosen batches. Every node skips the same malformed ones. */
+  const merge = (context: Context, proposals: ReadonlyArray<{ data: Uint8Array }>) => {
     const batches = proposals
       .flatMap(({ data }) => Proof.verify(context.verifier, BatchSchema, data) ?? [])
       .filter((batch) => Batches.isWellFormed(batch, getRoom(context, batchMax).countMax))
     // Most of the batches are from correct nodes, so the median lies between two correct clocks.
     const times = batches.map(({ timeMs }) => timeMs).sort((a, b) => a - b)
     const requests = batches.flatMap(({ requests }) => requests)
-    return Batches.toCommands({ requests, timeMs: times[times.length >> 1]! }, (signed) =>
-      Proof.readRequest(HoneyBadger, "submit", signed)
-    ).filter((command) => Batches.isValid(stateMachine, [command]))
+    return toCommands({ requests, timeMs: times[times.length >> 1]! })
   }
 
   return HoneyBadger.protocol(
@@ -98,7 +108,7 @@ export const honeyBadger = (
       acs: ({ key: { epoch }, output, lanes, apply, ...context }) =>
         epoch <= lanes.epochs.applied
           ? []
-          : apply(toCommands(context, output.proposals), {
+          : apply(merge(context, output.proposals), {
               checkpoint: epoch % checkpointInterval === 0
             })
     }

@@ -106,15 +106,8 @@ interface Received extends Pick<Hook, "state" | "system" | "persist"> {
 const readBlock = (proof: Proof.Verified<Proof.SignedMessage>) =>
   Proof.read(Mysticeti, "propose", proof)!.message
 
-/** Decodes ordered requests, and drops the invalid ones that Byzantine authors have included. */
-const toCommands = (
-  application: StateMachine.StateMachine,
-  requests: ReadonlyArray<Proof.Verified<Proof.SignedRequest>>,
-  timeMs: number
-) =>
-  Batches.toCommands({ requests, timeMs }, (signed) =>
-    Proof.readRequest(Mysticeti, "submit", signed)
-  ).filter(({ command }) => application.validate(command) === undefined)
+const toCommands = (batch: Batches.Batch) =>
+  Batches.toCommands(batch, (signed) => Proof.readRequest(Mysticeti, "submit", signed))
 
 /** Orders the round after `before`. Returns the new position and the round's requests. */
 const advance = ({ state, system }: Hook, before: Position, leader: Decision) => {
@@ -127,7 +120,7 @@ const advance = ({ state, system }: Hook, before: Position, leader: Decision) =>
 }
 
 /** Applies the rounds that have been decided since the last turn. */
-const commit = (context: Hook, application: StateMachine.StateMachine, { interval }: Options) => {
+const commit = (context: Hook, { interval }: Options) => {
   const { state, system, lanes, persist, apply } = context
   const directives: Array<Directive> = []
   let before: Position = state.position
@@ -136,7 +129,7 @@ const commit = (context: Hook, application: StateMachine.StateMachine, { interva
     const { round: index, timeMs } = position
     if (index > lanes.log.last) break
     const checkpoint = index % interval === 0 && position
-    directives.push(apply(toCommands(application, requests, timeMs), { index, checkpoint }))
+    directives.push(apply(toCommands({ requests, timeMs }), { index, checkpoint }))
     directives.push(persist.position(position))
     before = position
   }
@@ -269,6 +262,9 @@ export const mysticeti = (
 ) => {
   const settings = { ...DEFAULTS, ...options }
   const { depth } = settings
+  /** Skipping a request after its block has committed would let different versions diverge. */
+  const storeIfValid = (context: Received) =>
+    Batches.isValid(stateMachine, toCommands(readBlock(context.proof))) ? store(context) : []
   return Mysticeti.protocol(
     {
       // A node that refused a correct author's block over one request could stall the whole DAG.
@@ -318,7 +314,7 @@ export const mysticeti = (
       timers: { leader: ({ update }, round: number) => update.expired(round) },
       onTurnEnd: (context) => [
         claim(context),
-        commit(context, stateMachine, settings),
+        commit(context, settings),
         propose(context, settings)
       ],
       // No leader after the checkpoint can order the rounds below `first`.
@@ -342,7 +338,8 @@ export const mysticeti = (
         each: [
           (context) => {
             const { message, author, state, persist } = context
-            if (isFirst(state.dag, state.disputes, message.round, author)) return store(context)
+            if (isFirst(state.dag, state.disputes, message.round, author))
+              return storeIfValid(context)
             const isKnown = state.dag.get(message.round)?.has(getId(context.proof))
             return isKnown || state.disputes.has(message.round)
               ? []
@@ -351,7 +348,7 @@ export const mysticeti = (
           (context) => {
             const dispute = context.state.disputes.get(context.message.round)
             if (dispute === undefined) return []
-            return dispute.accepted.has(getId(context.proof)) ? store(context) : context.wait
+            return dispute.accepted.has(getId(context.proof)) ? storeIfValid(context) : context.wait
           }
         ]
       },
