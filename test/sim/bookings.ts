@@ -131,3 +131,25 @@ export const mixedVersions = {
   stubs,
   property: booksOnce
 } as const
+
+const submitFee = NewBooking.use(({ submit }) => submit({ cents: 1 })).pipe(
+  Effect.mapError(() => new Unavailable())
+) as Effect.Effect<unknown, Unavailable>
+
+/** A node's layer has the clients of its own services, although its type cannot say so. */
+const withFees = Layer.effect(
+  Ledger,
+  Effect.map(Ledger, (ledger) => ({
+    book: (row) => Effect.tap(ledger.book(row), row.cents === 20 ? submitFee : Effect.void)
+  }))
+)
+
+/** Booking the rent also submits a fee, as a nested call. Version 1 cannot make that call. */
+export const bookingsWithFees = {
+  ...mixedVersions,
+  protocols: () => versions.slice(1),
+  stubs: () => {
+    const { layer, state } = stubs()
+    return { layer: Layer.provideMerge(withFees, layer), state }
+  }
+} as const

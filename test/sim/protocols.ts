@@ -1,5 +1,3 @@
-/** The protocols that the simulator's tools and tests run. */
-import type * as Effect from "effect/Effect"
 import { type Protocol, type QuorumRule, StateMachine } from "quorate"
 import { HetPaxos } from "quorate/hetpaxos"
 import { Paxos, paxos } from "quorate/paxos"
@@ -14,17 +12,21 @@ import { encodeCommand, ReplicatedStore, replicate } from "../../apps/paxos/kv/r
 import { pbft } from "../../apps/pbft/protocol.ts"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { alea } from "../../examples/alea/alea.ts"
+import { Alea } from "../../examples/alea/gen/alea/v1/alea_quorate.ts"
 import { CounterNode } from "../../examples/counter/counter.ts"
 import { epaxos } from "../../examples/epaxos/epaxos.ts"
 import * as Register from "../../examples/epaxos/register.ts"
 import * as Badger from "../../examples/honey-badger/counter.ts"
+import { HoneyBadger } from "../../examples/honey-badger/gen/honeybadger/v1/honeybadger_quorate.ts"
 import { honeyBadger } from "../../examples/honey-badger/honeyBadger.ts"
 import { HotStuffNode } from "../../examples/hotstuff/hotstuff.ts"
 import { minimmit } from "../../examples/minimmit/minimmit.ts"
 import * as Mysticeti from "../../examples/mysticeti/counter.ts"
+import { Mysticeti as MysticetiService } from "../../examples/mysticeti/gen/mysticeti/v1/mysticeti_quorate.ts"
 import { mysticeti } from "../../examples/mysticeti/mysticeti.ts"
 import { RaftNode } from "../../examples/raft/raft.ts"
 import { counter as simplexCounter, toAddition } from "../../examples/simplex/counter.ts"
+import { Simplex } from "../../examples/simplex/gen/simplex/v1/simplex_quorate.ts"
 import { simplex } from "../../examples/simplex/simplex.ts"
 import { TendermintNode } from "../../examples/tendermint/tendermint.ts"
 import { Log } from "../../gen/hetpaxos/v1/log_pb.ts"
@@ -38,7 +40,7 @@ import {
   toPrograms
 } from "../../src/testing/internal.ts"
 import { approvalWithFees } from "./approvalWithFees.ts"
-import { mixedVersions } from "./bookings.ts"
+import { bookingsWithFees, mixedVersions } from "./bookings.ts"
 import { Graph } from "./dagProtocol.ts"
 import {
   expectedThrows,
@@ -75,7 +77,7 @@ export interface SimulatedProtocol
       SimulateOptions,
       "learners" | "agree" | "allowStalls" | "allowBlocking" | "programs" | "windows"
     >,
-    Pick<SimulateOptions, "protocols" | "group" | "f" | "expectedThrows">,
+    Pick<SimulateOptions, "protocols" | "endsUpgraded" | "group" | "f" | "expectedThrows">,
     Pick<SimulateOptions, "stubs" | "handlerClient" | "sticksEffects"> {
   readonly nodes: number
   /** The Byzantine nodes, or their number. Default: as many as the group tolerates. */
@@ -244,22 +246,59 @@ const aleaRun: SimulatedProtocol = {
   calls: { submit: amounts.map(({ amount }) => Badger.toAddition(amount)) }
 }
 
+/** With a short history, a few calls trigger garbage collection and state transfer. */
+const SHORT_HISTORY = { depth: 4, interval: 8 }
+const mysticetiRun: SimulatedProtocol = {
+  spec: mysticeti(Mysticeti.counter, SHORT_HISTORY).spec,
+  startsAtOne: true,
+  model: "byzantine",
+  // A node that fell behind installs a snapshot, and blocks replace votes.
+  guarantees: { totality: false, quorums: false },
+  nodes: 4,
+  calls: { submit: amounts.map(({ amount }) => Mysticeti.toAddition(amount)) },
+  // The WAL's limits scale with this limit, so the nodes compact their WALs in most runs.
+  limits: { bodyBytesMax: 16_384 }
+}
+
 const RECONFIGURATION = { epochs: 3, decommissions: true, abandonsChanges: true }
 
-/** A rolling upgrade in which a client uses new fields too early. */
-const makeUpgradeRun = <Self>(
+/** Membership changes and full accounts. The runs that use this also mix versions. */
+const COMBINED = { ...RECONFIGURATION, limits: { clientsBytesMax: 131_072 } }
+
+/**
+ * Runs a replicated service through membership changes, full accounts and a rolling upgrade in
+ * which a client uses new fields too early.
+ */
+const combine = <Self>(
+  base: SimulatedProtocol,
   protocolOf: (application: StateMachine.StateMachine) => Protocol<Self, never>,
-  client: Effect.Effect<unknown, unknown, Self>
-) => {
+  consensus: StateMachine.Consensus<Self>
+): SimulatedProtocol => {
+  const narrow = (spec: SimulateOptions["spec"]) =>
+    spec.stateful?.lanes?.["slots"] === undefined ? spec : withWindow(spec, 8)
   const versions = toNodeProtocols({ v1: protocolOf(oldPayments), v2: protocolOf(newPayments) })
+  const client = makePrematureClient(StateMachine.client(NewPayments, consensus).pay)
   return {
-    spec: withWindow(protocolOf(newPayments).spec, 8),
-    protocols: () => versions.map((it) => ({ ...it, spec: withWindow(it.spec, 8) })),
+    ...base,
+    ...COMBINED,
+    limits: { ...base.limits, ...COMBINED.limits },
+    spec: narrow(protocolOf(newPayments).spec),
+    protocols: () => versions.map((it) => ({ ...it, spec: narrow(it.spec) })),
     programs: toPrograms(protocolOf(newPayments), [client]),
+    // Old nodes refuse to vote for that client's calls, or halt once they are decided.
+    endsUpgraded: true,
     calls: {
       submit: [1, 20].map((amount) => StateMachine.encodeCall(OldPayments.method.pay, { amount }))
     }
   }
+}
+
+/** Two learners that share three acceptors. The fourth acceptor of the first is Byzantine. */
+const sharedCore = {
+  learners: { bank: { quorum: threeOf(1, 2, 3, 4) }, customer: { quorum: threeOf(2, 3, 4, 5) } },
+  agree: [{ learners: ["bank", "customer"], while: threeOf(2, 3, 4) }],
+  nodes: 5,
+  byzantine: [1]
 }
 
 /** The simulations that `npm run sim` offers, including upgrades and membership changes. */
@@ -360,18 +399,7 @@ export const RUNS: typeof PROTOCOLS = {
     // Proposals include certificates.
     limits: { bodyBytesMax: 1_048_576 }
   },
-  mysticeti: {
-    // With a short history, a few calls trigger garbage collection and state transfer.
-    spec: mysticeti(Mysticeti.counter, { depth: 4, interval: 8 }).spec,
-    startsAtOne: true,
-    model: "byzantine",
-    // A node that fell behind installs a snapshot, and blocks replace votes.
-    guarantees: { totality: false, quorums: false },
-    nodes: 4,
-    calls: { submit: amounts.map(({ amount }) => Mysticeti.toAddition(amount)) },
-    // The WAL's limits scale with this limit, so the nodes compact their WALs in most runs.
-    limits: { bodyBytesMax: 16_384 }
-  },
+  mysticeti: mysticetiRun,
   hetpaxos,
   "hetpaxos-homogeneous": {
     ...hetpaxos,
@@ -396,25 +424,6 @@ export const RUNS: typeof PROTOCOLS = {
     // A node replies without waiting for any other node.
     guarantees: { totality: false, quorums: false }
   },
-  "paxos-upgrade": {
-    ...PROTOCOLS["paxos"]!,
-    ...makeUpgradeRun(paxos, makePrematureClient(StateMachine.client(NewPayments, Paxos).pay)),
-    // A node on the old version replies to a call that uses new fields with a rejection, whereas
-    // upgraded nodes execute the call. The runs therefore require every node to reach the same
-    // decisions, but not to send the same replies.
-    guarantees: { totality: "decisions", quorums: true }
-  },
-  "pbft-upgrade": {
-    ...pbftStore,
-    ...makeUpgradeRun(pbft, makePrematureClient(StateMachine.client(NewPayments, Pbft).pay))
-  },
-  "hetpaxos-upgrade": {
-    ...hetpaxos,
-    ...makeUpgradeRun(
-      hetpaxosOf,
-      makePrematureClient(StateMachine.client(NewPayments, HetPaxos).pay)
-    )
-  },
   "versions-crash": { ...mixedVersions, model: "crash", nodes: 3 },
   "versions-byzantine": { ...mixedVersions, model: "byzantine", nodes: 4 },
   "changing-members": { ...PROTOCOLS["reliable-broadcast"]!, ...RECONFIGURATION },
@@ -422,13 +431,32 @@ export const RUNS: typeof PROTOCOLS = {
   "paxos-members": { ...PROTOCOLS["paxos"]!, ...RECONFIGURATION },
   "pbft-members": { ...pbftStore, ...RECONFIGURATION },
   "hetpaxos-members": { ...hetpaxos, ...RECONFIGURATION },
-  "simplex-members": { ...simplexCounterRun, ...RECONFIGURATION },
-  "honey-badger-members": {
-    ...aleaRun,
-    spec: honeyBadger(Badger.counter, { checkpointInterval: 2 }).spec,
-    ...RECONFIGURATION
+  "bookings-crash-combined": { ...bookingsWithFees, ...COMBINED, model: "crash", nodes: 3 },
+  "bookings-byzantine-combined": { ...bookingsWithFees, ...COMBINED, model: "byzantine", nodes: 4 },
+  "paxos-combined": {
+    ...combine(PROTOCOLS["paxos"]!, paxos, Paxos),
+    // A node on the old version replies to a call that uses new fields with a rejection, whereas
+    // upgraded nodes execute the call. The runs therefore require every node to reach the same
+    // decisions, but not to send the same replies.
+    guarantees: { totality: "decisions", quorums: true }
   },
-  "alea-members": { ...aleaRun, ...RECONFIGURATION }
+  "pbft-combined": combine(pbftStore, pbft, Pbft),
+  "hetpaxos-combined": combine({ ...hetpaxos, ...sharedCore }, hetpaxosOf, HetPaxos),
+  "alea-combined": combine(aleaRun, (it) => alea(it, { checkpointInterval: 2 }), Alea),
+  "honey-badger-combined": combine(
+    aleaRun,
+    (it) => honeyBadger(it, { checkpointInterval: 2 }),
+    HoneyBadger
+  ),
+  "simplex-combined": combine(
+    simplexCounterRun,
+    (it) => simplex(it, { checkpointInterval: 4 }),
+    Simplex
+  ),
+  "mysticeti-combined": {
+    ...combine(mysticetiRun, (it) => mysticeti(it, SHORT_HISTORY), MysticetiService),
+    epochs: 1
+  }
 }
 
 /** Returns the options for a fault-free run in which one client makes three calls. */

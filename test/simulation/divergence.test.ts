@@ -6,15 +6,9 @@ import { Paxos, paxos } from "quorate/paxos"
 import { Pbft, pbft } from "quorate/pbft"
 import { describe, expect, it } from "vitest"
 import { DISPUTE_TIMEOUT_MS } from "../../apps/paxos/divergence.ts"
-import {
-  encodeCalls,
-  type SimulateOptions,
-  simulate,
-  toPrograms
-} from "../../src/testing/internal.ts"
+import { type SimulateOptions, simulate, toPrograms } from "../../src/testing/internal.ts"
 import { NewPayments, newDefinition, newPayments, oldPayments } from "../sim/payments.ts"
-import { RUNS, withWindow } from "../sim/protocols.ts"
-import { scaleSeeds } from "../support/seeds.ts"
+import { withWindow } from "../sim/protocols.ts"
 
 type Version = StateMachine.StateMachine
 type MakeProtocol = (application: Version) => Protocol<any, never>
@@ -162,15 +156,5 @@ describe.each(PROTOCOLS.slice(1))("$name", ({ protocolOf, calls }) => {
     const versions = [newPayments, oldPayments, oldPayments, oldPayments]
     const { halts } = run(protocolOf, versions, client)
     expect({ halts, seen }).toEqual({ halts: new Map(), seen: [101, 102, 103, 104] })
-  })
-})
-
-describe("a simulated rolling upgrade", () => {
-  it.each(["paxos", "pbft", "hetpaxos"])("never diverges under %s with all faults", (name) => {
-    const { calls, ...group } = RUNS[`${name}-upgrade`]!
-    const options = { byzantine: group.model === "crash" ? 0 : 1, ...group, crash: true }
-    const choices = encodeCalls(group.spec, calls)
-    for (let seed = 1; seed <= scaleSeeds(2); seed++)
-      expect(simulate({ ...options, choices, seed, faults: "all" }).failure).toBeUndefined()
   })
 })

@@ -60,9 +60,6 @@ describe("npm run sim", () => {
       "avid",
       "avid-faulty-dealer",
       "graph",
-      "paxos-upgrade",
-      "pbft-upgrade",
-      "hetpaxos-upgrade",
       "versions-crash",
       "versions-byzantine",
       "changing-members",
@@ -70,9 +67,15 @@ describe("npm run sim", () => {
       "paxos-members",
       "pbft-members",
       "hetpaxos-members",
-      "simplex-members",
-      "honey-badger-members",
-      "alea-members"
+      "bookings-crash-combined",
+      "bookings-byzantine-combined",
+      "paxos-combined",
+      "pbft-combined",
+      "hetpaxos-combined",
+      "alea-combined",
+      "honey-badger-combined",
+      "simplex-combined",
+      "mysticeti-combined"
     ])
     for (const { runs, failures, decided, steps, virtualSeconds, traffic } of alone) {
       expect([runs, failures]).toEqual([1, 0])

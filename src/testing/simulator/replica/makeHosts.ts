@@ -109,7 +109,7 @@ const makeDeployment = (
     random: random.fork(),
     adversary,
     // An old leader cannot order calls that use new fields, so no bound holds while it may lead.
-    endsUpgraded: options.recovery !== undefined,
+    endsUpgraded: options.endsUpgraded ?? options.recovery !== undefined,
     restart
   })
   deployments.push(deployment)

@@ -36,6 +36,8 @@ import type { LearnerOptions, SimulateOptions } from "./simulateOptions.ts"
 /** The extra members in every second epoch, which let a Byzantine group tolerate another fault. */
 const EXTRA_MEMBERS = 3
 
+const listNodes = (length: number): Array<NodeId> => Array.from({ length }, (_, i) => i + 1)
+
 type QuorumOptions = Pick<
   SimulateOptions,
   "spec" | "group" | "model" | "f" | "weights" | "quorums" | keyof LearnerOptions
@@ -92,8 +94,6 @@ export const checkOptions = (options: SimulateOptions): void => {
   if (fixed !== undefined) throw new RangeError(`invalid epochs ${epochs}: ${fixed.reason}`)
   if (epochs > 1 && durable === false)
     throw new RangeError(`invalid epochs ${epochs}: membership changes require durable nodes`)
-  if (epochs > 1 && options.learners !== undefined)
-    throw new RangeError(`invalid epochs ${epochs}: a group with learners cannot be reconfigured`)
   if (epochs > 1 && options.group !== undefined)
     throw new RangeError(
       `invalid epochs ${epochs}: a group file fixes the members; use "nodes" instead of "group"`
@@ -122,10 +122,7 @@ export const buildInitialSystem = (options: QuorumOptions, nodes: number): Quoru
   if (weights !== undefined) checkWeights(weights, nodes)
   if (weights !== undefined && learners !== undefined)
     throw new RangeError("conflicting options: a group with `learners` cannot have `weights`")
-  const system = buildQuorumSystem(
-    options,
-    Array.from({ length: nodes }, (_, i) => i + 1)
-  )
+  const system = buildQuorumSystem(options, listNodes(nodes))
   const problem = validateGroup([spec], system)
   if (problem !== undefined)
     throw new RangeError(`invalid group: ${problem.reason}; ${problem.hint}`)
@@ -140,13 +137,15 @@ export const buildInitialSystem = (options: QuorumOptions, nodes: number): Quoru
  */
 export const drawMembers = (
   random: Prng,
-  { nodes, group, weights, epochs = 1, spec }: SimulateOptions
+  { nodes, group, weights, learners, epochs = 1, spec }: SimulateOptions
 ): ReadonlyArray<ReadonlyArray<NodeId>> => {
   if (group !== undefined) return [group.system.members]
+  // The learners' rules name the members, so only their addresses can change.
+  if (learners !== undefined) return new Array(epochs).fill(listNodes(nodes))
   const isFragile = weights !== undefined || nodes < EXTRA_MEMBERS
   if (epochs > 1 && inheritsState([spec]) && (isFragile || random.chance(500)))
     return changeOneByOne(random, nodes, epochs)
-  const all = Array.from({ length: nodes + EXTRA_MEMBERS }, (_, i) => i + 1)
+  const all = listNodes(nodes + EXTRA_MEMBERS)
   return Array.from({ length: epochs }, (_, i) => {
     if (i === 0) return all.slice(0, nodes)
     if (i % 2 === 1) return all
@@ -166,7 +165,7 @@ const changeOneByOne = (
   nodes: number,
   epochs: number
 ): ReadonlyArray<ReadonlyArray<NodeId>> => {
-  let members = Array.from({ length: nodes }, (_, i) => i + 1)
+  let members = listNodes(nodes)
   const all = [members]
   for (let newcomer = nodes + 1; all.length < epochs; newcomer++) {
     const leaving = random.pick(members)
@@ -277,7 +276,7 @@ const drawSmallGroup = (options: SimulateOptions, random: Prng): SimulateOptions
   const { hasSmallGroups = false, nodes, epochs = 1, recovery, spec } = options
   if (!hasSmallGroups || nodes < 3 || epochs > 1 || recovery !== undefined) return options
   const small = { ...options, nodes: 2 + random.below(nodes - 2), f: 0, byzantine: 0 }
-  const members = Array.from({ length: small.nodes }, (_, i) => i + 1)
+  const members = listNodes(small.nodes)
   return validateGroup([spec], buildQuorumSystem(small, members)) === undefined ? small : options
 }
 

@@ -94,7 +94,7 @@ export class SimOperator {
       const old = host.membership?.oldEpochs
       if (effects?.isReleased !== false || !old?.every((it) => it.waitingFor === "effects"))
         continue
-      if (old.length > 1) mark("operator: Effects were stuck in several old epochs")
+      if (old.length > 1) mark("P19: Effects were stuck in several old epochs")
       if (decommissions && random.chance(500)) host.restart(random.below(RESTART_MS_MAX))
       else effects.isReleased = true
     }
