@@ -2,9 +2,11 @@
  * Creates the data directory of a member that starts a new epoch from a recovered or restored
  * state. The files are staged first, so that a failed command leaves no partial WAL in place.
  */
+
 import { appendFileSync, existsSync, readdirSync, renameSync, rmdirSync, rmSync } from "node:fs"
 import { join } from "node:path"
 import { concatAll } from "../src/base/bytes.ts"
+import { mark } from "../src/base/coverageMark.ts"
 import { LIMITS } from "../src/base/limits.ts"
 import type { NodeId } from "../src/base/NodeId.ts"
 import type { Disk } from "../src/base/ports.ts"
@@ -116,6 +118,7 @@ export const writeEpoch = (
   copy: (append: (record: WalRecord) => void) => Pick<Manifest<GroupPlan>, "root" | "chain">
 ): void => {
   try {
+    mark("event: recovery")
     const store = unwrapStorage(EpochStore.open(disk, plan.group.name))
     const log = openWal(store.getDisk(plan.number), id, plan.group.name, true)
     let bytes = 0

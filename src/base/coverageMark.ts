@@ -1,20 +1,28 @@
-/** Coverage marks, which let a test assert that a rarely taken branch was executed. */
-let hits: Map<string, number> | undefined
+/**
+ * Coverage marks, which let a test assert that execution reached a certain state. The tests in
+ * test/simulation/coverage require every mark whose name starts with a guarantee, such as `P4: `,
+ * and cross those that start with `feature: ` and `event: `.
+ */
+let observer: ((name: string) => void) | undefined
 
-/** Records that execution reached this point. It is a no-op outside {@link recordMarks}. */
-export const mark = (name: string): void => {
-  if (hits !== undefined) hits.set(name, (hits.get(name) ?? 0) + 1)
+/** Records that execution reached this point. It is a no-op outside of tests. */
+export const mark = (name: string): void => observer?.(name)
+
+/** Passes every mark to `observe`, until the returned function is called. */
+export const observeMarks = (observe: (name: string) => void): (() => void) => {
+  const outer = observer
+  observer = observe
+  return () => void (observer = outer)
 }
 
 /** Runs `body` and returns the number of times that it hit each mark. */
 export const recordMarks = (body: () => void): ReadonlyMap<string, number> => {
-  const outer = hits
-  const recorded = new Map<string, number>()
-  hits = recorded
+  const hits = new Map<string, number>()
+  const stop = observeMarks((name) => hits.set(name, (hits.get(name) ?? 0) + 1))
   try {
     body()
   } finally {
-    hits = outer
+    stop()
   }
-  return recorded
+  return hits
 }

@@ -12,7 +12,9 @@
  * @source Choudhury and Hahne, Dynamic queue length thresholds for shared-memory packet switches,
  * IEEE/ACM Transactions on Networking, 1998
  */
+
 import { assert } from "./assert.ts"
+import { mark } from "./coverageMark.ts"
 
 /** The memory of one entry besides its payload, as measured on V8 and rounded up. */
 export const OVERHEAD = {
@@ -133,6 +135,7 @@ export class Memory {
   /** Like {@link hasRoom}, but a refusal asks every part to free what it can. */
   admit(client: string, work: Work, bytes: number): boolean {
     if (this.hasRoom(client, work, bytes)) return true
+    mark("event: full account")
     for (const part of this.parts) {
       part.hasRefused = true
       const account = part.accounts.get(client)

@@ -247,6 +247,7 @@ export class CallTable {
       this.sender.cancel(call)
       return this.timeOut(call)
     }
+    mark("P10: a client interrupted a call")
     this.end(call, "interrupted")
     this.sender.cancel(call)
     this.sequencer.release(call)
@@ -464,6 +465,7 @@ export class CallTable {
     }
     this.sender.failRejectedTargets(call)
     if (mayEpochHaveEnded(call, this.system, viable)) return true
+    mark("P9: a call could no longer succeed")
     this.fail(call, getErrorCode(call, this.system))
     return false
   }

@@ -22,6 +22,7 @@ import * as Fiber from "effect/Fiber"
 import * as Stream from "effect/Stream"
 import { toHex } from "../base/bytes.ts"
 import { ANONYMOUS_CLIENTS } from "../base/clientNames.ts"
+import { mark } from "../base/coverageMark.ts"
 import { LIMITS } from "../base/limits.ts"
 import { Memory, OVERHEAD } from "../base/memory.ts"
 import {
@@ -251,6 +252,7 @@ class OpenStream {
 
   private write(items: ReadonlyArray<object>, from: number): Effect.Effect<void, HandlerError> {
     return Effect.suspend(() => {
+      mark("feature: streams")
       this.response.hasSentHeaders = true
       let i = from
       const { memory, account } = this

@@ -656,6 +656,7 @@ export class ReplicaCore {
   private release(): void {
     const { durable } = this
     for (let next = this.held.peek(); next !== undefined; next = this.held.peek()) {
+      if (next.requiredRecord > durable) mark("P11: an output waited for the disk")
       if (next.requiredRecord > durable || this.stopped) break
       this.held.shift()
       const { output } = next

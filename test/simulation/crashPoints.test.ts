@@ -51,7 +51,7 @@ it("Paxos makes progress after a node crashes and loses a message it had already
     const marks = recordMarks(() => {
       expect(crashAt(options, point).failure, JSON.stringify(point)).toBeUndefined()
     })
-    forgot += marks.get("peers: re-requested messages that the peer may have lost") ?? 0
+    forgot += marks.get("P5: a node requested messages that it may have lost") ?? 0
   }
   expect(forgot).toBeGreaterThan(0)
 })
@@ -72,7 +72,7 @@ describe("crash point scenarios", () => {
         .filter(({ kind }) => kind === "step")
         .at(-30)!
       const marks = recordMarks(() => void crashAt(options, last))
-      expect(marks.get("engine: started from a checkpoint"), name).toBe(1)
+      expect(marks.get("event: restart after compaction"), name).toBe(1)
     }
   })
 

@@ -6,6 +6,7 @@
  *   The exception is a method that exhausts its machine's stack or memory.
  * - A call that has failed in its method is a `FailedResult`, so that it fails in every replay.
  */
+
 import { Code, ConnectError } from "@connectrpc/connect"
 import {
   Backup,
@@ -15,6 +16,7 @@ import {
 } from "../../../gen/quorate/v1/application_pb.ts"
 import { HEAP_BYTES_MAX } from "../../base/buffers.ts"
 import { bytesEqual, concatBytes } from "../../base/bytes.ts"
+import { mark } from "../../base/coverageMark.ts"
 import { getErrorMessage } from "../../base/errorMessage.ts"
 import { isError, isThenable } from "../../base/realm.ts"
 import { FailedResult } from "../../server/engine/replication/executionLog.ts"
@@ -111,6 +113,7 @@ export class Executor {
       this.recordWrite(state, call)
       return { content }
     } catch (thrown) {
+      mark("P12: a write threw")
       return toFailure(call, thrown, bytesMax)
     }
   }

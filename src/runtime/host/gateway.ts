@@ -3,9 +3,11 @@
  * about sessions or quorums. The gateway makes each call on the client's behalf, as a client of the
  * node's own group, and returns the combined result.
  */
+
 import * as Exit from "effect/Exit"
 import { NO_BYTES } from "../../base/bytes.ts"
 import { getAddressIdentity } from "../../base/clientNames.ts"
+import { mark } from "../../base/coverageMark.ts"
 import type { ErrorCode } from "../../base/errorCode.ts"
 import { type Memory, type MemoryKind, OVERHEAD } from "../../base/memory.ts"
 import { METADATA_BYTES_MAX } from "../../base/metadata.ts"
@@ -158,6 +160,7 @@ export class Gateway {
 
   private callAnonymously(call: UnaryCall, method: MethodSpec, done: ReplyCallback): () => void {
     const { group, client, memory, observers } = this.options
+    mark("feature: standard clients")
     const { tracer, sampleRate } = observers
     const span = traceIncoming(tracer, sampleRate, method.fullName, call.trace)
     const isBroadcast = method.call === "multiparty" || method.call === "multicast"

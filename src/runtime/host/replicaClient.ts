@@ -6,7 +6,8 @@
  * those peers, and the channel to the node itself is in process.
  */
 
-import type { ANONYMOUS_CLIENTS, LOCAL_CLIENT } from "../../base/clientNames.ts"
+import { type ANONYMOUS_CLIENTS, LOCAL_CLIENT } from "../../base/clientNames.ts"
+import { mark } from "../../base/coverageMark.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { CallPort, CallSpec, EndCall } from "../../client/callTypes.ts"
 import type { Group } from "../../group/Group.ts"
@@ -52,6 +53,7 @@ export class ReplicaClient implements CallPort {
   }
 
   start<R, A>(spec: CallSpec<R, A>): EndCall {
+    if (this.options.name === LOCAL_CLIENT) mark("feature: nested calls")
     return this.getClient().start(spec)
   }
   nodes(): ReturnType<CallPort["nodes"]> {

@@ -35,6 +35,7 @@
 
 import { assert } from "../../base/assert.ts"
 import { bytesEqual, NO_BYTES, toHex } from "../../base/bytes.ts"
+import { mark } from "../../base/coverageMark.ts"
 import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Signer } from "../../base/ports.ts"
@@ -679,6 +680,7 @@ export class Membership<Plan extends EpochPlan> {
     const { opened, live } = this.stored
     assert(plan.number > opened, "epochs must open in order")
     this.opening = undefined
+    mark("event: membership change")
     this.save({ opened: plan.number, live: [...live, plan], initial })
     this.handover.stopOffering()
     this.holdInitialState()

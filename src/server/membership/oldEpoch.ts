@@ -8,6 +8,7 @@
  *
  * Invariant: every period is bounded, whatever the application does.
  */
+import { mark } from "../../base/coverageMark.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Clock } from "../../base/ports.ts"
 import type { EpochPlan } from "../../wire/messages/epochState.ts"
@@ -83,6 +84,7 @@ export class OldEpoch {
     }
     enter(ageMs < lingerMs ? "closing" : "over")
     const isDrained = status.overMembers.length === plan.system.size && core.isDrained
+    if (!isDrained && ageMs >= 2 * lingerMs) mark("P19: an old epoch ended without its members")
     return isDrained || ageMs >= 2 * lingerMs
   }
 }

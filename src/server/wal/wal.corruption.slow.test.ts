@@ -77,7 +77,9 @@ describe("Wal torn writes", () => {
               `at byte ${LAST_BLOCK};`
           )
       })
-      expect(marks.get("log: torn write")).toBe(cut === LAST_BLOCK ? undefined : 1)
+      expect(marks.get("P17: a node recovered from a torn write")).toBe(
+        cut === LAST_BLOCK ? undefined : 1
+      )
     }
   })
   it("repairs a new segment that is truncated at any byte of its header or first block", () => {

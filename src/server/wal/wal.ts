@@ -252,7 +252,7 @@ export class Wal {
       }
     }
     if (end < scan.lastWritten) {
-      mark(end === 0 ? "log: torn segment header" : "log: torn write")
+      mark(end === 0 ? "log: torn segment header" : "P17: a node recovered from a torn write")
       this.truncationWarning =
         `log tail truncated: ${disk.path}/${name}: discarded ` +
         `${scan.lastWritten - end} incomplete or corrupt bytes at byte ${end}; this ` +

@@ -1,5 +1,7 @@
 /** Wraps a protocol's handlers, for example to check that they are deterministic and pure. */
+
 import { bytesEqual } from "../../../base/bytes.ts"
+import { mark } from "../../../base/coverageMark.ts"
 import { isDate } from "../../../base/realm.ts"
 import {
   type Codec,
@@ -56,6 +58,7 @@ const runTwice =
   (run: HandlerFunction, isEffect: IsEffect): HandlerFunction =>
   (context) => {
     const first = run(context)
+    mark("P13: a handler ran twice")
     const second = run(context)
     if (isEffect(first) ? isEffect(second) : isDeepEqual(first, second)) return first
     throw new InvalidStepError(

@@ -12,6 +12,7 @@
 
 import { assert } from "../../../base/assert.ts"
 import { bytesEqual, NO_BYTES } from "../../../base/bytes.ts"
+import { mark } from "../../../base/coverageMark.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import { tryOrUndefined } from "../../../base/tryOrUndefined.ts"
 import { decodeTrusted } from "../../../state/stateCodec.ts"
@@ -108,6 +109,7 @@ const installSnapshot = (
   if (index <= machine.lane.applied) return state.outbox.count("install_old")
   if (!machine.install(index, parts))
     return state.outbox.report("ignored", "failed to decode a snapshot")
+  mark("P5: a node installed a snapshot")
   if (position !== undefined) addCheckpoint(state, machine, index, position)
   state.outbox.log(machine.toInstalledEntry(machine.snapshot()))
   // The protocol must move to this index before it sees a later decision.

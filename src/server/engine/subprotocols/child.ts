@@ -7,6 +7,7 @@
  * so the engine makes them durable and runs handlers for them.
  */
 
+import { mark } from "../../../base/coverageMark.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import { decodeLane } from "../../../wire/messages/laneKey.ts"
 import type { Proof } from "../../../wire/messages/signedMessage.ts"
@@ -110,6 +111,7 @@ export const wrapHandler = (
   }
   const hasLanes = Object.keys(lanes).length > 0
   return (parent) => {
+    mark("feature: subprotocols")
     const position =
       isHook && method !== START ? parent.argument.at : getPosition(parent, embedding.lane)
     const at = embedding.toParent(position, CHILD_CALL)

@@ -24,6 +24,7 @@
 
 import { assert } from "../../../base/assert.ts"
 import { toHex } from "../../../base/bytes.ts"
+import { mark } from "../../../base/coverageMark.ts"
 import { copyStart, formatThrown } from "../../../base/errorMessage.ts"
 import { Usage } from "../../../base/fairShare.ts"
 import type { Limits } from "../../../base/limits.ts"
@@ -251,6 +252,7 @@ const park = ({ atMs, outbox }: EngineState, pending: PendingEffect): void => {
 /** Counts this process's start of a recovered Effect. Returns false if it must wait its turn. */
 const resume = ({ pendingEffects, atMs, outbox }: EngineState, pending: PendingEffect): boolean => {
   if (getParkedMs(pending) > 0 && atMs < (pendingEffects.probe?.untilMs ?? atMs)) return false
+  mark("P20: a restart interrupted an Effect")
   pending.starts++
   pending.isRecovered = false
   outbox.log(toResumedEntry(pending))
@@ -266,6 +268,7 @@ const startIfDue = (state: EngineState, pending: PendingEffect): void => {
   if (pending.isRecovered && !resume(state, pending)) return
   pending.dueMs = Number.POSITIVE_INFINITY
   pending.runMs = atMs
+  mark("feature: Effects")
   pending.attempts++
   const { session: lane, index } = pending.entry
   let run: RuleRun
@@ -310,6 +313,7 @@ const retryLater = (state: EngineState, pending: PendingEffect, thrown: unknown)
   const { session: lane, index, phase, rule } = pending.entry
   pending.dueMs = state.atMs + Math.min(RETRY_MS_MIN * 2 ** (pending.attempts - 1), RETRY_MS_MAX)
   pending.lastError = copyStart(formatThrown(thrown), ERROR_LENGTH_MAX)
+  mark("P20: an Effect failed")
   state.pendingEffects.requeue(pending)
   const detail = `the Effect of ${phase} (${rule}) failed and will be retried`
   state.outbox.report(

@@ -1,4 +1,5 @@
 /** The client through which a simulated node's handlers call their own group. */
+import { mark } from "../../../base/coverageMark.ts"
 import type { CallPort } from "../../../client/callTypes.ts"
 import type { MethodSpec } from "../../../server/engine/types/protocol.ts"
 import type { UserCode } from "../time/userCode.ts"
@@ -18,6 +19,7 @@ export const makeHandlerPort = (
     },
     nodes: () => getClient().nodes(),
     start: (spec) => {
+      mark("feature: nested calls")
       const method = methods.find(({ fullName }) => fullName === spec.name)!
       const bound = { ...spec, done: userCode.bind(spec.done) }
       return getClient().call(bound, { method, consistent: true, mustComplete: false })

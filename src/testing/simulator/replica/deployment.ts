@@ -5,6 +5,7 @@
  * without regard for the other hosts. These restarts are planned faults, so the shrinker can remove
  * them. A host that needs newer code to continue is always upgraded, so that the run can end.
  */
+import { mark } from "../../../base/coverageMark.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
 import type { ProtocolSpec } from "../../../server/engine/types/protocol.ts"
@@ -97,6 +98,7 @@ export class Deployment implements DeploymentHistory {
 
   private install(protocol: NodeProtocol, downMs: number): void {
     if (protocol === this.current) return
+    mark("event: mixed versions")
     this.history.push({ atMs: this.options.time.nowMs, protocol })
     this.options.restart(downMs)
   }
