@@ -189,11 +189,9 @@ describe("triggered faults", () => {
 
 describe("a coalition", () => {
   const TACTICS = STRATEGIES.filter(
-    (it) =>
-      !getFaultKind(it) &&
-      !["twins", "malformed", "slowNetwork", "longRun", "smallGroup"].includes(it)
+    (it) => !getFaultKind(it) && !["malformed", "slowNetwork", "longRun", "smallGroup"].includes(it)
   )
-  const without = ["twins", "malformed"] as const
+  const without = ["malformed"] as const
 
   it("uses each of its tactics in some run, and sends nothing that its peers reject", () => {
     const rejected: Array<string> = []

@@ -1,13 +1,10 @@
-/** Tests the simulator's adversaries: Byzantine nodes, twins and rogue clients. */
+/** Tests the simulator's adversaries: Byzantine nodes and rogue clients. */
 import { describe, expect, it } from "vitest"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { Prng } from "../../src/base/prng.ts"
 import { encodeCalls, type SimulateOptions, simulate } from "../../src/testing/internal.ts"
 import { ATTACKS, Corrupter } from "../../src/testing/simulator/adversary/corrupter.ts"
 import { garble } from "../../src/testing/simulator/adversary/forgedMessages.ts"
-import { Twins } from "../../src/testing/simulator/adversary/twins.ts"
-import { SimNetwork } from "../../src/testing/simulator/network/simNetwork.ts"
-import { VirtualTime } from "../../src/testing/simulator/time/virtualTime.ts"
 import { encodeMessage } from "../../src/wire/envelope.ts"
 import { makeSessionKey } from "../../src/wire/messages/laneKey.ts"
 import {
@@ -18,10 +15,7 @@ import {
   type Reply,
   type RetransmitLane
 } from "../../src/wire/messages/message.ts"
-import { findSeed, scaleSeeds } from "../support/seeds.ts"
-import { encodeNumbered, makeRecordingPort } from "./mutations.ts"
-
-const TIMING = { delayMsMax: 5, slowPerMille: 0, slowMsMax: 5, dialMsMax: 30, noticeMsMax: 60 }
+import { scaleSeeds } from "../support/seeds.ts"
 
 const broadcast = [{ text: "a" }, { text: "b" }, { text: "c" }]
 const RB: Omit<SimulateOptions, "seed"> = {
@@ -130,60 +124,6 @@ describe("Corrupter", () => {
     )
     expect(new Set(attacks.flat())).toEqual(new Set(ATTACKS))
     expect(new Set(attacks.map((some) => some.length))).toEqual(new Set([1, 2, 3]))
-  })
-})
-
-describe("Twins", () => {
-  it("shares one node ID between two copies and connects each peer to one copy at a time", () => {
-    const events = [[] as string[], [] as string[]] as const
-    const time = new VirtualTime()
-    const network = new SimNetwork(time, new Prng(1), TIMING)
-    const twins = new Twins(network, 4, new Prng(1))
-    const copies = ([0, 1] as const).map((copy) => {
-      const side = twins.copy(copy)
-      side.attach(4, makeRecordingPort(4, events[copy]))
-      return side
-    })
-    const peers = Array.from({ length: 20 }, (_, i) => 10 + i)
-    for (const peer of peers) {
-      network.join(peer, 4)
-      network.attach(peer, makeRecordingPort(peer, []))
-    }
-    time.after(100, () => {
-      for (const peer of peers) network.send(peer, 4, encodeNumbered(peer))
-    })
-    while (time.next());
-    const at = (copy: 0 | 1) => peers.filter((peer) => events[copy].includes(`open ${peer}`))
-    expect([...at(0), ...at(1)].sort()).toEqual(peers)
-    for (const copy of [0, 1] as const) {
-      expect(at(copy).length).toBeGreaterThan(3)
-      expect(events[copy].filter((what) => !what.startsWith("open")).sort()).toEqual(
-        at(copy).map(String)
-      )
-    }
-    // Isolating one peer leaves it connected to its copy, and moves all others to the second copy.
-    const [actor, outsider] = at(0) as [number, number]
-    const opens = () => events.map((it) => it.filter((what) => what === `open ${outsider}`).length)
-    twins.divide((end) => end === actor, actor)
-    while (time.next());
-    expect(at(1)).toEqual(peers.filter((peer) => peer !== actor))
-    expect(opens()).toEqual([1, 1])
-    copies[0]!.detach(4)
-    while (time.next());
-    expect(at(1)).toEqual(peers)
-    copies[1]!.detach(4)
-    while (time.next());
-    expect(peers.some((peer) => network.isUp(peer, 4))).toBe(false)
-  })
-
-  it("appears in some Byzantine runs without violating any guarantee", () => {
-    let runsWithTwins = 0
-    findSeed("twins", scaleSeeds(200), (seed) => {
-      const run = simulate({ ...RB, seed })
-      expect(run.failure, `seed ${seed}`).toBeUndefined()
-      if (run.nodes.length > 4) runsWithTwins++
-      return runsWithTwins > 0 && seed >= scaleSeeds(12)
-    })
   })
 })
 

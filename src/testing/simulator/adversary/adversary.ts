@@ -8,8 +8,8 @@
  * - triggeredFaults.ts partitions and crashes nodes at the events that protocolObserver.ts reports.
  *   stages.ts plans those faults, and lateTimers.ts stops the timers of some nodes. Some runs
  *   delay single messages instead (stragglers.ts), or crash nodes at one step (stepCrashes.ts).
- * - Byzantine nodes send valid but harmful messages (coalition.ts), run as two copies (twins.ts),
- *   or send malformed messages (corrupter.ts). corruptInputs.ts gives them values of their own.
+ * - Byzantine nodes send valid but harmful messages (coalition.ts) or malformed ones
+ *   (corrupter.ts). corruptInputs.ts gives them values of their own.
  * - faultLog.ts numbers the faults for the shrinker, and records them for the report.
  *
  * See docs/decisions/0088-default-adversary.md.
@@ -35,7 +35,6 @@ import { type InstanceFormatter, ProtocolObserver } from "./protocolObserver.ts"
 import { BACKOFF_MULTIPLE, FAULTS_FROM_MS, STABLE_TIMEOUTS, type Strategies } from "./strategies.ts"
 import { type FaultOptions, planFaults, startFaults } from "./timedFaults.ts"
 import { TriggeredFaults } from "./triggeredFaults.ts"
-import type { Twins } from "./twins.ts"
 
 export interface AdversaryOptions {
   readonly options: SimulateOptions
@@ -72,8 +71,6 @@ export class Adversary {
   readonly timers: LateTimers
   /** The coalition of each epoch, if the Byzantine nodes collude. */
   readonly coalitions: ReadonlyArray<Coalition> = []
-  /** The Byzantine nodes that run as two copies, which `makeHosts` adds. */
-  readonly twins: Array<Twins> = []
   /** Wraps the protocol of a Byzantine node. */
   readonly corruptInputs: ReturnType<typeof planCorruptInputs> = (spec) => spec
   /** The calls that are waiting for a stage, or `undefined` if calls need not wait. */
@@ -101,7 +98,6 @@ export class Adversary {
     if (strategies.hasTriggered && strategies.random.chance(PACED_PER_MILLE)) this.deferred = []
     if (strategies.byzantine === "malformed" || byzantine.size === 0 || byzantineSpec) return
     this.corruptInputs = planCorruptInputs(spec, strategies, this.log)
-    if (strategies.byzantine === "twins") return
     const behaviors = planBehaviors(spec, strategies, this.log)
     this.coalitions = epochs.map(
       ({ plan: { system, number }, world: { network } }) =>
@@ -157,16 +153,16 @@ export class Adversary {
     const { crash, durable = true, faults } = options
     if (faults === "none") return
     this.hosts = hosts
-    const { log, observer, timers, twins, coalitions } = this
+    const { log, observer, timers, coalitions } = this
     const { time } = epochs[0]!.world
     const random = strategies.random.fork()
-    const nodes = [...new Set(hosts.map(({ node }) => node))]
+    const nodes = hosts.map(({ node }) => node)
     const networks = epochs.map(({ world }) => world.network).concat(this.parts.membership ?? [])
     const endpoints = clients.map(({ endpoint }) => endpoint)
     const crashing = this.listCrashing(nodes)
     if (strategies.hasTimed) {
       const planned = this.planTimedFaults(random.fork(), { nodes, crashing, clients: endpoints })
-      startFaults({ time, random: random.fork(), networks, hosts, clients }, planned, log)
+      startFaults({ time, networks, hosts, clients }, planned, log)
     }
     const end = (): void => {
       this.resumeCalls()
@@ -192,7 +188,6 @@ export class Adversary {
       nodes,
       crashing,
       byzantine,
-      twins,
       coalitions,
       clients: endpoints,
       observer,

@@ -64,7 +64,7 @@ export type Tactic = (typeof TACTICS)[number]
 export const isMessageTactic = (strategy: Strategy): boolean =>
   strategy === "straggle" || MESSAGE_TACTICS.some((it) => it === strategy)
 
-const OTHERS = ["twins", "malformed", "slowNetwork", "longRun", "smallGroup"] as const
+const OTHERS = ["malformed", "slowNetwork", "longRun", "smallGroup"] as const
 export type Strategy = FaultKind | Triggered | Tactic | (typeof OTHERS)[number]
 export const TRIGGERED_STRATEGIES = Object.keys(TRIGGERED) as ReadonlyArray<Strategy>
 export const STRATEGIES: ReadonlyArray<Strategy> = [
@@ -114,7 +114,7 @@ export interface Strategies {
   /** The latest time at which any fault ends. */
   readonly endMsMax: number
   /** How the Byzantine nodes behave, unless the test scripts them. */
-  readonly byzantine: "coalition" | "twins" | "malformed"
+  readonly byzantine: "coalition" | "malformed"
   /** The probability that a node compacts its log at a tick. */
   readonly compactsPerMille: number
   /** The extra test that follows the workload. A protocol without lanes or timers skips it. */
@@ -141,7 +141,7 @@ export const drawStrategies = (options: {
   const mayTrigger = TRIGGERED_STRATEGIES.some(allows)
   const hasTriggered = random.chance(750) && mayTrigger
   const hasTimed = faults !== "none" && (random.chance(70) || !hasTriggered)
-  const [isMalformed, isTwins] = [random.chance(hasTriggered ? 0 : 500), random.chance(100)]
+  const isMalformed = random.chance(hasTriggered ? 0 : 500)
   const timedEndMs = hasTimed ? 2750 + 750 * epochs : 0
   // An outage of many windows is like a permanent failure, which a test may rule out.
   const mayStop = allows("stop") && allows("crash")
@@ -157,11 +157,6 @@ export const drawStrategies = (options: {
     timedEndMs,
     random,
     endMsMax: hasTriggered ? TRIGGERED_MS_MAX : timedEndMs,
-    byzantine:
-      isMalformed && allows("malformed")
-        ? "malformed"
-        : isTwins && allows("twins")
-          ? "twins"
-          : "coalition"
+    byzantine: isMalformed && allows("malformed") ? "malformed" : "coalition"
   }
 }

@@ -51,7 +51,6 @@ export interface FaultOptions {
 /** The components of a run that faults act on. */
 export interface FaultTargets {
   readonly time: VirtualTime
-  readonly random: Prng
   /** One network for each membership that the group has during the run. */
   readonly networks: ReadonlyArray<
     Pick<Network, "cut" | "mute" | "delay" | "heal"> & Partial<SimLinks>
@@ -128,9 +127,7 @@ const FAULTS = {
         .map(({ node, downMs }) => `node ${node} crashed and restarted after ${downMs} ms`)
         .join(", "),
     inject: ({ nodes }, run) => {
-      for (const { node, downMs } of nodes) {
-        for (const host of pickHosts(run, node)) host.restart(downMs)
-      }
+      for (const { node, downMs } of nodes) getHost(run, node).restart(downMs)
     }
   }),
   /** The next disk write fails, so the node halts and is restarted. */
@@ -141,9 +138,7 @@ const FAULTS = {
       downMs: 20 + random.below(downMsMax)
     }),
     describe: ({ node }) => `the next disk write on node ${node} failed`,
-    inject: ({ node, downMs }, run) => {
-      for (const host of pickHosts(run, node)) host.failDisk(downMs)
-    }
+    inject: ({ node, downMs }, run) => getHost(run, node).failDisk(downMs)
   }),
   /** The disk completes no fsync for a while. */
   diskStall: defineFault({
@@ -153,10 +148,8 @@ const FAULTS = {
       stallMs: 200 + random.below(2500)
     }),
     describe: ({ node, stallMs }) => `the disk of node ${node} stalled for ${stallMs} ms`,
-    inject: ({ node, stallMs }, run) => {
-      for (const host of pickHosts(run, node))
-        host.forEachNode((replica) => replica.stallDisk(stallMs))
-    }
+    inject: ({ node, stallMs }, run) =>
+      getHost(run, node).forEachNode((replica) => replica.stallDisk(stallMs))
   }),
   /**
    * A node restarts with an empty disk. If `reinitialize` is set, an operator reinitializes the
@@ -172,9 +165,8 @@ const FAULTS = {
     }),
     describe: ({ node, reinitialize }) =>
       `node ${node} lost its disk${reinitialize ? " and restarted as a new node" : ""}`,
-    inject: ({ node, downMs, reinitialize }, run) => {
-      for (const host of pickHosts(run, node)) host.loseDisk(downMs, reinitialize)
-    }
+    inject: ({ node, downMs, reinitialize }, run) =>
+      getHost(run, node).loseDisk(downMs, reinitialize)
   }),
   /** A node restarts from a stale copy of its disk. See `SimHost.rollBackDisk`. */
   diskRollback: defineFault({
@@ -188,9 +180,7 @@ const FAULTS = {
     }),
     describe: ({ node, ageMs }) =>
       `the disk of node ${node} was copied, and rolled back to the copy ${ageMs} ms later`,
-    inject: ({ node, ...times }, run) => {
-      for (const host of pickHosts(run, node)) host.rollBackDisk(times)
-    }
+    inject: ({ node, ...times }, run) => getHost(run, node).rollBackDisk(times)
   }),
   /** A client's process is killed, or its program is interrupted. */
   clientCrash: defineFault({
@@ -295,11 +285,8 @@ export const startFaults = (
   }
 }
 
-/** Returns a node's host. If the node runs as two copies (twins.ts), returns one or both hosts. */
-const pickHosts = ({ hosts, random }: FaultTargets, node: NodeId): ReadonlyArray<SimHost> => {
-  const all = hosts.filter((host) => host.node === node)
-  return all.length > 1 && random.chance(700) ? [random.pick(all)] : all
-}
+const getHost = ({ hosts }: FaultTargets, node: NodeId): SimHost =>
+  hosts.find((host) => host.node === node)!
 
 const drawPartitionMs = (random: Prng): number => random.below(random.chance(250) ? 3000 : 300)
 

@@ -27,7 +27,6 @@ import { type Planned, planStages, type Stage, type StagePlan } from "./stages.t
 import { startStepCrashes } from "./stepCrashes.ts"
 import { planStragglers } from "./stragglers.ts"
 import type { Strategies } from "./strategies.ts"
-import type { Twins } from "./twins.ts"
 
 /** A stage begins after this many events even if the one that it waits for has not occurred. */
 const EVENTS_MAX = 20
@@ -51,7 +50,6 @@ export interface TriggeredFaultsOptions extends Endpoints {
   /** The nodes that may crash, and the nodes that may fail permanently. */
   readonly crashing: ReadonlyArray<NodeId>
   readonly stopping: ReadonlyArray<NodeId>
-  readonly twins: ReadonlyArray<Twins>
   readonly coalitions: ReadonlyArray<Coalition>
   readonly observer: ProtocolObserver
   readonly timers: LateTimers
@@ -236,7 +234,7 @@ export class TriggeredFaults {
       this.paused = undefined
       if (this.isOver) return
       if (isSilence) return this.awaitProgress(stage, explain)
-      this.divide(stage, shape, event ? this.pickMinority(stage, event) : [actor], actor, explain)
+      this.divide(stage, shape, event ? this.pickMinority(stage, event) : [actor], explain)
       this.arm(actor)
     }
     if (pause === undefined || event === undefined || shape === "funnel") return proceed()
@@ -262,17 +260,14 @@ export class TriggeredFaults {
     { position, random }: Stage,
     planned: Shape | undefined,
     minority: ReadonlyArray<NodeId>,
-    actor: NodeId,
     explain: Explain
   ): void {
-    const { log, twins } = this.options
+    const { log } = this.options
     const disconnects = random.chance(this.plan.disconnect)
     const shape = planned ?? (disconnects ? "isolate" : undefined)
     if (shape === undefined) return this.partition(undefined, random)
-    const bridges = twins.length > 0 ? 1000 : this.plan.bridges
-    const partition = drawPartition(shape, minority, this.options, bridges, random)
+    const partition = drawPartition(shape, minority, this.options, this.plan.bridges, random)
     log.add(position, disconnects ? "disconnect" : shape, explain(partition.text))
-    if (shape !== "funnel") for (const pair of twins) pair.divide(partition.isInside, actor)
     this.partition(partition, random, disconnects)
   }
 

@@ -19,8 +19,7 @@ const SLOW_MS_MAX = 3_000
 export class SimFetches<Server = ServeFetch> {
   private readonly time: VirtualTime
   private readonly network: Pick<Network, "isUp">
-  /** The servers of each node. A Byzantine node that runs as two copies (twins.ts) has two. */
-  private readonly servers = new Map<NodeId, Map<object, Server>>()
+  private readonly servers = new Map<NodeId, Server>()
   private delayLimitMs: number | undefined
 
   constructor(time: VirtualTime, network: Pick<Network, "isUp">) {
@@ -28,16 +27,12 @@ export class SimFetches<Server = ServeFetch> {
     this.network = network
   }
 
-  /** Returns the number of the node's servers afterward, as does {@link detach}. */
-  attach(node: NodeId, owner: object, server: Server): number {
-    const servers = this.servers.get(node) ?? new Map<object, Server>()
-    this.servers.set(node, servers.set(owner, server))
-    return servers.size
+  attach(node: NodeId, server: Server): void {
+    this.servers.set(node, server)
   }
 
-  detach(node: NodeId, owner: object): number {
-    this.servers.get(node)?.delete(owner)
-    return this.servers.get(node)?.size ?? 0
+  detach(node: NodeId): void {
+    this.servers.delete(node)
   }
 
   /** Limits the delay of all later requests and responses. */
@@ -63,9 +58,9 @@ export class SimFetches<Server = ServeFetch> {
       return true
     }
     this.after(random, () => {
-      const servers = [...(this.servers.get(peer)?.values() ?? [])]
-      if (broken() || servers.length === 0) return
-      const answer = serve(random.pick(servers))
+      const server = this.servers.get(peer)
+      if (broken() || server === undefined) return
+      const answer = serve(server)
       if (answer === undefined) return
       this.after(random, () => {
         if (!broken()) done(answer)

@@ -56,11 +56,13 @@ export class SimMembership {
   attach(node: NodeId, host: Membership<EpochPlan>): void {
     const ignore = () => undefined
     const port = { check: ignore, onOpen: ignore, receive: ignore, onClose: ignore }
-    if (this.requests.attach(node, host, host) === 1)
-      this.network.attach(node, () => ({ ...port, hello: () => makeHello(node) }))
+    this.requests.attach(node, host)
+    this.network.attach(node, () => ({ ...port, hello: () => makeHello(node) }))
   }
-  detach(node: NodeId, host: Membership<EpochPlan>): void {
-    if (this.requests.detach(node, host) === 0) this.network.detach(node)
+
+  detach(node: NodeId): void {
+    this.requests.detach(node)
+    this.network.detach(node)
   }
 
   requestStatus(

@@ -105,9 +105,6 @@ export interface Network {
   received?: ((from: Endpoint, to: Endpoint, bytes: Uint8Array) => void) | undefined
 }
 
-/** The part of the network that a node uses. */
-export type ReplicaNetwork = Pick<Network, "attach" | "detach" | "send">
-
 /** Two endpoints that maintain a connection while both are running. */
 interface Pair {
   /** The dialer and the acceptor. */

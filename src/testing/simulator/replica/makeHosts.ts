@@ -14,9 +14,7 @@ import {
 import { listInherited } from "../../../server/engine/types/protocol.ts"
 import type { Adversary } from "../adversary/adversary.ts"
 import { Corrupter } from "../adversary/corrupter.ts"
-import { Twins } from "../adversary/twins.ts"
 import type { SimMembership } from "../network/simMembership.ts"
-import type { ReplicaNetwork } from "../network/simNetwork.ts"
 import { skipAhead } from "../run/highIndexes.ts"
 import type { SimulateOptions } from "../run/simulateOptions.ts"
 import { drawDiskTiming, drawSkewMs } from "../time/randomTimings.ts"
@@ -57,31 +55,18 @@ interface HostContext {
  */
 const STRICT_EVERY = 16
 
-/** Creates a node's host. A Byzantine node that runs as twins gets two (see twins.ts). */
-export const makeHosts = (node: NodeId, parts: HostContext): ReadonlyArray<SimHost> => {
-  const { options, epochs, byzantine, strategies } = parts
-  const random = parts.random.fork()
-  const isByzantine = byzantine.has(node)
-  const hasProtocol = options.byzantineSpec !== undefined
-  if (!isByzantine || hasProtocol || parts.adversary.strategies.byzantine !== "twins") {
-    const corrupter =
-      isByzantine && !hasProtocol && parts.adversary.strategies.byzantine === "malformed"
-        ? new Corrupter(random, { methods: options.spec.methods, ...parts.limits })
-        : undefined
-    if (isByzantine)
-      strategies.set(
-        node,
-        corrupter?.strategy ??
-          (hasProtocol ? describeCustomStrategy(options) : "sends only valid messages")
-      )
-    return [makeHost(node, parts, ({ world }) => world.network, corrupter)]
+/** Records how a Byzantine node behaves, and returns its corrupter if it has one. */
+const planByzantine = (node: NodeId, parts: HostContext): Corrupter | undefined => {
+  const { options, strategies, adversary, limits, random } = parts
+  if (options.byzantineSpec !== undefined) strategies.set(node, describeCustomStrategy(options))
+  else if (adversary.strategies.byzantine === "coalition")
+    strategies.set(node, "sends only valid messages")
+  else {
+    const corrupter = new Corrupter(random.fork(), { methods: options.spec.methods, ...limits })
+    strategies.set(node, corrupter.strategy)
+    return corrupter
   }
-  strategies.set(node, "runs as twins: two copies with the same identity")
-  const twins = epochs.map(({ world }) => new Twins(world.network, node, random.fork()))
-  parts.adversary.twins.push(...twins)
-  return ([0, 1] as const).map((copy) =>
-    makeHost(node, parts, ({ plan }) => twins[plan.number - 1]!.copy(copy), undefined)
-  )
+  return undefined
 }
 
 const hasFaultyProtocol = ({ spec, byzantineSpec = spec }: SimulateOptions): boolean =>
@@ -116,14 +101,10 @@ const makeDeployment = (
   return deployment
 }
 
-const makeHost = (
-  node: NodeId,
-  parts: HostContext,
-  networkOf: (epoch: SimEpoch) => ReplicaNetwork,
-  corrupter: Corrupter | undefined
-): SimHost => {
+export const makeHost = (node: NodeId, parts: HostContext): SimHost => {
   const { options, limits, epochs, byzantine } = parts
   const random = parts.random.fork()
+  const corrupter = byzantine.has(node) ? planByzantine(node, parts) : undefined
   // A node without a disk starts by estimating the time from its peers' clocks. If the correct
   // clocks are far apart, Byzantine peers that report false times can then stall the group, so
   // runs that have Byzantine nodes but no disks keep the skew small.
@@ -144,13 +125,7 @@ const makeHost = (
         parts,
         epoch,
         onHalt,
-        {
-          network: networkOf(epoch),
-          corrupter,
-          skewMs,
-          environment,
-          random: random.fork()
-        },
+        { corrupter, skewMs, environment, random: random.fork() },
         deployment
       )
   })
@@ -164,7 +139,7 @@ const makeNode = (
   onHalt: () => void,
   replicaOptions: Pick<
     ConstructorParameters<typeof SimReplica>[0],
-    "network" | "corrupter" | "skewMs" | "environment" | "random"
+    "corrupter" | "skewMs" | "environment" | "random"
   >,
   deployment: Deployment | undefined
 ): SimReplica => {

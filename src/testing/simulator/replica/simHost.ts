@@ -133,7 +133,7 @@ export class SimHost {
 
   crash(): void {
     this.incarnation++
-    if (this.membership !== undefined) this.options.network?.detach(this.node, this.membership)
+    if (this.membership !== undefined) this.options.network?.detach(this.node)
     this.membership = undefined
     this.requests = []
     this.opening?.node.crash()

@@ -115,22 +115,22 @@ export class SimReplica {
 
   /** See `ReplicaEndpoint.start`. */
   start(isNew = false): void {
-    const { world, network } = this.options
+    const { world } = this.options
     const { endpoint, transfer } = this.running!
     endpoint.start(isNew)
-    network.attach(this.node, (node) => {
+    world.network.attach(this.node, (node) => {
       const port = endpoint.makePort(node === undefined ? node : { node, address: `node ${node}` })
       return this.withChannelChecks(port)
     })
-    world.fetches.attach(this.node, this, serveFetches(transfer, this.options))
+    world.fetches.attach(this.node, serveFetches(transfer, this.options))
   }
 
   /** Takes the node off the network permanently. Its pending Effects continue. */
   disconnect(): void {
-    const { world, network } = this.options
+    const { world } = this.options
     this.isDisconnected = true
-    network.detach(this.node)
-    world.fetches.detach(this.node, this)
+    world.network.detach(this.node)
+    world.fetches.detach(this.node)
     this.running?.endpoint.disconnectAll({ code: "epoch_gone", detail: "the epoch has ended" })
   }
 
@@ -190,7 +190,7 @@ export class SimReplica {
   /** Kills the process as a power failure would, which may lose unsynced writes. */
   crash(): void {
     if (!this.isAlive) return
-    const { world, network, disk, checkers } = this.options
+    const { world, disk, checkers } = this.options
     this.incarnation++
     this.isAlive = false
     this.running = undefined
@@ -200,8 +200,8 @@ export class SimReplica {
     recordCrash(world, this.node)
     disk?.crash()
     if (disk === undefined) checkers.onStateLost(this.node)
-    network.detach(this.node)
-    world.fetches.detach(this.node, this)
+    world.network.detach(this.node)
+    world.fetches.detach(this.node)
   }
 
   /** Makes the next write fail, after which the node halts and restarts `downMs` later. */
@@ -429,7 +429,7 @@ export class SimReplica {
 
   /** Reports outgoing messages to the checkers, after the corrupter, if any, has rewritten them. */
   private withSendChecks(ports: ReplicaPorts): ReplicaPorts {
-    const { checkers, corrupter, network, coalition, observer } = this.options
+    const { checkers, corrupter, world, coalition, observer } = this.options
     return {
       ...ports,
       sendToPeer: (peer, message) => {
@@ -445,7 +445,12 @@ export class SimReplica {
         for (const changed of corrupter.mutatePeerMessage(message, this.options.epoch)) {
           const signed = this.signForged(changed)
           checkers.onSent(this.node, signed)
-          network.send(this.node, peer, corrupter.mutateBytes(encodeMessage(signed)), signed.kind)
+          world.network.send(
+            this.node,
+            peer,
+            corrupter.mutateBytes(encodeMessage(signed)),
+            signed.kind
+          )
         }
       },
       sendToClient: (route, reply) => {

@@ -13,7 +13,6 @@ import type { Checkers } from "../../invariants/checkers.ts"
 import type { Coalition } from "../adversary/coalition.ts"
 import type { Corrupter } from "../adversary/corrupter.ts"
 import type { ProtocolObserver } from "../adversary/protocolObserver.ts"
-import type { ReplicaNetwork } from "../network/simNetwork.ts"
 import type { World } from "../network/world.ts"
 import type { SimDisk } from "./simDisk.ts"
 import type { EffectEnvironment } from "./simEffects.ts"
@@ -39,8 +38,6 @@ export type KillPoint = "step" | "disk" | "message"
 
 export interface SimReplicaOptions extends Pick<CoreOptions, "epoch" | "limits" | "system"> {
   readonly world: World
-  /** The world's network, or a view of it if the node runs as two copies (twins.ts). */
-  readonly network: ReplicaNetwork
   readonly node: NodeId
   readonly spec: ProtocolSpec
   readonly random: Prng

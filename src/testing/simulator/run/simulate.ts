@@ -72,7 +72,7 @@ import { makePlan } from "../network/simPlans.ts"
 import { makeUplinks, type Uplinks } from "../network/sites.ts"
 import { makeWorld } from "../network/world.ts"
 import type { Deployment } from "../replica/deployment.ts"
-import { makeHosts } from "../replica/makeHosts.ts"
+import { makeHost } from "../replica/makeHosts.ts"
 import { isEffect, runAlone } from "../replica/runEffect.ts"
 import type { EffectEnvironment } from "../replica/simEffects.ts"
 import type { SimEpoch } from "../replica/simEpoch.ts"
@@ -240,8 +240,8 @@ class Simulator {
       proofs: this.proofs
     })
     const common = { options, time: this.time, limits: this.limits, signs: this.proofs }
-    this.hosts = allNodes.flatMap((node) =>
-      makeHosts(node, {
+    this.hosts = allNodes.map((node) =>
+      makeHost(node, {
         ...common,
         random,
         skipped: this.skipped,
