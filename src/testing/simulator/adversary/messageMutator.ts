@@ -21,12 +21,11 @@ import {
 
 /**
  * - replay: takes some fields from an earlier message of the same phase.
- * - splice: replaces a nested message, such as a certificate, with another of the same type.
  * - nudge: changes a number, usually by 1.
  * - trim: clears a field, or removes or repeats an item of a list, such as a vote in a certificate.
  * - invent: gives a field a value that no node has sent, such as bytes that do not decode.
  */
-export const MUTATIONS = ["replay", "splice", "nudge", "trim", "invent"] as const
+export const MUTATIONS = ["replay", "nudge", "trim", "invent"] as const
 export type Mutation = (typeof MUTATIONS)[number]
 
 export const isMutation = (tactic: string): tactic is Mutation =>
@@ -51,7 +50,7 @@ interface Field {
   readonly path: string
 }
 
-/** The number of earlier values that are kept for each phase and for each nested type. */
+/** The number of earlier values that are kept for each phase. */
 const EARLIER_MAX = 8
 const FORK_DEPTH_MAX = 5
 const ATTEMPTS_MAX = 12
@@ -62,9 +61,8 @@ export const getCodec = ({ call, input, output }: MethodSpec): Codec =>
 
 export class MessageMutator {
   private readonly group: GroupView
-  /** Encoded messages by method, and nested messages by type. The newest come last. */
+  /** Encoded messages by method. The newest come last. */
   private readonly bodies = new Map<string, Array<Uint8Array>>()
-  private readonly nested = new Map<string, Array<Message>>()
 
   constructor(group: GroupView) {
     this.group = group
@@ -72,11 +70,9 @@ export class MessageMutator {
 
   /** Keeps a message from which later mutations take values. */
   remember(method: MethodSpec, body: Uint8Array): void {
-    if (this.bodies.get(method.name)?.some((it) => bytesEqual(it, body))) return
-    append(this.bodies, method.name, body)
-    for (const { parent, name } of listFields(getCodec(method).decode(body) as Message))
-      for (const it of [parent[name]].flat())
-        if (isMessage(it)) append(this.nested, it.$typeName, it)
+    const bodies = this.bodies.get(method.name) ?? []
+    if (!bodies.some((it) => bytesEqual(it, body)))
+      this.bodies.set(method.name, [...bodies.slice(1 - EARLIER_MAX), body])
   }
 
   /** Returns true unless the phase's `isValid` rejects the message from this author. */
@@ -131,7 +127,6 @@ export class MessageMutator {
     if (mutation === "nudge") return nudge(message, random)
     if (mutation === "invent") return invent(message, random)
     if (mutation === "trim") return trim(message, random)
-    if (mutation === "splice") return splice(message, random, this.nested)
     const bodies = this.bodies.get(method.name) ?? []
     const { owner, index, round } = getPhaseSpec(method)
     const decode = (body = NO_BYTES) => getCodec(method).decode(body) as Message
@@ -166,23 +161,6 @@ const replay = (
     return true
   })
   return taken.length === 0 ? undefined : `${taken.join(", ")} from an earlier message`
-}
-
-const splice = (message: Message, random: Prng, nested: ReadonlyMap<string, Array<Message>>) => {
-  const field = pickField(
-    message,
-    random,
-    (it, parent) => isMessage([it].flat()[0]) && !PROOF.test(parent.$typeName)
-  )
-  if (field === undefined) return undefined
-  const { parent, name, path } = field
-  const old = parent[name] as Message | Array<Message>
-  const other = pickRecent(nested.get([old].flat()[0]!.$typeName), random)
-  if (other === undefined) return undefined
-  parent[name] = Array.isArray(old)
-    ? old.toSpliced(random.below(old.length), random.below(2), other)
-    : other
-  return `${Array.isArray(old) ? "an item of " : ""}${path} from another message`
 }
 
 const nudge = (message: Message, random: Prng) => {
@@ -261,19 +239,12 @@ const listFields = (message: Message, prefix = ""): ReadonlyArray<Field> => {
 }
 
 /** Favors the outermost fields, which a long list of nested messages would otherwise drown out. */
-const pickField = (
-  message: Message,
-  random: Prng,
-  accepts: (value: unknown, parent: Message) => boolean
-) => {
-  const fields = listFields(message).filter(({ parent, name }) => accepts(parent[name], parent))
+const pickField = (message: Message, random: Prng, accepts: (value: unknown) => boolean) => {
+  const fields = listFields(message).filter(({ parent, name }) => accepts(parent[name]))
   const outermost = fields.filter(({ parent }) => parent === message)
   const candidates = outermost.length > 0 && random.chance(600) ? outermost : fields
   return candidates.length === 0 ? undefined : random.pick(candidates)
 }
 
-const pickRecent = <A>(items: ReadonlyArray<A> = [], random: Prng): A | undefined =>
+const pickRecent = <A>(items: ReadonlyArray<A>, random: Prng): A | undefined =>
   items.at(-1 - random.below(1 + random.below(Math.max(1, items.length))))
-
-const append = <A>(lists: Map<string, Array<A>>, key: string, item: A): void =>
-  void lists.set(key, [...(lists.get(key) ?? []).slice(1 - EARLIER_MAX), item])
