@@ -156,7 +156,7 @@ describe("triggered faults", () => {
   })
 
   it("make a fixed leader Byzantine only if the test names it", () => {
-    const runs = runUntilUsed({ ...BROADCAST, leader: 1 }, ["silence", "deafen", "funnel"])
+    const runs = runUntilUsed({ ...BROADCAST, leader: 1 }, ["silence", "mute", "straggle"])
     expect(new Set(runs.flatMap(({ byzantine }) => byzantine))).toEqual(new Set([2, 3, 4]))
   })
 

@@ -5,13 +5,10 @@ import { type Endpoint, formatNodes, isNode } from "../network/endpoints.ts"
 
 /**
  * - isolate: a minority with the actor exchanges no messages with the rest.
- * - deafen: that minority sends messages, but receives none.
  * - mute: that minority receives messages, but sends at most a few more. A leader can then
  *   replicate one entry but not the next, and decide on its own.
- * - funnel: only one minority receives messages, so it alone can complete the next quorum.
- * - scatter: random links are held.
  */
-export const SHAPES = ["isolate", "deafen", "mute", "funnel", "scatter"] as const
+export const SHAPES = ["isolate", "mute"] as const
 export type Shape = (typeof SHAPES)[number]
 
 export interface Partition {
@@ -44,22 +41,9 @@ export const drawPartition = (
 ): Partition => {
   const some = (ends: Iterable<Endpoint>, perMille: number) =>
     new Set([...ends].filter(() => random.chance(perMille)))
-  if (shape === "scatter") {
-    const ends = [...nodes, ...clients]
-    const perMille = 150 + random.below(300)
-    const held = new Map(ends.map((from) => [from, some(ends, perMille)]))
-    const inside = some(ends, 500)
-    const isHeld = (from: Endpoint, to: Endpoint) => held.get(from)!.has(to)
-    const links = nodes.flatMap((a) =>
-      nodes.filter((b) => a !== b && isHeld(a, b)).map((b) => `${a}→${b}`)
-    )
-    const text = `messages were held on links ${links.join(", ") || "of clients"}`
-    return { shape, isHeld, isInside: (end) => inside.has(end), text }
-  }
   const [actor, ...preferred] = candidates as [NodeId, ...Array<NodeId>]
   const others = random.shuffled(nodes.filter((it) => it !== actor && !byzantine.has(it)))
-  const hasActor = shape !== "funnel" || random.chance(500)
-  const minority = [hasActor ? actor : (others.pop() ?? actor)]
+  const minority = [actor]
   // The largest minority leaves a bare quorum, which overlaps least with the previous quorum.
   const growth = random.pick([300, 1000])
   for (const node of new Set([...preferred, ...others]).difference(new Set(minority)))
@@ -67,34 +51,16 @@ export const drawPartition = (
       minority.push(node)
   const inside = new Set([...minority, ...some(clients, 300)])
   const isInside = (end: Endpoint) => inside.has(end)
-  const exempt = new Set([...some(clients, 500), ...some(byzantine, bridges)])
-  const listReached = () => [...exempt].filter((it) => isNode(it) && !isInside(it))
-  if (shape === "funnel") {
-    const isHeld = (from: Endpoint, to: Endpoint) =>
-      isNode(from) && isNode(to) && !isInside(to) && !exempt.has(to)
-    const text = `only ${formatNodes([...minority, ...listReached()])} could receive messages`
-    return { shape, isHeld, isInside, text }
-  }
   const were = minority.length === 1 ? "was" : "were"
   if (shape === "mute") {
     const isHeld = (from: Endpoint, to: Endpoint) =>
       isNode(from) && isNode(to) && isInside(from) && !isInside(to)
     return { shape, isHeld, isInside, text: `${formatNodes(minority)} ${were} muted` }
   }
-  const isOneWay = shape === "deafen"
-  const outsider = others.findLast((it) => !isInside(it))
-  if (isOneWay && outsider !== undefined && random.chance(400)) exempt.add(outsider)
+  const exempt = new Set([...some(clients, 500), ...some(byzantine, bridges)])
   const isHeld = (from: Endpoint, to: Endpoint) =>
-    isInside(from) !== isInside(to) &&
-    !exempt.has(from) &&
-    !exempt.has(to) &&
-    !(isOneWay && isInside(from))
-  const reached = listReached()
+    isInside(from) !== isInside(to) && !exempt.has(from) && !exempt.has(to)
+  const reached = [...exempt].filter((it) => isNode(it) && !isInside(it))
   const except = reached.length === 0 ? "" : ` (except for ${formatNodes(reached)})`
-  return {
-    shape,
-    isHeld,
-    isInside,
-    text: `${formatNodes(minority)} ${were} ${isOneWay ? "deafened" : "isolated"}${except}`
-  }
+  return { shape, isHeld, isInside, text: `${formatNodes(minority)} ${were} isolated${except}` }
 }

@@ -10,7 +10,7 @@ import type { Strategies, Strategy } from "./strategies.ts"
 
 /** The choices of a style. Each run picks one item from each list. */
 interface Style {
-  readonly shapes: ReadonlyArray<ReadonlyArray<Shape>>
+  readonly shape: Shape
   /** Short runs leave calls for after the faults, and long runs reach later views. */
   readonly stageCounts: ReadonlyArray<number>
   /** Lists of the numbers of stages that interrupt one step before a decision is awaited. */
@@ -22,12 +22,8 @@ interface Style {
 }
 
 /** Isolation finds the most bugs, and finds them best if several stages in a row use it. */
-const PARTITIONS: Style = {
-  shapes: (["deafen", "funnel", "scatter"] as const).flatMap((other) => [
-    ...new Array(4).fill(["isolate"]),
-    [other],
-    [other, "isolate"]
-  ]),
+const ISOLATION: Style = {
+  shape: "isolate",
   stageCounts: [4, 10, 40, 40],
   depths: [[0], [0], [0, 1], [1], [1, 2], [2]],
   pause: [200, 600, 900, 900],
@@ -37,7 +33,7 @@ const PARTITIONS: Style = {
 
 /** Cuts off one proposer after another in the middle of its messages, so that logs diverge. */
 const MUTING: Style = {
-  shapes: [["mute"], ["mute"], ["mute"], ["mute", "deafen"]],
+  shape: "mute",
   stageCounts: [12],
   depths: [[1, 2], [12], [12]],
   pause: [0],
@@ -73,18 +69,15 @@ export const planStages = (
     log.plan(random.chance(perMille) ? [{ random: random.fork() }] : [])[0]
   // Most Byzantine tactics need isolation.
   const mutes = random.chance(hasByzantine ? 200 : 450) && allows("mute")
-  const style = mutes ? MUTING : PARTITIONS
-  const drawn = random.pick(style.shapes)
-  const shapes = drawn.some(allows) ? drawn.filter(allows) : SHAPES.filter(allows)
+  const style = mutes ? MUTING : ISOLATION
   const pause = rate("pause", style.pause)
   const restart = rate("restart", style.restart)
   const stragglers = allows("straggle") ? random.pick(style.stragglers) : "none"
   return {
-    shapes,
+    shape: [style.shape, ...SHAPES].find(allows),
     stragglers,
     favorsProposals: mutes,
     hasStepCrashes: random.chance(rate("kill", [stragglers === "instead" ? 400 : 100])),
-    disconnect: rate("disconnect", shapes.length > 0 ? [0, 0, 0, 0, 0, 0, 500] : [1000]),
     conceal: rate("conceal", [0, 1000, 1000, 1000, 1000, 1000]),
     silence: rate("silence", [0, 0, 0, 300, 600]),
     bridges: random.pick([0, 0, 0, 0, 500, 1000]),

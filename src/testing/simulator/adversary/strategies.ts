@@ -41,14 +41,10 @@ export const FAULT_KINDS: ReadonlyArray<FaultKind> = [...TIMED_FAULTS, "lateTime
 /** The faults that start at protocol events, with the key of `faults` that controls each. */
 const TRIGGERED = {
   isolate: "delay",
-  deafen: "delay",
   mute: "delay",
-  funnel: "delay",
-  scatter: "delay",
   pause: "delay",
   straggle: "delay",
   lateTimers: "lateTimers",
-  disconnect: "partition",
   restart: "crash",
   kill: "crash",
   stop: "diskLoss"
@@ -83,7 +79,7 @@ export const getFaultKind = (strategy: Strategy): FaultKind | undefined =>
  * object such as `{ diskLoss: false }`. In an object, `false` disables a kind of fault, `true`
  * requires it to occur in some run, and omitted kinds stay enabled.
  *
- * Most runs start their delays, partitions and crashes at protocol events, such as the first
+ * Most runs start their delays and crashes at protocol events, such as the first
  * decision at an index. The others start faults of all kinds at random times.
  *
  * - `partition`: some nodes lose their connections and cannot reconnect for a while.

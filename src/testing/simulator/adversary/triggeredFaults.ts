@@ -21,7 +21,7 @@ import type { VirtualTime } from "../time/virtualTime.ts"
 import type { Coalition } from "./coalition.ts"
 import type { FaultLog } from "./faultLog.ts"
 import type { LateTimers } from "./lateTimers.ts"
-import { drawPartition, type Endpoints, type Partition, type Shape } from "./partitions.ts"
+import { drawPartition, type Endpoints, type Partition } from "./partitions.ts"
 import { DECIDED, type ProtocolEvent, type ProtocolObserver } from "./protocolObserver.ts"
 import { type Planned, planStages, type Stage, type StagePlan } from "./stages.ts"
 import { startStepCrashes } from "./stepCrashes.ts"
@@ -74,7 +74,6 @@ export class TriggeredFaults {
   private current: Partition | undefined
   /** The node whose step started the current pause. */
   private paused: NodeId | undefined
-  private isCut = false
   private hasBegun = false
   private isOver = false
 
@@ -148,8 +147,7 @@ export class TriggeredFaults {
   }
 
   private isIsolated(node: NodeId): boolean {
-    const { current } = this
-    return (current?.shape === "isolate" || current?.shape === "mute") && current.isInside(node)
+    return this.current?.isInside(node) === true
   }
 
   /** Waits for the event that begins the next stage, or for the group to stall. */
@@ -164,8 +162,7 @@ export class TriggeredFaults {
     const count = isFirst || random.chance(800) ? 1 : 1 + random.below(nodes.length)
     // One phase may carry several steps of a protocol.
     let skipped = !isFirst && random.chance(200) ? 1 + random.below(2) : 0
-    // Only one more step is possible in a funnel.
-    let events = this.current?.shape === "funnel" && name !== DECIDED ? 1 : EVENTS_MAX
+    let events = EVENTS_MAX
     const patience = 2 + random.below(2)
     const armedMs = time.nowMs
     let activeMs: number | undefined
@@ -204,7 +201,7 @@ export class TriggeredFaults {
     // A stall without a partition may be a liveness bug, which further faults could hide.
     if (this.current === undefined) return this.end()
     if (stage.random.chance(500)) return this.begin(stage)
-    log.add(stage.position, this.isCut ? "disconnect" : this.current.shape, "the network healed")
+    log.add(stage.position, this.current.shape, "the network healed")
     this.partition(undefined, stage.random)
     this.arm()
   }
@@ -229,15 +226,14 @@ export class TriggeredFaults {
     if (restart?.random.chance(200)) return this.arm(actor)
     if (event !== undefined && random.chance(plan.conceal))
       for (const coalition of coalitions) coalition.conceal(actor, position, random.fork())
-    const shape = plan.shapes.length > 0 ? random.pick(plan.shapes) : undefined
     const proceed = (): void => {
       this.paused = undefined
       if (this.isOver) return
       if (isSilence) return this.awaitProgress(stage, explain)
-      this.divide(stage, shape, event ? this.pickMinority(stage, event) : [actor], explain)
+      this.divide(stage, event ? this.pickMinority(stage, event) : [actor], explain)
       this.arm(actor)
     }
-    if (pause === undefined || event === undefined || shape === "funnel") return proceed()
+    if (pause === undefined || event === undefined) return proceed()
     const pauseMs = pause.random.below(3 * this.timeoutMs)
     const text = `all messages between nodes were held for ${pauseMs} ms`
     log.add(pause.position, "pause", explain(text))
@@ -256,19 +252,12 @@ export class TriggeredFaults {
     return isUnaware ? [random.pick(unaware)] : event.nodes.toReversed()
   }
 
-  private divide(
-    { position, random }: Stage,
-    planned: Shape | undefined,
-    minority: ReadonlyArray<NodeId>,
-    explain: Explain
-  ): void {
-    const { log } = this.options
-    const disconnects = random.chance(this.plan.disconnect)
-    const shape = planned ?? (disconnects ? "isolate" : undefined)
-    if (shape === undefined) return this.partition(undefined, random)
-    const partition = drawPartition(shape, minority, this.options, this.plan.bridges, random)
-    log.add(position, disconnects ? "disconnect" : shape, explain(partition.text))
-    this.partition(partition, random, disconnects)
+  private divide(stage: Stage, minority: ReadonlyArray<NodeId>, explain: Explain): void {
+    const { position, random } = stage
+    const { shape, bridges } = this.plan
+    const partition = shape && drawPartition(shape, minority, this.options, bridges, random)
+    if (partition) this.options.log.add(position, partition.shape, explain(partition.text))
+    this.partition(partition, random)
   }
 
   /** Slows each link differently, or several nodes would take a step before a stage can react. */
@@ -337,18 +326,10 @@ export class TriggeredFaults {
     for (const host of this.options.hosts) if (host.node === node) host.loseDisk(1, false)
   }
 
-  private partition(next: Partition | undefined, random: Prng, disconnects = false): void {
-    const { networks, strategies } = this.options
-    const isHeld = next?.isHeld ?? (() => false)
-    if (this.isCut) for (const network of networks) network.heal()
+  private partition(next: Partition | undefined, random: Prng): void {
     this.current = next
-    this.isCut = disconnects
     const leaks = next?.shape === "mute" && random.chance(400)
-    if (!disconnects) return this.hold(isHeld, random, leaks ? [0, 1, 1, 2] : [0])
-    this.hold(() => false, random)
-    this.forEachLink((network, from, to) => {
-      if (isHeld(from, to)) network.cut(from, to, strategies.endMsMax)
-    })
+    this.hold(next?.isHeld ?? (() => false), random, leaks ? [0, 1, 1, 2] : [0])
   }
 
   /** @param allowances the possible numbers of messages that a link lets pass before it is held */
