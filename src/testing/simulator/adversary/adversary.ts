@@ -8,6 +8,7 @@
  * - triggeredFaults.ts partitions and crashes nodes at the events that protocolObserver.ts reports.
  *   stages.ts plans those faults, and lateTimers.ts stops the timers of some nodes. Some runs
  *   delay single messages instead (stragglers.ts), or crash nodes at one step (stepCrashes.ts).
+ * - slowEffects.ts delays the Effects of handlers.
  * - Byzantine nodes send valid but harmful messages (coalition.ts) or malformed ones
  *   (corrupter.ts). corruptInputs.ts gives them values of their own.
  * - faultLog.ts numbers the faults for the shrinker, and records them for the report.
@@ -32,6 +33,7 @@ import { planCorruptInputs } from "./corruptInputs.ts"
 import { FaultLog } from "./faultLog.ts"
 import { LateTimers } from "./lateTimers.ts"
 import { type InstanceFormatter, ProtocolObserver } from "./protocolObserver.ts"
+import { type DelayEffect, planSlowEffects } from "./slowEffects.ts"
 import { BACKOFF_MULTIPLE, FAULTS_FROM_MS, STABLE_TIMEOUTS, type Strategies } from "./strategies.ts"
 import { type FaultOptions, planFaults, startFaults } from "./timedFaults.ts"
 import { TriggeredFaults } from "./triggeredFaults.ts"
@@ -73,6 +75,7 @@ export class Adversary {
   readonly coalitions: ReadonlyArray<Coalition> = []
   /** Wraps the protocol of a Byzantine node. */
   readonly corruptInputs: ReturnType<typeof planCorruptInputs> = (spec) => spec
+  delayEffect: DelayEffect | undefined
   /** The calls that are waiting for a stage, or `undefined` if calls need not wait. */
   private deferred: Array<() => void> | undefined
   /** The operations that are waiting for the group to recover from the faults. */
@@ -160,6 +163,9 @@ export class Adversary {
     const networks = epochs.map(({ world }) => world.network).concat(this.parts.membership ?? [])
     const endpoints = clients.map(({ endpoint }) => endpoint)
     const crashing = this.listCrashing(nodes)
+    const isActive = () => time.nowMs < this.endMs
+    if (strategies.allows("slowEffects"))
+      this.delayEffect = planSlowEffects({ nodes, log, isActive }, random.fork())
     if (strategies.hasTimed) {
       const planned = this.planTimedFaults(random.fork(), { nodes, crashing, clients: endpoints })
       startFaults({ time, networks, hosts, clients }, planned, log)

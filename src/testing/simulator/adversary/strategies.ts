@@ -35,8 +35,8 @@ export const TIMED_FAULTS = [
   "clientCrash",
   "link"
 ] as const
-export type FaultKind = (typeof TIMED_FAULTS)[number] | "lateTimers"
-export const FAULT_KINDS: ReadonlyArray<FaultKind> = [...TIMED_FAULTS, "lateTimers"]
+export type FaultKind = (typeof TIMED_FAULTS)[number] | "lateTimers" | "slowEffects"
+export const FAULT_KINDS: ReadonlyArray<FaultKind> = [...TIMED_FAULTS, "lateTimers", "slowEffects"]
 
 /** The faults that start at protocol events, with the key of `faults` that controls each. */
 const TRIGGERED = {
@@ -49,7 +49,13 @@ const TRIGGERED = {
   kill: "crash",
   stop: "diskLoss"
 } as const satisfies { readonly [strategy: string]: FaultKind }
-type Triggered = keyof typeof TRIGGERED
+
+/** The faults that start at a node's own work, and accompany both timed and triggered faults. */
+const LOCAL = {
+  slowEffects: "slowEffects"
+} as const satisfies { readonly [strategy: string]: FaultKind }
+
+const KINDS = { ...TRIGGERED, ...LOCAL }
 
 /** What colluding Byzantine nodes do. See coalition.ts. */
 const MESSAGE_TACTICS = [...MUTATIONS, "mirror", "conceal", "corrupt"] as const
@@ -61,18 +67,18 @@ export const isMessageTactic = (strategy: Strategy): boolean =>
   strategy === "straggle" || MESSAGE_TACTICS.some((it) => it === strategy)
 
 const OTHERS = ["malformed", "slowNetwork", "longRun", "smallGroup"] as const
-export type Strategy = FaultKind | Triggered | Tactic | (typeof OTHERS)[number]
+export type Strategy = FaultKind | keyof typeof KINDS | Tactic | (typeof OTHERS)[number]
 export const TRIGGERED_STRATEGIES = Object.keys(TRIGGERED) as ReadonlyArray<Strategy>
 export const STRATEGIES: ReadonlyArray<Strategy> = [
   ...TIMED_FAULTS,
-  ...TRIGGERED_STRATEGIES,
+  ...(Object.keys(KINDS) as ReadonlyArray<Strategy>),
   ...TACTICS,
   ...OTHERS
 ]
 
 /** Returns the key of `faults` that controls a strategy. Byzantine behavior has none. */
 export const getFaultKind = (strategy: Strategy): FaultKind | undefined =>
-  TRIGGERED[strategy as Triggered] ?? TIMED_FAULTS.find((kind) => kind === strategy)
+  KINDS[strategy as keyof typeof KINDS] ?? TIMED_FAULTS.find((kind) => kind === strategy)
 
 /**
  * The faults that the simulator injects: `"all"`, `"none"` (only short message delays), or an
@@ -94,6 +100,7 @@ export const getFaultKind = (strategy: Strategy): FaultKind | undefined =>
  * - `lateTimers`: the protocol's timers do not fire on some nodes for a while. Clocks are not
  *   affected. Disable this fault if safety depends on a timer, as in a lease that is not measured
  *   with `clock`.
+ * - `slowEffects`: some of the Effects that handlers return start up to 5 seconds late.
  * - `clientCrash`: a client is killed or interrupted.
  * - `link`: a fault below the message level, which only the `"links"` transport simulates.
  * @inline

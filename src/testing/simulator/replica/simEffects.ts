@@ -29,6 +29,8 @@ export interface EffectEnvironment {
   readonly layer: Layer.Layer<never, unknown>
   /** Present if the run keeps some of this node's Effects stuck. */
   readonly stuck?: StuckEffects | undefined
+  /** Returns what an Effect must wait for before it starts, if a fault delays it. */
+  readonly getDelay: (handler: string) => Effect.Effect<unknown> | undefined
   /** Creates the client with which handlers call their own group. */
   readonly connect: () => { readonly context: Context.Context<never>; readonly kill: () => void }
 }

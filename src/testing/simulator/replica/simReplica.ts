@@ -354,7 +354,8 @@ export class SimReplica {
         const { memory } = getEngine().state
         const host = { node, random, nowMs, later, fail, memory }
         this.effects ??= new SimEffects({ ...environment, ...host })
-        const delay = isPhase ? environment.stuck?.getDelay(this.options.epoch!, call!) : undefined
+        const stuck = isPhase ? environment.stuck?.getDelay(this.options.epoch!, call!) : undefined
+        const delay = stuck ?? environment.getDelay(name)
         const run =
           delay === undefined ? effect : Effect.andThen(delay, effect as Effect.Effect<unknown>)
         this.effects.start(`the handler ${name}`, token, run, about, (result) => {

@@ -323,7 +323,8 @@ class Simulator {
     }
     if (this.options.sticksEffects === true && !this.stuck.has(node) && this.random.chance(500))
       this.stuck.set(node, new StuckEffects())
-    return { userCode, services, layer, connect, stuck: this.stuck.get(node) }
+    const getDelay = (handler: string) => this.adversary.delayEffect?.(node, handler)
+    return { userCode, services, layer, connect, getDelay, stuck: this.stuck.get(node) }
   }
 
   private connectHandlers(node: NodeId): SimClient {
