@@ -8,7 +8,7 @@
  * - triggeredFaults.ts partitions and crashes nodes at the events that protocolObserver.ts reports.
  *   stages.ts plans those faults, and lateTimers.ts stops the timers of some nodes. Some runs
  *   delay single messages instead (stragglers.ts), or crash nodes at one step (stepCrashes.ts).
- * - slowEffects.ts delays the Effects of handlers.
+ * - slowEffects.ts delays the Effects of handlers, and writeCrashes.ts crashes nodes after writes.
  * - Byzantine nodes send valid but harmful messages (coalition.ts) or malformed ones
  *   (corrupter.ts). corruptInputs.ts gives them values of their own.
  * - faultLog.ts numbers the faults for the shrinker, and records them for the report.
@@ -37,6 +37,7 @@ import { type DelayEffect, planSlowEffects } from "./slowEffects.ts"
 import { BACKOFF_MULTIPLE, FAULTS_FROM_MS, STABLE_TIMEOUTS, type Strategies } from "./strategies.ts"
 import { type FaultOptions, planFaults, startFaults } from "./timedFaults.ts"
 import { TriggeredFaults } from "./triggeredFaults.ts"
+import { startWriteCrashes } from "./writeCrashes.ts"
 
 export interface AdversaryOptions {
   readonly options: SimulateOptions
@@ -166,6 +167,10 @@ export class Adversary {
     const isActive = () => time.nowMs < this.endMs
     if (strategies.allows("slowEffects"))
       this.delayEffect = planSlowEffects({ nodes, log, isActive }, random.fork())
+    if (crash && durable && strategies.allows("writeCrash")) {
+      const changesMembers = epochs.length > 1
+      startWriteCrashes({ time, hosts, log, changesMembers, isActive }, random.fork())
+    }
     if (strategies.hasTimed) {
       const planned = this.planTimedFaults(random.fork(), { nodes, crashing, clients: endpoints })
       startFaults({ time, networks, hosts, clients }, planned, log)

@@ -52,7 +52,8 @@ const TRIGGERED = {
 
 /** The faults that start at a node's own work, and accompany both timed and triggered faults. */
 const LOCAL = {
-  slowEffects: "slowEffects"
+  slowEffects: "slowEffects",
+  writeCrash: "crash"
 } as const satisfies { readonly [strategy: string]: FaultKind }
 
 const KINDS = { ...TRIGGERED, ...LOCAL }
@@ -92,7 +93,7 @@ export const getFaultKind = (strategy: Strategy): FaultKind | undefined =>
  * - `partitionOneWay`: one direction of a connection silently drops all messages.
  * - `delay`: messages are held on some links, for example on all links of the node that has just
  *   voted, and then delivered in order.
- * - `crash`: nodes are killed and restart from their disks.
+ * - `crash`: nodes are killed and restart from their disks, for example just after a write.
  * - `diskError`: a write fails, so the node halts and restarts.
  * - `diskStall`: a disk completes no fsync for a while.
  * - `diskLoss`: a node loses its disk, and usually fails permanently.

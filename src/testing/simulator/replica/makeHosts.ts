@@ -26,6 +26,7 @@ import type { SimEpoch } from "./simEpoch.ts"
 import { SimHost } from "./simHost.ts"
 import type { SimProofs } from "./simProofs.ts"
 import { SimReplica } from "./simReplica.ts"
+import type { DurableWrite } from "./simStorage.ts"
 import { recordSteps } from "./stepLog.ts"
 
 interface HostContext {
@@ -112,6 +113,7 @@ export const makeHost = (node: NodeId, parts: HostContext): SimHost => {
   const skewMs = needsSyncedClocks ? random.below(200) : drawSkewMs(random)
   const deployment = makeDeployment(node, parts, random, (downMs) => host.restart(downMs))
   const environment = parts.makeEnvironment(deployment)
+  const onDurable = (write: DurableWrite): void => host.onDurable(write)
   const host: SimHost = new SimHost({
     node,
     random,
@@ -125,7 +127,7 @@ export const makeHost = (node: NodeId, parts: HostContext): SimHost => {
         parts,
         epoch,
         onHalt,
-        { corrupter, skewMs, environment, random: random.fork() },
+        { corrupter, skewMs, environment, onDurable, random: random.fork() },
         deployment
       )
   })
@@ -139,7 +141,7 @@ const makeNode = (
   onHalt: () => void,
   replicaOptions: Pick<
     ConstructorParameters<typeof SimReplica>[0],
-    "corrupter" | "skewMs" | "environment" | "random"
+    "corrupter" | "skewMs" | "environment" | "onDurable" | "random"
   >,
   deployment: Deployment | undefined
 ): SimReplica => {

@@ -41,6 +41,8 @@ export class SimDisk {
   operations = 0
   /** Called after each operation and before its callback. Returning true kills the process. */
   shouldKill: (operation: number) => boolean = () => false
+  /** Called when a file's new contents, or its creation or removal, have become durable. */
+  onDurable: (name: string, change: "contents" | "existence") => void = () => {}
   /** True if a write has failed since the last crash. */
   hasFailedWrite = false
   /** The time before which no new write completes. */
@@ -89,12 +91,14 @@ export class SimDisk {
         assertMounted()
         const file = this.getFile(name)
         file.synced = file.length
+        this.onDurable(name, "contents")
         this.countOperation()
       },
       create: (name, bytes) => {
         assertMounted()
         const length = bytes.length
         this.files.set(name, { bytes: bytes.slice(), length, synced: length, busy: false })
+        this.onDurable(name, "existence")
         this.countOperation()
       },
       truncate: (name, length) => {
@@ -116,6 +120,7 @@ export class SimDisk {
         this.time.after(this.drawSyncMs(), () => {
           if (mount !== this.mounts) return
           this.files.delete(name)
+          this.onDurable(name, "existence")
           runUntilKilled(() => {
             this.countOperation()
             done(undefined)
@@ -231,7 +236,10 @@ export class SimDisk {
       if (mount !== this.mounts) return
       written.busy = false
       if (failing) this.hasFailedWrite = true
-      else written.synced = end
+      else {
+        written.synced = end
+        this.onDurable(name, "contents")
+      }
       this.countOperation()
       done(failing ? "no space left on device" : undefined)
     }

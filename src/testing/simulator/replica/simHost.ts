@@ -17,6 +17,7 @@ import { START_MS } from "../network/world.ts"
 import { runUntilKilled } from "../time/processKilled.ts"
 import type { SimEpoch } from "./simEpoch.ts"
 import type { SimReplica } from "./simReplica.ts"
+import type { DurableWrite } from "./simStorage.ts"
 
 export interface SimHostOptions {
   readonly node: NodeId
@@ -48,6 +49,8 @@ export class SimHost {
   /** Nodes by epoch, until the epoch ends at this host. */
   readonly nodes = new Map<number, SimReplica>()
   crashes = 0
+  /** Called after each write that the host or one of its nodes has made durable. */
+  onDurable: (write: DurableWrite) => void = () => {}
   private readonly options: SimHostOptions
   /** What the disk holds besides the logs. */
   manifest: Manifest<EpochPlan>
@@ -238,6 +241,7 @@ export class SimHost {
       save: (manifest) => {
         for (const { plan } of manifest.chain) network!.onCertified(from, plan)
         this.manifest = manifest
+        this.onDurable("manifest")
       },
       create: ({ number }) => {
         this.opening = { number, node: this.makeNode(number) }

@@ -17,6 +17,7 @@ import type { World } from "../network/world.ts"
 import type { SimDisk } from "./simDisk.ts"
 import type { EffectEnvironment } from "./simEffects.ts"
 import type { SimProofs } from "./simProofs.ts"
+import type { DurableWrite } from "./simStorage.ts"
 
 /** Wraps the components of a node, so that a test can inject bugs. */
 export interface ReplicaDecorator {
@@ -44,6 +45,7 @@ export interface SimReplicaOptions extends Pick<CoreOptions, "epoch" | "limits" 
   /** `undefined` in a group without durability. */
   readonly disk: SimDisk | undefined
   readonly checkers: Checkers
+  readonly onDurable: (write: DurableWrite) => void
   /** See `SimStorageOptions`. */
   readonly compactsPerMille?: number
   readonly isByzantine: boolean

@@ -2,13 +2,16 @@ import type { Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
 import type { WalEntry } from "../../../server/engine/types/walRecord.ts"
-import { openStateFile } from "../../../server/wal/inheritedState.ts"
+import { isStateFile, openStateFile } from "../../../server/wal/inheritedState.ts"
 import { RecentBodies } from "../../../server/wal/recentBodies.ts"
 import { Wal } from "../../../server/wal/wal.ts"
 import type { Checkers } from "../../invariants/checkers.ts"
 import { decodeParts, WalChecker } from "../../invariants/checkWal.ts"
 import type { World } from "../network/world.ts"
 import type { DiskCopy, SimDisk } from "./simDisk.ts"
+
+/** What a host has made durable. A `segment` is the creation or removal of a file of the log. */
+export type DurableWrite = "log" | "checkpoint" | "segment" | "state" | "manifest"
 
 export interface SimStorageOptions {
   readonly world: World
@@ -17,6 +20,7 @@ export interface SimStorageOptions {
   readonly limits: Limits
   readonly random: Prng
   readonly checkers: Checkers
+  readonly onDurable: (write: DurableWrite) => void
   /** The probability that a tick compacts the log, which would otherwise have to grow large. */
   readonly compactsPerMille?: number
 }
@@ -38,6 +42,8 @@ export class SimStorage {
   constructor(options: SimStorageOptions) {
     this.options = options
     this.disk = options.disk
+    this.disk.onDurable = (name, change) =>
+      options.onDurable(change === "existence" ? "segment" : isStateFile(name) ? "state" : "log")
     this.storeId = options.random.bytes(16)
     this.checker = this.makeChecker()
   }
@@ -130,6 +136,7 @@ export class SimStorage {
       onCheckpoint: () => {
         this.hasCheckpoint = true
         world.record("checkpoint", node, 0)
+        this.options.onDurable("checkpoint")
       },
       onViolation: (what) => checkers.fail(`durability: write-ahead log of node ${node}: ${what}`)
     })
