@@ -189,7 +189,9 @@ describe("triggered faults", () => {
 
 describe("a coalition", () => {
   const TACTICS = STRATEGIES.filter(
-    (it) => !getFaultKind(it) && !["malformed", "slowNetwork", "longRun", "smallGroup"].includes(it)
+    (it) =>
+      !getFaultKind(it) &&
+      !["malformed", "replayStatements", "slowNetwork", "longRun", "smallGroup"].includes(it)
   )
   const without = ["malformed"] as const
 

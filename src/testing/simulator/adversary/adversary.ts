@@ -10,7 +10,8 @@
  *   delay single messages instead (stragglers.ts), or crash nodes at one step (stepCrashes.ts).
  * - slowEffects.ts delays the Effects of handlers, and writeCrashes.ts crashes nodes after writes.
  * - Byzantine nodes send valid but harmful messages (coalition.ts) or malformed ones
- *   (corrupter.ts). corruptInputs.ts gives them values of their own.
+ *   (corrupter.ts). corruptInputs.ts gives them values of their own, and statementReplays.ts
+ *   repeats their earlier statements about membership changes.
  * - faultLog.ts numbers the faults for the shrinker, and records them for the report.
  *
  * See docs/decisions/0088-default-adversary.md.
@@ -22,7 +23,7 @@ import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import { toCallKey } from "../../invariants/callKey.ts"
 import type { SimClient } from "../client/simClient.ts"
 import type { Endpoint } from "../network/endpoints.ts"
-import type { Network } from "../network/simNetwork.ts"
+import type { SimMembership } from "../network/simMembership.ts"
 import type { SimEpoch } from "../replica/simEpoch.ts"
 import type { SimHost } from "../replica/simHost.ts"
 import type { SimProofs } from "../replica/simProofs.ts"
@@ -34,6 +35,7 @@ import { FaultLog } from "./faultLog.ts"
 import { LateTimers } from "./lateTimers.ts"
 import { type InstanceFormatter, ProtocolObserver } from "./protocolObserver.ts"
 import { type DelayEffect, planSlowEffects } from "./slowEffects.ts"
+import { planStatementReplays } from "./statementReplays.ts"
 import { BACKOFF_MULTIPLE, FAULTS_FROM_MS, STABLE_TIMEOUTS, type Strategies } from "./strategies.ts"
 import { type FaultOptions, planFaults, startFaults } from "./timedFaults.ts"
 import { TriggeredFaults } from "./triggeredFaults.ts"
@@ -44,7 +46,7 @@ export interface AdversaryOptions {
   readonly strategies: Strategies
   readonly epochs: ReadonlyArray<SimEpoch>
   /** The network for membership changes, if the run has any. */
-  readonly membership: Network | undefined
+  readonly membership: SimMembership | undefined
   readonly limits: Limits
   readonly proofs: SimProofs | undefined
   readonly byzantine: ReadonlySet<NodeId>
@@ -153,7 +155,7 @@ export class Adversary {
 
   /** Schedules the faults, and their end. */
   start(hosts: ReadonlyArray<SimHost>, clients: ReadonlyArray<SimClient>): void {
-    const { options, strategies, epochs, byzantine, losingDisk } = this.parts
+    const { options, strategies, epochs, membership, byzantine, losingDisk } = this.parts
     const { crash, durable = true, faults } = options
     if (faults === "none") return
     this.hosts = hosts
@@ -161,7 +163,7 @@ export class Adversary {
     const { time } = epochs[0]!.world
     const random = strategies.random.fork()
     const nodes = hosts.map(({ node }) => node)
-    const networks = epochs.map(({ world }) => world.network).concat(this.parts.membership ?? [])
+    const networks = epochs.map(({ world }) => world.network).concat(membership?.network ?? [])
     const endpoints = clients.map(({ endpoint }) => endpoint)
     const crashing = this.listCrashing(nodes)
     const isActive = () => time.nowMs < this.endMs
@@ -171,6 +173,8 @@ export class Adversary {
       const changesMembers = epochs.length > 1
       startWriteCrashes({ time, hosts, log, changesMembers, isActive }, random.fork())
     }
+    if (membership !== undefined && strategies.allows("replayStatements"))
+      membership.replay = planStatementReplays({ byzantine, log, isActive }, random.fork())
     if (strategies.hasTimed) {
       const planned = this.planTimedFaults(random.fork(), { nodes, crashing, clients: endpoints })
       startFaults({ time, networks, hosts, clients }, planned, log)

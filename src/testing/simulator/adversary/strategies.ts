@@ -65,9 +65,9 @@ export type Tactic = (typeof TACTICS)[number]
 
 /** Returns true if the strategy acts on single messages, and so may occur many times in a run. */
 export const isMessageTactic = (strategy: Strategy): boolean =>
-  strategy === "straggle" || MESSAGE_TACTICS.some((it) => it === strategy)
+  ["straggle", "replayStatements", ...MESSAGE_TACTICS].includes(strategy)
 
-const OTHERS = ["malformed", "slowNetwork", "longRun", "smallGroup"] as const
+const OTHERS = ["malformed", "replayStatements", "slowNetwork", "longRun", "smallGroup"] as const
 export type Strategy = FaultKind | keyof typeof KINDS | Tactic | (typeof OTHERS)[number]
 export const TRIGGERED_STRATEGIES = Object.keys(TRIGGERED) as ReadonlyArray<Strategy>
 export const STRATEGIES: ReadonlyArray<Strategy> = [

@@ -36,8 +36,16 @@ interface SimMembershipOptions {
   readonly byzantine: ReadonlySet<NodeId>
 }
 
+/** Observes a Byzantine host's true status, and may return one with old statements instead. */
+export type ReplayStatus = (
+  node: NodeId,
+  peer: NodeId,
+  status: MembershipStatus
+) => MembershipStatus | undefined
+
 export class SimMembership {
   readonly network: SimNetwork
+  replay: ReplayStatus | undefined
   private readonly options: SimMembershipOptions
   private readonly requests: SimFetches<Membership<EpochPlan>>
   /** The first configuration that a correct host has accepted for each epoch. */
@@ -73,8 +81,11 @@ export class SimMembership {
   ): void {
     if (plan.addresses.get(id) === NOWHERE) return
     const { random } = this.options
-    const answer = (host: Membership<EpochPlan>) =>
-      this.isLying(id) ? this.forge(id, host, request) : host.answer(request)
+    const answer = (host: Membership<EpochPlan>) => {
+      const status = host.answer(request)
+      const replayed = this.replay?.(id, from, status)
+      return replayed ?? (this.isLying(id) ? this.forge(id, status, request) : status)
+    }
     this.requests.exchange(from, id, random, answer, (it) => done(it ?? "connection lost"))
   }
 
@@ -107,9 +118,8 @@ export class SimMembership {
   }
 
   /** Vouches for a wrong address and a wrong state, and claims to be ahead or to know nothing. */
-  private forge(node: NodeId, host: Membership<EpochPlan>, request: StatusRequest) {
+  private forge(node: NodeId, status: MembershipStatus, request: StatusRequest) {
     const { random, epochs } = this.options
-    const status = host.answer(request)
     const number = Math.max(1, request.epoch)
     const [plan, later] = [epochs[number - 1]!.plan, epochs[number]?.plan]
     if (random.chance(300)) return undefined

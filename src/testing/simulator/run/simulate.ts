@@ -235,7 +235,7 @@ class Simulator {
       decommissions,
       byzantine: byzantineNodes,
       epochs: this.epochs,
-      membership: membership?.network,
+      membership,
       limits: this.limits,
       proofs: this.proofs
     })
