@@ -182,9 +182,10 @@ export class Coalition {
     const name =
       method.call === "phase" ? this.format(method, locate(method, mutant.message, at)) : what
     log.add(position, tactic, `node ${member} sent ${name} with ${mutant.change}${except}`)
-    // A nudged index or round usually goes out in addition to the original, as an early message.
+    // A higher index or round usually goes out in addition to the original, as an early message.
     // A replayed one usually replaces the original, which forks the log at an earlier index.
-    const isExtra = mutant.isMoved && random.chance(tactic === "nudge" ? 700 : 100)
+    const isExtra =
+      mutant.isMoved && random.chance(tactic === "nudge" || tactic === "leap" ? 700 : 100)
     if (round && mutant.isMoved && tactic === "replay") this.forkRound = round
     return isExtra ? [message, mutant.message] : [mutant.message]
   }

@@ -22,10 +22,11 @@ import {
 /**
  * - replay: takes some fields from an earlier message of the same phase.
  * - nudge: changes a number, usually by 1.
+ * - leap: increases a number by an amount of any magnitude that its field can hold.
  * - trim: clears a field, or removes or repeats an item of a list, such as a vote in a certificate.
  * - invent: gives a field a value that no node has sent, such as bytes that do not decode.
  */
-export const MUTATIONS = ["replay", "nudge", "trim", "invent"] as const
+export const MUTATIONS = ["replay", "nudge", "leap", "trim", "invent"] as const
 export type Mutation = (typeof MUTATIONS)[number]
 
 export const isMutation = (tactic: string): tactic is Mutation =>
@@ -125,6 +126,7 @@ export class MessageMutator {
     isFork: boolean
   ) {
     if (mutation === "nudge") return nudge(message, random)
+    if (mutation === "leap") return leap(message, random)
     if (mutation === "invent") return invent(message, random)
     if (mutation === "trim") return trim(message, random)
     const bodies = this.bodies.get(method.name) ?? []
@@ -173,6 +175,17 @@ const nudge = (message: Message, random: Prng) => {
   const step = random.pick([-1, -1, 1, 1, 1, 2, 1 + random.below(100)])
   if (typeof old === "boolean") parent[name] = !old
   else parent[name] = typeof old === "bigint" ? old + BigInt(step) : Number(old) + step
+  return `${path} ${parent[name]} instead of ${old}`
+}
+
+const leap = (message: Message, random: Prng) => {
+  const field = pickField(message, random, (it) => ["number", "bigint"].includes(typeof it))
+  if (field === undefined) return undefined
+  const { parent, name, path } = field
+  const old = parent[name]
+  const bits = typeof old === "bigint" ? 64 : 32
+  const step = Math.floor(2 ** (random.below(100 * bits) / 100))
+  parent[name] = typeof old === "bigint" ? old + BigInt(step) : Number(old) + step
   return `${path} ${parent[name]} instead of ${old}`
 }
 
