@@ -30,7 +30,7 @@ export interface EffectEnvironment {
   /** Present if the run keeps some of this node's Effects stuck. */
   readonly stuck?: StuckEffects | undefined
   /** Returns what an Effect must wait for before it starts, if a fault delays it. */
-  readonly getDelay: (handler: string) => Effect.Effect<unknown> | undefined
+  readonly getDelay?: (handler: string) => Effect.Effect<unknown> | undefined
   /** Creates the client with which handlers call their own group. */
   readonly connect: () => { readonly context: Context.Context<never>; readonly kill: () => void }
 }

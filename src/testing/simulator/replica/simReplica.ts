@@ -355,7 +355,7 @@ export class SimReplica {
         const host = { node, random, nowMs, later, fail, memory }
         this.effects ??= new SimEffects({ ...environment, ...host })
         const stuck = isPhase ? environment.stuck?.getDelay(this.options.epoch!, call!) : undefined
-        const delay = stuck ?? environment.getDelay(name)
+        const delay = stuck ?? environment.getDelay?.(name)
         const run =
           delay === undefined ? effect : Effect.andThen(delay, effect as Effect.Effect<unknown>)
         this.effects.start(`the handler ${name}`, token, run, about, (result) => {
