@@ -5,6 +5,7 @@
  * @source Groce, Zhang, Eide, Chen and Regehr, Swarm testing, ISSTA 2012
  */
 import { Prng } from "../../../base/prng.ts"
+import type { ProtocolSpec } from "../../../server/engine/types/protocol.ts"
 import { MUTATIONS } from "./messageMutator.ts"
 
 /** The time by which the nodes have usually started and connected. */
@@ -129,6 +130,7 @@ export interface Strategies {
 
 export const drawStrategies = (options: {
   readonly seed: number
+  readonly spec?: ProtocolSpec
   readonly faults: Faults
   readonly without?: ReadonlyArray<Strategy> | undefined
   readonly epochs?: number
@@ -152,8 +154,10 @@ export const drawStrategies = (options: {
   const isLong = Math.abs(seed) % LONG_RUN_EVERY === FIRST_LONG_RUN && mayStop
   const epilogue = isLong ? "longRun" : random.chance(100) ? "slowNetwork" : undefined
   const hasEpilogue = options.hasEpilogues === true && faults !== "none" && epilogue !== undefined
+  // A long run without lanes lasts for far fewer ticks than one that must pass their windows.
+  const longRunRates = options.spec?.stateful?.lanes === undefined ? [100] : [5]
   return {
-    compactsPerMille: faults === "none" ? 0 : isLong ? 5 : random.pick([0, 0, 30, 100]),
+    compactsPerMille: faults === "none" ? 0 : random.pick(isLong ? longRunRates : [0, 0, 30, 100]),
     epilogue: hasEpilogue && allows(epilogue) ? epilogue : undefined,
     allows,
     hasTimed,

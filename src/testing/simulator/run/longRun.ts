@@ -1,6 +1,7 @@
 /**
  * Drives every lane through several windows, which the few calls of an ordinary run never do. This
- * finds a watermark that does not move, and garbage collection that waits for a failed node.
+ * finds a watermark that does not move, and garbage collection that waits for a failed node. A
+ * protocol without such lanes receives a fixed number of calls instead.
  *
  * As many nodes as the group tolerates are down throughout, and must then catch up.
  * Meanwhile the others restart now and then, from logs that they have compacted.
@@ -14,6 +15,8 @@ import { Epilogue, type EpilogueOptions, STALLED_MS, type Steps } from "./epilog
 const STEPS_MAX = 500_000
 /** A lane that this many calls leave unused does not grow with the workload. */
 const IDLE_CALLS_MAX = 32
+/** Without lanes, the calls during the outage and after it. Each series meets a few restarts. */
+const CALLS_WITHOUT_LANES = 100
 const RESTARTS_PER_WINDOW = 2
 
 export interface LongRunOptions extends EpilogueOptions {
@@ -51,7 +54,8 @@ export class LongRun extends Epilogue<LongRunOptions> {
   private *load(windows: number, down: ReadonlyArray<NodeId>): Steps<boolean> {
     const { random, epoch } = this.options
     const running = epoch.plan.system.members.filter((node) => !down.includes(node))
-    for (let [used, idleCalls] = [0, 0]; idleCalls < IDLE_CALLS_MAX; idleCalls++) {
+    const idleCallsMax = this.listLanes().length > 0 ? IDLE_CALLS_MAX : CALLS_WITHOUT_LANES
+    for (let [used, idleCalls] = [0, 0]; idleCalls < idleCallsMax; idleCalls++) {
       const lanes = this.listLanes().filter((it) => this.countWindows(it) < windows)
       const isOver = lanes.length === 0 && this.listLanes().length > 0
       if (isOver || epoch.world.time.steps > this.stepsMax) break

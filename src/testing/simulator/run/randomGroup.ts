@@ -267,7 +267,7 @@ export const drawSizes = (options: SimulateOptions): SimulateOptions => {
   const sized = random.chance(333) || isLong ? drawWindows(options, random) : options
   if (typeof options.byzantine !== "number") return sized
   // The nodes that are down in a long run must catch up, so they are correct.
-  if (isLong && options.spec.stateful?.lanes !== undefined) return { ...sized, byzantine: 0 }
+  if (isLong) return { ...sized, byzantine: 0 }
   return allows("smallGroup") && random.chance(125) ? drawSmallGroup(sized, random) : sized
 }
 

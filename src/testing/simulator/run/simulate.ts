@@ -663,7 +663,7 @@ class Simulator {
     )
     const { strategies, observer } = this.adversary
     if (requests.length === 0) return
-    if (strategies.epilogue === "longRun" && this.options.crash && this.listUsedLanes().length > 0)
+    if (strategies.epilogue === "longRun" && this.options.crash)
       yield* this.runEpilogue(
         requests,
         (it) => (this.longRun = new LongRun({ ...it, mustComplete }))
