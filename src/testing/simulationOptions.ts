@@ -56,7 +56,10 @@ export interface Options<
   Named extends NamedProtocols = never,
   M = MethodsOf<Self>
 > extends LearnerOptions,
-    Pick<SimulateOptions, "allowBlocking" | "sites" | "windows" | "highIndexes" | "weights"> {
+    Pick<
+      SimulateOptions,
+      "allowBlocking" | "sites" | "windows" | "highIndexes" | "weights" | "downMax"
+    > {
   /**
    * The number of nodes.
    * @defaultValue the fewest with which the protocol tolerates `f` faults, or else one fault. If

@@ -50,6 +50,7 @@ export const toSimulateOptions = <Self, R, RC>(
     leader,
     programs,
     crash: true,
+    downMax: options.downMax,
     byzantine: faulty ?? (model === "byzantine" ? Math.min(tolerated, nodes) : 0),
     model,
     learners,

@@ -187,6 +187,39 @@ describe("triggered faults", () => {
   )
 })
 
+describe("`downMax`", () => {
+  /** Returns the most nodes that the trace of any of these runs shows as crashed at once. */
+  const countDown = (options: Options, runs: number): number => {
+    let downMax = 0
+    for (let seed = 1; seed <= runs; seed++) {
+      const down = new Set<string>()
+      const trace = (line: string): void => {
+        const [, node, event] = /^\d+ (\d+): (crash|boot) /.exec(line) ?? []
+        if (event === "crash") down.add(node!)
+        if (event === "boot") down.delete(node!)
+        downMax = Math.max(downMax, down.size)
+      }
+      expect(simulate({ ...options, seed, trace }).failure, `seed ${seed}`).toBeUndefined()
+    }
+    return downMax
+  }
+  const recovery = RUNS["raft"]!.recoveryBound
+
+  it.each<[string, Options, number]>([
+    ["timed and triggered faults", { ...DECREE, nodes: 5 }, 60],
+    ["a long run", { ...BROADCAST, nodes: 7, byzantine: 0, hasEpilogues: true }, 10],
+    ["the recovery check", { ...makeOptions("raft"), recovery }, 6],
+    ["upgrades", makeOptions("versions-crash"), 12]
+  ])("bounds the nodes that are down at once in %s", (_, options, runs) => {
+    expect(countDown(options, runs)).toBeGreaterThan(1)
+    expect(countDown({ ...options, downMax: 1 }, runs)).toBe(1)
+  })
+
+  it("must be a positive integer", () => {
+    expect(() => simulate({ ...DECREE, seed: 1, downMax: 0 })).toThrow("invalid downMax 0")
+  })
+})
+
 describe("a coalition", () => {
   const TACTICS = STRATEGIES.filter(
     (it) =>

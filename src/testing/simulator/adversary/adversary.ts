@@ -12,6 +12,7 @@
  * - Byzantine nodes send valid but harmful messages (coalition.ts) or malformed ones
  *   (corrupter.ts). corruptInputs.ts gives them values of their own, and statementReplays.ts
  *   repeats their earlier statements about membership changes.
+ * - outages.ts bounds the number of nodes that are down at once.
  * - faultLog.ts numbers the faults for the shrinker, and records them for the report.
  *
  * See docs/decisions/0088-default-adversary.md.
@@ -33,6 +34,7 @@ import { Coalition } from "./coalition.ts"
 import { planCorruptInputs } from "./corruptInputs.ts"
 import { FaultLog } from "./faultLog.ts"
 import { LateTimers } from "./lateTimers.ts"
+import { Outages } from "./outages.ts"
 import { type InstanceFormatter, ProtocolObserver } from "./protocolObserver.ts"
 import { type DelayEffect, planSlowEffects } from "./slowEffects.ts"
 import { planStatementReplays } from "./statementReplays.ts"
@@ -74,6 +76,7 @@ export class Adversary {
   readonly log: FaultLog
   readonly observer: ProtocolObserver
   readonly timers: LateTimers
+  readonly outages: Outages
   /** The coalition of each epoch, if the Byzantine nodes collude. */
   readonly coalitions: ReadonlyArray<Coalition> = []
   /** Wraps the protocol of a Byzantine node. */
@@ -95,6 +98,7 @@ export class Adversary {
     this.endMs = strategies.endMsMax
     this.log = new FaultLog(world, drop)
     this.timers = new LateTimers(this.log)
+    this.outages = new Outages(options.downMax)
     const formatInstance: InstanceFormatter = (lane, index) => {
       const key = toCallKey(lane, index)
       const epoch = epochs.find(({ checkers }) => checkers.calls.some((it) => it.key === key))
@@ -159,7 +163,7 @@ export class Adversary {
     const { crash, durable = true, faults } = options
     if (faults === "none") return
     this.hosts = hosts
-    const { log, observer, timers, coalitions } = this
+    const { log, observer, timers, outages, coalitions } = this
     const { time } = epochs[0]!.world
     const random = strategies.random.fork()
     const nodes = hosts.map(({ node }) => node)
@@ -177,7 +181,7 @@ export class Adversary {
       membership.replay = planStatementReplays({ byzantine, log, isActive }, random.fork())
     if (strategies.hasTimed) {
       const planned = this.planTimedFaults(random.fork(), { nodes, crashing, clients: endpoints })
-      startFaults({ time, networks, hosts, clients }, planned, log)
+      startFaults({ time, networks, hosts, outages, clients }, planned, log)
     }
     const end = (): void => {
       this.resumeCalls()
@@ -200,6 +204,7 @@ export class Adversary {
       time,
       networks,
       hosts,
+      outages,
       nodes,
       crashing,
       byzantine,

@@ -38,10 +38,11 @@ export const startStepCrashes = (options: StepCrashesOptions, random: Prng): voi
     // A short wait lets some of the messages arrive.
     time.after(own.below(own.pick([1, 10])), () => {
       crashed.delete(node)
-      if (observer.onStep === undefined) return
+      const host = hosts.find((it) => it.node === node)!
+      if (observer.onStep === undefined || !host.mayCrash) return
       const when = isSent ? `after it ${name}` : `before it ${name}`
       log.add(position, "kill", `node ${node} crashed and restarted just ${when}`)
-      for (const host of hosts) if (host.node === node) host.restart(1)
+      host.restart(1)
     })
   }
 }

@@ -15,6 +15,7 @@ import type { Network } from "../network/simNetwork.ts"
 import type { SimHost } from "../replica/simHost.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
 import type { FaultLog } from "./faultLog.ts"
+import type { Outages } from "./outages.ts"
 import { TIMED_FAULTS } from "./strategies.ts"
 
 /** Determines which faults a run can have. Times are in virtual milliseconds. */
@@ -56,6 +57,7 @@ export interface FaultTargets {
     Pick<Network, "cut" | "mute" | "delay" | "heal"> & Partial<SimLinks>
   >
   readonly hosts: ReadonlyArray<SimHost>
+  readonly outages: Outages
   readonly clients: ReadonlyArray<SimClient>
 }
 
@@ -63,11 +65,16 @@ interface FaultKind<Drawn> {
   /** Returns the frequency relative to other kinds, or 0 to exclude this kind from the draw. */
   readonly weight: (run: FaultOptions) => number
   readonly draw: (random: Prng, run: FaultOptions) => Drawn
+  /** Returns the part of the fault that `downMax` allows now, if the fault takes nodes down. */
+  readonly admit?: (drawn: Drawn, outages: Outages) => Drawn | undefined
   /** Describes the fault for a report, such as "node 2 lost its disk". */
   readonly describe: (drawn: Drawn) => string
   readonly inject: (drawn: Drawn, run: FaultTargets) => void
 }
 const defineFault = <Drawn extends object>(fault: FaultKind<Drawn>): FaultKind<Drawn> => fault
+
+const admitNode = <Drawn extends { readonly node: NodeId }>(drawn: Drawn, outages: Outages) =>
+  outages.allows(drawn.node) ? drawn : undefined
 
 const FAULTS = {
   /** Some pairs of endpoints lose their connections and cannot reconnect for a while. */
@@ -122,6 +129,11 @@ const FAULTS = {
       const nodes = random.chance(120) ? crashing : [random.pick(crashing)]
       return { nodes: nodes.map((node) => ({ node, downMs: 20 + random.below(downMsMax) })) }
     },
+    admit: ({ nodes }, outages) => {
+      const admitted = outages.admit(nodes.map(({ node }) => node))
+      if (admitted.length === 0) return undefined
+      return { nodes: nodes.filter(({ node }) => admitted.includes(node)) }
+    },
     describe: ({ nodes }) =>
       nodes
         .map(({ node, downMs }) => `node ${node} crashed and restarted after ${downMs} ms`)
@@ -137,6 +149,7 @@ const FAULTS = {
       node: random.pick(crashing),
       downMs: 20 + random.below(downMsMax)
     }),
+    admit: admitNode,
     describe: ({ node }) => `the next disk write on node ${node} failed`,
     inject: ({ node, downMs }, run) => getHost(run, node).failDisk(downMs)
   }),
@@ -163,6 +176,7 @@ const FAULTS = {
       downMs: 20 + random.below(downMsMax),
       reinitialize: random.chance(500) && amnesia
     }),
+    admit: admitNode,
     describe: ({ node, reinitialize }) =>
       `node ${node} lost its disk${reinitialize ? " and restarted as a new node" : ""}`,
     inject: ({ node, downMs, reinitialize }, run) =>
@@ -234,7 +248,6 @@ export type PlannedFault = {
 }[Kind]
 
 const getFaultKind = ({ kind }: PlannedFault) => FAULTS[kind] as unknown as FaultKind<unknown>
-const formatFault = (fault: PlannedFault): string => getFaultKind(fault).describe(fault.drawn)
 
 /** Derives a run's fault schedule from the seed. */
 export const planFaults = (random: Prng, run: FaultOptions): ReadonlyArray<PlannedFault> => {
@@ -279,8 +292,11 @@ export const startFaults = (
 ): void => {
   for (const fault of log.plan(planned)) {
     run.time.after(fault.atMs, () => {
-      log.add(fault.position, fault.kind, formatFault(fault))
-      getFaultKind(fault).inject(fault.drawn, run)
+      const { admit = (drawn) => drawn, describe, inject } = getFaultKind(fault)
+      const drawn = admit(fault.drawn, run.outages)
+      if (drawn === undefined) return
+      log.add(fault.position, fault.kind, describe(drawn))
+      inject(drawn, run)
     })
   }
 }

@@ -21,6 +21,7 @@ import type { VirtualTime } from "../time/virtualTime.ts"
 import type { Coalition } from "./coalition.ts"
 import type { FaultLog } from "./faultLog.ts"
 import type { LateTimers } from "./lateTimers.ts"
+import type { Outages } from "./outages.ts"
 import { drawPartition, type Endpoints, type Partition } from "./partitions.ts"
 import { DECIDED, type ProtocolEvent, type ProtocolObserver } from "./protocolObserver.ts"
 import { type Planned, planStages, type Stage, type StagePlan } from "./stages.ts"
@@ -47,6 +48,7 @@ export interface TriggeredFaultsOptions extends Endpoints {
   readonly time: VirtualTime
   readonly networks: ReadonlyArray<Network>
   readonly hosts: ReadonlyArray<SimHost>
+  readonly outages: Outages
   /** The nodes that may crash, and the nodes that may fail permanently. */
   readonly crashing: ReadonlyArray<NodeId>
   readonly stopping: ReadonlyArray<NodeId>
@@ -304,13 +306,14 @@ export class TriggeredFaults {
 
   /** Crashes the actor, which may lose its step, or the nodes that must remember their votes. */
   private restart({ position, random }: Planned, actor: NodeId, explain: Explain): void {
-    const { time, log, hosts, nodes, crashing } = this.options
+    const { time, log, hosts, outages, nodes, crashing } = this.options
     const voters = nodes.filter((it) => it !== actor && !this.isIsolated(it))
-    const victims = random
+    const targets = random
       .pick([[actor], [actor], voters, voters, voters, nodes, [random.pick(nodes)]])
       .filter((it) => crashing.includes(it))
     const downMs = 1 + random.below(random.chance(800) ? 50 : 3 * this.timeoutMs)
     time.after(random.below(random.pick([1, JITTER_MS])), () => {
+      const victims = outages.admit(targets)
       if (this.isOver || victims.length === 0) return
       log.add(position, "restart", explain(`${formatNodes(victims)} crashed for ${downMs} ms`))
       for (const host of hosts) if (victims.includes(host.node)) host.restart(downMs)
@@ -320,7 +323,7 @@ export class TriggeredFaults {
   /** Makes a node fail permanently, if it is one of those that may. */
   private stop(node: NodeId, explain: Explain = (text) => text): void {
     const position = this.stops.get(node)
-    if (position === undefined) return
+    if (position === undefined || !this.options.outages.allows(node)) return
     this.stops.delete(node)
     this.options.log.add(position, "stop", explain(`node ${node} failed permanently`))
     for (const host of this.options.hosts) if (host.node === node) host.loseDisk(1, false)

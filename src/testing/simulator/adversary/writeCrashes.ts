@@ -56,7 +56,7 @@ export const startWriteCrashes = (options: WriteCrashesOptions, random: Prng): v
       const fault = planned.find((it) => it.ordinal === ordinal)
       if (fault === undefined) return
       time.after(0, () => {
-        if (!isActive()) return
+        if (!isActive() || !host.mayCrash) return
         const crash = `node ${host.node} crashed for ${fault.downMs} ms`
         log.add(fault.position, "writeCrash", `${crash} just after it ${text}`)
         host.restart(fault.downMs)

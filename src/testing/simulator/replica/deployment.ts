@@ -82,6 +82,7 @@ export class Deployment implements DeploymentHistory {
     for (const { atMs, protocol, downMs, position } of adversary.log.plan(changes)) {
       time.at(atMs, () => {
         if (atMs >= adversary.endMs || protocol === this.current) return
+        if (!adversary.outages.allows(node)) return
         const isNewer = versions.indexOf(protocol) > versions.indexOf(this.current)
         const change = `${isNewer ? "upgraded" : "rolled back"} to ${protocol.name}`
         adversary.log.add(position, "restart", `node ${node} was ${change}`)
@@ -97,10 +98,13 @@ export class Deployment implements DeploymentHistory {
   }
 
   private install(protocol: NodeProtocol, downMs: number): void {
+    const { node, time, adversary, restart } = this.options
     if (protocol === this.current) return
+    if (!adversary.outages.allows(node))
+      return time.after(POLL_MS, () => this.install(protocol, downMs))
     mark("event: mixed versions")
-    this.history.push({ atMs: this.options.time.nowMs, protocol })
-    this.options.restart(downMs)
+    this.history.push({ atMs: time.nowMs, protocol })
+    restart(downMs)
   }
 }
 

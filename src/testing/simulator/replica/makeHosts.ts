@@ -119,6 +119,7 @@ export const makeHost = (node: NodeId, parts: HostContext): SimHost => {
     random,
     limits,
     epochs,
+    outages: parts.adversary.outages,
     network: parts.membership,
     protocols: listInherited([options.spec]),
     makeNode: (epoch, onHalt) =>

@@ -48,6 +48,8 @@ export class SimDisk {
   /** The time before which no new write completes. */
   private stalledUntilMs = 0
   private failing = false
+  /** True if a write that must fail has started since the last crash. */
+  private hasDoomedWrite = false
   private killed = false
   /** Counts mounts and crashes, so that callbacks of earlier processes are dropped. */
   private mounts = 0
@@ -153,7 +155,13 @@ export class SimDisk {
       if (mayVanish && this.random.chance(500)) this.files.delete(name)
     }
     this.failing = false
+    this.hasDoomedWrite = false
     this.hasFailedWrite = false
+  }
+
+  /** True if a write has failed or is going to fail, which halts the node. */
+  get isFailing(): boolean {
+    return this.failing || this.hasDoomedWrite
   }
 
   /** Makes all writes fail until the next crash. Part of a failed write may still persist. */
@@ -231,6 +239,7 @@ export class SimDisk {
     const end = file.length
     const written = file
     const failing = this.failing
+    this.hasDoomedWrite ||= failing
     const stalledMs = Math.max(0, this.stalledUntilMs - this.time.nowMs)
     const ended = (): void => {
       if (mount !== this.mounts) return

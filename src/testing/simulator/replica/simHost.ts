@@ -10,6 +10,7 @@ import {
 } from "../../../server/membership/membership.ts"
 import type { EpochPlan } from "../../../wire/messages/epochState.ts"
 import type { MethodId } from "../../../wire/messages/message.ts"
+import type { Outages } from "../adversary/outages.ts"
 import { SimKeys } from "../network/simKeys.ts"
 import type { SimMembership } from "../network/simMembership.ts"
 import { getSigner, parsePlan } from "../network/simPlans.ts"
@@ -25,6 +26,7 @@ export interface SimHostOptions {
   /** The protocols whose states carry over to the next epoch. */
   readonly protocols: ReadonlyArray<MethodId>
   readonly random: Prng
+  readonly outages: Outages
   /** All epochs of the run, in order. */
   readonly epochs: ReadonlyArray<SimEpoch>
   /** The network for membership changes. It is absent if the run has only one epoch. */
@@ -73,6 +75,18 @@ export class SimHost {
     const founded = { root: first.plan, opened: 1, live: [first.plan] }
     this.manifest = isFounder ? { ...EMPTY_MANIFEST, ...founded } : EMPTY_MANIFEST
     if (isFounder) this.nodes.set(1, this.makeNode(1))
+    options.outages.add(this)
+  }
+
+  /** A decommissioned host does not count, because it has left the group. */
+  get isDown(): boolean {
+    if (this.isDecommissioned) return false
+    return this.membership === undefined || [...this.nodes.values()].some(({ isDown }) => isDown)
+  }
+
+  /** False if too many other hosts are down. Crashes and disk faults then have no effect. */
+  get mayCrash(): boolean {
+    return this.options.outages.allows(this.node)
   }
 
   /** Returns true if the host is running, and will never take part in the epoch again. */
@@ -130,11 +144,15 @@ export class SimHost {
   decommission(): void {
     this.options.epochs[0]!.world.record("decommissioned", this.node, 0)
     this.isDecommissioned = true
-    this.crash()
+    this.kill()
     this.markFaulty()
   }
 
   crash(): void {
+    if (this.mayCrash) this.kill()
+  }
+
+  private kill(): void {
     this.incarnation++
     if (this.membership !== undefined) this.options.network?.detach(this.node)
     this.membership = undefined
@@ -150,14 +168,15 @@ export class SimHost {
 
   /** Kills the host and restarts it after `downMs`. */
   restart(downMs: number): void {
-    if (this.membership === undefined) return
-    this.crash()
+    if (this.membership === undefined || !this.mayCrash) return
+    this.kill()
     this.crashes++
     this.options.epochs[0]!.world.time.after(downMs, () => this.boot())
   }
 
   /** Makes the next write fail, after which the host halts and restarts `downMs` later. */
   failDisk(downMs: number): void {
+    if (!this.mayCrash) return
     this.failedDownMs = downMs
     this.forEachNode((node) => node.failDisk(downMs))
   }
@@ -168,6 +187,7 @@ export class SimHost {
    * because it forgets the messages that it has sent
    */
   loseDisk(downMs: number, reinitialize: boolean): void {
+    if (!this.mayCrash) return
     const { time } = this.options.epochs[0]!.world
     this.restart(downMs)
     this.forEachNode((node) => node.loseDisk())
@@ -196,7 +216,7 @@ export class SimHost {
       // WAL with the new epoch's current WAL. A real backup covers the whole data directory and
       // cannot produce that combination, so skip the fault.
       const hasAll = [...this.nodes.values()].every((node) => older.has(node))
-      if (backMs > 0 && !hasAll) return
+      if ((backMs > 0 && !hasAll) || !this.mayCrash) return
       this.restart(downMs)
       for (const rollBack of older.values()) rollBack(backMs === 0)
       if (backMs === 0) {
@@ -206,6 +226,8 @@ export class SimHost {
         return
       }
       time.after(backMs, () => {
+        // A host that runs on the copy counts as down, so this skips only what needs no undoing.
+        if (!this.mayCrash) return
         this.restart(downMs)
         this.forEachNode((node) => node.restoreDisk())
       })

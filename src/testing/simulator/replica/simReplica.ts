@@ -95,6 +95,11 @@ export class SimReplica {
   get alive(): boolean {
     return this.isAlive
   }
+  /** True if the node is not running, or has a disk on which it may halt at any time. */
+  get isDown(): boolean {
+    const isStale = this.restoreNewestDisk !== undefined
+    return !this.isAlive || isStale || this.options.disk?.isFailing === true
+  }
   /** The number of starts from a log that begins with a checkpoint. */
   get compactedBoots(): number {
     return this.storage?.compactedOpens ?? 0

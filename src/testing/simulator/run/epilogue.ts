@@ -7,6 +7,7 @@
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
 import type { FaultLog } from "../adversary/faultLog.ts"
+import type { Outages } from "../adversary/outages.ts"
 import type { Strategy } from "../adversary/strategies.ts"
 import type { Endpoint } from "../network/endpoints.ts"
 import type { SimEpoch } from "../replica/simEpoch.ts"
@@ -21,6 +22,7 @@ export interface EpilogueOptions {
    * @internal
    */
   readonly hosts: ReadonlyArray<SimHost>
+  readonly outages: Outages
   /** Members that are Byzantine or have lost their disk. */
   readonly faulty: ReadonlyArray<NodeId>
   /** Returns true if calls must complete although these nodes have failed too. */

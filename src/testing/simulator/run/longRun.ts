@@ -31,10 +31,11 @@ export class LongRun extends Epilogue<LongRunOptions> {
   private stepsMax = 0
 
   protected *check(): Steps {
-    const { random, epoch, hosts, faulty, tolerates } = this.options
-    const down: Array<NodeId> = [...faulty]
+    const { random, epoch, hosts, outages, faulty, tolerates } = this.options
+    const tolerated = [...faulty]
     for (const node of random.shuffled(epoch.plan.system.members))
-      if (!down.includes(node) && tolerates([...down, node])) down.push(node)
+      if (!tolerated.includes(node) && tolerates([...tolerated, node])) tolerated.push(node)
+    const down = outages.admit(tolerated)
     this.stepsMax = epoch.world.time.steps + STEPS_MAX
     this.origins = new Map(this.listSequences().map((lane) => [lane.key, lane.lowWatermark]))
     if (down.length > 0) this.note("longRun", `${formatNodes(down)} crashed for a long time`)
@@ -52,7 +53,7 @@ export class LongRun extends Epilogue<LongRunOptions> {
 
   /** Makes calls until the lanes have passed this many windows. Returns false if one stalls. */
   private *load(windows: number, down: ReadonlyArray<NodeId>): Steps<boolean> {
-    const { random, epoch } = this.options
+    const { random, epoch, outages } = this.options
     const running = epoch.plan.system.members.filter((node) => !down.includes(node))
     const idleCallsMax = this.listLanes().length > 0 ? IDLE_CALLS_MAX : CALLS_WITHOUT_LANES
     for (let [used, idleCalls] = [0, 0]; idleCalls < idleCallsMax; idleCalls++) {
@@ -62,8 +63,8 @@ export class LongRun extends Epilogue<LongRunOptions> {
       const lastUsed = lanes.reduce((sum, lane) => sum + lane.lastUsed, 0)
       if (lastUsed !== used) [used, idleCalls] = [lastUsed, 0]
       const window = Math.max(IDLE_CALLS_MAX, ...lanes.map((it) => it.window))
-      if (random.below(window) < RESTARTS_PER_WINDOW) {
-        const node = random.pick(running)
+      const node = random.pick(running)
+      if (random.below(window) < RESTARTS_PER_WINDOW && outages.allows(node)) {
         this.note("longRun", `node ${node} crashed and restarted`)
         this.crash(node, 1)
       }

@@ -98,6 +98,9 @@ export const checkOptions = (options: SimulateOptions): void => {
     throw new RangeError(
       `invalid epochs ${epochs}: a group file fixes the members; use "nodes" instead of "group"`
     )
+  const { downMax = 1 } = options
+  if (!Number.isInteger(downMax) || downMax < 1)
+    throw new RangeError(`invalid downMax ${downMax}: expected a positive integer`)
   if (options.recovery !== undefined) checkRecovery(options.recovery, choices)
   buildInitialSystem(options, nodes)
 }

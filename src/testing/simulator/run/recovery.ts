@@ -123,10 +123,11 @@ export class RecoveryCheck extends Epilogue<RecoveryCheckOptions> {
 
   /** Checks that a correct leader keeps its role while a client attacks it. */
   private *discreditLeader(): Steps {
-    const { random, bound, faulty, hosts, makeHostileClient } = this.options
+    const { random, bound, faulty, hosts, outages, makeHostileClient } = this.options
     const { timeoutMs, stableMs = STABLE_TIMEOUTS * timeoutMs } = bound
     const client = makeHostileClient(random.fork())
     // A Byzantine node could otherwise replace the leader together with one that is catching up.
+    if (!outages.allows(...faulty)) return
     for (const node of faulty) this.crash(node, 2 * STALLED_MS)
     // The first period may still replace a crashed leader, and the second resets the timeouts.
     for (let periods = 0; periods < 2; periods++) {
@@ -169,8 +170,8 @@ export class RecoveryCheck extends Epilogue<RecoveryCheckOptions> {
   }
 
   private *restartAll(): Steps {
-    const { random, bound, epoch } = this.options
-    const isRolling = random.chance(500)
+    const { random, bound, epoch, outages } = this.options
+    const isRolling = random.chance(500) || !outages.allows(...epoch.plan.system.members)
     for (const node of random.shuffled(epoch.plan.system.members)) {
       this.crash(node, random.below(bound.timeoutMs))
       if (isRolling) yield* this.sleep(2 * bound.timeoutMs)
@@ -195,10 +196,12 @@ export class RecoveryCheck extends Epilogue<RecoveryCheckOptions> {
   }
 
   private *measure(): Steps {
-    const { random, epoch, faulty, tolerates } = this.options
+    const { random, epoch, outages, faulty, tolerates } = this.options
     const { members } = epoch.plan.system
     const leader = this.findLeader()
-    const candidates = members.filter((node) => tolerates([node]) || faulty.includes(node))
+    const candidates = members.filter(
+      (node) => (tolerates([node]) || faulty.includes(node)) && outages.allows(node)
+    )
     if (candidates.length === 0) return
     const node = candidates.find((it) => it === leader) ?? random.pick(candidates)
     const boundMs = this.computeBoundMs(new Set([...faulty, node]).size, faulty.length)

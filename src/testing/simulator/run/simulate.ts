@@ -192,7 +192,10 @@ class Simulator {
     const losesDisks = strategies.hasTimed
       ? strategies.allows("diskLoss") || strategies.allows("diskRollback")
       : strategies.allows("stop") && options.byzantine === 0
-    const { byzantineNodes, losingDisk } = drawFaulty(random, options, members, losesDisks)
+    // A node that has failed permanently could keep another from restarting for a required upgrade.
+    const mustUpgrade = options.downMax !== undefined && options.protocols !== undefined
+    const faulty = drawFaulty(random, options, members, losesDisks && !mustUpgrade)
+    const { byzantineNodes, losingDisk } = faulty
     this.byzantine = byzantineNodes
     this.losingDisk = losingDisk
     this.trust = this.getTrust(buildQuorumSystem(options, members[0]!), this.faulty)
@@ -730,6 +733,7 @@ class Simulator {
       random,
       epoch,
       hosts,
+      outages: this.adversary.outages,
       faulty,
       tolerates: (nodes) => this.tolerates(system, new Set([...faulty, ...nodes]), endpoint),
       allows: { crash: crash && durable && allows("crash"), delay: allows("delay") },

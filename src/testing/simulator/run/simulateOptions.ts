@@ -122,6 +122,13 @@ export interface SimulateOptions extends LearnerOptions {
   readonly without?: ReadonlyArray<Strategy> | undefined
   /** Whether the faults include crashes and restarts of nodes. */
   readonly crash: boolean
+  /**
+   * The maximum number of nodes that are down at once, for a protocol that assumes such a bound. A
+   * node counts as down while it is crashed or has a lost, failing or outdated disk. Partitioned
+   * nodes and Byzantine nodes that are running do not count.
+   * @defaultValue no bound: all nodes may crash together
+   */
+  readonly downMax?: number | undefined
   /** The level at which the network is simulated. Defaults to "envelopes". */
   readonly network?: NetworkKind
   /**
