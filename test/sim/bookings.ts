@@ -10,6 +10,7 @@
  */
 import { Context, Data, Effect, Layer, Random } from "effect"
 import type { Simulation, Verdict } from "quorate/testing"
+import type { ProtocolSpec } from "../../src/server/engine/types/protocol.ts"
 import { toNodeProtocols } from "../../src/testing/internal.ts"
 import { NewBooking, OldBooking } from "./bookingService.ts"
 
@@ -50,13 +51,18 @@ export const v1 = OldBooking.protocol({
   }
 })
 
+const BUGGY_REFUND = -13
+
 const getCallName = ({ cents }: { readonly cents: number }) => (cents < 0 ? "refund" : "submit")
 
 const makeNewVersion = (usesNewPhases: boolean) =>
   NewBooking.protocol({
     submit: ({ message, forward }) =>
       usesNewPhases && message.memo !== "" ? forward.audit(message) : forward.vote(message),
-    refund: ({ message, forward }) => forward.vote(message),
+    refund: ({ message, forward }) => {
+      if (message.cents === BUGGY_REFUND) throw new Error("a bug in the handler")
+      return forward.vote(message)
+    },
     vote: {
       agreeOn: ({ cents }) => cents,
       agreed: ({ votes: { value: cents }, forward }) => {
@@ -144,10 +150,24 @@ const withFees = Layer.effect(
   }))
 )
 
-/** Booking the rent also submits a fee, as a nested call. Version 1 cannot make that call. */
+const withThresholdAudit = (spec: ProtocolSpec): ProtocolSpec => ({
+  ...spec,
+  methods: spec.methods.map((it) =>
+    it.name === "audit" ? { ...it, signed: true, isThreshold: true } : it
+  )
+})
+
+/**
+ * Adds what the versions lack. Audits are threshold-signed, one refund throws, some Effects are
+ * stuck, and booking the rent submits a fee as a nested call, which version 1 cannot make.
+ */
 export const bookingsWithFees = {
   ...mixedVersions,
-  protocols: () => versions.slice(1),
+  spec: withThresholdAudit(v3.spec),
+  protocols: () => versions.slice(1).map((it) => ({ ...it, spec: withThresholdAudit(it.spec) })),
+  calls: { ...mixedVersions.calls, refund: [{ cents: -3 }, { cents: BUGGY_REFUND }] },
+  expectedThrows: /a bug in the handler/,
+  sticksEffects: true,
   stubs: () => {
     const { layer, state } = stubs()
     return { layer: Layer.provideMerge(withFees, layer), state }

@@ -265,6 +265,9 @@ const RECONFIGURATION = { epochs: 3, decommissions: true, abandonsChanges: true 
 /** Membership changes and full accounts. The runs that use this also mix versions. */
 const COMBINED = { ...RECONFIGURATION, limits: { clientsBytesMax: 131_072 } }
 
+/** A lagging node soon misses messages that its peers have discarded. */
+const SHORT_SENT_LOG = { limits: { bodyBytesMax: 4_096, sentLogBytesMax: 8_192 } }
+
 /**
  * Runs a replicated service through membership changes, full accounts and a rolling upgrade in
  * which a client uses new fields too early.
@@ -434,14 +437,18 @@ export const RUNS: typeof PROTOCOLS = {
   "bookings-crash-combined": { ...bookingsWithFees, ...COMBINED, model: "crash", nodes: 3 },
   "bookings-byzantine-combined": { ...bookingsWithFees, ...COMBINED, model: "byzantine", nodes: 4 },
   "paxos-combined": {
-    ...combine(PROTOCOLS["paxos"]!, paxos, Paxos),
+    ...combine({ ...PROTOCOLS["paxos"]!, ...SHORT_SENT_LOG }, paxos, Paxos),
     // A node on the old version replies to a call that uses new fields with a rejection, whereas
     // upgraded nodes execute the call. The runs therefore require every node to reach the same
     // decisions, but not to send the same replies.
     guarantees: { totality: "decisions", quorums: true }
   },
   "pbft-combined": combine(pbftStore, pbft, Pbft),
-  "hetpaxos-combined": combine({ ...hetpaxos, ...sharedCore }, hetpaxosOf, HetPaxos),
+  "hetpaxos-combined": combine(
+    { ...hetpaxos, ...sharedCore, ...SHORT_SENT_LOG },
+    hetpaxosOf,
+    HetPaxos
+  ),
   "alea-combined": combine(aleaRun, (it) => alea(it, { checkpointInterval: 2 }), Alea),
   "honey-badger-combined": combine(
     aleaRun,

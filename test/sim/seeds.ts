@@ -23,6 +23,8 @@ import { RUNS, type SimulatedProtocol } from "./protocols.ts"
 import type { BatchResult, SeedBatch } from "./seedBatch.ts"
 import { drawWeights } from "./weights.ts"
 
+type RunSettings = Pick<SeedBatch, "faults" | "network"> & Partial<SeedBatch>
+
 export const runSeeds = async (seeds: SeedBatch): Promise<BatchResult> =>
   seeds.protocol === CLUSTER ? runClusterSeeds(seeds) : runProtocolSeeds(seeds)
 
@@ -59,7 +61,7 @@ const runProtocolSeeds = (seeds: SeedBatch): BatchResult => {
 
 /** Returns the `faults` option without the kinds that the command or the entry excludes. */
 const selectFaults = (
-  { faults, only = FAULT_KINDS }: SeedBatch,
+  { faults, only = FAULT_KINDS }: RunSettings,
   { without = [] }: SimulatedProtocol
 ): Faults => {
   const excluded = FAULT_KINDS.filter((kind) => !only.includes(kind) || without.includes(kind))
@@ -72,7 +74,7 @@ const selectFaults = (
 }
 
 /** Returns the number of Byzantine nodes, or their IDs. */
-const selectByzantine = (entry: SimulatedProtocol, seeds: SeedBatch, seed: number) => {
+const selectByzantine = (entry: SimulatedProtocol, seeds: RunSettings, seed: number) => {
   const { model, nodes, f = Math.floor(((seeds.nodes ?? nodes) - 1) / 3), byzantine = f } = entry
   // A learner is a party with its own quorums. Byzantine nodes can leave a learner without a
   // quorum, in which case the simulator cannot require that learner to make progress. Even seeds
@@ -81,12 +83,13 @@ const selectByzantine = (entry: SimulatedProtocol, seeds: SeedBatch, seed: numbe
   return model === "crash" || seeds.only !== undefined || isSpared ? 0 : byzantine
 }
 
-const buildOptions = (
+/** Returns the options with which `npm run sim` runs a seed. */
+export const buildOptions = (
   entry: SimulatedProtocol,
-  seeds: SeedBatch,
+  seeds: RunSettings,
   seed: number
 ): SimulateOptions => {
-  const { nodes = entry.nodes, network, drop } = seeds
+  const { nodes = entry.nodes, network, drop = new Set() } = seeds
   const { calls, startsAtOne = false, recoveryBound, ...group } = entry
   const choices = Object.keys(calls).length === 0 ? [] : encodeCalls(group.spec, calls)
   const trace = seeds.trace && { trace: (line: string) => void process.stderr.write(`${line}\n`) }
