@@ -44,6 +44,7 @@ const toCallRef = ({ session, index }: CallView): CallRef => ({
  * Checks the Effects of phase handlers, and the final steps of calls.
  *
  * - An Effect runs only while its votes are durable and its result is not.
+ * - A restart keeps a pending Effect, although the peers' votes could often start it again.
  * - Each step's Effect succeeds exactly once.
  * - If one correct node runs a call's final step, every correct node does so or reports a gap.
  */
@@ -77,6 +78,7 @@ export class EffectChecker {
     else if (entry.kind === "epoch" && entry.state === "over") this.epochOverOn.add(node)
     else if (entry.kind === "effectStarted") {
       const progress = this.getProgress(node, entry)
+      if (progress.isPending) this.fail(node, entry, "anew, because a restart forgot the first")
       progress.isPending = true
       progress.rule = `${entry.phase} ${entry.rule}`
     } else if (entry.kind === "stepEnded") {
