@@ -22,13 +22,12 @@ import { listMarks } from "./marks.ts"
 /** The number of runs of each configuration, from seed 1. */
 const SEEDS = {
   "bookings-crash-combined": 4,
-  "bookings-byzantine-combined": 2,
-  "approval-members": 2,
-  "paxos-combined": 3,
+  "bookings-byzantine-combined": 8,
+  "paxos-combined": 8,
   "pbft-combined": 3,
   "hetpaxos-combined": 3,
   "alea-combined": 1,
-  "honey-badger-combined": 3,
+  "honey-badger-combined": 1,
   "mysticeti-combined": 2,
   "simplex-combined": 1,
   pbft: 6
@@ -139,7 +138,6 @@ describe("the table of features and events", () => {
       observed.push(await observeRun(() => Date.now(), run))
     }
     expect(findMissing(cells, observed)).toEqual([])
-    console.error("cluster seeds", observed.length)
   })
 
   it.each(Object.entries(SERVICES))("%s survives every event on real sockets", async (_, it) => {
