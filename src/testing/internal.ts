@@ -4,6 +4,7 @@ export { type RecordedRun, serializeRun } from "../telemetry/recordedRun.ts"
 export { renderRunPage } from "../telemetry/runPage.ts"
 export type { Guarantees } from "./invariants/checkerContext.ts"
 export type { CallChoice } from "./invariants/simCall.ts"
+export { formatReason, type Violation } from "./linearizability/propertyViolation.ts"
 export { recordFailure } from "./report/report.ts"
 export { encodeCalls, toNodeProtocols, toPrograms, toSimulateOptions } from "./simulationSetup.ts"
 export {

@@ -40,6 +40,7 @@ import type { ClientMessage, Message, PeerMessage, Reply } from "../wire/message
 import type { Keyring } from "../wire/signedBytes.ts"
 import type { Attack } from "./Attack.ts"
 import { makeAttackPorts } from "./attackPorts.ts"
+import { formatReason } from "./linearizability/propertyViolation.ts"
 import type { Options } from "./simulationOptions.ts"
 import {
   checkSites,
@@ -275,7 +276,7 @@ class MeasuredGroup {
   private readonly clients: Array<CallTable> = []
   readonly effectServices: Context.Context<never>
   readonly time = new VirtualTime()
-  readonly userCode = new UserCode((reason) => this.abort(reason))
+  readonly userCode = new UserCode((it) => this.abort(formatReason(it)))
   private failure: string | undefined
   /** The last error of a handler or of its Effect. */
   handlerError: string | undefined
@@ -540,7 +541,7 @@ class MeasuredReplica {
         nowMs: clock.nowMs,
         later: (delayMs, then) => time.at(time.nowMs + delayMs, then),
         connect: () => ({ context: Context.empty(), kill: () => {} }),
-        fail: (reason) => group.abort(reason),
+        fail: (it) => group.abort(formatReason(it)),
         memory: engine.state.memory
       })
     this.meter = spec.stateful?.stateMachine && new DecisionMeter(() => time.nowMs)

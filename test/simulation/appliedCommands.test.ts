@@ -2,6 +2,7 @@ import { describe, expect, it } from "vitest"
 import type { DecidedEntry } from "../../src/server/engine/types/walRecord.ts"
 import { toCallKey } from "../../src/testing/invariants/callKey.ts"
 import { DecisionChecker } from "../../src/testing/invariants/checkDecisions.ts"
+import { formatReason } from "../../src/testing/linearizability/propertyViolation.ts"
 import { makeLedger } from "../support/protocols/ledger.ts"
 import { jsonCodec } from "../support/stepped/jsonProtocol.ts"
 
@@ -16,7 +17,7 @@ const decided = (value: string): DecidedEntry => ({
 const makeChecker = () => {
   const failures: Array<string> = []
   const spec = makeLedger(() => [])
-  return { failures, checker: new DecisionChecker((what) => failures.push(what), spec) }
+  return { failures, checker: new DecisionChecker((it) => failures.push(formatReason(it)), spec) }
 }
 
 describe("DecisionChecker", () => {
@@ -50,7 +51,7 @@ describe("DecisionChecker", () => {
   it("reports a command applied at an index that the group never decides", () => {
     const { checker } = makeChecker()
     checker.onApplied(1, { value: "a" }, CONTEXT)
-    expect(checker.checkLiveness([1])).toMatch(
+    expect(checker.checkLiveness([1])?.detail).toMatch(
       /node 1 applied slots\/1, which the group never decided/
     )
   })

@@ -59,7 +59,8 @@ const reportFaults = (
     strategy,
     text
   }))
-  const failed = { ...checked, run: { ...checked.run, faults }, reason: "agreement: call 1" }
+  const violation = { property: "agreement", call: 1, detail: "call 1" } as const
+  const failed = { ...checked, run: { ...checked.run, faults }, violation }
   return makeReport(options, failed).report
 }
 

@@ -234,7 +234,7 @@ describe.each(["envelopes", "links"] as const)("a link delay on the %s network",
     const links = { time, random, timing, plan, limits: LIMITS, getFaultsEndMs: () => 0 }
     const network =
       kind === "links"
-        ? new SimLinks({ ...links, fail: (what) => expect.fail(what) })
+        ? new SimLinks({ ...links, fail: ({ detail }) => expect.fail(detail) })
         : new SimNetwork(time, random, timing)
     const events: { [end: number]: Array<string> } = { 1: [], 2: [] }
     network.join(1, 2)

@@ -21,6 +21,7 @@ import {
 } from "../../src/testing/invariants/checkBounds.ts"
 import { withDuplicateCheck } from "../../src/testing/invariants/checkHandlers.ts"
 import { OrderChecker } from "../../src/testing/invariants/checkOrder.ts"
+import { formatReason } from "../../src/testing/linearizability/propertyViolation.ts"
 import { makeSessionKey } from "../../src/wire/messages/laneKey.ts"
 import type { PhaseMessage } from "../../src/wire/messages/message.ts"
 import { makeFaultFreeRun, PROTOCOLS } from "../sim/protocols.ts"
@@ -34,7 +35,11 @@ describe("the duplicate checker (P1)", () => {
       single: ["phase", () => step as never],
       count: ["phase", { lane: "slots", index: () => 1, agreed: () => step as never }]
     })
-    const [single, count] = withDuplicateCheck((what) => failures.push(what), spec, 1).methods
+    const [single, count] = withDuplicateCheck(
+      (it) => failures.push(formatReason(it)),
+      spec,
+      1
+    ).methods
     for (const context of contexts) {
       const [rule] = getRules(("votes" in context ? count! : single!).handler)
       rule!.run(context)
@@ -80,7 +85,7 @@ describe("OrderChecker (P6)", () => {
     isSuperseded: (author: number, message: PhaseMessage) => boolean = () => false
   ): OrderChecker =>
     new OrderChecker({
-      fail: (what) => failures.push(what),
+      fail: (it) => failures.push(formatReason(it)),
       messages: { getSent: () => sent, isSuperseded },
       options: {}
     })

@@ -7,6 +7,7 @@ import type { WalEntry } from "../../src/server/engine/types/walRecord.ts"
 import { toCallKey } from "../../src/testing/invariants/callKey.ts"
 import { Checkers } from "../../src/testing/invariants/checkers.ts"
 import type { SimCall } from "../../src/testing/invariants/simCall.ts"
+import { formatReason } from "../../src/testing/linearizability/propertyViolation.ts"
 import { makeSessionKey } from "../../src/wire/messages/laneKey.ts"
 import {
   ABANDONED_METHOD,
@@ -110,7 +111,7 @@ const check = (
   checkers.onCallSent(call, CALL)
   history(checkers, call)
   runToEnd(checkers.conclude())
-  return checkers.failure
+  return checkers.violation && formatReason(checkers.violation)
 }
 const log = (checkers: Checkers, node: number, ...entries: ReadonlyArray<WalEntry>): void =>
   checkers.onDurable(node, { entries })

@@ -7,6 +7,7 @@ import type { Engine } from "../../src/server/engine/engine.ts"
 import type { WalEntry } from "../../src/server/engine/types/walRecord.ts"
 import { checkRun, encodeCalls, type SimulateOptions } from "../../src/testing/internal.ts"
 import { Checkers } from "../../src/testing/invariants/checkers.ts"
+import { formatReason } from "../../src/testing/linearizability/propertyViolation.ts"
 import { makeSessionKey } from "../../src/wire/messages/laneKey.ts"
 import { getMethodId, type PhaseMessage } from "../../src/wire/messages/message.ts"
 import { v1, v3 } from "../sim/bookings.ts"
@@ -105,7 +106,7 @@ describe("a notice with the sequence number of a vote", () => {
     checkers.onDurable(1, { entries: [vote] })
     checkers.wrap((isRolledBack ? v1 : v3).spec, 1)
     checkers.onSent(1, { ...notice, ...changes })
-    return checkers.failure
+    return checkers.violation && formatReason(checkers.violation)
   }
 
   it("is accepted once the node has started without the vote's phase", () => {

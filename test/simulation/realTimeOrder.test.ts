@@ -10,6 +10,7 @@ import {
   type OrderPosition,
   type TimedCall
 } from "../../src/testing/invariants/checkRealTime.ts"
+import { formatReason } from "../../src/testing/linearizability/propertyViolation.ts"
 import { jsonCodec, Sum } from "../sim/sumProtocol.ts"
 import { findFirstFailure, wrapStep } from "./mutations.ts"
 
@@ -21,12 +22,14 @@ describe("findRealTimeViolation", () => {
     completedMs
   })
   /** `indexes` holds each call's index, or 0 if undecided. A fraction is a batch position. */
-  const find = (calls: ReadonlyArray<TimedCall>, indexes: ReadonlyArray<number>, lanes = "sss") =>
-    findRealTimeViolation(calls, (key): OrderPosition | undefined => {
+  const find = (calls: ReadonlyArray<TimedCall>, indexes: ReadonlyArray<number>, lanes = "sss") => {
+    const violation = findRealTimeViolation(calls, (key): OrderPosition | undefined => {
       const index = Math.floor(indexes[Number(key) - 1]!)
       const offset = (indexes[Number(key) - 1]! - index) * 10
       return index === 0 ? undefined : { lane: lanes[Number(key) - 1]!, index, offset }
     })
+    return violation && formatReason(violation)
+  }
 
   it("requires a call to be ordered after every call that completed before it began", () => {
     const calls = [call(1, 10, 20), call(2, 30, 40), call(3, 50, 60)]

@@ -1,5 +1,6 @@
 import { LIMITS } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
+import type { Violation } from "../linearizability/propertyViolation.ts"
 import type { Endpoint } from "../simulator/network/endpoints.ts"
 import type { Steps } from "../simulator/time/userCode.ts"
 import type { CallKey } from "./callKey.ts"
@@ -23,11 +24,10 @@ export class AgreementChecker {
 
   constructor(run: CheckerContext, isInClass: (end: Endpoint) => boolean) {
     const { spec, resolveEffect, epoch, skipped } = run.options
-    const fail = (reason: string): void => run.fail(reason)
     this.run = run
     this.isInClass = isInClass
     this.decisions = new DecisionChecker(
-      fail,
+      run.fail,
       spec,
       resolveEffect,
       epoch?.decisions,
@@ -49,7 +49,7 @@ export class AgreementChecker {
   }
 
   /** Finds a totality violation: a `wanted` call or a log index that only some nodes finished. */
-  findUnfinished(wanted: (key: CallKey) => boolean): string | undefined {
+  findUnfinished(wanted: (key: CallKey) => boolean): Violation | undefined {
     return (
       this.replies.checkLiveness(this.mustProgress, wanted) ??
       this.decisions.checkLiveness(this.mustProgress)
@@ -62,11 +62,11 @@ export class AgreementChecker {
       (key) => this.replies.getResult(key),
       this.run.options.limits ?? LIMITS
     )
-    const violation = this.run.failure === undefined ? this.checkRealTime() : undefined
+    const violation = this.run.violation === undefined ? this.checkRealTime() : undefined
     if (violation !== undefined) this.run.fail(violation)
   }
 
-  private checkRealTime(): string | undefined {
+  private checkRealTime(): Violation | undefined {
     const positions = this.decisions.getPositions()
     const calls = this.run.calls.map((call) => {
       const isAnswered = call.result?.ok === true && this.isInClass(call.client)

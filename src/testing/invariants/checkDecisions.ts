@@ -18,11 +18,12 @@ import type {
   WatermarkEntry
 } from "../../server/engine/types/walRecord.ts"
 import { decodeState, encodeState } from "../../state/stateCodec.ts"
-import { decodeLane, formatLane, type LaneKey } from "../../wire/messages/laneKey.ts"
+import { decodeLane, type LaneKey } from "../../wire/messages/laneKey.ts"
+import type { Fail, Violation } from "../linearizability/propertyViolation.ts"
 import type { Steps } from "../simulator/time/userCode.ts"
 import { type CallFormatter, type CallKey, formatCallKey, toCallKey } from "./callKey.ts"
 import type { OrderPosition } from "./checkRealTime.ts"
-import { formatDiff } from "./diff.ts"
+import { contrast } from "./diff.ts"
 
 type ResolveEffect = (result: unknown) => Steps<unknown>
 
@@ -45,7 +46,7 @@ interface Execution {
  * the state that the commands before the stop sign produced.
  */
 export class DecisionChecker {
-  private readonly fail: (reason: string) => void
+  private readonly fail: Fail
   private readonly spec: ProtocolSpec
   private readonly resolveEffect: ResolveEffect | undefined
   /** Decisions by lane, then by index. */
@@ -87,7 +88,7 @@ export class DecisionChecker {
    * @param skipped the number of indexes that the run skips at its start, to test for overflows
    */
   constructor(
-    fail: (reason: string) => void,
+    fail: Fail,
     spec: ProtocolSpec,
     resolveEffect?: ResolveEffect,
     earlier: ReadonlyArray<DecisionChecker> = [],
@@ -104,9 +105,12 @@ export class DecisionChecker {
 
   onLogged(node: NodeId, decided: DecidedEntry): void {
     const { lane, index } = decided
-    const where = `${formatLane(lane)}/${index}`
     const nodeIndexes = getOrCreateSet(this.indexesByNode, `${node} ${lane}`)
-    if (nodeIndexes.has(index)) this.fail(`at most once: node ${node} decided ${where} twice`)
+    const instance = toCallKey(lane, index)
+    if (nodeIndexes.has(index)) {
+      const detail = `node ${node} decided ${instance} twice`
+      this.fail({ property: "at most once", nodes: [node], instance, detail })
+    }
     nodeIndexes.add(index)
     for (const { call } of decided.items) {
       if (call === undefined) continue
@@ -122,16 +126,14 @@ export class DecisionChecker {
     if (existing === undefined) {
       indexes.set(index, decided)
       this.deciders.set(decided, node)
-      for (const execution of this.unconfirmed.get(where) ?? []) this.confirm(execution, decided)
-      this.unconfirmed.delete(where)
+      for (const execution of this.unconfirmed.get(instance) ?? []) this.confirm(execution, decided)
+      this.unconfirmed.delete(instance)
     } else if (!isSameDecision(existing, decided)) {
-      const [commands, existingCommands] = [decided, existing].map((it) =>
-        this.describeCommands(it)
-      )
-      const first = `but node ${this.deciders.get(existing)} decided`
-      this.fail(
-        formatDiff(`agreement: node ${node} decided ${where} as`, commands, first, existingCommands)
-      )
+      const [own, other] = [decided, existing].map((it) => this.describeCommands(it))
+      const first = this.deciders.get(existing)!
+      const label = `node ${node} decided ${instance} as`
+      const diff = contrast(label, own, `but node ${first} decided`, other)
+      this.fail({ property: "agreement", nodes: [node, first], instance, ...diff })
     }
   }
 
@@ -144,8 +146,8 @@ export class DecisionChecker {
     const execution = { node, call: call && getCallKey(call), command: codec.encode(command) }
     const decided = this.lanes.get(lane)?.get(index)
     if (decided !== undefined) return this.confirm(execution, decided)
-    const where = `${formatLane(lane)}/${index}`
-    this.unconfirmed.set(where, [...(this.unconfirmed.get(where) ?? []), execution])
+    const instance = toCallKey(lane, index)
+    this.unconfirmed.set(instance, [...(this.unconfirmed.get(instance) ?? []), execution])
   }
 
   private confirm(execution: Execution, decided: DecidedEntry): void {
@@ -158,10 +160,11 @@ export class DecisionChecker {
       return message !== undefined && bytesEqual(codec.encode(message), execution.command)
     })
     if (isDecided) return
-    const where = `${formatLane(decided.lane)}/${decided.index}`
-    const applied = `durability: at ${where}, node ${execution.node} applied`
+    const instance = toCallKey(decided.lane, decided.index)
+    const applied = `at ${instance}, node ${execution.node} applied`
     const command = codec.decode(execution.command)
-    this.fail(formatDiff(applied, command, "but the group decided", this.describeCommands(decided)))
+    const diff = contrast(applied, command, "but the group decided", this.describeCommands(decided))
+    this.fail({ property: "durability", nodes: [execution.node], instance, ...diff })
   }
 
   /** Decodes the commands of a decision for a failure message. */
@@ -226,28 +229,32 @@ export class DecisionChecker {
   }
 
   /** Finds an index that some correct nodes never decided, or a hole below a decided index. */
-  checkLiveness(correct: ReadonlyArray<NodeId>): string | undefined {
+  checkLiveness(correct: ReadonlyArray<NodeId>): Violation | undefined {
     for (const call of this.undecided)
-      if (!this.firstDecisions.has(call)) return this.formatLost(call)
-    for (const [where, [first]] of this.unconfirmed)
-      return `durability: node ${first!.node} applied ${where}, which the group never decided`
+      if (!this.firstDecisions.has(call)) return this.describeLost(call)
+    for (const [instance, [first]] of this.unconfirmed) {
+      const detail = `node ${first!.node} applied ${instance}, which the group never decided`
+      return { property: "durability", nodes: [first!.node], instance, detail }
+    }
     for (const [lane, decisions] of this.lanes) {
       const [first, last = Number.POSITIVE_INFINITY] = [
         this.getFirstIndex(lane),
         this.getStopIndex(lane)
       ]
       const indexes = [...decisions.keys()].filter((index) => index <= last)
-      for (let index = first; index < first + indexes.length; index++)
-        if (!decisions.has(index))
-          return (
-            `hole: no node decided ${formatLane(lane)}/${index}, ` +
-            "although later indexes are decided"
-          )
+      for (let index = first; index < first + indexes.length; index++) {
+        if (decisions.has(index)) continue
+        const instance = toCallKey(lane, index)
+        const detail = `no node decided ${instance}, although later indexes are decided`
+        return { property: "hole", instance, detail }
+      }
       for (const node of correct) {
         const nodeIndexes = this.indexesByNode.get(`${node} ${lane}`)
         const index = indexes.find((index) => nodeIndexes?.has(index) !== true)
         if (index === undefined) continue
-        return `totality: ${formatLane(lane)}/${index} is decided, but not on node ${node}`
+        const instance = toCallKey(lane, index)
+        const detail = `${instance} is decided, but not on node ${node}`
+        return { property: "totality", nodes: [node], instance, detail }
       }
     }
     return undefined
@@ -262,10 +269,11 @@ export class DecisionChecker {
   onAccepted(call: CallKey): void {
     if (this.spec.stateful?.stateMachine === undefined || this.firstDecisions.has(call)) return
     if (this.sendBeforeSync) this.undecided.add(call)
-    else this.fail(this.formatLost(call))
+    else this.fail(this.describeLost(call))
   }
-  private formatLost(call: CallKey): string {
-    return `durability: ${this.formatCall(call)} was acknowledged, but no node decided it`
+  private describeLost(call: CallKey): Violation {
+    const detail = `${this.formatCall(call)} was acknowledged, but no node decided it`
+    return { property: "durability", instance: call, detail }
   }
 
   /** Returns the first position at which each call appears in a lane. */
@@ -333,10 +341,9 @@ export class DecisionChecker {
     for (const [callKey, position] of this.getPositions()) {
       if (position.lane !== lane || position.index < hole || getReply(callKey) === undefined)
         continue
-      const where = `${formatLane(lane)}/${hole}`
-      this.fail(
-        `hole: ${this.formatCall(callKey)} completed, but the earlier index ${where} is undecided`
-      )
+      const [call, instance] = [this.formatCall(callKey), toCallKey(lane, hole)]
+      const detail = `${call} completed, but the earlier index ${instance} is undecided`
+      this.fail({ property: "hole", instance, detail })
     }
   }
 
@@ -346,8 +353,10 @@ export class DecisionChecker {
       const state = this.spec.stateful?.stateMachine?.toSnapshot?.(reference) ?? reference
       const [, , nodeState] = decodeState(snapshot.body) as ReadonlyArray<unknown>
       if (bytesEqual(encodeState(nodeState), encodeState(state))) continue
-      const prefix = `state: at ${formatLane(lane)}/${index}, node ${node} ${verb}`
-      this.fail(formatDiff(prefix, nodeState, "but a sequential execution produces", state))
+      const instance = toCallKey(lane, index)
+      const label = `at ${instance}, node ${node} ${verb}`
+      const diff = contrast(label, nodeState, "but a sequential execution produces", state)
+      this.fail({ property: "state", nodes: [node], instance, ...diff })
     }
   }
 
@@ -365,8 +374,9 @@ export class DecisionChecker {
     const [actualReply, expectedReply] = [actual, expected].map(
       (it) => tryDecode(method.output, it) ?? it
     )
-    const prefix = `sequential: ${this.formatCall(callKey)} returned`
-    this.fail(formatDiff(prefix, actualReply, "but a sequential execution returns", expectedReply))
+    const label = `${this.formatCall(callKey)} returned`
+    const diff = contrast(label, actualReply, "but a sequential execution returns", expectedReply)
+    this.fail({ property: "sequential", instance: callKey, ...diff })
   }
 }
 

@@ -8,6 +8,7 @@ import type { CallRef } from "../../server/engine/types/reply.ts"
 import type { WalEntry } from "../../server/engine/types/walRecord.ts"
 import { CALL_STEP } from "../../server/engine/voting/pendingEffects.ts"
 import { decodeLane } from "../../wire/messages/laneKey.ts"
+import type { Violation } from "../linearizability/propertyViolation.ts"
 import { type CallKey, toCallKey } from "./callKey.ts"
 import type { CheckerContext } from "./checkerContext.ts"
 
@@ -121,13 +122,14 @@ export class EffectChecker {
   }
 
   /** Describes an Effect that has not succeeded yet. */
-  findPending(): string | undefined {
+  findPending(): Violation | undefined {
     for (const [key, nodes] of this.calls) {
       const node = this.run.live.find((it) => nodes.get(it)?.isPending)
       if (node === undefined) continue
       const cause = this.lastErrors.get(node) ?? "it is still running; does it need a stub?"
       const call = this.run.formatCall(key)
-      return `liveness: the Effect of ${call} never succeeded on node ${node}: ${cause}`
+      const detail = `the Effect of ${call} never succeeded on node ${node}: ${cause}`
+      return { property: "liveness", nodes: [node], instance: key, detail }
     }
     return undefined
   }
@@ -140,7 +142,7 @@ export class EffectChecker {
   findPartial(
     among: ReadonlyArray<NodeId>,
     mayBeLost: (key: CallKey) => boolean
-  ): string | undefined {
+  ): Violation | undefined {
     for (const [key, nodes] of this.calls) {
       // Other nodes need not learn of a reply from the call's own handler.
       const finishers = among.filter((it) => isFinished(nodes.get(it)) && nodes.get(it)!.hasActed)
@@ -163,10 +165,11 @@ export class EffectChecker {
       })
       if (laggard === undefined) continue
       const finished = `node ${first} finished ${this.run.formatCall(key)}`
-      if (!isFinished(nodes.get(laggard)))
-        return `totality: ${finished}, but node ${laggard} never did`
       const early = `node ${laggard} ended it earlier with reply or fail`
-      return `totality: ${finished} after the Effect of ${done.rule}, but ${early}`
+      const detail = isFinished(nodes.get(laggard))
+        ? `${finished} after the Effect of ${done.rule}, but ${early}`
+        : `${finished}, but node ${laggard} never did`
+      return { property: "totality", nodes: [first, laggard], instance: key, detail }
     }
     return undefined
   }
@@ -181,6 +184,7 @@ export class EffectChecker {
 
   private fail(node: NodeId, { session, index }: CallRef, when: string): void {
     const call = this.run.formatInstance(session, index)
-    this.run.fail(`P11: node ${node} ran an Effect of ${call} ${when}`)
+    const detail = `node ${node} ran an Effect of ${call} ${when}`
+    this.run.fail({ property: "P11", nodes: [node], instance: toCallKey(session, index), detail })
   }
 }

@@ -1,5 +1,6 @@
 import type { NodeId } from "../../base/NodeId.ts"
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
+import type { Fail } from "../linearizability/propertyViolation.ts"
 import type { CallFormatter, CallKey } from "./callKey.ts"
 import type { DecisionChecker } from "./checkDecisions.ts"
 
@@ -24,7 +25,7 @@ export interface EpochOptions {
  * never both reject and process the same call.
  */
 export class EpochChecker {
-  private readonly fail: (reason: string) => void
+  private readonly fail: Fail
   private readonly options: EpochOptions
   private readonly formatCall: CallFormatter
   /** Permanently rejected calls, as "node call". */
@@ -32,7 +33,7 @@ export class EpochChecker {
   /** Processed calls, as "node call". */
   private readonly processedCalls = new Set<string>()
 
-  constructor(fail: (reason: string) => void, options: EpochOptions, formatCall: CallFormatter) {
+  constructor(fail: Fail, options: EpochOptions, formatCall: CallFormatter) {
     this.formatCall = formatCall
     this.fail = fail
     this.options = options
@@ -46,8 +47,9 @@ export class EpochChecker {
     const sessionEpoch = sessions.get(session) ?? number
     sessions.set(session, sessionEpoch)
     if (sessionEpoch === number) return
-    const detail = `${this.formatCall(key)}, which belongs to epoch ${sessionEpoch}`
-    this.fail(`two epochs: in epoch ${number}, node ${node} processed ${detail}`)
+    const call = `${this.formatCall(key)}, which belongs to epoch ${sessionEpoch}`
+    const detail = `in epoch ${number}, node ${node} processed ${call}`
+    this.fail({ property: "two epochs", nodes: [node], instance: key, detail })
   }
 
   onRejected(node: NodeId, key: CallKey): void {
@@ -58,6 +60,7 @@ export class EpochChecker {
   private checkExclusive(node: NodeId, key: CallKey): void {
     const nodeCall = `${node} ${key}`
     if (!this.rejectedCalls.has(nodeCall) || !this.processedCalls.has(nodeCall)) return
-    this.fail(`P7: node ${node} both processed and permanently rejected ${this.formatCall(key)}`)
+    const detail = `node ${node} both processed and permanently rejected ${this.formatCall(key)}`
+    this.fail({ property: "P7", nodes: [node], instance: key, detail })
   }
 }

@@ -6,6 +6,7 @@ import { wrapHandlers } from "../../server/engine/handlers/wrapHandlers.ts"
 import { flattenStep, isWait } from "../../server/engine/types/directive.ts"
 import { isReferable, type ProtocolSpec } from "../../server/engine/types/protocol.ts"
 import { digestMessage, type SignedMessage } from "../../wire/messages/signedMessage.ts"
+import type { Fail } from "../linearizability/propertyViolation.ts"
 
 /** The fields of a phase handler's context that identify its message. */
 interface MessageContext {
@@ -29,11 +30,7 @@ interface MessageContext {
  * value from an equivocating author, because another message references that value. It may receive
  * a referenced message again for as long as `lookup` does not find it.
  */
-export const withDuplicateCheck = (
-  fail: (reason: string) => void,
-  spec: ProtocolSpec,
-  node: NodeId
-): ProtocolSpec => {
+export const withDuplicateCheck = (fail: Fail, spec: ProtocolSpec, node: NodeId): ProtocolSpec => {
   const seen = new Set<string>()
   return wrapHandlers(spec, (run, info) => {
     if (info.kind !== "method" || info.method.call !== "phase") return run
@@ -51,11 +48,10 @@ export const withDuplicateCheck = (
       const value = isParent && context.proof ? toHex(sha256(context.proof.body)) : ""
       const key = `${info.rule} ${name} ${instance} ${context.round} ${author} ${value}`
       if (seen.has(key) && !(isParent && isMissing(spec, lane, context))) {
-        const detail = `${name} of ${instance} round ${context.round}`
-        fail(
-          `P1: a handler on node ${node} received the same message ` +
-            `from node ${author} twice: ${detail}`
-        )
+        const detail =
+          `a handler on node ${node} received the same message from node ${author} twice: ` +
+          `${name} of ${instance} round ${context.round}`
+        fail({ property: "P1", nodes: [node, author!], instance: lane && instance, detail })
       }
       const result = run(context)
       if (!flattenStep(result).some(isWait) && !isEffect(result)) seen.add(key)

@@ -1,6 +1,7 @@
 import { LIMITS, type Limits } from "../../base/limits.ts"
 import { NODE_ID_MAX, type NodeId } from "../../base/NodeId.ts"
 import type { PeerMessage, PhaseMessage } from "../../wire/messages/message.ts"
+import type { Fail } from "../linearizability/propertyViolation.ts"
 import { OVERHEAD_BYTES } from "./checkBounds.ts"
 import type { PhaseMessageChecker } from "./checkPhaseMessages.ts"
 
@@ -14,7 +15,7 @@ const toPairKey = (node: NodeId, author: NodeId): number => node * (NODE_ID_MAX 
 
 /** The part of {@link Checkers} that {@link OrderChecker} needs. */
 export interface OrderCheckerRun {
-  readonly fail: (reason: string) => void
+  readonly fail: Fail
   readonly messages: Pick<PhaseMessageChecker, "getSent" | "isSuperseded">
   readonly options: { readonly limits?: Pick<Limits, "sentLogBytesMax"> }
 }
@@ -81,10 +82,9 @@ export class OrderChecker {
     if (needed === undefined) return
     const bytes = sent.reduce((sum, { body }) => sum + body.length + OVERHEAD_BYTES, 0)
     if (2 * bytes >= (this.run.options.limits ?? LIMITS).sentLogBytesMax) return
-    const detail = `node ${from} truncated message ${needed.sequence}, which node ${node} needs`
-    this.run.fail(
-      `P5: ${detail}, although its sent log was not full (${bytes} bytes sent in total)`
-    )
+    const what = `node ${from} truncated message ${needed.sequence}, which node ${node} needs`
+    const detail = `${what}, although its sent log was not full (${bytes} bytes sent in total)`
+    this.run.fail({ property: "P5", nodes: [from, node], detail })
   }
 
   private recordAcknowledged(node: NodeId, author: NodeId, sequence: number): void {
@@ -115,10 +115,15 @@ export class OrderChecker {
     if (last !== undefined) link.last = Math.max(last, message.sequence)
     const sent = this.run.messages.getSent(from)
     if (sent === undefined) return
-    if (last === undefined) {
-      const detail = `node ${node} received message ${message.sequence} from node ${from}`
-      return this.run.fail(`P6: ${detail} before a rewind`)
+    const failBefore = (missing: string): void => {
+      const received = `node ${node} received message ${message.sequence} from node ${from}`
+      this.run.fail({
+        property: "P6",
+        nodes: [node, from],
+        detail: `${received} before ${missing}`
+      })
     }
+    if (last === undefined) return failBefore("a rewind")
     const finished = this.finished.get(toPairKey(node, from)) ?? 0
     const truncated = this.getTruncationPoint(node, from) - 1
     for (
@@ -129,8 +134,7 @@ export class OrderChecker {
       const skipped = sent[sequence - 1]
       if (skipped === undefined || skipped.to?.includes(node) === false) continue
       if (this.run.messages.isSuperseded(from, skipped)) continue
-      const detail = `node ${node} received message ${message.sequence} from node ${from}`
-      return this.run.fail(`P6: ${detail} before message ${sequence}`)
+      return failBefore(`message ${sequence}`)
     }
   }
 }

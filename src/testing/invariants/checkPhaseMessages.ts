@@ -18,8 +18,10 @@ import {
   type MethodId,
   type PhaseMessage
 } from "../../wire/messages/message.ts"
+import type { Violation } from "../linearizability/propertyViolation.ts"
+import { toCallKey } from "./callKey.ts"
 import type { CheckerContext } from "./checkerContext.ts"
-import { formatDiff } from "./diff.ts"
+import { contrast } from "./diff.ts"
 
 interface PhaseMessageContext extends CheckerContext {
   readonly order: { readonly getTruncationPoint: (node: NodeId, author: NodeId) => number }
@@ -104,9 +106,8 @@ export class PhaseMessageChecker {
     if (sent === undefined) this.byInstance.set(instanceKey, [{ node, message }])
     else sent.push({ node, message })
     if (message.sequence !== messages.length) {
-      this.run.fail(
-        `node ${node} logged sequence number ${message.sequence}, expected ${messages.length}`
-      )
+      const what = `logged sequence number ${message.sequence}, expected ${messages.length}`
+      this.fail("internal", node, message, what)
     }
   }
 
@@ -131,9 +132,8 @@ export class PhaseMessageChecker {
     const previous = this.latest.get(key)
     this.latest.set(key, message)
     if (previous === undefined || previous.round <= message.round) return
-    this.run.fail(
-      `P4: node ${node} sent ${this.formatMessage(message)} after round ${previous.round}`
-    )
+    const what = `sent ${this.formatMessage(message)} after round ${previous.round}`
+    this.fail("P4", node, message, what)
   }
 
   /** Returns true if the author, `node`, has since replaced `message` in a higher round. */
@@ -203,7 +203,7 @@ export class PhaseMessageChecker {
    * never stop sending, so some of its messages are in flight whenever the check runs. For such a
    * protocol, only the messages that were logged before the last call ended must have arrived.
    */
-  checkLiveness(): string | undefined {
+  checkLiveness(): Violation | undefined {
     const { mustProgress, order, hasTimers, callsEndedMs, epochEndedMs } = this.run
     const untilMs = hasTimers ? callsEndedMs : Number.POSITIVE_INFINITY
     for (const [author, messages] of this.messages) {
@@ -218,7 +218,9 @@ export class PhaseMessageChecker {
           if (this.run.hasFinished(node, message.lane, message.index)) continue
           if (message.sequence < order.getTruncationPoint(node, author)) continue
           const label = `message ${message.sequence} from node ${author}`
-          return `P5: ${label} (${this.formatMessage(message)}) never reached node ${node}`
+          const detail = `${label} (${this.formatMessage(message)}) never reached node ${node}`
+          const instance = toCallKey(message.lane, message.index)
+          return { property: "P5", nodes: [author, node], instance, detail }
         }
       }
     }
@@ -239,11 +241,10 @@ export class PhaseMessageChecker {
     if (logged === undefined) {
       const phase = this.phases.get(message.method)
       if (phase !== undefined && sendsBeforeSync(phase)) return true
-      this.run.fail(`P11: node ${node} sent ${this.formatMessage(message)} before it was durable`)
+      this.fail("P11", node, message, `sent ${this.formatMessage(message)} before it was durable`)
     } else if (!bytesEqual(logged.body, message.body)) {
-      this.run.fail(
-        `P4: node ${node} sent ${this.formatMessage(message)} but had logged a different value`
-      )
+      const what = `sent ${this.formatMessage(message)} but had logged a different value`
+      this.fail("P4", node, message, what)
     }
     this.approved.add(message)
     return false
@@ -267,10 +268,17 @@ export class PhaseMessageChecker {
       const [first, second] = [previous.body, message.body].map(
         (it) => (codec && tryDecode(codec, it)) ?? it
       )
-      const detail = `P4: node ${node} ${verb} two values for ${this.formatMessage(message)}`
-      this.run.fail(`${detail}: ${formatDiff("first", first, "then", second)}`)
+      const label = `node ${node} ${verb} two values for ${this.formatMessage(message)}`
+      const diff = contrast(`${label}: first`, first, "then", second)
+      const instance = toCallKey(message.lane, message.index)
+      this.run.fail({ property: "P4", nodes: [node], instance, ...diff })
     }
     return key
+  }
+
+  private fail(property: Violation["property"], node: NodeId, at: PhaseMessage, what: string) {
+    const instance = toCallKey(at.lane, at.index)
+    this.run.fail({ property, nodes: [node], instance, detail: `node ${node} ${what}` })
   }
 
   private isPerNode({ method }: PhaseMessage): boolean {

@@ -5,6 +5,7 @@
  * and have no position in it.
  */
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
+import type { Violation } from "../linearizability/propertyViolation.ts"
 import type { CallKey } from "./callKey.ts"
 
 /** The position at which a call's command was decided. */
@@ -32,7 +33,7 @@ export interface TimedCall {
 export const findRealTimeViolation = (
   calls: ReadonlyArray<TimedCall>,
   positionOf: (call: CallKey) => OrderPosition | undefined
-): string | undefined => {
+): Violation | undefined => {
   const ordered = calls.flatMap((call) => {
     const place = call.key === undefined ? undefined : positionOf(call.key)
     return place === undefined
@@ -58,7 +59,8 @@ export const findRealTimeViolation = (
       `call ${call.number} began at ${call.calledMs} ms ` +
       `and is ordered at ${formatPosition(call.place)}`
     const first = `call ${last.number} had completed at ${last.completedMs} ms`
-    return `real time: ${later}; ${first}, but is ordered later, at ${formatPosition(last.place)}`
+    const detail = `${later}; ${first}, but is ordered later, at ${formatPosition(last.place)}`
+    return { property: "real time", call: call.number, detail }
   }
   return undefined
 }

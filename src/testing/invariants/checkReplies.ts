@@ -2,10 +2,11 @@ import { bytesEqual, NO_BYTES } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { FinalEntry } from "../../server/engine/types/walRecord.ts"
 import type { Reply } from "../../wire/messages/message.ts"
+import type { Violation } from "../linearizability/propertyViolation.ts"
 import { type CallKey, toCallKey } from "./callKey.ts"
 import type { DecisionChecker } from "./checkDecisions.ts"
 import type { CheckerContext } from "./checkerContext.ts"
-import { formatDiff } from "./diff.ts"
+import { contrast } from "./diff.ts"
 
 /**
  * Checks the replies to multiparty calls. The labels refer to docs/concepts/guarantees.md.
@@ -41,7 +42,8 @@ export class ReplyChecker {
       this.firstMs.set(key, this.run.options.nowMs())
     }
     if (finals.has(node)) {
-      this.run.fail(`at most once: node ${node} finished ${this.run.formatCall(key)} twice`)
+      const detail = `node ${node} finished ${this.run.formatCall(key)} twice`
+      this.run.fail({ property: "at most once", nodes: [node], instance: key, detail })
     }
     finals.set(node, final)
     if (final.code === undefined) this.recordReply(node, key, final.body)
@@ -59,15 +61,13 @@ export class ReplyChecker {
     const final = this.finals.get(key)?.get(node)
     if (final === undefined && this.decisions.sendBeforeSync) return true
     if (final === undefined) {
-      this.run.fail(
-        `P11: node ${node} replied to ${this.run.formatCall(key)} before the reply was durable`
-      )
-    } else if (final.code !== undefined || !bytesEqual(final.body, reply.body)) {
       const call = this.run.formatCall(key)
-      const detail = `P7: node ${node} logged and sent different replies to ${call}`
-      this.run.fail(
-        `${detail}: ${this.formatReplyDiff(key, "logged", final.body, "sent", reply.body)}`
-      )
+      const detail = `node ${node} replied to ${call} before the reply was durable`
+      this.run.fail({ property: "P11", nodes: [node], instance: key, detail })
+    } else if (final.code !== undefined || !bytesEqual(final.body, reply.body)) {
+      const label = `node ${node} logged and sent different replies to ${this.run.formatCall(key)}`
+      const diff = this.contrastReplies(key, `${label}: logged`, final.body, "sent", reply.body)
+      this.run.fail({ property: "P7", nodes: [node], instance: key, ...diff })
     }
     return false
   }
@@ -75,9 +75,8 @@ export class ReplyChecker {
   private checkFailure(node: NodeId, key: CallKey, { status = NO_BYTES }: Reply): void {
     const logged = this.finals.get(key)?.get(node)?.status
     if (logged === undefined || bytesEqual(logged, status)) return
-    this.run.fail(
-      `P7: node ${node} logged and sent different errors to ${this.run.formatCall(key)}`
-    )
+    const detail = `node ${node} logged and sent different errors to ${this.run.formatCall(key)}`
+    this.run.fail({ property: "P7", nodes: [node], instance: key, detail })
   }
 
   hasFinished(node: NodeId, key: CallKey): boolean {
@@ -97,7 +96,7 @@ export class ReplyChecker {
   checkLiveness(
     mustProgress: ReadonlyArray<NodeId>,
     wanted: (key: CallKey) => boolean
-  ): string | undefined {
+  ): Violation | undefined {
     for (const [key, finals] of this.finals) {
       if (!this.repliesByNode.has(key) || !wanted(key)) continue
       const { live, epochEndedMs } = this.run
@@ -106,11 +105,10 @@ export class ReplyChecker {
         (node) => !finals.has(node) && !(epochEndedMs.get(node)! < firstMs)
       )
       const first = live.find((node) => finals.has(node))
-      if (laggard !== undefined && first !== undefined)
-        return (
-          `totality: node ${first} finished ${this.run.formatCall(key)}, ` +
-          `but node ${laggard} never did`
-        )
+      if (laggard === undefined || first === undefined) continue
+      const call = this.run.formatCall(key)
+      const detail = `node ${first} finished ${call}, but node ${laggard} never did`
+      return { property: "totality", nodes: [first, laggard], instance: key, detail }
     }
     return undefined
   }
@@ -122,22 +120,22 @@ export class ReplyChecker {
     const previous = nodes.get(node)
     if (previous === undefined) nodes.set(node, body)
     else if (!bytesEqual(previous, body)) {
-      const detail = `P7: node ${node} sent two different replies to ${this.run.formatCall(key)}`
-      this.run.fail(`${detail}: ${this.formatReplyDiff(key, "first", previous, "then", body)}`)
+      const label = `node ${node} sent two different replies to ${this.run.formatCall(key)}`
+      const diff = this.contrastReplies(key, `${label}: first`, previous, "then", body)
+      this.run.fail({ property: "P7", nodes: [node], instance: key, ...diff })
     }
     const result = this.results.get(key)
     if (result === undefined) this.results.set(key, body)
     else if (!bytesEqual(result, body) && this.run.options.guarantees.repliesMayDiffer !== true) {
       // The map is in insertion order, so its first node is the one that returned `result`.
       const [first] = nodes.keys()
-      const prefix = `agreement: node ${node} replied to ${this.run.formatCall(key)} with`
-      this.run.fail(
-        this.formatReplyDiff(key, prefix, body, `but node ${first} replied with`, result)
-      )
+      const label = `node ${node} replied to ${this.run.formatCall(key)} with`
+      const diff = this.contrastReplies(key, label, body, `but node ${first} replied with`, result)
+      this.run.fail({ property: "agreement", nodes: [node, first!], instance: key, ...diff })
     }
   }
 
-  private formatReplyDiff(
+  private contrastReplies(
     key: CallKey,
     label: string,
     body: Uint8Array,
@@ -145,7 +143,7 @@ export class ReplyChecker {
     otherBody: Uint8Array
   ) {
     const [value, otherValue] = [body, otherBody].map((it) => this.run.decodeReply(key, it))
-    return formatDiff(label, value, otherLabel, otherValue)
+    return contrast(label, value, otherLabel, otherValue)
   }
 }
 

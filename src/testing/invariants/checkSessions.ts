@@ -2,6 +2,7 @@ import type { NodeId } from "../../base/NodeId.ts"
 import { AND_EARLIER, PASSED_ON } from "../../server/engine/calls/abandonment.ts"
 import { getOpenedMs, isSession, type LaneKey } from "../../wire/messages/laneKey.ts"
 import type { PhaseMessage } from "../../wire/messages/message.ts"
+import type { Fail } from "../linearizability/propertyViolation.ts"
 import { type CallFormatter, type CallKey, toCallKey } from "./callKey.ts"
 
 /**
@@ -14,7 +15,7 @@ import { type CallFormatter, type CallKey, toCallKey } from "./callKey.ts"
 export class SessionChecker {
   /** The number of times that a correct node has raised its expiry watermark. */
   evictions = 0
-  private readonly fail: (reason: string) => void
+  private readonly fail: Fail
   private readonly formatCall: CallFormatter
   /** The durable expiry watermark of each correct node, and the highest of them. */
   private readonly watermarksMs = new Map<NodeId, number>()
@@ -25,7 +26,7 @@ export class SessionChecker {
   private readonly abandoned = new Set<CallKey>()
   private readonly abandonedUpTo = new Map<LaneKey, number>()
 
-  constructor(fail: (reason: string) => void, formatCall: CallFormatter) {
+  constructor(fail: Fail, formatCall: CallFormatter) {
     this.formatCall = formatCall
     this.fail = fail
   }
@@ -56,9 +57,9 @@ export class SessionChecker {
   onEvicted(node: NodeId, watermarkMs: number): void {
     const previous = this.watermarksMs.get(node) ?? 0
     if (watermarkMs <= previous) {
-      this.fail(
-        `P7: node ${node} logged expiry watermark ${watermarkMs}, expected more than ${previous}`
-      )
+      const logged = `node ${node} logged expiry watermark ${watermarkMs}`
+      const detail = `${logged}, expected more than ${previous}`
+      this.fail({ property: "P7", nodes: [node], detail })
     }
     this.evictions++
     this.watermarksMs.set(node, watermarkMs)
@@ -67,7 +68,8 @@ export class SessionChecker {
 
   onProcessed(node: NodeId, lane: LaneKey, index: number): void {
     if (!isSession(lane) || getOpenedMs(lane) > (this.watermarksMs.get(node) ?? 0)) return
-    const call = this.formatCall(toCallKey(lane, index))
-    this.fail(`P7: node ${node} processed ${call} after evicting its session`)
+    const instance = toCallKey(lane, index)
+    const detail = `node ${node} processed ${this.formatCall(instance)} after evicting its session`
+    this.fail({ property: "P7", nodes: [node], instance, detail })
   }
 }

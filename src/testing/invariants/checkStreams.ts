@@ -16,13 +16,14 @@ import { encodeMessage } from "../../wire/envelope.ts"
 import { decodeFrame, type Frame } from "../../wire/frame.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { Message } from "../../wire/messages/message.ts"
+import type { Fail } from "../linearizability/propertyViolation.ts"
 import type { Side, SimStream } from "../simulator/network/simStream.ts"
 
 export interface StreamCheckerOptions {
   readonly limits: Limits
   readonly name: string
   readonly nowMs: () => number
-  readonly fail: (reason: string) => void
+  readonly fail: Fail
 }
 
 /** Messages that one side has sent on a channel, and the other side has not received. */
@@ -201,7 +202,7 @@ export class StreamChecker {
   }
 
   private fail(reason: string): void {
-    this.options.fail(`link ${this.options.name}: ${reason}`)
+    this.options.fail({ property: "internal", detail: `link ${this.options.name}: ${reason}` })
   }
 }
 

@@ -5,6 +5,7 @@
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Policy } from "../../quorum/Policy.ts"
 import type { TentativePosition } from "../../quorum/Vote.ts"
+import type { Fail } from "../linearizability/propertyViolation.ts"
 
 interface Received<R> {
   readonly from: NodeId
@@ -16,10 +17,7 @@ interface Received<R> {
 const format = ({ index, round }: TentativePosition): string => `index ${index} in round ${round}`
 
 /** Returns the same policy, which reports a result that no single round's replies would give. */
-export const withRoundCheck = <R, A>(
-  policy: Policy<R, A>,
-  fail: (what: string) => void
-): Policy<R, A> => ({
+export const withRoundCheck = <R, A>(policy: Policy<R, A>, fail: Fail): Policy<R, A> => ({
   start: (system, targets) => {
     const collector = policy.start(system, targets)
     if (collector.addTentative === undefined) return collector
@@ -41,8 +39,10 @@ export const withRoundCheck = <R, A>(
       const positions = [
         ...new Set(received.flatMap((it) => (it.position ? format(it.position) : [])))
       ]
-      if (positions.length > 1 && !positions.some(isSatisfiedAt))
-        fail(`validity: a client combined tentative replies from ${positions.join(" and ")}`)
+      if (positions.length > 1 && !positions.some(isSatisfiedAt)) {
+        const detail = `a client combined tentative replies from ${positions.join(" and ")}`
+        fail({ property: "validity", detail })
+      }
       return result
     }
     return { ...collector, add: (from, reply) => add(from, reply), addTentative: add }

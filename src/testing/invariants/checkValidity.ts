@@ -16,7 +16,7 @@ import {
 import { decodeLane, type LaneKey } from "../../wire/messages/laneKey.ts"
 import { getMethodId, type Request } from "../../wire/messages/message.ts"
 import { type CallKey, toCallKey } from "./callKey.ts"
-import { formatDiff, stringify } from "./diff.ts"
+import { contrast, stringify } from "./diff.ts"
 
 /** The requests that clients have sent, in a simulated run or in any state of a search. */
 export class SentRequests {
@@ -57,7 +57,7 @@ export class SentRequests {
       .flatMap(({ body }) => tryDecode(method.input, body) ?? [])
     if (sent.some((request) => hasFieldsOf(command, request))) return undefined
     if (sent.length === 0) return `${stringify(command)}, but its client sent no such request`
-    return `${formatDiff("", command, "but its client sent", sent[0]).trim()}\n${HINT}`
+    return `${contrast("", command, "but its client sent", sent[0]).detail.trim()}\n${HINT}`
   }
 }
 

@@ -6,6 +6,7 @@ import type { FaultModel } from "../../quorum/FaultModel.ts"
 import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import type { ProtocolSpec } from "../../server/engine/types/protocol.ts"
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
+import type { Fail, Violation } from "../linearizability/propertyViolation.ts"
 import type { Steps } from "../simulator/time/userCode.ts"
 import type { CallFormatter, CallKey } from "./callKey.ts"
 import type { EpochOptions } from "./checkEpochs.ts"
@@ -63,14 +64,14 @@ export interface CheckersOptions {
 /** What an individual checker may use of `Checkers`, which documents each member. */
 export interface CheckerContext {
   readonly options: CheckersOptions
-  readonly failure: string | undefined
+  readonly violation: Violation | undefined
   readonly calls: ReadonlyArray<SimCall>
   readonly live: ReadonlyArray<NodeId>
   readonly mustProgress: ReadonlyArray<NodeId>
   readonly hasTimers: boolean
   readonly callsEndedMs: number
   readonly epochEndedMs: ReadonlyMap<NodeId, number>
-  readonly fail: (reason: string) => void
+  readonly fail: Fail
   readonly formatCall: CallFormatter
   readonly formatInstance: (lane: LaneKey, index: number) => string
   readonly hasFinished: (node: NodeId, lane: LaneKey, index: number) => boolean

@@ -23,6 +23,7 @@ import type { FinalEntry, WalRecord } from "../../server/engine/types/walRecord.
 import { decodeLane, formatLane, isSession, type LaneKey } from "../../wire/messages/laneKey.ts"
 import { isAbandonment, type PeerMessage, type Reply } from "../../wire/messages/message.ts"
 import { formatCode } from "../../wire/status.ts"
+import type { Fail, Violation } from "../linearizability/propertyViolation.ts"
 import type { Endpoint } from "../simulator/network/endpoints.ts"
 import type { Steps } from "../simulator/time/userCode.ts"
 import { type CallFormatter, type CallKey, formatCallKey, toCallKey } from "./callKey.ts"
@@ -36,13 +37,13 @@ import { OrderChecker } from "./checkOrder.ts"
 import { PhaseMessageChecker } from "./checkPhaseMessages.ts"
 import { SessionChecker } from "./checkSessions.ts"
 import { SentRequests } from "./checkValidity.ts"
-import { formatDiff } from "./diff.ts"
+import { contrast } from "./diff.ts"
 import { formatCallFailure, type SimCall } from "./simCall.ts"
 import { makeUniformTrust, type Trust } from "./trust.ts"
 
 export class Checkers implements CheckerContext {
   /** The first violation. */
-  failure: string | undefined
+  violation: Violation | undefined
   /** The number of durable records so far. */
   records = 0
   readonly options: CheckersOptions
@@ -80,9 +81,8 @@ export class Checkers implements CheckerContext {
     this.correct = new Set(correct)
     this.liveNodes = [...correct]
     this.trust = trust
-    const fail = (reason: string): void => this.fail(reason)
-    this.epoch = epoch && new EpochChecker(fail, epoch, this.formatCall)
-    this.sessions = new SessionChecker(fail, this.formatCall)
+    this.epoch = epoch && new EpochChecker(this.fail, epoch, this.formatCall)
+    this.sessions = new SessionChecker(this.fail, this.formatCall)
     this.agreements = trust.classes.map(
       (_, classIndex) => new AgreementChecker(this, (end) => trust.getClass(end) === classIndex)
     )
@@ -91,8 +91,8 @@ export class Checkers implements CheckerContext {
     this.messages = new PhaseMessageChecker(this)
   }
 
-  fail(reason: string): void {
-    this.failure ??= `at ${this.options.nowMs()} ms: ${reason}`
+  readonly fail: Fail = (violation) => {
+    this.violation ??= { ...violation, atMs: this.options.nowMs() }
   }
 
   readonly formatCall: CallFormatter = (key) => {
@@ -169,7 +169,7 @@ export class Checkers implements CheckerContext {
     this.hasTimers ||= spec.stateful?.timers !== undefined
     if (!this.isCorrect(node)) return spec
     this.messages.onVersion(node, spec)
-    const checked = withDuplicateCheck((reason) => this.fail(reason), spec, node)
+    const checked = withDuplicateCheck(this.fail, spec, node)
     return this.checkApply(this.effects.wrap(checked), node)
   }
 
@@ -188,8 +188,9 @@ export class Checkers implements CheckerContext {
         const forgery = call && this.requests.findForgery(command, call)
         if (call !== undefined && forgery !== undefined) {
           const name = this.formatCall(toCallKey(decodeLane(call.session), call.index))
-          const where = this.formatInstance(lane, index)
-          this.fail(`validity: node ${node} executed ${name} in ${where} as ${forgery}`)
+          const [instance, where] = [toCallKey(lane, index), this.formatInstance(lane, index)]
+          const detail = `node ${node} executed ${name} in ${where} as ${forgery}`
+          this.fail({ property: "validity", nodes: [node], instance, detail })
         }
       }
       return stateMachine.apply(state, command, context)
@@ -208,9 +209,11 @@ export class Checkers implements CheckerContext {
    * Fails the run because a node dropped its own conflicting message. A node whose learner's trust
    * assumptions do not hold is exempt, because it may see quorums for several values.
    */
-  onConflict(node: NodeId, lane: LaneKey, index: number, detail: string): void {
+  onConflict(node: NodeId, lane: LaneKey, index: number, what: string): void {
     if (!this.isCorrect(node) || this.trust.getClass(node) < 0) return
-    this.fail(`conflicting message: in ${this.formatInstance(lane, index)}, node ${node} ${detail}`)
+    const instance = toCallKey(lane, index)
+    const detail = `in ${this.formatInstance(lane, index)}, node ${node} ${what}`
+    this.fail({ property: "conflicting message", nodes: [node], instance, detail })
   }
 
   /** Compares the sizes of a node's tables with their limits. */
@@ -227,8 +230,8 @@ export class Checkers implements CheckerContext {
       hasNewPeak = true
     }
     // The bounds are constant, so only a new peak can exceed them.
-    const violation = hasNewPeak ? findExceededBound(size, this.bounds) : undefined
-    if (violation !== undefined) this.fail(`P8: node ${node}: ${violation}`)
+    const excess = hasNewPeak ? findExceededBound(size, this.bounds) : undefined
+    if (excess) this.fail({ property: "P8", nodes: [node], detail: `node ${node}: ${excess}` })
   }
 
   /** Checks that a call has a unique session and index, which do not change when it is retried. */
@@ -240,21 +243,27 @@ export class Checkers implements CheckerContext {
     }
     if (call.key !== undefined) {
       if (call.key !== key)
-        this.fail(`call ${call.number} was sent with two different sessions or indexes`)
+        this.failCall("internal", call, "was sent with two different sessions or indexes")
       return
     }
     if (this.byKey.has(key))
-      this.fail(`call ${call.number} reuses the session and index of ${this.formatCall(key)}`)
+      this.failCall("internal", call, `reuses the session and index of ${this.formatCall(key)}`)
     call.key = key
     this.byKey.set(key, call)
+  }
+
+  private failCall(property: Violation["property"], { number }: SimCall, what: string): void {
+    this.fail({ property, call: number, detail: `call ${number} ${what}` })
   }
 
   /** Checks a WAL record that has been synced, or has been recovered after a crash. */
   onDurable(node: NodeId, record: WalRecord | undefined): void {
     this.records++
     if (!this.correct.has(node)) return
-    if (record === undefined)
-      return this.fail(`node ${node} logged a record that cannot be decoded`)
+    if (record === undefined) {
+      const detail = `node ${node} logged a record that cannot be decoded`
+      return this.fail({ property: "internal", nodes: [node], detail })
+    }
     const { replies, decisions } = this.getAgreement(node)
     for (const entry of record.entries) {
       this.effects.onLogged(node, entry)
@@ -284,10 +293,11 @@ export class Checkers implements CheckerContext {
   }
 
   /** Checks that a node evicts no call from accounts of the default size, which no run fills. */
-  private checkEviction(node: NodeId, { session, index, detail }: FinalEntry): void {
-    if (detail !== EVICTED.detail || this.hasSmallAccounts) return
+  private checkEviction(node: NodeId, { session, index, detail: cause }: FinalEntry): void {
+    if (cause !== EVICTED.detail || this.hasSmallAccounts) return
     const call = this.formatInstance(session, index)
-    this.fail(`P8: node ${node} evicted ${call}, although its client's account was not full`)
+    const detail = `node ${node} evicted ${call}, although its client's account was not full`
+    this.fail({ property: "P8", nodes: [node], instance: toCallKey(session, index), detail })
   }
 
   private get hasSmallAccounts(): boolean {
@@ -328,9 +338,10 @@ export class Checkers implements CheckerContext {
     const unchecked = totalWeight - this.weigh([...this.correct])
     const senders = this.weigh(this.messages.listSenders(lane, index)) + unchecked
     if (2 * senders > totalWeight + faults) return
-    const detail = `finished ${this.formatInstance(lane, index)} with votes`
+    const finished = `node ${node} finished ${this.formatInstance(lane, index)}`
     const unit = totalWeight === members ? "members" : "units of weight"
-    this.fail(`quorum: node ${node} ${detail} from only ${senders} of ${totalWeight} ${unit}`)
+    const detail = `${finished} with votes from only ${senders} of ${totalWeight} ${unit}`
+    this.fail({ property: "quorum", nodes: [node], instance: toCallKey(lane, index), detail })
   }
 
   /**
@@ -357,8 +368,9 @@ export class Checkers implements CheckerContext {
       (other) => other !== node && !this.order.hasReceivedBelow(other, node, sequence)
     )
     if (this.weigh(lagging) <= faults) return
-    const detail = `truncated its messages below sequence number ${sequence}`
-    this.fail(`P5: node ${node} ${detail}, but nodes ${lagging} have not received them`)
+    const truncated = `node ${node} truncated its messages below sequence number ${sequence}`
+    const detail = `${truncated}, but nodes ${lagging} have not received them`
+    this.fail({ property: "P5", nodes: [node, ...lagging], detail })
   }
 
   /**
@@ -374,44 +386,43 @@ export class Checkers implements CheckerContext {
 
   /** Checks the result that a client accepted, or the error with which its call failed. */
   onCallEnded(call: SimCall, result: CallResult<unknown>): void {
-    if (call.result !== undefined) this.fail(`call ${call.number} completed twice`)
+    if (call.result !== undefined) this.failCall("internal", call, "completed twice")
     call.result = result
     call.endedMs = this.options.nowMs()
     if (!result.ok) {
       if (!call.mustComplete || this.canFail(call, result.code)) return
       const code = formatCode(result.code, result.status)
-      this.fail(`liveness: call ${call.number} failed: ${code} ${formatCallFailure(result)}`)
-      return
+      return this.failCall("liveness", call, `failed: ${code} ${formatCallFailure(result)}`)
     }
     if (call.method.call !== "multiparty" || !call.consistent) return
     // Random workloads return the encoded reply. A test's client program may instead compute any
     // value from the replies, so its result cannot be compared with what the nodes sent.
     if (!(result.value instanceof Uint8Array)) return
     if (call.key === undefined)
-      return this.fail(`call ${call.number} completed although it was never sent`)
+      return this.failCall("internal", call, "completed although it was never sent")
     const { replies, decisions } = this.getAgreement(call.client)
     const { key } = call
     const reply = replies.getResult(key)
     if (reply === undefined || !bytesEqual(reply, result.value)) {
       const [accepted, given] = [result.value, reply].map((it) => it && this.decodeReply(key, it))
-      const detail = `a client accepted a result for call ${call.number} that no correct node sent`
-      this.fail(
-        `validity: ${detail}: ${formatDiff("accepted", accepted, "but the reply was", given)}`
-      )
+      const label = `a client accepted a result for call ${call.number} that no correct node sent`
+      const diff = contrast(`${label}: accepted`, accepted, "but the reply was", given)
+      this.fail({ property: "validity", call: call.number, ...diff })
     }
     // Without a WAL, the checkers cannot observe decisions.
     if (this.options.durable) decisions.onAccepted(call.key)
   }
 
   /** Describes a call, message or decision that is still outstanding after the faults ended. */
-  checkLiveness(): string | undefined {
+  checkLiveness(): Violation | undefined {
     const pending = this.effects.findPending()
     if (pending !== undefined) return pending
     const open = this.findOpenCall()
     if (open !== undefined) {
-      const detail = `never completed${open.key === undefined ? " (it was never sent)" : ""}`
+      const outcome = `never completed${open.key === undefined ? " (it was never sent)" : ""}`
       const call = `call ${open.number} from client ${open.client}`
-      return `liveness: ${call} ${detail}${this.formatStuck()}`
+      const detail = `${call} ${outcome}${this.formatStuck()}`
+      return { property: "liveness", call: open.number, detail }
     }
     if (this.options.epoch?.mayEndEarly) return undefined
     return this.messages.checkLiveness() ?? this.checkTotality() ?? this.checkFinalSteps()
@@ -427,7 +438,7 @@ export class Checkers implements CheckerContext {
     return this.calls.find((it) => it.mustComplete && !it.result && !this.isCallLost(it))
   }
 
-  private checkTotality(): string | undefined {
+  private checkTotality(): Violation | undefined {
     const { totality } = this.options.guarantees
     if (totality !== "decisions") return totality ? this.findUnfinished() : undefined
     for (const { decisions, mustProgress } of this.agreements) {
@@ -437,7 +448,7 @@ export class Checkers implements CheckerContext {
     return undefined
   }
 
-  private checkFinalSteps(): string | undefined {
+  private checkFinalSteps(): Violation | undefined {
     if (this.options.guarantees.finalSteps !== true) return undefined
     for (const { mustProgress } of this.agreements) {
       const partial = this.effects.findPartial(mustProgress, (key) => this.mayBeLost(key))
@@ -472,7 +483,7 @@ export class Checkers implements CheckerContext {
   }
 
   /** Finds a call or an index that only some nodes of a class finished. */
-  findUnfinished(method?: string, among = this.agreements): string | undefined {
+  findUnfinished(method?: string, among = this.agreements): Violation | undefined {
     if (this.options.epoch?.mayEndEarly) return undefined
     const wanted = (key: CallKey): boolean =>
       (method === undefined || this.byKey.get(key)?.method.name === method) && !this.mayBeLost(key)
@@ -488,7 +499,7 @@ export class Checkers implements CheckerContext {
     const missing = this.checkLiveness()
     if (missing !== undefined) this.fail(missing)
     for (const agreement of this.agreements)
-      if (this.failure === undefined) yield* agreement.conclude()
+      if (this.violation === undefined) yield* agreement.conclude()
   }
 
   /** The number of calls that completed successfully. */

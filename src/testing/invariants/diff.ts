@@ -6,25 +6,23 @@ const TEXT_MAX = 200
 const CONTEXT_CHARS = 60
 
 /**
- * Formats two labeled values for comparison, as in `logged {round: 11}, sent {round: 10}`. A long
- * value is shortened to an excerpt around the first difference.
+ * Describes two labeled values that differ, as in `logged {round: 11}, sent {round: 10}`. The
+ * result is part of a violation.
  */
-export const formatDiff = (
-  label: string,
-  value: unknown,
-  otherLabel: string,
-  otherValue: unknown
-): string => {
-  const [text, otherText] = [stringify(value), stringify(otherValue)]
+export const contrast = (label: string, value: unknown, otherLabel: string, other: unknown) => {
+  const detail = `${label} ${excerpt(value, other)}, ${otherLabel} ${excerpt(other, value)}`
+  return { detail, values: [value, other] as const }
+}
+
+/** Formats a value. A long value is shortened to the part around its first difference. */
+export const excerpt = (value: unknown, other: unknown): string => {
+  const [text, otherText] = [stringify(value), stringify(other)]
+  if (text.length <= TEXT_MAX) return text
   let at = 0
   while (at < text.length && text[at] === otherText[at]) at++
-  const excerpt = (fullText: string): string => {
-    if (fullText.length <= TEXT_MAX) return fullText
-    const from = Math.max(0, Math.min(at - CONTEXT_CHARS, fullText.length - TEXT_MAX))
-    const part = fullText.slice(from, from + TEXT_MAX)
-    return `${from > 0 ? "…" : ""}${part}${from + TEXT_MAX < fullText.length ? "…" : ""}`
-  }
-  return `${label} ${excerpt(text)}, ${otherLabel} ${excerpt(otherText)}`
+  const from = Math.max(0, Math.min(at - CONTEXT_CHARS, text.length - TEXT_MAX))
+  const part = text.slice(from, from + TEXT_MAX)
+  return `${from > 0 ? "…" : ""}${part}${from + TEXT_MAX < text.length ? "…" : ""}`
 }
 
 export const stringify = (value: unknown): string => {

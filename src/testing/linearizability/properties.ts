@@ -5,6 +5,7 @@ import { formatOperation, formatViolation } from "./formatViolation.ts"
 import { checkLinearizability } from "./linearizability.ts"
 import type { Model } from "./model.ts"
 import type { Operation } from "./operation.ts"
+import { formatReason, type Violation } from "./propertyViolation.ts"
 
 /**
  * The result of checking a property. Return `{ holds: true }` or `{ holds: false, reason }` from a
@@ -23,6 +24,8 @@ export interface FailedVerdict {
    * only in a state in which all messages from correct nodes have been delivered.
    */
   readonly mayHoldLater?: boolean
+  /** @internal What a built-in property has formatted as `reason`. */
+  readonly violation?: Violation
 }
 
 /**
@@ -61,10 +64,21 @@ const formatInvalid = (value: unknown): string => {
 type History = ReadonlyArray<Operation>
 
 export const HOLDS: Verdict = { holds: true }
-const makeFailedVerdict = (summary: string, ...operations: History): Verdict => ({
+
+export const toVerdict = (violation: Violation): FailedVerdict => ({
   holds: false,
-  reason: [summary, ...operations.map((one) => `  ${formatOperation(one)}`)].join("\n")
+  reason: formatReason(violation),
+  violation
 })
+
+const makeFailedVerdict = (
+  property: Violation["property"],
+  summary: string,
+  ...operations: History
+): Verdict => {
+  const detail = [summary, ...operations.map((one) => `  ${formatOperation(one)}`)].join("\n")
+  return toVerdict({ property, detail, operation: operations[0] })
+}
 
 /**
  * Checks that a history is linearizable: every operation appears to take effect atomically, at some
@@ -95,9 +109,13 @@ const makeFailedVerdict = (summary: string, ...operations: History): Verdict => 
 export const linearizable = (history: History, model: Model): Verdict => {
   const result = checkLinearizability(history, model)
   if (result.kind === "linearizable") return HOLDS
-  if (result.kind === "not-linearizable")
-    return { holds: false, reason: `not linearizable\n${formatViolation(result.violation)}` }
+  if (result.kind === "not-linearizable") {
+    const { operation } = result.violation
+    const detail = formatViolation(result.violation)
+    return toVerdict({ property: "not linearizable", operation, detail })
+  }
   return makeFailedVerdict(
+    "test",
     "the linearizability check exceeded its search limit: reduce the number of operations"
   )
 }
@@ -115,7 +133,7 @@ export const allCompleted = (history: History, sinceMs = 0): Verdict => {
   )
   return incomplete === undefined
     ? HOLDS
-    : makeFailedVerdict("liveness: an operation did not complete successfully", incomplete)
+    : makeFailedVerdict("liveness", "an operation did not complete successfully", incomplete)
 }
 
 /**
@@ -136,7 +154,7 @@ export const atMostOnce = (
     const text = formatCanonical(effect)
     const first = seen.get(text)
     if (first !== undefined)
-      return makeFailedVerdict(`at most once: effect ${text} occurred twice`, first, operation)
+      return makeFailedVerdict("at most once", `effect ${text} occurred twice`, first, operation)
     seen.set(text, operation)
   }
   return HOLDS
@@ -165,7 +183,8 @@ export const inRealTimeOrder = (
     }
     if (last !== undefined && placeOf(operation) < placeOf(last))
       return makeFailedVerdict(
-        "real time: the second operation began after the first completed, but is ordered before it",
+        "real time",
+        "the second operation began after the first completed, but is ordered before it",
         last,
         operation
       )

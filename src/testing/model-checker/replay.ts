@@ -16,7 +16,7 @@ import { RELEASED } from "../../server/engine/types/protocol.ts"
 import { getMethodId, isAbandonment } from "../../wire/messages/message.ts"
 import { toCallKey } from "../invariants/callKey.ts"
 import { HOLDS, listFailures, type Property } from "../linearizability/properties.ts"
-import { findViolation } from "../report/violation.ts"
+import { findCall } from "../report/report.ts"
 import type { NamedProtocols, Options, RequirementsOf } from "../simulationOptions.ts"
 import { toSimulateOptions } from "../simulationSetup.ts"
 import { START_MS } from "../simulator/network/world.ts"
@@ -280,9 +280,9 @@ const makeExplorer = <M>(
  * Byzantine client invented. If the run violated agreement, only the failing call is returned, so
  * that the stepper does not stop at a disagreement about some other call.
  */
-const selectCheckedCalls = (checked: CheckedRun, calls: ReadonlyArray<Call>) => {
-  const { property, call: failing } = findViolation(checked)
-  const made = property === "agreement" && failing ? [failing] : checked.run.checkers.calls
+const selectCheckedCalls = ({ run, violation }: CheckedRun, calls: ReadonlyArray<Call>) => {
+  const failing = violation?.property === "agreement" ? findCall(run, violation) : undefined
+  const made = failing ? [failing] : run.checkers.calls
   return calls.filter((call) => made.some(({ number }) => number === call.number))
 }
 

@@ -65,12 +65,12 @@ const MULTICASTS_SHOWN = 3
  * Describes each Byzantine node, the flooding client, and each client that equivocated in a call
  * that the violation concerns.
  *
- * @param isRelevant returns true for the instances that the violation concerns
+ * @param relevantInstance the instance that the violation concerns
  */
 export const listByzantineActivity = (
   run: SimulationRun,
   multicasts: ReadonlyArray<Multicast>,
-  isRelevant: (instance: string) => boolean
+  relevantInstance: string | undefined
 ): ReadonlyArray<Activity> => {
   const calls = new Map<string, SimCall>()
   for (const { checkers } of run.epochs)
@@ -91,7 +91,7 @@ export const listByzantineActivity = (
     const prefix = isEquivocation(multicast) ? `equivocated in ${where}:` : `in ${where},`
     return `${prefix} sent ${sent.join(" and ")}`
   }
-  const relevant = multicasts.filter(({ instance }) => isRelevant(instance))
+  const relevant = multicasts.filter(({ instance }) => instance === relevantInstance)
   const equivocators = relevant
     .filter((it) => it.isRequest && isEquivocation(it))
     .map(({ instance }) => calls.get(instance)!.client)

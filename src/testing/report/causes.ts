@@ -10,8 +10,8 @@
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Directive, Position } from "../../server/engine/types/directive.ts"
 import { toCallKey } from "../invariants/callKey.ts"
+import type { Violation } from "../linearizability/propertyViolation.ts"
 import type { HandlerStep, StepVote } from "../simulator/replica/stepLog.ts"
-import type { Violation } from "./violation.ts"
 
 /** A vote, with the step that sent it. Effects and the adversary send votes without a step. */
 export interface TracedVote extends StepVote {
@@ -45,14 +45,16 @@ const isSentTo = ({ to }: StepVote, node: NodeId): boolean =>
 export const findCauses = (
   steps: ReadonlyArray<HandlerStep>,
   violation: Violation,
+  isStall: boolean,
   correct: (node: NodeId) => boolean
 ): ReadonlyArray<Cause> =>
   findStarts(
     steps.filter(({ node }) => correct(node)),
-    violation
+    violation,
+    isStall
   ).map((start) => {
     const { results } = start.step
-    const [outcome] = [...violation.instances, ...results.keys()].flatMap(
+    const [outcome] = [violation.instance ?? "", ...results.keys()].flatMap(
       (it) => results.get(it) ?? []
     )
     const changed = steps
@@ -64,8 +66,10 @@ export const findCauses = (
 
 const findStarts = (
   steps: ReadonlyArray<HandlerStep>,
-  { nodes, instances, isStall }: Violation
+  { nodes = [], instance }: Violation,
+  isStall: boolean
 ): ReadonlyArray<Pick<Cause, "step" | "conflict">> => {
+  const instances = [instance ?? []].flat()
   const thrown = steps.findLast(({ hasThrown, node }) => hasThrown && nodes.includes(node))
   if (thrown !== undefined) return [{ step: thrown, conflict: undefined }]
   if (isStall) return []

@@ -4,6 +4,7 @@ import { EventLog, type LoggedEvent } from "../../telemetry/eventLog.ts"
 import type { RecordedRun } from "../../telemetry/recordedRun.ts"
 import type { SimCall } from "../invariants/simCall.ts"
 import { formatOperation } from "../linearizability/formatViolation.ts"
+import { formatReason, PROPERTIES, type Violation } from "../linearizability/propertyViolation.ts"
 import type { InjectedFault } from "../simulator/adversary/faultLog.ts"
 import { isMessageTactic, type Strategy } from "../simulator/adversary/strategies.ts"
 import { formatEndpoint, isNode } from "../simulator/network/endpoints.ts"
@@ -23,10 +24,16 @@ import {
 import { findCauses } from "./causes.ts"
 import { formatCause, formatLastVotes, formatVote, toMessageId } from "./formatCauses.ts"
 import { formatFaults } from "./formatFaults.ts"
-import { findViolation } from "./violation.ts"
 
 const OPERATIONS_SHOWN = 6
 const CRASHES: ReadonlyArray<Strategy> = ["crash", "restart"]
+
+/** The properties that fail if something never happens. */
+const STALLS: ReadonlyArray<Violation["property"]> = ["liveness", "replied", "bounded recovery"]
+const NOT_REPRODUCED: Violation = {
+  property: "test",
+  detail: "the run passed when it was repeated"
+}
 
 /** Replays a failing run with an event log. In the result, `failure` is the report. */
 export function* recordFailure(
@@ -59,17 +66,21 @@ export const makeReport = (
   events: ReadonlyArray<LoggedEvent> = [],
   steps: ReadonlyArray<HandlerStep> = []
 ): { readonly report: string; readonly marker: LoggedEvent } => {
-  const { run, reason = "" } = checked
-  const violation = findViolation(checked)
-  const { property, summary, call, nodes, isStall } = violation
-  const causes = findCauses(steps, violation, (node) => !run.strategies.has(node))
+  const { run, violation = NOT_REPRODUCED } = checked
+  const { nodes = [], detail } = violation
+  const property = PROPERTIES[violation.property]
+  const isStall = STALLS.includes(violation.property)
+  const call = findCall(run, violation)
+  const instance = violation.instance ?? call?.key
+  const causes = findCauses(
+    steps,
+    { ...violation, instance },
+    isStall,
+    (node) => !run.strategies.has(node)
+  )
   const votes = causes.flatMap(({ conflict, votes }) => [conflict ?? [], votes].flat())
   const multicasts = listMulticasts(options.spec, events)
-  const failingInstance = call?.key && toInstance(call.key)
-  const relevantInstances = new Set([failingInstance, ...(reason.match(/[\w.-]+\/\d+/g) ?? [])])
-  const byzantine = listByzantineActivity(run, multicasts, (instance) =>
-    relevantInstances.has(instance)
-  )
+  const byzantine = listByzantineActivity(run, multicasts, instance && toInstance(instance))
   const isAboutCall = ({ text }: { readonly text: string }): boolean =>
     call !== undefined && new RegExp(`\\bcall ${call.number}\\b`).test(text)
   const decisive = votes.filter(({ from }) => run.strategies.has(from))
@@ -87,7 +98,7 @@ export const makeReport = (
   const timed = faults.map((it) => ({ ...it, text: `at ${it.atMs} ms: ${it.text}` }))
   const report = [
     `Violated property: ${property} (seed ${run.seed})`,
-    ...indent(reason.split("\n")),
+    ...indent(formatReason(violation).split("\n")),
     ...(call === undefined ? [] : [formatFailingCall(call, multicasts)]),
     ...causes.flatMap((cause) =>
       formatCause(
@@ -111,13 +122,31 @@ export const makeReport = (
     at: "simulator",
     kind: "violation",
     property,
-    detail: summary,
+    detail: detail.split("\n", 1)[0]!,
     ...(call && { call: call.number }),
     nodes,
     causes: [...new Set(votes.map((it) => toMessageId(run, it)))],
     byzantine: byzantine.map(({ endpoint: it }) => (isNode(it) ? it : formatEndpoint(it)))
   }
   return { report: report.join("\n"), marker }
+}
+
+/** Returns the call that a violation concerns. For an operation, that is its last call. */
+export const findCall = (
+  run: SimulationRun,
+  { call, instance, operation }: Violation
+): SimCall | undefined => {
+  const calls = run.epochs.flatMap(({ checkers }) => checkers.calls)
+  if (operation === undefined)
+    return calls.findLast((it) => it.number === call || (it.key && it.key === instance))
+  const { client, beganMs, endedMs, outcome } = operation
+  const during = calls.filter(
+    (it) =>
+      it.client === Number(client) && it.calledMs >= Math.floor(beganMs) && it.calledMs < endedMs
+  )
+  // An operation without a result may have no end time, so `during` may include the calls of the
+  // same client's later operations. Only the first call certainly belongs to this operation.
+  return outcome.kind === "ok" ? during.at(-1) : during[0]
 }
 
 /**

@@ -19,6 +19,7 @@ import type { Guarantees } from "../../../src/testing/invariants/checkerContext.
 import { Checkers } from "../../../src/testing/invariants/checkers.ts"
 import { decodeParts, WalChecker } from "../../../src/testing/invariants/checkWal.ts"
 import type { CallChoice, SimCall } from "../../../src/testing/invariants/simCall.ts"
+import { formatReason } from "../../../src/testing/linearizability/propertyViolation.ts"
 import type { SecurityLevel } from "../../../src/wire/linkHello.ts"
 import { isSession } from "../../../src/wire/messages/laneKey.ts"
 import { getMethodId, type PhaseMessage } from "../../../src/wire/messages/message.ts"
@@ -106,7 +107,8 @@ export const runCheckedGroup = async (options: CheckedRunOptions): Promise<Check
   } finally {
     await run.close()
   }
-  return { failure: run.checkers.failure, seen: run.seen() }
+  const { violation } = run.checkers
+  return { failure: violation && formatReason(violation), seen: run.seen() }
 }
 
 class Run {
@@ -192,7 +194,8 @@ class Run {
     const checker = new WalChecker({
       onDurable: (parts) => this.checkers.onDurable(id, decodeParts(parts, repeats)),
       onCheckpoint: () => {},
-      onViolation: (what) => this.checkers.fail(`the log of node ${id}: ${what}`)
+      onViolation: (what) =>
+        this.checkers.fail({ property: "internal", detail: `the log of node ${id}: ${what}` })
     })
     this.walCheckers.set(id, checker)
     return checker
@@ -215,7 +218,7 @@ class Run {
         observers: new Checking(checkers, id, (input) => this.onInput(input, known))
       }),
       onHalt: ({ message }) => {
-        if (checkers.isCorrect(id)) checkers.fail(message)
+        if (checkers.isCorrect(id)) checkers.fail({ property: "internal", detail: message })
       }
     })
   }
@@ -254,7 +257,11 @@ class Run {
       const { session, index, body } = input.request
       known.add(toCallKey(session, index))
       const call = this.byBody.get(Buffer.from(body).toString("hex"))
-      if (call === undefined) this.checkers.fail("a node got a request that no client made")
+      if (call === undefined)
+        this.checkers.fail({
+          property: "internal",
+          detail: "a node got a request that no client made"
+        })
       else this.checkers.onCallSent(call, toCallKey(session, index))
     }
   }
@@ -325,7 +332,11 @@ class Run {
     await Promise.all(Array.from({ length: OPEN_MAX }, worker))
     const { sessions: _, ...left } = client.core.size()
     const kept = Object.entries(left).filter(([, count]) => count !== 0)
-    if (kept.length > 0) this.checkers.fail(`P10: client ${number} kept ${kept.join(" ")}`)
+    if (kept.length > 0)
+      this.checkers.fail({
+        property: "internal",
+        detail: `P10: client ${number} kept ${kept.join(" ")}`
+      })
   }
 
   private call(client: GroupClient, number: number, { method, body }: CallChoice): Promise<void> {
@@ -374,7 +385,7 @@ class Run {
     const untilMs = performance.now() + QUIET_MS_MAX
     let quietMs = performance.now()
     let records = -1
-    while (performance.now() < untilMs && this.checkers.failure === undefined) {
+    while (performance.now() < untilMs && this.checkers.violation === undefined) {
       const busy = this.checkers.checkLiveness() !== undefined
       const moved = !this.checkers.hasTimers && this.checkers.records !== records
       if (busy || moved) quietMs = performance.now()
@@ -421,9 +432,10 @@ class Checking extends ReplicaObservers {
     const { lane, index, method, round } = sent
     const same = message.lane === lane && message.index === index && message.method === method
     if (same && message.round === round && Buffer.compare(message.body, sent.body) === 0) return
-    this.checkers.fail(
-      `P2: message ${message.sequence} of node ${from} arrived changed at node ${this.id}`
-    )
+    this.checkers.fail({
+      property: "internal",
+      detail: `P2: message ${message.sequence} of node ${from} arrived changed at node ${this.id}`
+    })
   }
 
   override onSend(...[to, message]: Parameters<ReplicaObservers["onSend"]>) {

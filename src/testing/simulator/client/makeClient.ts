@@ -73,8 +73,10 @@ export const makeClient = (
       methods: spec.methods,
       history: operations,
       pauseMsMax: behavior.gapMsMax,
-      onDefect: (what) =>
-        trustsFaulty ? errors.push(what) : epochs[0]!.checkers.fail(`client defect: ${what}`),
+      onDefect: (detail) =>
+        trustsFaulty
+          ? errors.push(detail)
+          : epochs[0]!.checkers.fail({ property: "client defect", detail }),
       onError: (what) => errors.push(what)
     })
   }

@@ -226,7 +226,7 @@ export class SimClient {
       world.record("call", this.endpoint, number)
       return {
         ...moved,
-        policy: withRoundCheck(moved.policy, (what) => checkers.fail(what)),
+        policy: withRoundCheck(moved.policy, (it) => checkers.fail({ ...it, call: number })),
         body: (node) => {
           const body = moved.body(node)
           if (body !== undefined) this.byBody.set(body, epochCall)
@@ -314,7 +314,8 @@ export class SimClient {
     const { duplicates, random, signs } = this.options
     const call = message.kind === "request" ? this.byBody.get(message.body) : undefined
     if (message.kind === "request") {
-      if (call === undefined) checkers.fail("the call table sent a request that belongs to no call")
+      const detail = "the call table sent a request that belongs to no call"
+      if (call === undefined) checkers.fail({ property: "internal", detail })
       else checkers.onCallSent(call, toCallKey(message.session, message.index))
     }
     const key = this.keys.get(plan.number)

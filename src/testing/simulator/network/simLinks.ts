@@ -13,6 +13,7 @@ import type { Prng } from "../../../base/prng.ts"
 import { decodeMessage } from "../../../wire/envelope.ts"
 import type { Goodbye } from "../../../wire/goodbye.ts"
 import { StreamChecker } from "../../invariants/checkStreams.ts"
+import type { Fail, Violation } from "../../linearizability/propertyViolation.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
 import { canSend, type Endpoint, formatPair, isNode, type PortFactory } from "./endpoints.ts"
 import { type LinkDelay, NO_DELAY } from "./linkDelay.ts"
@@ -33,7 +34,7 @@ export interface SimLinksOptions {
   readonly plan: LinkPlan
   /** The time at which noisyNeighbor.ts stops sending and all paused processes have resumed. */
   readonly getFaultsEndMs: () => number
-  readonly fail: (what: string) => void
+  readonly fail: Fail
 }
 
 /** Two endpoints. The first maintains a link to the second while both are running. */
@@ -234,14 +235,14 @@ export class SimLinks implements Network {
   findDisconnected(
     faultsUntilMs: number,
     isChecked: (endpoint: Endpoint) => boolean
-  ): string | undefined {
+  ): Violation | undefined {
     const { nowMs } = this.options.time
     for (const { ends, downSinceMs } of this.pairs.values()) {
       if (downSinceMs === undefined || !ends.every(isChecked)) continue
       const downMs = nowMs - Math.max(faultsUntilMs, downSinceMs)
-      const description = `${formatPair(ends)} have been disconnected for ${downMs} ms`
-      if (downMs > this.boundMs) this.options.fail(`links: ${description}`)
-      return description
+      const detail = `${formatPair(ends)} have been disconnected for ${downMs} ms`
+      if (downMs > this.boundMs) this.options.fail({ property: "links", detail })
+      return { property: "internal", detail }
     }
     return undefined
   }
@@ -273,9 +274,8 @@ export class SimLinks implements Network {
     const cutoffMs = this.options.time.nowMs - this.boundMs
     const live = [...streams].filter(({ stream }) => stream.createdMs < cutoffMs && stream.isLive)
     if (live.length < 3) return
-    this.options.fail(
-      `links: ${live.length} superseded links between ${formatPair(ends)} are still open`
-    )
+    const detail = `${live.length} superseded links between ${formatPair(ends)} are still open`
+    this.options.fail({ property: "links", detail })
   }
 
   private getSigner(endpoint: Endpoint): Signer {

@@ -100,7 +100,9 @@ export class SimMembership {
   onCertified(node: NodeId, { number, encodedConfig, addresses }: EpochPlan): void {
     const { epochs, byzantine } = this.options
     if (byzantine.has(node)) return
-    const fail = (what: string) => epochs[0]!.checkers.fail(`membership: node ${node} ${what}`)
+    const { checkers } = epochs[0]!
+    const fail = (what: string) =>
+      checkers.fail({ property: "membership", nodes: [node], detail: `node ${node} ${what}` })
     const first = this.certified.get(number) ?? encodedConfig
     this.certified.set(number, first)
     if (!bytesEqual(first, encodedConfig))

@@ -165,8 +165,8 @@ const makeNode = (
   }
   const ports: typeof decorate.ports = (original) => {
     const ports = decorate.ports?.(original, node) ?? original
-    const halt = (reason: string): void => {
-      ports.halt(reason)
+    const halt: typeof ports.halt = (...cause) => {
+      ports.halt(...cause)
       onHalt()
     }
     return epochs > 1 ? { ...ports, halt } : ports

@@ -18,6 +18,7 @@ import { HandlerFibers } from "../../../protocol/handlerFibers.ts"
 import { HandlerStreams, OpenStreams } from "../../../protocol/handlerStreams.ts"
 import type { ReportSubject } from "../../../server/engine/types/output.ts"
 import type { EffectOutcome } from "../../../server/engine/types/protocol.ts"
+import type { Fail } from "../../linearizability/propertyViolation.ts"
 import type { StuckEffects } from "../adversary/stuckEffects.ts"
 import { makeCancelable, makeProgramServices } from "../time/effectServices.ts"
 import type { UserCode } from "../time/userCode.ts"
@@ -41,7 +42,7 @@ interface SimEffectsOptions extends EffectEnvironment {
   readonly nowMs: () => number
   /** Schedules a callback that runs only if the incarnation is still alive. */
   readonly later: (delayMs: number, then: () => void) => void
-  readonly fail: (reason: string) => void
+  readonly fail: Fail
   readonly memory: Memory
 }
 
@@ -66,8 +67,13 @@ export class SimEffects {
     const name = `the stub layer of node ${node}`
     userCode.run(name, () =>
       Effect.runForkWith(context)(build).addObserver((exit) => {
-        if (Exit.isFailure(exit)) return fail(`${name} failed: ${Cause.pretty(exit.cause)}`)
-        const onLateDefect = ({ message }: Error) => fail(`handler error: node ${node}: ${message}`)
+        if (Exit.isFailure(exit))
+          return fail({
+            property: "internal",
+            detail: `${name} failed: ${Cause.pretty(exit.cause)}`
+          })
+        const onLateDefect = ({ message }: Error) =>
+          fail({ property: "handler error", nodes: [node], detail: `node ${node}: ${message}` })
         const streams = new OpenStreams({ onLateDefect, setTimer: makeCancelable(after), memory })
         this.streams = streams
         const provided = Context.add(Context.merge(context, exit.value), HandlerStreams, streams)

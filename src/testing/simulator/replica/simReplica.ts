@@ -17,7 +17,8 @@ import type { ChannelPort, LinkEnd } from "../../../link/channel.ts"
 import { isGraceful } from "../../../link/linkPool.ts"
 import type { EndpointChannel } from "../../../server/endpoint.ts"
 import type { Engine } from "../../../server/engine/engine.ts"
-import type { Fault } from "../../../server/engine/types/output.ts"
+import { ConflictingDecisionError } from "../../../server/engine/replication/execution.ts"
+import type { Fault, ReportSubject } from "../../../server/engine/types/output.ts"
 import type { CallRef } from "../../../server/engine/types/reply.ts"
 import { makeNode, type NodePorts, type ReplicaNode } from "../../../server/node.ts"
 import type { ReplicaPorts } from "../../../server/ports.ts"
@@ -31,6 +32,8 @@ import {
   type PhaseMessage
 } from "../../../wire/messages/message.ts"
 import { makeAttackPorts } from "../../attackPorts.ts"
+import { toCallKey } from "../../invariants/callKey.ts"
+import type { Violation } from "../../linearizability/propertyViolation.ts"
 import { GROUP, getEndpoint } from "../network/endpoints.ts"
 import { START_MS } from "../network/world.ts"
 import { ProcessKilledError, runUntilKilled } from "../time/processKilled.ts"
@@ -165,9 +168,8 @@ export class SimReplica {
     disk?.throwIfKilled()
     if (invalid !== undefined) {
       if (this.options.upgradeToFix?.(invalid.reason) === true) return this.crash()
-      return checkers.fail(
-        `node ${this.node} failed to start: ${invalid.location}: ${invalid.reason}`
-      )
+      const { location, reason } = invalid
+      return this.fail("internal", `node ${this.node} failed to start: ${location}: ${reason}`)
     }
     this.running = running
     if (this.isDisconnected) this.disconnect()
@@ -355,9 +357,8 @@ export class SimReplica {
         // A node runs its recovered Effects before it can find out that its disk is stale.
         const isStale = this.restoreNewestDisk !== undefined
         if (isPhase && correct() && !isStale) checkers.effects.onRun(node, call!)
-        const fail = (reason: string): void => checkers.fail(reason)
         const { memory } = getEngine().state
-        const host = { node, random, nowMs, later, fail, memory }
+        const host = { node, random, nowMs, later, fail: checkers.fail, memory }
         this.effects ??= new SimEffects({ ...environment, ...host })
         const stuck = isPhase ? environment.stuck?.getDelay(this.options.epoch!, call!) : undefined
         const delay = stuck ?? environment.getDelay?.(name)
@@ -393,16 +394,20 @@ export class SimReplica {
         if (type === "other_value")
           checkers.onConflict(this.node, about!.lane!, about!.index!, detail)
         if (type === "handler_threw" && expectedThrows?.test(detail) !== true && correct()) {
-          checkers.fail(`handler error: node ${this.node}: ${detail}`)
+          this.fail("handler error", `node ${this.node}: ${detail}`, about)
         }
       },
-      halt: (reason) => {
+      halt: (reason, _hint, _dataLoss, thrown) => {
         world.record("halted", this.node, 0)
         if (this.options.upgradeToFix?.(reason) === true) return
         if (this.options.disk?.hasFailedWrite === true) return later(0, () => this.restartHalted())
-        const property = reason.startsWith("safety violation") ? "agreement" : "halt"
+        const conflict = thrown instanceof ConflictingDecisionError ? thrown : undefined
         if (correct() && this.restoreNewestDisk === undefined)
-          checkers.fail(`${property}: node ${this.node} halted: ${reason}`)
+          this.fail(
+            conflict ? "agreement" : "halt",
+            `node ${this.node} halted: ${reason}`,
+            conflict
+          )
       },
       wake: () =>
         later(random.below(2), () => {
@@ -533,8 +538,10 @@ export class SimReplica {
   private checkFault(peer: NodeId, fault: Fault): boolean {
     const { checkers, punishesDuplicates } = this.options
     if (checkers.isCorrect(this.node) && checkers.isCorrect(peer))
-      checkers.fail(
-        `penalty: node ${this.node} penalized correct node ${peer} for the fault ${fault}`
+      this.fail(
+        "penalty",
+        `node ${this.node} penalized correct node ${peer} for the fault ${fault}`,
+        { peer }
       )
     return fault !== "duplicate" || punishesDuplicates === true
   }
@@ -549,7 +556,14 @@ export class SimReplica {
     world.record(`refused: ${goodbye.code}`, this.node, peer)
     if (!checkers.isCorrect(this.node) || !checkers.isCorrect(peer)) return
     if (this.restoreNewestDisk !== undefined) return
-    checkers.fail(`penalty: node ${this.node} disconnected correct node ${peer}: ${text}`)
+    this.fail("penalty", `node ${this.node} disconnected correct node ${peer}: ${text}`, { peer })
+  }
+
+  private fail(property: Violation["property"], detail: string, about: ReportSubject = {}): void {
+    const { peer, lane, index } = about
+    const nodes = peer === undefined ? [this.node] : [this.node, peer]
+    const instance = lane === undefined ? undefined : toCallKey(lane, index!)
+    this.options.checkers.fail({ property, nodes, instance, detail })
   }
 }
 

@@ -7,6 +7,7 @@ import { RecentBodies } from "../../../server/wal/recentBodies.ts"
 import { Wal } from "../../../server/wal/wal.ts"
 import type { Checkers } from "../../invariants/checkers.ts"
 import { decodeParts, WalChecker } from "../../invariants/checkWal.ts"
+import type { Violation } from "../../linearizability/propertyViolation.ts"
 import type { World } from "../network/world.ts"
 import type { DiskCopy, SimDisk } from "./simDisk.ts"
 
@@ -92,13 +93,13 @@ export class SimStorage {
    * @throws ProcessKilledError if a disk operation kills the process
    */
   open(): Wal | undefined {
-    const { world, node, disk, checkers, limits } = this.options
+    const { world, node, disk, limits } = this.options
     const empty = disk.empty
     const options = { disk: disk.mount(), limits, init: this.isNew, storeId: this.storeId }
     const log = Wal.open({ ...options, owner: `node ${node}` })
     disk.throwIfKilled()
     if (log instanceof Wal) {
-      if (empty && !this.isNew) checkers.fail(`P4: node ${node} started on an empty disk`)
+      if (empty && !this.isNew) this.fail("P4", `node ${node} started on an empty disk`)
       this.isNew = false
       this.wal = log
       if (this.hasCheckpoint) this.compactedOpens++
@@ -106,10 +107,15 @@ export class SimStorage {
     }
     if (empty) world.record("rejected its empty disk", node, 0)
     else
-      checkers.fail(
+      this.fail(
+        "internal",
         `node ${node} failed to open its write-ahead log: ${log.location}: ${log.reason}`
       )
     return undefined
+  }
+
+  private fail(property: Violation["property"], detail: string): void {
+    this.options.checkers.fail({ property, nodes: [this.options.node], detail })
   }
 
   onTick(): void {
@@ -138,7 +144,7 @@ export class SimStorage {
         world.record("checkpoint", node, 0)
         this.options.onDurable("checkpoint")
       },
-      onViolation: (what) => checkers.fail(`durability: write-ahead log of node ${node}: ${what}`)
+      onViolation: (what) => this.fail("durability", `write-ahead log of node ${node}: ${what}`)
     })
   }
 }

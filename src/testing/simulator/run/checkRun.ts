@@ -6,6 +6,7 @@ import {
   listFailures,
   type Property as PropertyOf
 } from "../../linearizability/properties.ts"
+import { formatReason, type Violation } from "../../linearizability/propertyViolation.ts"
 import type { Steps } from "../time/userCode.ts"
 import { type Run, toRunView } from "./run.ts"
 import { simulateSteps } from "./simulate.ts"
@@ -15,10 +16,10 @@ export type Property = PropertyOf<Run<any, any>>
 
 export interface CheckedRun {
   readonly run: SimulationRun
-  /** The reason for the failure, or `undefined` if the run passed. */
+  /** The violation of a guarantee or of the property, or `undefined` if the run passed. */
+  readonly violation: Violation | undefined
+  /** The text of `violation`. */
   readonly reason: string | undefined
-  /** True if the reason comes from the property, not from a built-in invariant. */
-  readonly failedProperty: boolean
   /** The number of results that the property inspected, for detecting vacuous checks. */
   readonly resultsSeen: number
   /** True if the property read `faultsEndMs`. It then needs operations that began after that. */
@@ -30,12 +31,12 @@ export const checkRun = (options: SimulateOptions, property: Property | undefine
   runToEnd(checkSteps(options, property))
 
 export function* checkSteps(options: SimulateOptions, property?: Property): Steps<CheckedRun> {
-  let violation: FailedVerdict | undefined
+  let verdict: FailedVerdict | undefined
   let resultsSeen = 0
   let readsFaultsEnd = false
   const run = yield* simulateSteps({
     ...options,
-    hasFailed: () => violation !== undefined,
+    hasFailed: () => verdict !== undefined,
     findPending: (run) => {
       if (property === undefined) return undefined
       const onInspected = (answers: number): void => {
@@ -54,11 +55,17 @@ export function* checkSteps(options: SimulateOptions, property?: Property): Step
           // Ignore a failed liveness verdict if these nodes are not guaranteed to make progress.
           .filter(({ mayHoldLater }) => mustProgress || mayHoldLater !== true)
       )
-      violation = failures.find(({ mayHoldLater }) => mayHoldLater !== true) ?? failures[0]
-      return violation?.mayHoldLater === true ? violation.reason : undefined
+      verdict = failures.find(({ mayHoldLater }) => mayHoldLater !== true) ?? failures[0]
+      return verdict?.mayHoldLater === true ? toViolation(verdict) : undefined
     }
   })
-  const reason = run.isAborted ? undefined : (run.failure ?? violation?.reason)
-  const failedProperty = violation !== undefined && reason?.endsWith(violation.reason) === true
-  return { run, reason, failedProperty, resultsSeen, readsFaultsEnd }
+  const violation = run.isAborted ? undefined : (run.violation ?? (verdict && toViolation(verdict)))
+  const reason = violation && formatReason(violation)
+  return { run, violation, reason, resultsSeen, readsFaultsEnd }
 }
+
+/** A test that rewords the verdict of a built-in property is responsible for the new reason. */
+const toViolation = ({ violation, reason, mayHoldLater }: FailedVerdict): Violation =>
+  violation !== undefined && formatReason(violation) === reason
+    ? violation
+    : { property: mayHoldLater === true ? "test liveness" : "test", detail: reason }

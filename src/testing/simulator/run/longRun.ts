@@ -41,7 +41,7 @@ export class LongRun extends Epilogue<LongRunOptions> {
     if (down.length > 0) this.note("longRun", `${formatNodes(down)} crashed for a long time`)
     for (const host of hosts) if (down.includes(host.node)) host.crash()
     const isLive = yield* this.load(WINDOWS_MIN, down)
-    if (epoch.checkers.failure !== undefined) return
+    if (epoch.checkers.violation !== undefined) return
     const lanes = this.listLanes()
     this.windows = Object.fromEntries(
       lanes.map((it) => [it.name, Math.floor(this.countWindows(it))])
@@ -78,8 +78,9 @@ export class LongRun extends Epilogue<LongRunOptions> {
     const { checkers } = epoch
     const { number } = checkers.calls.at(-1)!
     const outage = down.length === 0 ? "" : ` without ${formatNodes(down)}`
+    const detail = `call ${number} never completed${outage}${checkers.formatStuck()}`
     if (mustComplete || checkers.stuck.size > 0)
-      checkers.fail(`liveness: call ${number} never completed${outage}${checkers.formatStuck()}`)
+      checkers.fail({ property: "liveness", call: number, detail })
     return false
   }
 

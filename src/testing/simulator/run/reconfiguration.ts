@@ -8,6 +8,7 @@ import { mark } from "../../../base/coverageMark.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
 import type { EpochPlan } from "../../../wire/messages/epochState.ts"
+import { toStall, type Violation } from "../../linearizability/propertyViolation.ts"
 import type { StuckEffects } from "../adversary/stuckEffects.ts"
 import { makePlan } from "../network/simPlans.ts"
 import type { SimEpoch } from "../replica/simEpoch.ts"
@@ -147,9 +148,8 @@ export class SimOperator {
    * Checks the liveness property "every old epoch ends". Returns `undefined` if all correct members
    * have opened the last epoch and no older epoch remains, and otherwise describes what is left.
    */
-  checkLiveness(): string | undefined {
-    if (this.pending > 0)
-      return "liveness: the operator has not finished its shutdowns and restarts"
+  checkLiveness(): Violation | undefined {
+    if (this.pending > 0) return toStall("the operator has not finished its shutdowns and restarts")
     const { hosts, epochs } = this.options
     if (this.isOpenEverywhere(epochs.length)) return this.findLingeringEpoch(epochs.length)
     const { plan } = epochs[this.target - 1]!
@@ -158,7 +158,7 @@ export class SimOperator {
         ? `\nnode ${node} is in epoch ${opened}: ${membership.explain(plan)}`
         : []
     )
-    return `liveness: epoch ${plan.number} is not open at all of its members${lines.join("")}`
+    return toStall(`epoch ${plan.number} is not open at all of its members${lines.join("")}`)
   }
 
   private isOpenEverywhere(number: number): boolean {
@@ -176,12 +176,13 @@ export class SimOperator {
   }
 
   /** Describes an earlier epoch that has not ended on some correct node, if there is one. */
-  private findLingeringEpoch(number: number): string | undefined {
+  private findLingeringEpoch(number: number): Violation | undefined {
     const { hosts, epochs } = this.options
     for (const { node, nodes } of hosts) {
       const isLive = (old: number) => epochs[old - 1]!.checkers.live.includes(node)
       const old = [...nodes.keys()].find((it) => it < number && isLive(it))
-      if (old !== undefined) return `liveness: old epoch ${old} is still running at node ${node}`
+      if (old !== undefined)
+        return { ...toStall(`old epoch ${old} is still running at node ${node}`), nodes: [node] }
     }
     return undefined
   }

@@ -271,7 +271,8 @@ export class RecoveryCheck extends Epilogue<RecoveryCheckOptions> {
 
   private fail(what: string): false {
     const history = ["the run's faults", ...this.history].join(", then ")
-    this.options.epoch.checkers.fail(`bounded recovery: ${what}. History: ${history}`)
+    const detail = `${what}. History: ${history}`
+    this.options.epoch.checkers.fail({ property: "bounded recovery", detail })
     return false
   }
 }

@@ -5,10 +5,11 @@ import { type VoteValue, valuesEqual } from "../../../quorum/tally.ts"
 import type { MethodSpec, ProtocolSpec } from "../../../server/engine/types/protocol.ts"
 import type { AgreementChecker } from "../../invariants/checkAgreement.ts"
 import type { Checkers } from "../../invariants/checkers.ts"
-import { formatDiff } from "../../invariants/diff.ts"
+import { contrast } from "../../invariants/diff.ts"
 import type { SimCall } from "../../invariants/simCall.ts"
 import type { Operation } from "../../linearizability/operation.ts"
-import { HOLDS, type Verdict } from "../../linearizability/properties.ts"
+import { HOLDS, toVerdict, type Verdict } from "../../linearizability/properties.ts"
+import type { Violation } from "../../linearizability/propertyViolation.ts"
 import type { Endpoint } from "../network/endpoints.ts"
 import type { SimulateOptions, SimulationRun } from "./simulateOptions.ts"
 
@@ -155,8 +156,8 @@ export const toRunView = <M>(
       requireProgress("totality")
       onInspected(replies(String(method)).length)
       for (const { checkers } of run.epochs) {
-        const reason = checkers.findUnfinished(String(method), [checkers.agreements[classIndex]!])
-        if (reason !== undefined) return { holds: false, reason, mayHoldLater: true }
+        const missing = checkers.findUnfinished(String(method), [checkers.agreements[classIndex]!])
+        if (missing !== undefined) return toPending(missing)
       }
       return HOLDS
     },
@@ -188,6 +189,8 @@ interface VisibleCall {
   readonly answers: ReadonlyMap<NodeId, Uint8Array>
 }
 
+const toPending = (it: Violation): Verdict => ({ ...toVerdict(it), mayHoldLater: true })
+
 const checkReplyCount = (calls: ReadonlyArray<VisibleCall>, needed: number): Verdict => {
   for (const { call, checkers, agreement, answers } of calls) {
     const isAwaited = call.mustComplete || call.result?.ok === true
@@ -205,8 +208,8 @@ const checkReplyCount = (calls: ReadonlyArray<VisibleCall>, needed: number): Ver
       missing.length === 0
         ? "every correct node replied"
         : `${missing.length === 1 ? "node" : "nodes"} ${missing.join(", ")} did not reply`
-    const reason = `replied: ${count}; ${cause}`
-    return { holds: false, reason, mayHoldLater: true }
+    const detail = `${count}; ${cause}`
+    return toPending({ property: "replied", call: call.number, nodes: missing, detail })
   }
   return HOLDS
 }
@@ -219,11 +222,8 @@ const checkNoPendingCalls = (
     const calls =
       correct.includes(node) && isShown(node) ? (running?.engine.status.size()["running"] ?? 0) : 0
     if (calls === 0) continue
-    return {
-      holds: false,
-      reason: `liveness: node ${node} still has pending calls (${calls})`,
-      mayHoldLater: true
-    }
+    const detail = `node ${node} still has pending calls (${calls})`
+    return toPending({ property: "liveness", nodes: [node], detail })
   }
   return HOLDS
 }
@@ -255,8 +255,8 @@ export const checkAgreement = (
         `node ${from} replied to call ${call} with`,
         `but node ${first.reply.from} replied with`
       ]
-      const diff = formatDiff(label, message, firstLabel, first.reply.message)
-      return { holds: false, reason: `agreement: ${diff}` }
+      const diff = contrast(label, message, firstLabel, first.reply.message)
+      return toVerdict({ property: "agreement", nodes: [from, first.reply.from], call, ...diff })
     }
   }
   return HOLDS

@@ -54,6 +54,7 @@ import type { EpochOptions } from "../../invariants/checkEpochs.ts"
 import { Checkers } from "../../invariants/checkers.ts"
 import type { CallChoice } from "../../invariants/simCall.ts"
 import { computeTrust, type Trust } from "../../invariants/trust.ts"
+import { formatReason, toStall, type Violation } from "../../linearizability/propertyViolation.ts"
 import { Adversary } from "../adversary/adversary.ts"
 import { BACKOFF_MULTIPLE, drawStrategies, FAULTS_FROM_MS } from "../adversary/strategies.ts"
 import { StuckEffects } from "../adversary/stuckEffects.ts"
@@ -153,7 +154,7 @@ class Simulator {
   private readonly handlerClients: Array<SimClient> = []
   private readonly stuck = new Map<NodeId, StuckEffects>()
   private readonly stubs = new Map<NodeId, unknown>()
-  private readonly userCode = new UserCode((reason) => this.epochs[0]!.checkers.fail(reason))
+  private readonly userCode = new UserCode((it) => this.epochs[0]!.checkers.fail(it))
   private readonly operator: SimOperator
   private readonly adversary: Adversary
   private readonly operations = new History(() => this.time.nowMs)
@@ -420,7 +421,7 @@ class Simulator {
       limits: this.limits,
       plan: { ...drawLinkPlan(random), ...this.options.links },
       getFaultsEndMs: () => this.faultsEndMs,
-      fail: (what) => checkers.fail(what)
+      fail: checkers.fail
     })
   }
 
@@ -429,20 +430,20 @@ class Simulator {
       this.start()
       yield* this.runUntil(() => this.isFinished)
       yield* this.runEpilogues()
-      if (this.failure === undefined && !this.isAborted) yield* this.conclude()
+      if (this.violation === undefined && !this.isAborted) yield* this.conclude()
     } catch (thrown) {
-      const detail = isError(thrown) ? thrown.stack : String(thrown)
-      this.epochs[0]!.checkers.fail(`uncaught exception: ${detail}`)
+      const detail = String(isError(thrown) ? thrown.stack : thrown)
+      this.epochs[0]!.checkers.fail({ property: "uncaught exception", detail })
     }
     this.userCode.close()
     return this.result()
   }
 
   private *runUntil(isOver: () => boolean): Steps<void> {
-    while (!isOver() && !this.isAborted && this.failure === undefined && this.time.next()) {
+    while (!isOver() && !this.isAborted && this.violation === undefined && this.time.next()) {
       while (this.userCode.mustSettle()) yield
       if (this.time.steps % ABORT_CHECK_STEPS === 0)
-        this.isAborted = this.failure === undefined && this.options.shouldAbort?.() === true
+        this.isAborted = this.violation === undefined && this.options.shouldAbort?.() === true
     }
   }
 
@@ -453,7 +454,8 @@ class Simulator {
       this.epochs.reduce((n, e) => n + select(e), 0)
     return {
       seed,
-      failure: this.failure,
+      violation: this.violation,
+      failure: this.violation && formatReason(this.violation),
       isAborted: this.isAborted,
       epochs: this.epochs,
       checkers: first!.checkers,
@@ -489,8 +491,8 @@ class Simulator {
     }
   }
 
-  private get failure(): string | undefined {
-    return this.epochs.find(({ checkers }) => checkers.failure !== undefined)?.checkers.failure
+  private get violation(): Violation | undefined {
+    return this.epochs.find(({ checkers }) => checkers.violation !== undefined)?.checkers.violation
   }
   private get nodes(): ReadonlyArray<SimReplica> {
     return this.hosts.flatMap((host) => [...host.nodes.values()])
@@ -591,7 +593,7 @@ class Simulator {
   }
   private isFinished = false
   /** The liveness property that was still unsatisfied at the last check. */
-  private livenessFailure: string | undefined
+  private livenessFailure: Violation | undefined
 
   private checkSizes(): void {
     for (const { node, nodes } of this.hosts) {
@@ -600,7 +602,8 @@ class Simulator {
         if (running === undefined) continue
         checkers.checkSizes(node, running.engine.status.size(), this.limits)
         const wrong = findWrongAccount(running.engine.state, keptByHost)
-        if (wrong !== undefined) checkers.fail(`P8: node ${node}: ${wrong}`)
+        if (wrong !== undefined)
+          checkers.fail({ property: "P8", nodes: [node], detail: `node ${node}: ${wrong}` })
       }
     }
   }
@@ -620,7 +623,7 @@ class Simulator {
   }
 
   /** Describes a liveness property that does not hold yet, or returns `undefined` if all hold. */
-  private checkLiveness(): string | undefined {
+  private checkLiveness(): Violation | undefined {
     for (const { world, checkers } of this.epochs) {
       const mustBeConnected = (end: number): boolean =>
         end < BYZANTINE_ENDPOINT && (end >= CLIENTS_FROM || checkers.mustProgress.includes(end))
@@ -634,12 +637,12 @@ class Simulator {
     }
     const busy = this.clients.find((client) => !this.isDone(client))
     if (busy !== undefined)
-      return `liveness: the program of client ${busy.endpoint} never finished${PROGRAM_LIMIT}`
+      return toStall(`the program of client ${busy.endpoint} never finished${PROGRAM_LIMIT}`)
     const client = this.clients.find(
       ({ epochs, hasPendingCalls }) => epochs.length > 1 && !hasPendingCalls
     )
     if (client !== undefined)
-      return `liveness: client ${client.endpoint} is still connected to epochs ${client.epochs}`
+      return toStall(`client ${client.endpoint} is still connected to epochs ${client.epochs}`)
     const unfinished = this.epochs.length > 1 ? this.operator.checkLiveness() : undefined
     return unfinished ?? this.findPending?.(this.result())
   }
@@ -710,7 +713,7 @@ class Simulator {
     const endpoint = Object.keys(system.learners?.named ?? { all: true })
       .map((_, i) => PROBES_FROM + i)
       .find((end) => this.trust.mustProgress(end))
-    const hasFailed = (this.failure ?? this.livenessFailure) !== undefined
+    const hasFailed = (this.violation ?? this.livenessFailure) !== undefined
     if (endpoint === undefined || hasFailed || this.options.hasFailed?.() === true) return
     const hosts = this.hosts.filter(({ node }) => system.rank(node) >= 0)
     const faulty = system.members.filter((node) => this.faulty.has(node))
@@ -782,7 +785,8 @@ class Simulator {
       for (const { number, key } of checkers.calls) {
         const isAnswered = checkers.agreements.some(({ replies }) => replies.getResult(key ?? ""))
         if (!isAnswered) continue
-        if (executed.has(number)) first.fail(`P7: call ${number} executed in two epochs`)
+        const detail = `call ${number} executed in two epochs`
+        if (executed.has(number)) first.fail({ property: "P7", call: number, detail })
         executed.add(number)
       }
     }

@@ -15,6 +15,7 @@ import type { Checkers } from "../../invariants/checkers.ts"
 import type { CallChoice } from "../../invariants/simCall.ts"
 import type { Trust } from "../../invariants/trust.ts"
 import type { Operation } from "../../linearizability/operation.ts"
+import type { Violation } from "../../linearizability/propertyViolation.ts"
 import type { Stubs } from "../../stubs.ts"
 import type { InjectedFault } from "../adversary/faultLog.ts"
 import type { Faults, Strategy } from "../adversary/strategies.ts"
@@ -190,7 +191,7 @@ export interface SimulateOptions extends LearnerOptions {
    * Describes a test's liveness property that does not hold yet. The run continues until this
    * returns `undefined`, and fails if that takes more than a virtual minute.
    */
-  readonly findPending?: (run: SimulationRun) => string | undefined
+  readonly findPending?: (run: SimulationRun) => Violation | undefined
   /** Returns true if the test's property has failed, so that the run needs no epilogue. */
   readonly hasFailed?: () => boolean
   /**
@@ -232,7 +233,9 @@ export interface ScriptContext {
 
 export interface SimulationRun {
   readonly seed: number
-  /** The first violation, with its virtual time, or `undefined` if the run passed. */
+  /** The first violation, or `undefined` if the run passed. */
+  readonly violation: Violation | undefined
+  /** The text of `violation`, which starts with its virtual time. */
   readonly failure: string | undefined
   /** True if `shouldAbort` ended the run, which has then neither passed nor failed. */
   readonly isAborted: boolean

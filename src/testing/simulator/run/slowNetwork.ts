@@ -36,9 +36,9 @@ export class SlowNetworkCheck extends Epilogue<SlowNetworkOptions> {
     this.delayLinks(0, 0)
     // Blame the delay only if a call completes without it. Some calls wait for another client.
     if (isAnswered || !(yield* this.request(STALLED_MS))) return
-    epoch.checkers.fail(
-      `liveness: no call completed in ${durationMs} ms while messages took ${delayMs} ms; let ` +
-        "the timeouts grow, or declare the bound that the protocol needs in requires.delayMsMax"
-    )
+    const stall =
+      `no call completed in ${durationMs} ms while messages took ${delayMs} ms; let ` +
+      "the timeouts grow, or declare the bound that the protocol needs in requires.delayMsMax"
+    epoch.checkers.fail({ property: "liveness", detail: stall })
   }
 }

@@ -7,6 +7,7 @@
  * async hook reports it. A run without promises never yields, and neither does a run in a browser.
  */
 import * as Effect from "effect/Effect"
+import type { Fail } from "../../linearizability/propertyViolation.ts"
 
 /** A computation that yields whenever pending promises must settle before it continues. */
 export type Steps<A> = Generator<void, A>
@@ -74,12 +75,12 @@ const startWatching = (): (() => void) | undefined => {
 
 /** Runs the user's Effects within one simulation run. */
 export class UserCode {
-  private readonly fail: (reason: string) => void
+  private readonly fail: Fail
   private usesPromises = false
   private hasRun = false
   private readonly cryptoJobs: Array<{ name: string; type: string; job: object }> = []
 
-  constructor(fail: (reason: string) => void) {
+  constructor(fail: Fail) {
     this.fail = fail
   }
 
@@ -128,6 +129,7 @@ export class UserCode {
       resource === "Timeout" || resource === "Immediate"
         ? "wait with Effect.sleep, or replace the service that sets the timer"
         : "replace the service that uses the network, files or threads"
-    this.fail(`real I/O: ${name} started an asynchronous ${resource}; ${hint} in \`stubs\``)
+    const detail = `${name} started an asynchronous ${resource}; ${hint} in \`stubs\``
+    this.fail({ property: "real I/O", detail })
   }
 }
