@@ -74,7 +74,9 @@ describe("the report of a failed simulation", () => {
       expect.stringMatching(`agreement: node \\d replied to call ${call} with .*, but node \\d`),
       expect.stringMatching(/^Failing call: call \d+, broadcast \{text: "."\}, made by client \d+/),
       expect.stringMatching(/^What led to the step of node \d at \d+ ms:$/),
-      expect.stringMatching(/^ {2}at \d+ ms: nodes? [\d, ]+ \(.+\) sent echo in call /)
+      expect.stringMatching(
+        /^ {2}at [\d, ]+ ms: nodes? [\d, ]+ \(.+\) (sent|received) echo in call /
+      )
     ])
     expect(hasty.message).toMatch(/\nByzantine nodes:\n {2}node \d \(.+\)\n/)
   })
@@ -97,7 +99,7 @@ describe("the report of a failed simulation", () => {
       )
     )
     expect(message).toMatch(
-      /^Violated property: liveness .*\n.*\nFailing call: .*\nThe last message/
+      /^Violated property: liveness .*\n.*\nFailing call: .*\nWaiting handlers:/
     )
     expect(message).toMatch(/\nByzantine nodes:\n {2}node \d (.*\n)+Injected faults/)
     expect(

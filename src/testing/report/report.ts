@@ -21,15 +21,22 @@ import {
   type Multicast,
   toInstance
 } from "./byzantineActivity.ts"
-import { findCauses } from "./causes.ts"
-import { formatCause, formatLastVotes, formatVote, toMessageId } from "./formatCauses.ts"
+import { findCauses, toMessageId } from "./causes.ts"
+import { formatCause, formatVote } from "./formatCauses.ts"
 import { formatFaults } from "./formatFaults.ts"
+import { formatStall } from "./formatStall.ts"
 
 const OPERATIONS_SHOWN = 6
 const CRASHES: ReadonlyArray<Strategy> = ["crash", "restart"]
 
 /** The properties that fail if something never happens. */
-const STALLS: ReadonlyArray<Violation["property"]> = ["liveness", "replied", "bounded recovery"]
+const STALLS: ReadonlyArray<Violation["property"]> = [
+  "liveness",
+  "replied",
+  "bounded recovery",
+  "totality",
+  "test liveness"
+]
 const NOT_REPRODUCED: Violation = {
   property: "test",
   detail: "the run passed when it was repeated"
@@ -72,13 +79,12 @@ export const makeReport = (
   const isStall = STALLS.includes(violation.property)
   const call = findCall(run, violation)
   const instance = violation.instance ?? call?.key
-  const causes = findCauses(
-    steps,
-    { ...violation, instance },
-    isStall,
-    (node) => !run.strategies.has(node)
+  // In a violation of totality, some node has finished, and its chain shows how.
+  const hasCause = !isStall || violation.property === "totality"
+  const causes = hasCause ? findCauses(run, steps, events, { ...violation, instance }) : []
+  const votes = causes.flatMap(({ conflict, links }) =>
+    [conflict ?? [], links.map(({ vote }) => vote)].flat()
   )
-  const votes = causes.flatMap(({ conflict, votes }) => [conflict ?? [], votes].flat())
   const multicasts = listMulticasts(options.spec, events)
   const byzantine = listByzantineActivity(run, multicasts, instance && toInstance(instance))
   const isAboutCall = ({ text }: { readonly text: string }): boolean =>
@@ -96,18 +102,13 @@ export const makeReport = (
   )
   const losesState = options.durable === false && faults.some(({ kind }) => CRASHES.includes(kind))
   const timed = faults.map((it) => ({ ...it, text: `at ${it.atMs} ms: ${it.text}` }))
+  const notable = faults.filter((it) => it.isNotable)
   const report = [
     `Violated property: ${property} (seed ${run.seed})`,
     ...indent(formatReason(violation).split("\n")),
     ...(call === undefined ? [] : [formatFailingCall(call, multicasts)]),
-    ...causes.flatMap((cause) =>
-      formatCause(
-        run,
-        cause,
-        faults.filter((it) => it.isNotable)
-      )
-    ),
-    ...(isStall ? formatLastVotes(run, steps) : []),
+    ...causes.flatMap((cause, i) => formatCause(run, steps, notable, cause, causes[1 - i])),
+    ...(isStall ? formatStall(run, instance) : []),
     ...formatProtocols(run),
     ...formatActivity("Byzantine nodes:", byzantine, true),
     ...formatExcess(run),
@@ -159,17 +160,21 @@ const listFaults = (
   isDecisive: (fault: InjectedFault) => boolean
 ) =>
   [
-    ...Map.groupBy(faults, (it, i) =>
-      isMessageTactic(it.strategy) && !isDecisive(it)
-        ? `${it.strategy === "straggle" ? 0 : it.position} ${it.strategy}`
-        : i
+    ...Map.groupBy(
+      faults.map((it, faultsBefore) => ({ ...it, faultsBefore })),
+      (it, i) =>
+        isMessageTactic(it.strategy) && !isDecisive(it)
+          ? `${it.strategy === "straggle" ? 0 : it.position} ${it.strategy}`
+          : i
     ).values()
   ]
     .map((uses) => ({ ...(uses.findLast(isRelevant) ?? uses.at(-1)!), count: uses.length }))
-    .sort((a, b) => a.atMs - b.atMs)
+    .sort((a, b) => a.faultsBefore - b.faultsBefore)
     .map(({ count, ...fault }) => ({
       kind: fault.strategy,
       atMs: fault.atMs,
+      faultsBefore: fault.faultsBefore,
+      stepsBefore: Number.POSITIVE_INFINITY,
       isNotable: !isMessageTactic(fault.strategy) || isDecisive(fault),
       text: `${fault.text}${count > 1 ? ` (one of ${count} such messages)` : ""}`
     }))

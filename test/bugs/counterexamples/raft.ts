@@ -3,7 +3,7 @@ import { RaftNode } from "../../../examples/raft/raft.ts"
 import { CONNECTED_MS, type Controls, callOnceConnected, runScript } from "./runScript.ts"
 
 /** Without faults, node 1 wins term 1 after 500 ms, and node 2 is the next node to time out. */
-const GROUP = {
+export const GROUP = {
   spec: RaftNode.spec,
   model: "crash",
   nodes: 3,

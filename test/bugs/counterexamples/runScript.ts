@@ -51,47 +51,53 @@ export interface Controls extends ScriptContext {
   ) => void
 }
 
+type Group = Omit<SimulateOptions, "seed" | "faults" | "crash">
+
 /** Runs `script` with a few seeds, which vary the latencies, and returns the first violation. */
-export const runScript = (
-  group: Omit<SimulateOptions, "seed" | "faults" | "crash">,
-  script: (controls: Controls) => void
-): string | undefined =>
-  trySeeds(5, (seed) => {
-    const listeners = new Set<(from: number, message: PhaseMessage) => void>()
-    const beforeSend: Controls["beforeSend"] = ({ node, phase, index }, action) => {
-      const method = getMethodId(group.spec.methods.find(({ name }) => name === phase)!.fullName)
-      listeners.add(function listener(from, message) {
-        if (from !== node || message.method !== method) return
-        if (index !== undefined && message.index !== index) return
-        listeners.delete(listener)
-        action()
+export const runScript = (group: Group, script: (controls: Controls) => void): string | undefined =>
+  trySeeds(5, (seed) => simulate(toScriptedRun(group, script, seed)).failure)
+
+/** Returns the options for a single run of `script`. */
+export const toScriptedRun = (
+  group: Group,
+  script: (controls: Controls) => void,
+  seed: number
+): SimulateOptions => {
+  const listeners = new Set<(from: number, message: PhaseMessage) => void>()
+  const beforeSend: Controls["beforeSend"] = ({ node, phase, index }, action) => {
+    const method = getMethodId(group.spec.methods.find(({ name }) => name === phase)!.fullName)
+    listeners.add(function listener(from, message) {
+      if (from !== node || message.method !== method) return
+      if (index !== undefined && message.index !== index) return
+      listeners.delete(listener)
+      action()
+    })
+  }
+  return {
+    ...group,
+    seed,
+    faults: "none",
+    crash: false,
+    scriptMs: END_MS,
+    decorate: {
+      ports: (ports, node) => ({
+        ...ports,
+        sendToPeer: (to, message) => {
+          if (message.kind === "phase") for (const listener of listeners) listener(node, message)
+          ports.sendToPeer(to, message)
+        }
       })
-    }
-    return simulate({
-      ...group,
-      seed,
-      faults: "none",
-      crash: false,
-      scriptMs: END_MS,
-      decorate: {
-        ports: (ports, node) => ({
-          ...ports,
-          sendToPeer: (to, message) => {
-            if (message.kind === "phase") for (const listener of listeners) listener(node, message)
-            ports.sendToPeer(to, message)
-          }
-        })
-      },
-      script: (context) =>
-        script({
-          ...context,
-          beforeSend,
-          hold: (from, to, untilMs = END_MS) =>
-            context.world.network.delay(from, to, { delayMs: END_MS, untilMs }),
-          restart: (node) => {
-            context.nodes[node - 1]!.crash()
-            context.nodes[node - 1]!.boot()
-          }
-        })
-    }).failure
-  })
+    },
+    script: (context) =>
+      script({
+        ...context,
+        beforeSend,
+        hold: (from, to, untilMs = END_MS) =>
+          context.world.network.delay(from, to, { delayMs: END_MS, untilMs }),
+        restart: (node) => {
+          context.nodes[node - 1]!.crash()
+          context.nodes[node - 1]!.boot()
+        }
+      })
+  }
+}

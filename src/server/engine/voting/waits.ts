@@ -27,7 +27,7 @@
 import type { TallyGroup } from "../../../quorum/tally.ts"
 import type { PendingCalls } from "../calls/pendingCalls.ts"
 import type { PhaseRule, ReceivedVote } from "../handlers/method.ts"
-import type { ProtocolLane, StoredVote } from "./lanes.ts"
+import type { ProtocolLane, StoredVote, VoteSet } from "./lanes.ts"
 
 /** A handler invocation, with everything that the engine needs to run it again. */
 export interface RuleRun {
@@ -221,7 +221,10 @@ export class WaitingRules {
   add({ rule, received, group, stopwatch }: RuleRun): void {
     const reads = this.currentReads.bits
     // Nothing could ever wake a handler that has no dependencies.
-    if (reads === 0) return
+    if (reads === 0) {
+      received.voteSet.unwakeableRules |= rule.bit
+      return
+    }
     const { version } = received.instance
     this.suspended.push({ rule, received, group, stopwatch, reads, version })
     this.combinedReadSet |= reads
@@ -266,6 +269,26 @@ export class WaitingRules {
       this.combinedReadSet |= reads
     }
     return due.sort(compareRuns)
+  }
+
+  /** Names what a rule read before it was suspended for these votes, for diagnostics. */
+  listReads(rule: PhaseRule, voteSet: VoteSet): ReadonlyArray<string> {
+    const reads = this.suspended
+      .filter((it) => it.rule === rule && it.received.voteSet === voteSet && isLive(it))
+      .reduce((bits, it) => bits | it.reads, 0)
+    const fields = Array.from(
+      this.fieldMasks,
+      ([field, mask]) =>
+        [field === LOCAL_MESSAGES ? "subprotocols" : `state.${String(field)}`, mask] as const
+    )
+    const sources = [
+      ["votes", VOTES],
+      ["lanes", LANES],
+      ["calls", CALLS],
+      ...fields,
+      ["state", 1 << OVERFLOW_POSITION]
+    ] as const
+    return sources.flatMap(([name, mask]) => (reads & mask ? name : []))
   }
 
   /** Detects changes to lanes, calls and votes, which the engine modifies without a proxy. */

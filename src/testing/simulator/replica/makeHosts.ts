@@ -161,7 +161,10 @@ const makeNode = (
     const coalition = coalitions[plan.number - 1]
     const observed = isByzantine ? coalition?.wrap(own, node) : observer.wrap(own, node, name)
     const wrapped = timers.wrap(observed ?? own, node)
-    return options.steps ? recordSteps(wrapped, node, () => time.nowMs, options.steps) : wrapped
+    const { steps } = options
+    const now = () => ({ atMs: time.nowMs, faultsBefore: adversary.log.injected.length })
+    const recorder = { node, epoch: plan.number, now, formatCall: checkers.formatCall }
+    return steps ? recordSteps(wrapped, { ...recorder, steps }) : wrapped
   }
   const ports: typeof decorate.ports = (original) => {
     const ports = decorate.ports?.(original, node) ?? original
