@@ -142,19 +142,26 @@ const DIRECTIVES: { readonly [verb: string]: string } = {
   replied: "reply"
 }
 
-const isEventOf = ({ atMs, node, handler, action }: Claim, event: LoggedEvent): boolean => {
+const isEventOf = (
+  { run }: Evidence,
+  { atMs, node, handler, action }: Claim,
+  event: LoggedEvent
+): boolean => {
   if (event.atMs !== atMs) return false
   if (event.kind === "fault") return node === 0 && action.startsWith(event.detail)
   if (event.at !== node || !("directives" in event)) return false
   const directive = DIRECTIVES[action.split(" ")[0]!]
   if (directive !== undefined && !event.directives.includes(directive)) return false
-  if (event.kind === "handled")
-    return event.method!.toLowerCase().endsWith(`/${handler!.split(".")[0]!.toLowerCase()}`)
+  if (event.kind === "handled") {
+    const { name } = run.checkers.options.spec.methods.find((it) => it.fullName === event.method)!
+    return `${handler}.`.startsWith(`${name}.`)
+  }
   return handler === (event.kind === "timer" ? `timers.${event.name}` : event.name)
 }
 
 /** Checks that the claimed handlers and faults are a subsequence of the event log. */
-const checkOrder = ({ run, events }: Evidence, claims: ReadonlyArray<Claim>): void => {
+const checkOrder = (evidence: Evidence, claims: ReadonlyArray<Claim>): void => {
+  const { run, events } = evidence
   expect(claims.map(({ atMs }) => atMs)).toEqual(
     claims.map(({ atMs }) => atMs).sort((a, b) => a - b)
   )
@@ -165,7 +172,7 @@ const checkOrder = ({ run, events }: Evidence, claims: ReadonlyArray<Claim>): vo
       (it) => it.atMs === claim.atMs && claim.action.startsWith(it.text)
     )
     if (fault?.strategy === "mirror") continue
-    position = events.findIndex((it, i) => i >= position && isEventOf(claim, it))
+    position = events.findIndex((it, i) => i >= position && isEventOf(evidence, claim, it))
     expect(position, `occurred in this order: ${claim.line}`).toBeGreaterThanOrEqual(0)
     // A handler is logged when it returns, and so after the faults that it has triggered.
     while (claim.node !== 0 && events[position - 1]?.kind === "fault") position--
@@ -199,6 +206,8 @@ const wasSent = (evidence: Evidence, { node, atMs }: Claim, text: string): boole
   )
 }
 
+const isRelayed = ({ item }: Fact): boolean => item.kind === "phase" && item.sequence === 0
+
 const wasReceived = (evidence: Evidence, { node, atMs }: Claim, text: string): boolean => {
   const pattern = /^(.*?)(?: from nodes? ([\d, ]+?)(?: \(the adversary\))?)?: (.*)$/
   const [, subject, senders, value] = pattern.exec(text)!
@@ -213,7 +222,7 @@ const wasReceived = (evidence: Evidence, { node, atMs }: Claim, text: string): b
       facts.some((it) =>
         it.from === undefined
           ? it.node === from && it.atMs <= atMs + TURN_MS
-          : it.node === node && it.from === from && it.atMs <= atMs
+          : it.node === node && (it.from === from || isRelayed(it)) && it.atMs <= atMs
       )
     )
 }
@@ -280,10 +289,14 @@ it.each([
   const lines: Array<string> = []
   let failures = 0
   findSeed(`reports with the lines ${wanted.join(", ")}`, scaleSeeds(500), (seed) => {
-    // The epilogues only add to the cost of the runs that pass.
-    const seeded: SimulateOptions = { ...options, seed, without: ["longRun", "slowNetwork"] }
-    if (checkRun(seeded, property).violation === undefined) return false
+    // The epilogues only make the runs that pass slower. A run with a script, which `observe` needs
+    // to read the time, draws different faults.
+    const without = ["longRun", "slowNetwork"] as const
+    const seeded = { ...options, seed, without, script: () => {} }
+    const plain = checkRun(seeded, property)
+    if (plain.violation === undefined) return false
     const { evidence, report, violation } = observe(seeded, property)
+    expect(evidence.run.hash).toBe(plain.run.hash)
     // Any node's last step can be traced, which yields more chains for the price of one run.
     const others = evidence.run.correct.map(
       (node): Violation => ({ property: "halt", nodes: [node], detail: "" })
