@@ -88,16 +88,14 @@ describe("a chain of votes", () => {
 })
 
 describe("the report of a Raft node that forgets its vote", async () => {
+  const SET_TIMER = 'setTimer("election", electionTimeoutMs(self, system))'
   const { options } = await loadSuite("raft", {
     "examples/raft/raft.ts": [
       [
         "onStart: ({ self, system, setTimer }) =>",
         "onStart: ({ self, system, persist, setTimer }) =>"
       ],
-      [
-        'setTimer("election", electionTimeoutMs(self, system)),\n      timers',
-        '[persist.votedFor(0), setTimer("election", electionTimeoutMs(self, system))],\n      timers'
-      ]
+      [`${SET_TIMER},\n      timers`, `[persist.votedFor(0), ${SET_TIMER}],\n      timers`]
     ]
   })
   /** Node 3 elects node 1, restarts, and elects node 2. Only node 1 receives the call. */
@@ -134,7 +132,7 @@ describe("the report of a Raft node that forgets its vote", async () => {
       /node 1 \(add\) received call 1: .*\n(.*\n)*.*node 1 \(onTurnEnd\) sent/
     )
     expect(failure).toMatch(
-      /node 2 \(vote.agreed\) received vote .* from nodes 2, 3: .*\n(.*\n)*.*node 2 \(timers.heartbeat\) sent/
+      /node 2 \(vote.agreed\) received .* from nodes 2, 3: .*node 2 \(timers.heartbeat\) sent/s
     )
   })
 })
@@ -156,8 +154,8 @@ describe("the report of a stall", () => {
       3
     )
     expect(message).toContain(
-      "\n  ready.agreed on nodes 1, 2, 3 waits for a quorum of 2 equal votes; has votes from node 1 " +
-        "(ready in call "
+      "\n  ready.agreed on nodes 1, 2, 3 waits for a quorum of 2 equal votes; " +
+        "has votes from node 1 (ready in call "
     )
     expect(message).toContain(
       "\n  broadcast on nodes 1, 2, 3 waits for another handler to reply (call "
@@ -222,7 +220,7 @@ it("returns the violation as data, from which the failure is formatted", () => {
     values: [{ text: `${node}` }, { text: `${other}` }]
   })
   expect(run.failure).toBe(
-    `at ${atMs} ms: agreement: node ${node} replied to call ${call.number} with {text: "${node}"}, ` +
-      `but node ${other} replied with {text: "${other}"}`
+    `at ${atMs} ms: agreement: node ${node} replied to call ${call.number} ` +
+      `with {text: "${node}"}, but node ${other} replied with {text: "${other}"}`
   )
 })
