@@ -134,9 +134,10 @@ export const drawStrategies = (options: {
   readonly faults: Faults
   readonly without?: ReadonlyArray<Strategy> | undefined
   readonly epochs?: number
+  readonly durable?: boolean
   readonly hasEpilogues?: boolean | undefined
 }): Strategies => {
-  const { seed, faults, without = [], epochs = 1 } = options
+  const { seed, faults, without = [], epochs = 1, durable = true } = options
   // A separate generator keeps the group and its limits independent of the strategies.
   const random = new Prng(-seed).fork().fork()
   const allows = (strategy: Strategy): boolean => {
@@ -149,8 +150,9 @@ export const drawStrategies = (options: {
   const hasTimed = faults !== "none" && (random.chance(70) || !hasTriggered)
   const isMalformed = random.chance(hasTriggered ? 0 : 500)
   const timedEndMs = hasTimed ? 2750 + 750 * epochs : 0
-  // An outage of many windows is like a permanent failure, which a test may rule out.
-  const mayStop = allows("stop") && allows("crash")
+  // An outage of many windows is like a permanent failure, which a test may rule out. Without
+  // disks, the restarts during that outage would exceed the fault budget.
+  const mayStop = allows("stop") && allows("crash") && durable
   const isLong = Math.abs(seed) % LONG_RUN_EVERY === FIRST_LONG_RUN && mayStop
   const epilogue = isLong ? "longRun" : random.chance(100) ? "slowNetwork" : undefined
   const hasEpilogue = options.hasEpilogues === true && faults !== "none" && epilogue !== undefined

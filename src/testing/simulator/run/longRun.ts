@@ -74,9 +74,9 @@ export class LongRun extends Epilogue<LongRunOptions> {
   }
 
   private failStalled(down: ReadonlyArray<NodeId>): false {
-    const { epoch, mustComplete } = this.options
+    const { epoch, client, mustComplete } = this.options
     const { checkers } = epoch
-    const { number } = checkers.calls.at(-1)!
+    const { number } = checkers.calls.findLast((it) => it.client === client)!
     const outage = down.length === 0 ? "" : ` without ${formatNodes(down)}`
     const detail = `call ${number} never completed${outage}${checkers.formatStuck()}`
     if (mustComplete || checkers.stuck.size > 0)
