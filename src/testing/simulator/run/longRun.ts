@@ -13,6 +13,8 @@ import { Epilogue, type EpilogueOptions, STALLED_MS, type Steps } from "./epilog
 
 /** The budget, in simulated events. */
 const STEPS_MAX = 500_000
+/** Without lanes, a run has no window to pass, and each call may be a whole consensus. */
+const STEPS_WITHOUT_LANES_MAX = 40_000
 /** A lane that this many calls leave unused does not grow with the workload. */
 const IDLE_CALLS_MAX = 32
 /** Without lanes, the calls during the outage and after it. Each series meets a few restarts. */
@@ -36,7 +38,8 @@ export class LongRun extends Epilogue<LongRunOptions> {
     for (const node of random.shuffled(epoch.plan.system.members))
       if (!tolerated.includes(node) && tolerates([...tolerated, node])) tolerated.push(node)
     const down = outages.admit(tolerated)
-    this.stepsMax = epoch.world.time.steps + STEPS_MAX
+    const budget = this.listLanes().length > 0 ? STEPS_MAX : STEPS_WITHOUT_LANES_MAX
+    this.stepsMax = epoch.world.time.steps + budget
     this.origins = new Map(this.listSequences().map((lane) => [lane.key, lane.lowWatermark]))
     if (down.length > 0) this.note("longRun", `${formatNodes(down)} crashed for a long time`)
     for (const host of hosts) if (down.includes(host.node)) host.crash()
