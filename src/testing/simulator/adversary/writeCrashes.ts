@@ -28,7 +28,7 @@ const WRITES: { readonly [Write in DurableWrite]: { text: string; ordinalMax: nu
   manifest: { text: "saved its manifest", ordinalMax: 8 }
 }
 
-const CRASHES_PER_NODE = 2
+const CRASHES_PER_NODE = 5
 const DOWN_MS_MAX = 50
 
 /** Crashes mask the bugs of protocols, whereas a membership change is mostly a series of writes. */
