@@ -8,6 +8,8 @@ import { put } from "../../apps/paxos/kv/commands.ts"
 import { ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+import { Approval } from "../../examples/approval/approval.ts"
+import { options as approvalOptions } from "../../examples/approval/stubs.ts"
 import { checkAgreement } from "../../examples/mistakes/singleValue.ts"
 import { Raft } from "../../examples/raft/gen/raft/v1/raft_quorate.ts"
 import { RaftNode } from "../../examples/raft/raft.ts"
@@ -26,7 +28,7 @@ import {
   toSimulateOptions
 } from "../../src/testing/internal.ts"
 import { ProtocolObserver } from "../../src/testing/simulator/adversary/protocolObserver.ts"
-import { getFaultKind } from "../../src/testing/simulator/adversary/strategies.ts"
+import { FIRST_LONG_RUN, getFaultKind } from "../../src/testing/simulator/adversary/strategies.ts"
 import { RUNS } from "../sim/protocols.ts"
 import { submit } from "../sim/storeClients.ts"
 import { mutateContext } from "../support/protocols/mutateHandlers.ts"
@@ -185,6 +187,30 @@ describe("triggered faults", () => {
       expect.fail("no report names an isolated node")
     })
   )
+})
+
+describe("the strategy", () => {
+  it.each<[Strategy, Options]>([
+    ["slowEffects", toSimulateOptions(Approval, approvalOptions, Context.empty())],
+    ["writeCrash", { ...BROADCAST, epochs: 2 }],
+    ["replayStatements", { ...BROADCAST, epochs: 2 }]
+  ])("%s ends with the other faults, and the shrinker can remove it", (strategy, options) => {
+    const listUses = ({ faults }: SimulationRun) => faults.filter((it) => it.strategy === strategy)
+    const run = runUntilUsed(options, [strategy]).at(-1)!
+    for (const { atMs } of listUses(run)) expect(atMs).toBeLessThanOrEqual(run.faultsEndMs)
+    const drop = new Set(listUses(run).map(({ position }) => position))
+    const shrunk = simulate({ ...options, seed: run.seed, drop })
+    expect(listUses(shrunk).filter(({ position }) => drop.has(position))).toEqual([])
+    expect(shrunk.plannedFaults).toBe(run.plannedFaults)
+  })
+})
+
+it("a long run without lanes makes many calls, and restarts nodes from compacted logs", () => {
+  const run = simulate({ ...BROADCAST, hasEpilogues: true, seed: FIRST_LONG_RUN })
+  expect(run.failure).toBeUndefined()
+  expect(run.faults.map(({ text }) => text).join()).toMatch(/node \d crashed for a long time/)
+  expect(run.completed).toBeGreaterThan(100)
+  expect(run.coverage.compactedRestarts).toBeGreaterThan(0)
 })
 
 describe("`downMax`", () => {

@@ -136,10 +136,11 @@ describe("planned faults", () => {
     })
     expect([none.crashes, none.failure]).toEqual([0, undefined])
     expect(none.faults).toEqual([])
-    const again = simulate({ ...RB, seed: 3, drop: new Set([2]) })
-    expect(again.faults).toEqual(all.faults.filter(({ position }) => position !== 2))
+    const dropped = all.faults[1]!.position
+    const again = simulate({ ...RB, seed: 3, drop: new Set([dropped]) })
+    expect(again.faults).toEqual(all.faults.filter(({ position }) => position !== dropped))
     expect(again.hash).not.toBe(all.hash)
-    expect(again.hash).toBe(simulate({ ...RB, seed: 3, drop: new Set([2]) }).hash)
+    expect(again.hash).toBe(simulate({ ...RB, seed: 3, drop: new Set([dropped]) }).hash)
   })
 
   it("mark no node as faulty if the run excludes disk loss", () => {
@@ -358,10 +359,18 @@ describe("a simulated group", () => {
     ["broadcast", RB],
     ["paxos", PAXOS]
   ])("remains available without the nodes that lost their disks: %s", (_, options) => {
-    const lines = traceSeeds(options, 20)
-    expect(lines).toContain("lost its disk")
-    expect(lines).toContain("rejected its empty disk")
-    expect(lines).toContain("halted")
-    expect(lines).toContain("refused: stale_store")
+    const unseen = new Set([
+      "lost its disk",
+      "rejected its empty disk",
+      "halted",
+      "refused: stale_store"
+    ])
+    const trace = (line: string): void => {
+      for (const event of unseen) if (line.includes(event)) unseen.delete(event)
+    }
+    findSeed("every fault of a disk", 400, (seed) => {
+      expect(simulate({ ...options, seed, trace }).failure, `seed ${seed}`).toBeUndefined()
+      return unseen.size === 0 && seed >= 20
+    })
   })
 })

@@ -15,13 +15,15 @@ import { SteppedGroup } from "../support/stepped/steppedGroup.ts"
 
 /** Returns the options of a run in which one client makes one call, and nothing fails. */
 const quiet = (protocol: string): SimulateOptions => {
-  const { spec, model, nodes, guarantees, calls, limits = {}, recoveryBound } = RUNS[protocol]!
+  const entry = RUNS[protocol]!
+  const { spec, model, nodes, guarantees, calls, limits = {}, recoveryBound } = entry
   return {
     spec,
     model,
     nodes,
     guarantees,
     limits,
+    expectedThrows: entry.expectedThrows,
     recovery: recoveryBound,
     choices: encodeCalls(spec, calls),
     clients: 1,
