@@ -1,20 +1,20 @@
 /** Samples every 151st crash point. `npm run tool -- crash-points` tests all of them. */
 import { describe, expect, it } from "vitest"
-import { recordMarks } from "../../src/base/coverageMark.ts"
-import type { NodeId } from "../../src/base/NodeId.ts"
-import { wrapHandlers } from "../../src/server/engine/handlers/wrapHandlers.ts"
-import type { ProtocolSpec } from "../../src/server/engine/types/protocol.ts"
+import { recordMarks } from "../../../src/base/coverageMark.ts"
+import type { NodeId } from "../../../src/base/NodeId.ts"
+import { wrapHandlers } from "../../../src/server/engine/handlers/wrapHandlers.ts"
+import type { ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
 import {
   crashAt,
   listCrashPoints,
   type SimulationRun,
   simulate
-} from "../../src/testing/internal.ts"
-import { getMethodId } from "../../src/wire/messages/message.ts"
-import { makeFaultFreeRun } from "../sim/protocols.ts"
-import { SCENARIOS } from "../sim/scenarios.ts"
-import { findSeed } from "../support/seeds.ts"
-import { skipOnReplay } from "./mutations.ts"
+} from "../../../src/testing/internal.ts"
+import { getMethodId } from "../../../src/wire/messages/message.ts"
+import { makeFaultFreeRun } from "../../sim/protocols.ts"
+import { SCENARIOS } from "../../sim/scenarios.ts"
+import { findSeed } from "../../support/seeds.ts"
+import { skipOnReplay } from "../mutations.ts"
 
 describe.each(Object.entries(SCENARIOS))("crash point scenario %s", (_, scenario) => {
   it("preserves all guarantees when a node crashes at a sampled point", () => {

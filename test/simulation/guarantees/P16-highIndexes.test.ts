@@ -1,11 +1,11 @@
 /** Runs the protocols across slots 2^31 and 2^32. */
 import { describe, expect, it } from "vitest"
-import type { Codec } from "../../src/server/engine/types/protocol.ts"
-import { encodeCalls, type SimulateOptions, simulate } from "../../src/testing/internal.ts"
-import { drawSkipped } from "../../src/testing/simulator/run/highIndexes.ts"
-import { RUNS } from "../sim/protocols.ts"
-import { PaxosGroup } from "../support/stepped/paxosGroup.ts"
-import { findFirstFailure } from "./mutations.ts"
+import type { Codec } from "../../../src/server/engine/types/protocol.ts"
+import { encodeCalls, type SimulateOptions, simulate } from "../../../src/testing/internal.ts"
+import { drawSkipped } from "../../../src/testing/simulator/run/highIndexes.ts"
+import { RUNS } from "../../sim/protocols.ts"
+import { PaxosGroup } from "../../support/stepped/paxosGroup.ts"
+import { findFirstFailure } from "../mutations.ts"
 
 /** Returns the options of the first seed that starts just below the boundary. */
 const startingBelow = (boundary: number, protocol: string): SimulateOptions => {

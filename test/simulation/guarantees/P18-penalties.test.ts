@@ -3,27 +3,27 @@
  * correct member is ever disconnected and that all calls complete.
  */
 import { describe, expect, it } from "vitest"
-import { Bracha } from "../../apps/reliable-broadcast/bracha.ts"
-import { LIMITS, type Limits } from "../../src/base/limits.ts"
-import type { PenaltyPolicy } from "../../src/server/accounts.ts"
+import { Bracha } from "../../../apps/reliable-broadcast/bracha.ts"
+import { LIMITS, type Limits } from "../../../src/base/limits.ts"
+import type { PenaltyPolicy } from "../../../src/server/accounts.ts"
 import {
   encodeCalls,
   type ScriptContext,
   type SimulateOptions,
   type SimulationRun,
   simulate
-} from "../../src/testing/internal.ts"
-import { makeClientChannels } from "../../src/testing/simulator/network/endpoints.ts"
-import { START_MS } from "../../src/testing/simulator/network/world.ts"
-import { encodeMessage } from "../../src/wire/envelope.ts"
-import { makeSessionKey } from "../../src/wire/messages/laneKey.ts"
+} from "../../../src/testing/internal.ts"
+import { makeClientChannels } from "../../../src/testing/simulator/network/endpoints.ts"
+import { START_MS } from "../../../src/testing/simulator/network/world.ts"
+import { encodeMessage } from "../../../src/wire/envelope.ts"
+import { makeSessionKey } from "../../../src/wire/messages/laneKey.ts"
 import {
   type ClientMessage,
   getMethodId,
   type PeerMessage
-} from "../../src/wire/messages/message.ts"
-import { PROTOCOLS } from "../sim/protocols.ts"
-import { scaleSeeds } from "../support/seeds.ts"
+} from "../../../src/wire/messages/message.ts"
+import { PROTOCOLS } from "../../sim/protocols.ts"
+import { scaleSeeds } from "../../support/seeds.ts"
 
 const STRICT: PenaltyPolicy = { onFault: "disconnect" }
 /** Penalizes a member for its first fault. */

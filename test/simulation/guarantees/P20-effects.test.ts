@@ -5,14 +5,14 @@ import { describe, expect, it } from "@effect/vitest"
 import { Effect, Layer, Random } from "effect"
 import { HandlerError } from "quorate"
 import { ModelChecker, Simulation } from "quorate/testing"
-import { Approval, screen } from "../../examples/approval/approval.ts"
+import { Approval, screen } from "../../../examples/approval/approval.ts"
 import {
   ApprovalService,
   type Verdict
-} from "../../examples/approval/gen/approval/v1/approval_quorate.ts"
-import { Ledger, Sanctions } from "../../examples/approval/services.ts"
-import { ledgersAgree, options } from "../../examples/approval/stubs.ts"
-import { CommandSchema, Slots } from "../support/golden/ts/slots/v1/slots_quorate.ts"
+} from "../../../examples/approval/gen/approval/v1/approval_quorate.ts"
+import { Ledger, Sanctions } from "../../../examples/approval/services.ts"
+import { ledgersAgree, options } from "../../../examples/approval/stubs.ts"
+import { CommandSchema, Slots } from "../../support/golden/ts/slots/v1/slots_quorate.ts"
 
 const book = (key: string, { payment, approved }: Pick<Verdict, "payment" | "approved">) =>
   Ledger.use((ledger) => (approved && payment ? ledger.book(key, payment) : Effect.void))
