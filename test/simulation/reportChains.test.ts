@@ -128,11 +128,9 @@ describe("the report of a Raft node that forgets its vote", async () => {
   })
 
   it("shows the inputs that preceded a hook and a timer", () => {
+    expect(failure).toMatch(/node 1 \(add\) handled call 1: .*\n(.*\n)*.*node 1 \(onTurnEnd\) sent/)
     expect(failure).toMatch(
-      /node 1 \(add\) received call 1: .*\n(.*\n)*.*node 1 \(onTurnEnd\) sent/
-    )
-    expect(failure).toMatch(
-      /node 2 \(vote.agreed\) received .* from nodes 2, 3: .*node 2 \(timers.heartbeat\) sent/s
+      /node 2 \(vote.agreed\) handled .* from nodes 2, 3: .*node 2 \(timers.heartbeat\) sent/s
     )
   })
 })
@@ -223,4 +221,27 @@ it("returns the violation as data, from which the failure is formatted", () => {
     `at ${atMs} ms: agreement: node ${node} replied to call ${call.number} ` +
       `with {text: "${node}"}, but node ${other} replied with {text: "${other}"}`
   )
+})
+
+describe("the end of a chain", () => {
+  const getReport = async (ready: (reply: object) => unknown) => {
+    const protocol = ReliableBroadcast.protocol({
+      broadcast: ({ message, forward }) => forward.echo(message),
+      echo: { agreed: ({ votes, forward }) => Effect.succeed(forward.ready(votes.value)) },
+      ready: { agreed: ({ self, reply }) => ready(reply({ text: `from ${self}` })) as never }
+    })
+    const options = { nodes: 3, runs: 1, faults: "none", calls: { broadcast: [{}] } } as const
+    return (await Effect.runPromise(Effect.flip(Simulation.check(protocol, options)))).message
+  }
+
+  it("is the Effect that replied, and not an earlier Effect of the call", async () => {
+    const report = await getReport(Effect.succeed)
+    expect(report.match(/\(ready\.agreed\) returned an Effect/g)).toHaveLength(2)
+  })
+
+  it("is the step whose result was invalid", async () => {
+    expect(await getReport((reply) => ({ ...reply, message: { text: Symbol() } }))).toMatch(
+      /\(ready\.agreed\) threw/
+    )
+  })
 })

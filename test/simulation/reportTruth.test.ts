@@ -236,7 +236,7 @@ const isTrue = (evidence: Evidence, claim: Claim): boolean => {
   switch (node === 0 ? "fault" : verb) {
     case "sent":
       return wasSent(evidence, claim, text)
-    case "received":
+    case "handled":
       return wasReceived(evidence, claim, text)
     case "replied":
       return wrote("reply", text)
@@ -280,7 +280,7 @@ const hasty = {
 
 it.each([
   ["a hasty broadcast", async () => hasty, [/\(echo\S+\) replied/, /the adversary/]],
-  ["Raft", () => loadBug("raft", "raft-votes-twice"), [/timers\./, /onTurnEnd/, /received call/]],
+  ["Raft", () => loadBug("raft", "raft-votes-twice"), [/timers\./, /onTurnEnd/, /handled call/]],
   ["Paxos", () => loadBug("paxos", "paxos-ignore-reports"), [/restarted$/, /fault: /]],
   ["PBFT", () => loadBug("pbft", "pbft-small-ordering-quorum"), [/nodes \d, \d/]],
   ["Tendermint", () => loadBug("tendermint", "tendermint-small-quorum"), [/decided/]]

@@ -126,7 +126,8 @@ const findOutcomes = (
   // A crash may have undone a node's earlier results, and a later step may only repeat a result.
   const named = nodes.flatMap((node) => {
     const own = ends.filter(({ step }) => step.node === node)
-    const last = own.at(-1)!
+    const last = own.at(-1)
+    if (last?.outcome.value === undefined) return last ?? []
     const isSame = (it: typeof last) =>
       it.step.boot === last.step.boot &&
       it.outcome.action === last.outcome.action &&

@@ -48,20 +48,21 @@ const formatOutput = (run: SimulationRun, vote: StepVote, value = formatValue(vo
   return `${formatVote(run, vote)}${isImplied ? "" : ` to ${formatNodes([to].flat())}`}: ${value}`
 }
 
-const formatReceived = (run: SimulationRun, vote: StepVote, senders: string): string =>
-  `received ${formatVote(run, vote)} from ${senders}: ${formatValue(vote.message)}`
+/** The votes may have arrived long before the step, for example if its handler has waited. */
+const formatHandled = (run: SimulationRun, vote: StepVote, senders: string): string =>
+  `handled ${formatVote(run, vote)} from ${senders}: ${formatValue(vote.message)}`
 
 const formatLink = (run: SimulationRun, { vote, isSent }: Link): string => {
   if (isSent) return `sent ${formatOutput(run, vote)}`
   const forger = run.strategies.has(vote.from) ? " (the adversary)" : ""
-  return formatReceived(run, vote, `node ${vote.from}${forger}`)
+  return formatHandled(run, vote, `node ${vote.from}${forger}`)
 }
 
 const formatInputs = (run: SimulationRun, { request, inputs }: HandlerStep): Array<string> =>
   request !== undefined
-    ? [`received ${request.call}: ${formatValue(request.message)}`]
+    ? [`handled ${request.call}: ${formatValue(request.message)}`]
     : [...Map.groupBy(inputs, ({ message }) => stringify(message)).values()].map((equal) =>
-        formatReceived(run, equal[0]!, formatNodes(equal.map(({ from }) => from)))
+        formatHandled(run, equal[0]!, formatNodes(equal.map(({ from }) => from)))
       )
 
 const getValue = (cause: Cause | undefined) => cause?.conflict?.message ?? cause?.outcome?.value

@@ -6,11 +6,11 @@ import { HetPaxos, hetpaxos } from "quorate/hetpaxos"
 import { Paxos, paxos } from "quorate/paxos"
 import { Pbft, pbft } from "quorate/pbft"
 import { beforeAll, describe, expect, it } from "vitest"
-import { alea } from "../../../examples/alea/alea.ts"
 import { Alea } from "../../../examples/alea/gen/alea/v1/alea_quorate.ts"
 import type { Clock } from "../../../src/base/ports.ts"
 import { validateRecoverable } from "../../../src/group/requirements.ts"
 import { checkRun, type ReplicaDecorator } from "../../../src/testing/internal.ts"
+import { importWithEdits } from "../../bugs/inject.ts"
 import { readSource } from "../../repository/sources.ts"
 import { simulateCluster } from "../../sim/cluster/simulate.ts"
 import { RUNS } from "../../sim/protocols.ts"
@@ -79,6 +79,12 @@ const describeLearners = (ids: ReadonlyArray<number>) => ({
   ...BYZANTINE,
   learners: { bank: { quorum: threeOf(ids.slice(0, 4)) }, shop: { quorum: threeOf(ids.slice(1)) } },
   agree: [{ learners: ["bank", "shop"], while: threeOf(ids.slice(1, 4)) }]
+})
+
+/** With fixed coins for its first rounds, Alea-BFT seldom needs a threshold signature. */
+const ALEA = "examples/alea/alea.ts"
+const { alea } = await importWithEdits(new URL(`../../../${ALEA}`, import.meta.url), {
+  [ALEA]: [["fixedCoins: [true, false]", "fixedCoins: []"]]
 })
 
 const SERVICES: { readonly [name: string]: ServiceOptions } = {

@@ -67,7 +67,7 @@ export class LiveService {
   private file!: GroupConfig
   private lastId = 0
   private readonly nodes = new Map<number, GroupNode>()
-  private readonly upgraded = new Set<number>()
+  private upgraded: number | undefined
   private readonly recoveredDirs = new Map<number, string>()
   /** The seats whose writes have been acknowledged. */
   private held: Array<string> = []
@@ -98,12 +98,13 @@ export class LiveService {
     return this.file.nodes.map(({ id }) => id)
   }
 
-  /** Upgrades the second member, or rolls it back. */
+  /** Upgrades the member that serves the streams and the standard client, and no other. */
   async mixVersions(): Promise<void> {
-    const id = this.ids[1]!
-    mark("event: mixed versions")
-    if (!this.upgraded.delete(id)) this.upgraded.add(id)
+    const [id, other] = this.ids as [number, number]
+    this.upgraded = id
     await this.startNode(id)
+    const hasNewTable = (node: number) => "bookings" in (this.getMachine(node).state as object)
+    if (hasNewTable(id) !== hasNewTable(other)) mark("event: mixed versions")
     await this.waitForProgress()
   }
 
@@ -213,7 +214,7 @@ export class LiveService {
     const { promise, resolve: onStart } = Promise.withResolvers<Reconfigurator>()
     const keyShare = options.hasThresholdKeys ? join(group.folder, `${id}.share`) : undefined
     const dataDir = this.getDataDir(id)
-    const service = options.replicate(this.upgraded.has(id) ? newSeats : oldSeats)
+    const service = options.replicate(id === this.upgraded ? newSeats : oldSeats)
     const member = Effect.map(Member, (it) => ({ ...it, limits: LIMITS }))
     const node = Replica.layer(service, makeFeed(this.seats)).pipe(
       Layer.provide(Layer.effect(Member, member)),

@@ -2,7 +2,9 @@
  * Makes some Effects take seconds, as a call to an overloaded database does. Stubs usually answer
  * within milliseconds, so an Effect would otherwise never outlive its call, its leader or its log.
  */
+
 import * as Effect from "effect/Effect"
+import { mark } from "../../../base/coverageMark.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
 import type { FaultLog } from "./faultLog.ts"
@@ -39,6 +41,7 @@ export const planSlowEffects = (options: SlowEffectsOptions, random: Prng): Dela
     counts.set(node, ordinal + 1)
     const fault = planned.find((it) => it.node === node && it.ordinal === ordinal)
     if (fault === undefined || !isActive()) return undefined
+    mark("P20: an Effect was slow")
     const { position, steps } = fault
     const effect = `an Effect of ${handler} on node ${node}`
     log.add(position, "slowEffects", `${effect} was delayed by up to ${steps * STEP_MS} ms`)

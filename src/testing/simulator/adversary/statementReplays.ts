@@ -3,7 +3,9 @@
  * endorsement that they have since withdrawn, or the handover of a previous epoch. Unlike a forged
  * statement, such a statement once agreed with those of the correct hosts.
  */
+
 import type { MembershipStatus } from "../../../../gen/quorate/v1/membership_pb.ts"
+import { mark } from "../../../base/coverageMark.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
 import type { ReplayStatus } from "../network/simMembership.ts"
@@ -38,6 +40,7 @@ export const planStatementReplays = (
     const earlier = history.length > 0 && random.chance(perMille) ? random.pick(history) : undefined
     if (status.statements.length > 0) history.push(status)
     if (earlier === undefined) return undefined
+    mark("P19: a liar replayed its statements")
     const text = `node ${node} sent node ${peer} its earlier statements about a membership change`
     log.add(position, "replayStatements", text)
     return random.pick([

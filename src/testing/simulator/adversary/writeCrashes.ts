@@ -3,6 +3,7 @@
  * harm only if the node crashes between them, which a crash at a random time seldom achieves. Most
  * writes go to the log, so a run first picks one kind of write.
  */
+import { mark } from "../../../base/coverageMark.ts"
 import type { Prng } from "../../../base/prng.ts"
 import type { SimHost } from "../replica/simHost.ts"
 import type { DurableWrite } from "../replica/simStorage.ts"
@@ -59,6 +60,7 @@ export const startWriteCrashes = (options: WriteCrashesOptions, random: Prng): v
         if (!isActive() || !host.mayCrash) return
         const crash = `node ${host.node} crashed for ${fault.downMs} ms`
         log.add(fault.position, "writeCrash", `${crash} just after it ${text}`)
+        mark("P17: a node crashed just after a write")
         host.restart(fault.downMs)
       })
     }

@@ -1,7 +1,6 @@
 /** Records which votes each handler acted on and which it sent, for the report of a failure. */
 import { toHex } from "../../../base/bytes.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
-import { tryOrUndefined } from "../../../base/tryOrUndefined.ts"
 import { type HandlerInfo, wrapHandlers } from "../../../server/engine/handlers/wrapHandlers.ts"
 import {
   type CallId,
@@ -110,8 +109,12 @@ export const recordSteps = (spec: ProtocolSpec, recorder: Recorder): ProtocolSpe
       record([], true)
       throw thrown
     }
-    // The engine rejects an invalid result, and the report then says why.
-    tryOrUndefined(() => record(result, false))
+    try {
+      record(result, false)
+    } catch {
+      // The engine rejects an invalid result as if the handler had thrown.
+      record([], true)
+    }
     return result
   })
 }
