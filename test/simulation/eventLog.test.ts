@@ -37,6 +37,15 @@ const count = (
 ): number =>
   events.filter((it) => it.kind === kind && (!("message" in it) || it.message === message)).length
 
+/** Records a run whose client has connected to every node before its call ends. */
+const recordFullCall = () => {
+  const seed = findSeed("a call that reaches all nodes", 40, (seed) => {
+    const { events } = recorded({ ...OPTIONS, seed })
+    return count(events, "received", "request") === 4
+  })
+  return recorded({ ...OPTIONS, seed })
+}
+
 describe("the event log of a simulated run", () => {
   it("does not change the run", () => {
     for (let seed = 1; seed <= 3; seed++) {
@@ -46,7 +55,7 @@ describe("the event log of a simulated run", () => {
   })
 
   it("records every call, message, vote, result and reply", () => {
-    const { events } = recorded(OPTIONS)
+    const { events } = recordFullCall()
     expect([count(events, "called"), count(events, "ended")]).toEqual([1, 1])
     expect(count(events, "sent", "request")).toBe(4)
     expect(count(events, "received", "request")).toBe(4)
@@ -72,7 +81,7 @@ describe("the event log of a simulated run", () => {
   })
 
   it("records the content of each message once per receiving node", () => {
-    const { events } = recorded(OPTIONS)
+    const { events } = recordFullCall()
     const contents = events.filter((event) => "content" in event)
     expect(contents).toHaveLength(count(events, "received", "phase") + 4 + 4)
     for (const event of contents) expect(event).toMatchObject({ content: { text: "a" } })

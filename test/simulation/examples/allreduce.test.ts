@@ -69,7 +69,8 @@ describe("the all-reduce example", () => {
       // Partitions would hold training at its first step for as long as workers crash.
       const faults = { partition: false, partitionOneWay: false, delay: false, clientCrash: false }
       const options = { nodes: 4, durable: false, runs: 10, faults, clients }
-      yield* Simulation.check(makeWorker(SMALL_MODEL), options, matchesLocalTraining)
+      for (let seed = 1; seed < 200 && restored === 0; seed += options.runs)
+        yield* Simulation.check(makeWorker(SMALL_MODEL), { ...options, seed }, matchesLocalTraining)
       expect(restored).toBeGreaterThan(0)
     })
   )

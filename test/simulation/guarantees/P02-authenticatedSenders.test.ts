@@ -72,9 +72,10 @@ class VoteRecorder {
   }
 }
 
-const runSeeds = (options: Omit<SimulateOptions, "seed">) => {
+/** Few runs forge messages, so this adds runs until it has seen enough forgeries. */
+const runSeeds = (options: Omit<SimulateOptions, "seed">, forgedMin = 0) => {
   let [votes, forged, relayed] = [0, 0, 0]
-  for (let seed = 1; seed <= SEEDS; seed++) {
+  for (let seed = 1; seed <= (forged < forgedMin ? 20 * SEEDS : SEEDS); seed++) {
     const watch = new VoteRecorder()
     const engines: Array<Engine> = []
     const run = simulate({
@@ -104,9 +105,14 @@ const guarantees = { totality: false, quorums: false }
 
 describe("P2: authenticated senders", () => {
   it("counts only messages that their author sent, in a signed phase", () => {
-    const { spec } = makeProofProtocol()
+    const { spec: unbounded } = makeProofProtocol()
+    // A padded vote would make the certificate that contains it too large to send.
+    const methods = unbounded.methods.map((it) =>
+      it.name === "prepare" ? { ...it, maxBytes: 64 } : it
+    )
+    const spec = { ...unbounded, methods }
     const choices = encodeCalls(spec, { submit: [{ text: "a" }, { text: "b" }] })
-    const { votes, forged } = runSeeds({ ...base, spec, choices, guarantees })
+    const { votes, forged } = runSeeds({ ...base, spec, choices, guarantees }, 51)
     expect(votes).toBeGreaterThan(1000)
     expect(forged).toBeGreaterThan(50)
   })

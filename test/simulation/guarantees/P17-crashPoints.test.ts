@@ -1,4 +1,4 @@
-/** Samples every 151st crash point. `npm run tool -- crash-points` tests all of them. */
+/** Samples at least every 151st crash point. `npm run tool -- crash-points` tests all of them. */
 import { describe, expect, it } from "vitest"
 import { recordMarks } from "../../../src/base/coverageMark.ts"
 import type { NodeId } from "../../../src/base/NodeId.ts"
@@ -25,7 +25,8 @@ describe.each(Object.entries(SCENARIOS))("crash point scenario %s", (_, scenario
       const dying = new Set(points.filter((p) => p.kind === what).map(({ node }) => node))
       expect(dying.size).toBe(what === "disk" && !durable ? 0 : nodes)
     }
-    const tried = points.filter((_, i) => i % 151 === 2)
+    const stride = Math.min(151, Math.floor(points.length / 3))
+    const tried = points.filter((_, i) => i % stride === 2)
     expect(tried.length).toBeGreaterThan(2)
     for (const point of tried) {
       // The node crashes again at its next event of the same kind.

@@ -76,7 +76,7 @@ export interface SimulateOptions extends LearnerOptions {
    * may lack methods of `spec`, but must not add any. See deployment.ts.
    */
   readonly protocols?: ((node: NodeId) => ReadonlyArray<NodeProtocol>) | undefined
-  /** Whether the operator finishes the upgrade after the faults. By default, only for `recovery`. */
+  /** Whether the operator finishes the upgrade after the faults. Implied by `recovery`. */
   readonly endsUpgraded?: boolean | undefined
   /** Rewrites the messages that Byzantine nodes send. */
   readonly attack?: Attack | undefined
