@@ -23,7 +23,8 @@ export const suite = defineSuite(
           [
             "Proof.verify(context.verifier, BatchSchema, data) ?? []",
             "Proof.assumeVerified(Batches.unpack(BatchSchema, data))"
-          ]
+          ],
+          ["parameters: () => ({ accepts })", "parameters: () => ({})"]
         ]
       },
       violation: /handler error|validity/
