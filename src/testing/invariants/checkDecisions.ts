@@ -112,6 +112,13 @@ export class DecisionChecker {
       this.fail({ property: "at most once", nodes: [node], instance, detail })
     }
     nodeIndexes.add(index)
+    this.onDecided(node, decided)
+  }
+
+  /** Records a decision that is final, whether or not it is in the node's log. */
+  onDecided(node: NodeId, decided: DecidedEntry): void {
+    const { lane, index } = decided
+    const instance = toCallKey(lane, index)
     for (const { call } of decided.items) {
       if (call === undefined) continue
       const callKey = toCallKey(call.session, call.index)

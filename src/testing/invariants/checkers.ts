@@ -19,7 +19,7 @@ import type { NodeId } from "../../base/NodeId.ts"
 import type { CallResult } from "../../client/callTypes.ts"
 import { EVICTED } from "../../server/engine/calls/eviction.ts"
 import { type ProtocolSpec, tryDecode } from "../../server/engine/types/protocol.ts"
-import type { FinalEntry, WalRecord } from "../../server/engine/types/walRecord.ts"
+import type { DecidedEntry, FinalEntry, WalRecord } from "../../server/engine/types/walRecord.ts"
 import { decodeLane, formatLane, isSession, type LaneKey } from "../../wire/messages/laneKey.ts"
 import { isAbandonment, type PeerMessage, type Reply } from "../../wire/messages/message.ts"
 import { formatCode } from "../../wire/status.ts"
@@ -162,6 +162,16 @@ export class Checkers implements CheckerContext {
       if (entry.kind === "phase" && isAbandonment(entry)) this.sessions.onAbandoned(entry)
       if (entry.kind === "final") this.getAgreement(node).replies.onLogged(node, entry)
     }
+  }
+
+  /**
+   * Records the decisions of a node that has executed a stop sign. With `sendBeforeSync`, the next
+   * epoch can inherit their result, and this epoch can end, before any log contains them.
+   */
+  onStopped(node: NodeId, decided: ReadonlyArray<DecidedEntry>): void {
+    const { decisions } = this.getAgreement(node)
+    if (!this.correct.has(node) || !decisions.sendBeforeSync) return
+    for (const entry of decided) decisions.onDecided(node, entry)
   }
 
   /** Instruments a node's handlers and state machine. Call this at each start. */

@@ -20,6 +20,7 @@ import type { Engine } from "../../../server/engine/engine.ts"
 import { ConflictingDecisionError } from "../../../server/engine/replication/execution.ts"
 import type { Fault, ReportSubject } from "../../../server/engine/types/output.ts"
 import type { CallRef } from "../../../server/engine/types/reply.ts"
+import type { DecidedEntry } from "../../../server/engine/types/walRecord.ts"
 import { makeNode, type NodePorts, type ReplicaNode } from "../../../server/node.ts"
 import type { ReplicaPorts } from "../../../server/ports.ts"
 import type { Wal } from "../../../server/wal/wal.ts"
@@ -317,15 +318,22 @@ export class SimReplica {
     return running
   }
 
-  /** Wraps the engine to inject bugs, observe a node without a WAL, or kill the process. */
+  /** Wraps the engine to inject bugs, observe records that may never be durable, or kill the process. */
   private decorateEngine(engine: Engine): Engine {
     const { decorate, kills, disk, checkers } = this.options
     const inner = decorate.engine?.(engine, this.node) ?? engine
-    if (kills === undefined && disk !== undefined) return inner
+    const mayStop = checkers.options.epoch !== undefined && engine.state.machines.size > 0
+    if (kills === undefined && disk !== undefined && !mayStop) return inner
+    const decided: Array<DecidedEntry> = []
     const step: Engine["step"] = (input) => {
       const outputs = inner.step(input)
       for (const output of disk === undefined ? outputs : [])
         if (output.kind === "store") checkers.onDiscarded(this.node, output.record)
+      for (const output of mayStop ? outputs : [])
+        if (output.kind === "store")
+          decided.push(...output.record.entries.filter((it) => it.kind === "decided"))
+      if (decided.length > 0 && inner.status.isStopped)
+        checkers.onStopped(this.node, decided.splice(0))
       if (this.maybeKill("step", ++this.steps)) throw new ProcessKilledError()
       return outputs
     }
