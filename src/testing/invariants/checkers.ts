@@ -169,9 +169,9 @@ export class Checkers implements CheckerContext {
    * epoch can inherit their result, and this epoch can end, before any log contains them.
    */
   onStopped(node: NodeId, decided: ReadonlyArray<DecidedEntry>): void {
+    if (!this.correct.has(node)) return
     const { decisions } = this.getAgreement(node)
-    if (!this.correct.has(node) || !decisions.sendBeforeSync) return
-    for (const entry of decided) decisions.onDecided(node, entry)
+    if (decisions.sendBeforeSync) for (const entry of decided) decisions.onDecided(node, entry)
   }
 
   /** Instruments a node's handlers and state machine. Call this at each start. */
