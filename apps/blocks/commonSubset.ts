@@ -2,7 +2,7 @@ import { subprotocol } from "quorate"
 import { CommonSubset } from "../../gen/subset/v1/subset_quorate.ts"
 import { AgreementNode } from "./agreement.ts"
 import { AvidNode } from "./avid.ts"
-import { acceptAll, type Validity } from "./validity.ts"
+import type { Validity } from "./validity.ts"
 
 /** An upper bound on the bytes that a proposal adds to the output, beyond its data. */
 const OVERHEAD_BYTES = 16
@@ -33,7 +33,7 @@ const aba = subprotocol(AgreementNode, {
  */
 export const CommonSubsetNode = CommonSubset.protocol(
   {
-    parameters: () => ({ accepts: acceptAll }),
+    parameters: (): { accepts: Validity } => ({ accepts: () => true }),
     subprotocols: { rbc, aba },
     quorums: { enough: ({ n, f }) => n - f }
   },

@@ -48,3 +48,4 @@ export { isVcbcProof, VcbcNode } from "./vcbc.ts"
  * @source Bracha, Asynchronous Byzantine agreement protocols, Information and Computation, 1987
  */
 export const Bracha: typeof TemplateBracha = TemplateBracha
+export type { Validity } from "./validity.ts"

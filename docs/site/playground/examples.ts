@@ -289,7 +289,7 @@ export const getExampleFiles = (
     files.map((path, i) => {
       const text = read(path)
         .replaceAll('"../../gen/', '"./gen/')
-        .replaceAll(/"\.\/(agreement|avid)\.ts"/g, '"quorate/blocks"')
+        .replaceAll(/"\.\/(agreement|avid|validity)\.ts"/g, '"quorate/blocks"')
       const inProject = path.replace(/^(examples|apps)\/[^/]+\//, "")
       return [inProject, i === 0 && version === "buggy" ? injectBug(text) : text]
     })
