@@ -11,7 +11,10 @@ export const mark = (name: string): void => observer?.(name)
 /** Passes every mark to `observe`, until the returned function is called. */
 export const observeMarks = (observe: (name: string) => void): (() => void) => {
   const outer = observer
-  observer = observe
+  observer = (name) => {
+    observe(name)
+    outer?.(name)
+  }
   return () => void (observer = outer)
 }
 

@@ -14,8 +14,7 @@ import type { Pbft } from "quorate/pbft"
 import { NodeGroup } from "quorate/platform-node"
 import { Member, type Reconfigurator, Replica } from "quorate/runtime"
 import { expect, onTestFinished } from "vitest"
-import { mark } from "../../../src/base/coverageMark.ts"
-import { OVERHEAD } from "../../../src/base/memory.ts"
+import { mark, observeMarks } from "../../../src/base/coverageMark.ts"
 import { AtomicFileWriter, encodeHeader } from "../../../src/platform-node/Backup.ts"
 import type { GroupNode } from "../../../src/runtime/host/groupNode.ts"
 import { runQuorate, runRecover } from "../../support/cli.ts"
@@ -37,7 +36,7 @@ export interface ServiceOptions {
 
 /** An account has room for about ten streams. */
 const LIMITS = { clientsBytesMax: 4_194_304 }
-const FLOOD_STREAMS = 24
+const HOARD_INTERVAL_MS = 20
 const RETRY = Schedule.spaced(100)
 
 const makeFeed = (seats: StateMachine.Client<typeof Seats, any>) =>
@@ -73,6 +72,8 @@ export class LiveService {
   private held: Array<string> = []
   private readonly counts = { calls: 0, items: 0 }
   private readonly violations: Array<string> = []
+  /** Opens one more stream that never ends. */
+  private hoard = (): unknown => undefined
   private stopLoad = async (): Promise<void> => {}
 
   private constructor(options: ServiceOptions, group: SocketGroup) {
@@ -258,18 +259,22 @@ export class LiveService {
     const [client, hoarder] = [this.connect("operator"), this.connect("hoarder")]
     client.runFork(Effect.retry(read, RETRY))
     client.runFork(Effect.repeat(Effect.ignore(write), Schedule.spaced(10)))
-    for (let i = 0; i < FLOOD_STREAMS; i++) hoarder.runFork(Effect.retry(hoard, RETRY))
+    this.hoard = () => hoarder.runFork(Effect.retry(hoard, RETRY))
     this.stopLoad = async () => void (await Promise.all([client.dispose(), hoarder.dispose()]))
   }
 
-  /** Waits until every client has been served again, and the hoarder's account is full. */
+  /** Waits until every client has been served again, and the hoarder has been refused. */
   private async waitForProgress(): Promise<void> {
     const [{ items }, { length }] = [{ ...this.counts }, this.held]
     await eventually(() => expect(this.held.length, "writes").toBeGreaterThan(length + 2))
     await eventually(() => expect(this.counts.items, "items").toBeGreaterThan(items))
-    const { memory } = this.getRuntime(this.ids[0]!).node.engine.state
-    const isFull = (client: string) => !memory.hasRoom(client, "waiting", OVERHEAD.stream)
-    await eventually(() => memory.listClients().some(isFull))
+    // A burst of streams can fill an account without any refusal, so keep opening more.
+    let isRefused = false
+    const stop = observeMarks((name) => (isRefused ||= name === "event: full account"))
+    await eventually(() => {
+      if (!isRefused) this.hoard()
+      return isRefused
+    }, HOARD_INTERVAL_MS).finally(stop)
   }
 
   private async backUp(): Promise<string> {
