@@ -182,7 +182,7 @@ const Bracha = ReliableBroadcast.protocol({
 const stepThrough = () =>
   Effect.gen(function* () {
     const calls = { broadcast: [{ text: "a" }, { text: "b" }] }
-    const options = { nodes: 4, byzantine: 1, calls, seed: 4 }
+    const options = { nodes: 4, byzantine: 1, calls, seed: 3 }
     const url = yield* ModelChecker.replay(Bracha, options, (run) => [
       run.agreement("broadcast", (d) => d.text),
       run.replied("broadcast", 3)
