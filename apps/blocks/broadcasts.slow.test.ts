@@ -20,8 +20,9 @@ describe("reliable broadcast", () => {
 })
 
 describe("verifiable consistent broadcast", () => {
+  // A node that misses the client's request hears only from the sender, and so never joins.
   it.effect("delivers a correct sender's value", () =>
-    Simulation.check(VcbcNode, { calls, runs: 10, byzantine: [2], leader: 1 })
+    Simulation.check(VcbcNode, { calls, runs: 10, byzantine: [2], leader: 1, mayLag: true })
   )
 
   // A Byzantine sender can send each node a certificate with other signers.
