@@ -2,8 +2,8 @@
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
 import { Int32ValueSchema } from "@bufbuild/protobuf/wkt"
 import { describe, expect, it } from "@effect/vitest"
-import { Effect } from "effect"
-import { type IncomingCall, subprotocol } from "quorate"
+import { Context, Effect } from "effect"
+import { type IncomingCall, type Protocol, subprotocol } from "quorate"
 import { CommonSubset, CommonSubsetNode } from "quorate/blocks"
 import { ModelChecker, Simulation } from "quorate/testing"
 import { onTestFinished, vi } from "vitest"
@@ -11,10 +11,27 @@ import { ReliableBroadcast } from "../../apps/reliable-broadcast/gen/rb/v1/broad
 import { CounterNode } from "../../examples/counter/counter.ts"
 import { SimpleCounter, SlotSchema } from "../../examples/counter/gen/counter/v1/simple_quorate.ts"
 import { DIRECTIVES } from "../../src/server/engine/handlers/directives.ts"
+import { checkRun, toSimulateOptions } from "../../src/testing/internal.ts"
 import { drawStrategies } from "../../src/testing/simulator/adversary/strategies.ts"
+import { findKnownSeed } from "../support/seeds.ts"
 
 const failureOf = async (check: Effect.Effect<unknown, Simulation.SimulationError>) =>
   (await Effect.runPromise(Effect.flip(check))).message
+
+/** Returns the failure that one of the default 100 runs finds, without repeating those that pass. */
+const findFailure = <Self>(
+  name: string,
+  protocol: Protocol<Self, never>,
+  options: Simulation.Options<Self>
+) => {
+  const simulated = toSimulateOptions(protocol, options, Context.empty())
+  const seed = findKnownSeed(
+    name,
+    100,
+    (seed) => checkRun({ ...simulated, seed }, undefined).reason !== undefined
+  )
+  return Effect.runPromise(Effect.flip(Simulation.check(protocol, { ...options, seed, runs: 1 })))
+}
 
 const slots = { lane: "slots", index: (m: { slot: number }) => m.slot } as const
 const options = { nodes: 3, leader: 1, calls: { add: [{ amount: 1 }] } }
@@ -116,7 +133,7 @@ it("finds fixed timeouts, unless the protocol declares its bound on delays", asy
     spec: { ...spec, stateful: { ...spec.stateful, requires: {} } }
   }
   const calm = { calls: options.calls, windows: { slots: 2 } }
-  const { message, seed } = await Effect.runPromise(Effect.flip(Simulation.check(Undeclared, calm)))
+  const { message, seed } = await findFailure("a stall with fixed timeouts", Undeclared, calm)
   expect(message).toContain("requires.delayMsMax")
   await Effect.runPromise(Simulation.check(CounterNode, { ...calm, seed, runs: 1 }))
 })
@@ -134,7 +151,8 @@ it("finds a parent that decodes a Byzantine node's proposal without checking it"
       }
     }
   )
-  const message = await failureOf(Simulation.check(Trusting, { calls: { propose: [{}] } }))
+  const calls = { propose: [{}] }
+  const { message } = await findFailure("an undecodable proposal", Trusting, { calls })
   expect(message).toMatch(/^Violated property: handlers do not throw/)
 })
 
