@@ -18,7 +18,7 @@ import { findKnownSeed } from "../support/seeds.ts"
 const failureOf = async (check: Effect.Effect<unknown, Simulation.SimulationError>) =>
   (await Effect.runPromise(Effect.flip(check))).message
 
-/** Returns the failure that one of the default 100 runs finds, without repeating those that pass. */
+/** Returns the failure that one of the default 100 runs finds. It skips those that pass. */
 const findFailure = <Self>(
   name: string,
   protocol: Protocol<Self, never>,
