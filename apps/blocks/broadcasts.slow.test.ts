@@ -1,5 +1,7 @@
 import { describe, it } from "@effect/vitest"
-import { Simulation } from "quorate/testing"
+import { Quorum } from "quorate"
+import { allCompleted, Simulation } from "quorate/testing"
+import { Vcbc } from "../../gen/vcbc/v1/vcbc_quorate.ts"
 import { RbcNode } from "./rbc.ts"
 import { VcbcNode } from "./vcbc.ts"
 
@@ -20,9 +22,18 @@ describe("reliable broadcast", () => {
 })
 
 describe("verifiable consistent broadcast", () => {
-  // A node that misses the client's request hears only from the sender, and so never joins.
+  // A node joins a call only if it has the request, or votes from f + 1 members. In this protocol,
+  // it hears only from the sender, so the client retries until every correct node has replied.
+  const quorums = { correct: { needed: 3, of: [1, 3, 4] } }
+  const clients = calls.broadcast.map((value) =>
+    Vcbc.use(({ broadcast }) =>
+      broadcast(value, { policy: Quorum.named("correct"), timeout: 300_000 })
+    )
+  )
   it.effect("delivers a correct sender's value", () =>
-    Simulation.check(VcbcNode, { calls, runs: 10, byzantine: [2], leader: 1, mayLag: true })
+    Simulation.check(VcbcNode, { clients, quorums, runs: 10, byzantine: [2], leader: 1 }, (run) =>
+      allCompleted(run.calls)
+    )
   )
 
   // A Byzantine sender can send each node a certificate with other signers.

@@ -1,8 +1,15 @@
 import { checkAgreement } from "../../../examples/mistakes/singleValue.ts"
 import { DecreeNode } from "../../../examples/single-decree/decree.ts"
+import { TWO_PROPOSERS } from "../../sim/smallGroups.ts"
 import { defineSuite } from "../bug.ts"
+import { makeModelCheck } from "../counterexamples/makeModelCheck.ts"
 
 const DECREE = "examples/single-decree/decree.ts"
+const checkWithRestart = makeModelCheck(
+  DecreeNode,
+  { ...TWO_PROPOSERS, crashes: 1 },
+  checkAgreement
+)
 
 export const suite = defineSuite(
   {
@@ -30,7 +37,8 @@ export const suite = defineSuite(
         ]
       },
       violation: /agreement/,
-      isRare: true
+      isRare: true,
+      counterexample: checkWithRestart(12)
     }
   }
 )
