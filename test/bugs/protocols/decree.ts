@@ -7,7 +7,7 @@ import { makeModelCheck } from "../counterexamples/makeModelCheck.ts"
 const DECREE = "examples/single-decree/decree.ts"
 const checkWithRestart = makeModelCheck(
   DecreeNode,
-  { ...TWO_PROPOSERS, crashes: 1 },
+  { ...TWO_PROPOSERS, crashes: 1, statesMax: 150_000 },
   checkAgreement
 )
 
