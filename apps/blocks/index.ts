@@ -28,6 +28,7 @@ export { AvidNode } from "./avid.ts"
 export { CoinNode } from "./coin.ts"
 export { CommonSubsetNode } from "./commonSubset.ts"
 export { RbcNode } from "./rbc.ts"
+export type { Validity } from "./validity.ts"
 export { isVcbcProof, VcbcNode } from "./vcbc.ts"
 
 // The README and the project template show bracha.ts in full, so its doc comment is here.
@@ -48,4 +49,3 @@ export { isVcbcProof, VcbcNode } from "./vcbc.ts"
  * @source Bracha, Asynchronous Byzantine agreement protocols, Information and Computation, 1987
  */
 export const Bracha: typeof TemplateBracha = TemplateBracha
-export type { Validity } from "./validity.ts"

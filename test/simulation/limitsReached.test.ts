@@ -18,7 +18,7 @@ import { findKnownSeed } from "../support/seeds.ts"
 const failureOf = async (check: Effect.Effect<unknown, Simulation.SimulationError>) =>
   (await Effect.runPromise(Effect.flip(check))).message
 
-/** Returns the failure that one of the default 100 runs finds. It skips those that pass. */
+/** Like a default `Simulation.check` that must fail, but starts at a seed known to fail. */
 const findFailure = <Self>(
   name: string,
   protocol: Protocol<Self, never>,

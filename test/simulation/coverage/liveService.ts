@@ -263,7 +263,7 @@ export class LiveService {
     this.stopLoad = async () => void (await Promise.all([client.dispose(), hoarder.dispose()]))
   }
 
-  /** Waits until every client has been served again, and the hoarder has been refused. */
+  /** Waits until writes and streams have progressed, and a full account has refused a stream. */
   private async waitForProgress(): Promise<void> {
     const [{ items }, { length }] = [{ ...this.counts }, this.held]
     await eventually(() => expect(this.held.length, "writes").toBeGreaterThan(length + 2))

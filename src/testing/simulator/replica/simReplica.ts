@@ -318,7 +318,7 @@ export class SimReplica {
     return running
   }
 
-  /** Wraps the engine to inject bugs, observe records that may be lost, or kill the process. */
+  /** Wraps the engine to inject bugs, observe records before they are durable, or kill the node. */
   private decorateEngine(engine: Engine): Engine {
     const { decorate, kills, disk, checkers } = this.options
     const inner = decorate.engine?.(engine, this.node) ?? engine
