@@ -48,9 +48,24 @@ const installSlowClock = (): void => {
   performance.now = () => startMs + (now() - startMs) / REAL_MS_PER_CLOCK_MS
 }
 
+/** Makes intervals follow that clock, so that a busy machine adds no ticks to the measurement. */
+const installSlowIntervals = (): void => {
+  const setRealInterval = setInterval
+  const setSlowInterval = (run: () => void, intervalMs: number) => {
+    let lastMs = performance.now()
+    return setRealInterval(() => {
+      if (performance.now() < lastMs + intervalMs) return
+      lastMs = performance.now()
+      run()
+    }, intervalMs)
+  }
+  Object.assign(globalThis, { setInterval: setSlowInterval })
+}
+
 const runChild = async (name: string, directory: string): Promise<void> => {
   process.on("disconnect", () => process.exit())
   const { start, waves, waveSize } = WORKLOADS[name]!
+  installSlowIntervals()
   const operation = await start(directory)
   installSlowClock()
   const work = async (): Promise<void> => {

@@ -59,7 +59,7 @@ export const WORKLOADS: { readonly [name: string]: Workload } = {
     start: startSystem(loadPaxos, 3),
     waveSize: 64,
     waves: 150,
-    budget: { allocated: 37_000, promoted: 2_100, external: 2_000 }
+    budget: { allocated: 36_000, promoted: 2_100, external: 2_000 }
   },
   "large-put": {
     start: startSystem(loadPaxos, 3, 16_384),
