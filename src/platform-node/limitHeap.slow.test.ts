@@ -2,8 +2,7 @@ import { execFileSync } from "node:child_process"
 import { expect, it } from "vitest"
 
 /**
- * Returns the median size in MiB of the young generation while many objects survive in it. A single
- * sample would not do, because V8 exceeds the capacity while it marks the old generation.
+ * Returns the size in MiB of the young generation after many objects have survived in it.
  * @param turnMs how far the clock advances in each turn, which sets the collections' share of time
  */
 const measureYoungGeneration = (turnMs: number, ...flags: ReadonlyArray<string>): number => {
@@ -12,14 +11,13 @@ const measureYoungGeneration = (turnMs: number, ...flags: ReadonlyArray<string>)
     let turn = 0
     performance.now = () => turn * ${turnMs}
     limitHeap()
-    const sizes = []
     for (const survivors = []; turn < 2_000; turn++) {
       survivors[turn % 200] = Array.from({ length: 8_000 }, (_, i) => ({ i }))
       await new Promise(setImmediate)
-      sizes.push(getHeapSpaceStatistics().find((it) => it.space_name === "new_space").space_size)
     }
-    console.log(sizes.slice(1_000).sort((a, b) => a - b)[500])`
-  const args = [...flags, "--input-type=module", "--eval", script]
+    console.log(getHeapSpaceStatistics().find((it) => it.space_name === "new_space").space_size)`
+  // A full collection would resize the young generation, at a time that depends on machine load.
+  const args = ["--initial-old-space-size=1024", ...flags, "--input-type=module", "--eval", script]
   return Number(execFileSync(process.execPath, args, { encoding: "utf8" })) / 2 ** 20
 }
 
