@@ -114,12 +114,7 @@ const deepFreeze = <T extends object>(value: T): T => {
 const withReadOnlyState =
   (run: HandlerFunction): HandlerFunction =>
   (context) =>
-    run(new Proxy(context, { get: getContextField }))
-
-const getContextField = (context: object, key: string | symbol): unknown => {
-  const part = Reflect.get(context, key, context)
-  return key === "state" ? toReadOnly(part) : part
-}
+    run({ ...context, state: toReadOnly(context.state) })
 
 const views = new WeakMap<object, object>()
 
@@ -142,13 +137,14 @@ const throwOnWrite = (): never => {
 const READ_ONLY: ProxyHandler<object> = {
   get: (target, key) => {
     const part = Reflect.get(target, key, target)
-    if (typeof part !== "function") {
+    if (typeof part === "object") {
       const descriptor = Reflect.getOwnPropertyDescriptor(target, key)
       // A proxy must return a constant property unchanged.
       return descriptor?.configurable === false && descriptor.writable === false
         ? part
         : toReadOnly(part)
     }
+    if (typeof part !== "function") return part
     if (isDate(target)) return String(key).startsWith("set") ? throwOnWrite : part.bind(target)
     if (!(target instanceof Map || target instanceof Set)) return part
     if (key === "set" || key === "add" || key === "delete" || key === "clear") return throwOnWrite
