@@ -57,9 +57,8 @@ make_base() {
 }
 
 load_image() {
-  for socket in "$DIR"/node*/containerd.sock; do
-    ctr --address "$socket" --namespace k8s.io images import "$1" >/dev/null
-  done
+  printf '%s\0' "$DIR"/node*/containerd.sock |
+    xargs -0 -P "$NODES" -I{} ctr --address {} --namespace k8s.io images import "$1" >/dev/null
 }
 
 # Every pod needs this image. The archive has the format of `docker save`.

@@ -50,19 +50,26 @@ const buildProject = async (template: string): Promise<void> => {
   images[template] = await kubernetes.buildImage(template, join(kubernetes.folder, template))
 }
 
-beforeAll(() => kubernetes.start())
-beforeAll(async () => {
+const buildApps = async (): Promise<void> => {
   const dockerfile = "examples/deploy/Dockerfile"
   const flags = `--file ${dockerfile} --ignorefile ${dockerfile}.dockerignore`
   images["apps"] = await kubernetes.buildImage("apps", ".", flags)
+}
+
+const buildLoad = async (): Promise<void> => {
   const context = join(kubernetes.folder, "load")
   mkdirSync(context)
   await bundle(`${ROOT}tools/kubernetes/load.ts`, join(context, "load.mjs"))
   writeFileSync(join(context, "Dockerfile"), "FROM node:26-slim\nCOPY load.mjs /\n")
   images["load"] = await kubernetes.buildImage("load", context)
-})
-beforeAll(() => buildProject("protocol"))
-beforeAll(() => kubernetes.loadImages())
+}
+
+// Packing changes files in the checkout, so it must end before a build copies them.
+beforeAll(() => Promise.all([kubernetes.install(), getArchives()]))
+beforeAll(() =>
+  Promise.all([kubernetes.start(), buildApps(), buildLoad(), buildProject("protocol")])
+)
+beforeAll(() => kubernetes.loadImages(Object.values(images)))
 
 const runIn = (namespace: string, command: string, cwd?: string) => {
   const prelude = `kubectl() { command kubectl --namespace ${namespace} "$@"; }

@@ -7,7 +7,7 @@
  */
 import { type ChildProcess, execFile, spawn } from "node:child_process"
 import { once } from "node:events"
-import { mkdtempSync, rmSync } from "node:fs"
+import { mkdtempSync } from "node:fs"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { promisify } from "node:util"
@@ -39,40 +39,43 @@ export class Kubernetes {
     return this.shell(this.local ? `${SCRIPT} run bash -ec ${quoted}` : command, cwd)
   }
 
-  async start(): Promise<void> {
-    await this.shell(`${SCRIPT} install && ${SCRIPT} base ${this.folder}/base`)
-    const base = this.shell(`container=$(${this.buildah} from scratch)
+  /** Installs the tools, and builds the base image. */
+  async install(): Promise<void> {
+    await this.shell(`${SCRIPT} install && ${SCRIPT} base ${this.folder}/base
+      container=$(${this.buildah} from scratch)
       ${this.buildah} add "$container" ${this.folder}/base /
       ${this.buildah} config --env PATH=/usr/local/bin:/usr/bin:/bin "$container"
       ${this.buildah} commit --rm "$container" node:26-slim`)
-    if (process.env["KUBECONFIG"] !== undefined) {
-      await base
-      return
-    }
+  }
+
+  async start(): Promise<void> {
+    if (process.env["KUBECONFIG"] !== undefined) return
     // The kernel kills the cluster if this process dies without stopping it.
     this.local = spawn("setpriv", ["--pdeathsig", "KILL", SCRIPT, "up"], { env: this.env })
     let errors = ""
     this.local.stderr!.on("data", (text) => (errors += text))
     const exited = once(this.local, "exit").then(() => Promise.reject(new Error(errors)))
     exited.catch(() => {})
-    await Promise.all([base, Promise.race([once(this.local.stdout!, "data"), exited])])
+    await Promise.race([once(this.local.stdout!, "data"), exited])
   }
 
   /** Builds a Dockerfile for {@link loadImages}. Returns the image's name. */
   async buildImage(name: string, context: string, flags = ""): Promise<string> {
     const image = `localhost/${name}:1`
     await this.shell(`${this.buildah} build --isolation chroot --pull-never \\
-        --tag ${image} ${flags} ${context}
-      ${this.buildah} push --disable-compression ${image} oci:${this.folder}/built:${image}`)
+        --tag ${image} ${flags} ${context}`)
     return image
   }
 
   /** Imports the images on every node, in one archive that holds their common base only once. */
-  async loadImages(): Promise<void> {
+  async loadImages(images: ReadonlyArray<string>): Promise<void> {
     const archive = join(this.folder, "built.tar")
     const load = this.local ? `${SCRIPT} load` : process.env["LOAD_IMAGE"]
     if (load === undefined) throw new Error("missing LOAD_IMAGE, which KUBECONFIG requires")
-    await this.shell(`tar -cf ${archive} -C ${this.folder}/built . && ${load} ${archive}`)
+    const layout = join(this.folder, "built")
+    for (const image of images)
+      await this.shell(`${this.buildah} push --disable-compression ${image} oci:${layout}:${image}`)
+    await this.shell(`tar -cf ${archive} -C ${layout} . && ${load} ${archive}`)
   }
 
   /** Creates a namespace that {@link stop} deletes. */
@@ -92,6 +95,7 @@ export class Kubernetes {
     if (this.local?.kill("SIGKILL")) await once(this.local, "exit")
     for (const name of this.local ? [] : this.namespaces)
       await this.run(`kubectl delete namespace ${name} --ignore-not-found`)
-    rmSync(this.folder, { recursive: true, force: true, maxRetries: 20 })
+    // On a disk that discards freed blocks at once, deleting the images takes minutes.
+    spawn("rm", ["-rf", this.folder], { detached: true, stdio: "ignore" }).unref()
   }
 }
