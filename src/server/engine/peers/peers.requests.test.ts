@@ -16,6 +16,18 @@ it("a node requests dropped votes again once the client acknowledges the earlier
   expect(wanted).toEqual([1, 2])
 })
 
+it.each([
+  ["a request", (nodes: SteppedGroup) => nodes.call(4, broadcastRequest(1))],
+  ["votes", (nodes: SteppedGroup) => [2, 3].map((from) => receive(nodes, 4, from, echo(1)))]
+])("an acknowledgment counts although it arrives before %s opened its session", (_, open) => {
+  const nodes = new SteppedGroup(bracha, 4, "byzantine", { windowCalls: 4 })
+  const aboveWindow = { index: 9, ackedBelow: 9 }
+  receive(nodes, 4, 1, echo(1, aboveWindow))
+  open(nodes)
+  receive(nodes, 4, 2, echo(2, aboveWindow))
+  expect(nodes.engines.get(4)!.state.sessions.all()[0]!.open.has(9)).toBe(true)
+})
+
 it("a node requests the dropped votes of an unopened call three times", () => {
   const nodes = new SteppedGroup(bracha, 4, "byzantine", { earlyVotesMax: 1 })
   // The later votes of node 1 displace its first, which node 2 then joins.
