@@ -75,18 +75,20 @@ const MISSED = { runs: Number.POSITIVE_INFINITY, cpuSeconds: Number.POSITIVE_INF
 
 const SEARCH_PROCESS = fileURLToPath(new URL("searchProcess.ts", import.meta.url))
 
-const search = async ({ suite, edits }: ListedBug, first: number) => {
-  const request: Search = { suite, edits, seed: first, runsMax, cpuSecondsMax, without }
+const search = async ({ name, suite, edits }: ListedBug, first: number) => {
+  const request: Search = { name, suite, edits, seed: first, runsMax, cpuSecondsMax, without }
   const args = ["--conditions=quorate-source", SEARCH_PROCESS, JSON.stringify(request)]
   const { stdout } = await promisify(execFile)(process.execPath, args)
   const result: SearchResult = JSON.parse(stdout)
-  if (!result.isFound) return MISSED
-  const seed = first + result.runs - 1
-  const control = (await loadSuite(suite)).simulate(seed, without)
-  if (control === undefined) return { ...result, seed }
-  console.error(`${suite} fails with seed ${seed} without a bug: ${control}`)
-  process.exitCode = 1
-  return MISSED
+  const correct = await loadSuite(suite)
+  for (const seed of result.failed) {
+    const control = correct.simulate(seed, without)
+    if (control === undefined) continue
+    console.error(`${suite} fails with seed ${seed} without a bug: ${control}`)
+    process.exitCode = 1
+    return MISSED
+  }
+  return result.isFound ? { ...result, seed: first + result.runs - 1 } : MISSED
 }
 
 /** Of an even number of values, returns the higher of the two in the middle. */

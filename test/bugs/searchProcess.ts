@@ -8,6 +8,7 @@ import { loadSuite } from "./suites.ts"
 
 /** Simulates consecutive seeds, like `Simulation.check` without shrinking. */
 export interface Search {
+  readonly name: string
   readonly suite: string
   readonly edits: Edits
   readonly seed: number
@@ -21,10 +22,12 @@ export interface SearchResult {
   /** The number of runs, including the one that failed. */
   readonly runs: number
   readonly cpuSeconds: number
+  /** The seeds of all failed runs, including those that do not show the bug's violation. */
+  readonly failed: ReadonlyArray<number>
 }
 
 const search: Search = JSON.parse(process.argv[2]!)
-const { simulate } = await loadSuite(search.suite, search.edits)
+const { simulate, bugs } = await loadSuite(search.suite, search.edits)
 const start = process.cpuUsage()
 const getCpuSeconds = (): number => {
   const { user, system } = process.cpuUsage(start)
@@ -33,7 +36,13 @@ const getCpuSeconds = (): number => {
 
 let isFound = false
 let runs = 0
-while (!isFound && runs < search.runsMax && getCpuSeconds() < search.cpuSecondsMax)
-  isFound = simulate(search.seed + runs++, search.without) !== undefined
-const result: SearchResult = { isFound, runs, cpuSeconds: getCpuSeconds() }
+const failed: Array<number> = []
+while (!isFound && runs < search.runsMax && getCpuSeconds() < search.cpuSecondsMax) {
+  const seed = search.seed + runs++
+  const reason = simulate(seed, search.without)
+  if (reason === undefined) continue
+  failed.push(seed)
+  isFound = bugs[search.name]!.violation.test(reason)
+}
+const result: SearchResult = { isFound, runs, cpuSeconds: getCpuSeconds(), failed }
 process.stdout.write(JSON.stringify(result))

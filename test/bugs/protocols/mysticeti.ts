@@ -7,7 +7,7 @@ import * as scripts from "../counterexamples/mysticeti.ts"
 
 const MYSTICETI = "examples/mysticeti/mysticeti.ts"
 const DAG = "examples/mysticeti/dag.ts"
-const DIVERGENCE = /agreement|sequential execution|but the group decided/
+const DIVERGENCE = /agreement|diverged|sequential execution|but the group decided/
 
 export const suite: Suite = defineSuite(
   {

@@ -17,7 +17,8 @@ const VIEW_TIMER = "apps/pbft/viewTimer.ts"
  * Replicas that assign different batches to a slot may disagree, but they may also stall first, or
  * build a certificate that their peers reject.
  */
-const UNSAFE = /agreement|conflicting|not linearizable|diverge|state: |liveness|"isValid" check/
+const UNSAFE =
+  /agreement|conflicting|durability|not linearizable|diverge|state: |liveness|"isValid" check/
 const STALLED = /liveness/
 
 /** The history omits these calls, so they use a different key than the client programs. */
