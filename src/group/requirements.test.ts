@@ -1,7 +1,14 @@
 import { expect, it } from "vitest"
+import { bracha } from "../../test/support/stepped/jsonProtocol.ts"
 import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { StatefulSpec } from "../server/engine/types/protocol.ts"
-import { deriveGroup, validateGroup, validateHandover } from "./requirements.ts"
+import {
+  deriveGroup,
+  validateGroup,
+  validateHandover,
+  validateReconfigurable,
+  validateRecoverable
+} from "./requirements.ts"
 
 /** The weight of each node, starting with node 1. A node with weight 0 is not a member. */
 type Weights = ReadonlyArray<number>
@@ -80,3 +87,14 @@ it("validateGroup rejects a rule that lacks the name of its subprotocol", () => 
   expect(check("accept")?.hint).toBe('rename it to "child.accept"')
   expect(check("child.accept")).toBeUndefined()
 })
+
+it.each([validateReconfigurable, validateRecoverable])(
+  "$name refuses call phases beside a state machine, in the same protocol or in another",
+  (validate) => {
+    const stateful = { stateMachine: { reconfigurable: true } } as StatefulSpec
+    const log = { ...bracha, name: "log", methods: [], stateful }
+    expect(validate([log])).toBeUndefined()
+    expect(validate([log, bracha])?.reason).toMatch(/rb does not support membership changes/)
+    expect(validate([{ ...bracha, stateful }])?.reason).toMatch(/both call phases and a state/)
+  }
+)

@@ -12,6 +12,7 @@ import { computeSizes, getFaultsTolerated } from "../quorum/requirements.ts"
 import {
   findThresholdPhase,
   type GroupProblem,
+  hasCallPhases,
   inheritsState,
   type ProtocolSpec
 } from "../server/engine/types/protocol.ts"
@@ -169,21 +170,22 @@ const checkQuorums = (
 export const validateReconfigurable = (
   specs: ReadonlyArray<ProtocolSpec>
 ): GroupProblem | undefined => {
-  const fixed = specs.find(({ stateful, methods }) => {
-    if (stateful?.stateMachine?.reconfigurable === true) return false
-    if (stateful?.record !== undefined || Object.keys(stateful?.lanes ?? {}).length > 0) return true
-    // An epoch that ends with a stop sign does not wait for the calls of other protocols.
-    return inheritsState(specs) && methods.some(({ call }) => call === "phase")
-  })
-  return (
-    fixed && {
-      reason:
-        `${fixed.name} does not support membership changes: it has ` +
-        'no "reconfigurable" state machine',
-      hint: "bootstrap a new group with a different name"
-    }
-  )
+  // An epoch that ends with a stop sign does not wait for the phases of its calls.
+  const fixed = specs.find((it) => hasFixedState(it) || (inheritsState(specs) && hasCallPhases(it)))
+  if (fixed === undefined) return undefined
+  const problem = inheritsState([fixed])
+    ? "both call phases and a state machine"
+    : 'no "reconfigurable" state machine'
+  return {
+    reason: `${fixed.name} does not support membership changes: it has ${problem}`,
+    hint: "bootstrap a new group with a different name"
+  }
 }
+
+/** Returns true if a protocol has durable state or lanes that a new epoch would not inherit. */
+const hasFixedState = ({ stateful }: ProtocolSpec): boolean =>
+  stateful?.stateMachine?.reconfigurable !== true &&
+  (stateful?.record !== undefined || Object.keys(stateful?.lanes ?? {}).length > 0)
 
 /**
  * Rejects the disaster recovery of a log that has no state, or that would mean something else in a
@@ -192,7 +194,7 @@ export const validateReconfigurable = (
 export const validateRecoverable = (
   specs: ReadonlyArray<ProtocolSpec>
 ): GroupProblem | undefined => {
-  const fixed = specs.find((spec) => validateReconfigurable([spec]) !== undefined)
+  const fixed = specs.find(hasFixedState)
   if (fixed !== undefined)
     return {
       reason: `${fixed.name} has no "reconfigurable" state machine`,
@@ -207,7 +209,7 @@ export const validateRecoverable = (
   return (
     mixed && {
       reason: `it could never add members again, because ${mixed.reason}`,
-      hint: "run this node until it has no pending Effects, and from then on without that protocol"
+      hint: "run this node until it has no pending Effects, and from then on without call phases"
     }
   )
 }

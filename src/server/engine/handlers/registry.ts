@@ -20,10 +20,10 @@ import type { Position } from "../types/directive.ts"
 import {
   type Codec,
   countLatest,
-  getPhaseSpec,
   type HandlerFunction,
   HOOKS,
   type HookName,
+  hasCallPhases,
   type Instances,
   isReferable,
   type LaneSpec,
@@ -196,9 +196,7 @@ export class Registry {
       shared,
       lane: stateMachine && (stateMachine.lane ?? Object.keys(lanes)[0]),
       isStateless: (durable ?? volatile) === undefined && ownLanes.length === 0 && !hasChildren,
-      hasCallPhases: spec.methods.some(
-        (it) => it.call === "phase" && getPhaseSpec(it).lane === undefined
-      )
+      hasCallPhases: hasCallPhases(spec)
     }
     if (this.protocols.has(id))
       throw new ProtocolDefinitionError(`duplicate protocol ${spec.name}; register it once`)

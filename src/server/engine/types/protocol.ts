@@ -309,6 +309,10 @@ export const listNames = ({ methods }: ProtocolSpec, kind: CallKind): ReadonlyAr
 export const getPhaseSpec = ({ handler }: Pick<MethodSpec, "handler">): PhaseSpec =>
   typeof handler === "object" ? handler : {}
 
+/** Returns true if some phase belongs to a client's call, and not to a lane. */
+export const hasCallPhases = ({ methods }: Pick<ProtocolSpec, "methods">): boolean =>
+  methods.some((it) => it.call === "phase" && getPhaseSpec(it).lane === undefined)
+
 /**
  * Returns the position at which a phase message must count.
  *
