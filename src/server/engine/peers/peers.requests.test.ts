@@ -16,6 +16,20 @@ it("a node requests dropped votes again once the client acknowledges the earlier
   expect(wanted).toEqual([1, 2])
 })
 
+it("a node requests the few dropped votes that fit in a window that has stopped moving", () => {
+  const nodes = new SteppedGroup(bracha, 4, "byzantine", { windowCalls: 8 })
+  nodes.callAll("broadcast", { text: "a" })
+  nodes.isolate(4)
+  for (const id of [1, 2, 3]) nodes.call(id, broadcastRequest(20, { ackedBelow: 14 }))
+  // The client's last request reaches only node 1, and node 3 withholds its votes from node 4.
+  nodes.call(1, broadcastRequest(28, { ackedBelow: 21 }))
+  nodes.pass()
+  nodes.reconnect(4)
+  nodes.later(100, ({ from }) => from === 1)
+  nodes.later(2_000, ({ from }) => from !== 3)
+  expect(nodes.ended(4)).toHaveLength(2)
+})
+
 it.each([
   ["a request", (nodes: SteppedGroup) => nodes.call(4, broadcastRequest(1))],
   ["votes", (nodes: SteppedGroup) => [2, 3].map((from) => receive(nodes, 4, from, echo(1)))]
