@@ -25,8 +25,8 @@ const Disagreeing = ReliableBroadcast.protocol({
 })
 
 /** Returns the report of a run without faults. */
-const report = async (protocol: Protocol<ReliableBroadcast, never>, nodes = 2) => {
-  const check = Simulation.check(protocol, { nodes, runs: 1, faults: "none", calls })
+const report = async (protocol: Protocol<ReliableBroadcast, never>, nodes = 2, more = {}) => {
+  const check = Simulation.check(protocol, { nodes, runs: 1, faults: "none", calls, ...more })
   return (await Effect.runPromise(Effect.flip(check))).message
 }
 
@@ -160,6 +160,17 @@ describe("the report of a stall", () => {
     )
   })
 
+  it("names the quorum instead of a number of votes if members have weights", async () => {
+    const protocol = ReliableBroadcast.protocol({
+      broadcast,
+      echo: { each: ({ self, forward }) => (self > 1 ? forward.ready({}) : []) },
+      ready: { agreed: ({ reply }) => reply({}) }
+    })
+    expect(await report(protocol, 3, { weights: [3, 1, 1] })).toContain(
+      'waits for equal votes that satisfy "quorum"; has votes from nodes 2, 3'
+    )
+  })
+
   it("separates votes that differ", async () => {
     const message = await report(
       ReliableBroadcast.protocol({
@@ -189,6 +200,15 @@ describe("the report of a stall", () => {
       "echo.agreed on nodes 1, 2 returned wait, and waits for a change of votes (echo in call "
     )
     expect(message).toContain("echo.agreed on node 3 returned wait, but read nothing that can")
+  })
+
+  it("lists a handler's time limit", async () => {
+    const protocol = ReliableBroadcast.protocol({
+      broadcast,
+      echo: { agreed: ({ votes, wait }) => (votes.waited(3_600_000) ? [] : wait) },
+      ready: () => []
+    })
+    expect(await report(protocol)).toContain("waits for a change of votes, votes.waited(3600000)")
   })
 
   it("lists a pending Effect", async () => {
@@ -237,6 +257,21 @@ describe("the end of a chain", () => {
   it("is the Effect that replied, and not an earlier Effect of the call", async () => {
     const report = await getReport(Effect.succeed)
     expect(report.match(/\(ready\.agreed\) returned an Effect/g)).toHaveLength(2)
+  })
+
+  it("shows the quorum behind the state from which a call's handler replied", async () => {
+    const protocol = ReliableBroadcast.protocol(
+      { state: () => ({ text: "" }) },
+      {
+        broadcast: ({ message, state: { text }, forward, reply }) =>
+          text === "" ? forward.echo(message) : reply({ text }),
+        echo: { agreed: ({ self, persist, reply }) => [persist.text(`${self}`), reply({})] },
+        ready: () => []
+      }
+    )
+    expect(await report(protocol, 3)).toMatch(
+      /\(echo\.agreed\) changed its state on 2 votes\n.*\(broadcast\) replied/
+    )
   })
 
   it("is the step whose result was invalid", async () => {

@@ -5,7 +5,8 @@
  * follows from the votes that its handler received, and each of those from a step of its sender. A
  * hook or a timer receives no votes, so it follows from the node's last change of state in the same
  * round, such as the quorum that elected it, and from the node's last inputs. A step that fails has
- * usually met bad state, so it also follows from the last quorum that changed the node's state.
+ * usually met bad state, and a call's handler may reply from the state, so these also follow from
+ * the last quorum that changed the node's state.
  */
 import { describeRound, isPerNode } from "../../server/engine/types/protocol.ts"
 import type { LoggedEvent } from "../../telemetry/eventLog.ts"
@@ -39,7 +40,7 @@ interface Start {
 }
 
 export interface Cause extends Start {
-  /** The last quorum that changed the node's state, if the step itself failed. */
+  /** The last quorum that changed the node's state, if the step failed or handled a request. */
   readonly basis: HandlerStep | undefined
   /** The votes that led to the step, nearest first. */
   readonly links: ReadonlyArray<Link>
@@ -79,7 +80,8 @@ export const findCauses = (
     const changed = listEarlier(steps, step).findLast(
       (it) => it.changesState && it.inputs.length > 1
     )
-    const basis = outcome === undefined && conflict === undefined ? changed : undefined
+    const hasFailed = outcome === undefined && conflict === undefined
+    const basis = hasFailed || step.request !== undefined ? changed : undefined
     const earlier = steps.slice(0, step.stepsBefore)
     return { ...start, basis, links: trace(run, earlier, events, [step, basis ?? []].flat()) }
   })

@@ -80,9 +80,12 @@ const explainRule = (
   const sets = rule.trigger === "agreed" ? tally.groups.map((it) => it.voters) : [tally.voters]
   if (tally.count === 0 || sets.some((it) => rule.quorum.has(it))) return []
   const voters = sets.map((it) => it.ranks().map(system.member)).filter((it) => it.length > 0)
-  const quorum = `a quorum of ${rule.quorum.sizeMin}${rule.trigger === "agreed" ? " equal" : ""}`
+  const votes = rule.trigger === "agreed" ? "equal votes" : "votes"
+  const isCounted = !system.isWeighted && !system.learners && Object.keys(system.rules).length === 0
+  const { sizeMin, name } = rule.quorum
+  const wanted = isCounted ? `a quorum of ${sizeMin} ${votes}` : `${votes} that satisfy "${name}"`
   const held = voters.map(formatNodes).sort().join(", and different votes from ")
-  return [`waits for ${quorum} votes; has votes from ${held}`]
+  return [`waits for ${wanted}; has votes from ${held}`]
 }
 
 const listCallWaits = (run: SimulationRun, state: EngineState): ReadonlyArray<Wait> =>

@@ -273,9 +273,10 @@ export class WaitingRules {
 
   /** Names what a rule read before it was suspended for these votes, for diagnostics. */
   listReads(rule: PhaseRule, voteSet: VoteSet): ReadonlyArray<string> {
-    const reads = this.suspended
-      .filter((it) => it.rule === rule && it.received.voteSet === voteSet && isLive(it))
-      .reduce((bits, it) => bits | it.reads, 0)
+    const runs = this.suspended.filter(
+      (it) => it.rule === rule && it.received.voteSet === voteSet && isLive(it)
+    )
+    const reads = runs.reduce((bits, it) => bits | it.reads, 0)
     const fields = Array.from(
       this.fieldMasks,
       ([field, mask]) =>
@@ -288,7 +289,11 @@ export class WaitingRules {
       ...fields,
       ["state", 1 << OVERFLOW_POSITION]
     ] as const
-    return sources.flatMap(([name, mask]) => (reads & mask ? name : []))
+    const limitsMs = new Set(runs.flatMap((it) => it.stopwatch?.nextMs ?? []))
+    return [
+      ...sources.flatMap(([name, mask]) => (reads & mask ? name : [])),
+      ...Array.from(limitsMs, (ms) => `votes.waited(${ms})`)
+    ]
   }
 
   /** Detects changes to lanes, calls and votes, which the engine modifies without a proxy. */
