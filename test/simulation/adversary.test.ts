@@ -241,6 +241,16 @@ describe("`downMax`", () => {
     expect(countDown({ ...options, downMax: 1 }, runs)).toBe(1)
   })
 
+  it("leaves no rollback in the log that it has prevented", () => {
+    const rollbacks = Array.from({ length: 60 }, (_, i) => i + 1).flatMap((seed) => {
+      const lines: Array<string> = []
+      simulate({ ...DECREE, nodes: 5, downMax: 1, seed, trace: (line) => lines.push(line) })
+      return lines.flatMap((line, at) => (line.includes("diskRollback") ? lines[at + 1]! : []))
+    })
+    expect(rollbacks).not.toEqual([])
+    for (const next of rollbacks) expect(next).toMatch(/: crash /)
+  })
+
   it("must be a positive integer", () => {
     expect(() => simulate({ ...DECREE, seed: 1, downMax: 0 })).toThrow("invalid downMax 0")
   })

@@ -69,7 +69,9 @@ interface FaultKind<Drawn> {
   readonly admit?: (drawn: Drawn, outages: Outages) => Drawn | undefined
   /** Describes the fault for a report, such as "node 2 lost its disk". */
   readonly describe: (drawn: Drawn) => string
-  readonly inject: (drawn: Drawn, run: FaultTargets) => void
+  readonly inject: (drawn: Drawn, run: FaultTargets, onStrike: () => void) => void
+  /** Set if the fault strikes later or never, and so calls `onStrike` itself. */
+  readonly isDeferred?: true
 }
 const defineFault = <Drawn extends object>(fault: FaultKind<Drawn>): FaultKind<Drawn> => fault
 
@@ -193,8 +195,9 @@ const FAULTS = {
       backMs: amnesia ? 0 : ROLLBACK_MS
     }),
     describe: ({ node, ageMs }) =>
-      `the disk of node ${node} was copied, and rolled back to the copy ${ageMs} ms later`,
-    inject: ({ node, ...times }, run) => getHost(run, node).rollBackDisk(times)
+      `the disk of node ${node} was rolled back to a copy from ${ageMs} ms earlier`,
+    inject: ({ node, ...times }, run, onStrike) => getHost(run, node).rollBackDisk(times, onStrike),
+    isDeferred: true
   }),
   /** A client's process is killed, or its program is interrupted. */
   clientCrash: defineFault({
@@ -292,11 +295,12 @@ export const startFaults = (
 ): void => {
   for (const fault of log.plan(planned)) {
     run.time.after(fault.atMs, () => {
-      const { admit = (drawn) => drawn, describe, inject } = getFaultKind(fault)
+      const { admit = (drawn) => drawn, describe, inject, isDeferred } = getFaultKind(fault)
       const drawn = admit(fault.drawn, run.outages)
       if (drawn === undefined) return
-      log.add(fault.position, fault.kind, describe(drawn))
-      inject(drawn, run)
+      const onStrike = () => log.add(fault.position, fault.kind, describe(drawn))
+      if (!isDeferred) onStrike()
+      inject(drawn, run, onStrike)
     })
   }
 }

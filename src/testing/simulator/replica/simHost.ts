@@ -208,7 +208,7 @@ export class SimHost {
    * Simulates restoring a stale backup: copies the disks now, and restarts from the copies after
    * `ageMs`. The newest disks are put back after another `backMs`, or never if that is 0.
    */
-  rollBackDisk({ ageMs, downMs, backMs }: DiskRollback): void {
+  rollBackDisk({ ageMs, downMs, backMs }: DiskRollback, onRollback: () => void): void {
     const { time } = this.options.epochs[0]!.world
     const older = new Map([...this.nodes.values()].map((node) => [node, node.copyDisk()]))
     time.after(ageMs, () => {
@@ -217,6 +217,7 @@ export class SimHost {
       // cannot produce that combination, so skip the fault.
       const hasAll = [...this.nodes.values()].every((node) => older.has(node))
       if ((backMs > 0 && !hasAll) || !this.mayCrash) return
+      onRollback()
       this.restart(downMs)
       for (const rollBack of older.values()) rollBack(backMs === 0)
       if (backMs === 0) {
