@@ -10,7 +10,7 @@ import {
   toSimulateOptions
 } from "../../src/testing/internal.ts"
 
-/** A bug is rare if the median search on the benchmark's page needs more runs than this. */
+/** A bug may be marked as rare only if its search on the benchmark's page needs more runs. */
 export const USUAL_RUNS_MAX = 20
 
 /** Replacements by path in the repository. Each `correct` text must occur exactly once. */

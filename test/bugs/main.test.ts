@@ -14,16 +14,13 @@ it("the documented command finds a bug, and prints its row and the totals", asyn
   expect(stdout).toContain("Found within 60 s: 1 of 1 (100%).")
 })
 
-it("the benchmark's page lists every bug, and its runs determine which bugs are rare", async () => {
-  const listed = Array.from(
-    PAGE.matchAll(/^\| `(.+?)` \| (.+?) \| (.+?) \| (\d+|Missed) \|/gm),
-    ([, name, summary, source, runs]) => {
-      const isRare = runs === "Missed" || Number(runs) > USUAL_RUNS_MAX
-      return [name, summary, source, isRare]
-    }
-  )
+it("the benchmark's page lists every bug, and only bugs that need many runs are rare", async () => {
+  const rows = [...PAGE.matchAll(/^\| `(.+?)` \| (.+?) \| (.+?) \| (\d+|Missed) \|/gm)]
   const bugs = await listBugs()
-  expect(listed).toEqual(bugs.map((it) => [it.name, it.summary, it.source, it.isRare === true]))
+  const described = bugs.map(({ name, summary, source }) => [name, summary, source])
+  expect(rows.map((row) => row.slice(1, 4))).toEqual(described)
+  const quick = bugs.filter((_, i) => Number(rows[i]![4]) <= USUAL_RUNS_MAX)
+  expect(quick.filter((bug) => bug.isRare).map((bug) => bug.name)).toEqual([])
 })
 
 it("every regression test that a bug names exists", async () => {

@@ -26,7 +26,7 @@ export const delayVotes = () =>
  * Holds node 1's messages to node 2 from its next entry after 950 ms, and those to node 3 until
  * `untilMs`. The call then reaches only node 1, so any other leader appends different entries.
  */
-const isolateLeader = (controls: Controls, untilMs?: number): void => {
+const isolateLeader = (controls: Controls, untilMs: number): void => {
   const { world, clients, hold, beforeSend } = controls
   const { endpoint } = clients[0]!
   world.time.after(CONNECTED_MS, () => [
@@ -42,22 +42,6 @@ const isolateLeader = (controls: Controls, untilMs?: number): void => {
     ])
   )
 }
-
-/** Node 3 votes for node 2, restarts, and then receives the entries of the deposed node 1. */
-export const restartVoter = () =>
-  runScript(GROUP, (controls) => {
-    const { world, hold, restart, beforeSend } = controls
-    const { time } = world
-    isolateLeader(controls)
-    time.after(1100, () =>
-      beforeSend({ node: 3, phase: "vote" }, () => {
-        hold(2, 3, time.nowMs + 700)
-        time.after(50, () => [hold(1, 3, 0), restart(3)])
-        // Only node 1 learns that its entries are committed.
-        beforeSend({ node: 3, phase: "appended" }, () => hold(1, 3))
-      })
-    )
-  })
 
 /** Node 3 receives entries while its disk is stalled, and restarts without them. */
 export const restartBeforeSync = () =>

@@ -70,8 +70,7 @@ export const suite = defineSuite(
       summary: "A node never decodes if a quorum of `ready` messages overtakes the fragments",
       source: "Miller et al., 2016, figure 2",
       edits: { [AVID]: [["getThreshold(system)) return wait", "getThreshold(system)) return []"]] },
-      violation: /liveness|totality|replied/,
-      isRare: true
+      violation: /liveness|totality|replied/
     }
   }
 )

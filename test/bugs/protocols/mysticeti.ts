@@ -104,8 +104,7 @@ export const suite: Suite = defineSuite(
       summary: "A node jumps to the round of any block, even one that lacks a quorum of parents",
       source: "Babel et al., 2023: a valid block references a quorum of the previous round",
       edits: { [MYSTICETI]: [["decided.round + 1)", "decided.round + 1, ...dag.keys())"]] },
-      violation: /liveness/,
-      isRare: true
+      violation: /liveness/
     }
   }
 )

@@ -132,8 +132,7 @@ export const suite = defineSuite(
       summary: "A client accepts the result of an unordered read from f + 1 replicas",
       source: "Castro and Liskov, 1999, section 5.1",
       edits: { [CLIENT]: [["ELECT_QUORUM : MATCHING", "ELECT_QUORUM : VOUCHED"]] },
-      violation: /not linearizable/,
-      isRare: true
+      violation: /not linearizable/
     },
     "pbft-watermark-off-by-one": {
       summary: "A stable checkpoint advances the low water mark one slot too far",

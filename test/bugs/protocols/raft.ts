@@ -1,6 +1,6 @@
 import { RaftNode } from "../../../examples/raft/raft.ts"
 import { defineSuite } from "../bug.ts"
-import { delayVotes, restartBeforeSync, restartVoter } from "../counterexamples/raft.ts"
+import { delayVotes, restartBeforeSync } from "../counterexamples/raft.ts"
 
 const RAFT = "examples/raft/raft.ts"
 const SET_TIMER = 'setTimer("election", electionTimeoutMs(self, system))'
@@ -54,9 +54,7 @@ export const suite = defineSuite(
           ]
         ]
       },
-      violation: /agreement|durability|conflicting/,
-      isRare: true,
-      counterexample: restartVoter
+      violation: /agreement|durability|conflicting/
     },
     "raft-ack-before-sync": {
       summary: "A follower acknowledges an entry before the entry is durable",

@@ -26,8 +26,7 @@ export const suite = defineSuite(
           ]
         ]
       },
-      violation: /agreement|durability|conflicting/,
-      isRare: true
+      violation: /agreement|durability|conflicting/
     },
     "simplex-finalize-after-nullify": {
       summary: "A node finalizes a view although it has timed out in that view",
