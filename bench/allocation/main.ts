@@ -48,7 +48,7 @@ const installSlowClock = (): void => {
   performance.now = () => startMs + (now() - startMs) / REAL_MS_PER_CLOCK_MS
 }
 
-/** Makes intervals follow that clock, so that a busy machine adds no ticks to the measurement. */
+/** Makes `setInterval` follow the slow clock, so that a busy machine does not cause more ticks. */
 const installSlowIntervals = (): void => {
   const setRealInterval = setInterval
   const setSlowInterval = (run: () => void, intervalMs: number) => {

@@ -10,7 +10,7 @@ import {
   toSimulateOptions
 } from "../../src/testing/internal.ts"
 
-/** A bug may be marked as rare only if its search on the benchmark's page needs more runs. */
+/** A bug that the benchmark finds within this many runs must not be marked as rare. */
 export const USUAL_RUNS_MAX = 20
 
 /** Replacements by path in the repository. Each `correct` text must occur exactly once. */

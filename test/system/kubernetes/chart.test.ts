@@ -64,7 +64,7 @@ const buildLoad = async (): Promise<void> => {
   images["load"] = await kubernetes.buildImage("load", context)
 }
 
-// Packing changes files in the checkout, so it must end before a build copies them.
+// `npm pack` rewrites files in the checkout, so it must finish before an image copies them.
 beforeAll(() => Promise.all([kubernetes.install(), getArchives()]))
 beforeAll(() =>
   Promise.all([kubernetes.start(), buildApps(), buildLoad(), buildProject("protocol")])
