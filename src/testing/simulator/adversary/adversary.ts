@@ -174,8 +174,8 @@ export class Adversary {
     if (strategies.allows("slowEffects"))
       this.delayEffect = planSlowEffects({ nodes, log, isActive }, random.fork())
     if (crash && durable && strategies.allows("writeCrash")) {
-      const changesMembers = epochs.length > 1
-      startWriteCrashes({ time, hosts, log, changesMembers, isActive }, random.fork())
+      const [changesMembers, stallsDisks] = [epochs.length > 1, strategies.allows("diskStall")]
+      startWriteCrashes({ time, hosts, log, changesMembers, stallsDisks, isActive }, random.fork())
     }
     if (membership !== undefined && strategies.allows("replayStatements"))
       membership.replay = planStatementReplays({ byzantine, log, isActive }, random.fork())

@@ -16,6 +16,7 @@ interface WriteCrashesOptions {
   readonly hosts: ReadonlyArray<SimHost>
   readonly log: FaultLog
   readonly changesMembers: boolean
+  readonly stallsDisks: boolean
   /** Returns true until the faults end. */
   readonly isActive: () => boolean
 }
@@ -31,11 +32,23 @@ const WRITES: { readonly [Write in DurableWrite]: { text: string; ordinalMax: nu
 
 const CRASHES_PER_NODE = 5
 const DOWN_MS_MAX = 50
+const STALL_MS_MAX = 500
 
 /** Crashes mask the bugs of protocols, whereas a membership change is mostly a series of writes. */
 const drawWrite = (random: Prng, changesMembers: boolean): DurableWrite | undefined => {
   if (changesMembers && random.chance(400)) return random.pick(["manifest", "manifest", "state"])
   return random.chance(100) ? random.pick(["log", "checkpoint", "segment"]) : undefined
+}
+
+/** A new log usually syncs within a tick, which would hide a manifest that is saved too early. */
+const stallNewLogs = (host: SimHost, options: WriteCrashesOptions, random: Prng): void => {
+  const { log, isActive } = options
+  for (const { position, stallMs } of log.plan([{ stallMs: 1 + random.below(STALL_MS_MAX) }]))
+    host.onOpening = (node) => {
+      if (!isActive()) return
+      log.add(position, "diskStall", `the new log of node ${host.node} stalled for ${stallMs} ms`)
+      node.stallDisk(stallMs)
+    }
 }
 
 export const startWriteCrashes = (options: WriteCrashesOptions, random: Prng): void => {
@@ -50,6 +63,7 @@ export const startWriteCrashes = (options: WriteCrashesOptions, random: Prng): v
         downMs: 1 + random.below(DOWN_MS_MAX)
       }))
     )
+    if (write === "manifest" && options.stallsDisks) stallNewLogs(host, options, random)
     let count = 0
     host.onDurable = (written) => {
       if (written !== write || time.nowMs < FAULTS_FROM_MS) return

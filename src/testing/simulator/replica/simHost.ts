@@ -53,6 +53,8 @@ export class SimHost {
   crashes = 0
   /** Called after each write that the host or one of its nodes has made durable. */
   onDurable: (write: DurableWrite) => void = () => {}
+  /** Called with the node of each epoch that the host begins to open. */
+  onOpening: (node: SimReplica) => void = () => {}
   private readonly options: SimHostOptions
   /** What the disk holds besides the logs. */
   manifest: Manifest<EpochPlan>
@@ -269,6 +271,7 @@ export class SimHost {
       create: ({ number }) => {
         this.opening = { number, node: this.makeNode(number) }
         this.opening.node.create()
+        this.onOpening(this.opening.node)
       },
       // This is `undefined` while a node that was killed on its own is waiting to restart.
       getNode: (number) =>
