@@ -1,5 +1,5 @@
 /** Tests how the engine requests messages from peers and reports its progress (P5 and P6). */
-import { expect, it } from "vitest"
+import { describe, expect, it } from "vitest"
 import { broadcastRequest, echo, receive } from "../../../../test/support/stepped/engineHelpers.ts"
 import { bracha, jsonCodec, makeProtocol } from "../../../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
@@ -85,4 +85,75 @@ it("a node sends no phase message until the peer requests a starting sequence nu
     output.kind === "send" ? [output.message.kind] : []
   )
   expect(sent).toEqual(Array.from({ length: 12 }, () => "retransmit"))
+})
+
+describe.each([
+  ["byzantine", 4],
+  ["crash", 3]
+] as const)("a lagging node of a %s group", (model, last) => {
+  const text = { text: "a" }
+  const others = Array.from({ length: last - 1 }, (_, at) => at + 1)
+  const settle = (nodes: SteppedGroup) => {
+    for (let second = 0; second < 30; second++) nodes.later(1_000)
+  }
+
+  it("requests dropped votes although later votes fill its list of unfinished messages", () => {
+    const limits = { windowCalls: 4, earlyVotesMax: 4, peerUnfinishedMax: 16 }
+    const nodes = new SteppedGroup(bracha, last, model, limits)
+    nodes.pass()
+    nodes.isolate(last)
+    for (let index = 1; index <= 30; index++) {
+      for (const id of others) nodes.call(id, "broadcast", text, { index, ackedBelow: index })
+      nodes.pass()
+    }
+    nodes.reconnect(last)
+    settle(nodes)
+    expect(nodes.ended(last)).toHaveLength(30)
+  })
+})
+
+it("a node retransmits its votes in a session that it has evicted", () => {
+  const { methods } = makeProtocol("rb", { ping: ["rpc", ({ reply }) => reply({})] })
+  const spec = { ...bracha, methods: [...bracha.methods, ...methods] }
+  const nodes = new SteppedGroup(spec, 4, "byzantine", { windowCalls: 4, sessionsMax: 8 })
+  nodes.callAll("broadcast", { text: "a" })
+  nodes.isolate(4)
+  for (const id of [1, 2, 3]) nodes.call(id, broadcastRequest(9, { ackedBelow: 9 }))
+  nodes.pass()
+  nodes.later(11_000)
+  for (let k = 0; k < 8; k++)
+    nodes.call(1, "ping", {}, { client: 2, openedMs: 2_000 + k, name: `client ${k}` })
+  expect(nodes.counts(1)["session_evicted"]).toBe(1)
+  nodes.reconnect(4)
+  // Node 4 drops the votes of node 1, which are above its window. Node 3 then crashes.
+  nodes.later(200, ({ from, to }) => to !== 4 || from === 1)
+  nodes.later(200, ({ from, to, phase }) => to !== 4 || from !== 3 || phase !== "ready")
+  nodes.isolate(3)
+  nodes.later(2_000)
+  expect(nodes.ended(4)).toEqual(nodes.ended(2))
+})
+
+it("a node repeats a lost request for votes, although it has since requested earlier ones", () => {
+  const nodes = new SteppedGroup(bracha, 4, "byzantine", { windowCalls: 4, earlyVotesMax: 4 })
+  nodes.callAll("broadcast", { text: "a" })
+  nodes.pass()
+  nodes.isolate(4)
+  for (const id of [1, 2, 3]) nodes.call(id, broadcastRequest(9, { ackedBelow: 8 }))
+  nodes.pass()
+  // Another client's calls overflow the early votes that node 4 keeps for node 1.
+  for (const index of [1, 2, 3])
+    for (const id of [1, 2, 3]) nodes.call(id, "broadcast", { text: "a" }, { client: 2, index })
+  nodes.pass()
+  nodes.reconnect(4)
+  nodes.pass(({ from, to }) => to !== 4 || from === 1)
+  // Call 9 opens, and the request for the votes of node 1 is still in flight when call 8 opens.
+  nodes.pass(({ from, to, phase }) =>
+    from === 4 ? to !== 1 : from !== 3 || to !== 4 || phase !== "ready"
+  )
+  nodes.call(4, broadcastRequest(8, { ackedBelow: 8 }))
+  nodes.isolate(3)
+  nodes.cut(1, 4)
+  nodes.link(1, 4)
+  nodes.later(2_000)
+  expect(nodes.ended(4)).toContain(9)
 })

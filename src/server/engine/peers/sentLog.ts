@@ -188,6 +188,11 @@ export class Retransmissions {
     this.nextRanges.set(lane, { from, to })
   }
 
+  /** The number of lanes that wait for the next scan. */
+  get laneCount(): number {
+    return this.nextRanges.size
+  }
+
   /** Whether all requested messages have been retransmitted. */
   get isIdle(): boolean {
     return this.ranges.size + this.nextRanges.size === 0
