@@ -76,7 +76,7 @@ const formatSection = (name: string, files: Map<string, string>): string => {
   const experiment = `bench/experiments/${name.replace(/-\w+$/, "")}.ts`
   const table = formatMarkdownTable(listResults(runs))
   const source = [
-    `[Data](figures/${name}.csv) of bundle ${bundle.slice(0, 8)} on ${machines}.`,
+    `[Data](figures/${name}.csv) of build ${bundle.slice(0, 8)} on ${machines}.`,
     `To repeat it, run \`npm run bench -- ${experiment} --target ${target}\`.`
   ].join("\n")
   const details = ["<details><summary>All results</summary>", table, source, "</details>"]
