@@ -22,6 +22,7 @@ import { Simplex } from "../../examples/simplex/gen/simplex/v1/simplex_quorate.t
 import { simplex } from "../../examples/simplex/simplex.ts"
 import { Store } from "../../gen/pbft/v1/applications_pb.ts"
 import { LIMITS } from "../../src/base/limits.ts"
+import { VOUCHED } from "../../src/protocol/stateMachine/client.ts"
 import type { Point } from "../harness/experiment.ts"
 import { makeValue } from "./makeValue.ts"
 
@@ -43,14 +44,15 @@ const getOptions = (
   )
 }
 
-/** Returns a call that writes to each of `keys` keys in turn. */
+/** Sends each put as its own request, because HotStuff and Raft have no bundles. */
 const makePut =
-  <Self>(service: StateMachine.Consensus<Self>, keys = 1) =>
-  ({ payloadBytes, deadlineMs }: Point) => {
-    const value = makeValue(payloadBytes)
-    const { put } = StateMachine.client(Store, service, { timeout: deadlineMs })
-    let last = 0
-    return Effect.suspend(() => put({ key: `key-${++last % keys}`, value }))
+  <Self>(service: StateMachine.Consensus<Self>) =>
+  ({ payloadBytes, deadlineMs: timeout }: Point) => {
+    const put = StateMachine.encodeCall(Store.method.put, {
+      key: "key-0",
+      value: makeValue(payloadBytes)
+    })
+    return Effect.flatMap(service, ({ submit }) => submit(put, { timeout, policy: VOUCHED }))
   }
 
 export const consensus = {
@@ -111,5 +113,13 @@ export const consensus = {
   })
 }
 
-/** PBFT with a thousand keys, as in the systems that it is compared with. */
-export const pbftStore = { ...consensus.pbft, call: makePut(Pbft, 1_000) }
+/** PBFT as an application uses it, with a thousand keys as in the systems it is compared with. */
+export const pbftStore = {
+  ...consensus.pbft,
+  call: ({ payloadBytes, deadlineMs }: Point) => {
+    const value = makeValue(payloadBytes)
+    const { put } = StateMachine.client(Store, Pbft, { timeout: deadlineMs })
+    let last = 0
+    return Effect.suspend(() => put({ key: `key-${++last % 1_000}`, value }))
+  }
+}

@@ -1,8 +1,9 @@
 /** Puts to the replicated key-value store. Each is ordered, persisted by a majority and applied. */
 import * as Effect from "effect/Effect"
 import { defineSystem } from "quorate/bench"
+import { submit } from "../../apps/paxos/kv/client.ts"
 import { put } from "../../apps/paxos/kv/commands.ts"
-import { encodeCommand, replicate } from "../../apps/paxos/kv/replicatedStore.ts"
+import { replicate } from "../../apps/paxos/kv/replicatedStore.ts"
 import { store } from "../../apps/paxos/kv/store.ts"
 import { Paxos } from "../../apps/paxos/protocol.ts"
 import { makeValue } from "./makeValue.ts"
@@ -27,8 +28,6 @@ export const paxos = defineSystem({
   call: ({ payloadBytes, deadlineMs }) => {
     const value = makeValue(payloadBytes)
     let last = 0
-    return Paxos.use((paxos) =>
-      paxos.submit(encodeCommand(put(`key-${++last % KEYS}`, value)), { timeout: deadlineMs })
-    )
+    return Effect.suspend(() => submit(put(`key-${++last % KEYS}`, value), { timeout: deadlineMs }))
   }
 })

@@ -427,6 +427,9 @@ export const REPLY_CACHE_LIMITS = {
   replyBytesMax: 1_048_576
 } as const
 
+/** The most operations in a bundle. It is not configurable, because nodes must agree on it. */
+export const BUNDLE_OPERATIONS_MAX = 64
+
 /** The limits on Protobuf messages. They are not configurable, because nodes must agree on them. */
 export const DECODING_LIMITS = {
   /** The maximum size of a phase message, unless the phase sets the `max_bytes` option. */

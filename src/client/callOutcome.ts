@@ -13,18 +13,12 @@
  */
 import { toHex } from "../base/bytes.ts"
 import { type ErrorCode, isRetryable } from "../base/errorCode.ts"
+import type { Limits } from "../base/limits.ts"
 import { RankSet } from "../base/rankSet.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import { encodeStatus, toCode } from "../wire/status.ts"
 import type { CallSpec, Failure, MemberOutcome, TargetOutcome } from "./callTypes.ts"
-import {
-  DISAGREED,
-  FAILED,
-  type PendingCall,
-  REPLIED,
-  SKIPPED,
-  type Targets
-} from "./pendingCall.ts"
+import { DISAGREED, FAILED, type PendingCall, REPLIED, SKIPPED } from "./pendingCall.ts"
 
 /** Returns the outcome on each target. `describeWait` explains why a target is still pending. */
 export const getOutcomes = (
@@ -300,14 +294,18 @@ export const getProgress = (
 
 /** Fails a call before it enters the call table. Returns 0, which is never a valid call ID. */
 export const rejectCall = (
-  spec: CallSpec<unknown, unknown>,
-  targets: Targets,
+  { targets, done }: CallSpec<unknown, unknown>,
   code: ErrorCode,
   detail: string
 ): 0 => {
-  const outcomes = targets.nodes.map(
+  const outcomes = targets.map(
     (node): TargetOutcome => ({ node, outcome: "pending", ran: "no", detail: "not sent" })
   )
-  spec.done({ ok: false, code, needed: targets.nodes.length, received: 0, outcomes, detail })
+  done({ ok: false, code, needed: targets.length, received: 0, outcomes, detail })
   return 0
+}
+
+export const rejectExcessCall = (spec: CallSpec<unknown, unknown>, { callsOpenMax }: Limits): 0 => {
+  const detail = `too many pending calls (limit: ${callsOpenMax}); reduce the concurrency`
+  return rejectCall(spec, "resource_exhausted", detail)
 }

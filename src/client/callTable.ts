@@ -16,8 +16,8 @@
  * 5. replyDigests.ts resolves replies that contain only a digest, before the policy counts them.
  * 6. callOutcome.ts diagnoses the call if it fails.
  *
- * A table serves one epoch. clientEpochs.ts moves calls between tables when the membership changes,
- * and effect/ exposes calls as Effects and Streams.
+ * A table serves one epoch. clientEpochs.ts moves calls between tables when the membership changes.
+ * Above it, bundler.ts combines concurrent writes, and effect/ exposes calls as Effects.
  *
  * Invariants (P9 and P10 refer to docs/concepts/guarantees.md):
  * - All attempts that a node could execute have the same session, index and body, so the node
@@ -50,6 +50,7 @@ import {
   hasEpochEnded,
   mayEpochHaveEnded,
   rejectCall,
+  rejectExcessCall,
   selectFailure
 } from "./callOutcome.ts"
 import { CallSequencer } from "./callSequencer.ts"
@@ -190,22 +191,16 @@ export class CallTable {
     const spec = typedSpec as unknown as CallSpec<unknown, unknown>
     assert(spec.call !== "phase", "a client cannot call a PHASE method")
     const targets = this.targets.get(spec.targets)
-    const { callsOpenMax } = this.limits
-    if (this.closed) return rejectCall(spec, targets, "canceled", "client is closed")
-    if (this.calls.size >= callsOpenMax) {
+    if (this.closed) return rejectCall(spec, "canceled", "client is closed")
+    if (this.calls.size >= this.limits.callsOpenMax) {
       this.counters.resourceExhausted++
-      return rejectCall(
-        spec,
-        targets,
-        "resource_exhausted",
-        `too many pending calls (limit: ${callsOpenMax}); reduce the concurrency`
-      )
+      return rejectExcessCall(spec, this.limits)
     }
     if (!(spec.timeoutMs > 0 && spec.timeoutMs <= CALL_TIMEOUT_MS_MAX)) {
       const range =
         `invalid timeout ${spec.timeoutMs} ms: expected more than 0 ` +
         `and at most ${CALL_TIMEOUT_MS_MAX} ms`
-      return rejectCall(spec, targets, "invalid_argument", range)
+      return rejectCall(spec, "invalid_argument", range)
     }
     const nowMs = this.ports.clock.nowMs()
     const call = new PendingCall(
@@ -221,7 +216,7 @@ export class CallTable {
       deferHedgedTargets(call, this.sender, nowMs, this.routed.length)
     } catch (error) {
       this.ports.watch?.ended(call.id, spec, call.started, "internal")
-      return rejectCall(spec, targets, "internal", getErrorMessage(error))
+      return rejectCall(spec, "internal", getErrorMessage(error))
     }
     if (call.collector?.expectsEqualReplies === true && spec.onReply === undefined)
       this.sender.designate(call, nowMs)

@@ -95,12 +95,26 @@ export interface CallSpec<R, A> {
   readonly caller?: string | undefined
   /** See {@link Request.identity}. */
   readonly identity?: RelayedIdentity | undefined
+  /** Lets a multiparty call share its request with other calls. */
+  readonly bundling?: Bundling | undefined
   /** Receives each final reply before the policy does, at most once per node. */
   readonly onReply?: ((from: NodeId, reply: R, status?: Uint8Array) => void) | undefined
   /** Called when the call has failed on a node and will not be retried there. */
   readonly onNodeFailure?: ((node: NodeId, failure: Failure) => void) | undefined
   /** Called once, possibly before `start` returns, but never after `cancel`. Must not throw. */
   readonly done: (result: CallResult<A>) => void
+}
+
+/** Describes how a call combines with others. See bundler.ts. */
+export interface Bundling {
+  /** Only calls with equal keys may share a bundle. */
+  readonly key: string
+  /** The room that the call needs in the bundle's reply, in bytes. */
+  readonly replyBytes: number
+  /** Combines encoded requests. */
+  readonly join: (requests: ReadonlyArray<Uint8Array>) => Uint8Array
+  /** Divides the policy's result among `count` calls. It must not throw. */
+  readonly split: (result: any, count: number) => ReadonlyArray<unknown>
 }
 
 export type CallResult<A> = { readonly ok: true; readonly value: A } | FailedCall

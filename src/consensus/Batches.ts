@@ -100,7 +100,7 @@ export const validateRequest = (
  * included, so reject oversized requests with {@link validateRequest}.
  *
  * @param calls the pending calls, typically from `calls.after`
- * @param room the maximum size of the batch in bytes, and the maximum number of requests
+ * @param room the maximum size of the batch in bytes, and the maximum number of operations
  * @param undecided earlier batches that may still be decided, whose calls are skipped
  * @returns `{ requests, taken }`, where `taken` are the calls in the batch, and `requests` are
  * their signed requests

@@ -53,3 +53,16 @@ describe("large values", () => {
     expect(bytesEqual(request, before)).toBe(true)
   })
 })
+
+it("counts the operations of a bundle toward a batch's limit", () => {
+  const call = { ...id, ...caller }
+  const count = (...sizes: ReadonlyArray<number>): number => {
+    const calls = sizes.map((operations) => ({
+      call,
+      operations,
+      message: { content: id.session }
+    }))
+    return takeBatch(calls, { bytes: 1e6, countMax: 10 }, 5).taken.length
+  }
+  expect([count(4, 5, 1, 1), count(4, 7, 1), count(64, 1)]).toEqual([3, 1, 1])
+})

@@ -446,6 +446,8 @@ export interface PendingCall<M> {
   readonly cursor: CallCursor
   /** The size of the encoded request, in bytes. */
   readonly bytes: number
+  /** The number of writes in a bundle of a replicated service. For any other request, it is 1. */
+  readonly operations: number
   /** The call's identity and caller. */
   readonly call: IncomingCall
   /** The client's request. */

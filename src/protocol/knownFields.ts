@@ -28,7 +28,7 @@ export const listFieldIds = (schema: DescMessage): Array<number> => {
   const ids: Array<number> = []
   for (const type of types) {
     for (const { number } of type.kind === "enum" ? type.values : type.fields)
-      ids.push(computeFieldId(type, number))
+      ids.push(getFieldId(type, number))
     for (const field of type.kind === "enum" ? [] : type.fields) {
       const nested = field.message ?? field.enum
       if (nested !== undefined) types.add(nested)
@@ -37,10 +37,21 @@ export const listFieldIds = (schema: DescMessage): Array<number> => {
   return ids
 }
 
-const computeFieldId = ({ typeName }: DescMessage | DescEnum, number: number): number => {
-  const name = encodeAscii(`${typeName} ${number}`)
-  return crc32(name, 0, name.length) >>> 0
+const fieldIds = new WeakMap<DescMessage | DescEnum, Map<number, number>>()
+
+/** Caches the IDs, because a client looks up every field of every write. */
+const getFieldId = (type: DescMessage | DescEnum, number: number): number => {
+  let ids = fieldIds.get(type)
+  if (ids === undefined) fieldIds.set(type, (ids = new Map()))
+  let id = ids.get(number)
+  if (id === undefined) {
+    const name = encodeAscii(`${type.typeName} ${number}`)
+    ids.set(number, (id = crc32(name, 0, name.length) >>> 0))
+  }
+  return id
 }
+
+type FieldIds = Pick<ReadonlySet<number>, "has">
 
 /**
  * Describes the first field or enum value in `bytes` that the schema does not define, at any depth,
@@ -51,7 +62,7 @@ const computeFieldId = ({ typeName }: DescMessage | DescEnum, number: number): n
 export const findUnknown = (
   schema: DescMessage,
   bytes: Uint8Array,
-  excluded?: ReadonlySet<number>
+  excluded?: FieldIds
 ): string | undefined => {
   try {
     scanner.scan(schema, bytes, excluded)
@@ -146,7 +157,7 @@ const DEPTH_MAX = 100
 class Scanner {
   private readonly reader = new Reader()
   private skipsUnknown = false
-  private excluded: ReadonlySet<number> | undefined
+  private excluded: FieldIds | undefined
   private elements = 0
   private elementBytes = 0
 
@@ -154,7 +165,7 @@ class Scanner {
    * Returns the estimated memory of the message's elements.
    * @param unknown further field IDs to treat as unknown, or "skip" to accept unknown fields
    */
-  scan(schema: DescMessage, bytes: Uint8Array, unknown: ReadonlySet<number> | "skip" | undefined) {
+  scan(schema: DescMessage, bytes: Uint8Array, unknown: FieldIds | "skip" | undefined) {
     this.reader.set(bytes, 0, bytes.length)
     this.skipsUnknown = unknown === "skip"
     this.excluded = unknown === "skip" ? undefined : unknown
@@ -190,7 +201,7 @@ class Scanner {
       if (field === undefined && schema.proto.extensionRange.length > 0)
         this.elementBytes += 2 * OBJECT_BYTES
       if (field === undefined && this.skipsUnknown) this.reader.skip(wireType)
-      else if (field === undefined || this.excluded?.has(computeFieldId(schema, number)))
+      else if (field === undefined || this.excluded?.has(getFieldId(schema, number)))
         throw new UnknownFieldError(`unknown field ${number} in ${schema.typeName}`)
       else if (field.fieldKind === "map") {
         const index = this.mapEntry(field, wireType, depth)
@@ -265,7 +276,7 @@ class Scanner {
       const number = this.int32()
       if (
         field.enum.value[number] === undefined ||
-        this.excluded?.has(computeFieldId(field.enum, number))
+        this.excluded?.has(getFieldId(field.enum, number))
       )
         throw new UnknownFieldError(`unknown value ${number} of ${field.enum.typeName}`)
     } else this.reader.skip(wireType)

@@ -1,5 +1,7 @@
 /** Records a node's decisions, which show whether its batches are full and whether it stalls. */
 import type { Engine } from "../server/engine/engine.ts"
+import { tryDecode } from "../server/engine/types/protocol.ts"
+import type { DecidedEntry } from "../server/engine/types/walRecord.ts"
 
 /**
  * The decisions of a node's state machine during a measurement.
@@ -10,6 +12,13 @@ export interface Decisions {
   readonly sizes: ReadonlyArray<readonly [commands: number, count: number]>
   /** The longest time without a decision, in milliseconds. */
   readonly longestGapMs: number
+}
+
+/** Counts each part of a bundle as a call, as a protocol's batch limit does. */
+const countCalls = ({ state }: Engine, { protocol, items }: DecidedEntry): number => {
+  const { countOperations, command } = state.machines.get(protocol)!.spec
+  if (countOperations === undefined) return items.length
+  return items.reduce((sum, it) => sum + countOperations(tryDecode(command, it.command) ?? {}), 0)
 }
 
 export class DecisionMeter {
@@ -29,7 +38,7 @@ export class DecisionMeter {
       const outputs = step(input)
       if (outputs[0]?.kind === "store")
         for (const entry of outputs[0].record.entries)
-          if (entry.kind === "decided") this.record(entry.items.length)
+          if (entry.kind === "decided") this.record(countCalls(engine, entry))
       return outputs
     }
     return engine

@@ -28,16 +28,16 @@ const throwIfFailing = (value: string): void => {
   if (value === REJECTED) throw new ConnectError("the value is rejected", Code.FailedPrecondition)
 }
 
+const execute: NonNullable<typeof paxosDefinition.writes.execute> = (state, command, context) => {
+  const result = paxosDefinition.writes.execute!(state, command, context)
+  for (const { operation } of command.operations)
+    if (operation.case === "put") throwIfFailing(toLatin1(operation.value.value))
+  return result
+}
+
 export const failingPaxosStore = StateMachine.make(PaxosStore, {
   ...paxosDefinition,
-  writes: {
-    execute: (state, command, context) => {
-      const result = paxosDefinition.writes.execute!(state, command, context)
-      for (const { operation } of command.operations)
-        if (operation.case === "put") throwIfFailing(toLatin1(operation.value.value))
-      return result
-    }
-  }
+  writes: { execute, write: execute }
 })
 
 export const failingPbftStore = StateMachine.make(PbftStore, {
@@ -52,18 +52,24 @@ export const failingPbftStore = StateMachine.make(PbftStore, {
   }
 })
 
-const ROUNDS = 3
+const ROUNDS = [1, 2, 3]
 
 /**
- * Returns a client that reads a key after each of its failing writes.
+ * Returns a client that writes a key in bursts, and reads it after each. A burst shares a bundle,
+ * in which failing writes surround one that succeeds.
  *
  * @param put writes the key without recording an operation
- * @param get reads the key, and records the operation
+ * @param recorded writes or reads the key, and records the operation
  */
 export const makeFailingClient = <E, R>(
   put: (value: string) => Effect.Effect<unknown, E, R>,
-  get: Effect.Effect<unknown, E, R>
+  recorded: {
+    readonly put: (value: string) => Effect.Effect<unknown, E, R>
+    readonly get: Effect.Effect<unknown, E, R>
+  }
 ) =>
-  Effect.forEach(FAILING_VALUES, (value) =>
-    Effect.andThen(Effect.ignore(put(value)), Effect.ignore(get))
-  ).pipe(Effect.repeat({ times: ROUNDS - 1 }))
+  Effect.forEach(ROUNDS, (round) => {
+    const burst = [put(BUGGY), recorded.put(`burst ${round}`), put(REJECTED)]
+    const writes = Effect.all(burst, { concurrency: "unbounded", mode: "result" })
+    return Effect.andThen(writes, Effect.ignore(recorded.get))
+  })

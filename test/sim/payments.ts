@@ -76,10 +76,15 @@ export const oldPayments = StateMachine.make(OldPayments, {
   writes: { pay: (state, { amount }) => ({ amount: (state.sum += amount) }) }
 })
 
-/** A client that uses the new field and the new enum value without waiting for the upgrade. */
+/**
+ * A client that uses the new field and the new enum value without waiting for the upgrade. Each of
+ * those payments follows two ordinary ones, which share a bundle.
+ */
 export const makePrematureClient = <E, R>(
   pay: (payment: Partial<Omit<Payment, keyof Message>>) => Effect.Effect<unknown, E, R>
 ) =>
   Effect.forEach([{ tip: 5 }, { kind: REFUND }, { tip: 7 }, { kind: REFUND }], (added) =>
-    pay({ amount: 10, ...added }).pipe(Effect.timeout(2_000), Effect.ignore, Effect.delay(500))
+    Effect.forEach([{}, {}, added], (fields) => Effect.ignore(pay({ amount: 10, ...fields })), {
+      concurrency: "unbounded"
+    }).pipe(Effect.timeout(2_000), Effect.ignore, Effect.delay(500))
   )

@@ -20,7 +20,7 @@ const get = operation(
 
 export const pbftClients = [
   Effect.forEach(["a", "b", "c"], (value) => Effect.ignore(Effect.andThen(put(value), get))),
-  makeFailingClient((value) => store.put({ key, value }), get)
+  makeFailingClient((value) => store.put({ key, value }), { put, get })
 ]
 
 export const isLinearizableMap: Property = ({ operations }) =>

@@ -132,10 +132,10 @@ export const storeClients = [
 ]
 
 /** A client of `failingPaxosStore`. */
-export const failingClient = makeFailingClient(
-  (value) => submitted(put("x", value)),
-  recordCommand(get("x"), read)
-)
+export const failingClient = makeFailingClient((value) => submitted(put("x", value)), {
+  put: (value) => submit(put("x", value)),
+  get: recordCommand(get("x"), read)
+})
 
 /**
  * Checks that the history is linearizable. A stale read may return any state that the store has

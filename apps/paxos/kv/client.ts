@@ -41,6 +41,10 @@ export class AccessDeniedError extends Data.TaggedError("AccessDeniedError")<{
 
 const isDenied = ({ outcome }: Result): boolean => outcome === Result_Outcome.DENIED
 
+const QUERIES: ReadonlyArray<string | undefined> = ["get", "range", "changes", "roles"]
+const mayReturnData = ({ operations = [], otherwise = [] }: CommandInit): boolean =>
+  [...operations, ...otherwise].some(({ operation }) => QUERIES.includes(operation?.case))
+
 /**
  * Executes a command atomically and at most once. Check the result's `outcome`, because a failed
  * comparison or a full store does not fail the Effect.
@@ -52,8 +56,10 @@ const isDenied = ({ outcome }: Result): boolean => outcome === Result_Outcome.DE
  * @param options the `timeout`, which defaults to 5 seconds, and the nodes to call
  */
 export const submit = (command: CommandInit, options?: CallOptions) =>
-  Effect.flatMap(client.execute(command, options), (result) =>
-    isDenied(result) ? new AccessDeniedError({ message: result.denied }) : Effect.succeed(result)
+  Effect.flatMap(
+    (mayReturnData(command) ? client.execute : client.write)(command, options),
+    (result) =>
+      isDenied(result) ? new AccessDeniedError({ message: result.denied }) : Effect.succeed(result)
   )
 
 /** Retries a denied read through the log, because a lagging node may not know of a new role yet. */

@@ -113,7 +113,7 @@ const trySinglePut = (
  * session ID in hexadecimal, a slash, and the call's index in that session. The result keeps 48
  * random bits of the session ID, and the index.
  */
-const deriveClusterId = (call: string): string => call.slice(32).replace("/", "")
+const deriveClusterId = (call: string): string => call.slice(32).replaceAll("/", "")
 
 /** Executes a read-only command. Returns `undefined` if a long poll must keep waiting. */
 export const read = (
@@ -235,11 +235,12 @@ const onRecovered = (state: State, { name, timeMs }: StateMachine.Recovery): voi
   state.clusterId = name
 }
 
+const execute: typeof apply = (state, command, context) =>
+  apply(state, requireValid(command, false), context)
+
 export const definition: StateMachine.Definition<typeof Store, State> = {
   initial: initialState,
-  writes: {
-    execute: (state, command, context) => apply(state, requireValid(command, false), context)
-  },
+  writes: { execute, write: execute },
   reads: { query: (state, command, caller) => read(state, requireValid(command, true), caller) },
   gauges: ({ items }) => ({ quorate_kv_keys: items.size }),
   size: ({ bytes }) => bytes,

@@ -10,7 +10,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file quorate/v1/application.proto.
  */
 export const file_quorate_v1_application: GenFile = /*@__PURE__*/
-  fileDesc("ChxxdW9yYXRlL3YxL2FwcGxpY2F0aW9uLnByb3RvEgpxdW9yYXRlLnYxIhwKCU9wZXJhdGlvbhIPCgdjb250ZW50GAEgASgMIhkKBlJlc3VsdBIPCgdjb250ZW50GAEgASgMImcKB0NvbW1hbmQSDwoHY29udGVudBgBIAEoDBISCgpjbGllbnRfa2V5GAIgASgMEg8KB3RpbWVfbXMYAyABKAESEwoLaXNfb3BlcmF0b3IYBiABKAgSEQoJcmVqZWN0aW9uGAcgASgJImgKCkludm9jYXRpb24SDgoGbWV0aG9kGAEgASgHEg8KB3JlcXVlc3QYAiABKAwSFwoPaWRlbXBvdGVuY3lfa2V5GAMgASgJEhIKCmlzX3JlbGF5ZWQYBCABKAgSDAoEbmFtZRgFIAEoCSLEAQoHT3V0Y29tZRIQCghyZXNwb25zZRgBIAEoDBIMCgRjb2RlGAIgASgNEg8KB21lc3NhZ2UYAyABKAkSKwoHZGV0YWlscxgEIAMoCzIaLnF1b3JhdGUudjEuT3V0Y29tZS5EZXRhaWwSEAoIbWV0YWRhdGEYBSADKAkSDgoGaXNfZHVlGAYgASgIEhIKCmlzX3BlbmRpbmcYByABKAgaJQoGRGV0YWlsEgwKBHR5cGUYASABKAkSDQoFdmFsdWUYAiABKAwiFgoIQmFja3VwSWQSCgoCaWQYASABKAkiLQoOQmFja3VwUG9zaXRpb24SDAoEbGFuZRgBIAEoCRINCgVpbmRleBgCIAEoASIrCg1CYWNrdXBDaHVua0lkEgoKAmlkGAEgASgJEg4KBm51bWJlchgCIAEoDSIwCgtCYWNrdXBDaHVuaxIPCgdjb250ZW50GAEgASgMEhAKCGNoZWNrc3VtGAIgASgHMsABCgZCYWNrdXASOgoHUHJlcGFyZRIULnF1b3JhdGUudjEuQmFja3VwSWQaFC5xdW9yYXRlLnYxLkJhY2t1cElkIgOQAgESOAoETWFyaxIULnF1b3JhdGUudjEuQmFja3VwSWQaGi5xdW9yYXRlLnYxLkJhY2t1cFBvc2l0aW9uEkAKBUZldGNoEhkucXVvcmF0ZS52MS5CYWNrdXBDaHVua0lkGhcucXVvcmF0ZS52MS5CYWNrdXBDaHVuayIDkAIBQiJaIHF1b3JhdGUvZ2VuL3F1b3JhdGUvdjE7cXVvcmF0ZXYxYgZwcm90bzM");
+  fileDesc("ChxxdW9yYXRlL3YxL2FwcGxpY2F0aW9uLnByb3RvEgpxdW9yYXRlLnYxIhwKCU9wZXJhdGlvbhIPCgdjb250ZW50GAEgASgMIhkKBlJlc3VsdBIPCgdjb250ZW50GAEgASgMImcKB0NvbW1hbmQSDwoHY29udGVudBgBIAEoDBISCgpjbGllbnRfa2V5GAIgASgMEg8KB3RpbWVfbXMYAyABKAESEwoLaXNfb3BlcmF0b3IYBiABKAgSEQoJcmVqZWN0aW9uGAcgASgJImgKCkludm9jYXRpb24SDgoGbWV0aG9kGAEgASgHEg8KB3JlcXVlc3QYAiABKAwSFwoPaWRlbXBvdGVuY3lfa2V5GAMgASgJEhIKCmlzX3JlbGF5ZWQYBCABKAgSDAoEbmFtZRgFIAEoCSLEAQoHT3V0Y29tZRIQCghyZXNwb25zZRgBIAEoDBIMCgRjb2RlGAIgASgNEg8KB21lc3NhZ2UYAyABKAkSKwoHZGV0YWlscxgEIAMoCzIaLnF1b3JhdGUudjEuT3V0Y29tZS5EZXRhaWwSEAoIbWV0YWRhdGEYBSADKAkSDgoGaXNfZHVlGAYgASgIEhIKCmlzX3BlbmRpbmcYByABKAgaJQoGRGV0YWlsEgwKBHR5cGUYASABKAkSDQoFdmFsdWUYAiABKAwiFwoGQnVuZGxlEg0KBXBhcnRzGA8gAygMIhYKCEJhY2t1cElkEgoKAmlkGAEgASgJIi0KDkJhY2t1cFBvc2l0aW9uEgwKBGxhbmUYASABKAkSDQoFaW5kZXgYAiABKAEiKwoNQmFja3VwQ2h1bmtJZBIKCgJpZBgBIAEoCRIOCgZudW1iZXIYAiABKA0iMAoLQmFja3VwQ2h1bmsSDwoHY29udGVudBgBIAEoDBIQCghjaGVja3N1bRgCIAEoBzLAAQoGQmFja3VwEjoKB1ByZXBhcmUSFC5xdW9yYXRlLnYxLkJhY2t1cElkGhQucXVvcmF0ZS52MS5CYWNrdXBJZCIDkAIBEjgKBE1hcmsSFC5xdW9yYXRlLnYxLkJhY2t1cElkGhoucXVvcmF0ZS52MS5CYWNrdXBQb3NpdGlvbhJACgVGZXRjaBIZLnF1b3JhdGUudjEuQmFja3VwQ2h1bmtJZBoXLnF1b3JhdGUudjEuQmFja3VwQ2h1bmsiA5ACAUIiWiBxdW9yYXRlL2dlbi9xdW9yYXRlL3YxO3F1b3JhdGV2MWIGcHJvdG8z");
 
 /**
  * A client's request to a replicated state machine.
@@ -19,7 +19,7 @@ export const file_quorate_v1_application: GenFile = /*@__PURE__*/
  */
 export type Operation = Message<"quorate.v1.Operation"> & {
   /**
-   * An encoded `Invocation`.
+   * An encoded `Invocation`, or a `Bundle` of them.
    *
    * @generated from field: bytes content = 1;
    */
@@ -40,7 +40,7 @@ export const OperationSchema: GenMessage<Operation> = /*@__PURE__*/
  */
 export type Result = Message<"quorate.v1.Result"> & {
   /**
-   * An encoded `Outcome`.
+   * An encoded `Outcome`, or a `Bundle` of them.
    *
    * @generated from field: bytes content = 1;
    */
@@ -62,7 +62,7 @@ export const ResultSchema: GenMessage<Result> = /*@__PURE__*/
  */
 export type Command = Message<"quorate.v1.Command"> & {
   /**
-   * An encoded `Invocation`.
+   * An encoded `Invocation`, or a `Bundle` of them.
    *
    * @generated from field: bytes content = 1;
    */
@@ -247,6 +247,28 @@ export const Outcome_DetailSchema: GenMessage<Outcome_Detail> = /*@__PURE__*/
   messageDesc(file_quorate_v1_application, 4, 0);
 
 /**
+ * Up to 64 writes that a client sends as one operation, or their outcomes. Replicas execute them in
+ * order, each as its own transaction, and divide the room in the reply equally among them.
+ *
+ * @generated from message quorate.v1.Bundle
+ */
+export type Bundle = Message<"quorate.v1.Bundle"> & {
+  /**
+   * Encoded `Invocation`s or `Outcome`s. Neither has a field 15, so the first byte marks a bundle.
+   *
+   * @generated from field: repeated bytes parts = 15;
+   */
+  parts: Uint8Array[];
+};
+
+/**
+ * Describes the message quorate.v1.Bundle.
+ * Use `create(BundleSchema)` to create a new message.
+ */
+export const BundleSchema: GenMessage<Bundle> = /*@__PURE__*/
+  messageDesc(file_quorate_v1_application, 5);
+
+/**
  * Identifies a backup.
  *
  * @generated from message quorate.v1.BackupId
@@ -265,7 +287,7 @@ export type BackupId = Message<"quorate.v1.BackupId"> & {
  * Use `create(BackupIdSchema)` to create a new message.
  */
 export const BackupIdSchema: GenMessage<BackupId> = /*@__PURE__*/
-  messageDesc(file_quorate_v1_application, 5);
+  messageDesc(file_quorate_v1_application, 6);
 
 /**
  * The place of a backup in the log.
@@ -289,7 +311,7 @@ export type BackupPosition = Message<"quorate.v1.BackupPosition"> & {
  * Use `create(BackupPositionSchema)` to create a new message.
  */
 export const BackupPositionSchema: GenMessage<BackupPosition> = /*@__PURE__*/
-  messageDesc(file_quorate_v1_application, 6);
+  messageDesc(file_quorate_v1_application, 7);
 
 /**
  * Identifies a chunk of a backup.
@@ -315,7 +337,7 @@ export type BackupChunkId = Message<"quorate.v1.BackupChunkId"> & {
  * Use `create(BackupChunkIdSchema)` to create a new message.
  */
 export const BackupChunkIdSchema: GenMessage<BackupChunkId> = /*@__PURE__*/
-  messageDesc(file_quorate_v1_application, 7);
+  messageDesc(file_quorate_v1_application, 8);
 
 /**
  * A part of an encoded state.
@@ -343,7 +365,7 @@ export type BackupChunk = Message<"quorate.v1.BackupChunk"> & {
  * Use `create(BackupChunkSchema)` to create a new message.
  */
 export const BackupChunkSchema: GenMessage<BackupChunk> = /*@__PURE__*/
-  messageDesc(file_quorate_v1_application, 8);
+  messageDesc(file_quorate_v1_application, 9);
 
 /**
  * The methods that every replicated service has in addition to its own.

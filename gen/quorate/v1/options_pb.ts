@@ -202,6 +202,9 @@ export const scheme: GenExtension<MethodOptions, Scheme> = /*@__PURE__*/
  * each member's messages until their instance ends, so the limit bounds what a faulty member can
  * make it hold. Nodes reject a larger message without decoding it.
  *
+ * In a replicated service, the maximum size of the method's response. It lets clients bundle a
+ * write whose response has strings, bytes or lists. A larger response fails the call.
+ *
  * @generated from extension: uint32 max_bytes = 50757;
  */
 export const max_bytes: GenExtension<MethodOptions, number> = /*@__PURE__*/

@@ -37,7 +37,8 @@ const KINDS: ReadonlyArray<Kind> = [
   "multiparty",
   "phase"
 ]
-const OPTIONS = [call, forwards, signed, on_cancel, scheme, max_bytes]
+/** Omits `max_bytes`, which a replicated service may set too. */
+const OPTIONS = [call, forwards, signed, on_cancel, scheme]
 /** The `forwards` value which declares that a method forwards to no phase. */
 const NONE = "none"
 
@@ -94,6 +95,10 @@ const getSourceLine = (desc: NamedDesc, file: DescFile): number | "?" => {
 /** Returns false for a service without Quorate options, which is left to other plugins. */
 export const hasQuorateOptions = (service: DescService): boolean =>
   service.methods.some((method) => OPTIONS.some((option) => hasOption(method, option)))
+
+/** Returns true if a method sets `max_bytes`, as those of a replicated service may. */
+export const boundsResponses = (service: DescService): boolean =>
+  service.methods.some((method) => hasOption(method, max_bytes))
 
 /** Reads a service's methods. The result is valid only if nothing was added to `problems`. */
 export const readService = (service: DescService, problems: Diagnostics): ReadonlyArray<Method> => {

@@ -11,7 +11,7 @@ import {
   type Plugin,
   type Schema
 } from "@bufbuild/protoplugin"
-import { Diagnostics, hasQuorateOptions, readService } from "./options.ts"
+import { boundsResponses, Diagnostics, hasQuorateOptions, readService } from "./options.ts"
 import { printDts, printJs, printMessages, printTs, type Service } from "./print.ts"
 
 const VERSION = "0.2.0"
@@ -49,7 +49,8 @@ const findWarning = (file: DescFile): string | undefined => {
     return "Gorums options are ignored; replace them with option (quorate.v1.call)"
   // A project's ordinary files do not import the options, and need no warning.
   const importsOptions = file.dependencies.some(({ name }) => name === "quorate/v1/options")
-  if (importsOptions && file.services.length > 0 && !file.services.some(hasQuorateOptions))
+  const usesOptions = file.services.some((it) => hasQuorateOptions(it) || boundsResponses(it))
+  if (importsOptions && file.services.length > 0 && !usesOptions)
     return "generates nothing, because no method sets option (quorate.v1.call)"
   return undefined
 }

@@ -32,6 +32,8 @@ export const followClock = (port: CallPort, fiber: AnyFiber): CallPort => {
       let isDone = false
       const end = port.start({
         ...spec,
+        // The calls of a bundle time out together, which only the real timer guarantees.
+        bundling: undefined,
         done: (result) => {
           isDone = true
           stopTimer?.()

@@ -15,6 +15,7 @@ import { matching, named, type Policy } from "../../quorum/Policy.ts"
 import type { Vote } from "../../quorum/Vote.ts"
 import { CALL_TIMEOUT_MS, CALL_TIMEOUT_MS_MAX } from "../../wire/messages/message.ts"
 import type { QuorumCallOptions } from "../call.ts"
+import { type BundledWrite, toBundledWrite } from "./bundles.ts"
 import {
   decodeOutcome,
   encodeInvocation,
@@ -94,6 +95,9 @@ export type Client<Service extends DescService, Self> = {
  * that the method has failed and changed nothing. A `CallError` means that the group gave no
  * answer, and its `tookEffect` says whether the method may have run.
  *
+ * Concurrent writes with the same options share one request if their responses have a known bound:
+ * a type without strings, bytes or lists, or the method option `(quorate.v1.max_bytes)`.
+ *
  * @param consensus the protocol that the replicas run, such as `Paxos`
  * @param defaults the options of every call
  * @example
@@ -140,7 +144,9 @@ export const routes = <Self>(
 ): Effect.Effect<(router: ConnectRouter) => void, never, Self> =>
   Effect.map(Effect.context<Self>(), (context) => (router) => {
     const serve = (method: DescMethod, request: Init, handler: HandlerContext) => {
-      const timeoutMs = handler.timeoutMs() ?? CALL_TIMEOUT_MS
+      const exactMs = handler.timeoutMs() ?? CALL_TIMEOUT_MS
+      // Only writes with equal timeouts share a bundle, and `signal` enforces the exact deadline.
+      const timeoutMs = isRead(method) ? exactMs : 1_000 * Math.ceil(exactMs / 1_000)
       const options = {
         idempotencyKey: handler.requestHeader.get("idempotency-key") ?? "",
         timeout: Math.min(Math.max(timeoutMs, 1), CALL_TIMEOUT_MS_MAX),
@@ -204,7 +210,7 @@ const call = (
     outcome.code === 0
       ? Effect.succeed(toResponse(method, outcome))
       : Effect.fail(toMethodError(outcome))
-  if (!isRead(method)) return Effect.flatMap(order(protocol, request, options), toResult)
+  if (!isRead(method)) return Effect.flatMap(write(protocol, method, request, options), toResult)
   const outcome =
     stale === true && protocol.read !== undefined
       ? readStale(protocol.read, request, options)
@@ -226,8 +232,30 @@ const toReadError = (method: DescMethod, error: CallError): CallError =>
 type Request = Parameters<ProtocolCall>[0]
 type ProtocolOptions = Pick<CallOptions, "timeout" | "hedge" | "to">
 
-const order = ({ submit }: ProtocolClient, request: Request, options: ProtocolOptions) =>
-  Effect.map(submit(request, { ...options, policy: VOUCHED }), decodeOutcome)
+const order = (
+  { submit }: ProtocolClient,
+  request: Request,
+  options: ProtocolOptions & { readonly bundling?: BundledWrite }
+) => Effect.map(submit(request, { ...options, policy: VOUCHED }), decodeOutcome)
+
+/** What each client's group has accepted (see bundles.ts). An upgrade never takes that back. */
+const acceptedIds = new WeakMap<ProtocolClient, Set<number>>()
+
+const write = (
+  protocol: ProtocolClient,
+  method: DescMethod,
+  request: Request,
+  options: ProtocolOptions
+) => {
+  const accepted = acceptedIds.get(protocol) ?? new Set()
+  if (accepted.size === 0) acceptedIds.set(protocol, accepted)
+  const bundling = toBundledWrite(method, request.content, accepted)
+  if (bundling === undefined) return order(protocol, request, options)
+  return Effect.map(order(protocol, request, { ...options, bundling }), (outcome) => {
+    if (outcome.code === 0) for (const id of bundling.unproven) accepted.add(id)
+    return outcome
+  })
+}
 
 /** Under load, the replicas of a Byzantine group may all reply from different indexes. */
 const STALE_ATTEMPTS_MAX = 8

@@ -96,7 +96,7 @@ export const toMethodError = ({ code, message, details, metadata }: Outcome): Me
 }
 
 /** Bounds what the log and the reply cache keep for a failed call. */
-const ERROR_BYTES_MAX = 16_384
+export const ERROR_BYTES_MAX = 16_384
 
 /**
  * Encodes an error as an outcome of at most `bytesMax` bytes. A larger error keeps only its code.

@@ -203,7 +203,7 @@ describe("a failed call", () => {
       replica.timeMs++
     }
     const { result } = first.write(throwing(new Error()), { idempotencyKey: "k" })
-    const context = { pastFailure: result.content }
+    const context = { getPastFailure: () => result.content }
     expect(replayed.write(increment, { idempotencyKey: "k", context }).code).toBe(Code.Internal)
     expect(encodeState(replayed.state)).toEqual(encodeState(first.state))
   })
@@ -348,7 +348,7 @@ describe("an idempotency key", () => {
     replica.timeMs += 3_600_000
     expect(replica.write(increment, { ...keyed, context }).code).toBe(0)
     const replayed = new Replica()
-    replayed.write(increment, { ...keyed, context: { pastFailure: result.content } })
+    replayed.write(increment, { ...keyed, context: { getPastFailure: () => result.content } })
     expect(replayed.encoded).toEqual(new Replica().encoded)
   })
 })

@@ -5,6 +5,7 @@
  * - Whatever a method does, its call has the same outcome on every replica, and the node goes on.
  *   The exception is a method that exhausts its machine's stack or memory.
  * - A call that has failed in its method is a `FailedResult`, so that it fails in every replay.
+ * - The calls of a bundle execute as if they were consecutive commands.
  */
 
 import { Code, ConnectError } from "@connectrpc/connect"
@@ -19,11 +20,12 @@ import { bytesEqual, concatBytes } from "../../base/bytes.ts"
 import { mark } from "../../base/coverageMark.ts"
 import { getErrorMessage } from "../../base/errorMessage.ts"
 import { isError, isThenable } from "../../base/realm.ts"
-import { FailedResult } from "../../server/engine/replication/executionLog.ts"
+import { BundleResult, FailedResult } from "../../server/engine/replication/executionLog.ts"
 import type { ApplyContext } from "../../server/engine/types/protocol.ts"
 import { getCodec } from "../codec.ts"
 import { formatInvalid } from "../knownFields.ts"
 import { dropIdleBackup, fetchBackup, markBackup, prepareBackup } from "./backup.ts"
+import { decodeBundle, encodeBundle, getResponseBytesMax, PART_OVERHEAD_BYTES } from "./bundles.ts"
 import type { Caller, Query } from "./definition.ts"
 import { encodeError, encodeOutcome, formatMethod, isRead } from "./encoding.ts"
 import { ageOutcomes, hasRoomForOutcome, KeyedCall, mustAgeOutcomes } from "./idempotency.ts"
@@ -32,12 +34,18 @@ import type { State } from "./state.ts"
 import { expireEntries, isDue, Transaction } from "./transaction.ts"
 
 export type CommandContext = ApplyContext<{ readonly key: string }>
+/** The context of one call, which may be a part of a bundle. */
+interface PartContext {
+  readonly command: Command
+  readonly context: CommandContext
+  /** The call's position in its bundle, or 0. */
+  readonly part: number
+  /** The room for the call's outcome. */
+  readonly bytesMax: number
+}
 interface Result {
   readonly content: Uint8Array
 }
-
-/** The bytes that a `Result` adds to its content. */
-const RESULT_OVERHEAD_BYTES = 8
 
 export class Executor {
   private readonly methods: MethodTable
@@ -57,49 +65,62 @@ export class Executor {
     return new Transaction(state, this.size === undefined)
   }
 
-  /** Executes an ordered call. */
+  /** Executes an ordered call, or a bundle of them. */
   apply(state: State, command: Command, context: CommandContext): Result {
-    const { timeMs, rejection } = command
-    if (rejection !== "") return reject(rejection, Code.InvalidArgument)
-    const call = this.methods.parse(command.content)
+    if (command.rejection !== "") return reject(command.rejection, Code.InvalidArgument)
+    const parts = decodeBundle(command.content)
+    const bytesMax = Math.floor(context.bodyBytesMax / (parts?.length ?? 1)) - PART_OVERHEAD_BYTES
+    if (parts === undefined)
+      return this.applyCall(state, command.content, { command, context, part: 0, bytesMax })
+    mark("feature: bundles")
+    const results = parts.map((content, part) =>
+      this.applyCall(state, content, { command, context, part, bytesMax })
+    )
+    return new BundleResult(encodeBundle(results.map(({ content }) => content)), results)
+  }
+
+  private applyCall(state: State, content: Uint8Array, at: PartContext): Result {
+    const { timeMs } = at.command
+    const call = this.methods.parse(content)
     if (typeof call === "string") throw new Error(formatUninterpretable(call))
     // The decoder copies the fields of a small message.
-    if (command.content.length > HEAP_BYTES_MAX) copyBytes(call.request)
+    if (content.length > HEAP_BYTES_MAX) copyBytes(call.request)
     dropIdleBackup(state, timeMs)
     if (isDue(state, timeMs) || mustAgeOutcomes(state, timeMs))
       this.begin(state).run(() => {
         expireEntries(state, timeMs)
-        ageOutcomes(state, timeMs, context.stateBytesMax - this.getSize(state))
+        ageOutcomes(state, timeMs, at.context.stateBytesMax - this.getSize(state))
       })
     return call.invocation.idempotencyKey === "" || isRead(call.desc)
-      ? this.execute(state, call, command, context)
-      : this.executeOnce(state, call, command, context)
+      ? this.execute(state, call, at)
+      : this.executeOnce(state, call, at)
   }
 
-  private executeOnce(state: State, call: ParsedCall, command: Command, context: CommandContext) {
+  private executeOnce(state: State, call: ParsedCall, at: PartContext) {
+    const { command, context, part, bytesMax } = at
     const keyed = new KeyedCall(command.clientKey, call.invocation)
     const content = keyed.findOutcome(state)
     if (content === "conflict")
       return reject("the idempotency key was used for a different request", Code.InvalidArgument)
-    if (content !== undefined) return { content }
-    const { pastFailure, stateBytesMax } = context
+    if (content !== undefined) return { content: content.length <= bytesMax ? content : UNFIT }
+    const pastFailure = context.getPastFailure?.(part)
     const isRefused =
       pastFailure === undefined
-        ? !hasRoomForOutcome(state, stateBytesMax - this.getSize(state))
+        ? !hasRoomForOutcome(state, context.stateBytesMax - this.getSize(state))
         : bytesEqual(pastFailure, NO_ROOM)
     if (isRefused) return new FailedResult(NO_ROOM, describe(call))
-    const result = this.execute(state, call, command, context)
+    const result = this.execute(state, call, at)
     this.begin(state).run(() => keyed.keepOutcome(state, result.content, command.timeMs))
     return result
   }
 
-  private execute(state: State, call: ParsedCall, command: Command, context: CommandContext) {
-    if (context.pastFailure !== undefined)
-      return new FailedResult(context.pastFailure, describe(call))
-    const bytesMax = context.bodyBytesMax - RESULT_OVERHEAD_BYTES
+  private execute(state: State, call: ParsedCall, at: PartContext) {
+    const { context, part, bytesMax } = at
+    const pastFailure = context.getPastFailure?.(part)
+    if (pastFailure !== undefined) return new FailedResult(pastFailure, describe(call))
     try {
       const transaction = this.begin(state)
-      const caller = new MethodContext(transaction, call, command, context)
+      const caller = new MethodContext(transaction, call, at)
       const bytesBefore = this.getSize(state)
       const content = transaction.run(
         () => encodeResponse(call, invoke(state, call, caller, context), bytesMax),
@@ -183,6 +204,8 @@ const encodeResponse = ({ desc }: ParsedCall, response: unknown, bytesMax: numbe
     throw new TypeError(`expected a response, but the method returned ${response}`)
   const { encode, measure } = getCodec(desc.output)
   const encoded = encode(response)
+  if (encoded.length > getResponseBytesMax(desc))
+    throw makeTooLargeError(`${encoded.length} bytes (max_bytes: ${getResponseBytesMax(desc)})`)
   try {
     if (encoded.length > UNMEASURED_BYTES_MAX) measure?.(encoded)
   } catch (error) {
@@ -206,6 +229,12 @@ const INTERNAL_ERROR = encodeOutcome({ code: Code.Internal, message: "internal e
 const NO_ROOM = encodeOutcome({
   code: Code.ResourceExhausted,
   message: "too many recent calls have an idempotency key; retry later, or raise stateBytesMax"
+})
+
+/** A client bundles only calls whose outcomes fit, unless an upgrade has lowered their bound. */
+const UNFIT = encodeOutcome({
+  code: Code.Unknown,
+  message: "the call has executed, but its outcome does not fit in a bundle"
 })
 
 const describe = ({ desc }: ParsedCall) => ({ name: formatMethod(desc), isRead: isRead(desc) })
@@ -253,28 +282,22 @@ class MethodContext implements Caller {
   readonly timeMs: number
   readonly stateBytesMax: number
   readonly #transaction: Transaction
-  readonly #command: Command
-  readonly #context: CommandContext
+  readonly #at: PartContext
 
-  constructor(
-    transaction: Transaction,
-    call: ParsedCall,
-    command: Command,
-    context: CommandContext
-  ) {
-    this.isOperator = command.isOperator && !call.invocation.isRelayed
-    this.timeMs = command.timeMs
-    this.stateBytesMax = context.stateBytesMax
+  constructor(transaction: Transaction, call: ParsedCall, at: PartContext) {
+    this.isOperator = at.command.isOperator && !call.invocation.isRelayed
+    this.timeMs = at.command.timeMs
+    this.stateBytesMax = at.context.stateBytesMax
     this.#transaction = transaction
-    this.#command = command
-    this.#context = context
+    this.#at = at
   }
   /** A copy, because a method may store it. */
   get clientKey(): Uint8Array {
-    return new Uint8Array(this.#command.clientKey)
+    return new Uint8Array(this.#at.command.clientKey)
   }
   get call(): string {
-    return this.#context.call?.key ?? ""
+    const { context, part } = this.#at
+    return `${context.call?.key ?? ""}${part === 0 ? "" : `/${part}`}`
   }
   get setUntil(): Transaction["setUntil"] {
     return this.#transaction.setUntil.bind(this.#transaction)

@@ -3,8 +3,8 @@
  *
  * Start reading src/protocol/stateMachine here. methods.ts parses an operation, and executor.ts
  * runs it in a transaction (transaction.ts) on the state (state.ts). idempotency.ts and backup.ts
- * add what every service needs. client.ts is the other end, and encoding.ts defines the bytes
- * between the two.
+ * add what every service needs. client.ts is the other end. encoding.ts and bundles.ts define the
+ * bytes between the two.
  */
 import type { DescService } from "@bufbuild/protobuf"
 import {
@@ -18,6 +18,7 @@ import type { ApplyContext } from "../../server/engine/types/protocol.ts"
 import type { Recovery } from "../../server/engine/types/walRecord.ts"
 import { isMadeOfTables } from "../../state/Table.ts"
 import { formatInvalid } from "../knownFields.ts"
+import { decodeBundle } from "./bundles.ts"
 import type { Definition, Query } from "./definition.ts"
 import { formatMethod, isRead } from "./encoding.ts"
 import { Executor } from "./executor.ts"
@@ -126,21 +127,23 @@ export const make = <Service extends DescService, Fields extends object>(
       executor.begin(state).run(() => onRecovered?.(state as never, recovery)),
     tentative,
     reconfigurable: true,
-    logsFailures: true
+    logsFailures: true,
+    countOperations: ({ content }: Partial<Operation>) =>
+      (content instanceof Uint8Array && decodeBundle(content)?.length) || 1
   }
   return {
     // The engine passes these functions only the states that `initial` has created.
     spec: spec as StateMachine["spec"],
     validate: ({ content }, asRead = false) => {
-      const call = methods.parse(content)
+      const call = asRead ? methods.parse(content) : methods.findInvalid(content)
       if (typeof call === "string") return formatInvalid(call)
-      return asRead && !isRead(call.desc) ? `${formatMethod(call.desc)} is not a read` : undefined
+      return call && !isRead(call.desc) ? `${formatMethod(call.desc)} is not a read` : undefined
     },
     fieldIds: methods.listIds(),
     checkPeers: ({ content }, lacking) => {
       for (const [node, ids] of lacking) {
-        const call = methods.parse(content, ids)
-        if (typeof call === "string") return formatInvalid(`${call} on node ${node}`)
+        const problem = methods.findInvalid(content, ids)
+        if (problem !== undefined) return formatInvalid(`${problem} on node ${node}`)
       }
       return undefined
     }

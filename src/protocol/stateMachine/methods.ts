@@ -8,6 +8,7 @@ import {
 import { getErrorMessage } from "../../base/errorMessage.ts"
 import { getCodec } from "../codec.ts"
 import { findUnknown, listFieldIds } from "../knownFields.ts"
+import { decodeBundle } from "./bundles.ts"
 import { formatMethod, getId, isRead } from "./encoding.ts"
 
 /** A method's function, whose types `Definition` has checked. */
@@ -61,10 +62,22 @@ export class MethodTable {
   }
 
   /**
-   * Returns the call, or a description of what this node cannot interpret.
+   * Describes what this node cannot interpret in a call or a bundle, if anything.
    *
    * @param excluded the IDs to treat as unknown, because another node lacks them
    */
+  findInvalid(content: Uint8Array, excluded?: ReadonlySet<number>): string | undefined {
+    const parts = decodeBundle(content)
+    for (const part of parts ?? [content]) {
+      const call = this.parse(part, excluded)
+      if (typeof call === "string") return call
+      if (parts !== undefined && (call.run === undefined || isRead(call.desc)))
+        return `malformed bundle (${formatMethod(call.desc)} is not a write of the service)`
+    }
+    return undefined
+  }
+
+  /** Returns the call, or a description of what this node cannot interpret. */
   parse(content: Uint8Array, excluded?: ReadonlySet<number>): ParsedCall | string {
     try {
       const problem = findUnknown(InvocationSchema, content)

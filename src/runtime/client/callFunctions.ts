@@ -12,11 +12,12 @@ import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
+import { OperationSchema } from "../../../gen/quorate/v1/application_pb.ts"
 import { findBytes } from "../../base/bytes.ts"
 import { getErrorMessage } from "../../base/errorMessage.ts"
 import { encodeMetadata, METADATA_BYTES_MAX, NO_METADATA } from "../../base/metadata.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import type { CallPort } from "../../client/callTypes.ts"
+import type { Bundling, CallPort } from "../../client/callTypes.ts"
 import { CallError, toCallError } from "../../client/effect/CallError.ts"
 import { formatDuration, toMillis } from "../../client/effect/duration.ts"
 import { followClock } from "../../client/effect/effectClock.ts"
@@ -85,7 +86,8 @@ const equalBytesPolicy: Policy<DecodedReply, object> = {
 }
 
 type AnyPolicy = Policy<any, any>
-type AnyOptions = QuorumCallOptions<any, any>
+/** Only the client of a replicated service sets `bundling`. */
+type AnyOptions = QuorumCallOptions<any, any> & { readonly bundling?: Bundling }
 const FIRST: AnyPolicy = first()
 const QUORUM: AnyPolicy = quorum()
 
@@ -103,6 +105,8 @@ class MethodCaller {
   private readonly targets: TargetResolver
   private readonly input: Codec
   private readonly decode: Codec["decode"]
+  /** A protocol may define its own request, with fields that a bundle would lose. */
+  private readonly mayBundle: boolean
 
   constructor(info: MethodInfo, port: CallPort, targets: TargetResolver) {
     this.info = info
@@ -110,6 +114,7 @@ class MethodCaller {
     this.targets = targets
     this.input = getCodec(info.desc.input)
     this.decode = getCodec(info.desc.output).decode
+    this.mayBundle = info.desc.input.typeName === OperationSchema.typeName
   }
 
   makeFunction(): unknown {
@@ -280,6 +285,7 @@ class MethodCaller {
         timeoutMs,
         hedgeMs,
         metadata,
+        bundling: this.mayBundle ? options?.bundling : undefined,
         decode: this.decode,
         policy: FIRST,
         trace: undefined,

@@ -13,6 +13,7 @@
 import { bytesEqual } from "../../base/bytes.ts"
 import { LIMITS, type Limits } from "../../base/limits.ts"
 import type { Signer } from "../../base/ports.ts"
+import { Bundler } from "../../client/bundler.ts"
 import type { CallTable } from "../../client/callTable.ts"
 import type { CallPort, CallSpec, EndCall, PeerStatus } from "../../client/callTypes.ts"
 import { adaptToEpoch, ClientEpochs } from "../../client/clientEpochs.ts"
@@ -56,6 +57,7 @@ export class GroupClient implements CallPort {
   private readonly links: LinkPool
   private readonly deps: ClientDeps
   private readonly epochs: ClientEpochs<EpochClient>
+  private readonly bundler: Bundler
   /** The signed methods among those that the client has called. */
   private readonly signed = new Set<MethodId>()
   /** The epoch in a newer group file, and the connections that test whether it runs. */
@@ -110,6 +112,10 @@ export class GroupClient implements CallPort {
       // Every plan comes from `toEpochPlan` or `parsePlan`, so it is a GroupPlan.
       open: (plan) => this.open(plan as GroupPlan)
     })
+    this.bundler = new Bundler(limits, {
+      start: (spec, system) => this.epochs.start((plan) => adaptToEpoch(spec, system, plan)),
+      defer: (task, isBusy) => void (isBusy ? setImmediate(task) : process.nextTick(task))
+    })
     this.ticker = new Ticker(
       limits,
       () => this.tick(),
@@ -155,8 +161,7 @@ export class GroupClient implements CallPort {
 
   start<R, A>(spec: CallSpec<R, A>): EndCall {
     if (spec.signed === true) this.signed.add(spec.method)
-    const { system } = this
-    return this.epochs.start((plan) => adaptToEpoch(spec, system, plan))
+    return this.bundler.start(spec, this.system)
   }
 
   /** Fails pending calls with `canceled` and closes all links. */

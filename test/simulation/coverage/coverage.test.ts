@@ -126,7 +126,7 @@ describe("the table of features and events", () => {
   const NEEDS_SOCKETS = /recovery|streams|several protocols|standard clients/
   const live: Array<Observed> = []
 
-  it("has 80 cells", () => expect(CELLS).toHaveLength(80))
+  it("has 85 cells", () => expect(CELLS).toHaveLength(85))
 
   it("has a simulated run in every cell that the simulator supports", () => {
     const simulated = CELLS.filter((cell) => !NEEDS_SOCKETS.test(cell))

@@ -52,6 +52,8 @@ const makeFeed = (seats: StateMachine.Client<typeof Seats, any>) =>
           (error) => error.code === Code.AlreadyExists,
           () => Effect.void
         ),
+        // These calls share a bundle.
+        Effect.replicateEffect(2, { concurrency: "unbounded" }),
         Effect.match({
           onSuccess: () => reply({}),
           onFailure: ({ message }) => fail("unavailable", message)

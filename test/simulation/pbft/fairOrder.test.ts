@@ -5,6 +5,7 @@ import { pbft } from "../../../apps/pbft/protocol.ts"
 import type { State } from "../../../apps/pbft/state.ts"
 import { store } from "../../../apps/pbft/store.ts"
 import { Store } from "../../../gen/pbft/v1/applications_pb.ts"
+import { encodeBundle } from "../../../src/protocol/stateMachine/bundles.ts"
 import { makeRequest, makeSession } from "../../support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
@@ -19,9 +20,10 @@ const start = () => {
   const { name, methods } = group.protocol
   const { input } = methods.find((method) => method.name === "submit")!
   const indexes = new Map<number, number>()
-  const sendToBackups = (client: number, bytes: number): void => {
+  const sendToBackups = (client: number, bytes: number, operations = 1): void => {
     const value = { key: "k", value: "v".repeat(bytes) }
     const put = StateMachine.encodeCall(Store.method.put, value)
+    if (operations > 1) put.content = encodeBundle(new Array(operations).fill(put.content))
     const index = (indexes.get(client) ?? 0) + 1
     indexes.set(client, index)
     const fields = { index, body: input.encode(put), proof, session: makeSession(client) }
@@ -50,4 +52,12 @@ it("backups relay a small call at once, although a large one has paused their ti
   sendToBackups(2, 1_000_000)
   group.later(600)
   expect(group.clientReplies.filter(({ code }) => code === undefined)).not.toEqual([])
+})
+
+it("a bundle takes as much of its client's account as separate calls", () => {
+  const { group, sendToBackups } = start()
+  sendToBackups(1, 10, 20)
+  for (let i = 0; i < 20; i++) sendToBackups(2, 10)
+  const { memory } = group.engines.get(2)!.state
+  expect(memory.getHeld("1") / memory.getHeld("2")).toBeCloseTo(1, 1)
 })

@@ -2,15 +2,19 @@
  * Two versions of a replicated service. The newer one changes the behavior of `Confirm` by adding a
  * method and a table, as docs/guides/state-machine-replication.md shows.
  */
-import { clone, createFileRegistry } from "@bufbuild/protobuf"
+import { clone, create, createFileRegistry, setExtension } from "@bufbuild/protobuf"
 import type { GenService } from "@bufbuild/protobuf/codegenv2"
-import { FileDescriptorProtoSchema } from "@bufbuild/protobuf/wkt"
+import { FileDescriptorProtoSchema, MethodOptionsSchema } from "@bufbuild/protobuf/wkt"
 import { Code, ConnectError } from "@connectrpc/connect"
 import { StateMachine, Table } from "quorate"
 import { Seats as OldSeats, type Seat } from "../../../examples/seats/gen/seats/v1/seats_pb.ts"
+import { max_bytes } from "../../../gen/quorate/v1/options_pb.ts"
 
 const file = clone(FileDescriptorProtoSchema, OldSeats.file.proto)
 file.service[0]!.method.push({ ...OldSeats.method.confirm.proto, name: "ConfirmV2" })
+// Lets clients bundle their holds.
+const options = (file.service[0]!.method[0]!.options = create(MethodOptionsSchema))
+setExtension(options, max_bytes, 1_024)
 
 type Method = Pick<typeof OldSeats.method.confirm, "methodKind" | "input" | "output">
 export const Seats = createFileRegistry(file, () => undefined).getService(

@@ -8,7 +8,7 @@ const BODY = new Uint8Array(1_000_000)
 const LARGE = BODY.length
 
 const add = (calls: PendingCalls, client: string, bytes: number, more = {}): CallState => {
-  const id = { session: { key: client }, index: calls.newest, ...more }
+  const id = { session: { key: client }, index: calls.newest, operations: 1, ...more }
   const call = { ...id, client, body: BODY.subarray(0, bytes), number: 0, holders: 0 } as CallState
   calls.add(call)
   return call
@@ -30,6 +30,13 @@ describe("the order of pending calls", () => {
     for (let i = 0; i < 3; i++) add(calls, "a", 20_000)
     for (let i = 0; i < 4; i++) add(calls, "b", 9_000)
     expect(listClients(calls)).toBe("bbabbaa")
+  })
+
+  it("gives a client that bundles no more operations than one that does not", () => {
+    const calls = new PendingCalls()
+    for (let i = 0; i < 2; i++) add(calls, "B", 4 * 50, { operations: 4 })
+    for (let i = 0; i < 8; i++) add(calls, "a", 50)
+    expect(listClients(calls)).toBe("aaaBaaaaBa")
   })
 
   it("lets a small call overtake large calls, also behind a cursor", () => {

@@ -21,6 +21,8 @@ export interface Queued<Call> {
   /** The call's position in order of arrival. */
   readonly number: number
   readonly body: Uint8Array
+  /** The number of operations in the request, which is 1 unless it is a bundle. */
+  readonly operations: number
   tag: number
   /** The neighbors in the queue of the call's client. */
   previous: Call | undefined
@@ -63,9 +65,10 @@ export const extendCursor = (bounds: Bounds, added: Bound): Bounds => [
   added
 ]
 
-/** Makes a call without a body cost something. */
-const CALL_OVERHEAD_BYTES = 128
-const getCost = ({ body }: Queued<unknown>): number => body.length + CALL_OVERHEAD_BYTES
+/** Makes an empty operation cost something, and a bundle cost as much as its parts. */
+const OPERATION_OVERHEAD_BYTES = 128
+const getCost = ({ body, operations }: Queued<unknown>): number =>
+  body.length + operations * OPERATION_OVERHEAD_BYTES
 
 export class FairQueue<Call extends Queued<Call>> {
   /** The clients that have a call in the queue. */

@@ -16,7 +16,7 @@ import { bytesEqual } from "../../../base/bytes.ts"
 import type { Limits } from "../../../base/limits.ts"
 import type { Request } from "../../../wire/messages/message.ts"
 import type { EngineState } from "../engineState.ts"
-import type { CallState, Method } from "../handlers/method.ts"
+import { type CallState, countOperations, type Method } from "../handlers/method.ts"
 import { tryDecodeRequest, tryMeasure } from "../types/protocol.ts"
 import type { CallRef } from "../types/reply.ts"
 import { MessageBuffer } from "../voting/earlyVotes.ts"
@@ -133,6 +133,7 @@ export const makeDetachedCall = (
       method,
       body,
       bytes,
+      operations: countOperations(method, body),
       memoryKind: "calls",
       message,
       metadata: undefined,

@@ -141,6 +141,7 @@ export class PendingCallsView {
 class PendingCallView {
   readonly number: number
   readonly bytes: number
+  readonly operations: number
   readonly call: object
   readonly message: object
   readonly proof: unknown
@@ -151,6 +152,7 @@ class PendingCallView {
   constructor(call: CallState, bounds: Bounds, newest: number) {
     this.number = call.number
     this.bytes = call.body.length
+    this.operations = call.operations
     this.call = new ClientCallView(call)
     this.message = call.message
     this.proof = getSignedRequest(call)

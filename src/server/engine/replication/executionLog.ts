@@ -14,6 +14,7 @@
  * See docs/decisions/0011-state-machine.md.
  */
 import { formatThrown } from "../../../base/errorMessage.ts"
+import { BUNDLE_OPERATIONS_MAX } from "../../../base/limits.ts"
 import type { MethodId } from "../../../wire/messages/message.ts"
 import type { ExecutedEntry } from "../types/walRecord.ts"
 
@@ -30,6 +31,21 @@ export class FailedResult {
     this.bug = bug
   }
 }
+
+/** The reply of a command that contains several operations, any of which may have failed. */
+export class BundleResult {
+  readonly content: Uint8Array
+  readonly parts: ReadonlyArray<unknown>
+
+  constructor(content: Uint8Array, parts: ReadonlyArray<unknown>) {
+    this.content = content
+    this.parts = parts
+  }
+}
+
+/** Numbers the operations of a batch, given their command's place in it and theirs in a bundle. */
+export const toPosition = (item: number, part: number): number =>
+  item * BUNDLE_OPERATIONS_MAX + part
 
 export class ExecutionLog {
   private readonly protocol: MethodId
@@ -51,8 +67,10 @@ export class ExecutionLog {
     this.protocol = protocol
   }
 
-  getFailure(index: number, position: number): Uint8Array | undefined {
-    return this.failures.get(index)?.get(position)
+  /** Returns `ApplyContext.getPastFailure` for one command of a batch. */
+  getFailures(index: number, item: number) {
+    const failed = this.failures.get(index)
+    return failed && ((part: number) => failed.get(toPosition(item, part)))
   }
 
   get hasUnloggedFailures(): boolean {
@@ -64,7 +82,7 @@ export class ExecutionLog {
    * @throws Error if a write succeeded before a restart
    */
   addFailure(index: number, position: number, { content, method, bug }: FailedResult): boolean {
-    if (this.getFailure(index, position) !== undefined) return false
+    if (this.failures.get(index)?.has(position) === true) return false
     if (!method.isRead && index > this.installedIndex && index <= this.loggedIndex) {
       const reason = bug === undefined ? "" : `: ${formatThrown(bug.thrown)}`
       throw new Error(

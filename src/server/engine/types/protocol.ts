@@ -741,6 +741,11 @@ export interface StateMachineOptions<
    */
   readonly logsFailures?: boolean
   /**
+   * Returns the number of operations in a multiparty request, which is 1 unless it is a bundle.
+   * @internal
+   */
+  readonly countOperations?: (request: object) => number
+  /**
    * Returns the data that represents a state in snapshots and digests.
    * @internal
    */
@@ -782,10 +787,11 @@ export interface ApplyContext<Call = CallView> {
   /** Whether the command is executing before its decision, and may therefore be rolled back. */
   readonly tentative: boolean
   /**
-   * In a replay, the content of the `FailedResult` that the command had before the restart.
+   * In a replay, returns the content of the `FailedResult` that an operation of the command had
+   * before the restart.
    * @internal
    */
-  readonly pastFailure?: Uint8Array | undefined
+  readonly getPastFailure?: ((part: number) => Uint8Array | undefined) | undefined
 }
 
 /** A compiled protocol, in the form that the engine runs. */

@@ -8,6 +8,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import type { Prng } from "../../../base/prng.ts"
+import { Bundler } from "../../../client/bundler.ts"
 import type { CallPort, CallSpec } from "../../../client/callTypes.ts"
 import type { MethodSpec } from "../../../server/engine/types/protocol.ts"
 import { BeforeOperation, type History } from "../../History.ts"
@@ -90,15 +91,11 @@ export class ClientProgram implements Workload {
   private makePort(): CallPort {
     const { client, time, random, pauseMsMax, pace } = this.options
     let calls = 0
-    return {
-      get system() {
-        return client.system
-      },
-      nodes: () => client.nodes(),
-      start: (spec) => {
+    const bundler = new Bundler(client.limits, {
+      defer: (task) => time.after(0, task),
+      start: (spec, system) => {
         let cancel: (() => void) | undefined
         let canceled = false
-        const { system } = client
         const begin = (): void => {
           if (canceled || client.dead) return
           const method = this.getMethod(spec)
@@ -112,6 +109,13 @@ export class ClientProgram implements Workload {
           cancel?.()
         }
       }
+    })
+    return {
+      get system() {
+        return client.system
+      },
+      nodes: () => client.nodes(),
+      start: (spec) => bundler.start(spec, client.system)
     }
   }
 

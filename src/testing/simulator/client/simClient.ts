@@ -122,6 +122,9 @@ export class SimClient {
   get dead(): boolean {
     return this.isDead
   }
+  get limits(): Limits {
+    return this.options.limits
+  }
   /** The epochs in which the client has calls or links. */
   get epochs(): ReadonlyArray<number> {
     return this.isDead ? [] : this.clientEpochs.numbers

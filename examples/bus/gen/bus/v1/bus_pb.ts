@@ -4,13 +4,14 @@
 
 import type { GenFile, GenMessage, GenService } from "@bufbuild/protobuf/codegenv2";
 import { fileDesc, messageDesc, serviceDesc } from "@bufbuild/protobuf/codegenv2";
+import { file_quorate_v1_options } from "quorate/gen/quorate/v1/options_pb.js";
 import type { Message } from "@bufbuild/protobuf";
 
 /**
  * Describes the file bus/v1/bus.proto.
  */
 export const file_bus_v1_bus: GenFile = /*@__PURE__*/
-  fileDesc("ChBidXMvdjEvYnVzLnByb3RvEgZidXMudjEiOwoHUmVxdWVzdBINCgV0b3BpYxgBIAEoCRINCgVhZnRlchgCIAEoBBISCgpjbHVzdGVyX2lkGAMgASgJIlwKCFJlc3BvbnNlEgwKBGxhc3QYASABKAQSHQoGZXZlbnRzGAIgAygLMg0uYnVzLnYxLkV2ZW50Eg8KB2RlbGV0ZWQYAyABKAgSEgoKY2x1c3Rlcl9pZBgEIAEoCSI3CgVFdmVudBIOCgZudW1iZXIYASABKAQSDwoHcGF5bG9hZBgCIAEoDBINCgV0b3BpYxgDIAEoCTJeCgNCdXMSJwoHUHVibGlzaBINLmJ1cy52MS5FdmVudBoNLmJ1cy52MS5FdmVudBIuCgRQb2xsEg8uYnVzLnYxLlJlcXVlc3QaEC5idXMudjEuUmVzcG9uc2UiA5ACAWIGcHJvdG8z");
+  fileDesc("ChBidXMvdjEvYnVzLnByb3RvEgZidXMudjEiOwoHUmVxdWVzdBINCgV0b3BpYxgBIAEoCRINCgVhZnRlchgCIAEoBBISCgpjbHVzdGVyX2lkGAMgASgJIlwKCFJlc3BvbnNlEgwKBGxhc3QYASABKAQSHQoGZXZlbnRzGAIgAygLMg0uYnVzLnYxLkV2ZW50Eg8KB2RlbGV0ZWQYAyABKAgSEgoKY2x1c3Rlcl9pZBgEIAEoCSI3CgVFdmVudBIOCgZudW1iZXIYASABKAQSDwoHcGF5bG9hZBgCIAEoDBINCgV0b3BpYxgDIAEoCTJkCgNCdXMSLQoHUHVibGlzaBINLmJ1cy52MS5FdmVudBoNLmJ1cy52MS5FdmVudCIEqOQYEBIuCgRQb2xsEg8uYnVzLnYxLlJlcXVlc3QaEC5idXMudjEuUmVzcG9uc2UiA5ACAWIGcHJvdG8z", [file_quorate_v1_options]);
 
 /**
  * @generated from message bus.v1.Request
