@@ -40,6 +40,7 @@ const FLAGS = {
     nodes: numbersFlag("nodes", "The sizes of the group"),
     inflight: numbersFlag("inflight", "The numbers of calls in flight, in closed loops"),
     ratePerSec: numbersFlag("rate", "The calls per second, in open loops"),
+    clients: numbersFlag("clients", "The numbers of clients that share a closed loop"),
     payloadBytes: numbersFlag("payload", "The payload sizes in bytes"),
     fault: listFlag("fault", "FAULT", "The faults: none, or KIND[:NODES][@start]"),
     batchMax: numberFlag("batch", "N", "The maximum number of calls in a proposal"),

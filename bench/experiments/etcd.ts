@@ -6,5 +6,6 @@ import { paxos } from "../workloads/paxos.ts"
 export default defineExperiment({
   systems: { paxos, etcd: makeEtcd() },
   inflight: [1, 64],
+  clients: [1, 64],
   repetitions: 6
 })

@@ -6,5 +6,6 @@ import { quorumCall } from "../workloads/quorumCall.ts"
 export default defineExperiment({
   systems: { quorate: quorumCall, gorums },
   inflight: [1, 64],
+  clients: [1, 64],
   repetitions: 6
 })

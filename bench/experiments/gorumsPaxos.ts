@@ -14,6 +14,7 @@ const quorate = defineSystem({
 export default defineExperiment({
   systems: { quorate, gorums: gorumsPaxos },
   inflight: [1, 64],
+  clients: [1, 64],
   payloadBytes: [0],
   repetitions: 6
 })

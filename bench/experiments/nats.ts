@@ -15,5 +15,6 @@ const bus = defineSystem({
 export default defineExperiment({
   systems: { bus, nats },
   inflight: [1, 64],
+  clients: [1, 64],
   repetitions: 6
 })

@@ -7,5 +7,6 @@ export default defineExperiment({
   systems: { pbft: pbftStore, cometbft },
   nodes: [4],
   inflight: [1, 200],
+  clients: [1, 200],
   repetitions: 6
 })

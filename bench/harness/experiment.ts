@@ -55,6 +55,8 @@ export interface Point extends Tuning {
   readonly inflight?: number | undefined
   /** The number of calls that start per second, if the loop is open. */
   readonly ratePerSec?: number | undefined
+  /** The number of clients in each generator, if the loop is closed and the experiment sets it. */
+  readonly clients?: number | undefined
   /** The size that a call's payload should have. */
   readonly payloadBytes: number
   /** The fault under which the system is measured. */
@@ -152,12 +154,12 @@ export interface ExternalSystem {
   /** Starts a node and resolves once it listens, or returns the command that starts it. */
   readonly serve: (placement: NodePlacement) => Promise<void> | ReadonlyArray<string>
   /**
-   * Connects a client, and resolves to a function that starts one call. Alternatively, returns the
-   * command of a load generator, whose interface the benchmarking guide describes.
+   * Connects, and resolves to a function that starts one call from the client with that index.
+   * Alternatively, returns the command of a load generator (see the benchmarking guide).
    */
   readonly connect: (
     placement: Placement
-  ) => Promise<(done: (failed: boolean) => void) => void> | ReadonlyArray<string>
+  ) => Promise<(done: (failed: boolean) => void, client: number) => void> | ReadonlyArray<string>
 }
 
 /** Something to measure. Create it with {@link defineSystem}. */
@@ -177,6 +179,12 @@ export interface Experiment extends Partial<Tuning> {
    * @defaultValue `[64]`, unless `ratePerSec` is set
    */
   readonly inflight?: ReadonlyArray<number>
+  /**
+   * The numbers of clients among which each generator divides its closed loop, up to one for each
+   * call. A client has its own key and connections, and only its own calls can share a bundle.
+   * @defaultValue one, and another for every 512 calls in flight
+   */
+  readonly clients?: ReadonlyArray<number>
   /**
    * Open loops, each of which starts this many calls per second regardless of completions.
    * @defaultValue none

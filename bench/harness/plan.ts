@@ -20,6 +20,7 @@ const ExperimentSchema = Schema.Struct({
   systems: Schema.Record(Schema.String, Schema.ObjectKeyword).check(Schema.isMinProperties(1)),
   nodes: sweep(integer(1, LIMITS.membersMax)),
   inflight: sweep(integer(1, INFLIGHT_MAX)),
+  clients: sweep(integer(1, LIMITS.clientLinksMax)),
   ratePerSec: sweep(positive(1e7)),
   payloadBytes: sweep(integer(0, 2 ** 30)),
   fault: sweep(
@@ -108,7 +109,10 @@ export const listPoints = (experiment: Experiment): ReadonlyArray<Point> => {
   const { nodes = [undefined], payloadBytes = [16], fault = ["none"] } = experiment
   const { site = [experiment.sites?.names[0]] } = experiment
   const loads = [
-    ...inflight.map((inflight) => ({ inflight })),
+    ...inflight.flatMap((inflight) => {
+      const counts = experiment.clients?.map((clients) => Math.min(clients, inflight))
+      return Array.from(new Set(counts ?? [undefined]), (clients) => ({ inflight, clients }))
+    }),
     ...ratePerSec.map((ratePerSec) => ({ ratePerSec }))
   ]
   const dimensions: ReadonlyArray<ReadonlyArray<object>> = [
@@ -151,8 +155,15 @@ export const formatLoad = ({ inflight, ratePerSec }: Pick<Point, "inflight" | "r
   ratePerSec === undefined ? `${inflight} in flight` : `${ratePerSec} per second`
 
 /** Describes the settings that are neither the system, the size nor the load. */
-export const formatConditions = ({ payloadBytes, fault, site }: Point): string =>
-  [`${payloadBytes} bytes`, fault === "none" ? [] : fault, site ?? []].flat().join(", ")
+export const formatConditions = ({ payloadBytes, clients, fault, site }: Point): string =>
+  [
+    `${payloadBytes} bytes`,
+    clients === undefined ? [] : `${clients} client${clients === 1 ? "" : "s"}`,
+    fault === "none" ? [] : fault,
+    site ?? []
+  ]
+    .flat()
+    .join(", ")
 
 export const formatPoint = (point: Point): string =>
   `${point.system}, ${point.nodes} nodes, ${formatLoad(point)}, ${formatConditions(point)}`

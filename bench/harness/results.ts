@@ -118,7 +118,8 @@ export class ResultStore {
 }
 
 const RUN_COLUMNS = [
-  ...["system", "nodes", "inflight", "ratePerSec", "payloadBytes", "fault", "site", "repetition"]
+  ...["system", "nodes", "inflight", "ratePerSec", "clients", "payloadBytes", "fault", "site"],
+  "repetition"
 ]
 const RESULT_COLUMNS = [
   ...["offeredPerSec", "opsPerSec", "operations", "errors", "unfinished"],

@@ -21,8 +21,8 @@ const build = (directory: string): string => {
 
 const generateWith =
   (program: string, ...args: ReadonlyArray<string>) =>
-  ({ addresses, payloadBytes, inflight = 0, ratePerSec = 0 }: Placement) =>
-    [program, addresses, payloadBytes, inflight, ratePerSec, ...args].map(String)
+  ({ addresses, payloadBytes, inflight = 0, ratePerSec = 0, clients = 1 }: Placement) =>
+    [program, addresses, payloadBytes, inflight, ratePerSec, clients, ...args].map(String)
 
 export const makeEtcd = (...clientArgs: ReadonlyArray<string>) =>
   defineSystem({

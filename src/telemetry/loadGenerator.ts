@@ -28,6 +28,8 @@ const SLOT_MS = 10
 export interface Load {
   readonly inflight?: number | undefined
   readonly ratePerSec?: number | undefined
+  /** The number of clients that share the calls. More are added if a call would have to wait. */
+  readonly clients?: number | undefined
 }
 
 /**
@@ -131,7 +133,7 @@ export class LoadGenerator {
   readonly pending = new Set<Call>()
   private readonly operation: Operation
   private readonly clock: LoadClock
-  private readonly pendingByClient: Array<number> = []
+  private pendingByClient: Array<number> = []
   private readonly counts = { started: 0, operations: 0, errors: 0, unfinished: 0, lost: 0 }
   private slowestErrorMs = 0
   private readonly latencies = new Map<number, number>()
@@ -146,7 +148,8 @@ export class LoadGenerator {
   }
 
   /** @throws RangeError if the load is invalid */
-  start({ inflight = 0, ratePerSec }: Load): void {
+  start({ inflight = 0, ratePerSec, clients = 1 }: Load): void {
+    this.pendingByClient = new Array<number>(clients).fill(0)
     if (ratePerSec !== undefined) {
       if (ratePerSec > 0) return this.runOpenLoop(1000 / ratePerSec, this.clock.nowMs, 0)
       throw new RangeError(`invalid ratePerSec ${ratePerSec}: expected a positive number`)
@@ -211,8 +214,9 @@ export class LoadGenerator {
   private run(sinceMs: number, then: (failed: boolean) => void): void {
     const { counts, pendingByClient } = this
     const call = { stage: this.stage, sinceMs }
-    const withRoom = pendingByClient.findIndex((calls) => calls < CLIENT_CALLS_MAX)
-    const client = withRoom >= 0 ? withRoom : pendingByClient.push(0) - 1
+    const fewest = Math.min(...pendingByClient)
+    const client =
+      fewest < CLIENT_CALLS_MAX ? pendingByClient.indexOf(fewest) : pendingByClient.push(0) - 1
     pendingByClient[client]!++
     this.pending.add(call)
     if (call.stage === "window") counts.started++

@@ -16,8 +16,8 @@ import type { NodeId } from "../base/NodeId.ts"
 import type { ThresholdScheme } from "../base/ports.ts"
 import { Prng } from "../base/prng.ts"
 import { sha256 } from "../base/sha256.ts"
+import { Bundler } from "../client/bundler.ts"
 import { CallTable } from "../client/callTable.ts"
-import type { CallSpec } from "../client/callTypes.ts"
 import { deriveGroup } from "../group/requirements.ts"
 import type { Protocol } from "../protocol/protocol.ts"
 import type { FaultModel } from "../quorum/FaultModel.ts"
@@ -133,6 +133,11 @@ export interface MeasureOptions extends Pick<Options<never>, "f" | "quorums" | "
    * @defaultValue 64
    */
   readonly inflight?: number
+  /**
+   * The number of clients among which a closed loop divides its calls.
+   * @defaultValue 1, and another for every 512 calls in flight
+   */
+  readonly clients?: number
   /** Selects an open loop, which starts this many calls per second regardless of completions. */
   readonly ratePerSec?: number
   /**
@@ -155,6 +160,11 @@ export interface MeasureOptions extends Pick<Options<never>, "f" | "quorums" | "
    * @defaultValue false
    */
   readonly awaitsFirstCall?: boolean
+  /**
+   * Changes how each node is built, for example to give it a log.
+   * @internal
+   */
+  readonly decorateCore?: (options: CoreOptions, time: VirtualTime) => CoreOptions
 }
 
 /**
@@ -244,13 +254,18 @@ export const measure = <Self, R, A, E, RC>(
     const runners: Array<ReturnType<typeof Effect.runForkWith<never>>> = []
     const connect = () => {
       const calls = group.addClient()
-      const client = protocol["~quorate/Protocol"].client({
-        system: group.system,
-        nodes: () => calls.nodes(),
-        start: <Reply, Answer>(spec: CallSpec<Reply, Answer>) => {
+      const { system, limits, time } = group
+      const bundler = new Bundler(limits, {
+        defer: (task) => time.at(time.nowMs, task),
+        start: (spec) => {
           const id = calls.start(spec)
           return () => calls.cancel(id)
         }
+      })
+      const client = protocol["~quorate/Protocol"].client({
+        system,
+        nodes: () => calls.nodes(),
+        start: (spec) => bundler.start(spec, system)
       })
       return Effect.runForkWith(Context.mergeAll(services, client, group.effectServices))
     }
@@ -415,7 +430,7 @@ class MeasuredGroup {
     const tallies: Array<Tally> = []
     time.at(fromMs, () => load.measure(seconds, (tally) => tallies.push(tally)))
     if (faults.some((it) => it.afterSeconds === 0)) time.at(fromMs, () => load.includePending())
-    time.at(startMs, () => load.start({ inflight, ratePerSec }))
+    time.at(startMs, () => load.start({ inflight, ratePerSec, clients: this.options.clients }))
     let uncounted = 0
     for (const fault of faults.filter((it) => !early.includes(it)))
       time.at(Math.max(0, fromMs + fault.afterSeconds * 1000), () => {
@@ -578,7 +593,9 @@ class MeasuredReplica {
           time.at(Math.max(atMs - START_MS, time.nowMs), () => this.core.handleTimer())
       }
     }
-    const { core, engine }: CoreParts = makeCore({ ...options, ports: this.makePorts(options) })
+    const plain = { ...options, ports: this.makePorts(options) }
+    const { core, engine }: CoreParts = makeCore(group.options.decorateCore?.(plain, time) ?? plain)
+    core.boot(false)
     this.core = core
     this.engine = engine
     const tick = (): void => {

@@ -20,7 +20,7 @@ export const simulate = (
   fault: FaultPlan
 ) =>
   Effect.gen(function* () {
-    const { nodes, inflight, ratePerSec, site } = point
+    const { nodes, inflight, ratePerSec, clients, site } = point
     const { faults: model, f, quorums } = group
     const repeated = resolveAt(call, point)
     let hasSucceeded = false
@@ -39,9 +39,12 @@ export const simulate = (
       isSilent: fault.kind === "pause",
       attack: fault.kind === "byzantine" ? attack : undefined
     }))
-    const options = { ...settings, nodes, inflight, ratePerSec, site, model, f, quorums, faults }
+    const options = { ...settings, nodes, site, model, f, quorums, faults }
     const measured = yield* measure(resolveAt(protocol, point), operation, {
       ...options,
+      inflight,
+      ratePerSec,
+      clients,
       awaitsFirstCall: true
     } as MeasureOptions)
     if (firstCause === undefined) return measured

@@ -5,6 +5,7 @@
 //
 // With the arguments of bench/peers/load, it runs the load generator. That sends transactions over
 // WebSockets without waiting for responses, and completes them when one node announces their block.
+// All clients share that subscription.
 package main
 
 import (
@@ -44,23 +45,25 @@ func main() {
 	options := load.Read()
 	ctx, origin := context.Background(), rand.Uint64()
 	var pending sync.Map
-	var nodes []*client.WSClient
-	for _, address := range options.Addresses {
-		nodes = append(nodes, connect(address, func([]byte) {}))
-	}
 	blocks := connect(options.Addresses[0], func(event []byte) { complete(event, &pending) })
 	check(blocks.Subscribe(ctx, types.EventQueryNewBlock.String()))
 	value := strings.Repeat("a", options.Bytes)
-	put := func(number int) error {
+	put := func(node *client.WSClient, number int) error {
 		unique, done := origin+uint64(number), make(chan struct{})
 		pending.Store(unique, done)
 		tx := fmt.Appendf(binary.BigEndian.AppendUint64(nil, unique), "key-%d=%s", number%keys, value)
-		check(nodes[number%len(nodes)].Call(ctx, "broadcast_tx_async", map[string]any{"tx": tx}))
+		check(node.Call(ctx, "broadcast_tx_async", map[string]any{"tx": tx}))
 		<-done
 		return nil
 	}
-	check(put(0))
-	load.Measure(options, put)
+	check(put(connect(options.Addresses[0], func([]byte) {}), 0))
+	load.Measure(options, func() load.Operation {
+		var nodes []*client.WSClient
+		for _, address := range options.Addresses {
+			nodes = append(nodes, connect(address, func([]byte) {}))
+		}
+		return func(number int) error { return put(nodes[number%len(nodes)], number) }
+	})
 }
 
 // connect opens a WebSocket once the node has left its block sync, during which it rejects transactions.

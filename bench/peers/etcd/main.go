@@ -49,25 +49,27 @@ func putLeaderFirst(ctx context.Context, client *clientv3.Client) []string {
 func main() {
 	log.SetFlags(0)
 	options := load.Read()
-	client := connect(options.Addresses)
 	value := strings.Repeat("a", options.Bytes)
-	put := func(ctx context.Context, number int) error {
+	put := func(ctx context.Context, client *clientv3.Client, number int) error {
 		_, err := client.Put(ctx, fmt.Sprintf("key-%d", number%keys), value)
 		return err
 	}
+	anyMember := connect(options.Addresses)
 	// The first put waits for the cluster to elect a leader.
 	first, cancel := context.WithTimeout(context.Background(), start)
 	defer cancel()
-	if err := put(first, 0); err != nil {
+	if err := put(first, anyMember, 0); err != nil {
 		log.Fatal(err)
 	}
-	client = connect(putLeaderFirst(first, client), grpc.WithDisableServiceConfig())
-	call := func(number int) error { return put(context.Background(), number) }
-	if len(os.Args) > 5 {
-		call = func(int) error {
-			time.Sleep(time.Second)
-			return nil
+	endpoints := putLeaderFirst(first, anyMember)
+	load.Measure(options, func() load.Operation {
+		client := connect(endpoints, grpc.WithDisableServiceConfig())
+		if len(os.Args) > 6 {
+			return func(int) error {
+				time.Sleep(time.Second)
+				return nil
+			}
 		}
-	}
-	load.Measure(options, call)
+		return func(number int) error { return put(context.Background(), client, number) }
+	})
 }

@@ -24,18 +24,20 @@ func main() {
 		return
 	}
 	options := load.Read()
-	config, err := gorums.NewConfig(
-		gorums.WithNodeList(options.Addresses),
-		gorums.WithDialOptions(grpc.WithTransportCredentials(insecure.NewCredentials())),
-	)
-	if err != nil {
-		log.Fatal(err)
-	}
-	calls := config.Context(context.Background())
 	message := benchmark.Echo_builder{Payload: make([]byte, options.Bytes)}.Build()
-	load.Measure(options, func(int) error {
-		_, err := benchmark.QuorumCall(calls, message).Majority()
-		return err
+	load.Measure(options, func() load.Operation {
+		config, err := gorums.NewConfig(
+			gorums.WithNodeList(options.Addresses),
+			gorums.WithDialOptions(grpc.WithTransportCredentials(insecure.NewCredentials())),
+		)
+		if err != nil {
+			log.Fatal(err)
+		}
+		calls := config.Context(context.Background())
+		return func(int) error {
+			_, err := benchmark.QuorumCall(calls, message).Majority()
+			return err
+		}
 	})
 }
 

@@ -21,19 +21,24 @@ const (
 	slotMs      = 10
 )
 
-// Options holds a client's arguments: ADDRESSES BYTES INFLIGHT RATE. One of the last two is 0.
+// Options holds a generator's arguments: ADDRESSES BYTES INFLIGHT RATE CLIENTS. Either INFLIGHT or
+// RATE is 0.
 type Options struct {
 	Addresses []string
 	Bytes     int
 	Inflight  int
 	Rate      float64
+	Clients   int
 }
+
+// An Operation makes one call, which has a unique number.
+type Operation func(number int) error
 
 // Read parses the options from the command line.
 func Read() Options {
 	args := os.Args[1:]
 	addresses := strings.Split(args[0], ",")
-	return Options{addresses, int(number(args[1])), int(number(args[2])), number(args[3])}
+	return Options{addresses, int(number(args[1])), int(number(args[2])), number(args[3]), int(number(args[4]))}
 }
 
 func number(text string) float64 {
@@ -68,7 +73,6 @@ type tally struct {
 type generator struct {
 	sync.Mutex
 	tally
-	operation func(number int) error
 	stage     stage
 	last      int
 	hasFault  bool
@@ -77,7 +81,7 @@ type generator struct {
 	latencies map[int64]int64
 }
 
-func (g *generator) run(since time.Time) error {
+func (g *generator) run(operation Operation, since time.Time) error {
 	g.Lock()
 	g.last++
 	number, own := g.last, g.stage
@@ -86,7 +90,7 @@ func (g *generator) run(since time.Time) error {
 		g.Started++
 	}
 	g.Unlock()
-	err := g.operation(number)
+	err := operation(number)
 	g.Lock()
 	defer g.Unlock()
 	delete(g.pending, number)
@@ -123,15 +127,15 @@ func (g *generator) succeed(ms int64) {
 	}
 }
 
-func (g *generator) closedLoop() {
+func (g *generator) closedLoop(operation Operation) {
 	for {
-		if g.run(time.Now()) != nil {
+		if g.run(operation, time.Now()) != nil {
 			time.Sleep(time.Millisecond)
 		}
 	}
 }
 
-func (g *generator) openLoop(rate float64) {
+func (g *generator) openLoop(operation Operation, rate float64) {
 	origin, slots := time.Now(), make(chan struct{}, inflightMax)
 	for i := 0.0; ; i++ {
 		due := origin.Add(time.Duration(i / rate * float64(time.Second)))
@@ -139,7 +143,7 @@ func (g *generator) openLoop(rate float64) {
 		slots <- struct{}{}
 		since := due.Add(min(timerSlack, time.Since(due)))
 		go func() {
-			g.run(since)
+			g.run(operation, since)
 			<-slots
 		}()
 	}
@@ -175,16 +179,20 @@ func (g *generator) measure(length time.Duration) tally {
 	return g.tally
 }
 
-// Measure invokes operation repeatedly, each time with a unique number, and answers the requests on
-// standard input until that closes.
-func Measure(options Options, operation func(number int) error) {
-	g := &generator{operation: operation, pending: map[int]stage{}, latencies: map[int64]int64{}}
+// Measure calls connect once for each client, invokes their operations repeatedly, and answers the
+// requests on standard input until that closes.
+func Measure(options Options, connect func() Operation) {
+	clients := make([]Operation, options.Clients)
+	for i := range clients {
+		clients[i] = connect()
+	}
+	g := &generator{pending: map[int]stage{}, latencies: map[int64]int64{}}
 	g.origin, g.Completions = time.Now(), [][2]int64{}
-	for range options.Inflight {
-		go g.closedLoop()
+	for i := range options.Inflight {
+		go g.closedLoop(clients[i%len(clients)])
 	}
 	if options.Rate > 0 {
-		go g.openLoop(options.Rate)
+		go g.openLoop(clients[0], options.Rate)
 	}
 	output := json.NewEncoder(os.Stdout)
 	for input := bufio.NewScanner(os.Stdin); input.Scan(); {

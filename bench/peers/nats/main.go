@@ -30,14 +30,7 @@ func main() {
 		return
 	}
 	options := load.Read()
-	connection, err := nats.Options{Servers: options.Addresses}.Connect()
-	if err != nil {
-		log.Fatal(err)
-	}
-	stream, err := connection.JetStream()
-	if err != nil {
-		log.Fatal(err)
-	}
+	admin := connect(options.Addresses)
 	config := nats.StreamConfig{
 		Name:     "events",
 		Subjects: []string{subject},
@@ -46,7 +39,8 @@ func main() {
 	}
 	// Retry until the servers have elected a leader.
 	for began := time.Now(); ; time.Sleep(100 * time.Millisecond) {
-		if _, err = stream.AddStream(&config); err == nil {
+		_, err := admin.AddStream(&config)
+		if err == nil {
 			break
 		}
 		if time.Since(began) > start {
@@ -54,18 +48,33 @@ func main() {
 		}
 	}
 	payload := make([]byte, options.Bytes)
-	load.Measure(options, func(int) error {
-		published, err := stream.PublishAsync(subject, payload)
-		if err != nil {
-			return err
-		}
-		select {
-		case <-published.Ok():
-			return nil
-		case err := <-published.Err():
-			return err
+	load.Measure(options, func() load.Operation {
+		stream := connect(options.Addresses)
+		return func(int) error {
+			published, err := stream.PublishAsync(subject, payload)
+			if err != nil {
+				return err
+			}
+			select {
+			case <-published.Ok():
+				return nil
+			case err := <-published.Err():
+				return err
+			}
 		}
 	})
+}
+
+func connect(addresses []string) nats.JetStreamContext {
+	connection, err := nats.Options{Servers: addresses}.Connect()
+	if err != nil {
+		log.Fatal(err)
+	}
+	stream, err := connection.JetStream()
+	if err != nil {
+		log.Fatal(err)
+	}
+	return stream
 }
 
 func serve(folder, address string, routes []*url.URL) {

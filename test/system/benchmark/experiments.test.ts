@@ -55,7 +55,7 @@ it("interleaves the runs, and refuses to mix in those of other settings", async 
   ])
   expect(stdout).toMatch(/^queue \/ slowClient +1 +1 in flight +16 bytes +[\d.]+ /m)
   expect(read("results.csv").trimEnd().split("\n")).toHaveLength(5)
-  expect(read("processes.csv")).toMatch(/^queue,1,1,,16,none,,2,node-1,localhost,[\d.]+,/m)
+  expect(read("processes.csv")).toMatch(/^queue,1,1,,,16,none,,2,node-1,localhost,[\d.]+,/m)
   const { stderr } = await startBench([...args, "--seconds=0.3"], { out }).ended
   expect(stderr).toContain("has results of other code or settings")
 })
@@ -155,7 +155,8 @@ it.each(globSync(SHIPPED, { cwd: ROOT }))("runs one point of %s as processes", a
   tested.add(systems[system])
   const first = [
     ...nodes.slice(0, 1).map((it: number) => `--nodes=${Math.min(it, 5)}`),
-    ...site.slice(0, 1).map((it: string) => `--site=${it}`)
+    ...site.slice(0, 1).map((it: string) => `--site=${it}`),
+    ...(experiment.clients === undefined ? [] : ["--clients=2"])
   ]
   const args = [file, `--system=${system}`, "--inflight=2", "--fault=none", ...first, ...SHORT]
   const { results } = await runBench(args, { env })

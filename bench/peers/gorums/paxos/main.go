@@ -29,16 +29,18 @@ func main() {
 		return
 	}
 	options := load.Read()
-	first := connect(options.Addresses[:1]).Nodes()[0].Context(context.Background())
-	add := func(int) error {
-		_, err := Add(first, &Added{Amount: 1})
-		return err
-	}
-	// The first call waits for the replicas to connect to each other.
-	if err := add(0); err != nil {
-		log.Fatal(err)
-	}
-	load.Measure(options, add)
+	load.Measure(options, func() load.Operation {
+		first := connect(options.Addresses[:1]).Nodes()[0].Context(context.Background())
+		add := func(int) error {
+			_, err := Add(first, &Added{Amount: 1})
+			return err
+		}
+		// The first call waits for the replicas to connect to each other.
+		if err := add(0); err != nil {
+			log.Fatal(err)
+		}
+		return add
+	})
 }
 
 func connect(addresses []string) gorums.Configuration {
