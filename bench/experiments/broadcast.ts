@@ -1,6 +1,7 @@
 /** AVID and Bracha's broadcast with large values, on nodes that have equal uplinks. */
 import { defineExperiment, defineSystem } from "quorate/bench"
-import { Avid, AvidNode, Bracha, ReliableBroadcast } from "quorate/blocks"
+import { Avid, AvidNode } from "quorate/blocks"
+import { bracha } from "../workloads/bracha.ts"
 
 const avid = defineSystem({
   service: Avid,
@@ -9,16 +10,6 @@ const avid = defineSystem({
   call: ({ payloadBytes }) => {
     const data = new Uint8Array(payloadBytes).fill(1)
     return Avid.use((client) => client.disperse({ data }))
-  }
-})
-
-const bracha = defineSystem({
-  service: ReliableBroadcast,
-  protocol: Bracha,
-  group: { faults: "byzantine" },
-  call: ({ payloadBytes }) => {
-    const text = "a".repeat(payloadBytes)
-    return ReliableBroadcast.use((client) => client.broadcast({ text }))
   }
 })
 
