@@ -40,6 +40,23 @@ describe("the call window", () => {
     }
   )
 
+  it("tells the nodes once about the calls that it has abandoned, if a later one is pending", () => {
+    const client = new TestClient({ limits: small }).up(1, 2, 3)
+    const [, ...abandoned] = many(() => callGroup(client), 3)
+    callGroup(client)
+    const [first] = client.asked()
+    for (const { id } of abandoned) client.core.cancel(id)
+    client.cancels()
+    client.pass(LIMITS.retryMsMin)
+    expect(client.asked()).toEqual([])
+    client.reply(first!, 1)
+    client.pass(LIMITS.retryMsMin)
+    const resent = { message: { index: 4, ackedBelow: 4 } }
+    expect(client.asked()).toMatchObject([resent, resent, resent])
+    client.pass(LIMITS.retryMsMax)
+    expect(client.asked()).toEqual([])
+  })
+
   it("removes a queued call that is canceled or times out", () => {
     const client = new TestClient({ limits: small }).up(1, 2, 3)
     many(() => callGroup(client), 8)

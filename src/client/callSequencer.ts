@@ -43,6 +43,8 @@ export class CallSequencer {
   private readonly longPollQueues: ReadonlyArray<CallQueue>
   /** The last time that each node's watermark made the client retire a group session, by rank. */
   private readonly lastRetiredMs: Array<number>
+  /** For each group session with pending calls, the last index that ended without a result. */
+  private readonly abandoned = new Map<ClientSession<PendingCall>, number>()
   /** The time at which a quorum of hellos was first complete. */
   private quorumSinceMs: number | undefined
   private closed = false
@@ -176,6 +178,21 @@ export class CallSequencer {
   /** Sends the calls that have waited long enough for the remaining hellos. */
   tick(): void {
     this.flushQueue(this.groupQueue)
+    this.acknowledgeAbandoned()
+  }
+
+  /**
+   * A node that is short of memory serves only the call that the client awaits first. It must
+   * therefore learn that an earlier one was abandoned, even if no new request tells it.
+   */
+  private acknowledgeAbandoned(): void {
+    for (const [session, index] of this.abandoned) {
+      if (session.ackedBelow <= index) continue
+      this.abandoned.delete(session)
+      const call = session.at(session.ackedBelow)!
+      for (const [slot, state] of call.states.entries())
+        if (state === SENT && !call.isDone) this.sender.resend(call, slot, this.nowMs())
+    }
   }
 
   /** Frees a call's index in its session with a node that has sent its final reply. */
@@ -184,15 +201,26 @@ export class CallSequencer {
   }
 
   /** Frees all indexes of a call that has ended, and sends the queued calls that now fit. */
-  release(call: PendingCall): void {
+  release(call: PendingCall, hasResult = false): void {
     if (call.multiparty) {
+      const session = call.sessions[0]
       this.groupQueue.release(call, 0)
+      if (session !== undefined) this.trackAbandoned(session, hasResult ? 0 : call.indexes[0]!)
       return this.flushQueue(this.groupQueue)
     }
     const { ranks } = call.targets
     const queues = this.queues(call)
     for (let slot = 0; slot < ranks.length; slot++) queues[ranks[slot]!]!.release(call, slot)
     for (const rank of ranks) this.flushQueue(queues[rank]!)
+  }
+
+  /** Waits before it acknowledges, because calls often time out or are interrupted together. */
+  private trackAbandoned(session: ClientSession<PendingCall>, index: number): void {
+    const last = Math.max(index, this.abandoned.get(session) ?? 0)
+    if (last === 0) return
+    if (session.open === 0) return void this.abandoned.delete(session)
+    this.abandoned.set(session, last)
+    if (session.ackedBelow > last) this.wake(this.nowMs() + this.limits.retryMsMin)
   }
 
   /** Retires all sessions. Each session is deleted when its last call ends. */

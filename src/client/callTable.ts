@@ -520,7 +520,7 @@ export class CallTable {
 
   private finish(call: PendingCall, result: CallResult<unknown>): void {
     this.end(call, "ok")
-    this.sequencer.release(call)
+    this.sequencer.release(call, true)
     call.report(result)
   }
 

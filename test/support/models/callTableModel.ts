@@ -53,6 +53,7 @@ export class CallOracle {
   private readonly client: OracleClient
   private readonly window: number
   private readonly owner = new Map<string, string>()
+  private readonly acknowledging = new Set<string>()
 
   constructor(client: OracleClient, window: number) {
     this.client = client
@@ -112,7 +113,8 @@ export class CallOracle {
     const link = this.link.get(to)!
     if (attempt !== undefined) {
       call.repeated.add(to)
-      this.must(attempt.link !== link || attempt.refused, "a retry has a cause")
+      const isLost = attempt.link !== link || attempt.refused
+      this.must(isLost || this.acknowledgesAbandoned(call, to, request), "a retry has a cause")
     }
     call.attempts.set(to, { link, refused: false })
     call.unclear.set(to, (call.unclear.get(to) ?? 0) + 1)
@@ -123,6 +125,19 @@ export class CallOracle {
       const below = Number(name.slice(request.session.length + 1)) < ackedBelow
       this.must(!below, "no pending call is acknowledged")
     }
+  }
+
+  /** A session's oldest call may be resent once, if an earlier call has ended without a result. */
+  private acknowledgesAbandoned(call: TrackedCall, to: NodeId, request: Request): boolean {
+    const key = `${call.number}@${to}`
+    if (request.index !== request.ackedBelow || this.acknowledging.has(key)) return false
+    this.acknowledging.add(key)
+    return this.calls.some(
+      (other) =>
+        other.number < call.number &&
+        other.names.get(0)?.startsWith(`${request.session}/`) === true &&
+        this.expected(other) !== "ok"
+    )
   }
 
   /** Checks that each ID belongs to a single call, and that a call keeps its ID at each node. */

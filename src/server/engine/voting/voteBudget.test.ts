@@ -89,6 +89,18 @@ describe("a member's budget for votes", () => {
     expect(group.ended(1)).toHaveLength(61)
   })
 
+  it("serves a client's next call once it has abandoned one that cannot finish", () => {
+    const group = start()
+    const client = { name: "client 1" }
+    flood(group, 1, 100)
+    group.callAll("run", {}, { ...client, index: 101 })
+    group.later(1_000)
+    expect(group.ended(1)).toEqual([])
+    group.callAll("run", {}, { ...client, index: 101, ackedBelow: 101 })
+    group.later(1_000)
+    expect(group.ended(1)).toHaveLength(1)
+  })
+
   it("leaves room for a client after another has filled its share", () => {
     const group = start()
     for (const index of indexes(100))
