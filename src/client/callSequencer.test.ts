@@ -43,9 +43,9 @@ describe("the call window", () => {
   it("tells the nodes once about the calls that it has abandoned, if a later one is pending", () => {
     const client = new TestClient({ limits: small }).up(1, 2, 3)
     const [, ...abandoned] = many(() => callGroup(client), 3)
-    callGroup(client)
+    const [, last] = many(() => callGroup(client), 2)
     const [first] = client.asked()
-    for (const { id } of abandoned) client.core.cancel(id)
+    for (const { id } of [...abandoned, last!]) client.core.cancel(id)
     client.cancels()
     client.pass(LIMITS.retryMsMin)
     expect(client.asked()).toEqual([])

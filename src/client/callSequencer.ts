@@ -43,8 +43,8 @@ export class CallSequencer {
   private readonly longPollQueues: ReadonlyArray<CallQueue>
   /** The last time that each node's watermark made the client retire a group session, by rank. */
   private readonly lastRetiredMs: Array<number>
-  /** For each group session with pending calls, the last index that ended without a result. */
-  private readonly abandoned = new Map<ClientSession<PendingCall>, number>()
+  /** For each group session with pending calls, the indexes that ended without a result. */
+  private readonly abandoned = new Map<ClientSession<PendingCall>, Set<number>>()
   /** The time at which a quorum of hellos was first complete. */
   private quorumSinceMs: number | undefined
   private closed = false
@@ -186,9 +186,11 @@ export class CallSequencer {
    * therefore learn that an earlier one was abandoned, even if no new request tells it.
    */
   private acknowledgeAbandoned(): void {
-    for (const [session, index] of this.abandoned) {
-      if (session.ackedBelow <= index) continue
-      this.abandoned.delete(session)
+    for (const [session, indexes] of this.abandoned) {
+      const { size } = indexes
+      for (const index of indexes) if (index < session.ackedBelow) indexes.delete(index)
+      if (indexes.size === size) continue
+      if (indexes.size === 0) this.abandoned.delete(session)
       const call = session.at(session.ackedBelow)!
       for (const [slot, state] of call.states.entries())
         if (state === SENT && !call.isDone) this.sender.resend(call, slot, this.nowMs())
@@ -216,11 +218,11 @@ export class CallSequencer {
 
   /** Waits before it acknowledges, because calls often time out or are interrupted together. */
   private trackAbandoned(session: ClientSession<PendingCall>, index: number): void {
-    const last = Math.max(index, this.abandoned.get(session) ?? 0)
-    if (last === 0) return
+    const indexes = this.abandoned.get(session)
+    if (index === 0 && indexes === undefined) return
     if (session.open === 0) return void this.abandoned.delete(session)
-    this.abandoned.set(session, last)
-    if (session.ackedBelow > last) this.wake(this.nowMs() + this.limits.retryMsMin)
+    if (index > 0) this.abandoned.set(session, (indexes ?? new Set<number>()).add(index))
+    this.wake(this.nowMs() + this.limits.retryMsMin)
   }
 
   /** Retires all sessions. Each session is deleted when its last call ends. */
