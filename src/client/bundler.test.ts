@@ -7,21 +7,30 @@ import { Bundler } from "./bundler.ts"
 import type { Bundling, CallResult, CallSpec } from "./callTypes.ts"
 
 type Spec = CallSpec<unknown, unknown>
-const SYSTEM = { size: 3 } as QuorumSystem
+const makeSystem = (...members: ReadonlyArray<number>) =>
+  ({ size: members.length, members }) as QuorumSystem
+const SYSTEM = makeSystem(1, 2, 3)
 const BUNDLING: Bundling = {
   key: "",
   replyBytes: 100,
   join: (requests) => concatBytes(...requests),
   split: (result, count) => Array.from({ length: count }, (_, at) => `${result} ${at}`)
 }
-const SPEC = { method: 1, call: "multiparty", targets: [1, 2, 3], timeoutMs: 1_000 } as const
+const SPEC = { method: 1, call: "multiparty", targets: SYSTEM.members, timeoutMs: 1_000 } as const
 const POLICY = first()
+const FAILURE = { ok: false, code: "unavailable", needed: 1, received: 0, outcomes: [] } as const
 
 /** A client whose calls are numbered from 1, and whose requests list those numbers. */
 class Client {
-  readonly sent: Array<{ spec: Spec; system: QuorumSystem; isCanceled: boolean }> = []
+  readonly sent: Array<{
+    spec: Spec
+    system: QuorumSystem
+    body: Array<number>
+    isCanceled: boolean
+  }> = []
   readonly results = new Map<number, CallResult<unknown>>()
   readonly deferred: Array<{ task: () => void; isBusy: boolean }> = []
+  failsAtOnce = false
   private readonly bundler: Bundler
   private last = 0
 
@@ -31,8 +40,14 @@ class Client {
       {
         defer: (task, isBusy) => void this.deferred.push({ task, isBusy }),
         start: (spec, system) => {
-          const request = { spec: spec as Spec, system, isCanceled: false }
+          const request = {
+            spec: spec as Spec,
+            system,
+            body: [...spec.body(1)!],
+            isCanceled: false
+          }
           this.sent.push(request)
+          if (this.failsAtOnce) spec.done(FAILURE)
           return () => void (request.isCanceled = true)
         }
       }
@@ -50,7 +65,7 @@ class Client {
   /** Ends the current event, and returns all requests so far. */
   flush(): Array<Array<number>> {
     for (const { task } of this.deferred.splice(0)) task()
-    return this.sent.map(({ spec }) => [...spec.body(1)!])
+    return this.sent.map(({ body }) => body)
   }
 }
 
@@ -75,14 +90,13 @@ it("gives each call of a bundle its own result, or all of them the failure", () 
   const client = new Client()
   for (const timeoutMs of [1, 1, 2, 2]) client.call({ timeoutMs })
   client.flush()
-  const failure = { ok: false, code: "unavailable", needed: 1, received: 0, outcomes: [] } as const
   client.sent[0]!.spec.done({ ok: true, value: "reply" })
-  client.sent[1]!.spec.done(failure)
+  client.sent[1]!.spec.done(FAILURE)
   expect([...client.results.values()]).toEqual([
     { ok: true, value: "reply 0" },
     { ok: true, value: "reply 1" },
-    failure,
-    failure
+    FAILURE,
+    FAILURE
   ])
 })
 
@@ -104,6 +118,22 @@ it.each<[string, Partial<Spec>]>([
   expect(client.sent[1]!.spec).toMatchObject(options)
 })
 
+it("sends a call to chosen nodes at once, while they are certainly members", () => {
+  const client = new Client()
+  client.call({ targets: [1, 2] })
+  expect(client.sent).toHaveLength(1)
+})
+
+it("reports an immediate failure only after I/O, and after the later bundles have left", () => {
+  const client = new Client()
+  client.failsAtOnce = true
+  client.call()
+  client.flush()
+  expect([client.results.size, client.deferred]).toMatchObject([0, [{ isBusy: true }]])
+  client.deferred[0]!.task()
+  expect(client.results.get(1)).toBe(FAILURE)
+})
+
 it("lets a read pass without ending a bundle", () => {
   const client = new Client()
   for (const it of [{}, { call: "quorum" } as const, {}]) client.call(it)
@@ -111,9 +141,9 @@ it("lets a read pass without ending a bundle", () => {
 })
 
 it("starts a bundle in the membership that its targets come from", () => {
-  const [client, next] = [new Client(), { size: 2 } as QuorumSystem]
+  const [client, next] = [new Client(), makeSystem(1, 2)]
   client.call()
-  client.call({ targets: [1, 2] }, next)
+  client.call({ targets: next.members }, next)
   client.flush()
   expect(client.sent.map(({ system }) => system)).toEqual([SYSTEM, next])
 })

@@ -6,6 +6,7 @@
  * - No call waits for a reply or a timer. A bundle contains only calls that were ready together.
  * - Multiparty calls leave in the order in which they started, bundled or not.
  * - The calls of a bundle have the same options, so the request is what each would have sent.
+ * - A call that is canceled before its bundle is first sent is left out of it.
  */
 import { bytesEqual, NO_BYTES } from "../base/bytes.ts"
 import { BUNDLE_OPERATIONS_MAX, type Limits } from "../base/limits.ts"
@@ -47,6 +48,7 @@ export class Bundler {
   private unsent: Array<Bundle> = []
   /** The number of pending parts in all bundles. */
   private pending = 0
+  private isFlushing = false
 
   constructor(limits: Limits, ports: BundlerPorts) {
     this.limits = limits
@@ -55,7 +57,7 @@ export class Bundler {
 
   start<R, A>(spec: CallSpec<R, A>, system: QuorumSystem): EndCall {
     if (spec.call !== "multiparty") return this.ports.start(spec, system)
-    const part = toPart(spec)
+    const part = toPart(spec, system)
     if (part === undefined) {
       this.flush()
       return this.ports.start(spec, system)
@@ -95,19 +97,30 @@ export class Bundler {
     const bundles = this.unsent
     if (bundles.length === 0) return
     this.unsent = []
+    this.isFlushing = true
     for (const bundle of bundles) this.send(bundle)
+    this.isFlushing = false
   }
 
   private send(bundle: Bundle): void {
-    const parts = bundle.parts.filter(({ isPending }) => isPending)
+    let parts = bundle.parts.filter(({ isPending }) => isPending)
     if (parts.length === 0) return
-    const { spec, bundling, body: first } = parts[0]!
-    const body = parts.length === 1 ? first : bundling.join(parts.map((part) => part.body))
+    let joined: Uint8Array | undefined
+    // A call table reads the body only while no node can have executed the request.
+    const body = (): Uint8Array => {
+      if (joined !== undefined && parts.every(({ isPending }) => isPending)) return joined
+      parts = parts.filter(({ isPending }) => isPending)
+      const bodies = parts.map((part) => part.body)
+      return (joined = bodies.length === 1 ? bodies[0]! : parts[0]!.bundling.join(bodies))
+    }
     const done = (result: CallResult<unknown>) => this.report(parts, result)
-    bundle.cancel = this.ports.start({ ...spec, body: () => body, done }, bundle.system)
+    const request = { ...parts[0]!.spec, operations: parts.length, body, done }
+    bundle.cancel = this.ports.start(request, bundle.system)
   }
 
   private report(parts: ReadonlyArray<Part>, result: CallResult<unknown>): void {
+    // A caller that resumed now could overtake later bundles, or starve I/O by retrying.
+    if (this.isFlushing) return this.ports.defer(() => this.report(parts, result), true)
     const { length } = parts
     const values = result.ok && length > 1 && parts[0]!.bundling.split(result.value, length)
     for (const [at, part] of parts.entries())
@@ -126,10 +139,12 @@ export class Bundler {
 /** Limits a bundle to 16 KiB by default. Beyond that, the cost of its bytes dominates. */
 const SHARERS_MIN = 32
 
-/** A call that is traced or observed needs each node's own spans and replies, so it goes alone. */
-const toPart = (spec: CallSpec<any, any>): Part | undefined => {
+const toPart = (spec: CallSpec<any, any>, { members }: QuorumSystem): Part | undefined => {
   const { bundling, trace, onReply, targets } = spec
-  if (bundling === undefined || trace !== undefined || onReply !== undefined) return undefined
+  // Only a call to the whole group is valid in whichever membership its bundle leaves.
+  if (bundling === undefined || targets !== members) return undefined
+  // A call that is traced or observed needs each node's own spans and replies.
+  if (trace !== undefined || onReply !== undefined) return undefined
   const body = spec.body(targets[0]!)
   return body && { spec, bundling, body, isPending: true }
 }

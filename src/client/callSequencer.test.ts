@@ -40,7 +40,13 @@ describe("the call window", () => {
     }
   )
 
-  it("tells the nodes once about the calls that it has abandoned, if a later one is pending", () => {
+  it("counts each call of a bundle, so that a node need not refuse any", () => {
+    const client = new TestClient().up(1, 2, 3)
+    many(() => client.call({ call: "multiparty", targets: [1], operations: 60 }), 100)
+    expect(60 * client.asked().length).toBeLessThanOrEqual(LIMITS.windowCalls)
+  })
+
+  it("tells the nodes once about its abandoned calls, if a later one is pending", () => {
     const client = new TestClient({ limits: small }).up(1, 2, 3)
     const [, ...abandoned] = many(() => callGroup(client), 3)
     const [, last] = many(() => callGroup(client), 2)

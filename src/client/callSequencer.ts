@@ -277,6 +277,7 @@ export class CallSequencer {
   }
 
   private sendToGroup(call: PendingCall, session: ClientSession<PendingCall>, nowMs: number): void {
+    if (call.spec.operations !== undefined) call.body = call.spec.body(call.targets.nodes[0]!)
     call.sessions.fill(session)
     call.indexes.fill(this.groupQueue.assignIndex(call, session))
     this.sender.sendAll(call, nowMs)
@@ -316,6 +317,8 @@ class CallQueue extends SessionPool<PendingCall> {
   bytes = 0
   waiting = 0
   private readonly bytesMax: number
+  /** What each further call in a bundle counts as, so that only a window of them is in flight. */
+  private readonly partBytes: number
   /** The queued calls in order, starting at `head`. Calls that have ended are removed lazily. */
   private calls: Array<PendingCall> = []
   private head = 0
@@ -324,16 +327,22 @@ class CallQueue extends SessionPool<PendingCall> {
     super(options)
     this.rank = rank
     this.bytesMax = options.limits.linkQueueBytesMax / 4
+    this.partBytes = Math.floor(this.bytesMax / options.limits.windowCalls)
+  }
+
+  /** A node charges for each call in a bundle, and later bundles would overtake one it refused. */
+  private getBytes({ bytes, spec: { operations = 1 } }: PendingCall): number {
+    return bytes + (operations - 1) * this.partBytes
   }
 
   /** Returns a session that can accept the call now, or `undefined` if the call must wait. */
   findSession(call: PendingCall): ClientSession<PendingCall> | undefined {
-    if (this.bytes > 0 && this.bytes + call.bytes > this.bytesMax) return undefined
+    if (this.bytes > 0 && this.bytes + this.getBytes(call) > this.bytesMax) return undefined
     return this.pick(call)
   }
 
   assignIndex(call: PendingCall, session: ClientSession<PendingCall>): number {
-    this.bytes += call.bytes
+    this.bytes += this.getBytes(call)
     return session.add(call)
   }
 
@@ -341,7 +350,7 @@ class CallQueue extends SessionPool<PendingCall> {
   release(call: PendingCall, slot: number): void {
     const session = call.sessions[slot]
     if (session !== undefined) {
-      this.bytes -= call.bytes
+      this.bytes -= this.getBytes(call)
       this.settle(session, call.indexes[slot]!)
       call.sessions[slot] = undefined
     } else if (call.indexes[slot] === QUEUED) this.dropWaiting()

@@ -97,6 +97,8 @@ export interface CallSpec<R, A> {
   readonly identity?: RelayedIdentity | undefined
   /** Lets a multiparty call share its request with other calls. */
   readonly bundling?: Bundling | undefined
+  /** The number of calls in a bundle. The table reads its `body` again before it first sends it. */
+  readonly operations?: number
   /** Receives each final reply before the policy does, at most once per node. */
   readonly onReply?: ((from: NodeId, reply: R, status?: Uint8Array) => void) | undefined
   /** Called when the call has failed on a node and will not be retried there. */

@@ -1,7 +1,7 @@
 /** Checks that callers cannot tell whether their writes have shared a bundle. */
 import { Code, ConnectError, createClient, createRouterTransport } from "@connectrpc/connect"
 import { Effect, Fiber, Layer } from "effect"
-import { StateMachine, Table } from "quorate"
+import { Interceptor, StateMachine, Table } from "quorate"
 import { HetPaxos, hetpaxos } from "quorate/hetpaxos"
 import { Paxos, paxos } from "quorate/paxos"
 import { Pbft, pbft } from "quorate/pbft"
@@ -90,13 +90,24 @@ describe.each([
     expect(await runtime.runPromise(reads)).toEqual([31, 5])
   })
 
-  it("a deadline or an interruption ends only its own write", async () => {
+  it("a deadline or an interruption ends only its own write, which is never sent", async () => {
     const { runtime, start } = await setUp()
     const [interrupted, other] = [runtime.runFork(add(1)), runtime.runFork(add(2))]
     expect(await runtime.runPromise(add(4, { timeout: 50 }))).toBe("deadline_exceeded")
     await runtime.runPromise(Fiber.interrupt(interrupted))
     await start()
-    expect(await runtime.runPromise(Fiber.join(other))).toBe(3)
+    expect(await runtime.runPromise(Fiber.join(other))).toBe(2)
+  })
+
+  it("a write that an interceptor has made invalid fails alone", async () => {
+    const { runtime, start } = await setUp()
+    await start()
+    let calls = 0
+    const corrupt = Interceptor.layer((call, next) =>
+      next(++calls === 2 ? { ...call, request: { content: Uint8Array.of(255) } } : call)
+    )
+    const writes = Effect.provide(Effect.all([add(1), add(2), add(4)], CONCURRENT), corrupt)
+    expect(await runtime.runPromise(writes)).toEqual([1, "invalid_argument", 5])
   })
 
   it("routes bundle the writes of standard clients, whose deadlines differ", async () => {

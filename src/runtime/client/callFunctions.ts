@@ -87,7 +87,7 @@ const equalBytesPolicy: Policy<DecodedReply, object> = {
 
 type AnyPolicy = Policy<any, any>
 /** Only the client of a replicated service sets `bundling`. */
-type AnyOptions = QuorumCallOptions<any, any> & { readonly bundling?: Bundling }
+type AnyOptions = QuorumCallOptions<any, any> & { readonly bundling?: Bundling | undefined }
 const FIRST: AnyPolicy = first()
 const QUORUM: AnyPolicy = quorum()
 
@@ -172,6 +172,8 @@ class MethodCaller {
       const changedOptions = {
         ...options,
         metadata: changed.metadata,
+        // Another request may be invalid, or need more room in the reply.
+        ...(request !== call.request && { bundling: undefined }),
         ...(changed.to !== call.to && { to: changed.to }),
         ...(!Object.is(timeoutMs, call.timeoutMs) && { timeout: timeoutMs })
       }
