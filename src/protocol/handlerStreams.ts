@@ -23,8 +23,7 @@ import * as Stream from "effect/Stream"
 import { toHex } from "../base/bytes.ts"
 import { ANONYMOUS_CLIENTS } from "../base/clientNames.ts"
 import { mark } from "../base/coverageMark.ts"
-import { LIMITS } from "../base/limits.ts"
-import { Memory, OVERHEAD } from "../base/memory.ts"
+import { type Memory, OVERHEAD } from "../base/memory.ts"
 import {
   STREAM_BYTES_MAX,
   STREAM_IDLE_MS_MAX,
@@ -89,13 +88,21 @@ const setRealTimer: SetTimer = (run, delayMs) => {
   return () => clearTimeout(timer)
 }
 
+type Accounts = Pick<Memory, "charge" | "hasRoom" | "admit" | "explain">
+const NO_ACCOUNTS: Accounts = {
+  charge: () => {},
+  hasRoom: () => true,
+  admit: () => true,
+  explain: () => ""
+}
+
 /** A running stream, its buffer, and at most one pending read. */
 class OpenStream {
   readonly owner: StreamOwner
   /** The error of every further read, once the owner has lost its right to the stream. */
   private denial: HandlerError | undefined
   private readonly account: string
-  private readonly memory: Memory
+  private readonly memory: Accounts
   /** What the stream costs without its items, or 0 once it has stopped. */
   private fixedBytes: number
   /** A standard client's items are also held by the gateway, and by its HTTP response. */
@@ -121,7 +128,7 @@ class OpenStream {
 
   constructor(
     { client, isOperator, account, requestBytes, encode }: StreamRead,
-    memory: Memory,
+    memory: Accounts,
     close: () => void,
     onUnreadExit: UnreadExitHandler,
     setTimer: SetTimer
@@ -294,8 +301,8 @@ const STREAM_LOST = Effect.fail(
 )
 
 export interface OpenStreamsOptions {
-  /** The clients' accounts. By default, the streams have their own. */
-  readonly memory?: Memory
+  /** The clients' accounts. A mock has none, so only each stream's buffer is bounded. */
+  readonly memory?: Accounts
   /** Logs a defect that cannot fail a read, because the stream has already been closed. */
   readonly onLateDefect?: (error: Error) => void
   /** Returns why the node's newest epoch denies a stream to its owner, if it does. */
@@ -311,13 +318,13 @@ export class OpenStreams {
   private readonly fibers = new Set<Fiber.Fiber<void, HandlerError>>()
   private readonly onUnreadExit: UnreadExitHandler
   private readonly options: OpenStreamsOptions
-  private readonly memory: Memory
+  private readonly memory: Accounts
   private stopped = false
 
   constructor(options: OpenStreamsOptions = {}) {
     this.onUnreadExit = (exit) => reportDefect(exit, options.onLateDefect ?? noop)
     this.options = options
-    this.memory = options.memory ?? new Memory(LIMITS.clientsBytesMax)
+    this.memory = options.memory ?? NO_ACCOUNTS
   }
 
   get count(): number {

@@ -79,6 +79,9 @@ export const getResponseBytesMax = (method: DescMethod): number => {
   return bytes
 }
 
+/** A larger write would have its bundle to itself. */
+const PART_BYTES_MAX = 8_192
+
 /** A write that may share a bundle. */
 export interface BundledWrite extends Bundling {
   /** The IDs that it uses, and that the group had not accepted when it began. */
@@ -97,7 +100,8 @@ export const toBundledWrite = (
   accepted: ReadonlySet<number>
 ): BundledWrite | undefined => {
   const responseBytes = getResponseBytesMax(method)
-  if (responseBytes === Number.POSITIVE_INFINITY) return undefined
+  if (responseBytes === Number.POSITIVE_INFINITY || content.length > PART_BYTES_MAX)
+    return undefined
   const unproven: Array<number> = []
   const use = (id: number): false => {
     if (!accepted.has(id) && !unproven.includes(id)) unproven.push(id)

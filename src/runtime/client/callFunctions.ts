@@ -12,7 +12,6 @@ import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
-import { OperationSchema } from "../../../gen/quorate/v1/application_pb.ts"
 import { findBytes } from "../../base/bytes.ts"
 import { getErrorMessage } from "../../base/errorMessage.ts"
 import { encodeMetadata, METADATA_BYTES_MAX, NO_METADATA } from "../../base/metadata.ts"
@@ -114,7 +113,7 @@ class MethodCaller {
     this.targets = targets
     this.input = getCodec(info.desc.input)
     this.decode = getCodec(info.desc.output).decode
-    this.mayBundle = info.desc.input.typeName === OperationSchema.typeName
+    this.mayBundle = info.desc.input.typeName === "quorate.v1.Operation"
   }
 
   makeFunction(): unknown {
