@@ -47,6 +47,9 @@ export const replicated = withSmallWindow(pbft(store))
 export const map = StateMachine.client(Store, Pbft)
 export const put = (key: string, value: string) =>
   operation("put", { key, value }, map.put({ key, value }))
+/** A write that lists its nodes never shares a bundle. */
+export const putAlone = (key: string, value: string) =>
+  operation("put", { key, value }, map.put({ key, value }, { to: [1, 2, 3, 4] }))
 export const get = (key: string) =>
   operation(
     "get",
@@ -206,7 +209,7 @@ export const oneAtATime = {
   clients: [
     Effect.andThen(
       Effect.all(
-        Array.from({ length: 16 }, (_, at) => put(`${at}`, "a")),
+        Array.from({ length: 16 }, (_, at) => putAlone(`${at}`, "a")),
         { concurrency: "unbounded" }
       ),
       expectView(1)

@@ -23,6 +23,7 @@ import {
   type Handler,
   overrideHandlers,
   put,
+  putAlone,
   runScenario,
   startAfter
 } from "./byzantine.ts"
@@ -217,7 +218,7 @@ it("the throughput monitor replaces a primary that slows down but avoids timeout
       ? wait
       : correct()
   const faultyProtocol = overrideHandlers({ onTurnEnd }, protocol)
-  const writes = Effect.replicateEffect(put("x", "a"), 800, { concurrency: 8 })
+  const writes = Effect.replicateEffect(putAlone("x", "a"), 800, { concurrency: 8 })
   const clients = [Effect.andThen(writes, expectView(1))]
   const scenario = {
     protocol,
