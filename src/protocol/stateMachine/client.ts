@@ -145,7 +145,8 @@ export const routes = <Self>(
   Effect.map(Effect.context<Self>(), (context) => (router) => {
     const serve = (method: DescMethod, request: Init, handler: HandlerContext) => {
       const exactMs = handler.timeoutMs() ?? CALL_TIMEOUT_MS
-      // Only writes with equal timeouts share a bundle, and `signal` enforces the exact deadline.
+      // Round up, because only writes with equal timeouts share a bundle. Connect still aborts
+      // `signal` at the exact deadline.
       const timeoutMs = isRead(method) ? exactMs : 1_000 * Math.ceil(exactMs / 1_000)
       const options = {
         idempotencyKey: handler.requestHeader.get("idempotency-key") ?? "",

@@ -40,7 +40,7 @@ const drawWrite = (random: Prng, changesMembers: boolean): DurableWrite | undefi
   return random.chance(100) ? random.pick(["log", "checkpoint", "segment"]) : undefined
 }
 
-/** A new log usually syncs within a tick, which would hide a manifest that is saved too early. */
+/** Delays a new epoch's log, so that a crash can expose a manifest that was saved before it. */
 const stallNewLogs = (host: SimHost, options: WriteCrashesOptions, random: Prng): void => {
   const { log, isActive } = options
   for (const { position, stallMs } of log.plan([{ stallMs: 1 + random.below(STALL_MS_MAX) }]))
