@@ -461,7 +461,10 @@ export class Checkers implements CheckerContext {
   private checkFinalSteps(): Violation | undefined {
     if (this.options.guarantees.finalSteps !== true) return undefined
     for (const { mustProgress } of this.agreements) {
-      const partial = this.effects.findPartial(mustProgress, (key) => this.mayBeLost(key))
+      const partial = this.effects.findPartial(
+        mustProgress,
+        (key) => this.mayBeLost(key) || this.mayBeStarved(key)
+      )
       if (partial !== undefined) return partial
     }
     return undefined
@@ -470,6 +473,14 @@ export class Checkers implements CheckerContext {
   /** Returns true if a limit may have made a slow node give up on the call. */
   private mayBeLost(key: CallKey): boolean {
     return this.sessions.isAbandoned(key) || this.messages.isTruncated(key)
+  }
+
+  /**
+   * Returns true if a Byzantine client made the call, and its undecidable calls may have used up
+   * its share of the budget for votes (voteBudget.ts). A node that misses it must report a gap.
+   */
+  private mayBeStarved(key: CallKey): boolean {
+    return this.hasSmallAccounts && !this.byKey.has(key)
   }
 
   /** Returns true if the node has durably finished the instance, and needs no more messages. */
