@@ -92,10 +92,12 @@ export const findWatchAnomaly = (
 /** Returns a function that creates a client's next operation from a unique value. */
 const makeWorkload = (random: Prng, keys: Set<string>, changes: Changes) => {
   let lastRead: string | null = null
+  const putKey = (key: string, value: string) =>
+    operation(WRITE, { key, value }, Effect.asVoid(write(changes, key, value)))
   return (value: string): Effect.Effect<unknown, unknown, Paxos> => {
     const key = pickKey(random, keys)
     const remember = (found: string | null) => Effect.sync(() => (lastRead = found))
-    switch (random.below(5)) {
+    switch (random.below(6)) {
       case 0:
         return Effect.flatMap(readKey(key, "log"), remember)
       case 1:
@@ -108,8 +110,13 @@ const makeWorkload = (random: Prng, keys: Set<string>, changes: Changes) => {
         const swapped = write(changes, key, value, compareAndSet(key, lastRead, value))
         return operation("compareAndSet", input, swapped)
       }
+      case 4: {
+        // Writes that start together share a bundle.
+        const writes = [putKey(key, `${value}a`), putKey(pickKey(random, keys), `${value}b`)]
+        return Effect.all(writes, { concurrency: "unbounded" })
+      }
       default:
-        return operation(WRITE, { key, value }, Effect.asVoid(write(changes, key, value)))
+        return putKey(key, value)
     }
   }
 }
