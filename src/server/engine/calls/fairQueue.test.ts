@@ -62,6 +62,20 @@ describe("the order of pending calls", () => {
     expect(listClients(calls)).toBe("aaa")
   })
 
+  it.each([
+    { clients: 1, bundles: 16, moves: false },
+    { clients: 1, bundles: 40, moves: true },
+    { clients: 4, bundles: 16, moves: true }
+  ])("moves a relayed call ahead of many batches of small bundles: %j", (backlog) => {
+    const calls = new PendingCalls()
+    for (let client = 0; client < backlog.clients; client++)
+      for (let i = 0; i < backlog.bundles; i++) add(calls, `${client}`, 768, { operations: 64 })
+    const relayed = add(calls, "0", 10)
+    calls.expedite(relayed, 2)
+    const position = list(calls).findIndex(({ call }) => call === relayed)
+    expect(position <= 1).toBe(backlog.moves)
+  })
+
   it("alternates between a stream of small calls and a backlog of large ones", () => {
     const calls = new PendingCalls()
     for (const client of "abab") add(calls, client, LARGE)

@@ -65,8 +65,8 @@ export const extendCursor = (bounds: Bounds, added: Bound): Bounds => [
   added
 ]
 
-/** Makes an empty operation cost something, and a bundle cost as much as its parts. */
-const OPERATION_OVERHEAD_BYTES = 128
+/** A batch limits its operations too, so each takes about this much of it, even in a bundle. */
+const OPERATION_OVERHEAD_BYTES = 512
 const getCost = ({ body, operations }: Queued<unknown>): number =>
   body.length + operations * OPERATION_OVERHEAD_BYTES
 
@@ -82,6 +82,12 @@ export class FairQueue<Call extends Queued<Call>> {
   getNextTag(client: string, call: Call): number {
     if (this.hasAdvanced) this.correctTime()
     return Math.max(this.virtualTime, this.clients.get(client)?.last.tag ?? 0) + getCost(call)
+  }
+
+  /** Estimates how many bytes earlier the call would be served if this client had just sent it. */
+  estimateGain(client: string, call: Call): number {
+    // Every waiting client is served while virtual time passes.
+    return (call.tag - this.getNextTag(client, call)) * this.clients.size
   }
 
   add(client: string, call: Call): void {

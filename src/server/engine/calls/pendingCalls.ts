@@ -84,8 +84,7 @@ export class PendingCalls {
    */
   expedite(call: CallState, rank: number): void {
     const member = `member ${rank}`
-    if (call.number === 0 || call.tag - this.queue.getNextTag(member, call) < EXPEDITED_BYTES_MIN)
-      return
+    if (call.number === 0 || this.queue.estimateGain(member, call) < EXPEDITED_BYTES_MIN) return
     // With its old number, a leader's cursor could cover the call although it was never proposed.
     this.remove(call, false)
     this.expedited.set(call, member)
