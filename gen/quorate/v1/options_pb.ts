@@ -203,7 +203,7 @@ export const scheme: GenExtension<MethodOptions, Scheme> = /*@__PURE__*/
  * make it hold. Nodes reject a larger message without decoding it.
  *
  * In a replicated service, the maximum size of the method's response. It lets clients bundle a
- * write whose response has strings, bytes or lists. A larger response fails the call.
+ * write whose response has strings, bytes or lists. Only clients use the value.
  *
  * @generated from extension: uint32 max_bytes = 50757;
  */

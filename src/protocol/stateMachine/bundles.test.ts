@@ -103,11 +103,9 @@ describe("a bundle", () => {
   })
 })
 
-it("a response beyond its method's max_bytes fails the write, also outside a bundle", () => {
-  const state = seats.spec.initial()
-  const tooLarge = decodeOutcome({ content: apply(state, hold("A", "x".repeat(1_024))) })
-  expect(tooLarge.message).toBe("response is too large: 1027 bytes (max_bytes: 1024)")
-  expect(decodeOutcome({ content: apply(state, hold("A", "ann")) }).code).toBe(0)
+it("max_bytes does not affect execution, so replicas with different values agree", () => {
+  const content = apply(seats.spec.initial(), hold("A", "x".repeat(1_024)))
+  expect(decodeOutcome({ content }).code).toBe(0)
 })
 
 it("a response has a bound if its type or its method sets one", () => {

@@ -69,7 +69,10 @@ const getEncodedBytesMax = (schema: DescMessage): number => {
 
 const responseBounds = new WeakMap<DescMethod, number>()
 
-/** Returns the bound that a method's option or its response type sets, or else infinity. */
+/**
+ * Returns the bound that a method's option or its response type sets, or else infinity. Only
+ * clients use it. If replicas enforced it, those with different versions would diverge.
+ */
 export const getResponseBytesMax = (method: DescMethod): number => {
   let bytes = responseBounds.get(method)
   if (bytes === undefined) {

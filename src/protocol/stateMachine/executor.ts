@@ -25,7 +25,7 @@ import type { ApplyContext } from "../../server/engine/types/protocol.ts"
 import { getCodec } from "../codec.ts"
 import { formatInvalid } from "../knownFields.ts"
 import { dropIdleBackup, fetchBackup, markBackup, prepareBackup } from "./backup.ts"
-import { decodeBundle, encodeBundle, getResponseBytesMax, PART_OVERHEAD_BYTES } from "./bundles.ts"
+import { decodeBundle, encodeBundle, PART_OVERHEAD_BYTES } from "./bundles.ts"
 import type { Caller, Query } from "./definition.ts"
 import { encodeError, encodeOutcome, formatMethod, isRead } from "./encoding.ts"
 import { ageOutcomes, hasRoomForOutcome, KeyedCall, mustAgeOutcomes } from "./idempotency.ts"
@@ -204,8 +204,6 @@ const encodeResponse = ({ desc }: ParsedCall, response: unknown, bytesMax: numbe
     throw new TypeError(`expected a response, but the method returned ${response}`)
   const { encode, measure } = getCodec(desc.output)
   const encoded = encode(response)
-  if (encoded.length > getResponseBytesMax(desc))
-    throw makeTooLargeError(`${encoded.length} bytes (max_bytes: ${getResponseBytesMax(desc)})`)
   try {
     if (encoded.length > UNMEASURED_BYTES_MAX) measure?.(encoded)
   } catch (error) {
