@@ -6,20 +6,29 @@ import {
   type Throughput
 } from "./throughputMonitor.ts"
 
-/** A period of constant load, with the mean number of open calls and those that end per tick. */
-type Period = readonly [ticks: number, open: number, ending: number, bytesEach?: number]
+/** A period of constant load, with the mean number of open operations, and those per tick. */
+type Period = readonly [
+  ticks: number,
+  open: number,
+  ending: number,
+  bytesEach?: number,
+  perBundle?: number
+]
+
+const CONDITIONS = { tickMs: 250, isComparable: true, isArriving: false }
 
 /** Returns the monitor's state after each tick. */
 const sample = (initial: Throughput, ...periods: ReadonlyArray<Period>) => {
   const states = [initial]
-  let { calls, bytes, waitedMs } = initial.completed
-  for (const [ticks, open, ending, bytesEach = 100] of periods)
+  const totals = { ...initial.completed }
+  for (const [ticks, open, ending, bytesEach = 100, perBundle = 1] of periods)
     for (let tick = 0; tick < ticks; tick++) {
-      calls += ending
-      bytes += ending * bytesEach
-      waitedMs += 250 * open
-      const totals = { calls, bytes, committedBytes: bytes, waitedMs }
-      states.push(sampleThroughput(states.at(-1)!, totals, Math.ceil(open)))
+      totals.executedOperations += ending
+      totals.endedCount += ending / perBundle
+      totals.endedBytes += ending * bytesEach
+      totals.committedBytes += ending * bytesEach
+      totals.waitedMs += (CONDITIONS.tickMs * open) / perBundle
+      states.push(sampleThroughput(states.at(-1)!, { ...totals }, CONDITIONS))
     }
   return states.slice(1)
 }
@@ -51,9 +60,17 @@ it("the monitor does not flag a primary that serves fewer but larger calls", () 
   expect(findsSlow(fast, [40, 8, 1, 2_500])).toBe(false)
 })
 
-it.each(["bytes", "committedBytes"])("the monitor ignores an inflated count of %s", (count) => {
-  const totals = { calls: 10, bytes: 100, committedBytes: 100, waitedMs: 1, [count]: 1_000 }
-  expect(sampleThroughput({ ...INITIAL_THROUGHPUT, ticks: 8 }, totals, 1).peak.bytes).toBe(100)
+it("the monitor counts operations, however they are bundled", () => {
+  expect(findsSlow(fast, [40, 8, 24, 100, 8])).toBe(true)
+  expect(findsSlow(INITIAL_THROUGHPUT, [9, 8, 104, 100, 8], [40, 8, 24, 100, 8])).toBe(true)
+  expect(findsSlow(fast, [40, 512, 128, 10, 64])).toBe(false)
+})
+
+it.each(["endedBytes", "committedBytes"])("the monitor ignores inflated %s", (count) => {
+  const calls = { executedOperations: 10, endedCount: 10, waitedMs: 5_000 }
+  const totals = { ...calls, endedBytes: 100, committedBytes: 100, [count]: 1_000 }
+  const { peak } = sampleThroughput({ ...INITIAL_THROUGHPUT, ticks: 8 }, totals, CONDITIONS)
+  expect(peak.bytes).toBe(100)
 })
 
 it("the monitor does not flag a primary that recovers once the calls are relayed to it", () => {

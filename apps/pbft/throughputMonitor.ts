@@ -3,8 +3,9 @@
  * peak throughput, under at least the same load.
  *
  * A measurement spans several consecutive ticks of the replica's timer. Its throughput is the
- * number of calls that ended, and its load is the total time for which calls were pending. Sampling
- * the load at the ticks instead would let a client falsify it by timing its calls.
+ * number of operations that executed, and its load is the total time for which they were pending.
+ * Sampling the load at the ticks instead would let a client falsify it by timing its calls. Neither
+ * figure depends on how clients bundle their operations into calls.
  *
  * A client must not be able to make a correct primary look slow, so two more conditions apply:
  * - The bytes served must drop too, because larger calls take longer.
@@ -15,14 +16,19 @@
  * 2009: expected throughput
  */
 
-/** The calls that have ended, the size of their requests, and the time that all calls waited. */
+/** The operations that have executed, their size, and the time that all operations waited. */
 interface Work {
-  readonly calls: number
+  readonly operations: number
   readonly bytes: number
   readonly waitedMs: number
 }
 
-interface Totals extends Work {
+/** A replica's counters. See `PendingCalls`. */
+interface Totals {
+  readonly executedOperations: number
+  readonly endedCount: number
+  readonly endedBytes: number
+  readonly waitedMs: number
   /** The size of the batches that have committed. */
   readonly committedBytes: number
 }
@@ -32,7 +38,7 @@ export interface Throughput {
   readonly completed: Totals
   /** The number of ticks in the current measurement. */
   readonly ticks: number
-  /** The measurement in which the most calls ended. */
+  /** The measurement in which the most operations executed. */
   readonly peak: Work
   /** The number of ticks that remain in the probation, or 0 if there is none. */
   readonly probationTicks: number
@@ -40,50 +46,73 @@ export interface Throughput {
   readonly slow: boolean
 }
 
-/** The length of a measurement, in consecutive ticks with open calls. */
+/** The length of a measurement, in ticks. */
 const SAMPLE_TICKS = 8
 /** A Byzantine primary can be slow between two probations, so a probation is comparatively long. */
 const PROBATION_TICKS = 16 * SAMPLE_TICKS
 
-const NO_WORK: Work = { calls: 0, bytes: 0, waitedMs: 0 }
+const NO_WORK: Work = { operations: 0, bytes: 0, waitedMs: 0 }
 
 export const INITIAL_THROUGHPUT: Throughput = {
-  completed: { ...NO_WORK, committedBytes: 0 },
+  completed: {
+    executedOperations: 0,
+    endedCount: 0,
+    endedBytes: 0,
+    waitedMs: 0,
+    committedBytes: 0
+  },
   ticks: 0,
   peak: NO_WORK,
   probationTicks: 0,
   slow: false
 }
 
+interface Conditions {
+  readonly tickMs: number
+  /** False if something other than the primary may be slow, which voids the measurement. */
+  readonly isComparable: boolean
+  /** Whether the view timer has paused for a proposal, which must count once it ends. */
+  readonly isArriving: boolean
+}
+
+/** Returns the work that was done between two readings of the counters. */
+const measure = (from: Totals, to: Totals): Work => {
+  const [operations, calls] = [
+    to.executedOperations - from.executedOperations,
+    to.endedCount - from.endedCount
+  ]
+  return {
+    operations,
+    // A client can inflate `endedBytes` by sending this replica a larger request under the same ID.
+    // The primary can inflate `committedBytes` by proposing a request twice.
+    bytes: Math.min(to.endedBytes - from.endedBytes, to.committedBytes - from.committedBytes),
+    waitedMs: (to.waitedMs - from.waitedMs) * Math.max(1, operations / Math.max(1, calls))
+  }
+}
+
 /**
  * Updates the measurement at a tick.
  *
  * @param completed the work that has ended at this replica since it started
- * @param open the number of calls that are currently open
- * @param isArriving whether the view timer has paused for a proposal, which must count once it ends
  */
 export const sampleThroughput = (
   before: Throughput,
   completed: Totals,
-  open: number,
-  isArriving = false
+  { tickMs, isComparable, isArriving }: Conditions
 ): Throughput => {
   const { peak, ticks } = before
   const current = { ...before, probationTicks: Math.max(0, before.probationTicks - 1), slow: false }
   const next = { ...current, completed, ticks: 0 }
-  if (open === 0) return next
+  if (!isComparable) return next
   if (ticks < SAMPLE_TICKS || isArriving) return { ...current, ticks: ticks + 1 }
-  const calls = completed.calls - before.completed.calls
-  // A client can inflate `bytes` by sending this replica a larger request under the same ID.
-  // The primary can inflate `committedBytes` by proposing a request twice.
-  const bytes = Math.min(
-    completed.bytes - before.completed.bytes,
-    completed.committedBytes - before.completed.committedBytes
-  )
-  const waitedMs = completed.waitedMs - before.completed.waitedMs
-  if (calls >= peak.calls) return { ...next, peak: { calls, bytes, waitedMs } }
+  const work = measure(before.completed, completed)
+  const { operations, bytes, waitedMs } = work
+  // With less than one operation pending on average, throughput depends on the clients.
+  if (waitedMs < ticks * tickMs) return next
+  if (operations >= peak.operations) return { ...next, peak: work }
   // Low throughput is the primary's fault only if the load has not dropped too.
-  if (waitedMs < peak.waitedMs || 4 * calls >= peak.calls || 4 * bytes >= peak.bytes) return next
+  if (waitedMs < peak.waitedMs || 4 * operations >= peak.operations || 4 * bytes >= peak.bytes)
+    return next
   return { ...next, probationTicks: PROBATION_TICKS, slow: before.probationTicks > 0 }
 }
 
@@ -91,5 +120,5 @@ export const sampleThroughput = (
 export const lowerExpectation = ({ completed, peak }: Throughput): Throughput => ({
   ...INITIAL_THROUGHPUT,
   completed,
-  peak: { ...peak, calls: Math.floor(peak.calls / 2), bytes: Math.floor(peak.bytes / 2) }
+  peak: { ...peak, operations: Math.floor(peak.operations / 2), bytes: Math.floor(peak.bytes / 2) }
 })

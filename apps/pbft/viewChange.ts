@@ -81,17 +81,17 @@ export const tick =
     const timer = isPostponed ? state.timer : advanceTimer(state.timer, observation)
     const expected =
       timer.view > state.timer.view ? lowerExpectation(state.throughput) : state.throughput
-    // Throughput is compared only at the base timeout, because a backoff indicates a slow network.
+    const { executedOperations, endedCount, endedBytes, waitedMs } = calls
+    const { committedBytes } = state
     const throughput = sampleThroughput(
       expected,
+      { executedOperations, endedCount, endedBytes, waitedMs, committedBytes },
       {
-        calls: calls.endedCount,
-        bytes: calls.endedBytes,
-        committedBytes: state.committedBytes,
-        waitedMs: calls.waitedMs
-      },
-      isBehind || timer.backoff > 0 ? 0 : calls.count,
-      (timer.pause?.earnedMs ?? 0) > 0
+        tickMs,
+        // A backoff indicates a slow network.
+        isComparable: !isBehind && timer.backoff === 0,
+        isArriving: (timer.pause?.earnedMs ?? 0) > 0
+      }
     )
     const steps = [
       directives.update.timer(timer),

@@ -404,6 +404,8 @@ export interface PendingCalls<M> {
   readonly endedCount: number
   /** The total size of those calls' encoded requests, in bytes. */
   readonly endedBytes: number
+  /** The operations that the state machine has executed since then. A bundle contains several. */
+  readonly executedOperations: number
   /** The total time for which all calls have been pending since the node started. */
   readonly waitedMs: number
   /** The call that has been pending longest, or `undefined` if no call is pending. */

@@ -16,6 +16,7 @@ export const computeFingerprint = (state: EngineState): ReadonlyArray<unknown> =
     calls.isOldestOvertaken,
     calls.endedCount,
     calls.endedBytes,
+    calls.executedOperations,
     calls.waitedMs
   ]),
   [...state.lanes.values(), ...state.sessions.all()].map((lane) => lane.fingerprint),

@@ -23,7 +23,6 @@ import {
   type Handler,
   overrideHandlers,
   put,
-  putAlone,
   runScenario,
   startAfter
 } from "./byzantine.ts"
@@ -210,7 +209,7 @@ it("the backups do not throttle the primary for padding that is never executed",
   expect(runAttack(attack, false, 2_000, budget).reason).toBeUndefined()
 })
 
-it("the throughput monitor replaces a primary that slows down but avoids timeouts", () => {
+it("the throughput monitor replaces a primary that delays bundles but avoids timeouts", () => {
   // With 1 s ticks, the primary can delay each batch by 900 ms without causing a timeout.
   const protocol = pbft(store, { tickMs: 1_000 })
   const onTurnEnd: Handler = ({ state, clock, wait }, correct) =>
@@ -218,7 +217,7 @@ it("the throughput monitor replaces a primary that slows down but avoids timeout
       ? wait
       : correct()
   const faultyProtocol = overrideHandlers({ onTurnEnd }, protocol)
-  const writes = Effect.replicateEffect(putAlone("x", "a"), 800, { concurrency: 8 })
+  const writes = Effect.replicateEffect(put("x", "a"), 800, { concurrency: 8 })
   const clients = [Effect.andThen(writes, expectView(1))]
   const scenario = {
     protocol,

@@ -47,6 +47,8 @@ export class PendingCalls {
   endedCount = 0
   /** The total size of those calls' requests. */
   endedBytes = 0
+  /** Counts each part of a bundle, and no duplicate. Neither a client nor a leader can fake it. */
+  executedOperations = 0
   /** The sum of the waiting times of all IDs, as of the end of the last turn. */
   waitedMs = 0
   private sampledMs = 0

@@ -119,6 +119,9 @@ export class PendingCallsView {
   get endedBytes(): number {
     return this.calls.endedBytes
   }
+  get executedOperations(): number {
+    return this.calls.executedOperations
+  }
   get waitedMs(): number {
     return this.calls.waitedMs
   }

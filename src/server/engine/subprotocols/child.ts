@@ -185,6 +185,7 @@ const describeInstance = (
       hasSeen: () => getInput() !== undefined,
       endedCount: 0,
       endedBytes: 0,
+      executedOperations: 0,
       waitedMs: 0
     },
     lanes: mapValues(lanes, ({ window = 1 }) => makeFixedLane(window)),
