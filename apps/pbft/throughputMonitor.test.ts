@@ -15,7 +15,7 @@ type Period = readonly [
   perBundle?: number
 ]
 
-const CONDITIONS = { tickMs: 250, isComparable: true, isArriving: false }
+const CONDITIONS = { tickMs: 250, hasPendingCalls: false, isComparable: true, isArriving: false }
 
 /** Returns the monitor's state after each tick. */
 const sample = (initial: Throughput, ...periods: ReadonlyArray<Period>) => {
@@ -27,7 +27,7 @@ const sample = (initial: Throughput, ...periods: ReadonlyArray<Period>) => {
       totals.endedCount += ending / perBundle
       totals.endedBytes += ending * bytesEach
       totals.committedBytes += ending * bytesEach
-      totals.waitedMs += (CONDITIONS.tickMs * open) / perBundle
+      totals.endedMs += (CONDITIONS.tickMs * open) / perBundle
       states.push(sampleThroughput(states.at(-1)!, { ...totals }, CONDITIONS))
     }
   return states.slice(1)
@@ -56,6 +56,14 @@ it("the monitor does not flag a primary if calls are open only briefly, at each 
   expect(findsSlow(INITIAL_THROUGHPUT, [9, 1, 100], [40, 0.05, 2])).toBe(false)
 })
 
+it("the monitor does not measure bursts, whose latency varies too much", () => {
+  const bursts = new Array<ReadonlyArray<Period>>(20).fill([
+    [1, 80, 100],
+    [8, 0, 0]
+  ])
+  expect(findsSlow(fast, ...bursts.flat())).toBe(false)
+})
+
 it("the monitor does not flag a primary that serves fewer but larger calls", () => {
   expect(findsSlow(fast, [40, 8, 1, 2_500])).toBe(false)
 })
@@ -67,7 +75,7 @@ it("the monitor counts operations, however they are bundled", () => {
 })
 
 it.each(["endedBytes", "committedBytes"])("the monitor ignores inflated %s", (count) => {
-  const calls = { executedOperations: 10, endedCount: 10, waitedMs: 5_000 }
+  const calls = { executedOperations: 10, endedCount: 10, endedMs: 5_000 }
   const totals = { ...calls, endedBytes: 100, committedBytes: 100, [count]: 1_000 }
   const { peak } = sampleThroughput({ ...INITIAL_THROUGHPUT, ticks: 8 }, totals, CONDITIONS)
   expect(peak.bytes).toBe(100)

@@ -2,10 +2,9 @@
  * Detects a primary that avoids timeouts but delivers less than a quarter of the group's earlier
  * peak throughput, under at least the same load.
  *
- * A measurement spans several consecutive ticks of the replica's timer. Its throughput is the
- * number of operations that executed, and its load is the total time for which they were pending.
- * Sampling the load at the ticks instead would let a client falsify it by timing its calls. Neither
- * figure depends on how clients bundle their operations into calls.
+ * A measurement spans several consecutive ticks of the replica's timer, with calls in each. Its
+ * throughput is the number of operations that executed, and its load is the total time for which
+ * those were pending. Neither figure depends on how clients bundle or time their operations.
  *
  * A client must not be able to make a correct primary look slow, so two more conditions apply:
  * - The bytes served must drop too, because larger calls take longer.
@@ -16,7 +15,7 @@
  * 2009: expected throughput
  */
 
-/** The operations that have executed, their size, and the time that all operations waited. */
+/** The operations that have executed, their size, and the total time that they waited. */
 interface Work {
   readonly operations: number
   readonly bytes: number
@@ -28,7 +27,7 @@ interface Totals {
   readonly executedOperations: number
   readonly endedCount: number
   readonly endedBytes: number
-  readonly waitedMs: number
+  readonly endedMs: number
   /** The size of the batches that have committed. */
   readonly committedBytes: number
 }
@@ -36,6 +35,8 @@ interface Totals {
 export interface Throughput {
   /** The work that had ended when the current measurement began. */
   readonly completed: Totals
+  /** `endedCount` at the last tick. */
+  readonly lastEndedCount: number
   /** The number of ticks in the current measurement. */
   readonly ticks: number
   /** The measurement in which the most operations executed. */
@@ -58,9 +59,10 @@ export const INITIAL_THROUGHPUT: Throughput = {
     executedOperations: 0,
     endedCount: 0,
     endedBytes: 0,
-    waitedMs: 0,
+    endedMs: 0,
     committedBytes: 0
   },
+  lastEndedCount: 0,
   ticks: 0,
   peak: NO_WORK,
   probationTicks: 0,
@@ -69,6 +71,7 @@ export const INITIAL_THROUGHPUT: Throughput = {
 
 interface Conditions {
   readonly tickMs: number
+  readonly hasPendingCalls: boolean
   /** False if something other than the primary may be slow, which voids the measurement. */
   readonly isComparable: boolean
   /** Whether the view timer has paused for a proposal, which must count once it ends. */
@@ -86,7 +89,7 @@ const measure = (from: Totals, to: Totals): Work => {
     // A client can inflate `endedBytes` by sending this replica a larger request under the same ID.
     // The primary can inflate `committedBytes` by proposing a request twice.
     bytes: Math.min(to.endedBytes - from.endedBytes, to.committedBytes - from.committedBytes),
-    waitedMs: (to.waitedMs - from.waitedMs) * Math.max(1, operations / Math.max(1, calls))
+    waitedMs: (to.endedMs - from.endedMs) * Math.max(1, operations / Math.max(1, calls))
   }
 }
 
@@ -98,12 +101,14 @@ const measure = (from: Totals, to: Totals): Work => {
 export const sampleThroughput = (
   before: Throughput,
   completed: Totals,
-  { tickMs, isComparable, isArriving }: Conditions
+  { tickMs, hasPendingCalls, isComparable, isArriving }: Conditions
 ): Throughput => {
   const { peak, ticks } = before
-  const current = { ...before, probationTicks: Math.max(0, before.probationTicks - 1), slow: false }
+  const probationTicks = Math.max(0, before.probationTicks - 1)
+  const current = { ...before, lastEndedCount: completed.endedCount, probationTicks, slow: false }
   const next = { ...current, completed, ticks: 0 }
-  if (!isComparable) return next
+  const wasIdle = !hasPendingCalls && completed.endedCount === before.lastEndedCount
+  if (wasIdle || !isComparable) return next
   if (ticks < SAMPLE_TICKS || isArriving) return { ...current, ticks: ticks + 1 }
   const work = measure(before.completed, completed)
   const { operations, bytes, waitedMs } = work

@@ -81,13 +81,14 @@ export const tick =
     const timer = isPostponed ? state.timer : advanceTimer(state.timer, observation)
     const expected =
       timer.view > state.timer.view ? lowerExpectation(state.throughput) : state.throughput
-    const { executedOperations, endedCount, endedBytes, waitedMs } = calls
+    const { executedOperations, endedCount, endedBytes, endedMs } = calls
     const { committedBytes } = state
     const throughput = sampleThroughput(
       expected,
-      { executedOperations, endedCount, endedBytes, waitedMs, committedBytes },
+      { executedOperations, endedCount, endedBytes, endedMs, committedBytes },
       {
         tickMs,
+        hasPendingCalls: calls.count > 0,
         // A backoff indicates a slow network.
         isComparable: !isBehind && timer.backoff === 0,
         isArriving: (timer.pause?.earnedMs ?? 0) > 0

@@ -404,10 +404,10 @@ export interface PendingCalls<M> {
   readonly endedCount: number
   /** The total size of those calls' encoded requests, in bytes. */
   readonly endedBytes: number
-  /** The operations that the state machine has executed since then. A bundle contains several. */
+  /** The total time for which those calls were pending, in milliseconds. */
+  readonly endedMs: number
+  /** The operations that the state machine has executed since the start, bundled or not. */
   readonly executedOperations: number
-  /** The total time for which all calls have been pending since the node started. */
-  readonly waitedMs: number
   /** The call that has been pending longest, or `undefined` if no call is pending. */
   readonly oldest: PendingCall<M> | undefined
   /**

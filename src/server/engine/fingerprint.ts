@@ -16,8 +16,8 @@ export const computeFingerprint = (state: EngineState): ReadonlyArray<unknown> =
     calls.isOldestOvertaken,
     calls.endedCount,
     calls.endedBytes,
-    calls.executedOperations,
-    calls.waitedMs
+    calls.endedMs,
+    calls.executedOperations
   ]),
   [...state.lanes.values(), ...state.sessions.all()].map((lane) => lane.fingerprint),
   [...state.machines.values()].map((machine) => machine.fingerprint),

@@ -71,13 +71,13 @@ const toNode2 = (_: number, to: number, message: PeerMessage): boolean =>
 const entries = (nodes: SteppedGroup, id: number, kind: string) =>
   nodes.logs.get(id)!.flatMap((r) => r.entries.filter((entry) => entry.kind === kind)).length
 
-describe("requests under one ID", () => {
+describe("relayed requests", () => {
   const [clientKey, nonce, signature] = [32, 16, 64].map((length) => new Uint8Array(length))
-  const toRequest = (text: string) =>
-    makeRelayedRequest(1, { body: jsonCodec.encode({ text }), clientKey, nonce, signature })
+  const toRequest = (text: string, index = 1) =>
+    makeRelayedRequest(index, { body: jsonCodec.encode({ text }), clientKey, nonce, signature })
 
   /** Relays requests to a node whose handler refuses any text that contains "?". */
-  const relay = (...texts: Array<string>) => {
+  const relay = (requests: ReadonlyArray<object>) => {
     const protocol = makeProtocol(
       "op",
       {
@@ -101,25 +101,31 @@ describe("requests under one ID", () => {
     )
     const methods = protocol.methods.map((it) => ({ ...it, signed: it.name === "run" }))
     const nodes = new SteppedGroup({ ...protocol, methods }, 4, "byzantine")
-    nodes.send(4, 1, "relay", { requests: texts.map(toRequest) }, { lane: "slots", index: 1 })
+    nodes.send(4, 1, "relay", { requests }, { lane: "slots", index: 1 })
     const { state } = nodes.engines.get(1)!
     return { ...state.handlers.protocols.get(getMethodId("op"))!, state }
   }
 
-  it("are all pending if their sizes differ, but wait and end as one call", () => {
-    const { state, calls } = relay("a", "ccc", "bb")
+  it("under one ID are all pending if their sizes differ, but end as one call", () => {
+    const { state, calls } = relay(["a", "ccc", "bb"].map((text) => toRequest(text)))
     expect(calls.count).toBe(3)
-    for (const ms of [0, 10]) calls.sample(state.atMs + ms)
     state.relayed.end({ session: makeSession(1), index: 1 })
+    calls.endTurn(state.atMs + 10)
     const endedBytes = toRequest("ccc").body.length
-    expect(calls).toMatchObject({ count: 0, endedCount: 1, endedBytes, waitedMs: 10 })
+    expect(calls).toMatchObject({ count: 0, endedCount: 1, endedBytes, endedMs: 10 })
   })
 
-  it("count as seen only if they are held, or no larger than a pending one", () => {
-    const { shared } = relay("bb", "????")
+  it("under one ID count as seen only if they are held, or no larger than a pending one", () => {
+    const { shared } = relay([toRequest("bb"), toRequest("????")])
     const { hasSeen } = Reflect.get(shared, "calls") as PendingCallsView
     const seen = ["a", "aa", "aaa", "aaaa", "????"].filter((text) => hasSeen(toRequest(text)))
     expect(seen).toEqual(["a", "aa", "????"])
+  })
+
+  it("keep their order if one member relays a client's whole backlog", () => {
+    const indexes = Array.from({ length: 2_100 }, (_, at) => at + 1)
+    const { calls } = relay(indexes.map((index) => toRequest("a", index)))
+    expect([...calls.after(0, ({ index }) => index)]).toEqual(indexes)
   })
 })
 

@@ -31,10 +31,6 @@ export class PendingCalls {
   readonly queue = new FairQueue<CallState>()
   /** The calls that wait in a member's place in the queue, instead of their client's. */
   private readonly expedited = new Map<CallState, string>()
-  /** The number of pending requests by session and index. Only a faulty client exceeds 1. */
-  private readonly requestCounts = new Map<string, Map<number, number>>()
-  /** The number of distinct IDs among the pending requests. */
-  private idCount = 0
   /** The number of the oldest pending call, or of the next call if none is pending. */
   private first = 1
   /** The number of the most recently added call. */
@@ -47,18 +43,17 @@ export class PendingCalls {
   endedCount = 0
   /** The total size of those calls' requests. */
   endedBytes = 0
+  /** The total time for which those calls were pending, as of the end of the last turn. */
+  endedMs = 0
   /** Counts each part of a bundle, and no duplicate. Neither a client nor a leader can fake it. */
   executedOperations = 0
-  /** The sum of the waiting times of all IDs, as of the end of the last turn. */
-  waitedMs = 0
-  private sampledMs = 0
-  private sampledCount = 0
+  /** When the calls that have been answered in this turn were opened. */
+  private answeredOpenedMs: Array<number> = []
 
-  /** Adds the time since the previous sample. Runs at the end of each turn. */
-  sample(atMs: number): void {
-    this.waitedMs += this.sampledCount * (atMs - this.sampledMs)
-    this.sampledMs = atMs
-    this.sampledCount = this.idCount
+  endTurn(atMs: number): void {
+    if (this.answeredOpenedMs.length === 0) return
+    for (const openedMs of this.answeredOpenedMs) this.endedMs += atMs - openedMs
+    this.answeredOpenedMs = []
   }
 
   add(call: CallState, client = getClient(call)): void {
@@ -67,17 +62,6 @@ export class PendingCalls {
     this.byNumber.set(call.number, call)
     this.queue.add(client, call)
     this.bytes += call.body.length
-    this.countRequest(call, 1)
-  }
-
-  private countRequest({ session: { key }, index }: CallState, change: 1 | -1): void {
-    const counts = this.requestCounts.get(key) ?? new Map<number, number>()
-    if (counts.size === 0) this.requestCounts.set(key, counts)
-    const before = counts.get(index) ?? 0
-    if (before + change > 0) counts.set(index, before + change)
-    else counts.delete(index)
-    if (before === 0 || before + change === 0) this.idCount += change
-    if (counts.size === 0) this.requestCounts.delete(key)
   }
 
   /**
@@ -105,10 +89,10 @@ export class PendingCalls {
     if (isAnswered) {
       this.endedCount++
       this.endedBytes += call.body.length
+      this.answeredOpenedMs.push(call.openedMs)
     }
     this.isOldestOvertaken = call.number > this.first
     this.bytes -= call.body.length
-    this.countRequest(call, -1)
     this.queue.delete(this.expedited.get(call) ?? getClient(call), call, isAnswered)
     this.expedited.delete(call)
     this.byNumber.delete(call.number)

@@ -119,11 +119,11 @@ export class PendingCallsView {
   get endedBytes(): number {
     return this.calls.endedBytes
   }
+  get endedMs(): number {
+    return this.calls.endedMs
+  }
   get executedOperations(): number {
     return this.calls.executedOperations
-  }
-  get waitedMs(): number {
-    return this.calls.waitedMs
   }
   get oldest(): object | undefined {
     const { oldest } = this.calls

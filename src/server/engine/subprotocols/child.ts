@@ -185,8 +185,8 @@ const describeInstance = (
       hasSeen: () => getInput() !== undefined,
       endedCount: 0,
       endedBytes: 0,
-      executedOperations: 0,
-      waitedMs: 0
+      endedMs: 0,
+      executedOperations: 0
     },
     lanes: mapValues(lanes, ({ window = 1 }) => makeFixedLane(window)),
     quorums: mapValues(quorums, (_, quorum) => parent.quorums[`${name}.${quorum}`]),
