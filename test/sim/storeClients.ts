@@ -31,7 +31,7 @@ import {
 } from "../../gen/paxos/v1/store_pb.ts"
 import type { Property } from "../../src/testing/internal.ts"
 import { makeFailingClient } from "./failingWrites.ts"
-import { CLUSTER_ID, storeModel } from "./storeModel.ts"
+import { CLUSTER_ID, specializeModel } from "./storeModel.ts"
 
 /** Runs a command, and records it as an operation of the history. */
 export const recordCommand = <E, R>(
@@ -146,5 +146,5 @@ export const isLinearizableStore: Property = ({ operations }) =>
     operations.map((recorded) =>
       recorded.name === "readStale" ? { ...recorded, name: "submit", beganMs: 0 } : recorded
     ),
-    storeModel
+    specializeModel(operations)
   )

@@ -3,7 +3,7 @@
  * checker. It favors simplicity over speed: the state is the list of all changes ever made.
  */
 import { create, type MessageInitShape } from "@bufbuild/protobuf"
-import type { Model } from "quorate/testing"
+import type { Model, Operation as Recorded } from "quorate/testing"
 import {
   type Command,
   type Item,
@@ -11,6 +11,7 @@ import {
   type Operation,
   type OperationResponseSchema,
   type Range,
+  type Result,
   Result_Outcome,
   ResultSchema
 } from "../../gen/paxos/v1/store_pb.ts"
@@ -129,4 +130,28 @@ export const storeModel: Model<State> = {
     [...input.operations, ...input.otherwise].every(({ operation }) =>
       READS.includes(operation.case)
     )
+}
+
+/**
+ * Returns a model that accepts the history if and only if {@link storeModel} does. A write with an
+ * unknown outcome cannot have produced the revision of a completed put, and need not produce one
+ * that nobody saw. Without these two rules, a dozen such writes exhaust the search.
+ */
+export const specializeModel = (history: ReadonlyArray<Recorded>): Model<State> => {
+  const taken = new Set<bigint>()
+  let last = 0n
+  for (const { input, outcome } of history) {
+    if (outcome.kind !== "ok") continue
+    const { revision, outcome: code } = outcome.output as Result
+    if (revision > last) last = revision
+    const hasPut = (input as Command).operations.some((it) => it.operation.case === "put")
+    if (hasPut && code === Result_Outcome.OK) taken.add(revision)
+  }
+  const prunedSubmit = (state: State, command: Command, { outcome }: Recorded) => {
+    const step = submit(state, command)
+    const { revision } = step.state
+    const isPruned = revision > state.revision && (taken.has(revision) || revision > last)
+    return isPruned && outcome.kind !== "ok" ? { state } : step
+  }
+  return { ...storeModel, operations: { submit: prunedSubmit } }
 }
