@@ -83,8 +83,9 @@ const formatSection = (name: string, files: Map<string, string>): string => {
   const sizes = new Set(runs.map(({ nodes }) => nodes)).size
   const intervals = target === "virtual" ? [] : [describeIntervals(runs)]
   const ratios = formatMarkdownTable(listRatios(runs, runs[0]!.system))
-  const isComparison = sizes === 1 && runs.some(({ system }) => system !== runs[0]!.system)
-  if (isComparison) return [ratios, ...intervals, ...details].join("\n\n")
+  const isComparison = runs.some(({ system }) => system !== runs[0]!.system)
+  if (isComparison && (sizes === 1 || target !== "virtual"))
+    return [ratios, ...intervals, ...details].join("\n\n")
   // Two sizes make no curve.
   if (sizes <= 2) return [table, ...intervals, source].join("\n\n")
   const plots = drawPlots(
