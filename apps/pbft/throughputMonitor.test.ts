@@ -6,7 +6,7 @@ import {
   type Throughput
 } from "./throughputMonitor.ts"
 
-/** A period of constant load, with the mean number of open operations, and those per tick. */
+/** A period of constant load: `open` operations are pending, and `ending` finish in each tick. */
 type Period = readonly [
   ticks: number,
   open: number,

@@ -6,7 +6,7 @@ import { bracha } from "../workloads/bracha.ts"
 export default defineExperiment({
   systems: { quorate: bracha, connect: plainConnect },
   nodes: [4, 7, 16],
-  // With more in flight, a plain call to 16 nodes on two cores outlasts the measurement.
+  // On two cores and 16 nodes, 64 concurrent plain broadcasts take longer than the measurement.
   inflight: [1, 16],
   clients: [1, 16]
 })

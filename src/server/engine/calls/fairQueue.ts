@@ -65,7 +65,7 @@ export const extendCursor = (bounds: Bounds, added: Bound): Bounds => [
   added
 ]
 
-/** A batch limits its operations too, so each takes about this much of it, even in a bundle. */
+/** A default batch holds 256 KiB or 512 operations, so any operation fills this much of it. */
 const OPERATION_OVERHEAD_BYTES = 512
 const getCost = ({ body, operations }: Queued<unknown>): number =>
   body.length + operations * OPERATION_OVERHEAD_BYTES

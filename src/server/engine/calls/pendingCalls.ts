@@ -43,11 +43,11 @@ export class PendingCalls {
   endedCount = 0
   /** The total size of those calls' requests. */
   endedBytes = 0
-  /** The total time for which those calls were pending, as of the end of the last turn. */
+  /** The total time for which the answered calls were pending. `endTurn` updates it. */
   endedMs = 0
-  /** Counts each part of a bundle, and no duplicate. Neither a client nor a leader can fake it. */
+  /** The operations executed since the start. Each part of a bundle counts, but no duplicate. */
   executedOperations = 0
-  /** When the calls that have been answered in this turn were opened. */
+  /** The arrival time of each call that was answered in the current turn. */
   private answeredOpenedMs: Array<number> = []
 
   endTurn(atMs: number): void {
