@@ -54,6 +54,8 @@ await build({
     }
   ],
   makeAbsoluteExternalsRelative: false,
+  // These comments would name source files, which the package does not contain.
+  experimental: { attachDebugInfo: "none" },
   // Editors read doc comments from the declarations, so the JavaScript does not repeat them.
   output: { dir: "dist", chunkFileNames: "chunks/[name].js", comments: { jsdoc: false } }
 })
