@@ -48,32 +48,48 @@ describe("the order of pending calls", () => {
     expect(listClients(calls, list(calls, cursor)[0]!.cursor)).toBe("bab")
   })
 
-  it("moves a relayed call ahead of a large backlog only, and past every cursor", () => {
+  it("moves a relayed call ahead of its client's backlog, and past every cursor", () => {
     const calls = new PendingCalls()
-    const [, near, , far] = [LARGE, 10, LARGE, 10].map((bytes) => add(calls, "a", bytes))
+    const [, second, relayed] = [LARGE, 10, 10].map((bytes) => add(calls, "a", bytes))
     const { cursor } = list(calls)[0]!
-    for (const call of [near!, far!]) calls.expedite(call, 2)
-    expect(
-      list(calls, cursor)
-        .map(({ call }) => call)
-        .slice(0, 2)
-    ).toEqual([far, near])
-    calls.delete(far!, true)
-    expect(listClients(calls)).toBe("aaa")
+    calls.expedite(relayed!, 2)
+    expect(list(calls, cursor).map(({ call }) => call)).toEqual([relayed, second])
+    calls.delete(relayed!, true)
+    expect(listClients(calls)).toBe("aa")
   })
 
-  it.each([
-    { clients: 1, bundles: 16, moves: false },
-    { clients: 1, bundles: 40, moves: true },
-    { clients: 4, bundles: 16, moves: true }
-  ])("moves a relayed call ahead of many batches of small bundles: %j", (backlog) => {
+  // A batch may hold a single call, so no backlog is too small to delay a relayed call.
+  it.each([2, 16, 200])("moves a relayed call ahead of %i small calls", (backlog) => {
     const calls = new PendingCalls()
-    for (let client = 0; client < backlog.clients; client++)
-      for (let i = 0; i < backlog.bundles; i++) add(calls, `${client}`, 768, { operations: 64 })
-    const relayed = add(calls, "0", 10)
+    for (let i = 0; i < backlog; i++) add(calls, "a", 10)
+    const relayed = add(calls, "a", 10)
     calls.expedite(relayed, 2)
-    const position = list(calls).findIndex(({ call }) => call === relayed)
-    expect(position <= 1).toBe(backlog.moves)
+    expect(list(calls)[1]!.call).toBe(relayed)
+  })
+
+  it("keeps each client's order while members relay its unproposed calls in that order", () => {
+    for (let seed = 0; seed < 300; seed++) {
+      const random = new Prng(seed)
+      const calls = new PendingCalls()
+      const addAny = () => add(calls, "abc"[random.below(3)]!, random.below(2_000))
+      for (let i = 0; i < 6; i++) addAny()
+      const unproposed: Array<CallState> = []
+      const relayedCounts = [0, 0, 0]
+      for (let step = 0; step < 60; step++) {
+        const rank = random.below(3)
+        const next = unproposed[relayedCounts[rank]!]
+        if (next === undefined || random.below(3) === 0) unproposed.push(addAny())
+        else {
+          calls.expedite(next, rank)
+          relayedCounts[rank]!++
+        }
+      }
+      const order = list(calls).map(({ call }) => call)
+      for (const client of "abc") {
+        const isOwn = (call: CallState) => call.client === client && unproposed.includes(call)
+        expect(order.filter(isOwn)).toEqual(unproposed.filter(isOwn))
+      }
+    }
   })
 
   it("alternates between a stream of small calls and a backlog of large ones", () => {

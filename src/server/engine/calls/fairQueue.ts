@@ -78,21 +78,16 @@ export class FairQueue<Call extends Queued<Call>> {
   /** Whether a call has been served since `virtualTime` was last corrected. */
   private hasAdvanced = false
 
-  /** Returns the tag that the call would receive if the client sent it now. */
-  getNextTag(client: string, call: Call): number {
+  /** Returns the tag that the call would receive if the client sent it now, behind `afterTag`. */
+  getNextTag(client: string, call: Call, afterTag = 0): number {
     if (this.hasAdvanced) this.correctTime()
-    return Math.max(this.virtualTime, this.clients.get(client)?.last.tag ?? 0) + getCost(call)
+    const lastTag = this.clients.get(client)?.last.tag ?? 0
+    return Math.max(this.virtualTime, lastTag, afterTag) + getCost(call)
   }
 
-  /** Estimates how many bytes earlier the call would be served if this client had just sent it. */
-  estimateGain(client: string, call: Call): number {
-    // Every waiting client is served while virtual time passes.
-    return (call.tag - this.getNextTag(client, call)) * this.clients.size
-  }
-
-  add(client: string, call: Call): void {
+  add(client: string, call: Call, afterTag: number): void {
     const queue = this.clients.get(client)
-    call.tag = this.getNextTag(client, call)
+    call.tag = this.getNextTag(client, call, afterTag)
     if (queue === undefined) return void this.clients.set(client, { first: call, last: call })
     call.previous = queue.last
     queue.last.next = call

@@ -4,7 +4,9 @@
  * A leader builds batches from these calls, in the order of fairQueue.ts. A backup watches them to
  * detect a faulty leader, and identifies them by the numbers that they receive on arrival.
  *
- * Invariant: numbers only increase, so a call that is removed and added again gets a new number.
+ * Invariants:
+ * - Numbers only increase, so a call that is removed and added again gets a new number.
+ * - Members that relay a client's calls in their order do not change that order.
  */
 import { assert } from "../../../base/assert.ts"
 import { toHex } from "../../../base/bytes.ts"
@@ -14,9 +16,6 @@ import { type Bounds, type CallCursor, extendCursor, FairQueue, isCovered } from
 
 /** The ring's capacity. More pending calls than this are supported, but are rare and slower. */
 const RING_CALLS = 4_096
-
-/** A relayed call moves only if that saves it this much, so that correct members reorder none. */
-const EXPEDITED_BYTES_MIN = 1_048_576
 
 /** A relayed call names no client. Prefer its key to its session, because sessions are free. */
 const getClient = ({ client, proof, session }: CallState): string =>
@@ -31,6 +30,10 @@ export class PendingCalls {
   readonly queue = new FairQueue<CallState>()
   /** The calls that wait in a member's place in the queue, instead of their client's. */
   private readonly expedited = new Map<CallState, string>()
+  /** The highest tag among the calls that each member has relayed since the queue was empty. */
+  private readonly relayedTags = new Map<string, number>()
+  /** Each client's latest expedited call, which its later calls must not overtake. */
+  private readonly lastExpedited = new Map<string, CallState>()
   /** The number of the oldest pending call, or of the next call if none is pending. */
   private first = 1
   /** The number of the most recently added call. */
@@ -56,25 +59,37 @@ export class PendingCalls {
     this.answeredOpenedMs = []
   }
 
-  add(call: CallState, client = getClient(call)): void {
+  add(call: CallState): void {
     if (call.number > 0) return
+    const client = getClient(call)
+    this.insert(call, client, this.lastExpedited.get(client)?.tag)
+  }
+
+  private insert(call: CallState, client: string, afterTag = 0): void {
     call.number = ++this.newest
     this.byNumber.set(call.number, call)
-    this.queue.add(client, call)
+    this.queue.add(client, call, afterTag)
     this.bytes += call.body.length
   }
 
   /**
-   * Lets a call that a member has relayed wait as if that member were its client. The member is
-   * timing the call, and cannot know of a backlog that the client has sent to this node only.
+   * Lets a call that a member has relayed wait as if that member were its client, if that is
+   * sooner. The member is timing the call, and cannot know of a backlog that the client has sent to
+   * this node only. The call stays behind the member's earlier ones, wherever those are waiting.
    */
   expedite(call: CallState, rank: number): void {
+    if (call.number === 0) return
     const member = `member ${rank}`
-    if (call.number === 0 || this.queue.estimateGain(member, call) < EXPEDITED_BYTES_MIN) return
-    // With its old number, a leader's cursor could cover the call although it was never proposed.
-    this.remove(call, false)
-    this.expedited.set(call, member)
-    this.add(call, member)
+    if (this.queue.getNextTag(member, call, this.relayedTags.get(member)) < call.tag) {
+      // With its old number, a leader's cursor could cover the call although it was never proposed.
+      this.remove(call, false)
+      this.insert(call, member, this.relayedTags.get(member))
+      this.expedited.set(call, member)
+      const client = getClient(call)
+      if (call.tag >= (this.lastExpedited.get(client)?.tag ?? 0))
+        this.lastExpedited.set(client, call)
+    }
+    this.relayedTags.set(member, Math.max(call.tag, this.relayedTags.get(member) ?? 0))
   }
 
   delete(call: CallState, isAnswered = false): void {
@@ -93,9 +108,12 @@ export class PendingCalls {
     }
     this.isOldestOvertaken = call.number > this.first
     this.bytes -= call.body.length
-    this.queue.delete(this.expedited.get(call) ?? getClient(call), call, isAnswered)
-    this.expedited.delete(call)
+    const client = getClient(call)
+    this.queue.delete(this.expedited.get(call) ?? client, call, isAnswered)
+    if (this.expedited.delete(call) && this.lastExpedited.get(client) === call)
+      this.lastExpedited.delete(client)
     this.byNumber.delete(call.number)
+    if (this.count === 0 && this.relayedTags.size > 0) this.relayedTags.clear()
     call.number = 0
     while (this.first <= this.newest && !this.byNumber.has(this.first)) this.first++
   }

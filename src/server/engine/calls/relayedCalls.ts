@@ -71,15 +71,11 @@ export class RelayedCalls {
     return calls.find((call) => call?.body.length === body.length && call.number > 0)
   }
 
-  isHeldBy(call: CallState, rank: number): boolean {
-    const entries = this.held.at(call.session.key, call.index)
-    return entries.some((entry) => entry.rank === rank && entry.message === call)
-  }
-
   /** Charges the call to a member's quota. Returns the number of older calls that this evicts. */
   hold(call: CallState, rank: number): number {
     const { session, index, bytes } = call
-    if (this.isHeldBy(call, rank)) return 0
+    const entries = this.held.at(session.key, index)
+    if (entries.some((entry) => entry.rank === rank && entry.message === call)) return 0
     this.held.add({ name: session.key, index, rank, bytes, message: call })
     call.holders++
     const evicted = this.held.evictOverflow(rank)
