@@ -95,8 +95,12 @@ export const pbft = (
         views: { rounds: "latest" },
         relays: { rounds: "latest" }
       },
-      // A committed batch is durable on a quorum, so results need not wait for a local fsync.
-      stateMachine: { ...stateMachine.spec, sendBeforeSync: true },
+      stateMachine: {
+        ...stateMachine.spec,
+        // A committed batch is durable on a quorum, so results need not wait for a local fsync.
+        sendBeforeSync: true,
+        operationBytes: Math.ceil(limits.batchBytesMax / limits.batchMax)
+      },
       timers: { tick: tick(tickMs, limits) },
       leader: ({ state, system }) => (state.active ? getPrimary(state.view, system) : 0),
       onStart: onStart(tickMs),

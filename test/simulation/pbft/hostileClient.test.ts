@@ -92,7 +92,8 @@ const runAttack = (
   isMirrored: boolean,
   lastsMs = 0,
   more = {},
-  nodeMbitPerSec?: number
+  nodeMbitPerSec?: number,
+  overrides: Partial<Parameters<typeof runScenario>[0]> = {}
 ) => {
   let nowMs = 0
   const script = ({ world: { time, network } }: ScriptContext): void => {
@@ -132,7 +133,7 @@ const runAttack = (
     ...(lastsMs > 0 && { roundTripMs: 4, nodeMbitPerSec })
   }
   return runScenario(
-    { ...scenario, ...timing, limits: { ...LIMITS, ...limits, ...more } },
+    { ...scenario, ...timing, limits: { ...LIMITS, ...limits, ...more }, ...overrides },
     { tick }
   )
 }
@@ -192,6 +193,16 @@ it.each([
     }
   }
   expect(runAttack(attack, false, 1_000, {}, 100).reason).toBeUndefined()
+})
+
+it.each([1, 100_000])("nor for a call of %i bytes behind many small batches", (bytes) => {
+  const load = sendLoads([
+    [0, 1, PRIMARY, 900, 1],
+    [300, 301, BACKUPS, 1, bytes]
+  ])
+  const protocol = pbft(store, { batchMax: 4 })
+  const slowGroup = { protocol, faultyProtocol: protocol, roundTripMs: 100 }
+  expect(runAttack(load, false, 3_000, {}, undefined, slowGroup).reason).toBeUndefined()
 })
 
 it("the backups do not throttle the primary for calls that only the primary receives", () => {

@@ -67,28 +67,34 @@ describe("the order of pending calls", () => {
     expect(list(calls)[1]!.call).toBe(relayed)
   })
 
-  it("keeps each client's order while members relay its unproposed calls in that order", () => {
-    for (let seed = 0; seed < 300; seed++) {
+  it("keeps each client's order while members relay its calls in that order", () => {
+    for (let seed = 0; seed < 1_000; seed++) {
       const random = new Prng(seed)
       const calls = new PendingCalls()
-      const addAny = () => add(calls, "abc"[random.below(3)]!, random.below(2_000))
-      for (let i = 0; i < 6; i++) addAny()
-      const unproposed: Array<CallState> = []
-      const relayedCounts = [0, 0, 0]
-      for (let step = 0; step < 60; step++) {
-        const rank = random.below(3)
-        const next = unproposed[relayedCounts[rank]!]
-        if (next === undefined || random.below(3) === 0) unproposed.push(addAny())
-        else {
-          calls.expedite(next, rank)
-          relayedCounts[rank]!++
-        }
+      const added: Array<CallState> = []
+      const proposed = new Set<CallState>()
+      let cursor: CallCursor = 0
+      const listPending = (client: string) =>
+        added.filter((call) => call.client === client && call.number > 0)
+      const propose = (): void => {
+        const [next] = list(calls, cursor)
+        if (next === undefined) return
+        cursor = next.cursor
+        if (proposed.has(next.call)) return
+        expect(listPending(next.call.client).find((call) => !proposed.has(call))).toBe(next.call)
+        proposed.add(next.call)
       }
-      const order = list(calls).map(({ call }) => call)
-      for (const client of "abc") {
-        const isOwn = (call: CallState) => call.client === client && unproposed.includes(call)
-        expect(order.filter(isOwn)).toEqual(unproposed.filter(isOwn))
+      const relay = (): void => {
+        const [rank, count] = [random.below(3), 1 + random.below(4)]
+        for (const call of listPending(random.pick(["a", "b"])).slice(0, count))
+          calls.expedite(call, rank)
       }
+      const arrive = () => added.push(add(calls, random.pick(["a", "b"]), random.pick([10, 3_000])))
+      const commit = (): void => {
+        const call = proposed.values().find(({ number }) => number > 0)
+        if (call !== undefined) calls.delete(call, true)
+      }
+      for (let step = 0; step < 40; step++) random.pick([arrive, arrive, propose, commit, relay])()
     }
   })
 

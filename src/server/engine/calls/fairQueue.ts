@@ -65,11 +65,6 @@ export const extendCursor = (bounds: Bounds, added: Bound): Bounds => [
   added
 ]
 
-/** A default batch holds 256 KiB or 512 operations, so any operation fills this much of it. */
-const OPERATION_OVERHEAD_BYTES = 512
-const getCost = ({ body, operations }: Queued<unknown>): number =>
-  body.length + operations * OPERATION_OVERHEAD_BYTES
-
 export class FairQueue<Call extends Queued<Call>> {
   /** The clients that have a call in the queue. */
   private readonly clients = new Map<string, { first: Call; last: Call }>()
@@ -77,12 +72,22 @@ export class FairQueue<Call extends Queued<Call>> {
   virtualTime = 0
   /** Whether a call has been served since `virtualTime` was last corrected. */
   private hasAdvanced = false
+  private readonly operationBytes: number
+
+  /** @param operationBytes is the part of a batch that any operation occupies */
+  constructor(operationBytes = 512) {
+    this.operationBytes = operationBytes
+  }
+
+  private getCost({ body, operations }: Call): number {
+    return body.length + operations * this.operationBytes
+  }
 
   /** Returns the tag that the call would receive if the client sent it now, behind `afterTag`. */
   getNextTag(client: string, call: Call, afterTag = 0): number {
     if (this.hasAdvanced) this.correctTime()
     const lastTag = this.clients.get(client)?.last.tag ?? 0
-    return Math.max(this.virtualTime, lastTag, afterTag) + getCost(call)
+    return Math.max(this.virtualTime, lastTag, afterTag) + this.getCost(call)
   }
 
   add(client: string, call: Call, afterTag: number): void {
@@ -97,7 +102,7 @@ export class FairQueue<Call extends Queued<Call>> {
   /** @param isServed is false if the call is dropped, which a client can cause at will */
   delete(client: string, call: Call, isServed: boolean): void {
     const { previous, next } = call
-    if (isServed) this.virtualTime += Math.ceil(getCost(call) / this.clients.size)
+    if (isServed) this.virtualTime += Math.ceil(this.getCost(call) / this.clients.size)
     this.hasAdvanced ||= isServed
     const queue = this.clients.get(client)!
     if (previous !== undefined) previous.next = next
@@ -119,7 +124,7 @@ export class FairQueue<Call extends Queued<Call>> {
   private correctTime(): void {
     let [start, finish] = [Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY]
     for (const { first } of this.clients.values()) {
-      start = Math.min(start, first.tag - getCost(first))
+      start = Math.min(start, first.tag - this.getCost(first))
       finish = Math.min(finish, first.tag)
     }
     this.virtualTime = Math.min(Math.max(this.virtualTime, start), finish)

@@ -21,17 +21,21 @@ const RING_CALLS = 4_096
 const getClient = ({ client, proof, session }: CallState): string =>
   client || (proof === undefined ? session.key : toHex(proof.clientKey))
 
+const keepLast = (calls: Map<string, CallState>, key: string, call: CallState): void => {
+  if (call.tag >= (calls.get(key)?.tag ?? 0)) calls.set(key, call)
+}
+
 /**
  * The calls that a protocol has accepted but not yet answered. A call whose latest attempt was
  * rejected is excluded, because its client will retry it.
  */
 export class PendingCalls {
   private readonly byNumber = new RingMap<CallState>(RING_CALLS)
-  readonly queue = new FairQueue<CallState>()
+  readonly queue: FairQueue<CallState>
   /** The calls that wait in a member's place in the queue, instead of their client's. */
   private readonly expedited = new Map<CallState, string>()
-  /** The highest tag among the calls that each member has relayed since the queue was empty. */
-  private readonly relayedTags = new Map<string, number>()
+  /** The last in line of the calls that each member has relayed. */
+  private readonly lastRelayed = new Map<string, CallState>()
   /** Each client's latest expedited call, which its later calls must not overtake. */
   private readonly lastExpedited = new Map<string, CallState>()
   /** The number of the oldest pending call, or of the next call if none is pending. */
@@ -52,6 +56,10 @@ export class PendingCalls {
   executedOperations = 0
   /** The arrival time of each call that was answered in the current turn. */
   private answeredOpenedMs: Array<number> = []
+
+  constructor(operationBytes?: number) {
+    this.queue = new FairQueue(operationBytes)
+  }
 
   endTurn(atMs: number): void {
     if (this.answeredOpenedMs.length === 0) return
@@ -80,16 +88,15 @@ export class PendingCalls {
   expedite(call: CallState, rank: number): void {
     if (call.number === 0) return
     const member = `member ${rank}`
-    if (this.queue.getNextTag(member, call, this.relayedTags.get(member)) < call.tag) {
+    const getAfterTag = () => this.lastRelayed.get(member)?.tag ?? 0
+    if (this.queue.getNextTag(member, call, getAfterTag()) < call.tag) {
       // With its old number, a leader's cursor could cover the call although it was never proposed.
       this.remove(call, false)
-      this.insert(call, member, this.relayedTags.get(member))
+      this.insert(call, member, getAfterTag())
       this.expedited.set(call, member)
-      const client = getClient(call)
-      if (call.tag >= (this.lastExpedited.get(client)?.tag ?? 0))
-        this.lastExpedited.set(client, call)
+      keepLast(this.lastExpedited, getClient(call), call)
     }
-    this.relayedTags.set(member, Math.max(call.tag, this.relayedTags.get(member) ?? 0))
+    keepLast(this.lastRelayed, member, call)
   }
 
   delete(call: CallState, isAnswered = false): void {
@@ -112,8 +119,10 @@ export class PendingCalls {
     this.queue.delete(this.expedited.get(call) ?? client, call, isAnswered)
     if (this.expedited.delete(call) && this.lastExpedited.get(client) === call)
       this.lastExpedited.delete(client)
+    if (this.lastRelayed.size > 0)
+      for (const [member, last] of this.lastRelayed)
+        if (last === call) this.lastRelayed.delete(member)
     this.byNumber.delete(call.number)
-    if (this.count === 0 && this.relayedTags.size > 0) this.relayedTags.clear()
     call.number = 0
     while (this.first <= this.newest && !this.byNumber.has(this.first)) this.first++
   }
@@ -155,11 +164,21 @@ export class PendingCalls {
     const { oldest, newest, first } = this
     if (oldest === undefined) return
     let bounds: Bounds = cursor === 0 ? [] : cursor.filter((bound) => bound.newest >= first)
-    if (this.isOldestOvertaken && !isCovered(bounds, oldest)) {
+    if (this.isOldestOvertaken && this.mayGoFirst(oldest, bounds)) {
       yield toView(oldest, bounds, first)
       bounds = extendCursor(bounds, { tag: oldest.tag, number: first, newest: first })
     }
     const next = this.queue.read(bounds)
     for (let call = next(); call !== undefined; call = next()) yield toView(call, bounds, newest)
+  }
+
+  /** An expedited call has lost its age, so the oldest call may be a later one of its client. */
+  private mayGoFirst(oldest: CallState, bounds: Bounds): boolean {
+    if (isCovered(bounds, oldest)) return false
+    for (const call of this.expedited.keys()) {
+      const isEarlier = call.tag < oldest.tag && call.session.key === oldest.session.key
+      if (isEarlier && !isCovered(bounds, call)) return false
+    }
+    return true
   }
 }

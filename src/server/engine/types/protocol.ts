@@ -723,6 +723,13 @@ export interface StateMachineOptions<
    */
   readonly sendBeforeSync?: boolean
   /**
+   * The bytes of a batch that any operation occupies: the protocol's limit on a batch's bytes,
+   * divided by its limit on operations. The fair order of `calls` adds it to each operation's size.
+   *
+   * @defaultValue 512
+   */
+  readonly operationBytes?: number
+  /**
    * Enables tentative execution through `apply(command, { tentative: true })`. The state must be a
    * `Table`, or an object of tables and primitives. The state machine's `apply` must have no side
    * effects, because the node rolls a command back if a different command is decided.
