@@ -99,7 +99,7 @@ export const pbft = (
         ...stateMachine.spec,
         // A committed batch is durable on a quorum, so results need not wait for a local fsync.
         sendBeforeSync: true,
-        operationBytes: Math.ceil(limits.batchBytesMax / limits.batchMax)
+        batch: { bytes: limits.batchBytesMax, countMax: limits.batchMax }
       },
       timers: { tick: tick(tickMs, limits) },
       leader: ({ state, system }) => (state.active ? getPrimary(state.view, system) : 0),

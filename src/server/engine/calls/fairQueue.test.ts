@@ -39,6 +39,13 @@ describe("the order of pending calls", () => {
     expect(listClients(calls)).toBe("aaaBaaaaBa")
   })
 
+  it("charges a bundle for at most the one batch that it occupies", () => {
+    const calls = new PendingCalls({ bytes: 262_144, countMax: 2 })
+    for (let i = 0; i < 4; i++) add(calls, "a", 10)
+    add(calls, "B", 640, { operations: 64 })
+    expect(listClients(calls)).toBe("aaBaa")
+  })
+
   it("lets a small call overtake large calls, also behind a cursor", () => {
     const calls = new PendingCalls()
     for (const client of "abab") add(calls, client, LARGE)

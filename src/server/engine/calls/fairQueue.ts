@@ -65,6 +65,11 @@ export const extendCursor = (bounds: Bounds, added: Bound): Bounds => [
   added
 ]
 
+export interface BatchLimits {
+  readonly bytes: number
+  readonly countMax: number
+}
+
 export class FairQueue<Call extends Queued<Call>> {
   /** The clients that have a call in the queue. */
   private readonly clients = new Map<string, { first: Call; last: Call }>()
@@ -72,15 +77,16 @@ export class FairQueue<Call extends Queued<Call>> {
   virtualTime = 0
   /** Whether a call has been served since `virtualTime` was last corrected. */
   private hasAdvanced = false
-  private readonly operationBytes: number
+  private readonly batch: BatchLimits
 
-  /** @param operationBytes is the part of a batch that any operation occupies */
-  constructor(operationBytes = 512) {
-    this.operationBytes = operationBytes
+  constructor(batch: BatchLimits = { bytes: 262_144, countMax: 512 }) {
+    this.batch = batch
   }
 
+  /** Even an empty operation takes up part of a batch, but any call fits in one batch. */
   private getCost({ body, operations }: Call): number {
-    return body.length + operations * this.operationBytes
+    const { bytes, countMax } = this.batch
+    return body.length + Math.ceil(bytes * Math.min(1, operations / countMax))
   }
 
   /** Returns the tag that the call would receive if the client sent it now, behind `afterTag`. */

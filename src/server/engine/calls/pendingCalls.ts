@@ -12,7 +12,14 @@ import { assert } from "../../../base/assert.ts"
 import { toHex } from "../../../base/bytes.ts"
 import { RingMap } from "../../../base/ringMap.ts"
 import type { CallState } from "../handlers/method.ts"
-import { type Bounds, type CallCursor, extendCursor, FairQueue, isCovered } from "./fairQueue.ts"
+import {
+  type BatchLimits,
+  type Bounds,
+  type CallCursor,
+  extendCursor,
+  FairQueue,
+  isCovered
+} from "./fairQueue.ts"
 
 /** The ring's capacity. More pending calls than this are supported, but are rare and slower. */
 const RING_CALLS = 4_096
@@ -57,8 +64,8 @@ export class PendingCalls {
   /** The arrival time of each call that was answered in the current turn. */
   private answeredOpenedMs: Array<number> = []
 
-  constructor(operationBytes?: number) {
-    this.queue = new FairQueue(operationBytes)
+  constructor(batch?: BatchLimits) {
+    this.queue = new FairQueue(batch)
   }
 
   endTurn(atMs: number): void {

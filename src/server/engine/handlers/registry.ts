@@ -151,7 +151,7 @@ export class Registry {
     if (stateMachine !== undefined)
       checkSerializable(`the state machine of ${spec.name}`, stateMachine.initial())
     const id = getMethodId(spec.name)
-    const calls = new PendingCalls(stateMachine?.operationBytes)
+    const calls = new PendingCalls(stateMachine?.batch)
     const ownLanes = [...this.lanes.values()].filter(({ name }) => Object.hasOwn(lanes, name))
     const waits = new WaitingRules(this.reads, ownLanes, calls)
     const { engine, node } = this

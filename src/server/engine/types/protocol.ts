@@ -723,12 +723,12 @@ export interface StateMachineOptions<
    */
   readonly sendBeforeSync?: boolean
   /**
-   * The bytes of a batch that any operation occupies: the protocol's limit on a batch's bytes,
-   * divided by its limit on operations. The fair order of `calls` adds it to each operation's size.
+   * The protocol's limits on the bytes and the operations of a batch. The fair order of `calls`
+   * charges each client for the part of a batch that its call occupies.
    *
-   * @defaultValue 512
+   * @defaultValue 262,144 bytes and 512 operations
    */
-  readonly operationBytes?: number
+  readonly batch?: { readonly bytes: number; readonly countMax: number }
   /**
    * Enables tentative execution through `apply(command, { tentative: true })`. The state must be a
    * `Table`, or an object of tables and primitives. The state machine's `apply` must have no side
