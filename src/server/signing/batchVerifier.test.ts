@@ -109,10 +109,8 @@ describe("P8: BatchVerifier memory limits", () => {
   })
 })
 
-it.each([
-  { name: "copies of one valid threshold certificate", rounds: [0, 0, 0], forged: undefined },
-  { name: "invalid threshold certificates", rounds: [1, 2, 3], forged: true }
-])("BatchVerifier verifies only the first of several $name", ({ rounds, forged }) => {
+/** Every message has a threshold certificate for each of the rounds. Only round 0 is valid. */
+const verifyingCertificates = (rounds: ReadonlyArray<number>) => {
   const [keys, keyring] = [new SimThreshold(0), makeKeyring(1)]
   const vote = echo(1, { round: 0 })
   const signature = keys.sign(encodeThresholdPreimage(keyring.scope, vote))
@@ -121,7 +119,7 @@ it.each([
   const jobs: Array<() => void> = []
   const delivered: Array<Input> = []
   const queue = new BatchVerifier({
-    memory: new Memory(40 * KIB),
+    memory: new Memory(1_024 * KIB),
     system: SYSTEM,
     limits,
     methods: new Map(Array.from(methods, ([id, method]) => [id, { ...method, proofs }])),
@@ -129,8 +127,40 @@ it.each([
     deliver: (input) => delivered.push(input)
   })
   const request = makeRequest("v", "ask", {})
-  queue.enqueue(-1, { kind: "request", atMs: 0, route: 1, request, client: "" })
+  const send = (from: number) =>
+    queue.enqueue(from, { kind: "request", atMs: 0, route: Math.abs(from), request, client: "" })
+  return { queue, send, jobs, delivered }
+}
+
+it.each([
+  { name: "copies of one valid threshold certificate", rounds: [0, 0, 0], forged: undefined },
+  { name: "invalid threshold certificates", rounds: [1, 2, 3], forged: true }
+])("BatchVerifier verifies only the first of several $name", ({ rounds, forged }) => {
+  const { send, jobs, delivered } = verifyingCertificates(rounds)
+  send(-1)
   for (const job of jobs) job()
   expect(jobs).toHaveLength(1)
   expect(delivered.map((it) => it.kind === "request" && it.request.forged)).toEqual([forged])
+})
+
+it("clients take turns with one threshold verification, and members do not wait for them", () => {
+  const { queue, send, jobs, delivered } = verifyingCertificates([1])
+  for (const client of [-11, -11, -11, -12, -13, -14, -15]) send(client)
+  expect(jobs).toHaveLength(1)
+  send(2)
+  expect(jobs).toHaveLength(2)
+  queue.dropSender(-13)
+  for (const job of jobs) job()
+  const routes = delivered.map((it) => it.kind === "request" && it.route)
+  expect(routes).toEqual([11, 2, 12, 14, 15, 11, 11])
+})
+
+it("a client that reconnects gets no second threshold verification", () => {
+  const { queue, send, jobs, delivered } = verifyingCertificates([1])
+  send(-1)
+  queue.dropSender(-1)
+  send(-2)
+  expect(jobs).toHaveLength(1)
+  for (const job of jobs) job()
+  expect(delivered).toMatchObject([{ route: 2 }])
 })

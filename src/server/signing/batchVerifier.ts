@@ -8,7 +8,8 @@
  * the engine can reject it.
  *
  * A threshold certificate takes about 50 times as long to verify as an Ed25519 signature.
- * Each sender therefore has only one in flight, so that the senders take turns.
+ * Each member therefore has only one in flight, and so do all clients together, who take turns. No
+ * number of clients can then put more than one verification ahead of this node's coins.
  *
  * Invariant: a member's message is never dropped while its link is open, because the member would
  * not send it again. The queue is instead bounded by withholding flow-control credit.
@@ -58,9 +59,16 @@ interface Sender {
   bytes: number
   /** The signatures to verify in the next batch. */
   due: Array<PendingJob>
-  /** The threshold signatures to verify. The first is in flight. */
-  thresholdJobs: Fifo<PendingJob> | undefined
+  /** The threshold signatures to verify, and the senders with which this one takes turns. */
+  threshold: { readonly jobs: Fifo<PendingJob>; readonly turns: Turns } | undefined
 }
+/** Senders that share one threshold verification in flight. */
+interface Turns {
+  /** The senders that are waiting for their turn, in order. */
+  readonly senders: Set<number>
+  isBusy: boolean
+}
+const makeTurns = (): Turns => ({ senders: new Set(), isBusy: false })
 
 /** The estimated overhead of a member's queued message. */
 const EXTRA_BYTES = 64
@@ -85,6 +93,7 @@ export class BatchVerifier {
   private work = 0
   private readonly options: BatchVerifierOptions
   private readonly senders = new Map<number, Sender>()
+  private readonly clientTurns = makeTurns()
   private readonly verified: VerifiedCache
   private readonly keys: GroupKeys
 
@@ -123,7 +132,7 @@ export class BatchVerifier {
       return true
     }
     if (sender === undefined) {
-      sender = { client, queue: new Fifo(), bytes: 0, due: [], thresholdJobs: undefined }
+      sender = { client, queue: new Fifo(), bytes: 0, due: [], threshold: undefined }
       this.senders.set(from, sender)
     }
     const waiting = { input, bytes, remaining: jobs.length, forged }
@@ -132,11 +141,8 @@ export class BatchVerifier {
     for (const job of jobs) {
       const previous = sender.due.at(-1)
       if (previous === undefined || !isSameJob(previous.job, job)) this.work += WORK.signature
-      if (isThresholdSignature(job.signature)) {
-        sender.thresholdJobs ??= new Fifo()
-        sender.thresholdJobs.push({ waiting, job })
-        if (sender.thresholdJobs.length === 1) this.verifyThreshold(from, sender)
-      } else sender.due.push({ waiting, job })
+      if (isThresholdSignature(job.signature)) this.queueThreshold(from, sender, { waiting, job })
+      else sender.due.push({ waiting, job })
     }
     return true
   }
@@ -176,23 +182,37 @@ export class BatchVerifier {
     return roots
   }
 
-  /** Verifies a sender's threshold signatures one at a time, until none is left. */
-  private verifyThreshold(from: number, sender: Sender): void {
-    const jobs = sender.thresholdJobs!
+  private queueThreshold(from: number, sender: Sender, pending: PendingJob): void {
+    const turns = sender.threshold?.turns ?? (from < 0 ? this.clientTurns : makeTurns())
+    sender.threshold ??= { jobs: new Fifo(), turns }
+    sender.threshold.jobs.push(pending)
+    if (sender.threshold.jobs.length > 1) return
+    turns.senders.add(from)
+    this.verifyThreshold(turns)
+  }
+
+  /** Verifies one threshold signature of each sender in turn, until none is left. */
+  private verifyThreshold(turns: Turns): void {
     // A scheme may complete synchronously. Looping instead of recursing keeps the stack shallow.
-    for (let isNextDue = true; isNextDue;) {
-      isNextDue = false
-      let hasReturned = false
+    for (const from of turns.senders) {
+      if (turns.isBusy) return
+      turns.isBusy = true
+      turns.senders.delete(from)
+      const sender = this.senders.get(from)!
+      const { jobs } = sender.threshold!
       const { waiting, job } = jobs.peek()!
+      let hasReturned = false
       const done = (isValid: boolean): void => {
-        if (this.senders.get(from) !== sender) return
-        jobs.shift()
-        waiting.remaining--
-        if (isValid) this.verified.add(job)
-        else waiting.forged = true
-        this.release(from, sender)
-        isNextDue = jobs.length > 0
-        if (isNextDue && hasReturned) this.verifyThreshold(from, sender)
+        turns.isBusy = false
+        if (this.senders.get(from) === sender) {
+          jobs.shift()
+          waiting.remaining--
+          if (isValid) this.verified.add(job)
+          else waiting.forged = true
+          if (jobs.length > 0) turns.senders.add(from)
+          this.release(from, sender)
+        }
+        if (hasReturned) this.verifyThreshold(turns)
       }
       // A message can hold thousands of certificates, so skip those that cannot change the result.
       if (waiting.forged || this.verified.has(job)) done(!waiting.forged)
@@ -211,6 +231,7 @@ export class BatchVerifier {
     const sender = this.senders.get(from)
     if (sender === undefined) return
     this.charge(sender, -sender.queue.length, -sender.bytes)
+    sender.threshold?.turns.senders.delete(from)
     this.senders.delete(from)
   }
 
