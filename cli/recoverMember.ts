@@ -6,10 +6,10 @@ import { formatCause } from "../src/group/errors.ts"
 import {
   IDENTITY_FILE,
   type MemberIdentity,
+  readIdentityFile,
   saveIdentity
 } from "../src/platform-node/cluster/identity.ts"
 import { QUARANTINED_EPOCHS_DIR } from "../src/runtime/host/epochStore.ts"
-import { readMetadataFile } from "../src/server/wal/metadataFile.ts"
 import { createDataDirectory, FILES, withoutRepairs } from "./epochDirectory.ts"
 import { recoverSurvivor, type Survivor } from "./recoverSurvivor.ts"
 import type { Output } from "./shared/command.ts"
@@ -59,8 +59,11 @@ const toSurvivor = (directory: string, { id, group, dataLoss }: MemberIdentity):
 }
 
 const readIdentity = (disk: Disk): MemberIdentity => {
-  const read = readMetadataFile<MemberIdentity>(withoutRepairs(disk), IDENTITY_FILE)
-  if (!("reason" in read)) return read.value!
+  const read = readIdentityFile(withoutRepairs(disk))
+  if (!("reason" in read)) {
+    if (read.value !== undefined && "cluster" in read.value) return read.value
+    throw new CommandError(`${disk.path} contains no state; use another member's data directory`)
+  }
   const hint = read.dataLoss === true ? "use another member's data directory" : read.hint
   throw new CommandError(`${formatCause(read)}; ${hint}`)
 }

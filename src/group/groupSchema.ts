@@ -173,6 +173,10 @@ export const GroupFile = Schema.Struct({
 })
 export type GroupFile = typeof GroupFile.Type
 
+const isGroupFile = Schema.is(GroupFile)
+/** A group file inside a metadata file. */
+export const StoredGroup = Schema.declare((value): value is GroupConfig => isGroupFile(value))
+
 /** @throws GroupConfigError for the first value that does not match the schema */
 export const decode = <A>(schema: Schema.Codec<A>, value: unknown, file: string): A => {
   const options = { onExcessProperty: "error", reportInput: true } as const

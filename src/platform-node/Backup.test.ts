@@ -34,6 +34,8 @@ it("openBackup rejects an unknown format version, and a file that it cannot read
   const file = join(makeTempDir(), "backup")
   write(file, '{"format":2}\n')
   expect(() => openBackup(file)).toThrow("unsupported backup format version 2 (expected 1)")
+  write(file, '{"format":1,"id":"a"}\n')
+  expect(() => openBackup(file)).toThrow("unknown backup header; use the version of Quorate")
   expect(() => openBackup("/dev/null")).toThrow("expected a regular file")
 })
 

@@ -17,25 +17,29 @@ import {
   writeSync
 } from "node:fs"
 import { dirname } from "node:path"
+import * as Schema from "effect/Schema"
 import { NO_BYTES } from "../base/bytes.ts"
-import type { FaultModel } from "../quorum/FaultModel.ts"
-import type { SavedState } from "../server/membership/recovery.ts"
 import { syncDirectory } from "./files/fileDisk.ts"
 import { getSystemErrorCode } from "./files/systemError.ts"
 
 /** The first line of a backup. */
-export interface BackupHeader extends SavedState {
+export const BackupHeader = Schema.Struct({
   /** A random string that identifies the backup. */
-  readonly id: string
+  id: Schema.String,
   /** When the backup began, by the clock of the machine that took it. */
-  readonly timeMs: number
+  timeMs: Schema.Number,
+  /** The service that owns the state machine, and the last index that its lane has applied. */
+  service: Schema.String,
+  lane: Schema.String,
+  index: Schema.Number,
   /** The settings with which a cluster is restored. */
-  readonly group: {
-    readonly name: string
-    readonly faults: FaultModel
-    readonly stateBytesMax: number
-  }
-}
+  group: Schema.Struct({
+    name: Schema.String,
+    faults: Schema.Literals(["crash", "byzantine"]),
+    stateBytesMax: Schema.Number
+  })
+})
+export type BackupHeader = typeof BackupHeader.Type
 
 const STANDARD_OUTPUT = 1
 
@@ -113,9 +117,9 @@ export class AtomicFileWriter {
 const PIPE_RETRY_MS = 5
 
 /** The format version in the first line of a backup. A file with any other version is rejected. */
-const FORMAT_VERSION = 1
+export const BACKUP_VERSION = 1
 export const encodeHeader = (header: BackupHeader): string =>
-  `${JSON.stringify({ format: FORMAT_VERSION, ...header })}\n`
+  `${JSON.stringify({ format: BACKUP_VERSION, ...header })}\n`
 
 const READ_BYTES = 1_048_576
 /** The size of the checksum: 64 hexadecimal digits and a newline. */
@@ -171,12 +175,12 @@ export const openBackup = (file: string): OpenedBackup => {
   const { format, ...header } = JSON.parse(
     new TextDecoder().decode(first?.subarray(0, headerBytes))
   )
-  if (format !== FORMAT_VERSION) {
-    const hint = "use the version of Quorate that wrote it"
+  const hint = "use the version of Quorate that wrote it"
+  if (format !== BACKUP_VERSION)
     throw new Error(
-      `unsupported backup format version ${format} (expected ${FORMAT_VERSION}); ${hint}`
+      `unsupported backup format version ${format} (expected ${BACKUP_VERSION}); ${hint}`
     )
-  }
+  if (!Schema.is(BackupHeader)(header)) throw new Error(`unknown backup header; ${hint}`)
   function* readState(): Generator<Uint8Array, void> {
     let skippedBytes = headerBytes
     for (const piece of readChecksummed(file)) {

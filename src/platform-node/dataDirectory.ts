@@ -12,11 +12,10 @@ import { StorageError } from "../group/errors.ts"
 import type { ParsedGroup } from "../group/Group.ts"
 import {
   EpochStore,
-  type EpochsFile,
   MANIFEST_FILE,
-  parseManifest
+  parseManifest,
+  readEpochsFile
 } from "../runtime/host/epochStore.ts"
-import { readMetadataFile } from "../server/wal/metadataFile.ts"
 import { describeDiskError, describeForeignFile, KEY_FILE } from "../server/wal/scan.ts"
 import { openDirectory } from "./files/fileDisk.ts"
 import { HostPorts } from "./hostPorts.ts"
@@ -68,7 +67,7 @@ export const hasStore = (directory: string): boolean => existsSync(join(director
 /** Returns the last epoch that has run in the directory, unless its manifest is unreadable. */
 export const readOwnEpoch = (directory: string, group: string): ParsedGroup | undefined => {
   if (!hasStore(directory)) return undefined
-  const file = readMetadataFile<EpochsFile>(openDirectory(directory), MANIFEST_FILE)
+  const file = readEpochsFile(openDirectory(directory))
   const stored = "value" in file ? file.value : undefined
   const { live = [], chain = [], root, opened } = (stored && parseManifest(stored, group)) ?? {}
   const plans = [...live, ...chain.map(({ plan }) => plan), root]

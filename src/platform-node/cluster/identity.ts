@@ -4,6 +4,7 @@
  * Invariant: a member's private key exists only next to its write-ahead log (WAL). A node that has
  * lost its disk has forgotten its votes, but it has also lost the key, so it cannot vote again.
  */
+import * as Schema from "effect/Schema"
 import { toHex } from "../../base/bytes.ts"
 import { formatIsoDate, makeDate } from "../../base/dates.ts"
 import { getErrorMessage } from "../../base/errorMessage.ts"
@@ -12,49 +13,57 @@ import type { Disk } from "../../base/ports.ts"
 import { sha256 } from "../../base/sha256.ts"
 import { formatCause, StorageError } from "../../group/errors.ts"
 import type { GroupConfig } from "../../group/Group.ts"
+import { StoredGroup } from "../../group/groupSchema.ts"
 import {
   EpochStore,
-  type EpochsFile,
   hasLogs,
   MANIFEST_FILE,
-  QUARANTINED_EPOCHS_DIR
+  QUARANTINED_EPOCHS_DIR,
+  readEpochsFile
 } from "../../runtime/host/epochStore.ts"
 import { randomBytes } from "../../runtime/transport/clocks.ts"
 import { encodeMetadataFile, readMetadataFile } from "../../server/wal/metadataFile.ts"
 
-export interface MemberIdentity {
+const Addresses = Schema.Array(Schema.String)
+
+const Rival = Schema.Struct({
+  cluster: Schema.String,
+  /** The addresses at which its members were running. */
+  addresses: Addresses
+})
+export type Rival = typeof Rival.Type
+
+const MemberIdentity = Schema.Struct({
   /** The ID of the member's cluster. See {@link makeClusterId}. */
-  readonly cluster: string
-  readonly id: NodeId
+  cluster: Schema.String,
+  id: Schema.Number,
   /** The seed of the member's Ed25519 key, in hexadecimal. */
-  readonly seed: string
+  seed: Schema.String,
   /**
    * The configuration with which the member has asked to join. It does not reflect later changes.
    */
-  readonly group: GroupConfig
+  group: StoredGroup,
   /** Whether the group has accepted this member and the member has caught up. */
-  readonly hasJoined: boolean
+  hasJoined: Schema.Boolean,
   /** Whether the member removed itself after a failed start. If so, it needs no `readmit`. */
-  readonly hasWithdrawn?: boolean
+  hasWithdrawn: Schema.optionalKey(Schema.Boolean),
   /** Why this member must never run again, once its data is known to be corrupt or stale. */
-  readonly dataLoss?: string
+  dataLoss: Schema.optionalKey(Schema.String),
   /** The configured addresses at the last start, from which rivals.ts detects new addresses. */
-  readonly addresses?: ReadonlyArray<string>
+  addresses: Schema.optionalKey(Addresses),
   /** The cluster to which this member has yielded. See rivals.ts. */
-  readonly rival?: Rival | undefined
-}
-
-export interface Rival {
-  readonly cluster: string
-  /** The addresses at which its members were running. */
-  readonly addresses: ReadonlyArray<string>
-}
+  rival: Schema.optional(Rival)
+})
+export type MemberIdentity = typeof MemberIdentity.Type
 
 /** The key with which an empty node has offered to found a cluster. It has never voted. */
-export interface FounderKey {
-  readonly seed: string
-  readonly preparedMs: number
-}
+const FounderKey = Schema.Struct({ seed: Schema.String, preparedMs: Schema.Number })
+export type FounderKey = typeof FounderKey.Type
+
+export const IdentityFile = Schema.Union([MemberIdentity, FounderKey])
+
+export const readIdentityFile = (data: Disk) =>
+  readMetadataFile(data, IDENTITY_FILE, Schema.is(IdentityFile))
 
 export const IDENTITY_FILE = "identity.json"
 /** The subdirectory that receives corrupt data, numbered after the first. No node ever reads it. */
@@ -101,7 +110,7 @@ export interface StoredIdentity {
 
 /** @throws if the directory is unreadable, or if it belongs to a node with a group file */
 export const readIdentity = (data: Disk): StoredIdentity => {
-  const file = readMetadataFile<MemberIdentity | FounderKey>(data, IDENTITY_FILE)
+  const file = readIdentityFile(data)
   if ("reason" in file) {
     if (file.dataLoss !== true) throw new StorageError(file)
     return { dataLoss: formatCause(file) }
@@ -126,7 +135,7 @@ const listMembers = (data: Disk): ReadonlyArray<string> =>
  */
 export const readLiveGroups = (data: Disk, id: NodeId): ReadonlyArray<GroupConfig> | undefined => {
   if (!data.list().includes(`${id}`)) return undefined
-  const file = readMetadataFile<EpochsFile>(data.openDirectory!(`${id}`), MANIFEST_FILE)
+  const file = readEpochsFile(data.openDirectory!(`${id}`))
   // The node reports a corrupt file when it starts.
   const stored = "value" in file ? file.value : undefined
   return stored?.opened

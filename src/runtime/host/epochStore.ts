@@ -12,6 +12,8 @@
  * moved to `quarantined-epochs`, which is laid out so that `quorate recover` can read it.
  */
 import { fromJson, type JsonValue, toJson } from "@bufbuild/protobuf"
+import * as Predicate from "effect/Predicate"
+import * as Schema from "effect/Schema"
 import { StateInfoSchema, StatementSchema } from "../../../gen/quorate/v1/membership_pb.ts"
 import { bytesEqual, toHex } from "../../base/bytes.ts"
 import { getErrorHint, getErrorMessage, isDataLoss } from "../../base/errorMessage.ts"
@@ -19,6 +21,7 @@ import type { Disk, DiskFailure } from "../../base/ports.ts"
 import { sha256 } from "../../base/sha256.ts"
 import type { GroupConfig } from "../../group/Group.ts"
 import { decodePlan, type GroupPlan, toEpochPlan } from "../../group/groupPlan.ts"
+import { StoredGroup } from "../../group/groupSchema.ts"
 import {
   type AccessHistory,
   applyRevocations,
@@ -52,28 +55,36 @@ const LOG_NAME = /^(epoch|wal)-(\d+)$/
 /** Returns true if a node has run in the directory. */
 export const hasLogs = (disk: Disk): boolean => disk.list().some((name) => LOG_NAME.test(name))
 
-/** What the manifest file records about the clients, by epoch number. */
-interface Access {
-  /** See {@link EpochStore.getRequesters}. */
-  readonly requesters: Readonly<Record<number, Requesters>>
-  /** The clients and operators of the latest epochs, with a digest of those that last applied. */
-  readonly access: Readonly<Record<number, AccessHistory & { readonly digest?: string }>>
-}
+const Keys = Schema.Array(Schema.String)
+/** A Protobuf message in its JSON encoding. */
+const JsonMessage = Schema.declare((value): value is JsonValue => Predicate.isObject(value))
 
 /** A {@link Manifest} as it is stored, with each epoch as its group file. */
-export interface EpochsFile extends Access {
-  readonly root: GroupConfig | undefined
-  readonly chain: ReadonlyArray<JsonValue>
-  readonly opened: number
-  readonly live: ReadonlyArray<GroupConfig>
-  readonly disconnected: ReadonlyArray<{ readonly group: GroupConfig; readonly gaps: number }>
-  readonly unrecoverable?: GroupProblem | undefined
-  readonly initial: ReadonlyArray<JsonValue>
-  readonly ballot: {
-    readonly endorsed?: JsonValue | undefined
-    readonly lock?: JsonValue | undefined
-  }
-}
+export const EpochsFile = Schema.Struct({
+  root: Schema.optional(StoredGroup),
+  chain: Schema.Array(JsonMessage),
+  opened: Schema.Number,
+  live: Schema.Array(StoredGroup),
+  disconnected: Schema.Array(Schema.Struct({ group: StoredGroup, gaps: Schema.Number })),
+  unrecoverable: Schema.optional(Schema.Struct({ reason: Schema.String, hint: Schema.String })),
+  initial: Schema.Array(JsonMessage),
+  ballot: Schema.Struct({
+    endorsed: Schema.optional(JsonMessage),
+    lock: Schema.optional(JsonMessage)
+  }),
+  /** By epoch number. See {@link EpochStore.getRequesters}. */
+  requesters: Schema.Record(Schema.String, Schema.Union([Schema.Literal("any"), Keys])),
+  /** The clients and operators of the latest epochs, with a digest of those that last applied. */
+  access: Schema.Record(
+    Schema.String,
+    Schema.Struct({ clients: Keys, operators: Keys, digest: Schema.optional(Schema.String) })
+  )
+})
+type EpochsFile = typeof EpochsFile.Type
+type Access = Pick<EpochsFile, "requesters" | "access">
+
+export const readEpochsFile = (disk: Disk) =>
+  readMetadataFile(disk, MANIFEST_FILE, Schema.is(EpochsFile))
 
 export class EpochStore {
   manifest: Manifest<GroupPlan>
@@ -104,7 +115,7 @@ export class EpochStore {
   /** Reads the manifest and finishes any deletions that a crash interrupted. */
   static open(disk: Disk, group: string, view?: View): EpochStore | StorageProblem {
     const location = `${disk.path}/${MANIFEST_FILE}`
-    const file = readMetadataFile<EpochsFile>(disk, MANIFEST_FILE)
+    const file = readEpochsFile(disk)
     if ("reason" in file) return file
     if (file.value === undefined) {
       // Without the manifest, the node would resume an ended epoch and open the next one again.

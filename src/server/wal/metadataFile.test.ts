@@ -5,7 +5,9 @@ import { encodeMetadataFile, readMetadataFile } from "./metadataFile.ts"
 
 const VALUE = { id: 2, name: "sièges" }
 const FILE = encodeMetadataFile(VALUE)
-const read = (bytes: Uint8Array) => readMetadataFile(new SteppedDisk(new Map([["a", bytes]])), "a")
+const isValid = (value: unknown): value is typeof VALUE => "name" in Object(value)
+const read = (bytes: Uint8Array) =>
+  readMetadataFile(new SteppedDisk(new Map([["a", bytes]])), "a", isValid)
 
 describe("metadata file", () => {
   it("is valid JSON, and returns the value that was written", () => {
@@ -14,7 +16,7 @@ describe("metadata file", () => {
   })
 
   it("has no value if the file is missing", () => {
-    expect(readMetadataFile(new SteppedDisk(), "a")).toEqual({ value: undefined })
+    expect(readMetadataFile(new SteppedDisk(), "a", isValid)).toEqual({ value: undefined })
   })
 
   it("rejects an unknown format version without reporting data loss", () => {
@@ -22,6 +24,12 @@ describe("metadata file", () => {
     const checksum = crc32(body, 0, body.length).toString(16).padStart(8, "0")
     const result = read(Buffer.from(`{"crc32":"${checksum}",${body}`))
     expect(result).toMatchObject({ reason: "unsupported metadata format version 2 (expected 1)" })
+    expect(result).not.toHaveProperty("dataLoss")
+  })
+
+  it("attributes an intact file with other fields to another version", () => {
+    const result = read(encodeMetadataFile({ id: 2 }))
+    expect(result).toMatchObject({ reason: expect.stringContaining("another version of Quorate") })
     expect(result).not.toHaveProperty("dataLoss")
   })
 

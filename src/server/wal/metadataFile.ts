@@ -16,7 +16,7 @@ import { decodeUtf8, encoder } from "../../base/utf8.ts"
 import { describeReadError, type StorageProblem } from "./scan.ts"
 
 /** The format version of every metadata file. A file with any other version is rejected. */
-const FORMAT = 1
+export const METADATA_VERSION = 1
 
 const encodeChecksumPrefix = (body: Uint8Array): Uint8Array => {
   const checksum = crc32(body, 0, body.length).toString(16).padStart(8, "0")
@@ -26,14 +26,18 @@ const PREFIX_BYTES = '{"crc32":"00000000",'.length
 
 /** Returns the contents of a metadata file for `value`. */
 export const encodeMetadataFile = (value: object): Uint8Array => {
-  const body = encoder.encode(JSON.stringify({ format: FORMAT, ...value }).slice(1))
+  const body = encoder.encode(JSON.stringify({ format: METADATA_VERSION, ...value }).slice(1))
   return concatBytes(encodeChecksumPrefix(body), body)
 }
 
-/** Syncs, reads and verifies a metadata file. If the file is missing, `value` is `undefined`. */
+/**
+ * Syncs, reads and verifies a metadata file. If the file is missing, `value` is `undefined`.
+ * @param isValid checks the file's contents against its schema
+ */
 export const readMetadataFile = <A extends object>(
   disk: Disk,
-  name: string
+  name: string,
+  isValid: (value: unknown) => value is A
 ): { readonly value: A | undefined } | StorageProblem => {
   const location = `${disk.path}/${name}`
   let bytes: Uint8Array
@@ -53,7 +57,11 @@ export const readMetadataFile = <A extends object>(
     return { location, reason: "metadata file is corrupt: checksum mismatch", hint, dataLoss: true }
   }
   const { format, ...value } = JSON.parse(`{${decodeUtf8(body, 0, body.length)}`)
-  if (format === FORMAT) return { value }
-  const reason = `unsupported metadata format version ${format} (expected ${FORMAT})`
+  if (format === METADATA_VERSION && isValid(value)) return { value }
+  // The checksum is correct, so these are the bytes that some version of Quorate wrote.
+  const reason =
+    format === METADATA_VERSION
+      ? "unknown metadata layout: another version of Quorate wrote this file"
+      : `unsupported metadata format version ${format} (expected ${METADATA_VERSION})`
   return { location, reason, hint: "use the Quorate version that wrote this file" }
 }
