@@ -262,7 +262,7 @@ type Entries = {
 }
 
 const PHASE = 1
-const ENTRIES: Entries = {
+export const ENTRIES: Entries = {
   final: [2, { session, index, code, detail, body: block, status }],
   stored: [3, { protocol, body: shared }],
   decided: [4, { protocol, lane, index: uint, items }],

@@ -232,6 +232,34 @@ export const arbEntry: fc.Arbitrary<WalEntry> = fc.oneof(
     rule: fc.string(),
     step: fc.string()
   }),
+  fc.record({ kind: fc.constantFrom("heard", "heardBy"), node, sequence: arbCounter(0) }),
+  fc.record({
+    kind: fc.constant("part" as const),
+    protocol: arbUint32,
+    partNumber: fc.nat(),
+    body
+  }),
+  fc.record({
+    kind: fc.constant("effectStarted" as const),
+    ...call,
+    client: fc.string(),
+    phase: fc.string(),
+    rule: fc.string(),
+    round: fc.nat(),
+    author: node,
+    values: fc.array(
+      fc.record({
+        method: arbUint32,
+        round: fc.nat(),
+        body,
+        payer: fc.nat(),
+        voters: fc.array(fc.record({ author: node, signature: arbSignature }), { maxLength: 2 })
+      }),
+      { maxLength: 2 }
+    ),
+    thresholdSignature: body,
+    waitedMs: fc.nat()
+  }),
   fc.record({ kind: fc.constant("gaps" as const), count: arbCounter(1) }),
   arbCheckpointEntry,
   fc.record({

@@ -27,15 +27,18 @@ const makeRuntime = <A, E>(layer: Layer.Layer<A, E>, variables: Variables) => {
  * - `size` is the number of addresses in `QUORATE_NODES`. A negative size selects the last ones.
  * - `disk` names a set of volumes. Node 2 keeps disk `a` in the directory `a-2` of `root`.
  *
+ * @param machines the number of machines, or their addresses
  * @param secret the shared secret, or an empty string for plaintext connections
  */
 export const setUpCluster = async (
   protocol: Protocol<any, any>,
   definition: Definition,
-  machines: number,
+  machines: number | Array<string>,
   secret = SECRET
 ) => {
-  const addresses = (await findFreePorts(machines)).map((port) => `127.0.0.1:${port}`)
+  const addresses = Array.isArray(machines)
+    ? machines
+    : (await findFreePorts(machines)).map((port) => `127.0.0.1:${port}`)
   const root = makeTempDir()
   /** What the nodes have logged. */
   const lines: Array<string> = []
