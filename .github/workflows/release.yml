@@ -1,4 +1,4 @@
-# Pushing a tag such as v0.2.0 publishes that version's packages and website.
+# Pushing a tag such as v0.9.0 publishes that version's packages and website.
 name: release
 on:
   push:

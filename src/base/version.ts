@@ -1,2 +1,2 @@
 /** The version of the `quorate` package. */
-export const VERSION = "0.2.0"
+export const VERSION = "0.9.0"

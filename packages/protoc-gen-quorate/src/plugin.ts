@@ -14,7 +14,7 @@ import {
 import { boundsResponses, Diagnostics, hasQuorateOptions, readService } from "./options.ts"
 import { printDts, printJs, printMessages, printTs, type Service } from "./print.ts"
 
-const VERSION = "0.2.0"
+const VERSION = "0.9.0"
 
 /** An error in the user's input, which is reported in the response instead of as a crash. */
 class InvalidProtoError extends Error {}
