@@ -6,10 +6,12 @@
  */
 import { copyFileSync, readFileSync, writeFileSync } from "node:fs"
 import { basename, join } from "node:path"
+import { formatConditions, formatLoad } from "./harness/plan.ts"
 import { drawPlots } from "./harness/report/drawPlots.ts"
 import { computeInterval } from "./harness/report/statistics.ts"
 import {
   describeIntervals,
+  formatNumber,
   groupByPoint,
   listRatios,
   listResults
@@ -66,6 +68,44 @@ const formatPrediction = (): string => {
   ])
 }
 
+/** Lists the first system's ratios to the others, and the median throughput of both sides. */
+const formatRatios = (runs: ReadonlyArray<Result>): string => {
+  const [titles, ...rows] = listRatios(runs, runs[0]!.system)
+  const formatThroughputs = ([systems, nodes, load, conditions]: ReadonlyArray<string>): string => {
+    const point = runs.filter(
+      (it) =>
+        `${it.nodes}` === nodes && formatLoad(it) === load && formatConditions(it) === conditions
+    )
+    const formatMedian = (system: string): string => {
+      const values = point.filter((it) => it.system === system).map((it) => it.opsPerSec)
+      return formatNumber(computeInterval(values).median)
+    }
+    return systems!.split(" / ").map(formatMedian).join(" / ")
+  }
+  return formatMarkdownTable([
+    [...titles!, "Ops/s"],
+    ...rows.map((row) => [...row, formatThroughputs(row)])
+  ])
+}
+
+/** A run's failed and unfinished calls count as warnings, because no table shows them. */
+const listWarnings = ({ warnings, errors, unfinished }: Result): ReadonlyArray<string> => [
+  ...warnings,
+  ...(errors > 0 ? ["failed calls"] : []),
+  ...(unfinished > 0 ? ["unfinished calls"] : [])
+]
+
+/** Returns a sentence for each system whose runs have warnings. */
+const describeWarnings = (runs: ReadonlyArray<Result>): ReadonlyArray<string> =>
+  [...Map.groupBy(runs, (it) => it.system)].flatMap(([system, own]) => {
+    const counts = Array.from(
+      Map.groupBy(own.flatMap(listWarnings), (it) => it),
+      ([warning, { length }]) => `${warning} (${length})`
+    )
+    if (counts.length === 0) return []
+    return `Warnings in the ${own.length} runs of ${system}: ${counts.join(", ")}.`
+  })
+
 const PLOTTED = { opsPerSec: "Throughput", p50Us: "Latency", busiestBytesPerOp: "Bytes sent" }
 
 /** Returns the Markdown of a section, and adds its plots if it sweeps the size of the group. */
@@ -74,20 +114,18 @@ const formatSection = (name: string, files: Map<string, string>): string => {
   const runs = readResults(name)
   const [{ target, machines, bundle }] = runs as [Result]
   const experiment = `bench/experiments/${name.replace(/-\w+$/, "")}.ts`
-  const table = formatMarkdownTable(listResults(runs))
   const source = [
     `[Data](figures/${name}.csv) of build ${bundle.slice(0, 8)} on ${machines}.`,
     `To repeat it, run \`npm run bench -- ${experiment} --target ${target}\`.`
   ].join("\n")
-  const details = ["<details><summary>All results</summary>", table, source, "</details>"]
   const sizes = new Set(runs.map(({ nodes }) => nodes)).size
   const intervals = target === "virtual" ? [] : [describeIntervals(runs)]
-  const ratios = formatMarkdownTable(listRatios(runs, runs[0]!.system))
+  const notes = [...describeWarnings(runs), source].join("\n")
   const isComparison = runs.some(({ system }) => system !== runs[0]!.system)
   if (isComparison && (sizes === 1 || target !== "virtual"))
-    return [ratios, ...intervals, ...details].join("\n\n")
+    return [formatRatios(runs), ...intervals, notes].join("\n\n")
   // Two sizes make no curve.
-  if (sizes <= 2) return [table, ...intervals, source].join("\n\n")
+  if (sizes <= 2) return [formatMarkdownTable(listResults(runs)), ...intervals, source].join("\n\n")
   const plots = drawPlots(
     Object.keys(PLOTTED).map((y) => ({ runs, x: "nodes", y, curves: "system" }))
   )
@@ -97,7 +135,7 @@ const formatSection = (name: string, files: Map<string, string>): string => {
     files.set(file, plots[i]!.replaceAll(/zr\d+-/g, "zr-"))
     return `![${title} by group size](${file})`
   })
-  return [images.join("\n"), ...details].join("\n\n")
+  return [images.join("\n"), notes].join("\n\n")
 }
 
 /** Returns the page and its charts, by their paths in docs/project. */

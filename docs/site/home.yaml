@@ -6,6 +6,6 @@ hero:
     Write Paxos, PBFT, Simplex, Mysticeti and your own protocols as server-side quorum functions,
     and test them in a deterministic simulator.
   actions:
-    - { theme: brand, text: Get started, link: /getting-started/introduction }
+    - { theme: brand, text: Get started, link: /contents }
     - { theme: alt, text: Open the playground, link: /playground }
     - { theme: alt, text: Write a protocol, link: /tutorials/first-protocol }

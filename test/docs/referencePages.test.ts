@@ -12,31 +12,30 @@ import { captureProgram } from "../support/cli.ts"
 type Run = (args: ReadonlyArray<string>) => Effect.Effect<{ readonly stdout: string }>
 
 const GENERATED = /(?<=^<!-- commands -->\n)[\s\S]*?(?=^<!-- \/ -->$)/m
-const GLOBAL_FLAGS = /^GLOBAL FLAGS\n(?: .*\n)+\n?/m
-const SUBCOMMANDS = /^SUBCOMMANDS\n(?: .*\n)+/m
+const SUBCOMMANDS = /(?<=^SUBCOMMANDS\n)(?: .*\n)+/m
 
-/** Returns one Markdown section for a command, and one for each command below it. */
-const formatSections = (run: Run, words: ReadonlyArray<string>): ReadonlyArray<string> => {
-  const args = words.slice(1)
+/** Returns a table row with the summary of each command below the command that `args` names. */
+const formatRows = (run: Run, args: ReadonlyArray<string>): ReadonlyArray<string> => {
   const help = stripVTControlCharacters(Effect.runSync(run([...args, "--help"])).stdout)
-  const shown = args.length === 0 ? help : help.replace(GLOBAL_FLAGS, "")
-  const heading = `${args.length < 2 ? "##" : "###"} \`${words.join(" ")}\``
-  const subcommands = SUBCOMMANDS.exec(help)?.[0].match(/(?<=^ {2})[\w-]+/gm) ?? []
-  return [
-    `${heading}\n\n\`\`\`text\n${shown.replaceAll(/ +$/gm, "").trim()}\n\`\`\`\n`,
-    ...subcommands.flatMap((name) => formatSections(run, [...words, name]))
-  ]
+  const list = SUBCOMMANDS.exec(help)?.[0] ?? ""
+  return Array.from(list.matchAll(/^ {2}([\w-]+) +(.+)$/gm)).flatMap(([, name, summary]) => {
+    const words = [...args, name!]
+    return [`| \`${words.join(" ")}\` | ${summary!.trim()} |`, ...formatRows(run, words)]
+  })
 }
 
 describe("the CLI reference", () => {
   it.each<[string, Run]>([
     ["quorate", (args) => captureProgram(QUORATE, args)],
     ["quorate-kv", (args) => captureProgram(KV, args)]
-  ])("matches the --help output of every %s command", (name, run) => {
+  ])("lists every %s command with its summary from --help", (name, run) => {
     const path = `docs/reference/${name}-cli.md`
     const { text } = readSource(path)
     expect(text).toMatch(GENERATED)
-    const expected = text.replace(GENERATED, () => `\n${formatSections(run, [name]).join("\n")}\n`)
+    const rows = formatRows(run, [])
+    expect(rows).not.toEqual([])
+    const table = ["| Command | Description |", "|---|---|", ...rows].join("\n")
+    const expected = text.replace(GENERATED, () => `\n${table}\n\n`)
     if (process.env["ACCEPT"] === "1") writeFileSync(ROOT + path, expected)
     else expect(text, `${path} is stale; rerun with ACCEPT=1`).toBe(expected)
   })

@@ -11,7 +11,7 @@
  * - The log lists the methods and tables that the state has used, because a replay with older code
  *   would not notice that it has left a table out.
  *
- * See docs/decisions/0011-state-machine.md.
+ * See docs/decisions/0094-replicated-services.md.
  */
 import { formatThrown } from "../../../base/errorMessage.ts"
 import { BUNDLE_OPERATIONS_MAX } from "../../../base/limits.ts"
