@@ -74,6 +74,18 @@ describe("the order of pending calls", () => {
     expect(list(calls)[1]!.call).toBe(relayed)
   })
 
+  it("does not delay a member's relayed call for a large one that has been answered", () => {
+    const calls = new PendingCalls()
+    const large = add(calls, "a", LARGE)
+    add(calls, "b", 10)
+    calls.expedite(large, 2)
+    calls.delete(large, true)
+    for (let i = 0; i < 200; i++) add(calls, "a", 10)
+    const relayed = add(calls, "a", 10)
+    calls.expedite(relayed, 2)
+    expect(list(calls).findIndex(({ call }) => call === relayed)).toBeLessThan(3)
+  })
+
   it("keeps each client's order while members relay its calls in that order", () => {
     for (let seed = 0; seed < 1_000; seed++) {
       const random = new Prng(seed)

@@ -89,7 +89,7 @@ export class FairQueue<Call extends Queued<Call>> {
     return body.length + Math.ceil(bytes * Math.min(1, operations / countMax))
   }
 
-  /** Returns the tag that the call would receive if the client sent it now, behind `afterTag`. */
+  /** Returns the tag, above `afterTag`, that the call would receive if the client sent it now. */
   getNextTag(client: string, call: Call, afterTag = 0): number {
     if (this.hasAdvanced) this.correctTime()
     const lastTag = this.clients.get(client)?.last.tag ?? 0

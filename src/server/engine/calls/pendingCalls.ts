@@ -41,7 +41,7 @@ export class PendingCalls {
   readonly queue: FairQueue<CallState>
   /** The calls that wait in a member's place in the queue, instead of their client's. */
   private readonly expedited = new Map<CallState, string>()
-  /** The last in line of the calls that each member has relayed. */
+  /** For each member, the call with the highest tag among those that it has relayed. */
   private readonly lastRelayed = new Map<string, CallState>()
   /** Each client's latest expedited call, which its later calls must not overtake. */
   private readonly lastExpedited = new Map<string, CallState>()
@@ -179,7 +179,7 @@ export class PendingCalls {
     for (let call = next(); call !== undefined; call = next()) yield toView(call, bounds, newest)
   }
 
-  /** An expedited call has lost its age, so the oldest call may be a later one of its client. */
+  /** Expediting renumbers a call, so the oldest call may have to follow one of its own client. */
   private mayGoFirst(oldest: CallState, bounds: Bounds): boolean {
     if (isCovered(bounds, oldest)) return false
     for (const call of this.expedited.keys()) {
