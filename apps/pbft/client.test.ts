@@ -5,7 +5,7 @@ import * as Effect from "effect/Effect"
 import { StateMachine } from "quorate"
 import { Store, ValueSchema } from "../../gen/pbft/v1/applications_pb.ts"
 import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
-import { OutcomeSchema } from "../../gen/quorate/v1/application_pb.ts"
+import { OutcomeSchema } from "../../gen/quorate/v1/invocation_pb.ts"
 
 const { get } = StateMachine.client(Store, Pbft)
 const result = (value: string) => {

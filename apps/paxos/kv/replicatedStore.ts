@@ -1,7 +1,6 @@
 /** The key-value store, replicated with Multi-Paxos. */
-import { fromBinary } from "@bufbuild/protobuf"
+import * as Result from "effect/Result"
 import { StateMachine } from "quorate"
-import { OutcomeSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import { Replica } from "quorate/runtime"
 import { Paxos } from "../../../gen/paxos/v1/paxos_pb.ts"
 import { Store } from "../../../gen/paxos/v1/store_pb.ts"
@@ -13,14 +12,13 @@ import { store } from "./store.ts"
 /** Every write changes the revision in a read's replies, so the node must select one of them. */
 export const replicate = (stateMachine: StateMachine.StateMachine, options?: PaxosOptions) =>
   Replica.combine(paxos(stateMachine, options), Paxos.method.read, (replies) => {
-    // The error of an invalid command must reach the client, but `decodeResult` would throw it.
-    const failed = replies.find(
-      ({ message }) => fromBinary(OutcomeSchema, message.content).code > 0
+    const decoded = replies.map(({ message }) =>
+      Result.try(() => StateMachine.decodeResult(Store.method.query, message))
     )
-    if (failed !== undefined) return failed.message
-    const results = replies.map(({ message }) =>
-      StateMachine.decodeResult(Store.method.query, message)
-    )
+    // The error of an invalid command must reach the client.
+    const failed = decoded.findIndex(Result.isFailure)
+    if (failed >= 0) return replies[failed]!.message
+    const results = decoded.map(Result.getOrThrow)
     return replies[results.indexOf(selectResult(results))]!.message
   })
 

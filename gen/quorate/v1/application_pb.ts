@@ -2,15 +2,15 @@
 // @generated from file quorate/v1/application.proto (package quorate.v1, syntax proto3)
 /* eslint-disable */
 
-import type { GenFile, GenMessage, GenService } from "@bufbuild/protobuf/codegenv2";
-import { fileDesc, messageDesc, serviceDesc } from "@bufbuild/protobuf/codegenv2";
+import type { GenFile, GenMessage } from "@bufbuild/protobuf/codegenv2";
+import { fileDesc, messageDesc } from "@bufbuild/protobuf/codegenv2";
 import type { Message } from "@bufbuild/protobuf";
 
 /**
  * Describes the file quorate/v1/application.proto.
  */
 export const file_quorate_v1_application: GenFile = /*@__PURE__*/
-  fileDesc("ChxxdW9yYXRlL3YxL2FwcGxpY2F0aW9uLnByb3RvEgpxdW9yYXRlLnYxIhwKCU9wZXJhdGlvbhIPCgdjb250ZW50GAEgASgMIhkKBlJlc3VsdBIPCgdjb250ZW50GAEgASgMImcKB0NvbW1hbmQSDwoHY29udGVudBgBIAEoDBISCgpjbGllbnRfa2V5GAIgASgMEg8KB3RpbWVfbXMYAyABKAESEwoLaXNfb3BlcmF0b3IYBiABKAgSEQoJcmVqZWN0aW9uGAcgASgJImgKCkludm9jYXRpb24SDgoGbWV0aG9kGAEgASgHEg8KB3JlcXVlc3QYAiABKAwSFwoPaWRlbXBvdGVuY3lfa2V5GAMgASgJEhIKCmlzX3JlbGF5ZWQYBCABKAgSDAoEbmFtZRgFIAEoCSLEAQoHT3V0Y29tZRIQCghyZXNwb25zZRgBIAEoDBIMCgRjb2RlGAIgASgNEg8KB21lc3NhZ2UYAyABKAkSKwoHZGV0YWlscxgEIAMoCzIaLnF1b3JhdGUudjEuT3V0Y29tZS5EZXRhaWwSEAoIbWV0YWRhdGEYBSADKAkSDgoGaXNfZHVlGAYgASgIEhIKCmlzX3BlbmRpbmcYByABKAgaJQoGRGV0YWlsEgwKBHR5cGUYASABKAkSDQoFdmFsdWUYAiABKAwiFwoGQnVuZGxlEg0KBXBhcnRzGA8gAygMIhYKCEJhY2t1cElkEgoKAmlkGAEgASgJIi0KDkJhY2t1cFBvc2l0aW9uEgwKBGxhbmUYASABKAkSDQoFaW5kZXgYAiABKAEiKwoNQmFja3VwQ2h1bmtJZBIKCgJpZBgBIAEoCRIOCgZudW1iZXIYAiABKA0iMAoLQmFja3VwQ2h1bmsSDwoHY29udGVudBgBIAEoDBIQCghjaGVja3N1bRgCIAEoBzLAAQoGQmFja3VwEjoKB1ByZXBhcmUSFC5xdW9yYXRlLnYxLkJhY2t1cElkGhQucXVvcmF0ZS52MS5CYWNrdXBJZCIDkAIBEjgKBE1hcmsSFC5xdW9yYXRlLnYxLkJhY2t1cElkGhoucXVvcmF0ZS52MS5CYWNrdXBQb3NpdGlvbhJACgVGZXRjaBIZLnF1b3JhdGUudjEuQmFja3VwQ2h1bmtJZBoXLnF1b3JhdGUudjEuQmFja3VwQ2h1bmsiA5ACAUIiWiBxdW9yYXRlL2dlbi9xdW9yYXRlL3YxO3F1b3JhdGV2MWIGcHJvdG8z");
+  fileDesc("ChxxdW9yYXRlL3YxL2FwcGxpY2F0aW9uLnByb3RvEgpxdW9yYXRlLnYxIhwKCU9wZXJhdGlvbhIPCgdjb250ZW50GAEgASgMIhkKBlJlc3VsdBIPCgdjb250ZW50GAEgASgMImcKB0NvbW1hbmQSDwoHY29udGVudBgBIAEoDBISCgpjbGllbnRfa2V5GAIgASgMEg8KB3RpbWVfbXMYAyABKAESEwoLaXNfb3BlcmF0b3IYBiABKAgSEQoJcmVqZWN0aW9uGAcgASgJQiJaIHF1b3JhdGUvZ2VuL3F1b3JhdGUvdjE7cXVvcmF0ZXYxYgZwcm90bzM");
 
 /**
  * A client's request to a replicated state machine.
@@ -19,7 +19,7 @@ export const file_quorate_v1_application: GenFile = /*@__PURE__*/
  */
 export type Operation = Message<"quorate.v1.Operation"> & {
   /**
-   * An encoded `Invocation`, or a `Bundle` of them.
+   * An encoded `Invocation`, or a `Bundle` of them; see invocation.proto.
    *
    * @generated from field: bytes content = 1;
    */
@@ -40,7 +40,7 @@ export const OperationSchema: GenMessage<Operation> = /*@__PURE__*/
  */
 export type Result = Message<"quorate.v1.Result"> & {
   /**
-   * An encoded `Outcome`, or a `Bundle` of them.
+   * An encoded `Outcome`, or a `Bundle` of them; see invocation.proto.
    *
    * @generated from field: bytes content = 1;
    */
@@ -105,304 +105,4 @@ export type Command = Message<"quorate.v1.Command"> & {
  */
 export const CommandSchema: GenMessage<Command> = /*@__PURE__*/
   messageDesc(file_quorate_v1_application, 2);
-
-/**
- * A call to one method of a replicated service.
- *
- * @generated from message quorate.v1.Invocation
- */
-export type Invocation = Message<"quorate.v1.Invocation"> & {
-  /**
-   * The 32-bit FNV-1a hash of the method's full name, such as "seats.v1.Seats/Hold".
-   *
-   * @generated from field: fixed32 method = 1;
-   */
-  method: number;
-
-  /**
-   * The encoded request.
-   *
-   * @generated from field: bytes request = 2;
-   */
-  request: Uint8Array;
-
-  /**
-   * If set, a repeated call by the same client returns the first call's outcome.
-   *
-   * @generated from field: string idempotency_key = 3;
-   */
-  idempotencyKey: string;
-
-  /**
-   * Whether the client relays the call for a standard client, which is never an operator.
-   *
-   * @generated from field: bool is_relayed = 4;
-   */
-  isRelayed: boolean;
-
-  /**
-   * The method's short name, such as "Hold", for the errors of a replica that does not define it.
-   *
-   * @generated from field: string name = 5;
-   */
-  name: string;
-};
-
-/**
- * Describes the message quorate.v1.Invocation.
- * Use `create(InvocationSchema)` to create a new message.
- */
-export const InvocationSchema: GenMessage<Invocation> = /*@__PURE__*/
-  messageDesc(file_quorate_v1_application, 3);
-
-/**
- * What a method returned or threw. An error is a result like any other, so quorums compare it.
- *
- * @generated from message quorate.v1.Outcome
- */
-export type Outcome = Message<"quorate.v1.Outcome"> & {
-  /**
-   * The encoded response.
-   *
-   * @generated from field: bytes response = 1;
-   */
-  response: Uint8Array;
-
-  /**
-   * The number of a Connect error code, or 0 if the method returned.
-   *
-   * @generated from field: uint32 code = 2;
-   */
-  code: number;
-
-  /**
-   * The error's message.
-   *
-   * @generated from field: string message = 3;
-   */
-  message: string;
-
-  /**
-   * The error's details.
-   *
-   * @generated from field: repeated quorate.v1.Outcome.Detail details = 4;
-   */
-  details: Outcome_Detail[];
-
-  /**
-   * The error's metadata, as alternating names and values.
-   *
-   * @generated from field: repeated string metadata = 5;
-   */
-  metadata: string[];
-
-  /**
-   * Whether an entry is overdue by the replica's clock, so that the read should be ordered.
-   *
-   * @generated from field: bool is_due = 6;
-   */
-  isDue: boolean;
-
-  /**
-   * Whether an ordered read has no response yet.
-   *
-   * @generated from field: bool is_pending = 7;
-   */
-  isPending: boolean;
-};
-
-/**
- * Describes the message quorate.v1.Outcome.
- * Use `create(OutcomeSchema)` to create a new message.
- */
-export const OutcomeSchema: GenMessage<Outcome> = /*@__PURE__*/
-  messageDesc(file_quorate_v1_application, 4);
-
-/**
- * Not a `google.protobuf.Any`, because well-known types make every outcome slower to encode.
- *
- * @generated from message quorate.v1.Outcome.Detail
- */
-export type Outcome_Detail = Message<"quorate.v1.Outcome.Detail"> & {
-  /**
-   * The full name of the detail's message type.
-   *
-   * @generated from field: string type = 1;
-   */
-  type: string;
-
-  /**
-   * The encoded message.
-   *
-   * @generated from field: bytes value = 2;
-   */
-  value: Uint8Array;
-};
-
-/**
- * Describes the message quorate.v1.Outcome.Detail.
- * Use `create(Outcome_DetailSchema)` to create a new message.
- */
-export const Outcome_DetailSchema: GenMessage<Outcome_Detail> = /*@__PURE__*/
-  messageDesc(file_quorate_v1_application, 4, 0);
-
-/**
- * Up to 64 writes that a client sends as one operation, or their outcomes. Replicas execute them in
- * order, each as its own transaction, and divide the room in the reply equally among them.
- *
- * @generated from message quorate.v1.Bundle
- */
-export type Bundle = Message<"quorate.v1.Bundle"> & {
-  /**
-   * Encoded `Invocation`s or `Outcome`s. Neither has a field 15, so the first byte marks a bundle.
-   *
-   * @generated from field: repeated bytes parts = 15;
-   */
-  parts: Uint8Array[];
-};
-
-/**
- * Describes the message quorate.v1.Bundle.
- * Use `create(BundleSchema)` to create a new message.
- */
-export const BundleSchema: GenMessage<Bundle> = /*@__PURE__*/
-  messageDesc(file_quorate_v1_application, 5);
-
-/**
- * Identifies a backup.
- *
- * @generated from message quorate.v1.BackupId
- */
-export type BackupId = Message<"quorate.v1.BackupId"> & {
-  /**
-   * A random string.
-   *
-   * @generated from field: string id = 1;
-   */
-  id: string;
-};
-
-/**
- * Describes the message quorate.v1.BackupId.
- * Use `create(BackupIdSchema)` to create a new message.
- */
-export const BackupIdSchema: GenMessage<BackupId> = /*@__PURE__*/
-  messageDesc(file_quorate_v1_application, 6);
-
-/**
- * The place of a backup in the log.
- *
- * @generated from message quorate.v1.BackupPosition
- */
-export type BackupPosition = Message<"quorate.v1.BackupPosition"> & {
-  /**
-   * @generated from field: string lane = 1;
-   */
-  lane: string;
-
-  /**
-   * @generated from field: double index = 2;
-   */
-  index: number;
-};
-
-/**
- * Describes the message quorate.v1.BackupPosition.
- * Use `create(BackupPositionSchema)` to create a new message.
- */
-export const BackupPositionSchema: GenMessage<BackupPosition> = /*@__PURE__*/
-  messageDesc(file_quorate_v1_application, 7);
-
-/**
- * Identifies a chunk of a backup.
- *
- * @generated from message quorate.v1.BackupChunkId
- */
-export type BackupChunkId = Message<"quorate.v1.BackupChunkId"> & {
-  /**
-   * @generated from field: string id = 1;
-   */
-  id: string;
-
-  /**
-   * Starts at 1.
-   *
-   * @generated from field: uint32 number = 2;
-   */
-  number: number;
-};
-
-/**
- * Describes the message quorate.v1.BackupChunkId.
- * Use `create(BackupChunkIdSchema)` to create a new message.
- */
-export const BackupChunkIdSchema: GenMessage<BackupChunkId> = /*@__PURE__*/
-  messageDesc(file_quorate_v1_application, 8);
-
-/**
- * A part of an encoded state.
- *
- * @generated from message quorate.v1.BackupChunk
- */
-export type BackupChunk = Message<"quorate.v1.BackupChunk"> & {
-  /**
-   * Empty after the end of the state.
-   *
-   * @generated from field: bytes content = 1;
-   */
-  content: Uint8Array;
-
-  /**
-   * The CRC-32 of this and all earlier chunks, which shows that the replicas agree on them.
-   *
-   * @generated from field: fixed32 checksum = 2;
-   */
-  checksum: number;
-};
-
-/**
- * Describes the message quorate.v1.BackupChunk.
- * Use `create(BackupChunkSchema)` to create a new message.
- */
-export const BackupChunkSchema: GenMessage<BackupChunk> = /*@__PURE__*/
-  messageDesc(file_quorate_v1_application, 9);
-
-/**
- * The methods that every replicated service has in addition to its own.
- *
- * @generated from service quorate.v1.Backup
- */
-export const Backup: GenService<{
-  /**
-   * Asks a replica to capture its state at the caller's next `Mark`. Only for operators.
-   *
-   * @generated from rpc quorate.v1.Backup.Prepare
-   */
-  prepare: {
-    methodKind: "unary";
-    input: typeof BackupIdSchema;
-    output: typeof BackupIdSchema;
-  },
-  /**
-   * Orders the point at which the prepared replicas capture their state.
-   *
-   * @generated from rpc quorate.v1.Backup.Mark
-   */
-  mark: {
-    methodKind: "unary";
-    input: typeof BackupIdSchema;
-    output: typeof BackupPositionSchema;
-  },
-  /**
-   * Returns a chunk of the captured state. Request the chunks in order. Only for operators.
-   *
-   * @generated from rpc quorate.v1.Backup.Fetch
-   */
-  fetch: {
-    methodKind: "unary";
-    input: typeof BackupChunkIdSchema;
-    output: typeof BackupChunkSchema;
-  },
-}> = /*@__PURE__*/
-  serviceDesc(file_quorate_v1_application, 0);
 

@@ -5,7 +5,7 @@
  * Invariant: a capture is not part of the replicated state, and no ordered result depends on it.
  */
 import { Code, ConnectError } from "@connectrpc/connect"
-import type { BackupChunkId, BackupId } from "../../../gen/quorate/v1/application_pb.ts"
+import type { BackupChunkId, BackupId } from "../../../gen/quorate/v1/backup_pb.ts"
 import { bytesEqual, NO_BYTES } from "../../base/bytes.ts"
 import { crc32 } from "../../base/crc32.ts"
 import { ReplyCache } from "../../server/engine/replication/replyCache.ts"

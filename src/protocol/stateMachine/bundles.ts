@@ -8,14 +8,16 @@
  */
 import { type DescMessage, type DescMethod, getOption, ScalarType } from "@bufbuild/protobuf"
 import {
-  type Bundle,
-  BundleSchema,
-  type Invocation,
-  InvocationSchema,
   type Operation,
   OperationSchema,
   type Result
 } from "../../../gen/quorate/v1/application_pb.ts"
+import {
+  type Bundle,
+  BundleSchema,
+  type Invocation,
+  InvocationSchema
+} from "../../../gen/quorate/v1/invocation_pb.ts"
 import { max_bytes } from "../../../gen/quorate/v1/options_pb.ts"
 import { BUNDLE_OPERATIONS_MAX } from "../../base/limits.ts"
 import { tryOrUndefined } from "../../base/tryOrUndefined.ts"

@@ -2,12 +2,12 @@
 import type { DescMethod, MessageInitShape, MessageShape } from "@bufbuild/protobuf"
 import { MethodOptions_IdempotencyLevel } from "@bufbuild/protobuf/wkt"
 import { Code, ConnectError } from "@connectrpc/connect"
+import type { Result } from "../../../gen/quorate/v1/application_pb.ts"
 import {
   InvocationSchema,
   type Outcome,
-  OutcomeSchema,
-  type Result
-} from "../../../gen/quorate/v1/application_pb.ts"
+  OutcomeSchema
+} from "../../../gen/quorate/v1/invocation_pb.ts"
 import { disown } from "../../base/wrappingWriter.ts"
 import { getMethodId } from "../../wire/messages/message.ts"
 import { encodeDetail } from "../../wire/status.ts"

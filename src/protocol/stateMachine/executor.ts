@@ -9,12 +9,8 @@
  */
 
 import { Code, ConnectError } from "@connectrpc/connect"
-import {
-  Backup,
-  type BackupChunkId,
-  type BackupId,
-  type Command
-} from "../../../gen/quorate/v1/application_pb.ts"
+import type { Command } from "../../../gen/quorate/v1/application_pb.ts"
+import { Backup, type BackupChunkId, type BackupId } from "../../../gen/quorate/v1/backup_pb.ts"
 import { HEAP_BYTES_MAX } from "../../base/buffers.ts"
 import { bytesEqual, concatBytes } from "../../base/bytes.ts"
 import { mark } from "../../base/coverageMark.ts"

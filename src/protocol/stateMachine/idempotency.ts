@@ -6,7 +6,7 @@
  *
  * @source Jena and Dalal, The Idempotency-Key HTTP Header Field, IETF draft
  */
-import type { Invocation } from "../../../gen/quorate/v1/application_pb.ts"
+import type { Invocation } from "../../../gen/quorate/v1/invocation_pb.ts"
 import { bytesEqual, toHex } from "../../base/bytes.ts"
 import { sha256 } from "../../base/sha256.ts"
 import { encodeState } from "../../state/stateCodec.ts"

@@ -1,10 +1,7 @@
 /** The methods of a replicated service, and the parser that finds the method of an operation. */
 import type { DescMethod, DescService } from "@bufbuild/protobuf"
-import {
-  Backup,
-  type Invocation,
-  InvocationSchema
-} from "../../../gen/quorate/v1/application_pb.ts"
+import { Backup } from "../../../gen/quorate/v1/backup_pb.ts"
+import { type Invocation, InvocationSchema } from "../../../gen/quorate/v1/invocation_pb.ts"
 import { getErrorMessage } from "../../base/errorMessage.ts"
 import { getCodec } from "../codec.ts"
 import { findUnknown, listFieldIds } from "../knownFields.ts"

@@ -20,7 +20,7 @@ import { ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { runTtlTicker } from "../../../apps/paxos/kv/ttlTicker.ts"
 import { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
 import { CommandSchema, Result_Outcome } from "../../../gen/paxos/v1/store_pb.ts"
-import { InvocationSchema } from "../../../gen/quorate/v1/application_pb.ts"
+import { InvocationSchema } from "../../../gen/quorate/v1/invocation_pb.ts"
 import type { Property } from "../../../src/testing/internal.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
 
