@@ -63,7 +63,7 @@ const conclude = (context: RoundContext, values: ReadonlyArray<boolean>, coin: b
  * @source Mostéfaoui, Moumen and Raynal, Signature-free asynchronous Byzantine consensus, PODC 2014
  * @source MacBrough, Cobalt: BFT governance in open networks, 2018, for `conf` and `term`
  */
-export const AgreementNode = BinaryAgreement.protocol(
+export const BinaryAgreementNode = BinaryAgreement.protocol(
   { parameters: (): { fixedCoins: ReadonlyArray<boolean> } => ({ fixedCoins: [] }) },
   {
     agree: ({ message, self, forward }) =>

@@ -1,6 +1,6 @@
 import { subprotocol } from "quorate"
 import { CommonSubset } from "../../gen/subset/v1/subset_quorate.ts"
-import { AgreementNode } from "./agreement.ts"
+import { BinaryAgreementNode } from "./agreement.ts"
 import { AvidNode } from "./avid.ts"
 import type { Validity } from "./validity.ts"
 
@@ -17,7 +17,7 @@ const rbc = subprotocol(AvidNode, {
     valueBytesMax: Math.floor(bodyBytesMax / system.size) - OVERHEAD_BYTES
   })
 })
-const aba = subprotocol(AgreementNode, {
+const aba = subprotocol(BinaryAgreementNode, {
   call: "agree",
   key: { proposer: "member" },
   parameters: () => ({ fixedCoins: [true, false] })

@@ -9,7 +9,7 @@
  * | {@link VcbcNode} | `Vcbc.broadcast` | Consistent broadcast of a node's bytes, with a proof |
  * | {@link AvidNode} | `Avid.disperse` | Erasure-coded broadcast of a dealer's bytes |
  * | {@link CoinNode} | `Coin.toss` | A common coin |
- * | {@link AgreementNode} | `BinaryAgreement.agree` | Agreement on one bit |
+ * | {@link BinaryAgreementNode} | `BinaryAgreement.agree` | Agreement on one bit |
  * | {@link CommonSubsetNode} | `CommonSubset.propose` | Agreement on at least n - f proposals |
  *
  * @packageDocumentation
@@ -23,7 +23,7 @@ export { Rbc } from "../../gen/rbc/v1/rbc_quorate.ts"
 export { CommonSubset } from "../../gen/subset/v1/subset_quorate.ts"
 export { Vcbc } from "../../gen/vcbc/v1/vcbc_quorate.ts"
 export { ReliableBroadcast } from "../reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
-export { AgreementNode } from "./agreement.ts"
+export { BinaryAgreementNode } from "./agreement.ts"
 export { AvidNode } from "./avid.ts"
 export { CoinNode } from "./coin.ts"
 export { CommonSubsetNode } from "./commonSubset.ts"

@@ -17,7 +17,7 @@ import { hasProperty, isObject } from "effect/Predicate"
 import { getErrorMessage } from "../../src/base/errorMessage.ts"
 import { formatCount } from "../../src/base/formatCount.ts"
 import { LIMITS } from "../../src/base/limits.ts"
-import { Bls } from "../../src/bls/index.ts"
+import { deal } from "../../src/bls/deal.ts"
 import { GroupConfigError, StorageError } from "../../src/group/errors.ts"
 import { type GroupConfig, type ParsedGroup, parseGroup } from "../../src/group/Group.ts"
 import { deriveGroup, requiresDisk, validateGroup } from "../../src/group/requirements.ts"
@@ -330,7 +330,7 @@ const withShares = async (
   const threshold = getThreshold(system)
   if (typeof threshold !== "number")
     throw new CommandError(`${threshold.reason}; ${threshold.hint}`)
-  const { publicKey, shares } = await Bls.deal(threshold, system.members).catch((error) => {
+  const { publicKey, shares } = await deal(threshold, system.members).catch((error) => {
     throw new CommandError(getErrorMessage(error))
   })
   const dealt = Array.from(shares, ([id, share]) => {

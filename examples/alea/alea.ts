@@ -8,7 +8,7 @@
  */
 import { create } from "@bufbuild/protobuf"
 import { Proof, type QuorumSystem, type Service, type StateMachine, subprotocol } from "quorate"
-import { AgreementNode, isVcbcProof, VcbcNode } from "quorate/blocks"
+import { BinaryAgreementNode, isVcbcProof, VcbcNode } from "quorate/blocks"
 import { Batches } from "quorate/consensus"
 import { Alea, BatchSchema } from "./gen/alea/v1/alea_quorate.ts"
 
@@ -28,7 +28,7 @@ const OVERDUE_MS = 500
 /** Leaves the rest of a `filler` message for the certificate. */
 const getBatchBytesMax = ({ bodyBytesMax }: Group) => bodyBytesMax / 2
 
-const aba = subprotocol(AgreementNode, {
+const aba = subprotocol(BinaryAgreementNode, {
   call: "agree",
   key: { round: { lane: "rounds" } },
   parameters: () => ({ fixedCoins: [true, false] })

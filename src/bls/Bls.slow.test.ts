@@ -6,6 +6,7 @@ import { Bls } from "quorate/bls"
 import { afterAll, describe, expect, it } from "vitest"
 import type { SignatureShare, ThresholdScheme } from "../base/ports.ts"
 import { ThresholdCrypto } from "../runtime/host/ThresholdCrypto.ts"
+import { deal } from "./deal.ts"
 import { startWorkerScheme } from "./workerScheme.ts"
 
 const CIPHERSUITE = "BLS_SIG_BLS12381G1_XMD:SHA-256_SSWU_RO_POP_"
@@ -27,8 +28,8 @@ const combine = (shares: ReadonlyArray<SignatureShare>) =>
 
 const MESSAGE = new TextEncoder().encode("round 7")
 const MEMBERS = [1, 2, 9, 65_535]
-const dealing = await Bls.deal(3, MEMBERS)
-const signAll = ({ shares }: Awaited<ReturnType<typeof Bls.deal>>) =>
+const dealing = await deal(3, MEMBERS)
+const signAll = ({ shares }: Awaited<ReturnType<typeof deal>>) =>
   Promise.all(
     [...shares].map(async ([author, { keyShare }]) => ({
       author,
@@ -134,9 +135,9 @@ describe("verification", () => {
   })
 })
 
-describe("Bls.deal", () => {
+describe("deal", () => {
   it("draws a new key each time, and supports a threshold of 1", async () => {
-    const [first, second] = [await Bls.deal(1, [5]), await Bls.deal(1, [5])]
+    const [first, second] = [await deal(1, [5]), await deal(1, [5])]
     expect(first.publicKey).not.toEqual(second.publicKey)
     expect(verifyNow(first.publicKey, MESSAGE, await combine(await signAll(first)))).toBe(true)
   })
@@ -147,7 +148,7 @@ describe("Bls.deal", () => {
     [2, [0, 1], "invalid members [0, 1]: expected distinct node IDs"],
     [2, [1, 1], "invalid members [1, 1]: expected distinct node IDs"]
   ])("rejects a threshold of %i among %j", (threshold, members, error) =>
-    expect(Bls.deal(threshold, members)).rejects.toThrow(error)
+    expect(deal(threshold, members)).rejects.toThrow(error)
   )
 })
 

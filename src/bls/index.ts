@@ -9,5 +9,5 @@
  * @packageDocumentation
  */
 
-/** The layer that signs and verifies for a node, a key dealer, and an offline verifier. */
+/** The layer that signs and verifies for a node, and an offline verifier. */
 export * as Bls from "./Bls.ts"

@@ -5,10 +5,8 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
-import type { NodeId } from "../base/NodeId.ts"
 import type { CallerIdentity } from "../protocol/context.ts"
 import type { HandlerError } from "../protocol/HandlerError.ts"
-import type { Input, KeyOf } from "../protocol/method.ts"
 import type { Protocol } from "../protocol/protocol.ts"
 import { releaseUnusedTurn, reserveTurn } from "../protocol/release.ts"
 import { makeStreamMethod, type StreamResult } from "../protocol/streamMethod.ts"
@@ -17,17 +15,9 @@ import type { HandlerFunction, MethodSpec, ProtocolSpec } from "../server/engine
 import type { CallResponse } from "../wire/status.ts"
 import type { Call, ClientInterceptor } from "./client/interceptedCall.ts"
 import { CurrentInterceptors, compose } from "./client/interceptorChain.ts"
-import type { Class } from "./Service.ts"
 
 export type { Metadata } from "../base/metadata.ts"
 export type { ClientCall, ClientInterceptor } from "./client/interceptedCall.ts"
-
-/**
- * The request of an intercepted call: a message or, in a `perNode` call, a function that returns
- * each node's message. Use {@link mapRequest} to handle both forms.
- * @inline
- */
-type Request<I> = I | ((node: NodeId) => I | undefined)
 
 /** An incoming call, as a server interceptor receives it. To change it, pass a copy to `next`. */
 export interface ServerCall<Request = object> extends Call<Request> {
@@ -41,18 +31,6 @@ export interface ServerCall<Request = object> extends Call<Request> {
   readonly response: CallResponse | undefined
 }
 
-/**
- * An interceptor that works on both clients and servers.
- *
- * @typeParam R the Effect services that the interceptor requires
- */
-export interface Interceptor<R = never> {
-  /** Intercepts a call. Run `next` to continue it, or fail with `HandlerError` to reject it. */
-  <C extends Call, A, E>(
-    call: C,
-    next: (call: C) => Effect.Effect<A, E>
-  ): Effect.Effect<A, E | HandlerError, R>
-}
 /**
  * An interceptor for incoming calls.
  *
@@ -71,63 +49,6 @@ export interface ServerInterceptor<R = never> {
     call: ServerCall,
     next: (call: ServerCall) => Effect.Effect<Step, HandlerError>
   ): Effect.Effect<Step, HandlerError, R>
-}
-
-/**
- * An interceptor for the calls to one method. The result of `next` is opaque, because it depends on
- * the form of the call, on its policy and on whether the interceptor runs on a client or a server.
- *
- * @typeParam I the method's request type
- * @typeParam R the Effect services that the interceptor requires
- * @inline
- */
-interface MethodInterceptor<I, R = never> {
-  /** Intercepts a call. Run `next` to continue it, or fail with `HandlerError` to reject it. */
-  <A, E>(
-    call: Call<Request<I>>,
-    next: (call: Call<Request<I>>) => Effect.Effect<A, E>
-  ): Effect.Effect<A, E | HandlerError, R>
-}
-
-/**
- * Creates an interceptor that applies to a single method and has a typed request. Calls to other
- * methods pass through unchanged.
- *
- * @param service the generated service class
- * @param method the method's local name, such as `"put"`
- * @param one the interceptor for that method
- */
-export const forMethod = <
-  Self,
-  M,
-  C,
-  K extends Exclude<keyof M, KeyOf<M, "phase">> & string,
-  R = never
->(
-  service: Class<Self, M, C>,
-  method: K,
-  one: MethodInterceptor<Input<M, K>, R>
-): Interceptor<R> => {
-  const { parent, name } = service.descriptor.method[method]!
-  const fullName = `${parent.typeName}/${name}`
-  return (call, next) =>
-    call.method === fullName
-      ? one(call as Call as Call<never>, (changed) => next({ ...call, ...changed }))
-      : next(call)
-}
-
-/**
- * Returns a copy of a call with a transformed request. In a `perNode` call, it transforms each
- * node's request.
- */
-export const mapRequest = <I, C>(call: C & Call<Request<I>>, change: (request: I) => I): C => {
-  const { request } = call
-  if (typeof request !== "function") return { ...call, request: change(request as I) }
-  const each = (node: NodeId): I | undefined => {
-    const message = (request as (node: NodeId) => I | undefined)(node)
-    return message === undefined ? undefined : change(message)
-  }
-  return { ...call, request: each }
 }
 
 // ---------------------------------------------------------------- clients

@@ -27,7 +27,6 @@ export type { Operation, Outcome } from "./linearizability/operation.ts"
 export {
   allCompleted,
   atMostOnce,
-  inRealTimeOrder,
   linearizable,
   type Verdict
 } from "./linearizability/properties.ts"

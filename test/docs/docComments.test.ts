@@ -58,7 +58,7 @@ const MOST_USED: { readonly [entry: string]: ReadonlyArray<string> } = {
     "NodeGroup.layerMember",
     "runMain"
   ],
-  "quorate/bls": ["Bls.deal", "Bls.layer"],
+  "quorate/bls": ["Bls.layer"],
   "quorate/paxos": ["paxos"],
   "quorate/pbft": ["pbft"],
   "quorate/hetpaxos": ["hetpaxos"],

@@ -36,20 +36,13 @@ const retry: Interceptor.ClientInterceptor = (call, next) =>
     times: 2,
     while: (error) => error.isRetryable && error.tookEffect === "no"
   })
-const trimmed = Interceptor.forMethod(Kv, "plain", (call, next) =>
-  next(Interceptor.mapRequest(call, (request) => ({ ...request, key: request.key.trim() })))
+
+const program = Kv.use((kv) => kv.plain(1, { key: "a" }, LONG_TIMEOUT)).pipe(
+  Effect.provide(Interceptor.layer(tenant, retry, recordFailures))
 )
 
-const program = Effect.gen(function* () {
-  const kv = yield* Kv
-  const here = yield* kv.plain(1, { key: " a " }, LONG_TIMEOUT)
-  // `trimmed` applies to this call only.
-  const there = yield* kv.plain(1, { key: " b " }, LONG_TIMEOUT).pipe(Interceptor.around(trimmed))
-  return [here, there].map(({ labels }) => labels)
-}).pipe(Effect.provide(Interceptor.layer(tenant, retry, recordFailures)))
-
 describe("interceptors", () => {
-  it.live("apply per layer, per call and per node, and work with Connect clients", () =>
+  it.live("apply per layer and per node, and work with Connect clients", () =>
     Effect.gen(function* () {
       const { node, client, config } = yield* SocketGroup.effect({
         network: "http2",
@@ -58,10 +51,7 @@ describe("interceptors", () => {
       })
       yield* Layer.build(node(1, Guarded))
       const kv = Layer.provide(Kv.layer, client)
-      assert.deepEqual(yield* Effect.provide(program, kv), [
-        { tenant: "north", key: " a " },
-        { tenant: "north", key: "b" }
-      ])
+      assert.deepEqual((yield* Effect.provide(program, kv)).labels, { tenant: "north", key: "a" })
       const refused = Kv.use((it) => Effect.flip(it.plain(1, { key: "a" }, LONG_TIMEOUT)))
       assert.match((yield* Effect.provide(refused, kv)).message, /missing tenant/)
       assert.deepEqual(failures, [])

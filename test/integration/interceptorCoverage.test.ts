@@ -55,9 +55,10 @@ const start = Effect.fnUntraced(function* () {
     // These items exceed the stream's buffer, so the client needs several reads.
     follow: () => handle(Stream.make(...Array(3).fill({ text: "x".repeat(200_000) })))
   })
-  const exclaim = Interceptor.forMethod(Feed, "watch", (call, next) =>
-    next(Interceptor.mapRequest(call, (it) => ({ ...it, name: it.name && `${it.name}!` })))
-  )
+  const exclaim: Interceptor.ServerInterceptor = (call, next) => {
+    const { name } = call.request as { name: string }
+    return next({ ...call, request: { ...call.request, name: name && `${name}!` } })
+  }
   const group = yield* SocketGroup.effect({ network: "http2", size: 1, f: 0 })
   const node = group.node(
     1,

@@ -76,9 +76,8 @@ describe.each<NetworkKind>(["memory", "http2", "tcp"])("interceptors over %s", (
                   : `${it.node} ${it.code}`
               )
           }),
-        Interceptor.forMethod(Kv, "read", (call, next) =>
-          next(Interceptor.mapRequest(call, (request) => ({ ...request, key: `${request.key}l` })))
-        )
+        (call, next) =>
+          next({ ...call, request: { key: `${(call.request as { key: string }).key}l` } })
       )
       assert.strictEqual((yield* Effect.flip(watched(read("fai")))).outcomes.length, 3)
       assert.include(seen, "3 aborted")

@@ -6,7 +6,7 @@ import { formatApiReport } from "./apiReport.ts"
 import { ENTRY_POINTS, ROOT, readSource } from "./sources.ts"
 
 const REPORT = `${ROOT}docs/api-report.txt`
-const EXPORTS_MAX = 400
+const EXPORTS_MAX = 360
 
 describe("the API report", () => {
   it("matches the exports of the entry points", () => {

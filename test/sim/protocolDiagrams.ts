@@ -9,7 +9,7 @@ import * as Effect from "effect/Effect"
 import type { Protocol } from "quorate"
 import { StateMachine } from "quorate"
 import type { Simulation } from "quorate/testing"
-import { AgreementNode } from "../../apps/blocks/agreement.ts"
+import { BinaryAgreementNode } from "../../apps/blocks/agreement.ts"
 import { AvidNode } from "../../apps/blocks/avid.ts"
 import { log } from "../../apps/hetpaxos/log.ts"
 import { hetpaxos } from "../../apps/hetpaxos/protocol.ts"
@@ -74,7 +74,7 @@ const RUNS: { readonly [page: string]: Run } = {
   avid: [AvidNode, Avid.use((it) => it.disperse({ data: Uint8Array.of(1) })), BYZANTINE],
   abd: [RegisterNode, read, CRASH],
   "ben-or": [BenOrNode, BenOr.use((it) => it.agree({ yes: [1, 2, 3] })), CRASH],
-  "binary-agreement": [AgreementNode, BinaryAgreement.use((it) => it.agree({})), BYZANTINE],
+  "binary-agreement": [BinaryAgreementNode, BinaryAgreement.use((it) => it.agree({})), BYZANTINE],
   paxos: [DecreeNode, Decree.use((it) => it.propose({ text })), CRASH],
   "fast-paxos": [FastPaxosNode, FastPaxos.use((it) => it.propose({ text })), { nodes: 4, quorums }],
   "multi-paxos": [paxos(log), StateMachine.client(Log, Paxos).append({ text }), CRASH],

@@ -2,7 +2,7 @@ import { type Protocol, type QuorumRule, StateMachine } from "quorate"
 import { HetPaxos } from "quorate/hetpaxos"
 import { Paxos, paxos } from "quorate/paxos"
 import { Pbft } from "quorate/pbft"
-import { AgreementNode } from "../../apps/blocks/agreement.ts"
+import { BinaryAgreementNode } from "../../apps/blocks/agreement.ts"
 import { AvidNode } from "../../apps/blocks/avid.ts"
 import { CommonSubsetNode } from "../../apps/blocks/commonSubset.ts"
 import { log } from "../../apps/hetpaxos/log.ts"
@@ -345,7 +345,7 @@ export const RUNS: typeof PROTOCOLS = {
     nodes: 6
   },
   "binary-agreement": {
-    spec: AgreementNode.spec,
+    spec: BinaryAgreementNode.spec,
     model: "byzantine",
     guarantees,
     nodes: 4,

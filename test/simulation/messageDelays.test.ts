@@ -4,10 +4,10 @@ import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
 import type { Protocol } from "quorate"
 import {
-  AgreementNode,
   Avid,
   AvidNode,
   BinaryAgreement,
+  BinaryAgreementNode,
   Bracha,
   ReliableBroadcast
 } from "quorate/blocks"
@@ -57,7 +57,7 @@ const CASES: Readonly<Record<string, Case>> = {
   avid: [AvidNode, Avid.use((it) => it.disperse({ data })), BYZANTINE],
   "ben-or": fromSystem(benOr.systems["0 yes"], { nodes: 5 }),
   "binary-agreement": [
-    AgreementNode,
+    BinaryAgreementNode,
     BinaryAgreement.use((it) => it.agree({ yes: [] })),
     BYZANTINE
   ],

@@ -66,16 +66,13 @@ ReliableBroadcast.protocol({ broadcast: idle, echo: async ({ wait }) => wait, re
 // Neither a handler nor an interceptor makes the protocol require a Scope.
 const finalized = Effect.addFinalizer(() => Effect.void)
 const Scoped = Feed.protocol({ ...quiet, total: ({ wait }) => Effect.as(finalized, wait) })
-export const Intercepted: Protocol<Feed, Audit> = Interceptor.protocol(
-  Scoped,
-  Interceptor.forMethod(Feed, "total", (call, next) =>
-    Effect.andThen(Effect.andThen(Audit, finalized), next(call))
-  )
+export const Intercepted: Protocol<Feed, Audit> = Interceptor.protocol(Scoped, (call, next) =>
+  Effect.andThen(Effect.andThen(Audit, finalized), next(call))
 )
 
 // @ts-expect-error an interceptor cannot replace the result with a value of another type
-Interceptor.forMethod(Feed, "total", (call, next) => Effect.as(next(call), 42))
+Interceptor.around((call, next) => Effect.as(next(call), 42))
 // @ts-expect-error an interceptor can fail only with HandlerError
-Interceptor.forMethod(Feed, "total", () => Effect.fail("no"))
+Interceptor.around(() => Effect.fail("no"))
 // @ts-expect-error the request of an arbitrary method has no known fields
 Interceptor.around((call, next) => (call.request.name ? next(call) : next(call)))

@@ -2,10 +2,8 @@
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import * as Queue from "effect/Queue"
-import * as Stream from "effect/Stream"
 import { formatDuration, toMillis } from "../../client/effect/duration.ts"
-import type { EventLog, LoggedEvent } from "../../telemetry/eventLog.ts"
+import type { EventLog } from "../../telemetry/eventLog.ts"
 import { ClientEventRecorder, formatClientName } from "../../telemetry/eventRecorders.ts"
 import { Metrics } from "../../telemetry/registry.ts"
 import { EffectMetricCopies } from "./effectMetrics.ts"
@@ -83,20 +81,3 @@ export const layerEffectMetrics = (options?: {
  * exporter's layer provides.
  */
 export const layerSampleRate = (rate: number): Layer.Layer<never> => Layer.succeed(SampleRate, rate)
-
-/** The number of events that {@link events} buffers before it drops the oldest. */
-const WAITING_MAX = 16_384
-
-/**
- * Streams the events that are recorded after the stream starts. It buffers up to 16,384 events for
- * a slow consumer, and then drops the oldest.
- */
-export const events = (eventLog: EventLog): Stream.Stream<LoggedEvent> =>
-  Stream.callback<LoggedEvent>(
-    (queue) =>
-      Effect.acquireRelease(
-        Effect.sync(() => eventLog.subscribe((event) => Queue.offerUnsafe(queue, event))),
-        (stop) => Effect.sync(stop)
-      ),
-    { bufferSize: WAITING_MAX, strategy: "sliding" }
-  )

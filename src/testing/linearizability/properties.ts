@@ -160,38 +160,6 @@ export const atMostOnce = (
   return HOLDS
 }
 
-/**
- * Checks that the order reported by a service respects real time: an operation that was invoked
- * after another one completed never has a lower position. Only successful operations are checked.
- *
- * @param history the recorded operations
- * @param placeOf returns an operation's position in the service's order, such as a revision or a
- * log index
- */
-export const inRealTimeOrder = (
-  history: History,
-  placeOf: (operation: Operation<any, any>) => number
-): Verdict => {
-  const completed = sortCompleted(history)
-  const byEnd = completed.toSorted((a, b) => a.endedMs - b.endedMs)
-  /** The operation with the highest position among those that have completed so far. */
-  let last: Operation | undefined
-  let next = 0
-  for (const operation of completed) {
-    for (; byEnd[next] !== undefined && byEnd[next]!.endedMs < operation.beganMs; next++) {
-      if (last === undefined || placeOf(byEnd[next]!) > placeOf(last)) last = byEnd[next]
-    }
-    if (last !== undefined && placeOf(operation) < placeOf(last))
-      return makeFailedVerdict(
-        "real time",
-        "the second operation began after the first completed, but is ordered before it",
-        last,
-        operation
-      )
-  }
-  return HOLDS
-}
-
 /** @inline */
 type Succeeded = Operation<any, any> & { readonly outcome: { readonly kind: "ok" } }
 

@@ -1,6 +1,6 @@
 /** Attacks on binary agreement by one Byzantine node that also controls the network. */
 import type { NodeId } from "quorate"
-import { AgreementNode } from "../../../apps/blocks/agreement.ts"
+import { BinaryAgreementNode } from "../../../apps/blocks/agreement.ts"
 import { BinaryAgreement } from "../../../gen/agreement/v1/agreement_quorate.ts"
 import { encodeCalls, simulate } from "../../../src/testing/internal.ts"
 import { getMethodId } from "../../../src/wire/messages/message.ts"
@@ -11,7 +11,7 @@ const ROUNDS = 64
 const SEEDS_MAX = 8
 /** The time at which the network delivers all held messages. The attacks need much less. */
 const HEAL_MS = 10_000
-const { methods } = AgreementNode.spec
+const { methods } = BinaryAgreementNode.spec
 
 interface Message {
   readonly from: NodeId
@@ -84,14 +84,14 @@ const runAttack = ({ mayArrive, forge }: Strategy, seed: number): string | undef
     })
   }
   const run = simulate({
-    spec: AgreementNode.spec,
+    spec: BinaryAgreementNode.spec,
     model: "byzantine",
     guarantees: { totality: "decisions", quorums: false },
     nodes: 4,
     seed,
     faults: "none",
     crash: false,
-    choices: encodeCalls(AgreementNode.spec, { agree: [{ yes: [LEFT, RIGHT] }] }),
+    choices: encodeCalls(BinaryAgreementNode.spec, { agree: [{ yes: [LEFT, RIGHT] }] }),
     clients: 1,
     callsPerClient: 1,
     behavior: { cancels: 0, shortDeadlines: 0, equivocates: false },

@@ -1,5 +1,5 @@
 import type { Verdict } from "quorate/testing"
-import { AgreementNode } from "../../../apps/blocks/agreement.ts"
+import { BinaryAgreementNode } from "../../../apps/blocks/agreement.ts"
 import { defineSuite } from "../bug.ts"
 import { revealCoinEarly, steerAgainstCoin } from "../counterexamples/binary-agreement.ts"
 
@@ -9,7 +9,7 @@ const STALL = /liveness|totality/
 
 export const suite = defineSuite(
   {
-    protocol: AgreementNode,
+    protocol: BinaryAgreementNode,
     options: {
       nodes: NODES.length,
       byzantine: 1,

@@ -2,7 +2,7 @@
 import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { ModelChecker } from "quorate/testing"
-import { AgreementNode } from "../../../apps/blocks/agreement.ts"
+import { BinaryAgreementNode } from "../../../apps/blocks/agreement.ts"
 import { BinaryAgreement } from "../../../gen/agreement/v1/agreement_quorate.ts"
 import { simulate, toPrograms } from "../../../src/testing/internal.ts"
 import { RUNS } from "../../sim/protocols.ts"
@@ -10,11 +10,11 @@ import { mutateContext } from "../../support/protocols/mutateHandlers.ts"
 
 it("binary agreement decides although a Byzantine node drives it to the round limit", () => {
   // While node 3 is down, nodes 1 and 2 can finish rounds but cannot collect a quorum of `term`.
-  const WithholdsTerm = mutateContext(AgreementNode, ["toss", "term"], ({ forward }) => ({
+  const WithholdsTerm = mutateContext(BinaryAgreementNode, ["toss", "term"], ({ forward }) => ({
     forward: { ...forward, term: () => [] }
   }))
   let lastRound = 0
-  const Observed = mutateContext(AgreementNode, ["toss"], ({ round }) => {
+  const Observed = mutateContext(BinaryAgreementNode, ["toss"], ({ round }) => {
     lastRound = Math.max(lastRound, round)
     return {}
   })
@@ -31,7 +31,7 @@ it("binary agreement decides although a Byzantine node drives it to the round li
     byzantine: [4],
     byzantineSpec: WithholdsTerm.spec,
     choices: [],
-    programs: toPrograms(AgreementNode, [Effect.delay(client, 1_000)]),
+    programs: toPrograms(BinaryAgreementNode, [Effect.delay(client, 1_000)]),
     sites: { names: ["here"], roundTripMs: [[2]] },
     scriptMs: 4_000,
     script: ({ world, nodes }) => {
@@ -48,7 +48,7 @@ it("binary agreement decides although a Byzantine node drives it to the round li
 it.effect("two nodes decide in one round in every interleaving if the coin is their value", () =>
   Effect.gen(function* () {
     // Later rounds would make the state space too large.
-    const OneRound = mutateContext(AgreementNode, ["toss"], ({ forward }) => ({
+    const OneRound = mutateContext(BinaryAgreementNode, ["toss"], ({ forward }) => ({
       votes: { coin: [1] },
       forward: { ...forward, bval: () => [] }
     }))
