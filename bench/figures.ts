@@ -38,6 +38,15 @@ const readResults = (name: string): ReadonlyArray<Result> => {
   ) as never
 }
 
+/** Keeps a table narrow by stating the settings that all of its rows share in a list above it. */
+const formatNarrowTable = ([titles, ...rows]: ReadonlyArray<ReadonlyArray<string>>): string => {
+  const settings = titles!.indexOf("Conditions") + 1
+  const isShared = (i: number) => i < settings && rows.every((row) => row[i] === rows[0]![i])
+  const shared = titles!.flatMap((title, i) => (isShared(i) ? `- ${title}: ${rows[0]![i]}` : []))
+  const table = [titles!, ...rows].map((row) => row.filter((_, i) => !isShared(i)))
+  return `${shared.join("\n")}\n\n${formatMarkdownTable(table)}`.trimStart()
+}
+
 /** The columns of the table that compares virtual time with real processes, and their fields. */
 const PREDICTED = {
   Throughput: "opsPerSec",
@@ -82,7 +91,7 @@ const formatRatios = (runs: ReadonlyArray<Result>): string => {
     }
     return systems!.split(" / ").map(formatMedian).join(" / ")
   }
-  return formatMarkdownTable([
+  return formatNarrowTable([
     [...titles!, "Ops/s"],
     ...rows.map((row) => [...row, formatThroughputs(row)])
   ])
@@ -125,7 +134,7 @@ const formatSection = (name: string, files: Map<string, string>): string => {
   if (isComparison && (sizes === 1 || target !== "virtual"))
     return [formatRatios(runs), ...intervals, notes].join("\n\n")
   // Two sizes make no curve.
-  if (sizes <= 2) return [formatMarkdownTable(listResults(runs)), ...intervals, source].join("\n\n")
+  if (sizes <= 2) return [formatNarrowTable(listResults(runs)), ...intervals, source].join("\n\n")
   const plots = drawPlots(
     Object.keys(PLOTTED).map((y) => ({ runs, x: "nodes", y, curves: "system" }))
   )

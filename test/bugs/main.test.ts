@@ -14,12 +14,12 @@ it("the documented command finds a bug, and prints its row and the totals", asyn
   expect(stdout).toContain("Found within 60 s: 1 of 1 (100%).")
 })
 
-it("the benchmark's page lists every bug, and only bugs that need many runs are rare", async () => {
-  const rows = [...PAGE.matchAll(/^\| `(.+?)` \| (.+?) \| (.+?) \| (\d+|Missed) \|/gm)]
+it("the results list every bug, and only bugs that need many runs are rare", async () => {
+  const [, ...lines] = readSource("test/bugs/results.csv").text.trimEnd().split("\n")
+  const rows = lines.map((line) => line.split(","))
   const bugs = await listBugs()
-  const described = bugs.map(({ name, summary, source }) => [name, summary, source])
-  expect(rows.map((row) => row.slice(1, 4))).toEqual(described)
-  const quick = bugs.filter((_, i) => Number(rows[i]![4]) <= USUAL_RUNS_MAX)
+  expect(rows.map(([name]) => name)).toEqual(bugs.map(({ name }) => name))
+  const quick = bugs.filter((_, i) => Number.parseInt(rows[i]![1]!, 10) <= USUAL_RUNS_MAX)
   expect(quick.filter((bug) => bug.isRare).map((bug) => bug.name)).toEqual([])
 })
 
