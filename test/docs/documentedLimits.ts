@@ -1,10 +1,7 @@
 import { LIMITS } from "../../src/base/limits.ts"
-import { METADATA_BYTES_MAX } from "../../src/base/metadata.ts"
 import { HANDSHAKE_FRAME_BYTES_MAX } from "../../src/base/ports.ts"
-import { RESET_PENALTY_MS_MAX } from "../../src/link/admission.ts"
 import { UNARY_IN_FLIGHT } from "../../src/link/unary/unaryLink.ts"
 import { SMALL_REQUEST_BYTES_MAX } from "../../src/platform-node/http2/partialRequests.ts"
-import { WEIGHT_MAX } from "../../src/quorum/QuorumSystem.ts"
 import {
   STREAM_BYTES_MAX,
   STREAM_IDLE_MS_MAX,
@@ -16,8 +13,6 @@ import { CALL_TIMEOUT_MS, CALL_TIMEOUT_MS_MAX } from "../../src/wire/messages/me
 /** The limits and constants whose values the tables of the documentation may state. */
 export const DOCUMENTED_LIMITS: { readonly [name: string]: number } = {
   ...LIMITS,
-  WEIGHT_MAX,
-  METADATA_BYTES_MAX,
   IDENTITY_BYTES_MAX,
   CALL_TIMEOUT_MS,
   CALL_TIMEOUT_MS_MAX,
@@ -25,7 +20,6 @@ export const DOCUMENTED_LIMITS: { readonly [name: string]: number } = {
   STREAM_WAIT_MS,
   STREAM_IDLE_MS_MAX,
   UNARY_IN_FLIGHT,
-  RESET_PENALTY_MS_MAX,
   SMALL_REQUEST_BYTES_MAX,
   HANDSHAKE_FRAME_BYTES_MAX
 }
