@@ -52,6 +52,24 @@ describe("Ed25519 keys", () => {
   })
 
   it.each([
+    ["member", "clients"],
+    ["client", "members"]
+  ])("verify a %s's batch without waiting for the batches of many %s", async (_, many) => {
+    const signer = makeSigner()
+    const message = bytes("message")
+    const job: VerifyJob = { key: signer.publicKey, message, signature: signer.sign(message) }
+    const verifyFive = (isClient: boolean) =>
+      new Promise((done) => nodeVerifier.verify(Array(5).fill(job), done, 5, isClient))
+    let ended = 0
+    const flood = Array.from({ length: 300 }, () =>
+      verifyFive(many === "clients").then(() => ended++)
+    )
+    await verifyFive(many !== "clients")
+    expect(ended).toBeLessThan(150)
+    await Promise.all(flood)
+  })
+
+  it.each([
     ["inline", 4],
     ["on the thread pool", 5]
   ])("verify a single vote %s in a turn with %i signatures", async (where, turnJobs) => {

@@ -104,7 +104,7 @@ const INLINE_VERIFY_MAX = 4
 
 export const nodeVerifier: Verifier = {
   verifySync: ({ key, message, signature }) => verify(key, message, signature),
-  verify: (jobs, done, turnJobs = jobs.length) => {
+  verify: (jobs, done, turnJobs = jobs.length, isClient = false) => {
     if (turnJobs <= INLINE_VERIFY_MAX) return done(jobs.map(nodeVerifier.verifySync))
     const verifyAsync = (
       { key, message, signature }: VerifyJob,
@@ -116,7 +116,7 @@ export const nodeVerifier: Verifier = {
         onResult(failure === null && valid)
       )
     }
-    runRoundRobin(jobs, verifyAsync, done)
+    runRoundRobin(isClient ? clientBatches : memberBatches, jobs, verifyAsync, done)
   }
 }
 
@@ -124,9 +124,14 @@ export const nodeVerifier: Verifier = {
 const IN_FLIGHT_MAX = 32
 let inFlight = 0
 /** A round-robin queue. Each function starts its batch's next item and reports if more remain. */
-const batches: Array<() => boolean> = []
+type Batches = Array<() => boolean>
+const memberBatches: Batches = []
+const clientBatches: Batches = []
+/** The queues alternate while both have items. */
+let isClientsTurn = false
 
 const runRoundRobin = <T, R>(
+  batches: Batches,
   items: ReadonlyArray<T>,
   runItem: (item: T, onResult: (result: R) => void) => void,
   done: (results: ReadonlyArray<R>) => void
@@ -148,6 +153,8 @@ const runRoundRobin = <T, R>(
 
 const fillThreadPool = (): void => {
   while (inFlight < IN_FLIGHT_MAX) {
+    isClientsTurn = memberBatches.length === 0 || (!isClientsTurn && clientBatches.length > 0)
+    const batches = isClientsTurn ? clientBatches : memberBatches
     const batch = batches.shift()
     if (batch === undefined) return
     inFlight++

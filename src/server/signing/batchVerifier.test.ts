@@ -127,8 +127,10 @@ const verifyingCertificates = (rounds: ReadonlyArray<number>) => {
     deliver: (input) => delivered.push(input)
   })
   const request = makeRequest("v", "ask", {})
-  const send = (from: number) =>
-    queue.enqueue(from, { kind: "request", atMs: 0, route: Math.abs(from), request, client: "" })
+  const send = (from: number, client = from < 0 ? `client ${from}` : undefined) => {
+    const route = Math.abs(from)
+    queue.enqueue(from, { kind: "request", atMs: 0, route, request, client: "" }, client)
+  }
   return { queue, send, jobs, delivered }
 }
 
@@ -144,23 +146,29 @@ it.each([
 })
 
 it("clients take turns with one threshold verification, and members do not wait for them", () => {
-  const { queue, send, jobs, delivered } = verifyingCertificates([1])
-  for (const client of [-11, -11, -11, -12, -13, -14, -15]) send(client)
+  const { send, jobs, delivered } = verifyingCertificates([1])
+  for (const client of [-11, -11, -11, -12, -14, -15]) send(client)
   expect(jobs).toHaveLength(1)
   send(2)
   expect(jobs).toHaveLength(2)
-  queue.dropSender(-13)
   for (const job of jobs) job()
   const routes = delivered.map((it) => it.kind === "request" && it.route)
   expect(routes).toEqual([11, 2, 12, 14, 15, 11, 11])
 })
 
-it("a client that reconnects gets no second threshold verification", () => {
-  const { queue, send, jobs, delivered } = verifyingCertificates([1])
-  send(-1)
-  queue.dropSender(-1)
-  send(-2)
-  expect(jobs).toHaveLength(1)
+it("a client gets no more threshold verifications by opening more connections", () => {
+  const { send, jobs, delivered } = verifyingCertificates([1])
+  for (const route of [-11, -12, -13]) send(route, "attacker")
+  send(-14)
   for (const job of jobs) job()
-  expect(delivered).toMatchObject([{ route: 2 }])
+  expect(delivered).toMatchObject([11, 14, 12, 13].map((route) => ({ route })))
+})
+
+it("the threshold certificates of a member that has disconnected are not verified", () => {
+  const { queue, send, jobs, delivered } = verifyingCertificates([1])
+  send(2)
+  send(2)
+  queue.dropSender(2)
+  for (const job of jobs) job()
+  expect([jobs.length, delivered.length, queue.waiting]).toEqual([1, 0, 0])
 })

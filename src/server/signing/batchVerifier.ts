@@ -7,9 +7,9 @@
  * another. A message with an invalid signature is still delivered, but is marked `forged` so that
  * the engine can reject it.
  *
- * A threshold certificate takes about 50 times as long to verify as an Ed25519 signature.
- * Each member therefore has only one in flight, and so do all clients together, who take turns. No
- * number of clients can then put more than one verification ahead of this node's coins.
+ * A threshold certificate takes about 50 times as long to verify as an Ed25519 signature. Each
+ * member therefore has only one in flight, and so do all clients together, whose accounts take
+ * turns. No number of clients can then put more than one verification ahead of this node's coins.
  *
  * Invariant: a member's message is never dropped while its link is open, because the member would
  * not send it again. The queue is instead bounded by withholding flow-control credit.
@@ -59,16 +59,20 @@ interface Sender {
   bytes: number
   /** The signatures to verify in the next batch. */
   due: Array<PendingJob>
-  /** The threshold signatures to verify, and the senders with which this one takes turns. */
-  threshold: { readonly jobs: Fifo<PendingJob>; readonly turns: Turns } | undefined
+  /** Where its threshold signatures wait, once it has sent one. */
+  turns: Turns | undefined
 }
-/** Senders that share one threshold verification in flight. */
+interface ThresholdJob extends PendingJob {
+  readonly from: number
+  readonly sender: Sender
+}
+/** The threshold signatures of the senders that share one verification in flight. */
 interface Turns {
-  /** The senders that are waiting for their turn, in order. */
-  readonly senders: Set<number>
+  /** By account, in the order of their turns. A client gains nothing from more connections. */
+  readonly queues: Map<string | undefined, Fifo<ThresholdJob>>
   isBusy: boolean
 }
-const makeTurns = (): Turns => ({ senders: new Set(), isBusy: false })
+const makeTurns = (): Turns => ({ queues: new Map(), isBusy: false })
 
 /** The estimated overhead of a member's queued message. */
 const EXTRA_BYTES = 64
@@ -132,7 +136,7 @@ export class BatchVerifier {
       return true
     }
     if (sender === undefined) {
-      sender = { client, queue: new Fifo(), bytes: 0, due: [], threshold: undefined }
+      sender = { client, queue: new Fifo(), bytes: 0, due: [], turns: undefined }
       this.senders.set(from, sender)
     }
     const waiting = { input, bytes, remaining: jobs.length, forged }
@@ -141,7 +145,7 @@ export class BatchVerifier {
     for (const job of jobs) {
       const previous = sender.due.at(-1)
       if (previous === undefined || !isSameJob(previous.job, job)) this.work += WORK.signature
-      if (isThresholdSignature(job.signature)) this.queueThreshold(from, sender, { waiting, job })
+      if (isThresholdSignature(job.signature)) this.queueThreshold({ from, sender, waiting, job })
       else sender.due.push({ waiting, job })
     }
     return true
@@ -182,40 +186,37 @@ export class BatchVerifier {
     return roots
   }
 
-  private queueThreshold(from: number, sender: Sender, pending: PendingJob): void {
-    const turns = sender.threshold?.turns ?? (from < 0 ? this.clientTurns : makeTurns())
-    sender.threshold ??= { jobs: new Fifo(), turns }
-    sender.threshold.jobs.push(pending)
-    if (sender.threshold.jobs.length > 1) return
-    turns.senders.add(from)
-    this.verifyThreshold(turns)
+  private queueThreshold(pending: ThresholdJob): void {
+    const { from, sender } = pending
+    sender.turns ??= from < 0 ? this.clientTurns : makeTurns()
+    const jobs = sender.turns.queues.get(sender.client) ?? new Fifo()
+    jobs.push(pending)
+    sender.turns.queues.set(sender.client, jobs)
+    this.verifyThreshold(sender.turns)
   }
 
-  /** Verifies one threshold signature of each sender in turn, until none is left. */
+  /** Verifies one threshold signature of each account in turn, until none is left. */
   private verifyThreshold(turns: Turns): void {
     // A scheme may complete synchronously. Looping instead of recursing keeps the stack shallow.
-    for (const from of turns.senders) {
+    for (const [account, jobs] of turns.queues) {
       if (turns.isBusy) return
       turns.isBusy = true
-      turns.senders.delete(from)
-      const sender = this.senders.get(from)!
-      const { jobs } = sender.threshold!
-      const { waiting, job } = jobs.peek()!
+      const { from, sender, waiting, job } = jobs.shift()!
+      const isDropped = () => this.senders.get(from) !== sender
       let hasReturned = false
       const done = (isValid: boolean): void => {
         turns.isBusy = false
-        if (this.senders.get(from) === sender) {
-          jobs.shift()
-          waiting.remaining--
-          if (isValid) this.verified.add(job)
-          else waiting.forged = true
-          if (jobs.length > 0) turns.senders.add(from)
-          this.release(from, sender)
-        }
+        turns.queues.delete(account)
+        if (jobs.length > 0) turns.queues.set(account, jobs)
+        waiting.remaining--
+        if (isValid) this.verified.add(job)
+        else waiting.forged = true
+        if (!isDropped()) this.release(from, sender)
         if (hasReturned) this.verifyThreshold(turns)
       }
       // A message can hold thousands of certificates, so skip those that cannot change the result.
-      if (waiting.forged || this.verified.has(job)) done(!waiting.forged)
+      if (waiting.forged || isDropped()) done(false)
+      else if (this.verified.has(job)) done(true)
       else this.options.keyring.threshold!.scheme.verify(job, done)
       hasReturned = true
     }
@@ -226,12 +227,11 @@ export class BatchVerifier {
     return (this.senders.get(member)?.bytes ?? 0) > this.options.limits.peerInFlightBytesMax
   }
 
-  /** Drops the waiting messages of a sender whose connection has ended. */
+  /** Drops the waiting messages of a member whose connection has ended. */
   dropSender(from: number): void {
     const sender = this.senders.get(from)
     if (sender === undefined) return
     this.charge(sender, -sender.queue.length, -sender.bytes)
-    sender.threshold?.turns.senders.delete(from)
     this.senders.delete(from)
   }
 
@@ -257,7 +257,7 @@ export class BatchVerifier {
         if (this.senders.get(from) === sender) this.release(from, sender)
       }
       const jobs = roots.map(({ root }) => root)
-      this.options.keyring.verifier.verify(jobs, done, turnJobs)
+      this.options.keyring.verifier.verify(jobs, done, turnJobs, from < 0)
     }
   }
 
