@@ -173,9 +173,16 @@ export const GroupFile = Schema.Struct({
 })
 export type GroupFile = typeof GroupFile.Type
 
-const isGroupFile = Schema.is(GroupFile)
+/** Like `Schema.is`, but also rejects unknown fields, which a rewrite of the file would lose. */
+export const isExactly =
+  <A>(schema: Schema.Codec<A>) =>
+  (value: unknown): value is A =>
+    Result.isSuccess(SchemaParser.decodeUnknownResult(schema)(value, { onExcessProperty: "error" }))
+
 /** A group file inside a metadata file. */
-export const StoredGroup = Schema.declare((value): value is GroupConfig => isGroupFile(value))
+export const StoredGroup = Schema.declare((value): value is GroupConfig =>
+  isExactly(GroupFile)(value)
+)
 
 /** @throws GroupConfigError for the first value that does not match the schema */
 export const decode = <A>(schema: Schema.Codec<A>, value: unknown, file: string): A => {

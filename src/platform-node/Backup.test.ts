@@ -36,6 +36,10 @@ it("openBackup rejects an unknown format version, and a file that it cannot read
   expect(() => openBackup(file)).toThrow("unsupported backup format version 2 (expected 1)")
   write(file, '{"format":1,"id":"a"}\n')
   expect(() => openBackup(file)).toThrow("unknown backup header; use the version of Quorate")
+  write(file, encodeHeader({ ...HEADER, compression: "zstd" } as BackupHeader))
+  expect(() => openBackup(file)).toThrow("unknown backup header")
+  write(file, "not JSON\n")
+  expect(() => openBackup(file)).toThrow("is not a backup")
   expect(() => openBackup("/dev/null")).toThrow("expected a regular file")
 })
 

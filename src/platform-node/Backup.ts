@@ -19,6 +19,8 @@ import {
 import { dirname } from "node:path"
 import * as Schema from "effect/Schema"
 import { NO_BYTES } from "../base/bytes.ts"
+import { tryOrUndefined } from "../base/tryOrUndefined.ts"
+import { isExactly } from "../group/groupSchema.ts"
 import { syncDirectory } from "./files/fileDisk.ts"
 import { getSystemErrorCode } from "./files/systemError.ts"
 
@@ -30,8 +32,8 @@ export const BackupHeader = Schema.Struct({
   timeMs: Schema.Number,
   /** The service that owns the state machine, and the last index that its lane has applied. */
   service: Schema.String,
-  lane: Schema.String,
-  index: Schema.Number,
+  lane: Schema.NonEmptyString,
+  index: Schema.Natural,
   /** The settings with which a cluster is restored. */
   group: Schema.Struct({
     name: Schema.String,
@@ -172,15 +174,15 @@ export const openBackup = (file: string): OpenedBackup => {
   let first: Uint8Array | undefined
   for (const piece of readChecksummed(file)) first ??= piece
   const headerBytes = (first ?? NO_BYTES).indexOf(LINE_END) + 1
-  const { format, ...header } = JSON.parse(
-    new TextDecoder().decode(first?.subarray(0, headerBytes))
-  )
+  const line = new TextDecoder().decode(first?.subarray(0, headerBytes))
+  const { format, ...header } = tryOrUndefined(() => JSON.parse(line)) ?? {}
+  if (format === undefined) throw new Error(CORRUPT_MESSAGE)
   const hint = "use the version of Quorate that wrote it"
   if (format !== BACKUP_VERSION)
     throw new Error(
       `unsupported backup format version ${format} (expected ${BACKUP_VERSION}); ${hint}`
     )
-  if (!Schema.is(BackupHeader)(header)) throw new Error(`unknown backup header; ${hint}`)
+  if (!isExactly(BackupHeader)(header)) throw new Error(`unknown backup header; ${hint}`)
   function* readState(): Generator<Uint8Array, void> {
     let skippedBytes = headerBytes
     for (const piece of readChecksummed(file)) {

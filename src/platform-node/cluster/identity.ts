@@ -13,7 +13,7 @@ import type { Disk } from "../../base/ports.ts"
 import { sha256 } from "../../base/sha256.ts"
 import { formatCause, StorageError } from "../../group/errors.ts"
 import type { GroupConfig } from "../../group/Group.ts"
-import { StoredGroup } from "../../group/groupSchema.ts"
+import { isExactly, StoredGroup } from "../../group/groupSchema.ts"
 import {
   EpochStore,
   hasLogs,
@@ -25,6 +25,7 @@ import { randomBytes } from "../../runtime/transport/clocks.ts"
 import { encodeMetadataFile, readMetadataFile } from "../../server/wal/metadataFile.ts"
 
 const Addresses = Schema.Array(Schema.String)
+const Seed = Schema.String.check(Schema.isPattern(/^[0-9a-f]{64}$/))
 
 const Rival = Schema.Struct({
   cluster: Schema.String,
@@ -38,7 +39,7 @@ const MemberIdentity = Schema.Struct({
   cluster: Schema.String,
   id: Schema.Number,
   /** The seed of the member's Ed25519 key, in hexadecimal. */
-  seed: Schema.String,
+  seed: Seed,
   /**
    * The configuration with which the member has asked to join. It does not reflect later changes.
    */
@@ -53,17 +54,17 @@ const MemberIdentity = Schema.Struct({
   addresses: Schema.optionalKey(Addresses),
   /** The cluster to which this member has yielded. See rivals.ts. */
   rival: Schema.optional(Rival)
-})
+}).check(Schema.makeFilter(({ id, group }) => group.nodes.some((node) => node.id === id)))
 export type MemberIdentity = typeof MemberIdentity.Type
 
 /** The key with which an empty node has offered to found a cluster. It has never voted. */
-const FounderKey = Schema.Struct({ seed: Schema.String, preparedMs: Schema.Number })
+const FounderKey = Schema.Struct({ seed: Seed, preparedMs: Schema.Number })
 export type FounderKey = typeof FounderKey.Type
 
 export const IdentityFile = Schema.Union([MemberIdentity, FounderKey])
 
 export const readIdentityFile = (data: Disk) =>
-  readMetadataFile(data, IDENTITY_FILE, Schema.is(IdentityFile))
+  readMetadataFile(data, IDENTITY_FILE, isExactly(IdentityFile))
 
 export const IDENTITY_FILE = "identity.json"
 /** The subdirectory that receives corrupt data, numbered after the first. No node ever reads it. */

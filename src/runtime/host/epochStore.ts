@@ -11,17 +11,17 @@
  * A log that disaster recovery has abandoned may contain writes that exist nowhere else. It is
  * moved to `quarantined-epochs`, which is laid out so that `quorate recover` can read it.
  */
-import { fromJson, type JsonValue, toJson } from "@bufbuild/protobuf"
-import * as Predicate from "effect/Predicate"
+import { type DescMessage, fromJson, type JsonValue, toJson } from "@bufbuild/protobuf"
 import * as Schema from "effect/Schema"
 import { StateInfoSchema, StatementSchema } from "../../../gen/quorate/v1/membership_pb.ts"
 import { bytesEqual, toHex } from "../../base/bytes.ts"
 import { getErrorHint, getErrorMessage, isDataLoss } from "../../base/errorMessage.ts"
 import type { Disk, DiskFailure } from "../../base/ports.ts"
 import { sha256 } from "../../base/sha256.ts"
+import { tryOrUndefined } from "../../base/tryOrUndefined.ts"
 import type { GroupConfig } from "../../group/Group.ts"
 import { decodePlan, type GroupPlan, toEpochPlan } from "../../group/groupPlan.ts"
-import { StoredGroup } from "../../group/groupSchema.ts"
+import { isExactly, StoredGroup } from "../../group/groupSchema.ts"
 import {
   type AccessHistory,
   applyRevocations,
@@ -57,20 +57,25 @@ export const hasLogs = (disk: Disk): boolean => disk.list().some((name) => LOG_N
 
 const Keys = Schema.Array(Schema.String)
 /** A Protobuf message in its JSON encoding. */
-const JsonMessage = Schema.declare((value): value is JsonValue => Predicate.isObject(value))
+const json = (type: DescMessage) =>
+  Schema.declare(
+    (value): value is JsonValue =>
+      tryOrUndefined(() => fromJson(type, value as JsonValue)) !== undefined
+  )
+const JsonStatement = json(StatementSchema)
 
 /** A {@link Manifest} as it is stored, with each epoch as its group file. */
 export const EpochsFile = Schema.Struct({
   root: Schema.optional(StoredGroup),
-  chain: Schema.Array(JsonMessage),
-  opened: Schema.Number,
+  chain: Schema.Array(JsonStatement),
+  opened: Schema.Natural,
   live: Schema.Array(StoredGroup),
-  disconnected: Schema.Array(Schema.Struct({ group: StoredGroup, gaps: Schema.Number })),
+  disconnected: Schema.Array(Schema.Struct({ group: StoredGroup, gaps: Schema.Natural })),
   unrecoverable: Schema.optional(Schema.Struct({ reason: Schema.String, hint: Schema.String })),
-  initial: Schema.Array(JsonMessage),
+  initial: Schema.Array(json(StateInfoSchema)),
   ballot: Schema.Struct({
-    endorsed: Schema.optional(JsonMessage),
-    lock: Schema.optional(JsonMessage)
+    endorsed: Schema.optional(JsonStatement),
+    lock: Schema.optional(JsonStatement)
   }),
   /** By epoch number. See {@link EpochStore.getRequesters}. */
   requesters: Schema.Record(Schema.String, Schema.Union([Schema.Literal("any"), Keys])),
@@ -84,7 +89,7 @@ type EpochsFile = typeof EpochsFile.Type
 type Access = Pick<EpochsFile, "requesters" | "access">
 
 export const readEpochsFile = (disk: Disk) =>
-  readMetadataFile(disk, MANIFEST_FILE, Schema.is(EpochsFile))
+  readMetadataFile(disk, MANIFEST_FILE, isExactly(EpochsFile))
 
 export class EpochStore {
   manifest: Manifest<GroupPlan>
@@ -324,7 +329,7 @@ export const parseManifest = (
     return plan!
   }
   const parseJson = (config: unknown) => parse(new TextEncoder().encode(JSON.stringify(config)))
-  const decode = (json: JsonValue) => fromJson(StatementSchema, json)
+  const decode = (value: JsonValue) => fromJson(StatementSchema, value)
   const { endorsed, lock } = file.ballot
   const manifest = {
     root: file.root === undefined ? undefined : parseJson(file.root),
@@ -334,7 +339,7 @@ export const parseManifest = (
     opened: file.opened,
     live: file.live.map(parseJson),
     disconnected: file.disconnected.map(({ group, gaps }) => ({ plan: parseJson(group), gaps })),
-    initial: file.initial.map((json) => fromJson(StateInfoSchema, json)),
+    initial: file.initial.map((value) => fromJson(StateInfoSchema, value)),
     ballot: {
       endorsed: endorsed ? decode(endorsed) : undefined,
       lock: lock ? decode(lock) : undefined
