@@ -44,12 +44,20 @@ describe.each([
   const setUp = () => setUpCluster(protocol, { name: "store", faults, durable: true }, ADDRESSES)
   type TestCluster = Awaited<ReturnType<typeof setUp>>
 
-  /** Runs a new cluster that holds the items, until `use` has finished. */
+  /**
+   * Runs a new cluster that holds the items, until `use` has finished. The cluster replaces a disk
+   * halfway, so that it stores a certificate and an inherited state.
+   */
   const withNewCluster = async (use: (cluster: TestCluster) => Promise<unknown>) => {
     const cluster = await setUp()
     const nodes = await cluster.bootstrap(size)
     const runtime = await cluster.connect(layer, size)
-    for (const item of ITEMS) await runtime.runPromise(client.put(item))
+    await runtime.runPromise(client.put(ITEMS[0]!, { idempotencyKey: "first" }))
+    await nodes.pop()!.stop()
+    rmSync(cluster.path(`a-${size}`), { recursive: true })
+    nodes.push(cluster.start(size, size))
+    await waitForAll(nodes)
+    for (const item of ITEMS.slice(1)) await runtime.runPromise(client.put(item))
     await use(cluster)
     await runtime.dispose()
     await stopAll(nodes)

@@ -4,6 +4,7 @@ import type { SchemaAST } from "effect"
 import * as fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { toHex } from "../../src/base/bytes.ts"
+import { GroupFile } from "../../src/group/groupSchema.ts"
 import { BACKUP_VERSION, BackupHeader } from "../../src/platform-node/Backup.ts"
 import { IdentityFile } from "../../src/platform-node/cluster/identity.ts"
 import { EpochsFile } from "../../src/runtime/host/epochStore.ts"
@@ -17,7 +18,9 @@ import {
 } from "../../src/server/wal/recordCodec.ts"
 import { LINK_VERSION } from "../../src/wire/channelHello.ts"
 import { decodeMessage, encodeMessage, KIND } from "../../src/wire/envelope.ts"
+import { decodeFrame, encodeFrame, type Frame } from "../../src/wire/frame.ts"
 import { ROOT } from "../repository/sources.ts"
+import { arbFrame } from "../support/models/frames.ts"
 import { arbEntry, arbMessage } from "../support/models/messages.ts"
 import { findSample, readSampleLines } from "./frozen.ts"
 
@@ -90,6 +93,16 @@ checkVectors({
   decode: (bytes) => decodeMessage(bytes, 0, bytes.length)
 })
 
+const withKind = (frame: Frame | undefined) => frame && { kind: frame.content.kind, ...frame }
+
+checkVectors({
+  name: `frames-${LINK_VERSION}.txt`,
+  kinds: ["handshake", "open", "messages", "fragment", "goodbye"],
+  values: arbFrame.map((frame) => withKind(frame)!),
+  encode: encodeFrame,
+  decode: (bytes) => withKind(decodeFrame(bytes))
+})
+
 /** Lists the path and the type of every value that a schema allows. */
 const listFields = (ast: SchemaAST.AST, path = ""): ReadonlyArray<string> => {
   if (ast._tag === "Union") return ast.types.flatMap((type) => listFields(type, path))
@@ -107,6 +120,7 @@ const listFields = (ast: SchemaAST.AST, path = ""): ReadonlyArray<string> => {
 it.each([
   [`epochs-${METADATA_VERSION}.txt`, EpochsFile],
   [`identity-${METADATA_VERSION}.txt`, IdentityFile],
+  [`group-${METADATA_VERSION}.txt`, GroupFile],
   [`backup-header-${BACKUP_VERSION}.txt`, BackupHeader]
 ])("%s lists the fields of its schema", async (name, { ast }) => {
   expect(listFields(ast)).toEqual(await readSampleLines(name, () => listFields(ast)))
