@@ -22,8 +22,8 @@ import { byNode, quorumOfEffects, resolveSystem } from "../client/effect/quorumO
 import { type Policy, type PolicyResult, quorum } from "../quorum/Policy.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { Vote } from "../quorum/Vote.ts"
+import { HEADER } from "../wire/callHeaders.ts"
 import { CALL_TIMEOUT_MS, CALL_TIMEOUT_MS_MAX } from "../wire/messages/message.ts"
-import { HEADER } from "./http2/callHeaders.ts"
 
 /**
  * Options for a single call. An invalid option is a defect: the call dies with a `RangeError`.

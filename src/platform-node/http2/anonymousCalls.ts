@@ -9,10 +9,10 @@ import type { CallPort } from "../../client/callTypes.ts"
 import { hasExtensions } from "../../protocol/codec.ts"
 import { readStreams } from "../../runtime/client/streamCalls.ts"
 import type { UnaryHandler, UnaryReply } from "../../runtime/transport/Transport.ts"
+import { HEADER } from "../../wire/callHeaders.ts"
 import { CALL_TIMEOUT_MS } from "../../wire/messages/message.ts"
 import { parseTraceparent } from "../../wire/traceContext.ts"
 import { copyHeaders, StreamResponse, toConnectError } from "./anonymousReplies.ts"
-import { HEADER } from "./callHeaders.ts"
 
 /** @param forwarded the lowercase names of the only headers that may become metadata */
 export const makeUnaryRoute =

@@ -2,8 +2,8 @@
 import { ConnectError, createContextKey, type HandlerContext } from "@connectrpc/connect"
 import { CODES, type ErrorCode } from "../../base/errorCode.ts"
 import type { UnaryReply } from "../../runtime/transport/Transport.ts"
+import { HEADER } from "../../wire/callHeaders.ts"
 import { readStatus, toCode } from "../../wire/status.ts"
-import { HEADER } from "./callHeaders.ts"
 
 /** Converts a failure to a Connect error, whose metadata includes the precise reason. */
 export const toConnectError = (

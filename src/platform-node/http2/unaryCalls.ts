@@ -13,8 +13,8 @@ import {
 import { ByteAccumulator } from "../../base/byteAccumulator.ts"
 import { ERROR_CODES, type ErrorCode, HTTP_STATUS } from "../../base/errorCode.ts"
 import { makeUnaryError, type UnaryReply } from "../../runtime/transport/Transport.ts"
+import { HEADER } from "../../wire/callHeaders.ts"
 import { toCode } from "../../wire/status.ts"
-import { HEADER } from "./callHeaders.ts"
 
 export const CONTENT_TYPE = "application/proto"
 
