@@ -47,6 +47,7 @@ const KvNode = Kv.protocol({
   plain: ({ message: { key }, call, response, reply, fail }) => {
     setHeaders(response)
     if (key === "") return reply({ labels: { timeoutMs: `${call.timeoutMs}` } })
+    if (key === "slow") return Effect.never
     if (key === "no text") return fail("aborted", "")
     if (key === "long text") return fail("aborted", "a".repeat(513))
     if (key === "large") response.header("x-large", "a".repeat(5_000))
@@ -156,6 +157,22 @@ it.live("a standard client receives a handler's error verbatim, and headers and 
         expect(Number(timed.labels["timeoutMs"])).toSatisfy((ms) => ms > 300_000 && ms <= 600_000)
       }
     })
+  }).pipe(Effect.scoped)
+)
+
+it.live("every timeout tells a standard client whether its call took effect", () =>
+  Effect.gen(function* () {
+    const { group } = yield* start(KvNode)
+    const url = `http://${group.config.nodes[0]!.address}/${KvDescriptor.typeName}/Plain`
+    const headers = { "content-type": "application/json", "connect-timeout-ms": "20" }
+    // Either Connect's timer or the node's may fire first.
+    for (let i = 0; i < 10; i++) {
+      const response = yield* Effect.promise(() =>
+        fetch(url, { method: "POST", headers, body: '{"key":"slow"}' })
+      )
+      expect(response.headers.get("quorate-code")).toBe("deadline_exceeded")
+      expect(response.headers.get("quorate-took-effect")).toMatch(/^(maybe|no)$/)
+    }
   }).pipe(Effect.scoped)
 )
 

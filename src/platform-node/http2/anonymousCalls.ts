@@ -6,6 +6,7 @@ import * as Stream from "effect/Stream"
 import { UINT32_MAX } from "../../base/binary.ts"
 import { encodeMetadata, METADATA_BYTES_MAX } from "../../base/metadata.ts"
 import type { CallPort } from "../../client/callTypes.ts"
+import { toAbortError } from "../../protocol/abortError.ts"
 import { hasExtensions } from "../../protocol/codec.ts"
 import { readStreams } from "../../runtime/client/streamCalls.ts"
 import type { UnaryHandler, UnaryReply } from "../../runtime/transport/Transport.ts"
@@ -20,7 +21,7 @@ export const makeUnaryRoute =
   async (request: never, context: HandlerContext): Promise<unknown> => {
     const { signal } = context
     // The client may have given up while the router's interceptors were running.
-    signal.throwIfAborted()
+    if (signal.aborted) throw toAbortError(signal, "no")
     const reply = await new Promise<UnaryReply>((resolve, reject) => {
       const body = toBinary(method.input, request)
       const deadlineMs = getTimeoutMs(context) ?? 0
@@ -30,7 +31,7 @@ export const makeUnaryRoute =
       )
       const stop = (): void => {
         cancel()
-        reject(signal.reason)
+        reject(toAbortError(signal, "maybe"))
       }
       signal.addEventListener("abort", stop, { once: true })
     })
@@ -104,7 +105,10 @@ const untilAborted = <A>(signal: AbortSignal, items: AsyncIterable<A>): AsyncIte
     else signal.addEventListener("abort", end, { once: true })
     return {
       ...iterator,
-      next: () => iterator.next().finally(() => signal.throwIfAborted())
+      next: () =>
+        iterator.next().finally(() => {
+          if (signal.aborted) throw toAbortError(signal, "maybe")
+        })
     }
   }
 })

@@ -1,7 +1,7 @@
 import { Code, createClient, createConnectRouter, createRouterTransport } from "@connectrpc/connect"
 import { createFetchHandler } from "@connectrpc/connect/protocol"
 import { describe, expect, it } from "@effect/vitest"
-import { Effect, Fiber } from "effect"
+import { Deferred, Effect, Fiber } from "effect"
 import { TestClock } from "effect/testing"
 import { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
 import { Ledger, Store, ValueSchema } from "../../../gen/pbft/v1/applications_pb.ts"
@@ -79,16 +79,47 @@ describe("routes", () => {
     }).pipe(Effect.provide(Paxos.mock({ submit }, CRASH)))
   })
 
-  it.live("report the deadline of a waiting read as such", () =>
+  const post = Effect.fnUntraced(function* (name: string, headers: object) {
+    const router = createConnectRouter()
+    ;(yield* routes(Store, Paxos))(router)
+    const serve = createFetchHandler(router.handlers.find((it) => it.method.name === name)!)
+    const init = { method: "POST", headers: { "content-type": "application/json", ...headers } }
+    return yield* Effect.promise(() => serve(new Request("http://a", { ...init, body: "{}" })))
+  })
+
+  it.live.each([
+    { name: "Get", tookEffect: "no" },
+    { name: "Put", tookEffect: "maybe" }
+  ])("report the deadline of $name, and whether it took effect", ({ name, tookEffect }) =>
     Effect.gen(function* () {
-      const router = createConnectRouter()
-      ;(yield* routes(Store, Paxos))(router)
-      const serve = createFetchHandler(router.handlers.find((it) => it.method.name === "Get")!)
-      const headers = { "content-type": "application/json", "connect-timeout-ms": "20" }
-      const request = new Request("http://a", { method: "POST", headers, body: "{}" })
-      expect((yield* Effect.promise(() => serve(request))).status).toBe(504)
+      const { status, headers } = yield* post(name, { "connect-timeout-ms": "20" })
+      expect([status, headers.get("quorate-code"), headers.get("quorate-took-effect")]).toEqual([
+        504,
+        "deadline_exceeded",
+        tookEffect
+      ])
     }).pipe(Effect.provide(Paxos.mock({ read: () => undefined, submit: () => undefined }, CRASH)))
   )
+
+  it.effect("explain the timeout of a call that only some replicas have rejected", () => {
+    const rejection = new HandlerError({ code: "invalid_argument", detail: "unknown field" })
+    const received = Deferred.makeUnsafe<void>()
+    const submit = (_: object, node: number) => {
+      Deferred.doneUnsafe(received, Effect.void)
+      return node === 1 ? rejection : undefined
+    }
+    return Effect.gen(function* () {
+      const fiber = yield* Effect.forkChild(post("Put", {}))
+      yield* Deferred.await(received)
+      yield* TestClock.adjust("5 seconds")
+      const response = yield* Fiber.join(fiber)
+      expect(response.headers.get("quorate-took-effect")).toBe("maybe")
+      expect(yield* Effect.promise(() => response.json())).toEqual({
+        code: "deadline_exceeded",
+        message: "unknown field"
+      })
+    }).pipe(Effect.provide(Paxos.mock({ submit }, CRASH)))
+  })
 
   it.effect("report a failure of the group by its code, without naming the nodes", () => {
     const submit = () => new HandlerError({ code: "resource_exhausted", detail: "busy" })

@@ -1,6 +1,6 @@
 /** The client of every replicated service, and the Connect routes that are built on it. */
 import type { DescMethod, DescService, MessageInitShape, MessageShape } from "@bufbuild/protobuf"
-import { Code, ConnectError, type ConnectRouter, type HandlerContext } from "@connectrpc/connect"
+import { ConnectError, type ConnectRouter, type HandlerContext } from "@connectrpc/connect"
 import * as Clock from "effect/Clock"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
@@ -14,7 +14,9 @@ import { CallError, toCallError } from "../../client/effect/CallError.ts"
 import { toMillis } from "../../client/effect/duration.ts"
 import { matching, named, type Policy } from "../../quorum/Policy.ts"
 import type { Vote } from "../../quorum/Vote.ts"
+import { HEADER } from "../../wire/callHeaders.ts"
 import { CALL_TIMEOUT_MS, CALL_TIMEOUT_MS_MAX } from "../../wire/messages/message.ts"
+import { toAbortError } from "../abortError.ts"
 import type { QuorumCallOptions } from "../call.ts"
 import { type BundledWrite, toBundledWrite } from "./bundles.ts"
 import {
@@ -158,7 +160,7 @@ export const routes = <Self>(
       const { signal } = handler
       return Effect.runPromiseWith(context)(response, { signal }).catch((error: unknown) => {
         throw signal.aborted
-          ? ConnectError.from(signal.reason, Code.Canceled)
+          ? toAbortError(signal, isRead(method) ? "no" : "maybe")
           : toConnectError(error)
       })
     }
@@ -174,7 +176,12 @@ const toConnectError = (error: unknown): unknown => {
   if (!(error instanceof CallError)) return error
   // This process is shutting down, so the client should try another.
   const code = error.code === "canceled" ? "unavailable" : error.code
-  return new ConnectError(error.detail ?? error.reason, CODES.indexOf(code) + 1)
+  // A call that only some replicas reject times out, because the others may still commit it.
+  const { detail } = error.outcomes.find((it) => it.code === "invalid_argument") ?? {}
+  return new ConnectError(error.detail ?? detail ?? error.reason, CODES.indexOf(code) + 1, {
+    [HEADER.code]: error.reason,
+    [HEADER.tookEffect]: error.tookEffect
+  })
 }
 
 const getContent = ({ content }: Result): Uint8Array => content
