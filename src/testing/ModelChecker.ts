@@ -381,8 +381,10 @@ export const explore = <Self, R = never, RP = never, Provided = never>(
 const formatHint = ({ boundsReached, isComplete }: Search): string => {
   if (boundsReached.length === 0) return ""
   const names = boundsReached.map((name) => (name === "prefix" ? "prefix.rewind" : name))
-  const nearer = isComplete ? "" : " To start nearer to a decision, use prefix."
-  return ` To explore more states, increase ${names.join(" and ")}.${nearer}`
+  const smaller = isComplete
+    ? ""
+    : " To shrink the search, restrict recipients or byzantineMessages, or use prefix."
+  return ` To explore more states, increase ${names.join(" and ")}.${smaller}`
 }
 
 /** Runs a search until it finishes or its time is spent, and reports its progress. */

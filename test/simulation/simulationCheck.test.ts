@@ -101,7 +101,7 @@ it.effect("Simulation.check saves a failing seed to the corpus and runs it first
       })
     const failure = yield* message(check(7, [], 7))
     expect(readdirSync(folder).toSorted()).toEqual([
-      "rb.v1.ReliableBroadcast-7.html",
+      expect.stringMatching(/^rb\.v1\.ReliableBroadcast-7-[0-9a-f]{6}\.html$/),
       "rb.v1.ReliableBroadcast-7.txt"
     ])
     const page = /^Diagram: (.*)$/m.exec(failure)?.[1] ?? ""

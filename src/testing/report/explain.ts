@@ -1,4 +1,7 @@
 /** Shrinks a failed run of `Simulation.check`, then produces its failure report and diagram. */
+import { toHex } from "../../base/bytes.ts"
+import { sha256 } from "../../base/sha256.ts"
+import { encoder } from "../../base/utf8.ts"
 import { renderRunPage } from "../../telemetry/runPage.ts"
 import type { Options } from "../simulationOptions.ts"
 import type { CheckedRun, Property } from "../simulator/run/checkRun.ts"
@@ -54,7 +57,10 @@ export function* explain(
     const hint = mustStopShrinking() ? [TIMEOUT_HINT, ...reproduction] : [NONDETERMINISM_HINT]
     return { reason: failed.reason, message: [report, ...hint].join("\n") }
   }
-  const path = writePage(userOptions.diagramDir, `${spec.name}-${seed}`, renderRunPage(recorded))
+  const page = renderRunPage(recorded)
+  // Several tests of one protocol can fail with the same seed.
+  const name = `${spec.name}-${seed}-${toHex(sha256(encoder.encode(page))).slice(0, 6)}`
+  const path = writePage(userOptions.diagramDir, name, page)
   const caveat = shrunk.hasGivenUp ? [SHRINK_LIMIT_HINT] : []
   const lines = [recorded.failure, ...caveat, `Diagram: ${path}`, ...reproduction]
   return { reason, message: lines.join("\n") }

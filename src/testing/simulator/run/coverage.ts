@@ -1,5 +1,5 @@
 /** What the runs of a check have exercised, so that a passing check shows how much it means. */
-import { LONG_RUN_EVERY } from "../adversary/strategies.ts"
+import { FIRST_LONG_RUN, LONG_RUN_EVERY } from "../adversary/strategies.ts"
 
 /**
  * The parts of a protocol that ran on correct nodes, over all runs of a simulation.
@@ -116,8 +116,9 @@ export const formatUntested = (coverage: Coverage): ReadonlyArray<string> => {
     ...lanes.map(
       (lane) =>
         `Warning: the watermark of lane ${lane} did not pass ${WINDOWS_MIN} windows with f nodes ` +
-        `down. One run in ${LONG_RUN_EVERY} tries to, unless the options faults or allowBlocking ` +
-        "rule it out. It gives up if the window is too large, or if a client program's call stalls."
+        `down. Only seeds ${FIRST_LONG_RUN}, ${FIRST_LONG_RUN + LONG_RUN_EVERY} and so on try ` +
+        "to, unless the options faults or allowBlocking rule it out. Such a run gives up if the " +
+        "window is too large, or if a client program's call stalls."
     )
   ]
 }
