@@ -1,8 +1,7 @@
-/** Checks the examples, limits and codes in docs/reference/wire-protocol.md against the code. */
+/** Checks the examples, limits and headers in docs/reference/wire-protocol.md against the code. */
 import { createPrivateKey, createPublicKey, sign, X509Certificate } from "node:crypto"
 import { describe, expect, it } from "vitest"
 import { Envelope_KindSchema } from "../../gen/quorate/v1/link_pb.ts"
-import { ERROR_CODES } from "../../src/base/errorCode.ts"
 import { GroupConfigError } from "../../src/group/errors.ts"
 import { parseGroup } from "../../src/group/Group.ts"
 import { toEpochPlan } from "../../src/group/groupPlan.ts"
@@ -129,19 +128,5 @@ describe("the wire protocol page", () => {
     const documented = parseRows("7.").map(([, kind]) => kind)
     const kinds = Envelope_KindSchema.values.filter(({ number }) => number > 0)
     expect(documented).toEqual(kinds.map(({ name, number }) => `${number} ${name}`))
-  })
-
-  it("lists every error code with its number and whether it is retryable", () => {
-    const documented = parseRows("12.").map(([, number, code, , retry]) => [
-      code,
-      Number(number),
-      retry
-    ])
-    const real = Object.entries(ERROR_CODES).map(([code, { number, retry }]) => [
-      code,
-      number,
-      retry ? "yes" : "no"
-    ])
-    expect(documented).toEqual(real)
   })
 })

@@ -17,7 +17,7 @@ export const file_quorate_v1_error: GenFile = /*@__PURE__*/
  *
  * - Codes 1 to 14 are final failures.
  * - Codes 20 to 24 reject a single attempt, which the client retries.
- * - Codes 30 to 37 reject or close a link (the connection between two hosts) or a channel (one
+ * - Codes 30 to 36 reject or close a link (the connection between two hosts) or a channel (one
  *   group's share of a link).
  * - Codes 45 to 47 occur during membership changes, each of which starts a new epoch.
  *
@@ -247,7 +247,7 @@ export const ErrorCode = {
  *
  * - Codes 1 to 14 are final failures.
  * - Codes 20 to 24 reject a single attempt, which the client retries.
- * - Codes 30 to 37 reject or close a link (the connection between two hosts) or a channel (one
+ * - Codes 30 to 36 reject or close a link (the connection between two hosts) or a channel (one
  *   group's share of a link).
  * - Codes 45 to 47 occur during membership changes, each of which starts a new epoch.
  *
