@@ -163,14 +163,14 @@ export interface Verifier {
    *
    * @param turnJobs the number of jobs in all batches that the node is submitting together, which
    * shows whether another thread is worth its overhead. Defaults to `jobs.length`.
-   * @param isClient whether a client sent the jobs. All clients together get as many turns as all
-   * members, so that no number of clients can hold up the members' messages.
+   * @param sender a member's ID or a client's account. Senders take turns, and all clients together
+   * get as many turns as all members, so that no number of clients can hold up a member.
    */
   readonly verify: (
     jobs: ReadonlyArray<VerifyJob>,
     done: (valid: ReadonlyArray<boolean>) => void,
     turnJobs?: number,
-    isClient?: boolean
+    sender?: NodeId | string
   ) => void
   /** Verifies one signature on the calling thread. */
   readonly verifySync: (job: VerifyJob) => boolean

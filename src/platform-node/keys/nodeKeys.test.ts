@@ -37,34 +37,25 @@ describe("Ed25519 keys", () => {
     expect(wrong).toEqual([3, 40, 41, 79])
   })
 
-  it("verify a small batch without waiting for earlier, larger batches", async () => {
+  it.each<[string, string, number | string, (i: number) => number | string]>([
+    ["a member", "another member", 1, () => 2],
+    ["a member", "many clients", 1, (i) => `client ${i}`],
+    ["a client", "another client", "ann", () => "bob"],
+    ["a client", "many members", "ann", (i) => i + 1]
+  ])("verify the batch of %s before most batches of %s", async (_, __, sender, getFlooder) => {
     const signer = makeSigner()
     const message = bytes("message")
     const job: VerifyJob = { key: signer.publicKey, message, signature: signer.sign(message) }
-    const ended: Array<number> = []
-    const batch = async (length: number): Promise<void> => {
-      const valid = await verdicts(nodeVerifier, Array<VerifyJob>(length).fill(job))
-      expect(valid).toEqual(Array(length).fill(true))
-      ended.push(length)
-    }
-    await Promise.all([500, 400, 1].map(batch))
-    expect(ended[0]).toBe(1)
-  })
-
-  it.each([
-    ["member", "clients"],
-    ["client", "members"]
-  ])("verify a %s's batch without waiting for the batches of many %s", async (_, many) => {
-    const signer = makeSigner()
-    const message = bytes("message")
-    const job: VerifyJob = { key: signer.publicKey, message, signature: signer.sign(message) }
-    const verifyFive = (isClient: boolean) =>
-      new Promise((done) => nodeVerifier.verify(Array(5).fill(job), done, 5, isClient))
     let ended = 0
-    const flood = Array.from({ length: 300 }, () =>
-      verifyFive(many === "clients").then(() => ended++)
-    )
-    await verifyFive(many !== "clients")
+    const verifyFive = async (from: number | string) => {
+      const valid = await new Promise((done) =>
+        nodeVerifier.verify(Array(5).fill(job), done, 5, from)
+      )
+      expect(valid).toEqual(Array(5).fill(true))
+      ended++
+    }
+    const flood = Array.from({ length: 300 }, (_, i) => verifyFive(getFlooder(i)))
+    await verifyFive(sender)
     expect(ended).toBeLessThan(150)
     await Promise.all(flood)
   })

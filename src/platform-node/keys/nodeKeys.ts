@@ -11,6 +11,8 @@ import {
   verify as verifyOne
 } from "node:crypto"
 import { toHex } from "../../base/bytes.ts"
+import { Fifo } from "../../base/fifo.ts"
+import type { NodeId } from "../../base/NodeId.ts"
 import type { Signer, Verifier, VerifyJob } from "../../base/ports.ts"
 import { SIGNATURE_BYTES } from "../../wire/merkleBatch.ts"
 
@@ -104,61 +106,63 @@ const INLINE_VERIFY_MAX = 4
 
 export const nodeVerifier: Verifier = {
   verifySync: ({ key, message, signature }) => verify(key, message, signature),
-  verify: (jobs, done, turnJobs = jobs.length, isClient = false) => {
+  verify: (jobs, done, turnJobs = jobs.length, sender = 0) => {
     if (turnJobs <= INLINE_VERIFY_MAX) return done(jobs.map(nodeVerifier.verifySync))
-    const verifyAsync = (
-      { key, message, signature }: VerifyJob,
-      onResult: (valid: boolean) => void
-    ): void => {
-      const publicKey = importPublicKey(key)
-      if (publicKey === undefined) return setImmediate(onResult, false) && undefined
-      verifyOne(null, message, publicKey, signature, (failure, valid) =>
-        onResult(failure === null && valid)
-      )
+    const queues = typeof sender === "string" ? clientQueues : memberQueues
+    const queue = queues.get(sender) ?? new Fifo<Task>()
+    const results = new Array<boolean>(jobs.length)
+    let left = jobs.length
+    for (const [i, job] of jobs.entries()) {
+      const onResult = (isValid: boolean): void => {
+        results[i] = isValid
+        if (--left === 0) done(results)
+      }
+      queue.push({ job, onResult })
+      queues.set(sender, queue)
     }
-    runRoundRobin(isClient ? clientBatches : memberBatches, jobs, verifyAsync, done)
+    fillThreadPool()
   }
+}
+
+interface Task {
+  readonly job: VerifyJob
+  readonly onResult: (isValid: boolean) => void
 }
 
 /** Limits the verifications in the thread pool, so that disk writes do not queue behind them. */
 const IN_FLIGHT_MAX = 32
 let inFlight = 0
-/** A round-robin queue. Each function starts its batch's next item and reports if more remain. */
-type Batches = Array<() => boolean>
-const memberBatches: Batches = []
-const clientBatches: Batches = []
-/** The queues alternate while both have items. */
+/** The senders that have tasks, in the order of their turns. */
+const memberQueues = new Map<NodeId | string, Fifo<Task>>()
+const clientQueues: typeof memberQueues = new Map()
+/** Members and clients alternate while both have tasks. */
 let isClientsTurn = false
 
-const runRoundRobin = <T, R>(
-  batches: Batches,
-  items: ReadonlyArray<T>,
-  runItem: (item: T, onResult: (result: R) => void) => void,
-  done: (results: ReadonlyArray<R>) => void
-): void => {
-  const results = new Array<R>(items.length)
-  let [next, left] = [0, items.length]
-  batches.push(() => {
-    const i = next++
-    runItem(items[i]!, (result) => {
-      results[i] = result
-      inFlight--
-      fillThreadPool()
-      if (--left === 0) done(results)
-    })
-    return next < items.length
-  })
-  fillThreadPool()
+const takeTask = (): Task | undefined => {
+  isClientsTurn = memberQueues.size === 0 || (!isClientsTurn && clientQueues.size > 0)
+  const queues = isClientsTurn ? clientQueues : memberQueues
+  const [first] = queues
+  if (first === undefined) return undefined
+  const [sender, queue] = first
+  queues.delete(sender)
+  if (queue.length > 1) queues.set(sender, queue)
+  return queue.shift()
 }
 
 const fillThreadPool = (): void => {
   while (inFlight < IN_FLIGHT_MAX) {
-    isClientsTurn = memberBatches.length === 0 || (!isClientsTurn && clientBatches.length > 0)
-    const batches = isClientsTurn ? clientBatches : memberBatches
-    const batch = batches.shift()
-    if (batch === undefined) return
+    const task = takeTask()
+    if (task === undefined) return
     inFlight++
-    if (batch()) batches.push(batch)
+    const finish = (isValid: boolean): void => {
+      inFlight--
+      fillThreadPool()
+      task.onResult(isValid)
+    }
+    const { key, message, signature } = task.job
+    const publicKey = importPublicKey(key)
+    if (publicKey === undefined) setImmediate(finish, false)
+    else verifyOne(null, message, publicKey, signature, (error, valid) => finish(!error && valid))
   }
 }
 

@@ -164,11 +164,13 @@ it("a client gets no more threshold verifications by opening more connections", 
   expect(delivered).toMatchObject([11, 14, 12, 13].map((route) => ({ route })))
 })
 
-it("the threshold certificates of a member that has disconnected are not verified", () => {
+it("a member that reconnects gets no second threshold verification, and loses its queue", () => {
   const { queue, send, jobs, delivered } = verifyingCertificates([1])
   send(2)
   send(2)
   queue.dropSender(2)
+  send(2)
+  expect(jobs).toHaveLength(1)
   for (const job of jobs) job()
-  expect([jobs.length, delivered.length, queue.waiting]).toEqual([1, 0, 0])
+  expect([jobs.length, delivered.length, queue.waiting]).toEqual([2, 1, 0])
 })

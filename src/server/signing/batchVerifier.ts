@@ -59,8 +59,6 @@ interface Sender {
   bytes: number
   /** The signatures to verify in the next batch. */
   due: Array<PendingJob>
-  /** Where its threshold signatures wait, once it has sent one. */
-  turns: Turns | undefined
 }
 interface ThresholdJob extends PendingJob {
   readonly from: number
@@ -72,7 +70,6 @@ interface Turns {
   readonly queues: Map<string | undefined, Fifo<ThresholdJob>>
   isBusy: boolean
 }
-const makeTurns = (): Turns => ({ queues: new Map(), isBusy: false })
 
 /** The estimated overhead of a member's queued message. */
 const EXTRA_BYTES = 64
@@ -97,7 +94,8 @@ export class BatchVerifier {
   private work = 0
   private readonly options: BatchVerifierOptions
   private readonly senders = new Map<number, Sender>()
-  private readonly clientTurns = makeTurns()
+  /** By member, and under 0 for all clients. They outlive connections, as verifications do. */
+  private readonly turns = new Map<NodeId, Turns>()
   private readonly verified: VerifiedCache
   private readonly keys: GroupKeys
 
@@ -136,7 +134,7 @@ export class BatchVerifier {
       return true
     }
     if (sender === undefined) {
-      sender = { client, queue: new Fifo(), bytes: 0, due: [], turns: undefined }
+      sender = { client, queue: new Fifo(), bytes: 0, due: [] }
       this.senders.set(from, sender)
     }
     const waiting = { input, bytes, remaining: jobs.length, forged }
@@ -188,11 +186,12 @@ export class BatchVerifier {
 
   private queueThreshold(pending: ThresholdJob): void {
     const { from, sender } = pending
-    sender.turns ??= from < 0 ? this.clientTurns : makeTurns()
-    const jobs = sender.turns.queues.get(sender.client) ?? new Fifo()
+    const turns = this.turns.get(Math.max(from, 0)) ?? { queues: new Map(), isBusy: false }
+    this.turns.set(Math.max(from, 0), turns)
+    const jobs = turns.queues.get(sender.client) ?? new Fifo<ThresholdJob>()
     jobs.push(pending)
-    sender.turns.queues.set(sender.client, jobs)
-    this.verifyThreshold(sender.turns)
+    turns.queues.set(sender.client, jobs)
+    this.verifyThreshold(turns)
   }
 
   /** Verifies one threshold signature of each account in turn, until none is left. */
@@ -257,7 +256,7 @@ export class BatchVerifier {
         if (this.senders.get(from) === sender) this.release(from, sender)
       }
       const jobs = roots.map(({ root }) => root)
-      this.options.keyring.verifier.verify(jobs, done, turnJobs, from < 0)
+      this.options.keyring.verifier.verify(jobs, done, turnJobs, sender.client ?? from)
     }
   }
 
