@@ -101,6 +101,22 @@ describe.each<NetworkKind>(["memory", "http2", "tcp"])("interceptors over %s", (
         /unavailable.*closed on Sundays/
       )
 
+      // An error after `next` must not claim that the call had no effect.
+      const audit = new HandlerError({ code: "internal", detail: "audit failed" })
+      const late = Interceptor.around((call, next) =>
+        Effect.andThen(next(call), Effect.fail(audit))
+      )
+      const lateError = yield* Effect.flip(late(read("a")))
+      assert.strictEqual(lateError.tookEffect, "maybe")
+      assert.include(lateError.message, "audit failed")
+      const invalid = { much: "x".repeat(5_000) }
+      const twice = Interceptor.around((call, next) =>
+        Effect.andThen(next(call), next({ ...call, metadata: invalid }))
+      )
+      assert.strictEqual((yield* Effect.flip(twice(read("a")))).tookEffect, "maybe")
+      assert.strictEqual((yield* Effect.flip(again(read("a", invalid)))).tookEffect, "no")
+      assert.strictEqual((yield* Effect.flip(closed(read("a")))).tookEffect, "no")
+
       received.length = 0
       yield* Interceptor.around((call, next) => next({ ...call, metadata: { user: "one way" } }))(
         kv.tell(2, { key: "" })

@@ -121,7 +121,7 @@ export class CallError<out E = unknown> extends Schema.TaggedError<CallError>()(
   override get message(): string {
     const fallback = this.code === "deadline_exceeded" ? "timed out" : "call failed"
     // The list of nodes already shows a handler's text.
-    const isListed = this.reason === "handler_failed" && this.outcomes.length > 0
+    const isListed = this.reason === "handler_failed" && this.outcomes.some((it) => it.reason)
     const cause = toSingleLine((isListed ? undefined : this.detail) ?? fallback)
     const nodes = listNodes(this.outcomes, formatOutcome)
     const list = nodes.length === 0 ? "no node was called" : nodes.join("; ")

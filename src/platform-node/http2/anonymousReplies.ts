@@ -39,7 +39,7 @@ export const SEND_HEADERS = createContextKey<((headers: Headers) => void) | unde
 /** Assembles the response to a streaming call from the replies to its polls. */
 export class StreamResponse {
   private readonly context: HandlerContext
-  private hasStarted = false
+  private mayHaveRun = false
   private hasHeaders = false
   private failure: Pick<UnaryReply, "status" | "progress"> = {}
 
@@ -57,15 +57,14 @@ export class StreamResponse {
       values.get(SEND_HEADERS)?.(responseHeader)
     }
     for (const trailer of trailers) responseTrailer.append(...trailer)
-    if (code === undefined) this.hasStarted = true
-    else {
-      // A later poll may have had no effect, but by then the handler has run.
-      const tookEffect = this.hasStarted ? "maybe" : (progress?.tookEffect ?? "no")
-      this.failure = { status, ...(progress && { progress: { ...progress, tookEffect } }) }
-    }
+    this.mayHaveRun ||= code === undefined || progress?.tookEffect === "maybe"
+    if (code !== undefined) this.failure = { status, ...(progress && { progress }) }
   }
 
   toError(reason: ErrorCode, detail: string | undefined): ConnectError {
-    return toConnectError(reason, detail, this.failure)
+    const error = toConnectError(reason, detail, this.failure)
+    // The last poll may have had no effect, although an earlier poll had.
+    if (this.mayHaveRun) error.metadata.set(HEADER.tookEffect, "maybe")
+    return error
   }
 }

@@ -116,7 +116,7 @@ describe("routes", () => {
       expect(response.headers.get("quorate-took-effect")).toBe("maybe")
       expect(yield* Effect.promise(() => response.json())).toEqual({
         code: "deadline_exceeded",
-        message: "unknown field"
+        message: expect.stringMatching(/^some replicas rejected the call as invalid/)
       })
     }).pipe(Effect.provide(Paxos.mock({ submit }, CRASH)))
   })

@@ -171,14 +171,17 @@ export const routes = <Self>(
     router.service(service, Object.fromEntries(entries))
   })
 
+const DISPUTED = "some replicas rejected the call as invalid; check that all have been upgraded"
+
 /** A `CallError`'s own message names the nodes, which a standard client should not learn. */
 const toConnectError = (error: unknown): unknown => {
   if (!(error instanceof CallError)) return error
   // This process is shutting down, so the client should try another.
   const code = error.code === "canceled" ? "unavailable" : error.code
-  // A call that only some replicas reject times out, because the others may still commit it.
-  const { detail } = error.outcomes.find((it) => it.code === "invalid_argument") ?? {}
-  return new ConnectError(error.detail ?? detail ?? error.reason, CODES.indexOf(code) + 1, {
+  // Do not quote a single replica's rejection, because that replica may be Byzantine.
+  const isDisputed = error.outcomes.some((it) => it.code === "invalid_argument")
+  const fallback = isDisputed ? DISPUTED : error.reason
+  return new ConnectError(error.detail ?? fallback, CODES.indexOf(code) + 1, {
     [HEADER.code]: error.reason,
     [HEADER.tookEffect]: error.tookEffect
   })

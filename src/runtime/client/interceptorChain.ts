@@ -39,20 +39,37 @@ export const getInterceptors = (
   return cachedLookup.found
 }
 
-/** Runs a call through the interceptors, each of which sees a rejection as a `CallError`. */
+/**
+ * Runs a call through the interceptors, each of which sees a rejection as a `CallError`. Whatever
+ * they do, an error says that the call had no effect only if that holds for every run of `last`.
+ */
 export const interceptCall = <A>(
   interceptors: ReadonlyArray<ClientInterceptor>,
   call: ClientCall,
   last: Next<ClientCall, A, CallError>
-): Effect.Effect<A, CallError> => {
-  const chain = interceptors.map(
-    (interceptor) => (current: ClientCall, next: typeof last) =>
-      Effect.mapError(interceptor(current, next), (error) =>
-        error instanceof HandlerError ? toRejection(call.method, error) : error
-      )
-  )
-  return compose(chain, last)(call)
-}
+): Effect.Effect<A, CallError> =>
+  Effect.suspend(() => {
+    let uncertain = 0
+    const run: typeof last = (current) =>
+      Effect.suspend(() => {
+        uncertain++
+        return Effect.mapError(last(current), (error) => {
+          if (error.tookEffect === "no") uncertain--
+          return error
+        })
+      })
+    const toError = (thrown: CallError | HandlerError): CallError => {
+      const error = thrown instanceof HandlerError ? toRejection(call.method, thrown) : thrown
+      if (uncertain === 0 || error.tookEffect === "maybe") return error
+      const outcomes = call.to.map((node) => ({ node, outcome: "pending", ran: "maybe" }) as const)
+      return new CallError({ ...error, outcomes })
+    }
+    const chain = interceptors.map(
+      (interceptor) => (current: ClientCall, next: typeof last) =>
+        Effect.mapError(interceptor(current, next), toError)
+    )
+    return compose(chain, run)(call)
+  })
 
 const toRejection = (method: string, { code, detail, details }: HandlerError): CallError =>
   new CallError({
