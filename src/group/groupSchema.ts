@@ -180,7 +180,7 @@ export const isExactly =
     Result.isSuccess(SchemaParser.decodeUnknownResult(schema)(value, { onExcessProperty: "error" }))
 
 /** A group file inside a metadata file. */
-export const StoredGroup = Schema.declare((value): value is GroupConfig =>
+export const StoredGroup = /* @__PURE__ */ Schema.declare((value): value is GroupConfig =>
   isExactly(GroupFile)(value)
 )
 

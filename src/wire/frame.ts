@@ -243,7 +243,7 @@ export const PACKET_EXTRA_BYTES_MAX = 6
 /** Tells a TLS alert or handshake record from a frame, whose first byte is a field's tag. */
 export const isTlsRecord = (bytes: Uint8Array): boolean => bytes[0] === 0x15 || bytes[0] === 0x16
 
-const writer = new Writer(1024)
+const writer = /* @__PURE__ */ new Writer(1024)
 
 export const encodePacket = ({ frame }: Packet): Uint8Array => {
   writer.clear()

@@ -51,10 +51,11 @@ export const followClock = (port: CallPort, fiber: AnyFiber): CallPort => {
 }
 
 /** A connected node answers a long poll in real time, however far the `Clock` has jumped. */
-const waitForTimeout = <R, A>(port: CallPort, spec: CallSpec<R, A>) => {
+const waitForTimeout = <R, A>(port: CallPort, spec: CallSpec<R, A>): Effect.Effect<void> => {
   const { timeoutMs, isLongPoll, targets } = spec
   const isConnected = () => port.nodes().some(({ node, isUp }) => isUp && targets.includes(node))
-  return Effect.repeat(Effect.sleep(timeoutMs), {
-    while: () => isLongPoll === true && isConnected()
-  })
+  // `Effect.repeat` would add Effect's schedules to every client's bundle.
+  return Effect.flatMap(Effect.sleep(timeoutMs), () =>
+    isLongPoll === true && isConnected() ? waitForTimeout(port, spec) : Effect.void
+  )
 }

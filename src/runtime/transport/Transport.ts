@@ -219,7 +219,7 @@ export const getEncryption = (
  * Lets links that were just closed write their last frames, before the process may exit. TLS and
  * HTTP/2 each hold a write until a later iteration of the event loop. It never waits for a peer.
  */
-export const flushClosedLinks: Effect.Effect<void> = Effect.repeat(
-  Effect.callback<void>((resume) => void setImmediate(resume, Effect.void)),
-  { times: 3 }
-)
+export const flushClosedLinks: Effect.Effect<void> = Effect.gen(function* () {
+  for (let i = 0; i < 4; i++)
+    yield* Effect.callback<void>((resume) => void setImmediate(resume, Effect.void))
+})

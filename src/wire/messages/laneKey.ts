@@ -115,7 +115,9 @@ export const encodeLane = (lane: LaneKey): Uint8Array => {
   return bytes
 }
 
-const HEX = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, "0"))
+const HEX = /* @__PURE__ */ Array.from({ length: 256 }, (_, byte) =>
+  byte.toString(16).padStart(2, "0")
+)
 
 /** Returns the name of a protocol lane, or a session's ID in hexadecimal. */
 export const formatLane = (lane: LaneKey): string => {
