@@ -1,11 +1,13 @@
 /** Interceptors and metadata, on both clients and nodes. */
 import { assert, describe, it } from "@effect/vitest"
-import { Context, Effect, Layer } from "effect"
-import { HandlerError, Interceptor, Quorum, Sequential } from "../../src/index.ts"
+import { Context, Effect, Exit, Layer, Stream } from "effect"
+import { type CallError, HandlerError, Interceptor, Quorum, Sequential } from "../../src/index.ts"
 import { type HandlerFunction, PER_CLIENT } from "../../src/server/engine/types/protocol.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { Kv, unusedHandlers } from "../support/protocols/services.ts"
 import { type NetworkKind, SocketGroup } from "../support/sockets/socketGroup.ts"
+
+type Client = Interceptor.ClientInterceptor
 
 const received: Array<string> = []
 let tries = 0
@@ -101,22 +103,6 @@ describe.each<NetworkKind>(["memory", "http2", "tcp"])("interceptors over %s", (
         /unavailable.*closed on Sundays/
       )
 
-      // An error after `next` must not claim that the call had no effect.
-      const audit = new HandlerError({ code: "internal", detail: "audit failed" })
-      const late = Interceptor.around((call, next) =>
-        Effect.andThen(next(call), Effect.fail(audit))
-      )
-      const lateError = yield* Effect.flip(late(read("a")))
-      assert.strictEqual(lateError.tookEffect, "maybe")
-      assert.include(lateError.message, "audit failed")
-      const invalid = { much: "x".repeat(5_000) }
-      const twice = Interceptor.around((call, next) =>
-        Effect.andThen(next(call), next({ ...call, metadata: invalid }))
-      )
-      assert.strictEqual((yield* Effect.flip(twice(read("a")))).tookEffect, "maybe")
-      assert.strictEqual((yield* Effect.flip(again(read("a", invalid)))).tookEffect, "no")
-      assert.strictEqual((yield* Effect.flip(closed(read("a")))).tookEffect, "no")
-
       received.length = 0
       yield* Interceptor.around((call, next) => next({ ...call, metadata: { user: "one way" } }))(
         kv.tell(2, { key: "" })
@@ -130,6 +116,44 @@ describe.each<NetworkKind>(["memory", "http2", "tcp"])("interceptors over %s", (
     }).pipe(Effect.scoped)
   )
 })
+
+it.live("an intercepted call has had no effect only if none of its attempts has", () =>
+  Effect.gen(function* () {
+    const group = yield* SocketGroup.effect({ size: 3 })
+    for (const id of [1, 2]) yield* Layer.build(group.node(id, Echo))
+    const kv = Context.get(yield* Layer.build(Layer.provide(Kv.layer, group.client)), Kv)
+    const read = kv.read({}, LONG_TIMEOUT)
+    const unreachable = kv.plain(3, {}, { timeout: 50 })
+    const fail = (call: Effect.Effect<unknown, CallError>, ...chain: Array<Client>) =>
+      Effect.flip(Interceptor.around(...chain)(call))
+    const expectEffect = (expected: string, ...args: Parameters<typeof fail>) =>
+      Effect.map(fail(...args), (error) =>
+        assert.strictEqual(error.tookEffect, expected, error.message)
+      )
+
+    const rejection = Effect.fail(new HandlerError({ code: "internal", detail: "audit failed" }))
+    const late: Client = (call, next) => Effect.andThen(next(call), rejection)
+    const twice: Client = (call, next) =>
+      Effect.andThen(next(call), next({ ...call, to: [3], timeoutMs: 50 }))
+    const hedge: Client = (call, next) => Effect.race(next(call), next({ ...call, timeoutMs: 80 }))
+    const route: Client = (call, next) => next({ ...call, to: [1, 2] })
+    yield* expectEffect("maybe", read, late)
+    yield* expectEffect("maybe", kv.read({}, { ...LONG_TIMEOUT, to: [] }), late, route)
+    yield* expectEffect("maybe", read, twice)
+    yield* expectEffect("maybe", Stream.runDrain(kv.read.replies({}, LONG_TIMEOUT)), twice)
+    yield* expectEffect("no", read, () => rejection)
+    yield* expectEffect("no", unreachable, hedge, (call, next) => next(call))
+    assert.include((yield* fail(read, late)).message, "audit failed")
+
+    let forked: Effect.Effect<unknown, CallError> = Effect.void
+    const fork: Client = (call, next) => {
+      forked = next(call)
+      return rejection
+    }
+    yield* expectEffect("no", read, fork)
+    assert.isTrue(Exit.hasInterrupts(yield* Effect.exit(forked)))
+  }).pipe(Effect.scoped)
+)
 
 it("a node's outermost interceptor can serialize calls with Sequential.perClient", () => {
   const inOrder = Interceptor.protocol(

@@ -37,7 +37,7 @@ import { CALL_TIMEOUT_MS, CALL_TIMEOUT_MS_MAX } from "../../wire/messages/messag
 import { joinHeaders, readStatus, toCode } from "../../wire/status.ts"
 import { traceCall } from "../telemetry/spans.ts"
 import type { ClientCall, ClientInterceptor } from "./interceptedCall.ts"
-import { getInterceptors, interceptCall } from "./interceptorChain.ts"
+import { getInterceptors, interceptCall, markUncertain } from "./interceptorChain.ts"
 import { readStreams, type StreamSpec } from "./streamCalls.ts"
 
 /**
@@ -251,12 +251,19 @@ class MethodCaller {
         if (interceptors.length === 0) return open(args)
         // The call starts inside `next`, but belongs to the stream's scope so that it outlives the
         // interceptors.
+        let opened = 0
         const pull = Effect.flatMap(Effect.scope, (scope) =>
-          this.intercept(interceptors, args, (changed) =>
-            Scope.provide(Effect.flatMap(open(changed), Stream.toPull), scope)
+          this.intercept(interceptors, args, (changed) => {
+            opened++
+            return Scope.provide(Effect.flatMap(open(changed), Stream.toPull), scope)
+          })
+        )
+        // The last stream's error does not cover the others that an interceptor has opened.
+        return Effect.map(pull, (started) =>
+          Stream.mapError(Stream.fromPull(Effect.succeed(started)), (error) =>
+            opened > 1 ? markUncertain(error) : error
           )
         )
-        return Effect.map(pull, (started) => Stream.fromPull(Effect.succeed(started)))
       })
     )
   }

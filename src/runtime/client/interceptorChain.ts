@@ -2,6 +2,7 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
+import type { NodeId } from "../../base/NodeId.ts"
 import { CallError } from "../../client/effect/CallError.ts"
 import { HandlerError } from "../../protocol/HandlerError.ts"
 import type { ClientCall, ClientInterceptor } from "./interceptedCall.ts"
@@ -40,36 +41,50 @@ export const getInterceptors = (
 }
 
 /**
- * Runs a call through the interceptors, each of which sees a rejection as a `CallError`. Whatever
- * they do, an error says that the call had no effect only if that holds for every run of `last`.
+ * Runs a call through the interceptors, each of which sees a rejection as a `CallError`. An
+ * interceptor's error says that the call had no effect only if that holds for every run of `next`.
  */
 export const interceptCall = <A>(
   interceptors: ReadonlyArray<ClientInterceptor>,
   call: ClientCall,
   last: Next<ClientCall, A, CallError>
-): Effect.Effect<A, CallError> =>
-  Effect.suspend(() => {
+): Effect.Effect<A, CallError> => {
+  const chain = interceptors.map((interceptor) => (current: ClientCall, next: typeof last) => {
+    /** The runs of `next` that may have had an effect. */
     let uncertain = 0
-    const run: typeof last = (current) =>
+    let hasFailed = false
+    let { to } = current
+    const run: typeof last = (changed) =>
       Effect.suspend(() => {
+        // The interceptor has forked this run, which would belie its error.
+        if (hasFailed) return Effect.interrupt
         uncertain++
-        return Effect.mapError(last(current), (error) => {
+        to = changed.to
+        // Unlike `mapError`, `catch` runs once, even for the several failures of a race.
+        return Effect.catch(next(changed), (error) => {
           if (error.tookEffect === "no") uncertain--
-          return error
+          return Effect.fail(error)
         })
       })
-    const toError = (thrown: CallError | HandlerError): CallError => {
+    return Effect.mapError(interceptor(current, run), (thrown) => {
+      hasFailed = true
       const error = thrown instanceof HandlerError ? toRejection(call.method, thrown) : thrown
-      if (uncertain === 0 || error.tookEffect === "maybe") return error
-      const outcomes = call.to.map((node) => ({ node, outcome: "pending", ran: "maybe" }) as const)
-      return new CallError({ ...error, outcomes })
-    }
-    const chain = interceptors.map(
-      (interceptor) => (current: ClientCall, next: typeof last) =>
-        Effect.mapError(interceptor(current, next), toError)
-    )
-    return compose(chain, run)(call)
+      return uncertain > 0 ? markUncertain(error, to) : error
+    })
   })
+  return compose(chain, last)(call)
+}
+
+/**
+ * Returns an error whose `tookEffect` is `"maybe"`.
+ * @param to the nodes to list if the error lists none. Node 0 stands for unknown nodes.
+ */
+export const markUncertain = (error: CallError, to: ReadonlyArray<NodeId> = []): CallError => {
+  if (error.tookEffect === "maybe") return error
+  const pending = (to.length > 0 ? to : [0]).map((node) => ({ node, outcome: "pending" as const }))
+  const listed = error.outcomes.length > 0 ? error.outcomes : pending
+  return new CallError({ ...error, outcomes: listed.map((it) => ({ ...it, ran: "maybe" })) })
+}
 
 const toRejection = (method: string, { code, detail, details }: HandlerError): CallError =>
   new CallError({
