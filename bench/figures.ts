@@ -38,10 +38,11 @@ const readResults = (name: string): ReadonlyArray<Result> => {
   ) as never
 }
 
-/** Keeps a table narrow by stating the settings that all of its rows share in a list above it. */
+/** Keeps a table narrow by stating the values that all of its rows share in a list above it. */
 const formatNarrowTable = ([titles, ...rows]: ReadonlyArray<ReadonlyArray<string>>): string => {
-  const settings = titles!.indexOf("Conditions") + 1
-  const isShared = (i: number) => i < settings && rows.every((row) => row[i] === rows[0]![i])
+  // A table of one row keeps its results.
+  const columns = rows.length > 1 ? titles!.length : titles!.indexOf("Conditions") + 1
+  const isShared = (i: number) => i < columns && rows.every((row) => row[i] === rows[0]![i])
   const shared = titles!.flatMap((title, i) => (isShared(i) ? `- ${title}: ${rows[0]![i]}` : []))
   const table = [titles!, ...rows].map((row) => row.filter((_, i) => !isShared(i)))
   return `${shared.join("\n")}\n\n${formatMarkdownTable(table)}`.trimStart()
