@@ -12,7 +12,7 @@ const FILES = {
   epochs: { path: "1/epochs", read: readEpochsFile }
 }
 
-it.each<[keyof typeof FILES, string, (file: any) => object]>([
+it.each<[keyof typeof FILES, string, (file: { root: object }) => object]>([
   ["epochs", "an unknown field", () => ({ promised: 7 })],
   ["epochs", "an unknown group field", ({ root }) => ({ root: { ...root, zone: "a" } })],
   ["epochs", "another kind of certificate", () => ({ chain: [{ certificate: "AA==" }] })],

@@ -31,10 +31,10 @@ const signBatch = (client: number): Array<Request> => {
 }
 
 const setUp = () => {
-  const batches: Array<[jobs: number, turnJobs: number | undefined]> = []
+  const batches: Array<[jobs: number, turnJobs: number | undefined, sender: unknown]> = []
   const accepted: Array<boolean> = []
-  const verify: Verifier["verify"] = (jobs, done, turnJobs) => {
-    batches.push([jobs.length, turnJobs])
+  const verify: Verifier["verify"] = (jobs, done, turnJobs, sender) => {
+    batches.push([jobs.length, turnJobs, sender])
     keyring.verifier.verify(jobs, done)
   }
   const queue = new BatchVerifier({
@@ -49,7 +49,11 @@ const setUp = () => {
   const runTurn = (...senders: Array<Array<Request>>): Array<boolean> => {
     for (const [i, requests] of senders.entries())
       for (const request of requests)
-        queue.enqueue(-i - 1, { kind: "request", atMs: 0, route: i + 1, request, client: "" })
+        queue.enqueue(
+          -i - 1,
+          { kind: "request", atMs: 0, route: i + 1, request, client: "" },
+          `${i}`
+        )
     queue.flush()
     return accepted.splice(0)
   }
@@ -60,7 +64,7 @@ describe("BatchVerifier", () => {
   it("verifies a Merkle root once, even if its requests arrive in separate turns", () => {
     const { batches, runTurn } = setUp()
     for (const request of signBatch(5)) expect(runTurn([request])).toEqual([true])
-    expect(batches).toEqual([[1, 1]])
+    expect(batches).toEqual([[1, 1, "0"]])
   })
 
   it("rejects every altered request under a cached root, and does not cache failures", () => {
@@ -84,12 +88,12 @@ describe("BatchVerifier", () => {
     }
   })
 
-  it("submits one batch per sender, along with the number of signatures in the turn", () => {
+  it("submits one batch per sender, with its account and the signatures in the turn", () => {
     const { batches, runTurn } = setUp()
     runTurn(signBatch(5), [...signBatch(6), ...signBatch(7)])
     expect(batches).toEqual([
-      [1, 3],
-      [2, 3]
+      [1, 3, "0"],
+      [2, 3, "1"]
     ])
   })
 })

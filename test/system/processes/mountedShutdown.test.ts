@@ -1,6 +1,6 @@
 import { spawn } from "node:child_process"
 import { once } from "node:events"
-import { createClient } from "@connectrpc/connect"
+import { ConnectError, createClient } from "@connectrpc/connect"
 import { createConnectTransport } from "@connectrpc/connect-node"
 import { expect, it, onTestFinished } from "vitest"
 import { eventually } from "../../support/eventually.ts"
@@ -19,12 +19,15 @@ it("SIGTERM ends a server with mounted routes, an open stream and a pending call
   const baseUrl = `http://${address}`
   await eventually(async () => void (await fetch(baseUrl)))
   const feed = createClient(Feed, createConnectTransport({ baseUrl, httpVersion: "1.1" }))
-  const call = feed.total({}).catch(String)
+  const call = feed.total({}).then(() => expect.unreachable(), ConnectError.from)
   const items = feed.follow({})[Symbol.asyncIterator]()
   await items.next()
   const exit = once(child, "exit")
   child.kill("SIGTERM")
-  await expect(items.next()).rejects.toThrow("[unavailable] node is shutting down")
-  expect(await call).toContain("[unavailable]")
+  const ended = await items.next().then(() => expect.unreachable(), ConnectError.from)
+  expect(ended.message).toBe("[unavailable] node is shutting down")
+  expect((await call).message).toContain("[unavailable]")
+  for (const { metadata } of [ended, await call])
+    expect(metadata.get("quorate-took-effect")).toBe("maybe")
   expect(await exit).toEqual([0, null])
 })
