@@ -56,7 +56,7 @@ export const interceptCall = <A>(
     let { to } = current
     const run: typeof last = (changed) =>
       Effect.suspend(() => {
-        // The interceptor has forked this run, which would belie its error.
+        // A forked run must not start after the interceptor has reported the outcome.
         if (hasFailed) return Effect.interrupt
         uncertain++
         to = changed.to

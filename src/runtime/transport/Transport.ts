@@ -220,6 +220,7 @@ export const getEncryption = (
  * HTTP/2 each hold a write until a later iteration of the event loop. It never waits for a peer.
  */
 export const flushClosedLinks: Effect.Effect<void> = Effect.gen(function* () {
+  // `Effect.repeat` would add Effect's schedules to every client's bundle.
   for (let i = 0; i < 4; i++)
     yield* Effect.callback<void>((resume) => void setImmediate(resume, Effect.void))
 })

@@ -94,7 +94,7 @@ export class BatchVerifier {
   private work = 0
   private readonly options: BatchVerifierOptions
   private readonly senders = new Map<number, Sender>()
-  /** By member, and under 0 for all clients. They outlive connections, as verifications do. */
+  /** Keyed by member ID, or 0 for all clients. An entry is kept when its sender reconnects. */
   private readonly turns = new Map<NodeId, Turns>()
   private readonly verified: VerifiedCache
   private readonly keys: GroupKeys
